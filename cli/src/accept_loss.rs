@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
-use rebalance::{LastCopy, Lost};
+use rebalance::{LostVolume, SurvivingReplica};
 use shard_api::Accepted;
 use shell::clock::{Clock as _, SystemClock};
 
-use crate::bars::Console;
-use crate::cluster_api::GoOnWith;
+use crate::cluster_api::AcceptLostReplicasRequest;
 use crate::cluster_client::{ClusterClient, block_on};
+use crate::console::Console;
 use crate::failure::Failure;
-use crate::figures;
+use crate::humanize;
 use crate::options::ClusterOptions;
 
 /// Recover a shard that has lost two of its three replicas, or all of its data
@@ -37,26 +37,29 @@ HTTP API:
 
 pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
     block_on(async {
-        let (client, name) = (ClusterClient::of(&args.cluster)?, &args.server);
+        let (client, name) = (ClusterClient::from_options(&args.cluster)?, &args.server);
         let status = client.status("/status?count=false").await?.status;
-        let shard = status.servers.into_iter().find(|shard| shard.name == *name);
-        let lost = status.lost.into_iter().find(|lost| lost.server.name == *name);
+        let shard = status.shards.into_iter().find(|shard| shard.name == *name);
+        let lost = status.lost.into_iter().find(|lost| lost.shard.name == *name);
         if shard.is_none() && lost.is_none() {
             return Err(Failure::usage(format!("there is no shard {name}; see `ringkv status`")));
         }
-        let confirm = |cost: String| {
-            Console::print(&cost);
-            let refusal = || Failure::usage("nothing was changed; add --yes to accept the loss");
-            args.yes.then_some(()).ok_or_else(refusal)
+        let confirm = |warning: String| {
+            Console::print(&warning);
+            let unconfirmed =
+                || Failure::usage("nothing was changed; add --yes to accept the loss");
+            args.yes.then_some(()).ok_or_else(unconfirmed)
         };
-        let last = shard.and_then(|shard| shard.copies?.last).filter(|last| last.has_data);
-        let Accepted {} = if let Some(last) = last {
-            confirm(cost(name, &last, SystemClock::new().unix_ms()))?;
-            let request = GoOnWith { name: name.clone(), host: last.host };
+        let survivor = shard
+            .and_then(|shard| shard.replication?.survivor)
+            .filter(|survivor| survivor.has_data);
+        let Accepted {} = if let Some(survivor) = survivor {
+            confirm(quorum_loss_warning(name, &survivor, SystemClock::new().unix_ms()))?;
+            let request = AcceptLostReplicasRequest { name: name.clone(), host: survivor.host };
             client.post("/accept-lost-copies", &request).await?
         } else if let Some(lost) = lost {
-            confirm(cost_of_volume(&lost))?;
-            client.post("/accept-data-loss", &lost.server).await?
+            confirm(volume_loss_warning(&lost))?;
+            client.post("/accept-data-loss", &lost.shard).await?
         } else {
             return Err(Failure::other(format!(
                 "{name} has no loss to accept; see `ringkv status`"
@@ -67,29 +70,29 @@ pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
     })
 }
 
-fn cost_of_volume(lost: &Lost) -> String {
+fn volume_loss_warning(lost: &LostVolume) -> String {
     format!(
         "All data of {} is missing ({} of the keys). Are its disks mounted?\n\
          If you continue, these keys are lost, and its old volumes cannot be used again.\n",
-        lost.server.name,
-        figures::percent(lost.share)
+        lost.shard.name,
+        humanize::percent(lost.share)
     )
 }
 
-fn cost(server: &str, last: &LastCopy, now_ms: u64) -> String {
-    let heard = match last.leaderless_since_ms {
+fn quorum_loss_warning(shard: &str, survivor: &SurvivingReplica, now_ms: u64) -> String {
+    let last_leader = match survivor.leaderless_since_ms {
         Some(since) => {
-            let ago = figures::duration(Duration::from_millis(now_ms.saturating_sub(since)));
+            let ago = humanize::duration(Duration::from_millis(now_ms.saturating_sub(since)));
             format!("It lost its leader {ago} ago")
         }
         None => "Its log shows when it last had a leader".to_owned(),
     };
     format!(
-        "The surviving replica of {server} is on {}. {heard}.\n\
+        "The surviving replica of {shard} is on {}. {last_leader}.\n\
          If you continue, acknowledged writes that reached only the other two replicas are lost:\n\
          all writes since then, and any that this replica had not yet received.\n\
          Deleted keys may reappear, and keys that were being moved may be missing.\n\
          Nothing is lost if you can restore one of the other replicas instead.\n",
-        last.host
+        survivor.host
     )
 }

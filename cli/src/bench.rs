@@ -51,8 +51,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
         let mut shutdown = Shutdown::listen(false)
             .map_err(|error| Failure::other(format!("cannot listen for signals: {error}")))?;
         tokio::select! {
-            result = measure::all(&args.run) => result,
-            _ = shutdown.asked() => Err(Failure::other("interrupted")),
+            result = measure::run_all(&args.run) => result,
+            _ = shutdown.recv() => Err(Failure::other("interrupted")),
         }
     })
 }

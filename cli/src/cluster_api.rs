@@ -1,18 +1,18 @@
 //! Pure. Request bodies and status queries for the cluster's HTTP API. The response types are in
 //! the `rebalance` crate.
 
-use rebalance::{ClusterState, ServerRole, Status};
+use rebalance::{ClusterState, ShardRole, Status};
 use router::WritePause;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::figures;
+use crate::humanize;
 
 /// The body of `POST /add-server` and `POST /remove-server`. An empty body adds one shard, or
 /// removes the newest.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct WhichServers {
+pub(crate) struct ShardSelector {
     /// The name of the shard. Mutually exclusive with `count`.
     pub(crate) name: Option<String>,
     /// The number of shards to add or remove.
@@ -22,23 +22,25 @@ pub(crate) struct WhichServers {
 /// The body of `POST /scale`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Scale {
+pub(crate) struct ScaleRequest {
     /// The desired number of shards. The newest shards are removed first.
-    pub(crate) servers: u16,
+    #[serde(rename = "servers")]
+    pub(crate) shards: u16,
 }
 
 /// The body of `POST /copies`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct CopiesOfEach {
+pub(crate) struct ReplicationRequest {
     /// The desired replication factor.
-    pub(crate) copies: u16,
+    #[serde(rename = "copies")]
+    pub(crate) replication_factor: u16,
 }
 
 /// The body of `POST /accept-lost-copies`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct GoOnWith {
+pub(crate) struct AcceptLostReplicasRequest {
     /// The name of the shard.
     pub(crate) name: String,
     /// The host of the shard's surviving replica.
@@ -54,7 +56,7 @@ pub(crate) struct RouterStatus {
 
 /// The response to `GET /status`, from a coordinator or through a router.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct WholeStatus {
+pub(crate) struct StatusResponse {
     /// The unmodified response body.
     pub(crate) json: Value,
     /// The coordinator's status.
@@ -63,7 +65,7 @@ pub(crate) struct WholeStatus {
     pub(crate) router: Option<RouterStatus>,
 }
 
-impl TryFrom<Value> for WholeStatus {
+impl TryFrom<Value> for StatusResponse {
     type Error = serde_json::Error;
 
     fn try_from(json: Value) -> Result<Self, Self::Error> {
@@ -74,24 +76,23 @@ impl TryFrom<Value> for WholeStatus {
 }
 
 /// Whether the cluster has converged to its desired state.
-pub(crate) fn is_at_rest(status: &Status) -> bool {
-    status.state == ClusterState::Converged && has_its_servers(status)
+pub(crate) fn is_converged(status: &Status) -> bool {
+    status.state == ClusterState::Converged && has_desired_shards(status)
 }
 
 /// Whether the cluster has its desired shards. A hash tag migration may still be in progress.
 pub(crate) fn is_settled(status: &Status) -> bool {
-    let gets_hash_tags = status.hash_tags > 0.0 && status.hash_tags < 1.0;
-    is_at_rest(status) || gets_hash_tags && has_its_servers(status)
+    let is_migrating_hash_tags = status.hash_tags > 0.0 && status.hash_tags < 1.0;
+    is_converged(status) || is_migrating_hash_tags && has_desired_shards(status)
 }
 
-fn has_its_servers(status: &Status) -> bool {
-    status.rebalance.is_none()
-        && status.servers.iter().all(|server| server.role == ServerRole::Member)
+fn has_desired_shards(status: &Status) -> bool {
+    status.rebalance.is_none() && status.shards.iter().all(|shard| shard.role == ShardRole::Member)
 }
 
 /// Describes a change in shard count, followed by each verb and the shards it applies to.
 pub(crate) fn change_text(from: usize, to: usize, names: [(&str, &Vec<String>); 2]) -> String {
-    let mut text = format!("from {from} to {}", figures::of(to as u64, "shard"));
+    let mut text = format!("from {from} to {}", humanize::plural(to as u64, "shard"));
     for (verb, names) in names.into_iter().filter(|(_, names)| !names.is_empty()) {
         text.push_str(&format!(", {verb} {}", names.join(", ")));
     }

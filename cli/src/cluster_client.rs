@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shard_api::{Problem, Secret};
 
-use crate::cluster_api::WholeStatus;
+use crate::cluster_api::StatusResponse;
 use crate::failure::Failure;
 use crate::options::ClusterOptions;
 
@@ -33,7 +33,7 @@ impl ClusterClient {
     }
 
     /// Creates a client from command line options, including the password if one is given.
-    pub(crate) fn of(options: &ClusterOptions) -> Result<Self, Failure> {
+    pub(crate) fn from_options(options: &ClusterOptions) -> Result<Self, Failure> {
         let client = Self::new(&options.url)?;
         let Some(path) = &options.password_file else { return Ok(client) };
         let password = Secret::read(path).map_err(Failure::unavailable)?;
@@ -51,10 +51,10 @@ impl ClusterClient {
     }
 
     /// Fetches the cluster status from `path`.
-    pub(crate) async fn status(&self, path: &str) -> Result<WholeStatus, Failure> {
+    pub(crate) async fn status(&self, path: &str) -> Result<StatusResponse, Failure> {
         let json: Value = self.get(path).await?;
-        let whole = WholeStatus::try_from(json);
-        whole.map_err(|error| Failure::other(format!("invalid response from {path}: {error}")))
+        let parsed = StatusResponse::try_from(json);
+        parsed.map_err(|error| Failure::other(format!("invalid response from {path}: {error}")))
     }
 
     /// Sends a POST request and parses the JSON response.
@@ -69,8 +69,8 @@ impl ClusterClient {
 
     /// Whether a GET request for `path` succeeds.
     pub(crate) async fn is_ok(&self, path: &str) -> bool {
-        let answer = self.exchange(Method::GET, path, Bytes::new(), PROBE_TIMEOUT).await;
-        answer.is_ok_and(|answer| answer.status().is_success())
+        let response = self.send(Method::GET, path, Bytes::new(), PROBE_TIMEOUT).await;
+        response.is_ok_and(|response| response.status().is_success())
     }
 
     async fn request<T: DeserializeOwned>(
@@ -79,8 +79,8 @@ impl ClusterClient {
         path: &str,
         body: Bytes,
     ) -> Result<T, Failure> {
-        let answer = self.exchange(method, path, body, REQUEST_TIMEOUT).await?;
-        let (status, body) = (answer.status(), answer.into_body());
+        let response = self.send(method, path, body, REQUEST_TIMEOUT).await?;
+        let (status, body) = (response.status(), response.into_body());
         if status.is_success() {
             return serde_json::from_slice(&body).map_err(|error| {
                 Failure::other(format!(
@@ -101,7 +101,7 @@ impl ClusterClient {
     }
 
     /// Sends a request and returns the response, whatever its status code.
-    pub(crate) async fn exchange(
+    pub(crate) async fn send(
         &self,
         method: Method,
         path: &str,
@@ -109,13 +109,13 @@ impl ClusterClient {
         timeout: Duration,
     ) -> Result<Response<Bytes>, Failure> {
         let url = format!("{}{path}", self.base);
-        let answer = self.client.send(method, &url, body, timeout).await;
-        answer.map_err(|error| self.unreachable(&error))
+        let response = self.client.send(method, &url, body, timeout).await;
+        response.map_err(|error| self.unreachable(&error))
     }
 
-    fn unreachable(&self, why: &HttpError) -> Failure {
+    fn unreachable(&self, error: &HttpError) -> Failure {
         Failure::unavailable(format!(
-            "no cluster at {}: {why}; start one with `ringkv local`, or check --url",
+            "no cluster at {}: {error}; start one with `ringkv local`, or check --url",
             self.base
         ))
     }

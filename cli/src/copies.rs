@@ -4,9 +4,9 @@ use clap::Args;
 use rebalance::Status;
 use shard_api::Accepted;
 
-use crate::bars::Console;
-use crate::cluster_api::CopiesOfEach;
+use crate::cluster_api::ReplicationRequest;
 use crate::cluster_client::{ClusterClient, block_on};
+use crate::console::Console;
 use crate::failure::Failure;
 use crate::follow::follow;
 use crate::local::copies;
@@ -39,22 +39,24 @@ HTTP API:
 
 pub(crate) fn run(args: &CopiesArgs) -> Result<(), Failure> {
     block_on(async {
-        let client = ClusterClient::of(&args.cluster)?;
-        let copies = args.copies;
-        let Accepted {} = client.post("/copies", &CopiesOfEach { copies }).await?;
+        let client = ClusterClient::from_options(&args.cluster)?;
+        let factor = args.copies;
+        let Accepted {} =
+            client.post("/copies", &ReplicationRequest { replication_factor: factor }).await?;
         if args.no_wait {
             Console::print("the change has started; `ringkv status` shows its progress\n");
             return Ok(());
         }
         let is_done = |status: &Status| {
-            let mut servers = status.servers.iter();
-            servers.all(|it| it.copies.as_ref().map_or(1, |it| it.wanted) == usize::from(copies))
+            let mut shards = status.shards.iter();
+            shards
+                .all(|it| it.replication.as_ref().map_or(1, |it| it.desired) == usize::from(factor))
         };
         follow(&client, is_done, |_| {
             Some("the replication factor was changed concurrently".to_owned())
         })
         .await?;
-        Console::print(&format!("replication factor: {copies}\n"));
+        Console::print(&format!("replication factor: {factor}\n"));
         Ok(())
     })
 }

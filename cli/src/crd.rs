@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::bars::Console;
+use crate::console::Console;
 use crate::failure::Failure;
 
 /// Print the CustomResourceDefinition of KvCluster

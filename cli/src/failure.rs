@@ -38,7 +38,7 @@ impl Failure {
     }
 
     /// A router or the operator failed. A port that is in use counts as unavailable.
-    pub(crate) fn of_process(error: anyhow::Error) -> Self {
+    pub(crate) fn from_process(error: anyhow::Error) -> Self {
         let port_is_taken = error.chain().any(|cause| {
             let cause = cause.downcast_ref::<io::Error>();
             cause.is_some_and(|cause| cause.kind() == io::ErrorKind::AddrInUse)

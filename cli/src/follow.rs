@@ -5,19 +5,19 @@ use std::time::Duration;
 use rebalance::Status;
 use shell::clock::{Clock, SystemClock};
 
-use crate::bars::{Console, ProgressView};
-use crate::cluster_api::{self, WholeStatus};
+use crate::cluster_api::{self, StatusResponse};
 use crate::cluster_client::ClusterClient;
-use crate::copy_news::CopyNews;
+use crate::console::{Console, ProgressView};
 use crate::failure::Failure;
-use crate::figures;
+use crate::humanize;
 use crate::reasons::{self, Reasons};
+use crate::replica_report::ReplicaReporter;
 
-const POLL_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the cluster may be unreachable before the command fails.
-const MAX_ABSENCE: Duration = Duration::from_secs(20);
+const MAX_UNREACHABLE: Duration = Duration::from_secs(20);
 /// An accepted change is expected to start within this time.
-const REST: Duration = Duration::from_secs(3);
+const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Displays progress until the cluster has settled and `is_done` returns true.
 ///
@@ -27,44 +27,44 @@ const REST: Duration = Duration::from_secs(3);
 pub(crate) async fn follow(
     client: &ClusterClient,
     mut is_done: impl FnMut(&Status) -> bool,
-    other: impl Fn(&Status) -> Option<String>,
+    diagnose: impl Fn(&Status) -> Option<String>,
 ) -> Result<(), Failure> {
     let mut view = ProgressView::new(Console::new());
-    let (mut reasons, mut copies) = (Reasons::default(), CopyNews::default());
+    let (mut reasons, mut replication) = (Reasons::default(), ReplicaReporter::default());
     let clock = SystemClock::new();
-    let (mut resting_since, mut last_answer) = (None, clock.monotonic());
+    let (mut settled_since, mut last_response) = (None, clock.monotonic());
     loop {
-        let answer = client.status("/status?count=false").await;
+        let response = client.status("/status?count=false").await;
         let now = clock.monotonic();
-        let WholeStatus { status, router, .. } = match answer {
-            Ok(whole) => whole,
+        let StatusResponse { status, router, .. } = match response {
+            Ok(response) => response,
             // Tolerate a restart of the router or the coordinator.
-            Err(_) if now.saturating_sub(last_answer) < MAX_ABSENCE => {
-                tokio::time::sleep(POLL_EVERY).await;
+            Err(_) if now.saturating_sub(last_response) < MAX_UNREACHABLE => {
+                tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
             Err(failure) => return Err(failure),
         };
-        last_answer = now;
+        last_response = now;
         view.show(&status);
-        copies.observe(&status).iter().for_each(|news| view.say(news));
+        replication.observe(&status).iter().for_each(|line| view.eprintln(line));
         let (is_done, is_settled) = (is_done(&status), cluster_api::is_settled(&status));
-        let mut copies = status.servers.iter().filter_map(|server| server.copies.as_ref());
-        if !is_settled || copies.any(|copies| !copies.settled) {
-            resting_since = None;
+        let mut replication = status.shards.iter().filter_map(|shard| shard.replication.as_ref());
+        if !is_settled || replication.any(|replication| !replication.settled) {
+            settled_since = None;
         } else if is_done {
-            if let Some(text) = router.and_then(|one| figures::write_pause(&one.write_pause)) {
-                view.say(&text);
+            if let Some(text) = router.and_then(|one| humanize::write_pause(&one.write_pause)) {
+                view.eprintln(&text);
             }
             return Ok(());
-        } else if now.saturating_sub(*resting_since.get_or_insert(now)) >= REST
-            && let Some(problem) = other(&status)
+        } else if now.saturating_sub(*settled_since.get_or_insert(now)) >= START_TIMEOUT
+            && let Some(message) = diagnose(&status)
         {
-            return Err(Failure::other(problem));
+            return Err(Failure::other(message));
         }
-        for reason in reasons.observe(now, &reasons::of(&status, client.url())) {
-            view.say(&reason);
+        for reason in reasons.observe(now, &reasons::collect(&status, client.url())) {
+            view.eprintln(&reason);
         }
-        tokio::time::sleep(POLL_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -5,8 +5,8 @@ use rebalance::Status;
 use serde_json::json;
 use shard_api::Accepted;
 
-use crate::bars::Console;
 use crate::cluster_client::{ClusterClient, block_on};
+use crate::console::Console;
 use crate::failure::Failure;
 use crate::follow::follow;
 use crate::options::ClusterOptions;
@@ -35,20 +35,21 @@ HTTP API:
 
 pub(crate) fn run(args: &HashTagsArgs) -> Result<(), Failure> {
     block_on(async {
-        let client = ClusterClient::of(&args.cluster)?;
+        let client = ClusterClient::from_options(&args.cluster)?;
         let Accepted {} = client.post("/hash-tags", &json!({})).await?;
         let status = client.status("/status?count=false").await?.status;
         if status.hash_tags < 1.0 {
-            Console::new().say("migrating keys with hash tags; `ringkv status` shows the progress");
+            Console::new()
+                .eprintln("migrating keys with hash tags; `ringkv status` shows the progress");
             if args.no_wait {
                 return Ok(());
             }
-            let mut told = 0;
+            let mut reported = 0;
             let is_done = |status: &Status| {
                 let tenths = (status.hash_tags * 10.0) as u8;
-                if (told + 1..10).contains(&tenths) {
-                    Console::new().say(&format!("hash tag migration is {tenths}0% done"));
-                    told = tenths;
+                if (reported + 1..10).contains(&tenths) {
+                    Console::new().eprintln(&format!("hash tag migration is {tenths}0% done"));
+                    reported = tenths;
                 }
                 status.hash_tags >= 1.0
             };

@@ -3,7 +3,7 @@
 use clap::{Args, Command, CommandFactory};
 
 use crate::Cli;
-use crate::bars::Console;
+use crate::console::Console;
 use crate::failure::Failure;
 
 /// Print the command line reference as Markdown

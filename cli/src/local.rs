@@ -1,22 +1,22 @@
 //! Shell. `ringkv local`: runs a whole cluster on one machine, in one process or several.
 
 mod cluster_file;
+mod component;
 mod controller;
 mod conversion;
 mod data_dir;
 mod fleet;
 mod http;
-mod keeper;
+mod in_process;
 mod limits;
 mod log_file;
-mod part;
 mod ports;
 mod process;
 mod ready;
-mod role;
 mod scheduling;
 mod secrets;
 mod settings;
+mod supervised;
 mod supervisor;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -32,16 +32,16 @@ use shell::rng::{OsRng, Rng};
 
 use self::cluster_file::check_hosts;
 use self::data_dir::DataDir;
-use self::keeper::Place;
+use self::in_process::SharedResources;
 use self::limits::Limits;
-use self::part::Processors;
 use self::ports::PublicPort;
 pub(crate) use self::ports::free_ports;
 use self::secrets::Secrets;
 use self::settings::Settings;
-use self::supervisor::Surroundings;
-use crate::bars::Console;
+use self::supervised::ProcessMode;
+use self::supervisor::RunOptions;
 use crate::cluster_client::block_on;
+use crate::console::Console;
 use crate::failure::Failure;
 use crate::logging;
 use crate::options::{Durability, placement, virtual_nodes};
@@ -52,7 +52,7 @@ use crate::options::{Durability, placement, virtual_nodes};
 pub(crate) struct LocalArgs {
     /// Number of shards in a new cluster [default: 3]
     #[arg(long = "shards", visible_alias = "nodes", value_name = "N")]
-    #[arg(value_parser = servers_here())]
+    #[arg(value_parser = local_shard_count())]
     nodes: Option<u16>,
     /// Data directory; if it already holds a cluster, that cluster is restarted
     #[arg(long, value_name = "DIR", default_value = "./ringkv-data")]
@@ -130,7 +130,7 @@ Options marked \"saved\" are stored in the data directory, and apply until a lat
 them. Press Ctrl-C to stop the cluster. Set RUST_LOG=info or debug for more detailed logs.";
 
 /// Maximum number of shards on one machine. Each shard does background work even when idle.
-const MAX_SERVERS: usize = 64;
+const MAX_SHARDS: usize = 64;
 
 /// Default client limit of the router. It is lowered if the open-file limit requires it.
 const MAX_CLIENTS: usize = 10_000;
@@ -160,14 +160,14 @@ pub(crate) fn copies(text: &str) -> Result<u16, String> {
     }
 }
 
-fn servers_here() -> clap::builder::RangedI64ValueParser<u16> {
-    clap::value_parser!(u16).range(1..=MAX_SERVERS as i64)
+fn local_shard_count() -> clap::builder::RangedI64ValueParser<u16> {
+    clap::value_parser!(u16).range(1..=MAX_SHARDS as i64)
 }
 
 /// Hides the coordinator's warnings, because lasting problems are printed as `waiting:` lines.
 const LOG_FILTER: &str = "warn,rebalance=error";
 /// How long to wait for the processes of a previous run to exit and release their ports.
-const LEFTOVERS_WAIT: Duration = Duration::from_secs(12);
+const PREVIOUS_RUN_TIMEOUT: Duration = Duration::from_secs(12);
 
 pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     let console = Console::new();
@@ -178,21 +178,21 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     let Settings { mut cluster, new, notes } =
         settings::resolve(args, data.load().map_err(Failure::storage)?, new_id);
     for note in notes {
-        console.say(&format!("note: {note}"));
+        console.eprintln(&format!("note: {note}"));
     }
-    check_hosts(cluster.wanted.len(), cluster.copies).map_err(|why| {
+    check_hosts(cluster.desired.len(), cluster.replication_factor).map_err(|reason| {
         let remedy = if new {
             "use --shards 3"
         } else {
             "start without --copies, and run `ringkv scale 3` first"
         };
-        Failure::usage(format!("{why}; {remedy}"))
+        Failure::usage(format!("{reason}; {remedy}"))
     })?;
     let (resp, http) = (cluster.resp_port, cluster.http_port);
     if resp == http {
         return Err(Failure::usage("--resp-port and --http-port must differ"));
     }
-    let wait = if new { Duration::ZERO } else { LEFTOVERS_WAIT };
+    let wait = if new { Duration::ZERO } else { PREVIOUS_RUN_TIMEOUT };
     let resp = PublicPort {
         address: SocketAddr::new(args.bind, resp),
         option: "--resp-port",
@@ -203,9 +203,9 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
         option: "--http-port",
         usual_owner: "another program (on macOS: AirPlay)",
     };
-    resp.demand(wait, &console)?;
-    http.demand(wait, &console)?;
-    ports::settle(&cluster.internal_ports(), wait);
+    resp.wait_until_free(wait, &console)?;
+    http.wait_until_free(wait, &console)?;
+    ports::wait_until_all_free(&cluster.internal_ports(), wait);
     let (password_file, token_file) = (cluster.password_file.clone(), args.token_file.clone());
     let secrets = Secrets::open(password_file, token_file, data.token())?;
     let ring = FileRingStore::new(data.ring_document());
@@ -213,22 +213,22 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     conversion::convert(&data, &mut cluster, document.as_ref()).map_err(Failure::storage)?;
     data.store(&cluster).map_err(Failure::storage)?;
 
-    scheduling::take_turns();
-    let place = match args.apart || cluster.copies > 1 {
-        true => Place::Apart,
-        false => Place::Together(Processors::new(scheduling::router_threads())),
+    scheduling::use_batch_scheduling();
+    let mode = match args.apart || cluster.replication_factor > 1 {
+        true => ProcessMode::ChildProcesses,
+        false => ProcessMode::InProcess(SharedResources::new(scheduling::router_threads())),
     };
     let max_clients = cluster.limits.max_clients.map_or(MAX_CLIENTS, |n| n as usize);
-    let surroundings = Surroundings {
+    let options = RunOptions {
         public: http.address,
         coordinator_port: args.coordinator_port,
         reached_at: args.reached_at,
-        clients_max: open_files::at_most(max_clients, Purpose::Clients),
+        max_clients: open_files::at_most(max_clients, Purpose::Clients),
         secrets,
-        place,
+        mode,
         hash_tags: !args.without_hash_tags,
         replace_after: Duration::from_secs(args.replace_after.into()),
         console,
     };
-    block_on(supervisor::run(data, cluster, surroundings))
+    block_on(supervisor::run(data, cluster, options))
 }

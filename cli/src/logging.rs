@@ -2,7 +2,7 @@
 
 use tracing_subscriber::EnvFilter;
 
-use crate::bars::Console;
+use crate::console::Console;
 use crate::failure::Failure;
 
 /// The default filter for shards and routers. The block module of lsm-tree is silenced because it

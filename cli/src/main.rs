@@ -3,19 +3,18 @@
 #[cfg(not(all(feature = "kubernetes", feature = "plot")))]
 mod absent;
 mod accept_loss;
-mod bars;
 mod bench;
 mod cluster_api;
 mod cluster_client;
+mod console;
 mod copies;
-mod copy_news;
 #[cfg(feature = "kubernetes")]
 mod crd;
 mod failure;
-mod figures;
 mod follow;
 mod hash_tags;
 mod help_markdown;
+mod humanize;
 mod local;
 mod logging;
 mod node;
@@ -25,6 +24,7 @@ mod options;
 mod plan;
 mod progress;
 mod reasons;
+mod replica_report;
 mod ring;
 mod router;
 mod scale;

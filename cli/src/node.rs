@@ -8,13 +8,13 @@ use std::time::Duration;
 use clap::Args;
 use handoff::ClusterId;
 use kvnode::{
-    Access, Addresses, Config, CopiesConfig, HandoffLimits, Rests, RingSource, RunError, Seat,
-    StoreConfig,
+    Access, Addresses, Config, HandoffLimits, ReplicaAssignment, ReplicaConfig, RingSource,
+    RunError, ScanPauses, StoreConfig,
 };
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
 
-use crate::bars::Console;
+use crate::console::Console;
 use crate::failure::Failure;
 use crate::logging;
 use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions};
@@ -92,7 +92,7 @@ pub(crate) struct NodeArgs {
 }
 
 /// The default of `--delete-after`, in seconds.
-const DELETE_AFTER: u64 = HandoffLimits::USUAL.trim_delay.as_secs();
+const DELETE_AFTER: u64 = HandoffLimits::DEFAULT.trim_delay.as_secs();
 
 const EXAMPLES: &str = "\
 Examples:
@@ -110,15 +110,15 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
 
 /// Runs a host inside this process until `stop` is cancelled. `args` is the parsed form of
 /// `arguments`.
-pub(crate) fn run_part(
+pub(crate) fn run_in_process(
     args: NodeArgs,
     arguments: Vec<OsString>,
-    rests: Rests,
+    scan_pauses: ScanPauses,
     threads: &LocalPoolHandle,
     stop: &CancellationToken,
 ) -> Result<(), Failure> {
-    let config = Config { arguments, rests, ..configure(args)? };
-    kvnode::run_beside_others(&config, threads, stop).map_err(failure)
+    let config = Config { arguments, scan_pauses, ..configure(args)? };
+    kvnode::run_on_pool(&config, threads, stop).map_err(failure)
 }
 
 fn failure(error: RunError) -> Failure {
@@ -145,14 +145,17 @@ fn config(args: NodeArgs) -> Config {
             None => RingSource::Coordinator(args.coordinator.unwrap_or_default()),
         },
     };
-    let copies = args.copy.map(|address| CopiesConfig {
+    let replication = args.copy.map(|address| ReplicaConfig {
         address,
-        seat: Seat { group: args.group.unwrap_or_default(), host: args.host.unwrap_or_default() },
+        assignment: ReplicaAssignment {
+            group: args.group.unwrap_or_default(),
+            host: args.host.unwrap_or_default(),
+        },
         uses_leases: !args.no_leases,
     });
     let defaults = Config::new(args.name, args.cluster, args.data, addresses);
     Config {
-        copies,
+        replication,
         replica_logs: args.replica_logs,
         exit_with_stdin: args.process.exit_with_stdin,
         store: StoreConfig {
@@ -165,7 +168,7 @@ fn config(args: NodeArgs) -> Config {
         clients_bytes_max: args.max_clients_bytes,
         handoff: HandoffLimits {
             trim_delay: Duration::from_secs(args.delete_after),
-            ..HandoffLimits::USUAL
+            ..HandoffLimits::DEFAULT
         },
         ..defaults
     }

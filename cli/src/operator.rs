@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use ::operator::Config;
 use clap::Args;
 
-use crate::bars::Console;
+use crate::console::Console;
 use crate::failure::Failure;
 use crate::logging;
 
@@ -42,16 +42,16 @@ const LOG_FILTER: &str = "info,kube_client=warn,kube_runtime=warn,hyper=warn";
 
 pub(crate) fn run(args: OperatorArgs) -> Result<(), Failure> {
     logging::start(LOG_FILTER, &Console::new())?;
-    let given = |option: Option<String>, variable, otherwise: &str| {
+    let resolve = |option: Option<String>, variable, default: &str| {
         let from_pod = || std::env::var(variable).ok().filter(|value| !value.is_empty());
-        option.or_else(from_pod).unwrap_or_else(|| otherwise.to_owned())
+        option.or_else(from_pod).unwrap_or_else(|| default.to_owned())
     };
     let config = Config {
         image: args.image,
         namespaces: args.namespaces,
         http_address: args.http,
-        identity: given(args.identity, "POD_NAME", "ringkv-operator"),
-        own_namespace: given(args.own_namespace, "POD_NAMESPACE", "default"),
+        identity: resolve(args.identity, "POD_NAME", "ringkv-operator"),
+        own_namespace: resolve(args.own_namespace, "POD_NAMESPACE", "default"),
     };
-    ::operator::run(config).map_err(Failure::of_process)
+    ::operator::run(config).map_err(Failure::from_process)
 }

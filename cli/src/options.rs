@@ -105,8 +105,8 @@ pub(crate) fn virtual_nodes() -> clap::builder::RangedI64ValueParser<u16> {
 }
 
 /// Parses a number of shards, within the limits of the ring.
-pub(crate) fn server_count() -> clap::builder::RangedI64ValueParser<u16> {
-    clap::value_parser!(u16).range(1..=MAX_SERVERS)
+pub(crate) fn shard_count() -> clap::builder::RangedI64ValueParser<u16> {
+    clap::value_parser!(u16).range(1..=MAX_SHARDS)
 }
 
-const MAX_SERVERS: i64 = ring::MAX_MEMBERS as i64;
+const MAX_SHARDS: i64 = ring::MAX_MEMBERS as i64;

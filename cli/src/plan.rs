@@ -3,12 +3,12 @@
 use clap::Args;
 use rebalance::Preview;
 
-use crate::bars::Console;
 use crate::cluster_api;
 use crate::cluster_client::{ClusterClient, block_on};
+use crate::console::Console;
 use crate::failure::Failure;
-use crate::figures;
-use crate::options::{ClusterOptions, server_count};
+use crate::humanize;
+use crate::options::{ClusterOptions, shard_count};
 
 /// Preview the data that scaling would move
 #[derive(Debug, Args)]
@@ -18,7 +18,7 @@ pub(crate) struct PlanArgs {
     cluster: ClusterOptions,
     /// Desired number of shards
     #[arg(long = "shards", visible_alias = "replicas", value_name = "N")]
-    #[arg(value_parser = server_count())]
+    #[arg(value_parser = shard_count())]
     replicas: u16,
     /// Print JSON with the fields from, to, joining, leaving, moves, keys, bytes and refused
     #[arg(long)]
@@ -32,8 +32,9 @@ Examples:
 
 pub(crate) fn run(args: &PlanArgs) -> Result<(), Failure> {
     let path = format!("/plan?replicas={}", args.replicas);
-    let plan: Preview = block_on(async { ClusterClient::of(&args.cluster)?.get(&path).await })?;
-    Console::answer(args.json, &plan, text);
+    let plan: Preview =
+        block_on(async { ClusterClient::from_options(&args.cluster)?.get(&path).await })?;
+    Console::print_document(args.json, &plan, text);
     Ok(())
 }
 
@@ -49,18 +50,18 @@ fn text(plan: &Preview) -> String {
             .map(|pair| {
                 vec![
                     format!("{} -> {}", pair.source, pair.target),
-                    figures::percent(pair.arc_share),
-                    figures::count(pair.keys),
-                    figures::bytes(pair.bytes),
+                    humanize::percent(pair.ring_share),
+                    humanize::count(pair.keys),
+                    humanize::bytes(pair.bytes),
                 ]
             })
             .collect();
         let header = ["move", "ring share", "keys", "bytes"];
-        text.push_str(&format!("\n{}\n", figures::table(&header, &rows)));
+        text.push_str(&format!("\n{}\n", humanize::table(&header, &rows)));
         text.push_str(&format!(
             "total: {}, {}\n",
-            figures::of(plan.keys, "key"),
-            figures::bytes(plan.bytes),
+            humanize::plural(plan.keys, "key"),
+            humanize::bytes(plan.bytes),
         ));
     }
     for refusal in &plan.refused {
@@ -80,7 +81,7 @@ mod tests {
         let pair = |source: &str, keys| PreviewMove {
             source: source.into(),
             target: "kv-2".into(),
-            arc_share: 1.0 / 6.0,
+            ring_share: 1.0 / 6.0,
             keys,
             bytes: keys * 100,
         };

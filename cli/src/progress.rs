@@ -6,7 +6,7 @@ use std::time::Duration;
 use rebalance::{HandoffState, PairProgress, Rebalance};
 
 use crate::cluster_api::name_of;
-use crate::figures;
+use crate::humanize;
 
 /// Time constant of the moving average, in seconds.
 const RATE_WINDOW_S: f64 = 3.0;
@@ -25,7 +25,7 @@ pub(crate) struct Tracker {
 
 /// The progress of a whole rebalance, or of one source-target pair.
 #[derive(Debug)]
-pub(crate) struct Part {
+pub(crate) struct Progress {
     pub(crate) title: String,
     /// The keys moved so far, and the estimated total, which is never smaller.
     pub(crate) keys: (u64, u64),
@@ -57,8 +57,8 @@ impl Rate {
             return;
         }
         let seconds = step.as_secs_f64();
-        let fresh = 1.0 - (-seconds / RATE_WINDOW_S).exp();
-        let toward = |average: f64, value: f64| average + fresh * (value - average);
+        let alpha = 1.0 - (-seconds / RATE_WINDOW_S).exp();
+        let toward = |average: f64, value: f64| average + alpha * (value - average);
         let per_second = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
         self.weight = toward(self.weight, 1.0);
         self.keys = toward(self.keys, per_second(keys, keys_before));
@@ -84,34 +84,34 @@ impl Rate {
 
     fn speed(&self) -> Option<String> {
         let (_, bytes_per_second) = self.per_second()?;
-        Some(format!("{}/s", figures::bytes(bytes_per_second as u64)))
+        Some(format!("{}/s", humanize::bytes(bytes_per_second as u64)))
     }
 
     fn eta(&self, keys_left: u64) -> Option<String> {
-        Some(format!("ETA {}", figures::duration(self.time_left(keys_left)?)))
+        Some(format!("ETA {}", humanize::duration(self.time_left(keys_left)?)))
     }
 }
 
-impl Part {
+impl Progress {
     /// Formats the keys, bytes and state, followed by the rate and ETA if they are known.
     pub(crate) fn text(&self) -> String {
-        let ([keys, bytes, state], [speed, eta]) = (self.amounts(), self.pace());
-        joined([keys, bytes, state, speed, eta])
+        let ([keys, bytes, state], [speed, eta]) = (self.amounts(), self.speed_and_eta());
+        join_fields([keys, bytes, state, speed, eta])
     }
 
     /// Like [`Self::text`], but with the most important fields first, in case it is truncated.
     pub(crate) fn bar_text(&self) -> String {
-        let ([keys, bytes, state], [speed, eta]) = (self.amounts(), self.pace());
-        joined([keys, eta, speed, bytes, state])
+        let ([keys, bytes, state], [speed, eta]) = (self.amounts(), self.speed_and_eta());
+        join_fields([keys, eta, speed, bytes, state])
     }
 
     fn amounts(&self) -> [Option<String>; 3] {
         let (moved, total) = self.keys;
-        let keys = format!("{}/{} keys", figures::count(moved), figures::count(total));
-        [Some(keys), Some(figures::bytes(self.bytes)), Some(self.state.clone())]
+        let keys = format!("{}/{} keys", humanize::count(moved), humanize::count(total));
+        [Some(keys), Some(humanize::bytes(self.bytes)), Some(self.state.clone())]
     }
 
-    fn pace(&self) -> [Option<String>; 2] {
+    fn speed_and_eta(&self) -> [Option<String>; 2] {
         let (moved, total) = self.keys;
         let rate = Some(self.rate).filter(|_| !self.is_over);
         [rate.and_then(|rate| rate.speed()), rate.and_then(|rate| rate.eta(total - moved))]
@@ -145,18 +145,18 @@ impl Tracker {
     pub(crate) fn title(&self) -> String {
         let (from, to) = (self.latest.from, self.latest.to);
         if from == to {
-            format!("rebalance of {}", figures::of(to as u64, "shard"))
+            format!("rebalance of {}", humanize::plural(to as u64, "shard"))
         } else {
             format!("rebalance {from} -> {to} shards")
         }
     }
 
     /// The overall progress, with a short title.
-    pub(crate) fn whole(&self) -> Part {
+    pub(crate) fn overall(&self) -> Progress {
         let Rebalance { from, to, handoffs, keys_moved, keys_total, .. } = &self.latest;
-        let over = handoffs.iter().filter(|handoff| handoff.state.is_over()).count();
+        let over = handoffs.iter().filter(|handoff| handoff.state.is_finished()).count();
         let all = handoffs.len() + self.latest.handoffs_waiting;
-        Part {
+        Progress {
             title: if from == to { "rebalance".into() } else { format!("{from} -> {to} shards") },
             keys: (*keys_moved, *keys_total.max(keys_moved)),
             is_over: false,
@@ -167,17 +167,17 @@ impl Tracker {
     }
 
     /// The progress of each source-target pair.
-    pub(crate) fn pairs(&self) -> impl Iterator<Item = Part> {
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = Progress> {
         self.latest.pairs.iter().map(|pair| {
             let state = self.state_of(pair);
-            let servers = (pair.source.clone(), pair.target.clone());
-            Part {
+            let shards = (pair.source.clone(), pair.target.clone());
+            Progress {
                 title: format!("{} -> {}", pair.source, pair.target),
                 keys: (pair.keys_moved, pair.keys_total.max(pair.keys_moved)),
-                is_over: state.is_over(),
+                is_over: state.is_finished(),
                 bytes: pair.bytes_moved,
                 state: name_of(&state),
-                rate: self.pair_rates.get(&servers).copied().unwrap_or_default(),
+                rate: self.pair_rates.get(&shards).copied().unwrap_or_default(),
             }
         })
     }
@@ -188,26 +188,27 @@ impl Tracker {
         let cancelled = |state| state == HandoffState::Cancelled;
         let note = match handoffs.iter().filter(|handoff| cancelled(handoff.state)).count() {
             0 => String::new(),
-            n => format!("; {} cancelled", figures::of(n as u64, "handoff")),
+            n => format!("; {} cancelled", humanize::plural(n as u64, "handoff")),
         };
         let mut lines = vec![format!(
             "{} done in {}: {} ({}) moved{note}",
             self.title(),
-            figures::duration(Duration::from_millis(self.latest.duration_ms)),
-            figures::of(self.latest.keys_moved, "key"),
-            figures::bytes(self.latest.bytes_moved),
+            humanize::duration(Duration::from_millis(self.latest.duration_ms)),
+            humanize::plural(self.latest.keys_moved, "key"),
+            humanize::bytes(self.latest.bytes_moved),
         )];
-        let mut servers: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+        let mut shards: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
         for pair in &self.latest.pairs {
-            servers.entry(&pair.source).or_default().0 += pair.keys_moved;
-            servers.entry(&pair.target).or_default().1 += pair.keys_moved;
+            shards.entry(&pair.source).or_default().0 += pair.keys_moved;
+            shards.entry(&pair.target).or_default().1 += pair.keys_moved;
         }
-        let width = servers.keys().map(|name| name.len()).max().unwrap_or(0);
-        lines.extend(servers.into_iter().map(|(name, (gave, got))| {
-            let amounts = [("sent", gave), ("received", got)];
+        let width = shards.keys().map(|name| name.len()).max().unwrap_or(0);
+        lines.extend(shards.into_iter().map(|(name, (sent, received))| {
+            let amounts = [("sent", sent), ("received", received)];
             let parts = amounts.iter().filter(|(_, keys)| *keys > 0);
-            let parts: Vec<String> =
-                parts.map(|(verb, keys)| format!("{verb} {}", figures::of(*keys, "key"))).collect();
+            let parts: Vec<String> = parts
+                .map(|(verb, keys)| format!("{verb} {}", humanize::plural(*keys, "key")))
+                .collect();
             let what = if parts.is_empty() { "moved no keys".into() } else { parts.join(", ") };
             format!("  {name:<width$}  {what}")
         }));
@@ -217,13 +218,14 @@ impl Tracker {
     /// The state of the pair's least advanced handoff, ignoring cancelled ones if there are others.
     fn state_of(&self, pair: &PairProgress) -> HandoffState {
         let handoffs = self.latest.handoffs.iter();
-        let ours = handoffs.filter(|one| one.source == pair.source && one.target == pair.target);
-        ours.map(|handoff| handoff.state).min().unwrap_or(HandoffState::Done)
+        let matching =
+            handoffs.filter(|one| one.source == pair.source && one.target == pair.target);
+        matching.map(|handoff| handoff.state).min().unwrap_or(HandoffState::Done)
     }
 }
 
 /// Joins the fields that are present with two spaces.
-fn joined<const N: usize>(parts: [Option<String>; N]) -> String {
+fn join_fields<const N: usize>(parts: [Option<String>; N]) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join("  ")
 }
 

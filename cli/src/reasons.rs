@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rebalance::{Lost, Status};
+use rebalance::{LostVolume, Status};
 
-use crate::figures;
+use crate::humanize;
 
 /// Reasons that clear sooner than this, as they do during startup, are not reported.
-const TOLD_AFTER: Duration = Duration::from_secs(3);
+const REPORT_AFTER: Duration = Duration::from_secs(3);
 
 /// The current reasons, each with the time it first appeared and whether it has been reported.
 #[derive(Debug, Default)]
@@ -19,38 +19,38 @@ impl Reasons {
     /// it clears and comes back.
     pub(crate) fn observe(&mut self, now: Duration, reasons: &[String]) -> Vec<String> {
         self.0.retain(|known, _| reasons.contains(known));
-        let mut to_tell = Vec::new();
+        let mut to_report = Vec::new();
         for reason in reasons {
-            let (since, told) = self.0.entry(reason.clone()).or_insert((now, false));
-            if !*told && now.saturating_sub(*since) >= TOLD_AFTER {
-                *told = true;
-                to_tell.push(line(reason));
+            let (since, reported) = self.0.entry(reason.clone()).or_insert((now, false));
+            if !*reported && now.saturating_sub(*since) >= REPORT_AFTER {
+                *reported = true;
+                to_report.push(line(reason));
             }
         }
-        to_tell
+        to_report
     }
 }
 
 /// Formats a reason as a line, adding `waiting: ` unless it already has a prefix.
 pub(crate) fn line(reason: &str) -> String {
-    let has_a_title = reason.starts_with("waiting") || reason.starts_with("lost: ");
-    if has_a_title { reason.to_owned() } else { format!("waiting: {reason}") }
+    let has_prefix = reason.starts_with("waiting") || reason.starts_with("lost: ");
+    if has_prefix { reason.to_owned() } else { format!("waiting: {reason}") }
 }
 
 /// The reasons in the status, followed by the data losses that need a user's decision.
-pub(crate) fn of(status: &Status, url: &str) -> Vec<String> {
+pub(crate) fn collect(status: &Status, url: &str) -> Vec<String> {
     let lost = status.lost.iter().map(|lost| lost_text(lost, url));
     status.reasons.iter().cloned().chain(lost).collect()
 }
 
 /// Describes a lost volume and the two ways to recover.
-fn lost_text(lost: &Lost, url: &str) -> String {
-    let (name, incarnation) = (&lost.server.name, lost.server.incarnation);
+fn lost_text(lost: &LostVolume, url: &str) -> String {
+    let (name, incarnation) = (&lost.shard.name, lost.shard.incarnation);
     format!(
         "lost: the volume of {name} is missing, with {} of the keys; restore it, or accept \
          the loss:\n  curl -X POST {url}/accept-data-loss \\\n    -d \
          '{{\"name\":\"{name}\",\"incarnation\":\"{incarnation}\"}}'",
-        figures::percent(lost.share)
+        humanize::percent(lost.share)
     )
 }
 

@@ -2,13 +2,13 @@
 
 use clap::Args;
 use rebalance::Status;
-use ring::{Distribution, Placement, Ring, RingDocument, ServerShare};
+use ring::{Distribution, Placement, Ring, RingDocument, ShardShare};
 
-use crate::bars::Console;
 use crate::cluster_client::{ClusterClient, block_on};
+use crate::console::Console;
 use crate::failure::Failure;
-use crate::figures;
-use crate::options::{ClusterOptions, placement, server_count, virtual_nodes};
+use crate::humanize;
+use crate::options::{ClusterOptions, placement, shard_count, virtual_nodes};
 
 /// Show how evenly keys are spread over the shards
 #[derive(Debug, Args)]
@@ -18,7 +18,7 @@ pub(crate) struct RingArgs {
     cluster: ClusterOptions,
     /// Simulate a ring with this many shards instead of querying a cluster
     #[arg(long = "shards", visible_alias = "nodes", value_name = "N")]
-    #[arg(value_parser = server_count())]
+    #[arg(value_parser = shard_count())]
     nodes: Option<u16>,
     /// Number of keys to simulate, named key-0, key-1 and so on
     #[arg(long, value_name = "N", default_value_t = 10_000, requires = "nodes")]
@@ -44,40 +44,44 @@ Examples:
 
 pub(crate) fn run(args: &RingArgs) -> Result<(), Failure> {
     let distribution = match args.nodes {
-        Some(nodes) => {
-            let ring = computed(nodes, args.placement, args.virtual_nodes)?;
+        Some(n_shards) => {
+            let ring = simulated_ring(n_shards, args.placement, args.virtual_nodes)?;
             Distribution::of(&ring, args.keys)
         }
         None => block_on(async {
-            let status: Status = ClusterClient::of(&args.cluster)?.get("/status").await?;
+            let status: Status = ClusterClient::from_options(&args.cluster)?.get("/status").await?;
             Ok(distribution(&status))
         })?,
     };
-    Console::answer(args.json, &distribution, text);
+    Console::print_document(args.json, &distribution, text);
     Ok(())
 }
 
 /// Builds the ring of a cluster that is created with this many shards, rather than scaled to it.
-fn computed(nodes: u16, placement: Placement, virtual_nodes: u16) -> Result<Ring, Failure> {
-    let names: Vec<String> = (0..nodes).map(|index| format!("kv-{index}")).collect();
-    let any_identity = "0".repeat(32);
-    let members = names.iter().map(|name| (name.as_str(), any_identity.as_str()));
-    let document = RingDocument::bootstrap(&any_identity, placement, virtual_nodes, members);
+fn simulated_ring(
+    n_shards: u16,
+    placement: Placement,
+    virtual_nodes: u16,
+) -> Result<Ring, Failure> {
+    let names: Vec<String> = (0..n_shards).map(|index| format!("kv-{index}")).collect();
+    let dummy_id = "0".repeat(32);
+    let members = names.iter().map(|name| (name.as_str(), dummy_id.as_str()));
+    let document = RingDocument::bootstrap(&dummy_id, placement, virtual_nodes, members);
     document.and_then(|document| Ring::from_document(&document)).map_err(Failure::usage)
 }
 
 /// The current distribution of the ring and the keys in a running cluster.
 fn distribution(status: &Status) -> Distribution {
-    let servers = status.servers.iter();
-    let shares = servers.clone().map(|server| ServerShare {
-        name: server.name.clone(),
-        arc_share: server.arc_share,
-        keys: server.keys,
+    let shards = status.shards.iter();
+    let shares = shards.clone().map(|shard| ShardShare {
+        name: shard.name.clone(),
+        ring_share: shard.ring_share,
+        keys: shard.keys,
     });
     Distribution {
-        max_over_mean: max_over_mean(servers.clone().map(|server| server.arc_share)),
-        keys_max_over_mean: max_over_mean(servers.map(|server| server.keys as f64)),
-        servers: shares.collect(),
+        max_over_mean: max_over_mean(shards.clone().map(|shard| shard.ring_share)),
+        keys_max_over_mean: max_over_mean(shards.map(|shard| shard.keys as f64)),
+        shards: shares.collect(),
     }
 }
 
@@ -88,19 +92,19 @@ fn max_over_mean(values: impl ExactSizeIterator<Item = f64> + Clone) -> f64 {
 
 fn text(distribution: &Distribution) -> String {
     let rows: Vec<Vec<String>> = distribution
-        .servers
+        .shards
         .iter()
-        .map(|server| {
+        .map(|shard| {
             vec![
-                server.name.clone(),
-                figures::percent(server.arc_share),
-                figures::count(server.keys),
+                shard.name.clone(),
+                humanize::percent(shard.ring_share),
+                humanize::count(shard.keys),
             ]
         })
         .collect();
     format!(
         "{}\nmax/mean  {:.4} of the ring, {:.4} of the keys\n",
-        figures::table(&["shard", "ring share", "keys"], &rows),
+        humanize::table(&["shard", "ring share", "keys"], &rows),
         distribution.max_over_mean,
         distribution.keys_max_over_mean,
     )

@@ -7,7 +7,7 @@ use clap::Args;
 use router::{Access, Config, Source};
 use tokio_util::task::LocalPoolHandle;
 
-use crate::bars::Console;
+use crate::console::Console;
 use crate::failure::Failure;
 use crate::logging;
 use crate::options::{AccessOptions, ClusterName, ProcessOptions};
@@ -67,17 +67,17 @@ pub(crate) fn run(args: RouterArgs) -> Result<(), Failure> {
     let exit_with_stdin = args.process.exit_with_stdin;
     let config = configure(args)?;
     logging::start(logging::FILTER, &Console::new())?;
-    router::run(config, exit_with_stdin).map_err(Failure::of_process)
+    router::run(config, exit_with_stdin).map_err(Failure::from_process)
 }
 
 /// Runs a router inside this process until `stopped` completes.
-pub(crate) fn run_part(
+pub(crate) fn run_in_process(
     args: RouterArgs,
     threads: &LocalPoolHandle,
     stopped: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     let config = configure(args)?;
-    router::run_beside_others(config, threads, stopped).map_err(Failure::of_process)
+    router::run_on_pool(config, threads, stopped).map_err(Failure::from_process)
 }
 
 fn configure(args: RouterArgs) -> Result<Config, Failure> {
@@ -94,8 +94,8 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         clients_max: args.max_clients,
         clients_bytes_max: args.max_clients_bytes,
         value_bytes_max: args.max_value_bytes,
-        server_wait: Duration::from_millis(args.server_wait_ms),
-        refusal_wait: Duration::from_millis(args.refusal_wait_ms),
+        shard_timeout: Duration::from_millis(args.server_wait_ms),
+        retry_timeout: Duration::from_millis(args.refusal_wait_ms),
         ..defaults
     })
 }

@@ -1,15 +1,15 @@
 //! Shell. `ringkv scale`: changes the number of shards and follows the rebalance.
 
 use clap::Args;
-use rebalance::{Change, Status};
+use rebalance::{MemberChange, Status};
 
-use crate::bars::Console;
-use crate::cluster_api::{self, Scale};
+use crate::cluster_api::{self, ScaleRequest};
 use crate::cluster_client::{ClusterClient, block_on};
+use crate::console::Console;
 use crate::failure::Failure;
-use crate::figures;
 use crate::follow::follow;
-use crate::options::{ClusterOptions, server_count};
+use crate::humanize;
+use crate::options::{ClusterOptions, shard_count};
 
 /// Change the number of shards
 #[derive(Debug, Args)]
@@ -18,7 +18,7 @@ pub(crate) struct ScaleArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Desired number of shards; the newest are removed first
-    #[arg(value_name = "N", value_parser = server_count())]
+    #[arg(value_name = "N", value_parser = shard_count())]
     servers: u16,
     /// Return without waiting for the rebalance to finish
     #[arg(long)]
@@ -45,26 +45,27 @@ pub(crate) fn run(args: &ScaleArgs) -> Result<(), Failure> {
 }
 
 async fn scale(args: &ScaleArgs) -> Result<(), Failure> {
-    let client = ClusterClient::of(&args.cluster)?;
-    let change: Change = client.post("/scale", &Scale { servers: args.servers }).await?;
-    Console::answer(args.json, &change, text);
+    let client = ClusterClient::from_options(&args.cluster)?;
+    let change: MemberChange =
+        client.post("/scale", &ScaleRequest { shards: args.servers }).await?;
+    Console::print_document(args.json, &change, text);
     if args.no_wait {
         return Ok(());
     }
-    let wanted = usize::from(args.servers);
-    let other = |status: &Status| {
-        let servers = figures::of(status.servers.len() as u64, "shard");
+    let desired = usize::from(args.servers);
+    let diagnose = |status: &Status| {
+        let shards = humanize::plural(status.shards.len() as u64, "shard");
         Some(format!(
-            "the cluster settled at {servers} instead of {wanted} because of a concurrent change"
+            "the cluster settled at {shards} instead of {desired} because of a concurrent change"
         ))
     };
-    follow(&client, |status| status.servers.len() == wanted, other).await
+    follow(&client, |status| status.shards.len() == desired, diagnose).await
 }
 
-fn text(change: &Change) -> String {
+fn text(change: &MemberChange) -> String {
     if change.joining.is_empty() && change.leaving.is_empty() {
-        let servers = figures::of(change.to.len() as u64, "shard");
-        return format!("the cluster already has, or is scaling to, {servers}\n");
+        let shards = humanize::plural(change.to.len() as u64, "shard");
+        return format!("the cluster already has, or is scaling to, {shards}\n");
     }
     let names = [("adding", &change.joining), ("removing", &change.leaving)];
     cluster_api::change_text(change.from.len(), change.to.len(), names)

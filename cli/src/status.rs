@@ -3,15 +3,15 @@
 use clap::Args;
 use rebalance::Status;
 
-use crate::bars::Console;
 use crate::cluster_api;
 use crate::cluster_client::{ClusterClient, block_on};
-use crate::copy_news;
+use crate::console::Console;
 use crate::failure::Failure;
-use crate::figures;
+use crate::humanize;
 use crate::options::ClusterOptions;
 use crate::progress::Tracker;
 use crate::reasons;
+use crate::replica_report;
 
 /// Show the shards, their data, and any rebalance in progress
 #[derive(Debug, Args)]
@@ -32,69 +32,74 @@ Examples:
   ringkv status --json | jq '.servers[].keys'";
 
 pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
-    let whole = block_on(async { ClusterClient::of(&args.cluster)?.status("/status").await })?;
-    let pauses = whole.router.and_then(|router| figures::write_pause(&router.write_pause));
+    let response =
+        block_on(async { ClusterClient::from_options(&args.cluster)?.status("/status").await })?;
+    let pauses = response.router.and_then(|router| humanize::write_pause(&router.write_pause));
     let pauses = pauses.map_or_else(String::new, |pauses| pauses + "\n");
-    Console::answer(args.json, &whole.json, |_| text(&whole.status, &args.cluster.url) + &pauses);
+    Console::print_document(args.json, &response.json, |_| {
+        text(&response.status, &args.cluster.url) + &pauses
+    });
     Ok(())
 }
 
 fn text(status: &Status, url: &str) -> String {
     let mut header = vec!["shard", "address", "role", "ready", "keys", "bytes", "ring share"];
-    let has_copies = status.servers.iter().any(|server| server.copies.is_some());
-    if has_copies {
+    let is_replicated = status.shards.iter().any(|shard| shard.replication.is_some());
+    if is_replicated {
         header.extend(["replicas", "leader", "hosts"]);
     }
     let rows: Vec<Vec<String>> = status
-        .servers
+        .shards
         .iter()
-        .map(|server| {
-            let copies = server.copies.iter().flat_map(|it| {
+        .map(|shard| {
+            let replication = shard.replication.iter().flat_map(|it| {
                 [
-                    format!("{}/{}", it.complete, it.wanted),
+                    format!("{}/{}", it.in_sync, it.desired),
                     it.leader.clone().unwrap_or_else(|| "-".into()),
                     it.hosts.keys().cloned().collect::<Vec<_>>().join(","),
                 ]
             });
             let mut row = vec![
-                server.name.clone(),
-                server.address.clone().unwrap_or_else(|| "-".into()),
-                cluster_api::name_of(&server.role),
-                if server.ready { "yes" } else { "no" }.into(),
-                figures::count(server.keys),
-                figures::bytes(server.bytes),
-                figures::percent(server.arc_share),
+                shard.name.clone(),
+                shard.address.clone().unwrap_or_else(|| "-".into()),
+                cluster_api::name_of(&shard.role),
+                if shard.ready { "yes" } else { "no" }.into(),
+                humanize::count(shard.keys),
+                humanize::bytes(shard.bytes),
+                humanize::percent(shard.ring_share),
             ];
-            row.extend(copies);
+            row.extend(replication);
             row.resize(header.len(), "-".to_owned());
             row
         })
         .collect();
-    let keys = status.servers.iter().map(|server| server.keys).sum();
+    let keys = status.shards.iter().map(|shard| shard.keys).sum();
     let mut text = format!(
         "{}\nepoch {}, {}, {}{}\n",
-        figures::table(&header, &rows),
+        humanize::table(&header, &rows),
         status.epoch,
-        figures::of(status.servers.len() as u64, "shard"),
-        figures::of(keys, "key"),
+        humanize::plural(status.shards.len() as u64, "shard"),
+        humanize::plural(keys, "key"),
         if status.rebalance.is_some() { " (estimated during the rebalance)" } else { "" },
     );
     if let Some(rebalance) = &status.rebalance {
         let tracker = Tracker::new(std::time::Duration::ZERO, rebalance);
-        text.push_str(&format!("{}: {}\n", tracker.title(), tracker.whole().text()));
+        text.push_str(&format!("{}: {}\n", tracker.title(), tracker.overall().text()));
         for pair in tracker.pairs() {
             text.push_str(&format!("  {}  {}\n", pair.title, pair.text()));
         }
     }
-    for server in &status.servers {
-        if let Some(copies) = server.copies.as_ref().filter(|copies| !copies.settled) {
-            text.push_str(&format!("{}: {}\n", server.name, copy_news::text(copies)));
+    for shard in &status.shards {
+        if let Some(replication) =
+            shard.replication.as_ref().filter(|replication| !replication.settled)
+        {
+            text.push_str(&format!("{}: {}\n", shard.name, replica_report::text(replication)));
         }
-        if let Some(error) = server.error.as_ref().filter(|_| server.ready) {
-            text.push_str(&format!("{}: {error}\n", server.name));
+        if let Some(error) = shard.error.as_ref().filter(|_| shard.ready) {
+            text.push_str(&format!("{}: {error}\n", shard.name));
         }
     }
-    for reason in reasons::of(status, url) {
+    for reason in reasons::collect(status, url) {
         text.push_str(&reasons::line(&reason));
         text.push('\n');
     }
@@ -103,23 +108,23 @@ fn text(status: &Status, url: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use handoff::{Incarnation, Server};
-    use rebalance::{Lost, PairProgress, Rebalance, ServerRole, ServerStatus, Status};
+    use handoff::{Incarnation, Shard};
+    use rebalance::{LostVolume, PairProgress, Rebalance, ShardRole, ShardStatus, Status};
 
     use super::text;
 
     #[test]
     fn the_output_shows_shards_progress_and_reasons_for_waiting() {
-        let server = |name: &str, role, keys| ServerStatus {
+        let shard = |name: &str, role, keys| ShardStatus {
             name: name.into(),
-            address: (role == ServerRole::Member).then(|| "127.0.0.1:7001".into()),
-            ready: role == ServerRole::Member,
+            address: (role == ShardRole::Member).then(|| "127.0.0.1:7001".into()),
+            ready: role == ShardRole::Member,
             role,
             keys,
             bytes: keys * 1_024,
-            arc_share: 0.5,
+            ring_share: 0.5,
             error: Some("a file cannot be read".into()),
-            ..ServerStatus::default()
+            ..ShardStatus::default()
         };
         let (source, target) = ("kv-0".into(), "kv-1".into());
         let (keys_moved, keys_total, bytes_moved) = (10, 40, 10);
@@ -135,14 +140,14 @@ mod tests {
         };
         let status = Status {
             epoch: 7,
-            servers: vec![
-                server("kv-0", ServerRole::Member, 1_200),
-                server("kv-1", ServerRole::Joining, 0),
+            shards: vec![
+                shard("kv-0", ShardRole::Member, 1_200),
+                shard("kv-1", ShardRole::Joining, 0),
             ],
             rebalance: Some(rebalance),
             reasons: vec!["kv-1 is unreachable".into()],
-            lost: vec![Lost {
-                server: Server { name: "kv-2".into(), incarnation: Incarnation(10) },
+            lost: vec![LostVolume {
+                shard: Shard { name: "kv-2".into(), incarnation: Incarnation(10) },
                 share: 0.25,
                 ranges: ring::RangeSet::default(),
             }],

@@ -1,9 +1,9 @@
 //! Shell. A shard's HTTP server: health, readiness, metrics and the admin API of `shard_api`.
 
-mod answer;
-mod copy;
+mod body;
 pub(crate) mod long_poll;
 mod problem;
+mod replica;
 
 #[cfg(test)]
 mod tests;
@@ -16,12 +16,12 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use handoff::Refusal;
+use handoff::OwnershipError;
 use net::TcpListener;
 use prometheus_client::registry::Registry;
 use ring::RingDocument;
 use shard_api::{
-    Accepted, Change, CountRequest, Counted, NodeState, Secret, TagAnswer, TagRequest,
+    Accepted, Change, CountRequest, CountResponse, Secret, ShardState, TagRequest, TagResponse,
 };
 use shell::drain::DrainToken;
 use store::{HybridClock, Store};
@@ -30,10 +30,9 @@ use tokio::sync::oneshot;
 use crate::executor::{ControlRequest, ControlSender};
 use crate::ownership::{ChangeError, Message, Ownership};
 use crate::store_work;
-pub(crate) use answer::{Body, Refused};
-#[cfg(feature = "kubernetes")]
-pub(crate) use copy::limit_copies;
-pub(crate) use copy::{CopyApi, serve_follower};
+pub(crate) use body::{ApiError, Body};
+pub(crate) use replica::check_replica_count;
+pub(crate) use replica::{ReplicaApi, serve_follower};
 
 /// Maximum request body size, unless the route sets its own.
 const MAX_BODY_BYTES: usize = 2 << 20;
@@ -41,7 +40,7 @@ const MAX_BODY_BYTES: usize = 2 << 20;
 /// shards indefinitely.
 const MAX_CHANGE_BODY_BYTES: usize = 32 << 20;
 /// Maximum size of a body that lists keys. The keys come from a response, so its limit applies.
-const MAX_KEYS_BODY_BYTES: usize = net::http::MAX_ANSWER_BYTES;
+const MAX_KEYS_BODY_BYTES: usize = net::http::MAX_RESPONSE_BYTES;
 
 pub(crate) const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PATHS: &str = "see GET /healthz, /readyz, /metrics and /admin/v1/state";
@@ -69,7 +68,7 @@ pub(crate) async fn serve(
 }
 
 /// Requires the bearer token on `routes`, if a token is configured.
-pub(crate) fn for_those_who_know<S: Clone + Send + Sync + 'static>(
+pub(crate) fn require_token<S: Clone + Send + Sync + 'static>(
     token: Option<Secret>,
     routes: Router<S>,
 ) -> Router<S> {
@@ -93,11 +92,11 @@ fn routes(api: Api, more: Router, token: Option<Secret>) -> Router {
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
-        .merge(for_those_who_know(token, administration))
-        .fallback(async || Refused::new(404, "no such path", PATHS))
+        .merge(require_token(token, administration))
+        .fallback(async || ApiError::new(404, "no such path", PATHS))
         .method_not_allowed_fallback(async || {
             let detail = "use POST for change, count and migrate-tags, and GET for everything else";
-            Refused::new(405, "method not allowed", detail)
+            ApiError::new(405, "method not allowed", detail)
         })
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .with_state(api)
@@ -105,12 +104,12 @@ fn routes(api: Api, more: Router, token: Option<Secret>) -> Router {
 
 async fn check_token(State(token): State<Secret>, request: Request, next: Next) -> Response {
     let given = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-    if given.and_then(shard_api::bearer).is_some_and(|given| token.is(given)) {
+    if given.and_then(shard_api::bearer).is_some_and(|given| token.matches(given)) {
         return next.run(request).await;
     }
     let detail = "the admin API requires the header authorization: Bearer <token>, with the token \
                   from --token-file";
-    let mut response = Refused::new(401, "token required", detail).into_response();
+    let mut response = ApiError::new(401, "token required", detail).into_response();
     let scheme = HeaderValue::from_static("Bearer");
     response.headers_mut().insert(header::WWW_AUTHENTICATE, scheme);
     response
@@ -135,28 +134,28 @@ fn metrics_text(registry: &Registry) -> Response {
     ([(header::CONTENT_TYPE, METRICS_TYPE)], text).into_response()
 }
 
-async fn state(State(api): State<Api>) -> Result<Json<NodeState>, Refused> {
-    Ok(Json(api.ownership.ask(Message::State).await?))
+async fn state(State(api): State<Api>) -> Result<Json<ShardState>, ApiError> {
+    Ok(Json(api.ownership.request(Message::State).await?))
 }
 
-async fn ring_document(State(api): State<Api>) -> Result<Json<RingDocument>, Refused> {
+async fn ring_document(State(api): State<Api>) -> Result<Json<RingDocument>, ApiError> {
     let detail = "this shard has no ring document yet; the coordinator sends the first one";
-    let document = api.ownership.ask(Message::Ring).await?;
-    document.map(Json).ok_or_else(|| Refused::new(404, "no ring document", detail))
+    let document = api.ownership.request(Message::Ring).await?;
+    document.map(Json).ok_or_else(|| ApiError::new(404, "no ring document", detail))
 }
 
 /// Responds once the change is durable. The change completes even if the client disconnects.
 async fn change(
     State(api): State<Api>,
     Body(request): Body<shard_api::Request>,
-) -> Result<Json<Accepted>, Refused> {
+) -> Result<Json<Accepted>, ApiError> {
     if let Change::Ring(document) = &request.change
         && let Err(error) = document.validate()
     {
-        let refusal = Refusal::InvalidRing { reason: error.to_string() };
+        let refusal = OwnershipError::InvalidRing { reason: error.to_string() };
         return Err(ChangeError::from(refusal).into());
     }
-    api.ownership.ask(|reply| Message::Change(request, reply)).await?;
+    api.ownership.request(|reply| Message::Change(request, reply)).await?;
     Ok(Json(Accepted {}))
 }
 
@@ -164,7 +163,7 @@ async fn change(
 async fn migrate_tags(
     State(api): State<Api>,
     Body(request): Body<TagRequest>,
-) -> Result<Json<TagAnswer>, Refused> {
+) -> Result<Json<TagResponse>, ApiError> {
     let (done, answer) = oneshot::channel();
     let _ = api.control.send(ControlRequest::MigrateTags { request, done });
     let answer = answer.await.map_err(|_| ChangeError::Stopping)?;
@@ -177,11 +176,11 @@ async fn migrate_tags(
 async fn count(
     State(api): State<Api>,
     Body(request): Body<CountRequest>,
-) -> Result<Json<Counted>, Refused> {
+) -> Result<Json<CountResponse>, ApiError> {
     let CountRequest { ranges, records_max } = request;
     let (now_ms, records_max) = (api.clock.expiry_now(), records_max.unwrap_or(u64::MAX));
     let counted =
-        store_work::run(move || api.store.count_some(&ranges, now_ms, records_max, |_, _| {}));
+        store_work::run(move || api.store.count_chunk(&ranges, now_ms, records_max, |_, _| {}));
     let counted = counted.await.map_err(|error| ChangeError::Failed(error.to_string()))?;
     Ok(Json(counted))
 }

@@ -4,9 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use net::{Listening, Sharing};
+use net::{Sharing, StdListener};
 use prometheus_client::registry::Registry;
-use shard_api::ServerAddresses;
+use shard_api::ShardAddresses;
 use shell::drain::{self, Drain};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
@@ -16,20 +16,20 @@ use tokio::task::JoinError;
 use crate::config::{Addresses, Config};
 use crate::control::{self, ControlParts, Opened};
 use crate::executor::{Executor, ExecutorLimits};
+use crate::maintenance;
 use crate::metrics::Metrics;
 use crate::run_error::RunError;
-use crate::server::{DataEnd, DataServer};
-use crate::upkeep;
+use crate::server::{DataServer, DataServerExit};
 
 /// The reason given for a thread that stops unexpectedly but without an error.
-const SILENT: &str = "no error was reported";
+const NO_ERROR_REPORTED: &str = "no error was reported";
 
 /// The sockets of a shard, bound but not yet served.
 #[derive(Debug)]
 pub struct Listeners {
-    resp: Listening,
-    http: Listening,
-    peer: Listening,
+    resp: StdListener,
+    http: StdListener,
+    peer: StdListener,
 }
 
 impl Listeners {
@@ -49,8 +49,8 @@ impl Listeners {
     ///
     /// # Errors
     /// Fails if the operating system cannot report a socket's address.
-    pub fn addresses(&self) -> io::Result<ServerAddresses> {
-        Ok(ServerAddresses {
+    pub fn addresses(&self) -> io::Result<ShardAddresses> {
+        Ok(ShardAddresses {
             resp: self.resp.local_addr()?.to_string(),
             http: self.http.local_addr()?.to_string(),
             peer: self.peer.local_addr()?.to_string(),
@@ -64,7 +64,7 @@ pub(crate) fn runtime() -> Result<Runtime, RunError> {
 }
 
 /// Runs `work` on a new, detached thread.
-pub(crate) fn on_own_thread(
+pub(crate) fn spawn_thread(
     name: &str,
     runtime: Runtime,
     work: impl Future<Output = ()> + Send + 'static,
@@ -81,7 +81,7 @@ pub(crate) fn serve(
     config: &Config,
     listeners: Listeners,
     opened: Opened,
-    start: impl FnOnce(DataServer) -> io::Result<DataEnd>,
+    start: impl FnOnce(DataServer) -> io::Result<DataServerExit>,
     stop: impl Future<Output = io::Result<()>>,
 ) -> Result<(), RunError> {
     let _lock = Arc::clone(&opened.lock);
@@ -91,7 +91,11 @@ pub(crate) fn serve(
     let mut data = start(data).map_err(RunError::Start)?;
     let outcome = runtime.block_on(supervise(opened, control, drain, &mut data, stop));
     runtime.shutdown_timeout(config.drain_wait);
-    if data.is_terminated() { outcome } else { outcome.and(end_of_data(data.blocking_recv())) }
+    if data.is_terminated() {
+        outcome
+    } else {
+        outcome.and(data_thread_result(data.blocking_recv()))
+    }
 }
 
 /// The components of a shard, apart from its opened data directory.
@@ -113,8 +117,8 @@ pub(crate) fn assemble(
         "Reads of stored data that failed",
         opened.store.read_failures().count(),
     );
-    if let Some(copy) = &opened.copy {
-        copy.metrics.register(&mut registry);
+    if let Some(replica) = &opened.replica {
+        replica.metrics.register(&mut registry);
     }
     let limits = ExecutorLimits::of(config);
     let writer = opened.store.writer();
@@ -145,18 +149,22 @@ pub(crate) async fn supervise(
     opened: Opened,
     parts: ControlParts,
     drain: Drain,
-    data: &mut DataEnd,
+    data: &mut DataServerExit,
     stop: impl Future<Output = io::Result<()>>,
 ) -> Result<(), RunError> {
     let drain_wait = parts.config.drain_wait;
-    upkeep::start(&opened.store, &opened.clock, &parts.requests, &parts.clients, &drain);
-    tokio::spawn(upkeep::sample(opened.copy.clone(), parts.requests.clone(), drain.token()));
+    maintenance::start(&opened.store, &opened.clock, &parts.requests, &parts.clients, &drain);
+    tokio::spawn(maintenance::sample(
+        opened.replica.clone(),
+        parts.requests.clone(),
+        drain.token(),
+    ));
     let mut control = tokio::spawn(control::run(opened, parts, drain.token()));
     let outcome = tokio::select! {
         stopped = stop => stopped.map_err(RunError::Start),
-        ended = data => end_of_data(ended).and(Err(RunError::ended("data thread", &SILENT))),
+        ended = data => data_thread_result(ended).and(Err(RunError::ended("data thread", &NO_ERROR_REPORTED))),
         ended = &mut control => {
-            end_of_control(ended).and(Err(RunError::ended("control thread", &SILENT)))
+            control_task_result(ended).and(Err(RunError::ended("control thread", &NO_ERROR_REPORTED)))
         }
     };
     if let Err(unfinished) = drain.finish(drain_wait).await {
@@ -164,17 +172,19 @@ pub(crate) async fn supervise(
     }
     match outcome {
         // The control task may have failed while shutting down.
-        Ok(()) if control.is_finished() => end_of_control(control.await),
+        Ok(()) if control.is_finished() => control_task_result(control.await),
         outcome => outcome,
     }
 }
 
-fn end_of_control(result: Result<anyhow::Result<()>, JoinError>) -> Result<(), RunError> {
+fn control_task_result(result: Result<anyhow::Result<()>, JoinError>) -> Result<(), RunError> {
     let ended = result.unwrap_or_else(|error| Err(error.into()));
     ended.map_err(|error| RunError::ended("control thread", &format!("{error:#}")))
 }
 
-pub(crate) fn end_of_data(result: Result<io::Result<()>, RecvError>) -> Result<(), RunError> {
+pub(crate) fn data_thread_result(
+    result: Result<io::Result<()>, RecvError>,
+) -> Result<(), RunError> {
     let ended = result.unwrap_or_else(|_| Err(io::Error::other("it panicked")));
     ended.map_err(|error| RunError::ended("data thread", &error))
 }
@@ -184,8 +194,8 @@ pub(crate) fn listen(
     address: SocketAddr,
     purpose: &'static str,
     option: &'static str,
-) -> Result<Listening, RunError> {
-    net::listen(address, Sharing::Alone).map_err(|source| match source.kind() {
+) -> Result<StdListener, RunError> {
+    net::listen(address, Sharing::Exclusive).map_err(|source| match source.kind() {
         io::ErrorKind::AddrInUse => RunError::AddressInUse { purpose, address, option },
         _ => RunError::Listen { purpose, address, option, source },
     })

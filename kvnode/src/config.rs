@@ -11,7 +11,7 @@ use store::{Durability, MAX_KEY_BYTES, StoreConfig};
 
 use crate::Access;
 use crate::ownership::RingSource;
-use crate::transfer::{HandoffLimits, Rests};
+use crate::transfer::{HandoffLimits, ScanPauses};
 
 const MIB: usize = 1024 * 1024;
 
@@ -27,7 +27,7 @@ pub struct Config {
     /// The listen addresses and the source of the ring document.
     pub addresses: Addresses,
     /// The replication settings, if this process is a replica.
-    pub copies: Option<CopiesConfig>,
+    pub replication: Option<ReplicaConfig>,
     /// The command line without the program name. A host passes it on to its replicas.
     pub arguments: Vec<OsString>,
     /// The directory for the log files of replicas. Setting it makes this a host of `ringkv local`.
@@ -59,7 +59,7 @@ pub struct Config {
     /// The limits on handoffs.
     pub handoff: HandoffLimits,
     /// Paces background scans. Shards that run on the same processors share one instance.
-    pub rests: Rests,
+    pub scan_pauses: ScanPauses,
     /// How long a direct client's command may wait for a handoff.
     pub hold_wait: Duration,
     /// The time limit for a graceful shutdown.
@@ -75,7 +75,7 @@ impl Config {
             cluster,
             data_dir,
             addresses,
-            copies: None,
+            replication: None,
             arguments: Vec::new(),
             replica_logs: None,
             access: Access::default(),
@@ -89,8 +89,8 @@ impl Config {
             unread_wait: Duration::from_secs(30),
             clients_bytes_max: 1024 * MIB,
             pending_bytes_max: 64 * MIB,
-            handoff: HandoffLimits::USUAL,
-            rests: Rests::default(),
+            handoff: HandoffLimits::DEFAULT,
+            scan_pauses: ScanPauses::default(),
             hold_wait: Duration::from_secs(10),
             drain_wait: Duration::from_secs(8),
         }
@@ -117,8 +117,10 @@ impl Config {
     /// How long a draining connection still reads commands. This is short for a replica: its shard
     /// is unavailable until leadership is transferred, and a router on a failed node never closes.
     pub(crate) fn last_commands_wait(&self) -> Duration {
-        const BEFORE_HANDOVER: Duration = Duration::from_millis(50);
-        self.copies.as_ref().map_or(self.connections_drain_wait() / 2, |_| BEFORE_HANDOVER)
+        const BEFORE_LEADERSHIP_TRANSFER: Duration = Duration::from_millis(50);
+        self.replication
+            .as_ref()
+            .map_or(self.connections_drain_wait() / 2, |_| BEFORE_LEADERSHIP_TRANSFER)
     }
 
     pub(crate) fn decoder_limits(&self) -> resp::Limits {
@@ -129,7 +131,7 @@ impl Config {
 /// The group and host that a replica belongs to. Its directory is refused anywhere else, where it
 /// would introduce foreign data or vote twice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seat {
+pub struct ReplicaAssignment {
     /// The ID of the replica group, whose members share one log.
     pub group: u64,
     /// The name of the replica's host.
@@ -139,11 +141,11 @@ pub struct Seat {
 
 /// The startup settings of a replica. It receives the addresses of its peers later, over HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CopiesConfig {
+pub struct ReplicaConfig {
     /// The listen address for connections from other replicas.
     pub address: SocketAddr,
     /// The replica's group and host.
-    pub seat: Seat,
+    pub assignment: ReplicaAssignment,
     /// Whether reads use a lease. If not, they wait for a quorum and do not rely on clocks.
     pub uses_leases: bool,
 }

@@ -14,33 +14,33 @@ use crate::ownership::RingSource;
 use crate::unreplicated;
 
 /// Number of times the store is opened. The last run's records stay in the WAL, the rest in tables.
-const N_LIVES: u32 = 3;
-const KEYS_A_LIFE: u32 = 400;
+const N_RUNS: u32 = 3;
+const KEYS_PER_RUN: u32 = 400;
 const EXPIRY_MS: Option<u64> = Some(1 << 46);
 /// Number of each run's keys that the next run overwrites.
 const N_OVERWRITTEN: u32 = 100;
 
 /// The result of one read: the value in `Debug` format, or the error message.
-pub type Answer = Result<String, String>;
+pub type ReadResult = Result<String, String>;
 
 /// Creates a data directory with records in tables and in the WAL. Some records have an expiry that
 /// was set after the value was written.
 ///
 /// # Errors
 /// Returns a message if the directory cannot be opened or written.
-pub fn make(dir: &Path) -> Result<(), String> {
-    for life in 0..N_LIVES {
+pub fn create(dir: &Path) -> Result<(), String> {
+    for run in 0..N_RUNS {
         let Opened { store, clock, .. } = open(dir)?;
-        let first = life * (KEYS_A_LIFE - N_OVERWRITTEN);
-        for number in first..first + KEYS_A_LIFE {
+        let first = run * (KEYS_PER_RUN - N_OVERWRITTEN);
+        for number in first..first + KEYS_PER_RUN {
             let record = |expiry_ms| {
-                let value = Some(format!("{life} {number:0300}").into());
+                let value = Some(format!("{run} {number:0300}").into());
                 Record { version: clock.next_version(), expiry_ms, kind: Kind::String, value }
                     .encode()
             };
             let mut ops = vec![Op::Put(key(number), record(None))];
             if number.is_multiple_of(3) {
-                ops.push(Op::PutHead(key(number), record(EXPIRY_MS), None));
+                ops.push(Op::PutHeader(key(number), record(EXPIRY_MS), None));
             }
             for op in ops {
                 store.commit(&[op]).map_err(text)?;
@@ -50,23 +50,23 @@ pub fn make(dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Opens a directory created by [`make`] and reads everything in it.
+/// Opens a directory created by [`create`] and reads everything in it.
 ///
 /// # Errors
 /// Returns a message if the directory cannot be opened.
-pub fn read(dir: &Path) -> Result<Vec<Answer>, String> {
+pub fn read(dir: &Path) -> Result<Vec<ReadResult>, String> {
     let Opened { store, clock, decisions, .. } = &open(dir)?;
-    let n_keys = N_LIVES * (KEYS_A_LIFE - N_OVERWRITTEN) + N_OVERWRITTEN;
-    let mut answers: Vec<Answer> =
-        (0..n_keys).map(|number| shown(store.get(&key(number)))).collect();
-    answers.push(shown(store.scan(RingRange::FULL, None).collect::<Result<Vec<_>, _>>()));
-    answers.push(shown(Sweeper::new(store.clone()).next(u64::MAX, usize::MAX)));
-    answers.push(shown(store.max_version().map(|highest| clock.next_version() > highest)));
-    answers.push(Ok(format!("{decisions:?}")));
-    Ok(answers)
+    let n_keys = N_RUNS * (KEYS_PER_RUN - N_OVERWRITTEN) + N_OVERWRITTEN;
+    let mut results: Vec<ReadResult> =
+        (0..n_keys).map(|number| format_result(store.get(&key(number)))).collect();
+    results.push(format_result(store.scan(RingRange::FULL, None).collect::<Result<Vec<_>, _>>()));
+    results.push(format_result(Sweeper::new(store.clone()).next(u64::MAX, usize::MAX)));
+    results.push(format_result(store.max_version().map(|highest| clock.next_version() > highest)));
+    results.push(Ok(format!("{decisions:?}")));
+    Ok(results)
 }
 
-fn shown(result: Result<impl std::fmt::Debug, StoreError>) -> Answer {
+fn format_result(result: Result<impl std::fmt::Debug, StoreError>) -> ReadResult {
     result.map(|found| format!("{found:?}")).map_err(text)
 }
 

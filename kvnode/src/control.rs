@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use handoff::Decisions;
-use net::{Listening, TcpListener};
+use net::{StdListener, TcpListener};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use shard_api::Peers;
@@ -19,7 +19,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-use crate::admin::{self, Api, CopyApi};
+use crate::admin::{self, Api, ReplicaApi};
 use crate::config::Config;
 use crate::executor::{ControlSender, Identity};
 use crate::metrics::Metrics;
@@ -32,7 +32,7 @@ use crate::transfer::{Context, HandoffMetrics, Throttle, listen};
 /// The store's subdirectory within a data directory.
 pub(crate) const STORE_DIR: &str = "store";
 /// The part of the shutdown grace period reserved for the steps after handoffs have drained.
-const AFTER_HANDOFFS: Duration = Duration::from_secs(1);
+const SHUTDOWN_RESERVE: Duration = Duration::from_secs(1);
 
 /// A shard's locked and opened data directory.
 pub(crate) struct Opened {
@@ -43,7 +43,7 @@ pub(crate) struct Opened {
     /// Held until the store is closed.
     pub(crate) lock: Arc<VolumeLock>,
     /// The local replica, if the shard is replicated.
-    pub(crate) copy: Option<CopyApi>,
+    pub(crate) replica: Option<ReplicaApi>,
     /// Additional admin routes.
     pub(crate) routes: axum::Router,
 }
@@ -52,9 +52,9 @@ pub(crate) struct Opened {
 pub(crate) struct ControlParts {
     pub(crate) config: Config,
     /// Must be non-blocking.
-    pub(crate) http: Listening,
+    pub(crate) http: StdListener,
     /// Must be non-blocking.
-    pub(crate) peer: Listening,
+    pub(crate) peer: StdListener,
     /// Sends requests to the data thread.
     pub(crate) requests: ControlSender,
     pub(crate) registry: Registry,
@@ -64,7 +64,7 @@ pub(crate) struct ControlParts {
 
 /// Locks the data directory against other processes.
 pub(crate) fn lock(config: &Config) -> Result<Arc<VolumeLock>, RunError> {
-    let lock = VolumeLock::take(&config.data_dir);
+    let lock = VolumeLock::acquire(&config.data_dir);
     Ok(Arc::new(lock.map_err(|error| RunError::Refused(error.into()))?))
 }
 
@@ -81,8 +81,16 @@ pub(crate) fn open_parts(
     let decisions = open_decisions(dir, config.cluster, &config.name, &store, &OsRng);
     let decisions = decisions.map_err(refused)?;
     let clock = HybridClock::open(dir, &store, wall)?;
-    let identity = Identity { cluster: config.cluster, server: decisions.server().clone() };
-    Ok(Opened { identity, store, clock, decisions, lock, copy: None, routes: axum::Router::new() })
+    let identity = Identity { cluster: config.cluster, shard: decisions.shard().clone() };
+    Ok(Opened {
+        identity,
+        store,
+        clock,
+        decisions,
+        lock,
+        replica: None,
+        routes: axum::Router::new(),
+    })
 }
 
 /// Runs the control thread's tasks until the drain signal, then shuts them down.
@@ -91,16 +99,16 @@ pub(crate) async fn run(
     parts: ControlParts,
     drain: DrainToken,
 ) -> anyhow::Result<()> {
-    let Opened { identity, store, clock, decisions, lock: _lock, copy, routes } = opened;
+    let Opened { identity, store, clock, decisions, lock: _lock, replica, routes } = opened;
     let ControlParts { config, http, peer, requests, mut registry, clients } = parts;
     let token = config.access.token;
     let ring = Arc::new(RingReader::new(config.addresses.ring_source, token.as_ref()));
     let read_ring = Arc::new(Notify::new());
     let (peers, known_peers) = watch::channel(Peers::default());
-    if let Some(copy) = &copy {
-        tokio::spawn(copy.relay_peers(peers.clone()));
+    if let Some(replica) = &replica {
+        tokio::spawn(replica.relay_peers(peers.clone()));
     }
-    let rate_limit = copy.map(|copy| copy.rate_limit).unwrap_or_default();
+    let rate_limit = replica.map(|replica| replica.rate_limit).unwrap_or_default();
     let (ownership, mailbox) = Ownership::new();
     // Handoffs drain separately, so that an unresponsive peer cannot hold up the shutdown.
     let (handoffs, handoff_token) = drain::channel();
@@ -112,7 +120,7 @@ pub(crate) async fn run(
         clock: clock.clone(),
         control: requests.clone(),
         peers: known_peers.clone(),
-        throttle: Throttle::new(clients, config.rests, rate_limit, known_peers),
+        throttle: Throttle::new(clients, config.scan_pauses, rate_limit, known_peers),
         metrics: HandoffMetrics::register(&mut registry),
         limits: config.handoff,
         drain: handoff_token,
@@ -144,11 +152,11 @@ pub(crate) async fn run(
     drain.signaled().await;
     handoffs.start();
     tasks.close();
-    if timeout(config.drain_wait.saturating_sub(AFTER_HANDOFFS), tasks.wait()).await.is_err() {
+    if timeout(config.drain_wait.saturating_sub(SHUTDOWN_RESERVE), tasks.wait()).await.is_err() {
         let n_left = tasks.len();
         tracing::warn!(n_left, "timed out draining handoffs; they resume after a restart");
     }
-    let _ = ownership.ask(Message::Stop).await;
+    let _ = ownership.request(Message::Stop).await;
     actor.await.context("the ownership actor")?;
     serving.abort();
     Ok(())

@@ -3,62 +3,62 @@
 
 mod capture;
 mod check;
+mod clock_step;
 mod control;
-mod doubt;
 mod exec;
-mod greeting;
+mod handshake;
 mod info;
 mod keys;
 mod limits;
 mod missing_keys;
+mod outcome;
 mod range;
+mod range_table;
 mod rename;
 mod rename_index;
 mod requests;
 mod script;
-mod segments;
 mod tag_migration;
 mod time_limit;
 mod transaction;
-mod verdict;
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use handoff::{ClusterId, Server};
+use handoff::{ClusterId, Shard};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
-use resp::redis::{Facts, ScriptTexts, SlowLog, Unlisted, answer_about_server};
+use resp::redis::{ScriptCache, ServerInfo, SlowLog, Unlisted, execute_server_command};
 use ring::RangeSet;
-use shard_api::router_protocol::{Refusal, next_reply, parse_in, parse_range, parse_watch};
+use shard_api::router_protocol::{RangeRefusal, next_reply, parse_in, parse_range, parse_watch};
 use tokio::sync::watch;
 
-pub(crate) use capture::{CaptureQueue, Captured};
+pub(crate) use capture::{CaptureQueue, CapturedWrite};
 pub(crate) use limits::{ExecutorLimits, MAX_TRANSACTION_TIME};
-pub(crate) use range::PieceDone;
+pub(crate) use outcome::{CommandOutcome, Hold};
+pub(crate) use range::ChunkResult;
+pub(crate) use range_table::{Admission, PublishedView, RangeTable};
 pub(crate) use rename::INTENTS_EXPIRY_MS;
 pub(crate) use requests::{ControlRequest, ControlSender, OpenedCapture};
-pub(crate) use segments::{Admission, PublishedView, Segments};
-pub(crate) use verdict::{Hold, Verdict};
 
-use commands::{Context, Failure, Keyspace, Piece, Session};
+use commands::{Chunk, CommandError, Context, Keyspace, Session};
 use resp::redis::Reply;
-use store::{BatchNo, Durability, HybridClock, Patience, RecordKey, Writer};
+use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
 
 use crate::Access;
 use crate::metrics::Metrics;
-use doubt::InDoubt;
+use clock_step::ProvisionalTtls;
 use keys::{Guards, collect_keys};
 use missing_keys::MissingKeys;
+use outcome::Blocked;
+use range_table::Stats;
 use rename_index::Renames;
 use script::ScriptRunner;
-use segments::Stats;
-use transaction::{Capture, Data, Transaction};
-use verdict::Blocked;
+use transaction::{Capture, ShardData, Transaction};
 
 /// Capacity of the key buffer that is retained between commands.
-const MAX_KEPT_KEYS: usize = 1_024;
+const MAX_RETAINED_KEYS: usize = 1_024;
 const NO_COMMAND_IN: &str = "ERR RINGKV.IN takes a database, then a command on keys";
 const DISK_FULL: &str = "ERR disk full: only the volume's reserve is left, so writes that \
     grow the data are refused; enlarge the volume, add a shard, or delete keys (their space \
@@ -70,23 +70,23 @@ pub(crate) struct Identity {
     /// The cluster that the volume belongs to.
     pub(crate) cluster: ClusterId,
     /// The shard's name and incarnation.
-    pub(crate) server: Server,
+    pub(crate) shard: Shard,
 }
 
 /// Checks and executes commands, and owns the store's writer.
 pub(crate) struct Executor {
-    data: Data,
+    data: ShardData,
     identity: Identity,
     access: Access,
     limits: ExecutorLimits,
-    segments: Segments,
+    range_table: RangeTable,
     captures: Vec<Capture>,
     renames: Renames,
     view: watch::Sender<PublishedView>,
     metrics: Arc<Metrics>,
     scripts: ScriptRunner,
     /// Scripts cached for directly connected clients.
-    script_texts: ScriptTexts,
+    script_cache: ScriptCache,
     /// The database of the current command.
     database: u8,
     /// Whether the last command was of a kind that can be slow.
@@ -103,28 +103,28 @@ impl Executor {
         limits: ExecutorLimits,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let segments = Segments::waiting("the shard is starting");
+        let range_table = RangeTable::waiting("the shard is starting");
         let stats = Stats::default();
-        let view = segments.view(&identity.server, 1, &stats);
+        let view = range_table.view(&identity.shard, 1, &stats);
         let view = watch::Sender::new(PublishedView::new(&view));
         Self {
-            data: Data {
+            data: ShardData {
                 writer,
                 clock,
-                in_doubt: InDoubt::default(),
+                provisional_ttls: ProvisionalTtls::default(),
                 missing: MissingKeys::new(),
                 stats,
             },
             identity,
             access: Access::default(),
             limits,
-            segments,
+            range_table,
             captures: Vec::new(),
             renames: Renames::default(),
             view,
             metrics,
             scripts: ScriptRunner::default(),
-            script_texts: ScriptTexts::default(),
+            script_cache: ScriptCache::default(),
             database: 0,
             was_long: false,
             keys: Vec::new(),
@@ -136,23 +136,23 @@ impl Executor {
         &mut self,
         session: &mut Session,
         command: &Command,
-        facts: impl FnOnce() -> Facts,
-    ) -> Verdict {
+        server_info: impl FnOnce() -> ServerInfo,
+    ) -> CommandOutcome {
         let spec = lookup(command.name());
         self.metrics.count_command(spec.map(|spec| spec.kind));
         if session.client.is_restricted()
-            && !self.is_greeting(spec)
-            && let Some(reply) = session.client.hold_back(command)
+            && !self.is_handshake(spec)
+            && let Some(reply) = session.client.intercept(command)
         {
-            return Verdict::Answer(reply, 0);
+            return CommandOutcome::Reply(reply, 0);
         }
         let Some(spec) = spec else {
-            return match session.client.answer_unlisted(command) {
-                Unlisted::Answer(reply) => Verdict::Answer(reply, 0),
+            return match session.client.handle_unlisted(command) {
+                Unlisted::Reply(reply) => CommandOutcome::Reply(reply, 0),
                 Unlisted::Close(reply) => {
                     let client = session.client.client_address();
                     tracing::warn!(client, "closing connection: HTTP request on the RESP port");
-                    Verdict::Close(reply)
+                    CommandOutcome::Close(reply)
                 }
             };
         };
@@ -161,46 +161,50 @@ impl Executor {
         let (command, spec) = if spec.id == Id::RingkvIn {
             let found = parse_in(command).and_then(|(database, command)| {
                 let spec = lookup(command.name())?;
-                let is_for_one = matches!(spec.kind, Kind::Read | Kind::Write | Kind::Node);
-                (is_for_one && spec.id != Id::RingkvIn).then_some((database, command, spec))
+                let is_allowed = matches!(spec.kind, Kind::Read | Kind::Write | Kind::Internal);
+                (is_allowed && spec.id != Id::RingkvIn).then_some((database, command, spec))
             });
-            let Some((database, found, spec)) = found else { return answer_error(NO_COMMAND_IN) };
+            let Some((database, found, spec)) = found else { return error_reply(NO_COMMAND_IN) };
             (self.database, inner) = (database, found);
             (&inner, spec)
         } else {
             (command, spec)
         };
-        self.was_long = spec.spread != Spread::One || spec.kind == Kind::Node;
-        if !spec.takes(command.len()) {
-            return answer_error(spec.arity_error());
+        self.was_long = spec.spread != Spread::One || spec.kind == Kind::Internal;
+        if !spec.accepts_arg_count(command.len()) {
+            return error_reply(spec.arity_error());
         }
         let outcome = match spec.kind {
             _ if !session.is_router && spec.id == Id::Watch => self.watch(session, command, spec),
             _ if !session.is_router && spec.is_script() => {
-                let (command, _) = self.script_texts.resolve(command.clone());
+                let (command, _) = self.script_cache.resolve(command.clone());
                 let spec = lookup(command.name()).unwrap_or(spec);
                 self.run_keyed(session, &command, spec)
             }
             Kind::Read | Kind::Write => self.run_keyed(session, command, spec),
             Kind::Connection => {
                 let check = |given: &[u8]| self.access.check_password(given);
-                match session.answer(spec.id, command, self.data.clock.expiry_now(), check) {
-                    Ok(reply) if spec.id == Id::Quit => Ok(Verdict::Close(reply)),
-                    outcome => answer(outcome),
+                match session.execute(spec.id, command, self.data.clock.expiry_now(), check) {
+                    Ok(reply) if spec.id == Id::Quit => Ok(CommandOutcome::Close(reply)),
+                    outcome => immediate_reply(outcome),
                 }
             }
             Kind::Server if spec.id == Id::Script => {
-                answer(self.script_texts.answer(command, scripting::check))
+                immediate_reply(self.script_cache.execute(command, scripting::check))
             }
             // Only routers keep a slow log.
-            Kind::Server if spec.id == Id::SlowLog => answer(SlowLog::default().answer(command)),
-            Kind::Server => {
-                answer(answer_about_server(spec.id, command, &self.with_own_facts(facts())))
+            Kind::Server if spec.id == Id::SlowLog => {
+                immediate_reply(SlowLog::default().execute(command))
             }
-            Kind::Range => Ok(Verdict::Walk(spec.id)),
-            Kind::Node => self.run_node(session, command, spec.id),
+            Kind::Server => immediate_reply(execute_server_command(
+                spec.id,
+                command,
+                &self.add_shard_info(server_info()),
+            )),
+            Kind::Range => Ok(CommandOutcome::Walk(spec.id)),
+            Kind::Internal => self.run_internal(session, command, spec.id),
         };
-        outcome.unwrap_or_else(|blocked| self.settle(session, blocked))
+        outcome.unwrap_or_else(|blocked| self.resolve_blocked(session, blocked))
     }
 
     /// Whether the last command may have been slow enough that the connection should yield.
@@ -213,11 +217,11 @@ impl Executor {
         session: &Session,
         command: &Command,
         spec: &CommandSpec,
-    ) -> Result<Verdict, Blocked> {
+    ) -> Result<CommandOutcome, Blocked> {
         let mut keys = std::mem::take(&mut self.keys);
         let outcome = self.run_on(&mut keys, session, command, spec);
         keys.clear();
-        keys.shrink_to(MAX_KEPT_KEYS);
+        keys.shrink_to(MAX_RETAINED_KEYS);
         self.keys = keys;
         outcome
     }
@@ -228,13 +232,13 @@ impl Executor {
         session: &Session,
         command: &Command,
         spec: &CommandSpec,
-    ) -> Result<Verdict, Blocked> {
+    ) -> Result<CommandOutcome, Blocked> {
         self.check_admission(session)?;
         let hash = self.key_hash();
         collect_keys(command, spec, hash, keys)?;
         self.check_keys(session, spec, keys)?;
         let limits = self.limits;
-        let (mut space, guards, scripts) = self.begin(session.marks());
+        let (mut space, guards, scripts) = self.begin_transaction(session.blocked_ranges());
         space.counts_hits = spec.kind == Kind::Read;
         let outcome = if spec.is_script() {
             space.stage(limits.max_atomic_bytes);
@@ -243,10 +247,10 @@ impl Executor {
             run_one(command, spec, keys, &mut space, limits).map_err(Blocked::Failed)
         };
         match outcome {
-            Ok(reply) => Ok(Verdict::Answer(reply, space.depends_on())),
+            Ok(reply) => Ok(CommandOutcome::Reply(reply, space.depends_on())),
             // An error can reveal what was read, so it waits for that batch like any reply.
-            Err(Blocked::Failed(failure)) => {
-                Ok(Verdict::Answer(Reply::Error(failure.into_text()), space.depends_on()))
+            Err(Blocked::Failed(error)) => {
+                Ok(CommandOutcome::Reply(Reply::Error(error.into_text()), space.depends_on()))
             }
             Err(blocked) => Err(blocked),
         }
@@ -258,14 +262,18 @@ impl Executor {
     }
 
     /// Starts a transaction for a client, along with the guards and the runner that scripts need.
-    fn begin<'a>(
+    fn begin_transaction<'a>(
         &'a mut self,
-        marks: &'a RangeSet,
+        blocked_ranges: &'a RangeSet,
     ) -> (Transaction<'a>, Guards<'a>, &'a mut ScriptRunner) {
         let (now_ms, hash) = (self.now_ms(), self.key_hash());
-        let Self { data, segments, captures, renames, scripts, limits, .. } = self;
+        let Self { data, range_table, captures, renames, scripts, limits, .. } = self;
         let space = Transaction::new(data, captures, now_ms, limits.max_transaction_time);
-        (space, Guards { hash, segments, captures, renames, marks: Some(marks) }, scripts)
+        (
+            space,
+            Guards { hash, range_table, captures, renames, blocked_ranges: Some(blocked_ranges) },
+            scripts,
+        )
     }
 
     /// Runs every check that can block a command, before any of it is applied.
@@ -281,10 +289,10 @@ impl Executor {
         for key in keys.iter().take(n_checked) {
             guards.check(key, is_write)?;
         }
-        self.check_room(is_write && commands::grows(spec.id))
+        self.check_capacity(is_write && commands::grows(spec.id))
     }
 
-    fn check_room(&mut self, grows: bool) -> Result<(), Blocked> {
+    fn check_capacity(&mut self, grows: bool) -> Result<(), Blocked> {
         if grows && self.data.writer.store().is_disk_full() {
             return Err(DISK_FULL.into());
         }
@@ -303,57 +311,57 @@ impl Executor {
     /// Decides what happens to a blocked command. If its range is unavailable, a router gets an
     /// immediate refusal and the range is blocked on its connection. Other clients are held if the
     /// range is only frozen.
-    fn settle(&self, session: &mut Session, blocked: Blocked) -> Verdict {
+    fn resolve_blocked(&self, session: &mut Session, blocked: Blocked) -> CommandOutcome {
         let refusal = match blocked {
-            Blocked::Failed(failure) => return answer_error(failure.into_text()),
-            Blocked::Backlog => return Verdict::Hold(Hold::Backlog),
-            Blocked::Unconfirmed(lease, at) => return Verdict::Hold(Hold::Lease(lease, at)),
-            Blocked::Captured(_, queue) if !session.is_router => {
-                return Verdict::Hold(Hold::Capture(queue));
+            Blocked::Failed(error) => return error_reply(error.into_text()),
+            Blocked::Backlog => return CommandOutcome::Hold(Hold::Backlog),
+            Blocked::NoLease(lease, at) => return CommandOutcome::Hold(Hold::Lease(lease, at)),
+            Blocked::CaptureFull(_, queue) if !session.is_router => {
+                return CommandOutcome::Hold(Hold::Capture(queue));
             }
-            Blocked::Captured(range, _) => Refusal::Frozen(range),
+            Blocked::CaptureFull(range, _) => RangeRefusal::Frozen(range),
             Blocked::Refused(refusal) => refusal,
         };
         if !session.is_router {
             let text = refusal.text_for_client();
-            if matches!(refusal, Refusal::Frozen(_)) {
-                return Verdict::Hold(Hold::Segments(text));
+            if matches!(refusal, RangeRefusal::Frozen(_)) {
+                return CommandOutcome::Hold(Hold::RangeTable(text));
             }
             self.metrics.count_refused();
-            return answer_error(text);
+            return error_reply(text);
         }
         self.metrics.count_refused();
-        session.mark(refusal.range());
-        answer_error(refusal.text_for_router())
+        session.block(refusal.range());
+        error_reply(refusal.text_for_router())
     }
 
-    fn run_node(
+    fn run_internal(
         &mut self,
         session: &mut Session,
         command: &Command,
         id: Id,
-    ) -> Result<Verdict, Blocked> {
+    ) -> Result<CommandOutcome, Blocked> {
         match id {
             Id::RingkvExec => self.exec(session, command),
-            Id::RingkvHello => answer(self.hello(session, command)),
+            Id::RingkvHello => immediate_reply(self.hello(session, command)),
             Id::RingkvRename => self.rename(session, command),
             Id::RingkvResume => {
                 session.resume(parse_range(command)?);
-                Ok(Verdict::Answer(Reply::Ok, 0))
+                Ok(CommandOutcome::Reply(Reply::Ok, 0))
             }
             Id::RingkvWatch => {
-                Ok(Verdict::Watch(parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?))
+                Ok(CommandOutcome::Watch(parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?))
             }
             _ => {
-                let done = self.try_piece(session, &Piece::parse(id, command)?)?;
+                let done = self.try_chunk(session, &Chunk::parse(id, command)?)?;
                 let batch = done.depends_on;
-                Ok(Verdict::Answer(done.into_reply(id), batch))
+                Ok(CommandOutcome::Reply(done.into_reply(id), batch))
             }
         }
     }
 
     /// Seals the open batch unless it is empty; see [`Writer::seal`].
-    pub(crate) fn seal(&mut self, patience: Patience) -> Option<BatchNo> {
+    pub(crate) fn seal(&mut self, patience: BlockingLimit) -> Option<BatchNo> {
         self.data.writer.seal(patience)
     }
 
@@ -363,7 +371,7 @@ impl Executor {
         if self.data.writer.store().durability() == Durability::Always {
             return None;
         }
-        self.seal(Patience::None);
+        self.seal(BlockingLimit::None);
         let store = self.data.writer.store();
         store.request_sync();
         Some(store.durable_watch())
@@ -378,8 +386,8 @@ impl Executor {
         self.data.writer.last_batch() == self.data.writer.open_batch()
     }
 
-    pub(crate) fn segments(&self) -> &Segments {
-        &self.segments
+    pub(crate) fn range_table(&self) -> &RangeTable {
+        &self.range_table
     }
 
     pub(crate) fn released_watch(&self) -> watch::Receiver<BatchNo> {
@@ -395,7 +403,7 @@ impl Executor {
     }
 }
 
-impl PieceDone {
+impl ChunkResult {
     fn into_reply(self, id: Id) -> Reply {
         let next = next_reply(self.next);
         let result = match id {
@@ -413,19 +421,21 @@ fn run_one(
     keys: &[RecordKey],
     space: &mut dyn Keyspace,
     limits: ExecutorLimits,
-) -> Result<Reply, Failure> {
+) -> Result<Reply, CommandError> {
     let Some(key) = keys.first() else { return Err(spec.arity_error().into()) };
     let ExecutorLimits { max_value_bytes, max_reply_bytes, .. } = limits;
     let mut context = Context { command, key, keys, space, max_value_bytes, max_reply_bytes };
     commands::run(spec.id, &mut context)
 }
 
-fn answer(outcome: Result<Reply, impl Into<Failure>>) -> Result<Verdict, Blocked> {
-    Ok(Verdict::Answer(outcome?, 0))
+fn immediate_reply(
+    outcome: Result<Reply, impl Into<CommandError>>,
+) -> Result<CommandOutcome, Blocked> {
+    Ok(CommandOutcome::Reply(outcome?, 0))
 }
 
-fn answer_error(text: impl Into<Cow<'static, str>>) -> Verdict {
-    Verdict::Answer(Reply::Error(text.into()), 0)
+fn error_reply(text: impl Into<Cow<'static, str>>) -> CommandOutcome {
+    CommandOutcome::Reply(Reply::Error(text.into()), 0)
 }
 
 #[cfg(test)]

@@ -15,13 +15,13 @@ pub fn decisions(bytes: &[u8]) {
         let written = serde_json::to_vec(&decisions).expect("decisions are JSON");
         assert_eq!(serde_json::from_slice::<Decisions>(&written).ok().as_ref(), Some(&decisions));
         let _ = invariants::one_handoff(&decisions);
-        let segments = fuzz_segments(&decisions, &Admission::Admitted);
-        assert_eq!(segments.ranges.ranges(), decisions.owned().ranges());
+        let range_table = fuzz_segments(&decisions, &Admission::Admitted);
+        assert_eq!(range_table.ranges.ranges(), decisions.owned().ranges());
     }
 }
 
 /// Parses a replication frame and checks that it round-trips.
-pub fn copies_frame(frame: &[u8]) {
+pub fn replication_frame(frame: &[u8]) {
     fuzz_frame(Bytes::copy_from_slice(frame));
 }
 

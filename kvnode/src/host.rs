@@ -1,31 +1,31 @@
 //! Shell. The host: a storage pod, or its counterpart in `ringkv local`. While its shard is
 //! unreplicated, it serves that shard itself. Otherwise it runs one process for each replica on its
 //! volume. Commands switch it between the two without a restart
-//! (docs/adr/0019-hosts-on-kubernetes.md, docs/adr/0023-one-supervisor.md).
+//! (docs/adr/0019-hosts-on-production.md, docs/adr/0023-one-supervisor.md).
 
 mod api;
-mod copies;
-mod metrics;
 #[cfg(feature = "kubernetes")]
-mod neighbours;
+mod discovery;
+mod membership;
+mod metrics;
 mod platform;
 mod process;
-mod roster;
+mod supervisor;
 mod volume;
 
 use std::io;
 
-use shard_api::{CopyPorts, CopyWish, HostTask, HostedCopy};
+use shard_api::{DesiredMembership, HostOperation, HostedReplica, ReplicaPorts};
 use shell::signal::Shutdown;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
 
-use crate::admin::Refused;
+use crate::admin::ApiError;
 use crate::config::Config;
 use crate::run_error::RunError;
-use crate::server::{DataEnd, DataServer};
+use crate::server::{DataServer, DataServerExit};
 use crate::{app, unreplicated};
-use api::{HostApi, Orders};
+use api::{CommandQueue, HostApi};
 use volume::{Entry, Volume};
 pub use volume::{Entry as HostEntry, create_host_file};
 
@@ -34,8 +34,8 @@ pub(crate) fn run(config: &Config) -> Result<(), RunError> {
     let (stop, runtime) = (CancellationToken::new(), app::runtime()?);
     let signals = runtime.block_on(async { Shutdown::listen(config.exit_with_stdin) });
     let (mut signals, stopping) = (signals.map_err(RunError::Start)?, stop.clone());
-    app::on_own_thread("signals", runtime, async move {
-        let reason = signals.asked().await;
+    app::spawn_thread("signals", runtime, async move {
+        let reason = signals.recv().await;
         tracing::info!(?reason, "stopping");
         stopping.cancel();
     })?;
@@ -47,7 +47,7 @@ pub(crate) fn run(config: &Config) -> Result<(), RunError> {
 ///
 /// # Errors
 /// Fails if the host cannot start or one of its components fails.
-pub fn run_beside_others(
+pub fn run_on_pool(
     config: &Config,
     threads: &LocalPoolHandle,
     stop: &CancellationToken,
@@ -56,7 +56,7 @@ pub fn run_beside_others(
 }
 
 /// Starts the data thread of an unreplicated shard.
-type StartData<'a> = &'a dyn Fn(DataServer) -> io::Result<DataEnd>;
+type StartData<'a> = &'a dyn Fn(DataServer) -> io::Result<DataServerExit>;
 
 fn run_until(
     config: &Config,
@@ -68,37 +68,42 @@ fn run_until(
         match volume.load()? {
             Some(entries) => {
                 let runtime = app::runtime()?;
-                let ended = runtime.block_on(copies::run(config, entries, stop));
+                let result = runtime.block_on(supervisor::run(config, entries, stop));
                 // Do not wait for the runtime's threads, which may be blocked on a hung disk.
                 runtime.shutdown_background();
-                ended?;
+                result?;
             }
-            None => run_alone(config, &volume, start, stop)?,
+            None => run_unreplicated(config, &volume, start, stop)?,
         }
     }
     Ok(())
 }
 
 /// Serves the unreplicated shard until shutdown, or until a command switches to replicated mode.
-fn run_alone(
+fn run_unreplicated(
     config: &Config,
     volume: &Volume,
     start: StartData<'_>,
     stop: &CancellationToken,
 ) -> Result<(), RunError> {
     let (listeners, mut opened) = (app::Listeners::open(config)?, unreplicated::open(config)?);
-    let (at, incarnation) = (&config.addresses, opened.identity.server.incarnation);
+    let (at, incarnation) = (&config.addresses, opened.identity.shard.incarnation);
     let ports =
-        CopyPorts { resp: at.resp.port(), http: at.http.port(), peer: at.peer.port(), copy: 0 };
-    let only =
-        HostedCopy { incarnation, group: None, ports, wish: CopyWish::default(), state: None };
-    let (api, orders) = HostApi::new(config);
-    api.edit(|copies| drop(copies.insert(config.name.clone(), only)));
+        ReplicaPorts { resp: at.resp.port(), http: at.http.port(), peer: at.peer.port(), raft: 0 };
+    let own_replica = HostedReplica {
+        incarnation,
+        group: None,
+        ports,
+        desired: DesiredMembership::default(),
+        state: None,
+    };
+    let (api, commands) = HostApi::new(config);
+    api.edit(|replicas| drop(replicas.insert(config.name.clone(), own_replica)));
     opened.routes = api.routes();
     let mut is_discarded = false;
     app::serve(app::runtime()?, config, listeners, opened, start, async {
-        let task = stop.run_until_cancelled(become_host(orders, volume)).await;
-        is_discarded = task == Some(HostTask::Discard);
+        let operation = stop.run_until_cancelled(await_replicated_mode(commands, volume)).await;
+        is_discarded = operation == Some(HostOperation::Discard);
         // Wake pending long polls, which would otherwise delay the shutdown.
         api.state.send_modify(|state| state.generation += 1);
         io::Result::Ok(())
@@ -107,22 +112,26 @@ fn run_alone(
 }
 
 /// Waits for an operation that switches to replicated mode, writes `host.json`, and returns it.
-async fn become_host(mut orders: Orders, volume: &Volume) -> HostTask {
+async fn await_replicated_mode(mut commands: CommandQueue, volume: &Volume) -> HostOperation {
     loop {
-        let (order, done) = orders.next().await;
-        let stored = match (&order.task, order.seen) {
-            (&HostTask::Found(group), Some((incarnation, _))) => {
-                let own = (order.server, Entry { incarnation, group, is_founded: false });
-                volume.work(|it| it.check_room().and_then(|()| it.store(&[own].into()))).await
+        let (command, done) = commands.next().await;
+        let stored = match (&command.operation, command.expected) {
+            (&HostOperation::Bootstrap(group), Some((incarnation, _))) => {
+                let own = (command.shard, Entry { incarnation, group, is_bootstrapped: false });
+                volume
+                    .run_blocking(|it| it.check_space().and_then(|()| it.store(&[own].into())))
+                    .await
             }
-            (HostTask::Discard, Some(_)) => volume.work(|it| it.store(&[].into())).await,
-            _ => Err(Refused::new(409, "not a host", "bootstrap its own shard's group first")),
+            (HostOperation::Discard, Some(_)) => {
+                volume.run_blocking(|it| it.store(&[].into())).await
+            }
+            _ => Err(ApiError::new(409, "not a host", "bootstrap its own shard's group first")),
         };
         let is_host = stored.is_ok();
         let _ = done.send(stored);
         if is_host {
             tracing::info!("switching to replicated mode");
-            return order.task;
+            return command.operation;
         }
     }
 }

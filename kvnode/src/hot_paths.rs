@@ -8,20 +8,20 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use commands::Session;
 use engine::MemoryEngine;
-use handoff::{ClusterId, Incarnation, Server};
+use handoff::{ClusterId, Incarnation, Shard};
 use net::link::LENGTH_BYTES;
 use prometheus_client::registry::Registry;
-use resp::redis::{Facts, Reply};
+use resp::redis::{Reply, ServerInfo};
 use resp::{Command, Protocol};
 use ring::{HashTags, Point, RangeMap, RingRange};
 use shard_api::Claim;
 use shell::clock::Clock;
-use store::{Durability, HybridClock, Patience, RecordKey, Store, StoreConfig};
+use store::{BlockingLimit, Durability, HybridClock, RecordKey, Store, StoreConfig};
 use tokio::sync::oneshot;
 
 use crate::executor::{
-    Admission, ControlRequest, Executor, ExecutorLimits, Identity, MAX_TRANSACTION_TIME, Segments,
-    Verdict,
+    Admission, CommandOutcome, ControlRequest, Executor, ExecutorLimits, Identity,
+    MAX_TRANSACTION_TIME, RangeTable,
 };
 use crate::metrics::Metrics;
 use crate::transfer::ToTarget;
@@ -31,13 +31,13 @@ const N_RANGES: u128 = 128;
 const UNIX_MS: u64 = 1_700_000_000_000;
 
 /// A shard that owns the whole ring, split into many ranges, with one router session.
-pub struct Node {
+pub struct BenchShard {
     executor: Executor,
     session: Session,
     output: BytesMut,
 }
 
-impl Node {
+impl BenchShard {
     /// Creates a shard with its clock file in `directory`, which must be empty.
     ///
     /// # Panics
@@ -47,10 +47,10 @@ impl Node {
         let engine = Arc::new(MemoryEngine::default());
         let config = StoreConfig::small(Durability::EverySec);
         let store = Store::without_thread(engine, config);
-        let wall = Arc::new(StandingClock);
+        let wall = Arc::new(FixedClock);
         let clock = HybridClock::open(directory, &store, wall).expect("a clock");
-        let server = Server { name: "kv-0".into(), incarnation: Incarnation(1) };
-        let identity = Identity { cluster: ClusterId(1), server };
+        let shard = Shard { name: "kv-0".into(), incarnation: Incarnation(1) };
+        let identity = Identity { cluster: ClusterId(1), shard };
         let limits = ExecutorLimits {
             max_value_bytes: 1 << 24,
             max_reply_bytes: 1 << 24,
@@ -61,8 +61,8 @@ impl Node {
         let metrics = Arc::new(Metrics::register(&mut Registry::default()));
         let writer = store.writer().expect("a new store has its writer");
         let mut executor = Executor::new(writer, clock, identity, limits, metrics);
-        let (applied, _answer) = oneshot::channel();
-        executor.control(ControlRequest::Publish { segments: segments(), applied });
+        let (applied, _reply) = oneshot::channel();
+        executor.control(ControlRequest::Publish { range_table: range_table(), applied });
         let client = resp::redis::Session::new(1, "router:1".into(), "node:1".into(), 0);
         let mut session = Session::new(client);
         session.is_router = true;
@@ -71,8 +71,8 @@ impl Node {
 
     /// Runs a command and encodes its reply. Returns `false` for an error, a null or no reply.
     pub fn run(&mut self, command: &Command) -> bool {
-        let Verdict::Answer(reply, _) =
-            self.executor.execute(&mut self.session, command, Facts::default)
+        let CommandOutcome::Reply(reply, _) =
+            self.executor.execute(&mut self.session, command, ServerInfo::default)
         else {
             return false;
         };
@@ -84,12 +84,12 @@ impl Node {
 
     /// Seals the open batch, which commits immediately.
     pub fn seal(&mut self) {
-        self.executor.seal(Patience::None);
+        self.executor.seal(BlockingLimit::None);
     }
 }
 
 /// Adjacent ranges get different epochs, so that they are not merged.
-fn segments() -> Segments {
+fn range_table() -> RangeTable {
     let width = u128::MAX / N_RANGES + 1;
     let range = |n: u128| {
         let start = n * width;
@@ -97,7 +97,7 @@ fn segments() -> Segments {
             (range, Claim { epoch: if n.is_multiple_of(2) { 1 } else { 2 }, frozen: false })
         })
     };
-    Segments {
+    RangeTable {
         admission: Admission::Admitted,
         ring_epoch: 2,
         hash_tags: HashTags::On,
@@ -106,9 +106,9 @@ fn segments() -> Segments {
     }
 }
 
-struct StandingClock;
+struct FixedClock;
 
-impl Clock for StandingClock {
+impl Clock for FixedClock {
     fn unix_ms(&self) -> u64 {
         UNIX_MS
     }

@@ -13,6 +13,7 @@ pub mod fuzzing;
 mod host;
 #[doc(hidden)]
 pub mod hot_paths;
+mod maintenance;
 mod metrics;
 mod ownership;
 mod replication;
@@ -25,17 +26,16 @@ mod store_work;
 mod tests;
 mod transfer;
 mod unreplicated;
-mod upkeep;
 
 pub use app::Listeners;
-pub use config::{Addresses, Config, CopiesConfig, Seat};
-pub use host::{HostEntry, create_host_file, run_beside_others};
+pub use config::{Addresses, Config, ReplicaAssignment, ReplicaConfig};
+pub use host::{HostEntry, create_host_file, run_on_pool};
 pub use ownership::RingSource;
-pub use replication::{discard_copy, found_group};
+pub use replication::{bootstrap_group, discard_replica};
 pub use run_error::RunError;
 pub use shard_api::Access;
 pub use store::{Durability, StoreConfig};
-pub use transfer::{HandoffLimits, Rests};
+pub use transfer::{HandoffLimits, ScanPauses};
 
 /// Runs a replica, an unreplicated shard or a host, depending on `config`. Blocks this thread until
 /// a shutdown signal arrives. A replica exits the process instead of returning.
@@ -43,8 +43,8 @@ pub use transfer::{HandoffLimits, Rests};
 /// # Errors
 /// Fails if startup fails or a component stops unexpectedly.
 pub fn run(config: &Config) -> Result<(), RunError> {
-    match (&config.copies, &config.addresses.ring_source) {
-        (Some(copies), _) => match replication::run(config, copies)? {},
+    match (&config.replication, &config.addresses.ring_source) {
+        (Some(replication), _) => match replication::run(config, replication)? {},
         (None, RingSource::Coordinator(_)) if config.replica_logs.is_none() => {
             unreplicated::run(config)
         }

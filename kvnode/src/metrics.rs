@@ -105,10 +105,10 @@ impl Metrics {
     }
 
     pub(crate) fn total_commands(&self) -> u64 {
-        self.total_but_writes() + self.writes.get()
+        self.total_non_writes() + self.writes.get()
     }
 
-    pub(crate) fn total_but_writes(&self) -> u64 {
+    pub(crate) fn total_non_writes(&self) -> u64 {
         self.reads.get() + self.others.get()
     }
 }

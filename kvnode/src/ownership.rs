@@ -4,12 +4,12 @@
 mod actor;
 mod admission;
 mod drivers;
-mod former_files;
 #[cfg(feature = "kubernetes")]
 mod kubernetes_ring;
+mod legacy_files;
 mod messages;
+mod persistence;
 mod progress;
-mod recorded;
 mod ring_source;
 #[cfg(test)]
 mod tests;
@@ -23,19 +23,19 @@ use crate::executor::Admission;
 pub(crate) use actor::{Environment, start};
 pub(crate) use admission::run as run_admission;
 pub(crate) use drivers::{DriverCommand, Drivers, TrimJob};
-pub(crate) use former_files::fuzz as fuzz_decisions;
+pub(crate) use legacy_files::fuzz as fuzz_decisions;
 pub(crate) use messages::{ChangeError, Message, Reply, SourceOutcome, TargetOutcome};
-pub(crate) use progress::Progress;
-pub(crate) use recorded::open as open_decisions;
+pub(crate) use persistence::open as open_decisions;
 #[cfg(feature = "simulation")]
-pub(crate) use recorded::read as read_decisions;
+pub(crate) use persistence::read as read_decisions;
+pub(crate) use progress::Progress;
 pub(crate) use ring_source::RingReader;
 pub use ring_source::RingSource;
 pub(crate) use views::segments as fuzz_segments;
 pub(crate) use volume::{VolumeError, VolumeLock};
 
 /// Capacity of the actor's mailbox.
-const MAX_WAITING: usize = 1_024;
+const MAX_QUEUED_MESSAGES: usize = 1_024;
 
 /// A handle to the ownership actor. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -55,7 +55,7 @@ pub(crate) struct Mailbox {
 impl Ownership {
     /// Creates a handle, and the mailbox with which to start the actor.
     pub(crate) fn new() -> (Self, Mailbox) {
-        let (sender, messages) = mpsc::channel(MAX_WAITING);
+        let (sender, messages) = mpsc::channel(MAX_QUEUED_MESSAGES);
         let waiting = Admission::Waiting("the ring document has not been read yet".into());
         let (admission, known) = watch::channel(waiting);
         (Self { messages: sender, admission: known }, Mailbox { messages, admission })
@@ -76,17 +76,17 @@ impl Ownership {
     ///
     /// # Errors
     /// Fails if the actor rejects the request, cannot complete it or has stopped.
-    pub(crate) async fn ask<T>(
+    pub(crate) async fn request<T>(
         &self,
         message: impl FnOnce(Reply<T>) -> Message,
     ) -> Result<T, ChangeError> {
         let (reply, answer) = oneshot::channel();
-        self.tell(message(reply)).await;
+        self.notify(message(reply)).await;
         answer.await.unwrap_or(Err(ChangeError::Stopping))
     }
 
     /// Sends a notification, which is dropped if the actor has stopped.
-    pub(crate) async fn tell(&self, message: Message) {
+    pub(crate) async fn notify(&self, message: Message) {
         let _ = self.messages.send(message).await;
     }
 }

@@ -4,13 +4,13 @@
 //! A leader that steps down re-executes its binary to become a follower again, which discards all
 //! uncommitted state in memory (docs/adr/0017-one-process-per-replica.md).
 
-mod alone;
-mod fill;
+mod address_file;
+mod convert;
 mod links;
-mod member;
 mod offline;
 mod peers;
-mod roster_file;
+mod raft_loop;
+mod snapshot;
 mod status;
 mod storage;
 mod wire;
@@ -20,7 +20,7 @@ use std::os::unix::process::CommandExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::{ends_process, fatal};
+use engine::{exit_on_failure, fatal};
 use net::StreamListener;
 use shell::clock::SystemClock;
 use shell::exit;
@@ -28,42 +28,49 @@ use shell::signal::Shutdown;
 use store::{OpenError, Store, StoreError};
 use tokio::sync::mpsc;
 
-use crate::admin::CopyApi;
-use crate::config::{Config, CopiesConfig};
+use crate::admin::ReplicaApi;
+use crate::config::{Config, ReplicaConfig};
 use crate::control::STORE_DIR;
 use crate::run_error::RunError;
 use crate::server::DataServer;
 use crate::{admin, app, control};
 use links::{Event, Links};
-use member::{Ending, Member};
 pub(crate) use offline::convert_to_unreplicated;
-pub use offline::{discard_copy, found_group};
-use storage::CopyDisk;
+pub use offline::{bootstrap_group, discard_replica};
+use raft_loop::{RaftLoop, ShutdownTokens};
+use storage::ReplicaStorage;
 pub(crate) use wire::fuzz as fuzz_frame;
 
 /// Runs the replica. Returns only on error; otherwise the process exits or re-executes itself.
-pub(crate) fn run(config: &Config, copies: &CopiesConfig) -> Result<Infallible, RunError> {
-    let (ending, (events, inbox)) = (Ending::default(), mpsc::unbounded_channel());
-    stop_on_signal(config, ending.clone(), events.clone())?;
+pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infallible, RunError> {
+    let (shutdown, (events, inbox)) = (ShutdownTokens::default(), mpsc::unbounded_channel());
+    stop_on_signal(config, shutdown.clone(), events.clone())?;
     let lock = control::lock(config)?;
     let dir = config.data_dir.join(STORE_DIR);
-    let disk = CopyDisk::join(&dir, &copies.seat, config.store, &ends_process(&dir))?;
-    let listener = app::listen(copies.address, "replication", "--copy")?;
+    let disk =
+        ReplicaStorage::join(&dir, &replication.assignment, config.store, &exit_on_failure(&dir))?;
+    let listener = app::listen(replication.address, "replication", "--copy")?;
     let http = app::listen(config.addresses.http, "HTTP", "--http")?;
-    let api = CopyApi::new(roster_file::load(&dir));
-    let links = Arc::new(Links::new(config, copies, &disk, events.clone()));
-    let member =
-        Member::start(disk, copies, Arc::clone(&links), inbox, api.clone(), ending.clone());
-    let mut member = member.map_err(|error| RunError::ended("replica", &error))?;
-    let (engine, runtime, stop) = (member.engine(), app::runtime()?, ending.stop.clone());
+    let api = ReplicaApi::new(address_file::load(&dir));
+    let links = Arc::new(Links::new(config, replication, &disk, events.clone()));
+    let raft_loop = RaftLoop::start(
+        disk,
+        replication,
+        Arc::clone(&links),
+        inbox,
+        api.clone(),
+        shutdown.clone(),
+    );
+    let mut raft_loop = raft_loop.map_err(|error| RunError::ended("replica", &error))?;
+    let (engine, runtime, stop) = (raft_loop.engine(), app::runtime()?, shutdown.stop.clone());
     let listener = runtime.block_on(async { StreamListener::from_std(listener) });
     runtime.spawn(links.listen(listener.map_err(RunError::Start)?));
-    runtime.spawn(roster_file::keep(dir, api.roster.subscribe()));
+    runtime.spawn(address_file::persist_changes(dir, api.membership.subscribe()));
     // The Raft loop is never dropped, because the shard would treat that as a disk failure.
-    app::on_own_thread("replica", runtime, async move {
-        match member.run().await {
+    app::spawn_thread("replica", runtime, async move {
+        match raft_loop.run().await {
             Ok(()) if stop.is_cancelled() => std::process::exit(exit::OK.into()),
-            Ok(()) => begin_again(),
+            Ok(()) => reexec(),
             Err(error) => fatal(&error.downcast().unwrap_or_else(StoreError::Io)),
         }
     })?;
@@ -74,15 +81,15 @@ pub(crate) fn run(config: &Config, copies: &CopiesConfig) -> Result<Infallible, 
     let listeners = app::Listeners::open(config)?;
     let mut opened =
         control::open_parts(config, Arc::clone(&lock), Arc::new(SystemClock::new()), |dir| {
-            Store::with_engine(engine, config.store, ends_process(dir))
+            Store::with_engine(engine, config.store, exit_on_failure(dir))
                 .map_err(|source| OpenError::Io { path: dir.to_owned(), source })
         })?;
-    (opened.routes, opened.copy) = (api.routes(), Some(api));
+    (opened.routes, opened.replica) = (api.routes(), Some(api));
     // Do not wait for handoffs: the next leader resumes them, as after a restart.
     let on_drained = Box::new(move || drop(events.send(Event::Drained)));
     let start = |data| DataServer { on_drained, ..data }.start();
     app::serve(runtime, config, listeners, opened, start, async {
-        ending.drain.cancelled().await;
+        shutdown.drain.cancelled().await;
         Ok(())
     })?;
     loop {
@@ -94,16 +101,16 @@ pub(crate) fn run(config: &Config, copies: &CopiesConfig) -> Result<Infallible, 
 /// hangs.
 fn stop_on_signal(
     config: &Config,
-    ending: Ending,
+    shutdown: ShutdownTokens,
     events: mpsc::UnboundedSender<Event>,
 ) -> Result<(), RunError> {
-    const AFTER_DRAIN: Duration = Duration::from_secs(4);
-    let (runtime, limit) = (app::runtime()?, config.drain_wait + AFTER_DRAIN);
+    const EXIT_GRACE: Duration = Duration::from_secs(4);
+    let (runtime, limit) = (app::runtime()?, config.drain_wait + EXIT_GRACE);
     let signals = runtime.block_on(async { Shutdown::listen(config.exit_with_stdin) });
     let mut signals = signals.map_err(RunError::Start)?;
-    app::on_own_thread("signals", runtime, async move {
-        let reason = signals.asked().await;
-        ending.stop.cancel();
+    app::spawn_thread("signals", runtime, async move {
+        let reason = signals.recv().await;
+        shutdown.stop.cancel();
         let _ = events.send(Event::Stop);
         tracing::info!(?reason, "stopping");
         tokio::time::sleep(limit).await;
@@ -112,7 +119,7 @@ fn stop_on_signal(
 }
 
 /// Re-executes the binary, discarding all state in memory. The supervisor sees no exit.
-fn begin_again() -> ! {
+fn reexec() -> ! {
     let arguments = std::env::args_os().skip(1);
     let program = shell::program::command();
     let error = program.map_or_else(|error| error, |mut it| it.args(arguments).exec());

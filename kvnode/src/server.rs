@@ -12,11 +12,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use commands::Session;
-use net::{Acceptor, Listening, Refusals, Stream, StreamListener};
+use net::{Acceptor, ClientRejector, StdListener, Stream, StreamListener};
 use resp::redis::TOO_MANY_CLIENTS;
 use shell::clock::{Clock as _, SystemClock};
 use shell::drain::DrainToken;
-use store::Patience;
+use store::BlockingLimit;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, LocalSet};
 use tokio_util::task::LocalPoolHandle;
@@ -30,7 +30,7 @@ use lone_writer::LoneWriter;
 
 /// Everything that the data thread needs to run.
 pub(crate) struct DataServer {
-    pub(crate) listener: Listening,
+    pub(crate) listener: StdListener,
     pub(crate) executor: Executor,
     /// Requests from the control thread. The data thread exits only after all senders are dropped.
     pub(crate) requests: mpsc::UnboundedReceiver<ControlRequest>,
@@ -43,11 +43,11 @@ pub(crate) struct DataServer {
 }
 
 /// Receives the result of a [`DataServer`]. Closes without a value if the server panicked.
-pub(crate) type DataEnd = oneshot::Receiver<io::Result<()>>;
+pub(crate) type DataServerExit = oneshot::Receiver<io::Result<()>>;
 
 impl DataServer {
     /// Runs the server on a dedicated thread; see [`DataServer::serve`].
-    pub(crate) fn start(self) -> io::Result<DataEnd> {
+    pub(crate) fn start(self) -> io::Result<DataServerExit> {
         let (ended, end) = oneshot::channel();
         let run = move || drop(ended.send(self.run()));
         std::thread::Builder::new().name("data".into()).spawn(run)?;
@@ -55,7 +55,7 @@ impl DataServer {
     }
 
     /// Runs the server on a thread of the pool.
-    pub(crate) fn start_on(self, threads: &LocalPoolHandle) -> DataEnd {
+    pub(crate) fn start_on(self, threads: &LocalPoolHandle) -> DataServerExit {
         let (ended, end) = oneshot::channel();
         threads.spawn_pinned(move || async move { drop(ended.send(self.serve().await)) });
         end
@@ -84,19 +84,20 @@ impl DataServer {
         let sealing = Rc::clone(&thread);
         let sealing =
             tokio::task::spawn_local(async move { sealing.seal_each_tick(lone_writer).await });
-        let answering = tokio::task::spawn_local(answer_requests(Rc::clone(&thread), requests));
+        let control_task =
+            tokio::task::spawn_local(serve_control_requests(Rc::clone(&thread), requests));
         accept(&thread, listener).await;
         on_drained();
-        answering.await.map_err(io::Error::other)?;
+        control_task.await.map_err(io::Error::other)?;
         sealing.abort();
         // Wait for the aborted task, so that its references to the store are dropped.
         let _ = sealing.await;
-        thread.executor.borrow_mut().seal(Patience::None);
+        thread.executor.borrow_mut().seal(BlockingLimit::None);
         Ok(())
     }
 }
 
-async fn answer_requests(
+async fn serve_control_requests(
     thread: Rc<DataThread>,
     mut requests: mpsc::UnboundedReceiver<ControlRequest>,
 ) {
@@ -121,43 +122,43 @@ async fn accept(thread: &Rc<DataThread>, listener: StreamListener) {
         tokio::select! {
             () = thread.drain.signaled() => break,
             Some(_) = clients.connections.join_next() => {}
-            (stream, address) = acceptor.accept() => clients.take(stream, address),
+            (stream, address) = acceptor.accept() => clients.admit(stream, address),
         }
     }
-    acceptor.into_backlog().for_each(|(stream, address)| clients.take(stream, address));
-    clients.end().await;
+    acceptor.into_backlog().for_each(|(stream, address)| clients.admit(stream, address));
+    clients.drain().await;
 }
 
 /// The open client connections.
 struct Clients<'a> {
     thread: &'a Rc<DataThread>,
     connections: JoinSet<()>,
-    refusals: Refusals,
+    refusals: ClientRejector,
     n_accepted: u64,
     clock: SystemClock,
 }
 
 impl<'a> Clients<'a> {
     fn new(thread: &'a Rc<DataThread>) -> Self {
-        let (connections, refusals) = (JoinSet::new(), Refusals::default());
+        let (connections, refusals) = (JoinSet::new(), ClientRejector::default());
         Self { thread, connections, refusals, n_accepted: 0, clock: SystemClock::new() }
     }
 
-    fn take(&mut self, stream: Stream, address: SocketAddr) {
+    fn admit(&mut self, stream: Stream, address: SocketAddr) {
         let Self { thread, connections, refusals, n_accepted, clock } = self;
         let max = thread.max_connections;
         if connections.len() >= max {
-            refusals.refuse(stream, max, TOO_MANY_CLIENTS);
+            refusals.reject(stream, max, TOO_MANY_CLIENTS);
             thread.metrics.refused_connections.inc();
             return;
         }
         *n_accepted += 1;
         let session = open(thread, &stream, address, *n_accepted, clock.unix_ms());
         let connection = Connection::new(Rc::clone(thread), stream, session);
-        connections.spawn_local(attend(Rc::clone(thread), connection, address));
+        connections.spawn_local(serve_connection(Rc::clone(thread), connection, address));
     }
 
-    async fn end(mut self) {
+    async fn drain(mut self) {
         let all_ended = async { while self.connections.join_next().await.is_some() {} };
         if tokio::time::timeout(self.thread.config.connections_drain_wait(), all_ended)
             .await
@@ -179,11 +180,11 @@ fn open(
 ) -> Session {
     let local = stream.local_addr().map(|local| local.to_string()).unwrap_or_default();
     let session = resp::redis::Session::new(id, address.to_string(), local, now_ms);
-    let asks_password = thread.executor.borrow().asks_password();
-    Session::new(if asks_password { session.locked() } else { session })
+    let requires_password = thread.executor.borrow().requires_password();
+    Session::new(if requires_password { session.locked() } else { session })
 }
 
-async fn attend(thread: Rc<DataThread>, connection: Connection, client: SocketAddr) {
+async fn serve_connection(thread: Rc<DataThread>, connection: Connection, client: SocketAddr) {
     thread.metrics.total_connections.inc();
     thread.metrics.connections.inc();
     match connection.run().await {

@@ -8,7 +8,7 @@ use engine::Engine;
 use handoff::Decisions;
 use handoff::invariants::{Records, Stored};
 use ring::{RangeSet, RingRange};
-use shard_api::{Claim, NodeView};
+use shard_api::{Claim, ShardView};
 use shell::clock::Clock;
 use shell::simulation;
 use store::{Durability, Record, Store, StoreConfig, StoreError};
@@ -45,7 +45,7 @@ impl Probe {
         if !self.0.has_changed().unwrap_or(false) {
             return None;
         }
-        let view: NodeView = serde_json::from_slice(&self.0.borrow_and_update().json).ok()?;
+        let view: ShardView = serde_json::from_slice(&self.0.borrow_and_update().json).ok()?;
         let serves = |claim: &Claim| view.admitted && !claim.frozen;
         Some(view.ranges.ranges_where(serves))
     }
@@ -102,5 +102,5 @@ pub async fn run(
     let (ended, mut end) = oneshot::channel();
     spawn_local(async move { ended.send(data.serve().await) });
     let outcome = app::supervise(opened, control, drain, &mut end, stop).await;
-    if end.is_terminated() { outcome } else { outcome.and(app::end_of_data(end.await)) }
+    if end.is_terminated() { outcome } else { outcome.and(app::data_thread_result(end.await)) }
 }

@@ -6,7 +6,7 @@ use store::{BatchNo, Store, StoreError};
 use tokio::time::timeout;
 
 /// Delay before requesting another sync if the batch is still not durable.
-const SYNC_AGAIN: Duration = Duration::from_millis(2);
+const SYNC_RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Runs `work` on a blocking thread. A fatal storage error exits the process.
 ///
@@ -25,7 +25,7 @@ pub(crate) async fn durable(store: &Store, batch: BatchNo) {
     while store.durable() < batch {
         store.request_sync();
         let reached = durable.wait_for(|durable| *durable >= batch);
-        if let Ok(Err(_)) = timeout(SYNC_AGAIN, reached).await {
+        if let Ok(Err(_)) = timeout(SYNC_RETRY_INTERVAL, reached).await {
             return;
         }
     }

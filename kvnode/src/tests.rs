@@ -2,4 +2,4 @@
 
 pub(crate) mod client;
 pub(crate) mod cluster;
-pub(crate) mod former_directory;
+pub(crate) mod legacy_directory;

@@ -3,8 +3,8 @@
 
 mod listener;
 mod metrics;
+mod pauses;
 mod rate_limit;
-mod rests;
 mod scan;
 mod source;
 mod target;
@@ -32,10 +32,10 @@ use wire::Hello;
 
 pub(crate) use listener::listen;
 pub(crate) use metrics::HandoffMetrics;
+pub use pauses::ScanPauses;
 pub(crate) use rate_limit::RateLimit;
-pub use rests::Rests;
 pub(crate) use throttle::Throttle;
-pub(crate) use wire::{ToTarget, check_any as fuzz_frames};
+pub(crate) use wire::{ToTarget, check_round_trip as fuzz_frames};
 
 /// Size, time and rate limits for handoffs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub struct HandoffLimits {
 
 impl HandoffLimits {
     /// Defaults that let a small machine run a few dozen handoffs concurrently.
-    pub const USUAL: Self = Self {
+    pub const DEFAULT: Self = Self {
         chunk_bytes: 64 << 10,
         window_bytes: 8 << 20,
         capture_bytes: 16 << 20,
@@ -86,36 +86,37 @@ pub(crate) struct Context {
     pub(crate) drain: DrainToken,
     /// Tasks that must finish before the ownership actor stops.
     pub(crate) tasks: TaskTracker,
-    pub(crate) drivers: Mutex<BTreeMap<HandoffId, DriverLinks>>,
+    pub(crate) drivers: Mutex<BTreeMap<HandoffId, DriverHandle>>,
 }
 
 /// The channels to a running driver.
-pub(crate) struct DriverLinks {
+pub(crate) struct DriverHandle {
     commands: mpsc::UnboundedSender<DriverCommand>,
     /// Delivers the source's connections. Only target drivers have it.
-    connections: Option<mpsc::UnboundedSender<Greeted>>,
+    connections: Option<mpsc::UnboundedSender<IncomingConnection>>,
 }
 
 /// A connection from a source, with its hello frame.
-type Greeted = (Link, Box<Hello>);
+type IncomingConnection = (Link, Box<Hello>);
 
 impl Drivers for Context {
     fn start(self: Arc<Self>, id: HandoffId, handoff: &Handoff, progress: Arc<Mutex<Progress>>) {
         let (terms, context) = (handoff.terms(), Arc::clone(&self));
-        let (commands, to_obey) = mpsc::unbounded_channel();
-        let (connections, to_hear) = mpsc::unbounded_channel();
-        let (connections, driver): (_, Pin<Box<dyn Future<Output = ()> + Send>>) =
-            match handoff.side {
-                Side::Source(state) => {
-                    let driver = source::Driver::new(context, id, state, terms, progress, to_obey);
-                    (None, Box::pin(driver.run()))
-                }
-                Side::Target(state) => {
-                    let driver = target::Driver::new(context, id, state, terms, progress);
-                    (Some(connections), Box::pin(driver.run(to_obey, to_hear)))
-                }
-            };
-        self.drivers.lock().insert(id, DriverLinks { commands, connections });
+        let (commands, command_rx) = mpsc::unbounded_channel();
+        let (connections, connection_rx) = mpsc::unbounded_channel();
+        let (connections, driver): (_, Pin<Box<dyn Future<Output = ()> + Send>>) = match handoff
+            .side
+        {
+            Side::Source(state) => {
+                let driver = source::Driver::new(context, id, state, terms, progress, command_rx);
+                (None, Box::pin(driver.run()))
+            }
+            Side::Target(state) => {
+                let driver = target::Driver::new(context, id, state, terms, progress);
+                (Some(connections), Box::pin(driver.run(command_rx, connection_rx)))
+            }
+        };
+        self.drivers.lock().insert(id, DriverHandle { commands, connections });
         let context = Arc::clone(&self);
         self.tasks.spawn(async move {
             driver.await;
@@ -123,7 +124,7 @@ impl Drivers for Context {
         });
     }
 
-    fn tell(&self, id: HandoffId, command: DriverCommand) {
+    fn send_command(&self, id: HandoffId, command: DriverCommand) {
         if let Some(driver) = self.drivers.lock().get(&id) {
             let _ = driver.commands.send(command);
         }

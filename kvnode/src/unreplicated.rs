@@ -15,9 +15,9 @@ use crate::server::DataServer;
 
 /// Runs the shard until the process receives a shutdown signal. Blocks this thread.
 pub(crate) fn run(config: &Config) -> Result<(), RunError> {
-    let (with_stdin, listeners) = (config.exit_with_stdin, Listeners::open(config)?);
+    let (exit_with_stdin, listeners) = (config.exit_with_stdin, Listeners::open(config)?);
     serve(runtime()?, config, listeners, open(config)?, DataServer::start, async move {
-        let reason = shell::signal::shutdown(with_stdin).await?;
+        let reason = shell::signal::shutdown(exit_with_stdin).await?;
         tracing::info!(?reason, "stopping");
         Ok(())
     })

@@ -13,7 +13,7 @@ pub(crate) fn is_forbidden(error: &Error) -> bool {
 }
 
 /// Returns the error's message without the rest of the API response, for display to users.
-pub(crate) fn in_words(error: &Error) -> String {
+pub(crate) fn error_message(error: &Error) -> String {
     match error {
         Error::Api(status) if !status.message.is_empty() => status.message.clone(),
         Error::Service(source) => source.to_string(),

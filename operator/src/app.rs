@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use crd::KvCluster;
-use crd::api::{DEFINITION, TimeLimitLayer, is_unknown};
+use crd::api::{CRD_MISSING_HINT, TimeLimitLayer, is_unknown_resource};
 use kube::api::{Api, ListParams};
 use kube::client::{Body, ClientBuilder};
 use kube::{Client, Error};
@@ -14,7 +14,7 @@ use shell::drain;
 use tower::BoxError;
 use tower::util::{MapRequestLayer, MapResultLayer};
 
-use crate::api_error::{in_words, is_forbidden};
+use crate::api_error::{error_message, is_forbidden};
 use crate::config::Config;
 use crate::lease::Candidate;
 use crate::metrics::Metrics;
@@ -22,9 +22,9 @@ use crate::watches::api;
 use crate::{controller, http};
 
 /// Interval between checks for the CRD at startup.
-const DEFINITION_PAUSE: Duration = Duration::from_secs(2);
+const CRD_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Deadline for a graceful shutdown.
-const DRAIN_WAIT: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the operator until it receives a shutdown signal. After losing leadership, it rejoins the
 /// election.
@@ -38,22 +38,22 @@ pub fn run(config: Config) -> anyhow::Result<()> {
 
 async fn run_async(config: Config) -> anyhow::Result<()> {
     let metrics = Metrics::new();
-    let listener = net::listen(config.http_address, Sharing::Alone)
+    let listener = net::listen(config.http_address, Sharing::Exclusive)
         .with_context(|| format!("listen on {} (--http)", config.http_address))?;
     let listener = TcpListener::from_std(listener)?;
     let (drain, token) = drain::channel();
     let serving = tokio::spawn(http::serve(listener, Arc::clone(&metrics), token));
     let client = client(&metrics).await?;
-    let work = work(client, config, Arc::clone(&metrics), drain.token());
+    let work = run_elected(client, config, Arc::clone(&metrics), drain.token());
     tokio::pin!(work);
     let result = tokio::select! {
         result = &mut work => result,
         reason = shell::signal::shutdown(false) => {
             tracing::info!(reason = ?reason?, "stopping");
             drain.start();
-            match tokio::time::timeout(DRAIN_WAIT, work).await {
+            match tokio::time::timeout(SHUTDOWN_TIMEOUT, work).await {
                 Ok(result) => result,
-                Err(_) => bail!("the shutdown did not finish within {} s", DRAIN_WAIT.as_secs()),
+                Err(_) => bail!("the shutdown did not finish within {} s", SHUTDOWN_TIMEOUT.as_secs()),
             }
         }
     };
@@ -69,76 +69,76 @@ async fn client(metrics: &Arc<Metrics>) -> anyhow::Result<Client> {
     // The client would retry an eviction that the PodDisruptionBudget rejects until it times out. A
     // failed reconcile is retried anyway.
     config.default_retry = false;
-    let (counting, hearing) = (Arc::clone(metrics), Arc::clone(metrics));
+    let (counting, recording) = (Arc::clone(metrics), Arc::clone(metrics));
     let count = MapRequestLayer::new(move |request: ::http::Request<Body>| {
-        counting.count(&request);
+        counting.record_request(&request);
         request
     });
-    let hear = MapResultLayer::new(move |result: Result<::http::Response<_>, BoxError>| {
-        hearing.heard(&result);
+    let record = MapResultLayer::new(move |result: Result<::http::Response<_>, BoxError>| {
+        recording.record_response(&result);
         result
     });
     let client = ClientBuilder::try_from(config).context("create the Kubernetes client")?;
-    Ok(client.with_layer(&TimeLimitLayer::default()).with_layer(&hear).with_layer(&count).build())
+    Ok(client.with_layer(&TimeLimitLayer::default()).with_layer(&record).with_layer(&count).build())
 }
 
-async fn work(
+async fn run_elected(
     client: Client,
     config: Config,
     metrics: Arc<Metrics>,
     drain: drain::DrainToken,
 ) -> anyhow::Result<()> {
     tokio::select! {
-        result = definition(&client, &config) => result?,
+        result = wait_for_crd(&client, &config) => result?,
         () = drain.signaled() => return Ok(()),
     }
     let mut candidate = Candidate::new(client.clone(), &config);
     loop {
         tracing::info!(identity = config.identity, "waiting to acquire the leader Lease");
         tokio::select! {
-            () = candidate.elected() => {}
+            () = candidate.acquire() => {}
             () = drain.signaled() => break,
         }
         tracing::info!("leading");
-        metrics.leads.set(1);
+        metrics.is_leader.set(1);
         tokio::select! {
             () = controller::run(&client, &config, &metrics, &drain) => break,
-            () = candidate.deposed() => {
+            () = candidate.renew_until_lost() => {
                 // Dropping the controller has canceled every reconcile in progress.
-                metrics.leads.set(0);
+                metrics.is_leader.set(0);
                 metrics.backlog().observe([], Duration::ZERO);
                 tracing::warn!("lost leadership: the Lease expired or was taken over");
             }
         }
     }
-    candidate.resign().await;
+    candidate.release().await;
     Ok(())
 }
 
 /// Waits until the KvCluster CRD is installed.
-async fn definition(client: &Client, config: &Config) -> anyhow::Result<()> {
+async fn wait_for_crd(client: &Client, config: &Config) -> anyhow::Result<()> {
     let api: Api<KvCluster> = api(client, config.namespaces.first().map(String::as_str));
-    let mut told = None;
+    let mut last_warning = None;
     loop {
         match api.list_metadata(&ListParams::default().limit(1)).await {
             Ok(_) => return Ok(()),
             Err(error) if is_forbidden(&error) => bail!(
                 "the service account may not list kvclusters: {}; install the chart's RBAC roles",
-                in_words(&error)
+                error_message(&error)
             ),
             Err(error) => {
                 let why = match &error {
-                    Error::Api(status) if is_unknown(status) => {
-                        format!("the API server does not recognize KvCluster: {DEFINITION}")
+                    Error::Api(status) if is_unknown_resource(status) => {
+                        format!("the API server does not recognize KvCluster: {CRD_MISSING_HINT}")
                     }
-                    error => format!("cannot reach the API server: {}", in_words(error)),
+                    error => format!("cannot reach the API server: {}", error_message(error)),
                 };
-                if told.as_ref() != Some(&why) {
+                if last_warning.as_ref() != Some(&why) {
                     tracing::warn!("waiting: {why}");
-                    told = Some(why);
+                    last_warning = Some(why);
                 }
             }
         }
-        tokio::time::sleep(DEFINITION_PAUSE).await;
+        tokio::time::sleep(CRD_POLL_INTERVAL).await;
     }
 }

@@ -17,7 +17,7 @@ use kube::{Client, Resource, ResourceExt};
 
 use crate::api_error::has_changed;
 use crate::build::Manifest;
-use crate::obstacle::Obstacle;
+use crate::error::ReconcileError;
 use crate::owner;
 use crate::watches::Watched;
 
@@ -48,14 +48,14 @@ pub(crate) struct Applied {
     /// Whether a Role, RoleBinding or NetworkPolicy could not be applied.
     pub(crate) lacks_access: bool,
     /// The first error.
-    pub(crate) refused: Option<Obstacle>,
+    pub(crate) error: Option<ReconcileError>,
 }
 
-enum Outcome {
+enum ApplyOutcome {
     Unchanged,
     Written,
     /// The object was modified or deleted since it was observed.
-    Changed,
+    Conflict,
 }
 
 /// Applies every manifest. A failure does not prevent the remaining ones from being applied.
@@ -74,12 +74,12 @@ pub(crate) async fn apply(
             watched.metadata(&kind, &manifest.object.namespace().unwrap_or_default(), &name);
         let gives_access = matches!(&*manifest.kind.kind, "Role" | "RoleBinding" | "NetworkPolicy");
         match apply_one(client, watched, written, manifest).await {
-            Ok(Outcome::Unchanged) => {}
-            Ok(Outcome::Written) => applied.is_set_written |= is_set,
-            Ok(Outcome::Changed) => applied.has_changed = true,
-            Err(obstacle) => {
+            Ok(ApplyOutcome::Unchanged) => {}
+            Ok(ApplyOutcome::Written) => applied.is_set_written |= is_set,
+            Ok(ApplyOutcome::Conflict) => applied.has_changed = true,
+            Err(error) => {
                 applied.lacks_access |= gives_access;
-                applied.refused.get_or_insert(obstacle);
+                applied.error.get_or_insert(error);
             }
         }
         let latest = written.get(&(kind, name)).and_then(|it| it.version);
@@ -93,49 +93,49 @@ async fn apply_one(
     watched: &Watched,
     written: &mut WrittenObjects,
     manifest: Manifest,
-) -> Result<Outcome, Obstacle> {
+) -> Result<ApplyOutcome, ReconcileError> {
     let Manifest { kind, mut object } = manifest;
     let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
-    let called = format!("{} {namespace}/{name}", kind.kind);
+    let display_name = format!("{} {namespace}/{name}", kind.kind);
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &namespace, &kind);
     let found = match watched.metadata(&kind.kind, &namespace, &name) {
         Some(seen) => Some(seen),
         // The cache lags behind, the object has lost its label, or it does not exist.
         None => {
             let found = api.get_metadata_opt(&name).await;
-            let found = found.map_err(Obstacle::to(format!("read {called}")))?;
+            let found = found.map_err(ReconcileError::context(format!("read {display_name}")))?;
             found.map(|found| found.metadata)
         }
     };
     if let Some(found) = &found {
-        owner::check(&called, found, &object.metadata)?;
+        owner::check(&display_name, found, &object.metadata)?;
     }
     let key = (kind.kind.clone(), name);
     let based_on = object.metadata.resource_version.take();
     let desired = hash(&object);
     object.metadata.resource_version = based_on;
     let known = written.get(&key).filter(|known| known.desired == desired);
-    if known.zip(found.as_ref()).is_some_and(|(known, found)| known.covers(found)) {
-        return Ok(Outcome::Unchanged);
+    if known.zip(found.as_ref()).is_some_and(|(known, found)| known.is_current(found)) {
+        return Ok(ApplyOutcome::Unchanged);
     }
     let parameters = PatchParams::apply(FIELD_MANAGER).force();
     match api.patch(&key.1, &parameters, &Patch::Apply(&object)).await {
         Ok(DynamicObject { metadata, .. }) => {
             let version = version(&metadata);
             written.insert(key, Written { desired, uid: metadata.uid, version });
-            Ok(Outcome::Written)
+            Ok(ApplyOutcome::Written)
         }
         Err(error) if object.metadata.resource_version.is_some() && has_changed(&error) => {
-            Ok(Outcome::Changed)
+            Ok(ApplyOutcome::Conflict)
         }
-        Err(error) => Err(Obstacle::to(format!("apply {called}"))(error)),
+        Err(error) => Err(ReconcileError::context(format!("apply {display_name}"))(error)),
     }
 }
 
 impl Written {
     /// Whether the object is unmodified since this write. The cache may still hold an older
     /// version.
-    fn covers(&self, found: &ObjectMeta) -> bool {
+    fn is_current(&self, found: &ObjectMeta) -> bool {
         let has_label = found.labels.as_ref().is_some_and(|all| all.contains_key(CLUSTER_LABEL));
         let seen = version(found);
         self.uid == found.uid && has_label && seen.is_some() && seen <= self.version
@@ -167,16 +167,18 @@ mod tests {
             labels: Some([(CLUSTER_LABEL.to_owned(), "demo".to_owned())].into()),
             ..ObjectMeta::default()
         };
-        let covers = |own: &ObjectMeta, seen: &ObjectMeta| {
-            Written { desired: 0, uid: None, version: version(own) }.covers(seen)
+        let is_current = |own: &ObjectMeta, seen: &ObjectMeta| {
+            Written { desired: 0, uid: None, version: version(own) }.is_current(seen)
         };
         let own = object(Some(3), "100");
-        assert!(covers(&own, &object(Some(3), "101")) && covers(&own, &object(Some(2), "99")));
-        assert!(!covers(&own, &object(Some(4), "102")));
+        assert!(
+            is_current(&own, &object(Some(3), "101")) && is_current(&own, &object(Some(2), "99"))
+        );
+        assert!(!is_current(&own, &object(Some(4), "102")));
         let own = object(None, "100");
-        assert!(covers(&own, &object(None, "99")) && !covers(&own, &object(None, "101")));
-        assert!(!covers(&object(None, "x"), &object(None, "x")));
-        assert!(!covers(&own, &ObjectMeta { labels: None, ..own.clone() }));
-        assert!(!covers(&own, &ObjectMeta { uid: Some("2".to_owned()), ..own.clone() }));
+        assert!(is_current(&own, &object(None, "99")) && !is_current(&own, &object(None, "101")));
+        assert!(!is_current(&object(None, "x"), &object(None, "x")));
+        assert!(!is_current(&own, &ObjectMeta { labels: None, ..own.clone() }));
+        assert!(!is_current(&own, &ObjectMeta { uid: Some("2".to_owned()), ..own.clone() }));
     }
 }

@@ -56,7 +56,7 @@ impl Backlog {
     }
 
     /// Returns a message that names the clusters that have waited too long, if there are any.
-    pub(crate) fn trouble(&self) -> Option<String> {
+    pub(crate) fn readiness_error(&self) -> Option<String> {
         let late = self.waits().filter(|(_, wait)| *wait > MAX_WAIT).take(MAX_NAMED);
         let names: Vec<String> = late.map(|(name, _)| name.to_string()).collect();
         let (names, seconds) = (names.join(", "), MAX_WAIT.as_secs());
@@ -84,12 +84,12 @@ mod tests {
         let (name, revision) = cluster("a", 1);
         backlog.reconciled(name, revision);
         backlog.observe([cluster("a", 1), cluster("b", 2)], MAX_WAIT);
-        assert_eq!((waits(&backlog), backlog.trouble()), (vec![0, 120], None));
+        assert_eq!((waits(&backlog), backlog.readiness_error()), (vec![0, 120], None));
 
         backlog.observe([cluster("a", 2), cluster("b", 2)], MAX_WAIT * 2);
-        assert!(backlog.trouble().unwrap().contains(": shop/b;"));
+        assert!(backlog.readiness_error().unwrap().contains(": shop/b;"));
         backlog.observe([cluster("a", 2)], MAX_WAIT * 3);
-        assert_eq!((waits(&backlog), backlog.trouble()), (vec![120], None));
+        assert_eq!((waits(&backlog), backlog.readiness_error()), (vec![120], None));
     }
 
     #[test]
@@ -98,6 +98,6 @@ mod tests {
         for now in [Duration::ZERO, MAX_WAIT * 2] {
             backlog.observe((0..100).map(|number| cluster(&format!("c{number}"), 1)), now);
         }
-        assert_eq!(backlog.trouble().unwrap().matches("shop/").count(), MAX_NAMED);
+        assert_eq!(backlog.readiness_error().unwrap().matches("shop/").count(), MAX_NAMED);
     }
 }

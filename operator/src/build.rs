@@ -19,7 +19,7 @@ use kube::core::{ApiResource, DynamicObject, TypeMeta};
 use serde_json::{Value, json};
 
 pub(crate) use self::secrets::{PASSWORD, TOKEN, secret};
-use crate::facts::Facts;
+use crate::observed::ObservedState;
 use crate::validate::ValidCluster;
 
 /// A desired object, with the API resource of its kind.
@@ -34,21 +34,21 @@ pub(crate) struct Manifest {
 /// of storage pods.
 pub(crate) fn objects(
     cluster: &ValidCluster,
-    facts: &Facts,
-    server_pods: i32,
+    observed: &ObservedState,
+    storage_pods: i32,
     operator_namespace: &str,
 ) -> Vec<Manifest> {
     let mut objects = Vec::new();
-    objects.extend(access::of_nodes(cluster, facts.copies.are_in_use));
-    objects.extend(access::of_routers(cluster));
+    objects.extend(access::for_storage(cluster, observed.replication.is_enabled));
+    objects.extend(access::for_routers(cluster));
     objects.extend([
-        services::of_nodes(cluster),
-        services::of_routers(cluster),
-        disruption::of_nodes(cluster, facts, server_pods),
-        disruption::of_routers(cluster),
-        network_policy::of_nodes(cluster, operator_namespace, facts.copies.are_in_use),
-        network_policy::of_routers(cluster),
-        stateful_set::build(cluster, facts.stateful_set.as_ref(), server_pods),
+        services::for_storage(cluster),
+        services::for_routers(cluster),
+        disruption::for_storage(cluster, observed, storage_pods),
+        disruption::for_routers(cluster),
+        network_policy::for_storage(cluster, operator_namespace, observed.replication.is_enabled),
+        network_policy::for_routers(cluster),
+        stateful_set::build(cluster, observed.stateful_set.as_ref(), storage_pods),
         router::build(cluster),
     ]);
     objects

@@ -11,40 +11,43 @@ use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::{Client, Resource as _, ResourceExt};
 use serde_json::json;
 
-use crate::facts::ClaimFacts;
-use crate::obstacle::Obstacle;
+use crate::error::ReconcileError;
+use crate::observed::ObservedPvc;
 
 /// Returns the ID that identifies the cluster's volumes. It is persisted in the status once, before
 /// any object is created.
-pub(crate) async fn settle(client: &Client, cluster: &KvCluster) -> Result<ClusterId, Obstacle> {
-    if let Some(id) = noted(cluster) {
+pub(crate) async fn assign(
+    client: &Client,
+    cluster: &KvCluster,
+) -> Result<ClusterId, ReconcileError> {
+    if let Some(id) = stored_id(cluster) {
         return parse(id);
     }
-    let failed = || Obstacle::to("assign the cluster ID");
+    let failed = || ReconcileError::context("assign the cluster ID");
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let clusters: Api<KvCluster> = Api::namespaced(client.clone(), &namespace);
     // The cache may not show the operator's own write yet.
     let live = clusters.get(&name).await.map_err(failed())?;
-    if let Some(id) = noted(&live) {
+    if let Some(id) = stored_id(&live) {
         return parse(id);
     }
-    let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &namespace);
+    let pvcs: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &namespace);
     let selector = ListParams::default().labels(&format!("{CLUSTER_LABEL}={name}"));
-    let claims = claims.list(&selector).await.map_err(failed())?;
+    let pvcs = pvcs.list(&selector).await.map_err(failed())?;
     let uid = live.uid().unwrap_or_default();
-    if claims.iter().any(|claim| is_ending(claim, &uid)) {
-        return Err(Obstacle::Waiting(format!(
+    if pvcs.iter().any(|pvc| is_being_deleted(pvc, &uid)) {
+        return Err(ReconcileError::Waiting(format!(
             "waiting for the PVCs of an earlier KvCluster named {name} to be deleted"
         )));
     }
-    let kept = claims.iter().map(ClaimFacts::of).filter(|claim| claim.is_bound);
-    let kept: BTreeSet<String> = kept.filter_map(|claim| claim.cluster_id).collect();
+    let kept = pvcs.iter().map(ObservedPvc::of).filter(|pvc| pvc.is_bound);
+    let kept: BTreeSet<String> = kept.filter_map(|pvc| pvc.cluster_id).collect();
     let ids: Vec<&str> = kept.iter().map(String::as_str).collect();
     let id = match *ids {
         [] => parse(&uid.replace('-', ""))?,
         [id] => parse(id)?,
         _ => {
-            return Err(Obstacle::Failed(format!(
+            return Err(ReconcileError::Failed(format!(
                 "the PVCs labeled {CLUSTER_LABEL}={name} belong to {} different clusters ({}); \
                  delete the PVCs that you no longer need",
                 ids.len(),
@@ -61,17 +64,17 @@ pub(crate) async fn settle(client: &Client, cluster: &KvCluster) -> Result<Clust
 }
 
 /// Whether a PVC is terminating, or will be garbage-collected with an earlier KvCluster.
-fn is_ending(claim: &PersistentVolumeClaim, uid: &str) -> bool {
-    let mut owners = claim.owner_references().iter();
-    claim.metadata.deletion_timestamp.is_some()
+fn is_being_deleted(pvc: &PersistentVolumeClaim, uid: &str) -> bool {
+    let mut owners = pvc.owner_references().iter();
+    pvc.metadata.deletion_timestamp.is_some()
         || owners.any(|owner| owner.kind == KvCluster::kind(&()) && owner.uid != uid)
 }
 
-fn noted(cluster: &KvCluster) -> Option<&str> {
+fn stored_id(cluster: &KvCluster) -> Option<&str> {
     cluster.status.as_ref()?.cluster_id.as_deref()
 }
 
-fn parse(id: &str) -> Result<ClusterId, Obstacle> {
-    let wrong = || format!("`{id}` is not a valid cluster ID: expected 32 hexadecimal digits");
-    id.parse().map_err(|_| Obstacle::Failed(wrong()))
+fn parse(id: &str) -> Result<ClusterId, ReconcileError> {
+    let invalid = || format!("`{id}` is not a valid cluster ID: expected 32 hexadecimal digits");
+    id.parse().map_err(|_| ReconcileError::Failed(invalid()))
 }

@@ -11,19 +11,19 @@ const STALLED: [&str; 3] = [reason::INVALID_SPEC, reason::DATA_LOST, reason::VOL
 
 /// The status, reason and message of a condition.
 #[derive(Debug)]
-pub(crate) struct Verdict {
-    pub(crate) holds: bool,
+pub(crate) struct ConditionState {
+    pub(crate) is_true: bool,
     pub(crate) reason: &'static str,
     pub(crate) message: String,
 }
 
-impl Verdict {
+impl ConditionState {
     pub(crate) fn yes(reason: &'static str, message: impl Into<String>) -> Self {
-        Self { holds: true, reason, message: message.into() }
+        Self { is_true: true, reason, message: message.into() }
     }
 
     pub(crate) fn no(reason: &'static str, message: impl Into<String>) -> Self {
-        Self { holds: false, ..Self::yes(reason, message) }
+        Self { is_true: false, ..Self::yes(reason, message) }
     }
 
     /// Builds a condition of type `of`, keeping its transition time if its status is unchanged.
@@ -34,7 +34,7 @@ impl Verdict {
         before: &KvClusterStatus,
         now: &Time,
     ) -> Condition {
-        let status = if self.holds { "True" } else { "False" };
+        let status = if self.is_true { "True" } else { "False" };
         let known = before.condition(of).filter(|known| known.status == status);
         let mut message = self.message;
         if let Some((end, _)) = message.char_indices().nth(MAX_MESSAGE) {
@@ -81,11 +81,12 @@ pub(crate) fn summarize(
     let derived = [Ready, Reconciling, Stalled].map(ConditionType::as_str);
     status.conditions.retain(|it| !derived.contains(&&*it.type_));
     let generation = status.observed_generation;
-    let because = |of, holds, cause: Condition| {
-        let verdict = Verdict { holds, reason: "", message: cause.message };
-        Condition { reason: cause.reason, ..verdict.condition(of, generation, before, now) }
+    let because = |of, is_true, cause: Condition| {
+        let state = ConditionState { is_true, reason: "", message: cause.message };
+        Condition { reason: cause.reason, ..state.condition(of, generation, before, now) }
     };
-    let ready = Verdict::yes(reason::AS_SPECIFIED, "the cluster is available and matches its spec");
+    let ready =
+        ConditionState::yes(reason::AS_SPECIFIED, "the cluster is available and matches its spec");
     status.conditions.push(match unready {
         Some(cause) => because(Ready, false, cause),
         None => ready.condition(Ready, generation, before, now),

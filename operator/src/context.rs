@@ -29,19 +29,19 @@ pub(crate) struct Context {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) recorder: Recorder,
     /// Queues a reconcile when a cluster's coordinator or hosts report a change.
-    pub(crate) news: mpsc::Sender<ObjectRef<Cluster>>,
-    pub(crate) memories: Mutex<BTreeMap<ClusterName, Memory>>,
+    pub(crate) triggers: mpsc::Sender<ObjectRef<Cluster>>,
+    pub(crate) memories: Mutex<BTreeMap<ClusterName, ClusterMemory>>,
 }
 
 /// The in-memory state of one KvCluster, identified by its UID.
 #[derive(Default)]
-pub(crate) struct Memory {
+pub(crate) struct ClusterMemory {
     pub(crate) uid: String,
     /// The status that was last written. The cache may lag behind it.
-    pub(crate) told: Option<KvClusterStatus>,
+    pub(crate) last_status: Option<KvClusterStatus>,
     /// The epoch and duration that identify the last rebalance whose completion event was
     /// published.
-    pub(crate) told_end: Option<(u64, u64)>,
+    pub(crate) last_rebalance_end: Option<(u64, u64)>,
     pub(crate) written: WrittenObjects,
     /// `None` while the cluster is paused.
     pub(crate) coordinator: Option<RunningCoordinator>,
@@ -50,7 +50,7 @@ pub(crate) struct Memory {
     pub(crate) failures: u32,
 }
 
-impl Memory {
+impl ClusterMemory {
     /// Returns the committed ring document, if a coordinator is running and has one.
     pub(crate) fn document(&self) -> Option<RingDocument> {
         let membership = self.coordinator.as_ref()?.coordinator.watch_membership();
@@ -61,13 +61,13 @@ impl Memory {
 impl Context {
     /// Takes the cluster's state, discarding any left by an earlier KvCluster of the same name. The
     /// controller never reconciles one cluster concurrently.
-    pub(crate) fn recall(&self, cluster: &Cluster) -> Memory {
+    pub(crate) fn take_memory(&self, cluster: &Cluster) -> ClusterMemory {
         let uid = cluster.uid().unwrap_or_default();
         let known = self.memories().remove(&name_of(cluster)).filter(|known| known.uid == uid);
-        known.unwrap_or_else(|| Memory { uid, ..Memory::default() })
+        known.unwrap_or_else(|| ClusterMemory { uid, ..ClusterMemory::default() })
     }
 
-    pub(crate) fn memories(&self) -> MutexGuard<'_, BTreeMap<ClusterName, Memory>> {
+    pub(crate) fn memories(&self) -> MutexGuard<'_, BTreeMap<ClusterName, ClusterMemory>> {
         self.memories.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -18,14 +18,14 @@ use tokio::sync::mpsc;
 use crate::apply::FIELD_MANAGER;
 use crate::config::Config;
 use crate::context::{Context, name_of, revision_of};
+use crate::error::ReconcileError;
 use crate::infrastructure::Infrastructure;
 use crate::metrics::{Metrics, OutcomeLabels};
-use crate::obstacle::Obstacle;
 use crate::reconcile::reconcile;
 use crate::watches::{Cluster, Watched, api};
 
 /// Capacity of the queue of reconciles that coordinators and hosts have triggered.
-const MAX_NEWS: usize = 1_024;
+const MAX_QUEUED_TRIGGERS: usize = 1_024;
 /// Changes within this window are handled by a single reconcile.
 const DEBOUNCE: Duration = Duration::from_millis(50);
 /// Maximum number of concurrent reconciles per controller.
@@ -33,7 +33,7 @@ const CONCURRENCY: u16 = 16;
 /// The initial and the maximum delay after a failed reconcile.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
 /// How often the backlog is compared with the clusters that exist.
-const BACKLOG_EVERY: Duration = Duration::from_secs(1);
+const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reconciles the clusters of all watched namespaces until shutdown.
 pub(crate) async fn run(
@@ -61,7 +61,7 @@ async fn track(clusters: &[Store<Cluster>], metrics: &Metrics) {
         let all = clusters.iter().flat_map(Store::state);
         let live = all.filter(|cluster| cluster.meta().deletion_timestamp.is_none());
         metrics.backlog().observe(live.map(|it| (name_of(&it), revision_of(&it))), since_boot());
-        tokio::time::sleep(BACKLOG_EVERY).await;
+        tokio::time::sleep(BACKLOG_INTERVAL).await;
     }
 }
 
@@ -75,7 +75,7 @@ fn controller(
     infrastructure: Infrastructure,
 ) -> (Store<Cluster>, impl Future<Output = ()> + use<>) {
     let (watched, triggers) = Watched::new(client, namespace);
-    let (news, mut told) = mpsc::channel(MAX_NEWS);
+    let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_TRIGGERS);
     let reporter =
         Reporter { controller: FIELD_MANAGER.to_owned(), instance: Some(config.identity.clone()) };
     let context = Arc::new(Context {
@@ -85,42 +85,43 @@ fn controller(
         infrastructure,
         metrics: Arc::clone(metrics),
         recorder: Recorder::new(client.clone(), reporter),
-        news,
+        triggers: sender,
         memories: Mutex::default(),
     });
-    let told = stream::poll_fn(move |task| told.poll_recv(task));
+    let receiver = stream::poll_fn(move |task| receiver.poll_recv(task));
     let drain = drain.clone();
     let controller = Controller::new(api::<Cluster>(client, namespace), watcher::Config::default());
     let clusters = controller.store();
     let running = controller
-        .reconcile_on(stream::select(triggers, told))
+        .reconcile_on(stream::select(triggers, receiver))
         .with_config(controller::Config::default().debounce(DEBOUNCE).concurrency(CONCURRENCY))
         .graceful_shutdown_on(async move { drain.signaled().await })
         .run(reconcile, error_policy, Arc::clone(&context))
         .for_each(move |result| {
-            settle(&context, result);
+            record_outcome(&context, result);
             future::ready(())
         });
     (clusters, running)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "the controller requires this signature")]
-fn error_policy(cluster: Arc<Cluster>, _: &Obstacle, context: Arc<Context>) -> Action {
+fn error_policy(cluster: Arc<Cluster>, _: &ReconcileError, context: Arc<Context>) -> Action {
     let failures = context.memories().get(&name_of(&cluster)).map_or(1, |memory| memory.failures);
     let pause = BACKOFF.0.saturating_mul(1 << failures.saturating_sub(1).min(10));
     Action::requeue(pause.min(BACKOFF.1))
 }
 
-type Outcome<E> = Result<(ObjectRef<Cluster>, Action), controller::Error<Obstacle, E>>;
+type ControllerResult<E> =
+    Result<(ObjectRef<Cluster>, Action), controller::Error<ReconcileError, E>>;
 
-fn settle<E: Display>(context: &Context, outcome: Outcome<E>) {
+fn record_outcome<E: Display>(context: &Context, outcome: ControllerResult<E>) {
     let outcome = match outcome {
         Ok(_) => "done",
         Err(controller::Error::ObjectNotFound(cluster)) => {
             let (namespace, name) = (cluster.namespace.unwrap_or_default(), cluster.name);
             let gone = ClusterName { namespace, name };
             context.memories().remove(&gone);
-            context.metrics.copies.forget(&gone);
+            context.metrics.replication.forget(&gone);
             "gone"
         }
         Err(controller::Error::ReconcilerFailed(error, cluster)) => {

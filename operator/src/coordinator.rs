@@ -7,7 +7,7 @@ use handoff::ClusterId;
 use kube::Client;
 use kube::runtime::reflector::ObjectRef;
 use rebalance::{ClusterState, Coordinator, CoordinatorConfig, RingStoreError};
-use shard_api::{Secret, ServerAddresses};
+use shard_api::{Secret, ShardAddresses};
 use tokio::sync::{mpsc, watch};
 
 use crate::ring_store::ResourceRingStore;
@@ -17,7 +17,7 @@ use crate::watches::Cluster;
 /// Interval between polls of the shards while no rebalance is in progress.
 const POLL_IDLE: Duration = Duration::from_secs(2);
 /// Minimum interval between reconciles triggered by progress, since each may write the status.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const MIN_TRIGGER_INTERVAL: Duration = Duration::from_secs(1);
 
 type Settings = (ClusterId, crd::Rebalance, Secret);
 
@@ -26,7 +26,7 @@ pub(crate) struct RunningCoordinator {
     pub(crate) coordinator: Coordinator,
     /// The settings it was started with. Changing them requires a restart.
     settings: Settings,
-    directory: watch::Sender<BTreeMap<String, ServerAddresses>>,
+    directory: watch::Sender<BTreeMap<String, ShardAddresses>>,
 }
 
 impl RunningCoordinator {
@@ -35,8 +35,8 @@ impl RunningCoordinator {
         client: Client,
         cluster: &ValidCluster,
         token: Secret,
-        addresses: BTreeMap<String, ServerAddresses>,
-        news: mpsc::Sender<ObjectRef<Cluster>>,
+        addresses: BTreeMap<String, ShardAddresses>,
+        triggers: mpsc::Sender<ObjectRef<Cluster>>,
     ) -> Result<Self, RingStoreError> {
         let spec = &cluster.spec;
         let rate = spec.rebalance.max_bytes_per_second;
@@ -51,13 +51,18 @@ impl RunningCoordinator {
             max_bytes_per_second: rate.and_then(|rate| u64::try_from(rate).ok()),
             poll_idle: POLL_IDLE,
             token: Some(token.clone()),
-            ..CoordinatorConfig::new(cluster.id, cluster.servers())
+            ..CoordinatorConfig::new(cluster.id, cluster.shards())
         };
         let store = ResourceRingStore::new(client, cluster);
         let directory = watch::Sender::new(addresses);
         let coordinator = Coordinator::start(config, store, directory.subscribe()).await?;
         let object = ObjectRef::new(&cluster.name).within(&cluster.namespace);
-        tokio::spawn(tell(coordinator.watch_status(), TELL_EVERY, object, news));
+        tokio::spawn(trigger_on_change(
+            coordinator.watch_status(),
+            MIN_TRIGGER_INTERVAL,
+            object,
+            triggers,
+        ));
         Ok(Self { coordinator, settings: (cluster.id, spec.rebalance, token), directory })
     }
 
@@ -68,7 +73,7 @@ impl RunningCoordinator {
     }
 
     /// Updates the addresses of the shards.
-    pub(crate) fn relocate(&self, addresses: BTreeMap<String, ServerAddresses>) {
+    pub(crate) fn set_addresses(&self, addresses: BTreeMap<String, ShardAddresses>) {
         self.directory.send_if_modified(|known| {
             let changed = *known != addresses;
             *known = addresses;
@@ -79,13 +84,13 @@ impl RunningCoordinator {
 
 /// Triggers a reconcile whenever `status` changes, rate-limited. Returns when either channel
 /// closes.
-pub(crate) async fn tell<T>(
+pub(crate) async fn trigger_on_change<T>(
     mut status: watch::Receiver<T>,
     every: Duration,
     cluster: ObjectRef<Cluster>,
-    news: mpsc::Sender<ObjectRef<Cluster>>,
+    triggers: mpsc::Sender<ObjectRef<Cluster>>,
 ) {
-    while status.changed().await.is_ok() && news.send(cluster.clone()).await.is_ok() {
+    while status.changed().await.is_ok() && triggers.send(cluster.clone()).await.is_ok() {
         tokio::time::sleep(every).await;
     }
 }

@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 /// How long the Lease stays valid without being renewed.
 const DURATION_SECONDS: i32 = 15;
 /// A leader steps down after failing to renew for this long, well before the Lease expires.
-const RENEW_WITHIN: Duration = Duration::from_secs(10);
+const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 
 /// One candidate's view of the election. Times come from its own monotonic clock.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ impl Election {
 
     /// Observes the current record. Returns the record to write in order to acquire or renew the
     /// Lease, or `None` while another candidate holds it.
-    pub(crate) fn look(
+    pub(crate) fn observe(
         &mut self,
         record: &LeaseSpec,
         now: Duration,
@@ -44,9 +44,9 @@ impl Election {
         if !is_own {
             self.renewed = None;
         }
-        let promised = record.lease_duration_seconds.unwrap_or(DURATION_SECONDS);
-        let promised = Duration::from_secs(u64::try_from(promised).unwrap_or(0));
-        if holder.is_some() && !is_own && now.saturating_sub(*since) < promised {
+        let duration = record.lease_duration_seconds.unwrap_or(DURATION_SECONDS);
+        let duration = Duration::from_secs(u64::try_from(duration).unwrap_or(0));
+        if holder.is_some() && !is_own && now.saturating_sub(*since) < duration {
             return None;
         }
         let transitions = record.lease_transitions.unwrap_or(0);
@@ -61,13 +61,13 @@ impl Election {
     }
 
     /// Records that the Lease was acquired or renewed by a request sent at `sent`.
-    pub(crate) fn won(&mut self, sent: Duration) {
+    pub(crate) fn record_renewal(&mut self, sent: Duration) {
         self.renewed = Some(sent);
     }
 
     /// Whether this candidate is the leader.
-    pub(crate) fn leads(&self, now: Duration) -> bool {
-        self.renewed.is_some_and(|renewed| now.saturating_sub(renewed) < RENEW_WITHIN)
+    pub(crate) fn is_leader(&self, now: Duration) -> bool {
+        self.renewed.is_some_and(|renewed| now.saturating_sub(renewed) < RENEW_DEADLINE)
     }
 }
 
@@ -88,17 +88,17 @@ mod tests {
     /// The record of the candidate `other`, renewed at this time by its own clock.
     fn others(renewed: i64) -> LeaseSpec {
         let mut other = Election::new("other");
-        other.look(&LeaseSpec::default(), s(0), &wall(renewed)).unwrap()
+        other.observe(&LeaseSpec::default(), s(0), &wall(renewed)).unwrap()
     }
 
     #[test]
     fn a_free_lease_is_taken_at_once_and_renewed() {
         let mut own = Election::new("own");
-        let record = own.look(&LeaseSpec::default(), s(5), &wall(100)).unwrap();
-        assert!(!own.leads(s(5)), "the record has not been written yet");
-        own.won(s(5));
-        assert!(own.leads(s(14)) && !own.leads(s(15)));
-        let renewed = own.look(&record, s(14), &wall(109)).unwrap();
+        let record = own.observe(&LeaseSpec::default(), s(5), &wall(100)).unwrap();
+        assert!(!own.is_leader(s(5)), "the record has not been written yet");
+        own.record_renewal(s(5));
+        assert!(own.is_leader(s(14)) && !own.is_leader(s(15)));
+        let renewed = own.observe(&record, s(14), &wall(109)).unwrap();
         assert_eq!(
             (&renewed.acquire_time, &renewed.renew_time),
             (&Some(wall(100)), &Some(wall(109)))
@@ -111,7 +111,7 @@ mod tests {
         {
             let record =
                 LeaseSpec { holder_identity: holder.map(str::to_owned), ..renewed.clone() };
-            let taken = Election::new(next).look(&record, s(0), &wall(110)).unwrap();
+            let taken = Election::new(next).observe(&record, s(0), &wall(110)).unwrap();
             assert_eq!(taken.holder_identity.as_deref(), Some(next));
             assert_eq!(taken.lease_transitions, Some(transitions), "{holder:?}");
         }
@@ -123,11 +123,11 @@ mod tests {
             let mut own = Election::new("own");
             for renewal in 0..10 {
                 let record = others(clock + i64::try_from(renewal).unwrap());
-                assert_eq!(own.look(&record, s(14 * renewal), &wall(1_000)), None, "{clock}");
+                assert_eq!(own.observe(&record, s(14 * renewal), &wall(1_000)), None, "{clock}");
             }
             let last = others(clock + 9);
-            assert_eq!(own.look(&last, s(14 * 9 + 14), &wall(1_000)), None);
-            assert!(own.look(&last, s(14 * 9 + 15), &wall(1_000)).is_some());
+            assert_eq!(own.observe(&last, s(14 * 9 + 14), &wall(1_000)), None);
+            assert!(own.observe(&last, s(14 * 9 + 15), &wall(1_000)).is_some());
         }
     }
 
@@ -137,16 +137,16 @@ mod tests {
     fn a_partitioned_leader_steps_down_before_it_is_replaced() {
         for cut in 0..10 {
             let (mut old, mut new) = (Election::new("old"), Election::new("new"));
-            let record = old.look(&LeaseSpec::default(), s(0), &wall(0)).unwrap();
-            old.won(s(0));
+            let record = old.observe(&LeaseSpec::default(), s(0), &wall(0)).unwrap();
+            old.record_renewal(s(0));
             // The response is delayed, so the new candidate first observes the record late.
-            assert_eq!(new.look(&record, s(cut), &wall(0)), None);
+            assert_eq!(new.observe(&record, s(cut), &wall(0)), None);
             let mut moments = (cut..).map(s);
-            let taken = moments.find_map(|now| Some((now, new.look(&record, now, &wall(0))?)));
+            let taken = moments.find_map(|now| Some((now, new.observe(&record, now, &wall(0))?)));
             let (now, record) = taken.unwrap();
-            assert!(!old.leads(now - s(5)), "{cut}");
-            old.won(now);
-            assert!(old.look(&record, now, &wall(0)).is_none() && !old.leads(now), "{cut}");
+            assert!(!old.is_leader(now - s(5)), "{cut}");
+            old.record_renewal(now);
+            assert!(old.observe(&record, now, &wall(0)).is_none() && !old.is_leader(now), "{cut}");
         }
     }
 }

@@ -8,8 +8,8 @@ use crd::{
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::{Event, EventType};
 
-use crate::facts::Facts;
-use crate::plan::{Plan, Replacement, Step};
+use crate::observed::ObservedState;
+use crate::plan::{Plan, PodReplacement, Step};
 use crate::validate::ValidCluster;
 
 /// Maximum length of an event's note, in characters.
@@ -36,42 +36,45 @@ pub(crate) fn warning(reason: &str, action: &str, note: &str) -> Event {
 
 /// Returns the event for a completed step, if it has one.
 pub(crate) fn of_step(step: &Step<'_>, cluster: &ValidCluster) -> Option<Event> {
-    let (server, reason, action, note) = match step {
-        Step::Unmark { .. } | Step::OwnClaim { .. } => return None,
-        Step::MarkRetired { server, .. } => {
-            let note = format!("shard {server} holds no data and is being removed");
-            (server, "ServerRetired", "ScaleDown", note)
+    let (pod_name, reason, action, note) = match step {
+        Step::Unmark { .. } | Step::SetPvcOwner { .. } => return None,
+        Step::MarkRetired { pod_name, .. } => {
+            let note = format!("shard {pod_name} holds no data and is being removed");
+            (pod_name, "ServerRetired", "ScaleDown", note)
         }
-        Step::GrowClaim { server, .. } => {
-            let note = format!("expanding the volume of {server} to {}", cluster.spec.storage.size);
-            (server, "VolumeGrows", "GrowVolume", note)
+        Step::ExpandPvc { pod_name, .. } => {
+            let note =
+                format!("expanding the volume of {pod_name} to {}", cluster.spec.storage.size);
+            (pod_name, "VolumeGrows", "GrowVolume", note)
         }
-        Step::DeleteClaim { server, .. } => {
-            let note = format!("deleted the PVC of removed shard {server}, which holds no data");
-            (server, "VolumeDeleted", "ScaleDown", note)
+        Step::DeletePvc { pod_name, .. } => {
+            let note = format!("deleted the PVC of removed shard {pod_name}, which holds no data");
+            (pod_name, "VolumeDeleted", "ScaleDown", note)
         }
-        Step::GiveUpClaim { claim, cause, .. } => {
+        Step::DiscardPvc { pvc, cause, .. } => {
             let note = format!(
                 "deleted PVC {} because {cause}; its replicas will be rebuilt on a new volume",
-                claim.name
+                pvc.name
             );
             return Some(warning("VolumeGivenUp", "Heal", &note));
         }
-        Step::ReplacePod { server, why, .. } => {
+        Step::ReplacePod { pod_name, why, .. } => {
             let present = "to apply the current spec";
             let (action, note) = match why {
-                Replacement::Outdated => ("Roll", format!("restarting pod {server} {present}")),
-                Replacement::Broken => {
-                    ("Roll", format!("restarting failing pod {server} {present}"))
+                PodReplacement::Outdated => {
+                    ("Roll", format!("restarting pod {pod_name} {present}"))
                 }
-                Replacement::VolumeGoes | Replacement::Stranded => {
-                    ("Heal", format!("recreating pod {server} with a new volume"))
+                PodReplacement::Broken => {
+                    ("Roll", format!("restarting failing pod {pod_name} {present}"))
                 }
-                Replacement::Crowded(_) => {
-                    ("Spread", format!("restarting pod {server} to move it to a better node"))
+                PodReplacement::PvcTerminating | PodReplacement::Stranded => {
+                    ("Heal", format!("recreating pod {pod_name} with a new volume"))
+                }
+                PodReplacement::Colocated(_) => {
+                    ("Spread", format!("restarting pod {pod_name} to move it to a better node"))
                 }
             };
-            (server, "PodReplaced", action, note)
+            (pod_name, "PodReplaced", action, note)
         }
     };
     // Referencing the pod keeps the events of different pods from being aggregated.
@@ -79,38 +82,45 @@ pub(crate) fn of_step(step: &Step<'_>, cluster: &ValidCluster) -> Option<Event> 
         api_version: Some("v1".to_owned()),
         kind: Some("Pod".to_owned()),
         namespace: Some(cluster.namespace.clone()),
-        name: Some((*server).to_owned()),
+        name: Some((*pod_name).to_owned()),
         ..ObjectReference::default()
     };
     Some(Event { secondary: Some(pod), ..normal(reason, action, &note) })
 }
 
 /// Returns a warning if a new spec lowers or omits the replication factor.
-pub(crate) fn of_copies(cluster: &ValidCluster, before: &KvClusterStatus) -> Option<Event> {
-    if cluster.spec.copies.is_none() && cluster.copies > 1 {
+pub(crate) fn of_replication_factor(
+    cluster: &ValidCluster,
+    before: &KvClusterStatus,
+) -> Option<Event> {
+    if cluster.spec.copies.is_none() && cluster.replication_factor > 1 {
         let note = "spec.copies is not set, so the cluster keeps three replicas of each shard; set \
                     it to 3, or to 1 to delete two of them";
         let is_new = before.observed_generation != cluster.generation;
         return is_new.then(|| warning("ReplicationFactorKept", "Replicate", note));
     }
     let note = "spec.copies is 1: two of the three replicas of each shard are being deleted";
-    let is_lowered = cluster.copies == 1 && before.is_replicated();
+    let is_lowered = cluster.replication_factor == 1 && before.is_replicated();
     is_lowered.then(|| warning("ReplicationFactorLowered", "Replicate", note))
 }
 
 /// Returns a warning for each shard that is about to continue from its last replica.
-pub(crate) fn of_last_replicas(facts: &Facts, accepted: &[AcceptedLoss]) -> Vec<Event> {
-    let events = accepted.iter().filter_map(|AcceptedLoss { server, incarnation }| {
-        let (last, loss) = facts.copies.groups.get(server)?.loss.as_ref()?;
-        let note = format!("shard {server} continues from its last replica, on {last}");
+pub(crate) fn of_last_replicas(observed: &ObservedState, accepted: &[AcceptedLoss]) -> Vec<Event> {
+    let events = accepted.iter().filter_map(|AcceptedLoss { shard, incarnation }| {
+        let (last, loss) = observed.replication.groups.get(shard)?.loss.as_ref()?;
+        let note = format!("shard {shard} continues from its last replica, on {last}");
         (loss == incarnation).then(|| warning("LossAccepted", "Accept", &note))
     });
     events.collect()
 }
 
 /// Returns an event if the StatefulSet was written with a different number of pods.
-pub(crate) fn of_scaling(facts: &Facts, plan: &Plan<'_>, is_written: bool) -> Option<Event> {
-    let (from, to) = (facts.stateful_set.as_ref()?.replicas, plan.pods);
+pub(crate) fn of_scaling(
+    observed: &ObservedState,
+    plan: &Plan<'_>,
+    is_written: bool,
+) -> Option<Event> {
+    let (from, to) = (observed.stateful_set.as_ref()?.replicas, plan.pods);
     (is_written && from != to).then(|| {
         normal(
             "PodsScaled",
@@ -170,9 +180,9 @@ pub(crate) fn between(
         );
         warning("VolumeReplacementScheduled", "Heal", &note)
     }));
-    events.extend(leader_changes(before, after).map(|(server, from, to)| {
-        let note = format!("the leader of shard {server} moved from pod {from} to pod {to}");
-        normal("LeaderChanged", format!("Lead/{server}/{to}"), &note)
+    events.extend(leader_changes(before, after).map(|(shard, from, to)| {
+        let note = format!("the leader of shard {shard} moved from pod {from} to pod {to}");
+        normal("LeaderChanged", format!("Lead/{shard}/{to}"), &note)
     }));
     events.extend(of_ring(before.rebalance.as_ref(), after.rebalance.as_ref(), ended));
     events
@@ -183,9 +193,9 @@ pub(crate) fn leader_changes<'a>(
     before: &'a KvClusterStatus,
     after: &'a KvClusterStatus,
 ) -> impl Iterator<Item = (&'a String, &'a String, &'a String)> {
-    after.servers.iter().filter_map(|server| {
-        let from = before.servers.iter().find(|it| it.name == server.name)?.leader.as_ref()?;
-        Some((&server.name, from, server.leader.as_ref().filter(|to| *to != from)?))
+    after.servers.iter().filter_map(|shard| {
+        let from = before.servers.iter().find(|it| it.name == shard.name)?.leader.as_ref()?;
+        Some((&shard.name, from, shard.leader.as_ref().filter(|to| *to != from)?))
     })
 }
 
@@ -200,14 +210,14 @@ fn of_ring(
     };
     let (started, finished) = ("RebalanceStarted", "RebalanceFinished");
     let mut events = Vec::new();
-    let mut open = before;
+    let mut in_progress = before;
     if let Some(ended) = ended {
-        if open.take().is_none() {
+        if in_progress.take().is_none() {
             events.push(event(started, ended, ""));
         }
         events.push(event(finished, ended, &format!("; {} keys moved", ended.keys_moved)));
     }
-    match (open, after) {
+    match (in_progress, after) {
         (None, Some(new)) => events.push(event(started, new, "")),
         (Some(old), None) => events.push(event(finished, old, "")),
         (Some(old), Some(new)) if (old.from, old.to) != (new.from, new.to) => {

@@ -4,7 +4,7 @@ use crd::KvCluster;
 use handoff::ClusterId;
 
 use crate::build::objects;
-use crate::facts::Facts;
+use crate::observed::ObservedState;
 use crate::validate::validate;
 
 const IMAGE: &str = "ringkv";
@@ -16,7 +16,7 @@ pub fn cluster(json: &[u8]) {
         Ok(valid) => valid,
         Err(invalid) => return assert!(!invalid.is_empty()),
     };
-    let built = || objects(&valid, &Facts::default(), 3, "ringkv-system");
+    let built = || objects(&valid, &ObservedState::default(), 3, "ringkv-system");
     assert_eq!(built(), built());
     for manifest in built() {
         assert!(serde_json::to_vec(&manifest.object).is_ok());

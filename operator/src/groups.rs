@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crd::AcceptedLoss;
-use handoff::Server;
+use handoff::Shard;
 use placement::{Desired, Infrastructure};
 use ring::RingDocument;
-use shard_api::{HostOrder, Hosts, ServerAddresses};
+use shard_api::{HostCommand, Hosts, ShardAddresses};
 
-use crate::facts::{CopyFacts, Facts};
+use crate::observed::{ObservedReplication, ObservedState};
 use crate::validate::ValidCluster;
 use crate::view::View;
 
@@ -23,70 +23,70 @@ pub(crate) struct Groups {
 
 impl Groups {
     /// Records the pods' reports. `now` is from a monotonic clock.
-    pub(crate) fn learn(
+    pub(crate) fn observe(
         &mut self,
         hosts: Hosts,
-        facts: &Facts,
+        observed: &ObservedState,
         document: Option<&RingDocument>,
         now: Duration,
     ) {
-        let sites = facts.pods.keys().filter_map(|pod| Some((pod.clone(), facts.site(pod)?)));
-        self.placement.learn(hosts, sites, document, now);
+        let sites = observed.pods.keys().filter_map(|pod| Some((pod.clone(), observed.site(pod)?)));
+        self.placement.observe(hosts, sites, document, now);
     }
 
     /// Whether any shard that may hold data is replicated.
-    pub(crate) fn are_replicated(&self) -> bool {
-        self.placement.are_replicated()
+    pub(crate) fn has_replicated_shards(&self) -> bool {
+        self.placement.has_replicated_shards()
     }
 
     /// The addresses at which the coordinator reaches each shard.
     pub(crate) fn addresses(
         &self,
         cluster: &ValidCluster,
-        facts: &Facts,
-    ) -> BTreeMap<String, ServerAddresses> {
-        self.placement.addresses(&self.desired(cluster), &infrastructure(cluster, facts))
+        observed: &ObservedState,
+    ) -> BTreeMap<String, ShardAddresses> {
+        self.placement.addresses(&self.desired(cluster), &infrastructure(cluster, observed))
     }
 
     /// The observed state of the replicas.
-    pub(crate) fn facts(&self, cluster: &ValidCluster) -> CopyFacts {
+    pub(crate) fn observed(&self, cluster: &ValidCluster) -> ObservedReplication {
         let desired = self.desired(cluster);
-        let answering = self.placement.hosts().0.iter().filter(|(_, host)| host.answers);
-        CopyFacts {
-            are_in_use: self.placement.are_in_use(&desired),
-            groups: self.placement.facts(&desired),
-            answering: answering.map(|(name, host)| (name.clone(), host.copies.len())).collect(),
-            ..CopyFacts::default()
+        let reachable = self.placement.hosts().0.iter().filter(|(_, host)| host.is_reachable);
+        ObservedReplication {
+            is_enabled: self.placement.is_replication_enabled(&desired),
+            groups: self.placement.observed(&desired),
+            reachable: reachable.map(|(name, host)| (name.clone(), host.replicas.len())).collect(),
+            ..ObservedReplication::default()
         }
     }
 
     /// Plans the commands to send to the pods. The closure generates the ID of a new group.
-    pub(crate) fn orders(
+    pub(crate) fn commands(
         &mut self,
         view: &View<'_>,
         accepted: &[AcceptedLoss],
-        draw: impl Fn() -> u64,
-    ) -> Vec<HostOrder> {
-        let terminating = view.facts.claims.keys().filter(|pod| view.is_claim_ending(pod));
+        new_id: impl Fn() -> u64,
+    ) -> Vec<HostCommand> {
+        let terminating = view.observed.pvcs.keys().filter(|pod| view.is_pvc_terminating(pod));
         let view = placement::View {
             desired: &self.desired(view.cluster),
             infrastructure: &Infrastructure {
                 terminating_volumes: terminating.cloned().collect(),
-                ..infrastructure(view.cluster, view.facts)
+                ..infrastructure(view.cluster, view.observed)
             },
             document: view.document,
             ring: view.ring,
-            is_ring_current: view.is_heard(),
+            is_ring_current: view.has_desired_members(),
         };
         let shard =
-            |it: &AcceptedLoss| Server { name: it.server.clone(), incarnation: it.incarnation };
-        self.placement.orders(&view, &accepted.iter().map(shard).collect::<Vec<_>>(), draw)
+            |it: &AcceptedLoss| Shard { name: it.shard.clone(), incarnation: it.incarnation };
+        self.placement.commands(&view, &accepted.iter().map(shard).collect::<Vec<_>>(), new_id)
     }
 
     fn desired(&self, cluster: &ValidCluster) -> Desired {
         Desired {
-            shards: cluster.servers(),
-            replication_factor: cluster.copies,
+            shards: cluster.shards(),
+            replication_factor: cluster.replication_factor,
             replace_after: cluster.replace_after(),
             max_bytes_per_second: cluster
                 .spec
@@ -98,16 +98,16 @@ impl Groups {
     }
 }
 
-fn infrastructure(cluster: &ValidCluster, facts: &Facts) -> Infrastructure {
-    let n_pods = facts.stateful_set.as_ref().map_or(0, |set| set.replicas);
+fn infrastructure(cluster: &ValidCluster, observed: &ObservedState) -> Infrastructure {
+    let n_pods = observed.stateful_set.as_ref().map_or(0, |set| set.replicas);
     let is_retained =
         |pod: &&String| cluster.names().ordinal(pod) >= Some(n_pods.max(cluster.spec.replicas));
     Infrastructure {
-        hosts: facts.pods.keys().cloned().collect(),
-        addresses: facts.addresses(),
-        volumes: facts.with_volume().cloned().collect(),
-        retained_volumes: facts.with_volume().filter(is_retained).cloned().collect(),
-        has_mixed_releases: facts.images.len() > 1,
+        hosts: observed.pods.keys().cloned().collect(),
+        addresses: observed.addresses(),
+        volumes: observed.pods_with_volume().cloned().collect(),
+        retained_volumes: observed.pods_with_volume().filter(is_retained).cloned().collect(),
+        has_mixed_releases: observed.images.len() > 1,
         ..Infrastructure::default()
     }
 }

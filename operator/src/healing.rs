@@ -15,7 +15,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rebalance::ClusterState;
 
 pub(crate) use self::turn::Turn;
-use crate::facts::{Cause, ClaimFacts, VolumeDecision, VolumeFacts, Withheld, ZONE};
+use crate::observed::{
+    KeepReason, ObservedPvc, ObservedVolume, ReplacementCause, VolumeDecision, ZONE,
+};
 use crate::view::View;
 
 /// An election that takes longer counts as a loss of quorum.
@@ -45,7 +47,7 @@ pub(crate) struct Healer {
 /// completed move, but does not prevent a retry for the same PVC.
 #[derive(Debug)]
 struct Attempt {
-    claim_uid: String,
+    pvc_uid: String,
     moves: Vec<(String, String)>,
 }
 
@@ -70,7 +72,7 @@ struct Countdown {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Subject {
-    claim_uid: String,
+    pvc_uid: String,
     is_separation: bool,
     length: Duration,
 }
@@ -84,8 +86,8 @@ impl Healer {
     }
 
     /// Records the moves for which this PVC is about to be deleted.
-    pub(crate) fn attempt(&mut self, claim: &ClaimFacts, moves: Vec<(String, String)>) {
-        self.attempt = Some(Attempt { claim_uid: claim.uid.clone(), moves });
+    pub(crate) fn attempt(&mut self, pvc: &ObservedPvc, moves: Vec<(String, String)>) {
+        self.attempt = Some(Attempt { pvc_uid: pvc.uid.clone(), moves });
     }
 
     /// The value of `status.attemptedMoves`.
@@ -109,35 +111,36 @@ impl Healer {
             self.countdowns.clear();
         }
         (self.quorum, self.now) = (self.quorum.next(view, now), now);
-        let facts = view.facts;
-        let is_only_lag =
-            self.quorum != Quorum::Lost && !facts.pods.keys().any(|it| facts.is_silent(it));
-        self.lag_hidden_until = match (facts.copies.are_complete(), is_only_lag) {
+        let observed = view.observed;
+        let is_only_lag = self.quorum != Quorum::Lost
+            && !observed.pods.keys().any(|it| observed.is_unreachable(it));
+        self.lag_hidden_until = match (observed.replication.is_in_sync(), is_only_lag) {
             (true, _) => None,
             (false, true) => self.lag_hidden_until.or(Some(now + MAX_BRIEF_LAG)),
             (false, false) => Some(now),
         };
         self.settle_attempt(view);
         self.forget_moves(view);
-        let claims = view.facts.claims.iter().filter(|(server, claim)| {
-            view.is_wanted(server) && claim.is_bound && !claim.is_terminating
+        let pvcs = view.observed.pvcs.iter().filter(|(pod_name, pvc)| {
+            view.is_desired(pod_name) && pvc.is_bound && !pvc.is_terminating
         });
         let separation = view.separation(self.separating());
         let (mut decisions, mut countdowns) = (BTreeMap::new(), BTreeMap::new());
-        for (server, claim) in claims.filter(|_| !view.facts.copies.groups.is_empty()) {
-            let to_separate = separation.clone().filter(|(pod, _)| pod == server);
-            let cause = view.loss_of_volume(server);
-            let Some(cause) = cause.or(to_separate.map(|(_, to)| Cause::SharedMachine(to))) else {
+        for (pod_name, pvc) in pvcs.filter(|_| !view.observed.replication.groups.is_empty()) {
+            let to_separate = separation.clone().filter(|(pod, _)| pod == pod_name);
+            let cause = view.volume_loss(pod_name);
+            let Some(cause) = cause.or(to_separate.map(|(_, to)| ReplacementCause::SharedNode(to)))
+            else {
                 continue;
             };
-            let countdown = self.countdown(view, server, claim, &cause, wall);
+            let countdown = self.countdown(view, pod_name, pvc, &cause, wall);
             let is_announced =
-                announced.iter().any(|it| it.claim == claim.name && it.time == countdown.announced);
-            let decision = self.decide(view, server, cause, &countdown, is_announced);
+                announced.iter().any(|it| it.claim == pvc.name && it.time == countdown.announced);
+            let decision = self.decide(view, pod_name, cause, &countdown, is_announced);
             if !matches!(decision, VolumeDecision::Keep(..)) {
-                countdowns.insert(server.clone(), countdown);
+                countdowns.insert(pod_name.clone(), countdown);
             }
-            decisions.insert(server.clone(), decision);
+            decisions.insert(pod_name.clone(), decision);
         }
         self.countdowns = countdowns;
         decisions
@@ -150,13 +153,13 @@ impl Healer {
     fn decide(
         &self,
         view: &View<'_>,
-        server: &str,
-        cause: Cause,
+        pod_name: &str,
+        cause: ReplacementCause,
         countdown: &Countdown,
         is_announced: bool,
     ) -> VolumeDecision {
         if view.cluster.spec.pvc_retention_policy.when_replaced == PvcRetention::Retain {
-            return VolumeDecision::Keep(cause, Withheld::Policy);
+            return VolumeDecision::Keep(cause, KeepReason::Policy);
         }
         let has_quorum = match self.quorum {
             Quorum::Present => true,
@@ -164,24 +167,27 @@ impl Healer {
             Quorum::Lost => false,
         };
         if !has_quorum {
-            return VolumeDecision::Keep(cause, Withheld::NoQuorum);
+            return VolumeDecision::Keep(cause, KeepReason::NoQuorum);
         }
         let needs_destination = match cause {
             // No data is left to keep, and no autoscaler would add a node for the old PVC.
-            Cause::VolumeLost => false,
-            Cause::NodeGone => {
-                !view.facts.volumes.get(server).is_some_and(VolumeFacts::is_node_bound)
+            ReplacementCause::VolumeLost => false,
+            ReplacementCause::NodeGone => {
+                !view.observed.volumes.get(pod_name).is_some_and(ObservedVolume::is_node_bound)
             }
-            Cause::NodeUnreachable(_) | Cause::AttachFailed(_) | Cause::SharedMachine(_) => true,
+            ReplacementCause::NodeUnreachable(_)
+            | ReplacementCause::AttachFailed(_)
+            | ReplacementCause::SharedNode(_) => true,
         };
-        if needs_destination && view.destinations(server).is_empty() {
-            return VolumeDecision::Keep(cause, Withheld::NoDestination);
+        if needs_destination && view.destinations(pod_name).is_empty() {
+            return VolumeDecision::Keep(cause, KeepReason::NoDestination);
         }
         let is_due = is_announced && self.now >= countdown.started + countdown.subject.length;
         // A healthy volume is replaced only while the whole cluster is stable.
         let is_safe = self.quorum == Quorum::Present
-            && view.outlives(server)
-            && (!cause.is_separation() || view.facts.copies.are_settled() && view.is_quiet());
+            && view.has_quorum_without(pod_name)
+            && (!cause.is_separation()
+                || view.observed.replication.is_settled() && view.is_stable());
         match is_due && is_safe {
             true => VolumeDecision::Delete(cause, countdown.announced.clone()),
             false => VolumeDecision::Schedule(cause, countdown.announced.clone()),
@@ -191,7 +197,7 @@ impl Healer {
     /// The pod whose healthy volume is about to be replaced. Its replicas move elsewhere meanwhile.
     pub(crate) fn separating(&self) -> Option<&str> {
         let mut countdowns = self.countdowns.iter();
-        countdowns.find(|(_, it)| it.subject.is_separation).map(|(server, _)| server.as_str())
+        countdowns.find(|(_, it)| it.subject.is_separation).map(|(pod_name, _)| pod_name.as_str())
     }
 
     /// Whether the shards are in a transient state that is not worth reporting.
@@ -203,14 +209,14 @@ impl Healer {
     fn countdown(
         &self,
         view: &View<'_>,
-        server: &str,
-        claim: &ClaimFacts,
-        cause: &Cause,
+        pod_name: &str,
+        pvc: &ObservedPvc,
+        cause: &ReplacementCause,
         wall: &Time,
     ) -> Countdown {
         let (length, is_separation) = (view.cluster.replace_after(), cause.is_separation());
-        let subject = Subject { claim_uid: claim.uid.clone(), is_separation, length };
-        let running = self.countdowns.get(server).filter(|it| it.subject == subject).cloned();
+        let subject = Subject { pvc_uid: pvc.uid.clone(), is_separation, length };
+        let running = self.countdowns.get(pod_name).filter(|it| it.subject == subject).cloned();
         let announced = Time(wall.0.checked_add(length).unwrap_or(wall.0));
         running.unwrap_or(Countdown { subject, started: self.now, announced })
     }
@@ -218,8 +224,8 @@ impl Healer {
     /// Counts the attempt as a move once its PVC is deleted, or drops it if it was canceled.
     fn settle_attempt(&mut self, view: &View<'_>) {
         let Some(attempt) = self.attempt.take() else { return };
-        let mut claims = view.facts.claims.values();
-        if !claims.any(|it| it.uid == attempt.claim_uid && !it.is_terminating) {
+        let mut pvcs = view.observed.pvcs.values();
+        if !pvcs.any(|it| it.uid == attempt.pvc_uid && !it.is_terminating) {
             self.moved.extend(attempt.moves);
         } else if self.separating().is_some() {
             self.attempt = Some(attempt);
@@ -228,22 +234,26 @@ impl Healer {
 
     /// Forgets moves that have succeeded, and moves to nodes or zones that no longer exist.
     fn forget_moves(&mut self, view: &View<'_>) {
-        let facts = view.facts;
-        let is_apart = facts.are_all_placed() && facts.crowded().is_empty();
+        let observed = view.observed;
+        let is_spread = observed.are_all_placed() && observed.colocated_pods().is_empty();
         let has_arrived = |(pod, place): &&(String, String)| {
-            facts.site(pod).is_some_and(|it| [it.machine, it.zone].contains(&Some(place.clone())))
+            observed.site(pod).is_some_and(|it| [it.node, it.zone].contains(&Some(place.clone())))
         };
         let arrived: BTreeSet<String> =
             self.moved.iter().filter(has_arrived).map(|(pod, _)| pod.clone()).collect();
         self.moved.retain(|(pod, place)| {
-            let is_zone = || facts.machines.values().any(|it| it.labels.get(ZONE) == Some(place));
+            let is_zone = || observed.nodes.values().any(|it| it.labels.get(ZONE) == Some(place));
             let may_exist =
-                facts.lacks_infrastructure() || facts.machines.contains_key(place) || is_zone();
+                observed.lacks_infrastructure() || observed.nodes.contains_key(place) || is_zone();
             // While the moving pod is vacated, the replicas are spread only temporarily.
-            let is_vacated = view.cluster.copies > 1
-                && view.is_wanted(pod)
-                && !facts.copies.groups.values().any(|group| group.wanted.contains(pod));
-            (!is_apart || is_vacated) && !arrived.contains(pod) && may_exist
+            let is_vacated = view.cluster.replication_factor > 1
+                && view.is_desired(pod)
+                && !observed
+                    .replication
+                    .groups
+                    .values()
+                    .any(|group| group.desired_hosts.contains(pod));
+            (!is_spread || is_vacated) && !arrived.contains(pod) && may_exist
         });
     }
 }
@@ -253,10 +263,11 @@ impl Quorum {
         let document =
             view.document.filter(|_| view.is_bootstrapped() && view.ring.lost.is_empty());
         let Some(document) = document else { return Self::Lost };
-        let shards = document.listed().map(|it| (&it.name, view.facts.copies.groups.get(&it.name)));
+        let shards =
+            document.listed().map(|it| (&it.name, view.observed.replication.groups.get(&it.name)));
         let failing = shards.filter(|(name, group)| {
-            !view.server(name).is_some_and(|shard| shard.ready)
-                || group.is_some_and(|group| group.copies.leader.is_none())
+            !view.shard(name).is_some_and(|shard| shard.ready)
+                || group.is_some_and(|group| group.status.leader.is_none())
         });
         let can_elect: Vec<bool> =
             failing.map(|(_, it)| it.is_some_and(|it| it.n_present > 1)).collect();

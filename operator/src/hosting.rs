@@ -9,15 +9,15 @@ use futures_util::future::join_all;
 use handoff::ClusterId;
 use kube::runtime::reflector::ObjectRef;
 use ring::RingDocument;
-use shard_api::{ClientError, HostOrder, HostTask, HostWatch, NodeClient, Secret};
+use shard_api::{ClientError, HostCommand, HostOperation, HostWatch, Secret, ShardClient};
 use shell::clock::{Clock as _, SystemClock, since_boot};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::coordinator::tell;
-use crate::facts::Facts;
+use crate::coordinator::trigger_on_change;
 use crate::infrastructure::Capacity;
+use crate::observed::ObservedState;
 use crate::planner::Planner;
 use crate::validate::ValidCluster;
 use crate::watches::Cluster;
@@ -25,7 +25,7 @@ use crate::watches::Cluster;
 /// How long a reconcile waits for a host.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 /// Minimum interval between reconciles triggered by hosts.
-const TELL_EVERY: Duration = Duration::from_millis(250);
+const MIN_TRIGGER_INTERVAL: Duration = Duration::from_millis(250);
 /// The HTTP status with which a host rejects a command because of its volume.
 const INSUFFICIENT_STORAGE: u16 = 507;
 
@@ -36,7 +36,7 @@ pub(crate) struct Hosting {
     /// The settings it was started with. Changing them requires a restart.
     settings: (ClusterId, Secret),
     watch: HostWatch,
-    client: NodeClient,
+    client: ShardClient,
 }
 
 impl Hosting {
@@ -45,18 +45,20 @@ impl Hosting {
     pub(crate) async fn start(
         cluster: &ValidCluster,
         status: &KvClusterStatus,
-        facts: &Facts,
+        observed: &ObservedState,
         token: &Secret,
-        news: mpsc::Sender<ObjectRef<Cluster>>,
+        triggers: mpsc::Sender<ObjectRef<Cluster>>,
     ) -> Self {
-        let (mut watch, pods) = (HostWatch::new(cluster.id, Some(token)), pods(facts));
+        let (mut watch, pods) = (HostWatch::new(cluster.id, Some(token)), pods(observed));
         watch.follow(&pods);
-        let mut said = watch.subscribe();
+        let mut reports = watch.subscribe();
         // A pod that takes longer counts as unreachable until it responds.
-        let _ = timeout(MAX_WAIT, said.wait_for(|said| said.0.len() == pods.len())).await.is_ok();
+        let _ = timeout(MAX_WAIT, reports.wait_for(|reports| reports.0.len() == pods.len()))
+            .await
+            .is_ok();
         let object = ObjectRef::new(&cluster.name).within(&cluster.namespace);
-        tokio::spawn(tell(said, TELL_EVERY, object, news));
-        let client = NodeClient::new(MAX_WAIT).with_token(Some(token));
+        tokio::spawn(trigger_on_change(reports, MIN_TRIGGER_INTERVAL, object, triggers));
+        let client = ShardClient::new(MAX_WAIT).with_token(Some(token));
         let (planner, capacity) = (Planner::new(status), Capacity::default());
         let settings = (cluster.id, token.clone());
         Self { planner, capacity, settings, watch, client }
@@ -67,47 +69,49 @@ impl Hosting {
     }
 
     /// Updates the set of watched pods, and passes their latest reports to the planner.
-    pub(crate) fn look(&mut self, facts: &Facts, document: Option<&RingDocument>) {
-        self.watch.follow(&pods(facts));
+    pub(crate) fn observe(&mut self, observed: &ObservedState, document: Option<&RingDocument>) {
+        self.watch.follow(&pods(observed));
         let hosts = self.watch.subscribe().borrow().clone();
-        self.planner.observe_hosts(hosts, facts, document, since_boot());
+        self.planner.observe_hosts(hosts, observed, document, since_boot());
     }
 
     /// Sends the commands, and returns whether there were any. A failed command is planned again.
     /// `lacks_access` means that the Role or NetworkPolicy that a host needs was not applied.
     pub(crate) async fn send(
         &mut self,
-        facts: &Facts,
-        mut orders: Vec<HostOrder>,
+        observed: &ObservedState,
+        mut commands: Vec<HostCommand>,
         lacks_access: bool,
     ) -> bool {
         // Without that access, a pod with an unreplicated shard must not become a host.
-        orders.retain(|order| !lacks_access || !matches!(order.seen, Some((_, None))));
-        let (pods, client) = (&pods(facts), &self.client);
-        let refusals = orders.iter().map(|order| async move {
-            let HostOrder { host, server, task, .. } = order;
-            match client.order(&pods.get(host)?.to_string(), order).await {
-                Ok(()) if matches!(task, HostTask::Wish(_)) => {}
-                Ok(()) => tracing::info!(host, server, ?task, "host command succeeded"),
+        commands.retain(|command| !lacks_access || !matches!(command.expected, Some((_, None))));
+        let (pods, client) = (&pods(observed), &self.client);
+        let rejections = commands.iter().map(|command| async move {
+            let HostCommand { host, shard, operation, .. } = command;
+            match client.send_command(&pods.get(host)?.to_string(), command).await {
+                Ok(()) if matches!(operation, HostOperation::Configure(_)) => {}
+                Ok(()) => tracing::info!(host, shard, ?operation, "host command succeeded"),
                 Err(ClientError::Refused(it)) if it.status == INSUFFICIENT_STORAGE => {
                     return Some(format!("the volume of {host}: {}", it.detail));
                 }
-                Err(error) => tracing::debug!(host, server, ?task, %error, "host command failed"),
+                Err(error) => {
+                    tracing::debug!(host, shard, ?operation, %error, "host command failed")
+                }
             }
             None
         });
-        self.planner.refusals = join_all(refusals).await.into_iter().flatten().collect();
-        !orders.is_empty()
+        self.planner.rejections = join_all(rejections).await.into_iter().flatten().collect();
+        !commands.is_empty()
     }
 }
 
 /// Generates a replica group ID: a timestamp, so that IDs increase, followed by random bits.
-pub(crate) fn draw_group() -> u64 {
+pub(crate) fn new_group_id() -> u64 {
     const RANDOM_BITS: u32 = 20;
     SystemClock::new().unix_ms() << RANDOM_BITS | OsRng.next_u64() >> (u64::BITS - RANDOM_BITS)
 }
 
-fn pods(facts: &Facts) -> BTreeMap<String, SocketAddr> {
-    let all = facts.addresses().into_iter();
+fn pods(observed: &ObservedState) -> BTreeMap<String, SocketAddr> {
+    let all = observed.addresses().into_iter();
     all.filter_map(|(name, at)| Some((name, at.http.parse().ok()?))).collect()
 }

@@ -28,13 +28,15 @@ pub(crate) async fn serve(listener: TcpListener, metrics: Arc<Metrics>, drain: D
 }
 
 async fn health(State(metrics): State<Arc<Metrics>>) -> String {
-    metrics.trouble().map_or_else(|| "ok\n".to_owned(), |trouble| format!("alive, but {trouble}\n"))
+    metrics
+        .readiness_error()
+        .map_or_else(|| "ok\n".to_owned(), |failure| format!("alive, but {failure}\n"))
 }
 
 async fn readiness(State(metrics): State<Arc<Metrics>>) -> (StatusCode, String) {
-    match metrics.trouble() {
+    match metrics.readiness_error() {
         None => (StatusCode::OK, "ready\n".to_owned()),
-        Some(trouble) => (StatusCode::SERVICE_UNAVAILABLE, format!("{trouble}\n")),
+        Some(failure) => (StatusCode::SERVICE_UNAVAILABLE, format!("{failure}\n")),
     }
 }
 

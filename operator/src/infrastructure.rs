@@ -19,20 +19,20 @@ use tokio::sync::watch;
 
 use self::cache::{Cache, State};
 use crate::api_error::is_forbidden;
-use crate::facts::{Facts, MachineFacts, VolumeFacts};
 use crate::healing::Turn;
+use crate::observed::{ObservedNode, ObservedState, ObservedVolume};
 use crate::scheduling::has_room;
 use crate::view::View;
 
 /// Maximum number of nodes whose pods one reconcile lists.
 const MAX_MEASURED: usize = 16;
 /// How long a node's capacity measurement is reused.
-const MEASURE_EVERY: Duration = Duration::from_secs(15);
+const MEASUREMENT_TTL: Duration = Duration::from_secs(15);
 
 /// Caches of the cluster-scoped objects, which all reconciles share.
 #[derive(Clone)]
 pub(crate) struct Infrastructure {
-    nodes: watch::Receiver<Cache<MachineFacts>>,
+    nodes: watch::Receiver<Cache<ObservedNode>>,
     /// The node affinity of each PersistentVolume.
     volumes: watch::Receiver<Cache<Option<NodeSelector>>>,
     attachments: watch::Receiver<Cache<FailedAttachment>>,
@@ -51,7 +51,7 @@ impl Infrastructure {
     /// Returns the caches, and the future that maintains them.
     pub(crate) fn new(client: &Client) -> (Self, impl Future<Output = ()> + use<>) {
         let (nodes, of_nodes) =
-            cache::new(Api::all(client.clone()), |node| Some(MachineFacts::of(node)));
+            cache::new(Api::all(client.clone()), |node| Some(ObservedNode::of(node)));
         let (volumes, of_volumes) = cache::new(Api::all(client.clone()), |it| Some(affinity(it)));
         let (attachments, of_attachments) = cache::new(Api::all(client.clone()), failure);
         let infrastructure = Self { nodes, volumes, attachments, turn: Arc::default() };
@@ -74,24 +74,24 @@ impl Infrastructure {
     }
 
     /// Adds the nodes, and the volumes of the cluster's PVCs, to its observed state.
-    pub(crate) fn describe(&self, facts: Facts) -> Facts {
+    pub(crate) fn describe(&self, observed: ObservedState) -> ObservedState {
         let (nodes, volumes) = (self.nodes.borrow(), self.volumes.borrow());
         let attachments = self.attachments.borrow();
-        let of_claims = facts.claims.iter().filter_map(|(server, claim)| {
-            let name = claim.volume.as_ref()?;
-            let node = facts.pods.get(server).and_then(|pod| pod.machine.as_ref());
+        let of_pvcs = observed.pvcs.iter().filter_map(|(pod_name, pvc)| {
+            let name = pvc.volume.as_ref()?;
+            let node = observed.pods.get(pod_name).and_then(|pod| pod.node_name.as_ref());
             let mut failed = attachments.objects.values();
             let failed = failed.find(|it| it.volume == *name && Some(&it.node) == node);
             let affinity = volumes.objects.get(name)?.clone();
             let attach_error = failed.map(|it| it.error.clone());
-            Some((server.clone(), VolumeFacts { affinity, attach_error }))
+            Some((pod_name.clone(), ObservedVolume { affinity, attach_error }))
         });
         let states = [nodes.state, volumes.state, attachments.state];
-        Facts {
-            machines: Arc::clone(&nodes.objects),
-            volumes: of_claims.collect(),
+        ObservedState {
+            nodes: Arc::clone(&nodes.objects),
+            volumes: of_pvcs.collect(),
             is_infrastructure_stale: states.contains(&State::Stale),
-            ..facts
+            ..observed
         }
     }
 }
@@ -128,7 +128,7 @@ impl Capacity {
         let measured_at = |name: &String| self.0.get(name).map(|(at, _)| *at);
         let mut due: Vec<_> = destinations.into_iter().collect();
         due.retain(|(name, _)| {
-            measured_at(name).is_none_or(|at| at < valid_since || at + MEASURE_EVERY <= now)
+            measured_at(name).is_none_or(|at| at < valid_since || at + MEASUREMENT_TTL <= now)
         });
         due.sort_by_key(|(name, _)| measured_at(name));
         due.truncate(MAX_MEASURED);
@@ -153,17 +153,18 @@ impl Capacity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{client, refused};
+    use crate::tests::{client, error_response};
 
     #[tokio::test]
     async fn a_list_that_fails_does_not_block_reconciles() {
         for (code, is_stale) in [(500, true), (404, true), (403, false)] {
             let (infrastructure, maintain) =
-                Infrastructure::new(&client(move |_, _, _| refused(code)));
+                Infrastructure::new(&client(move |_, _, _| error_response(code)));
             tokio::spawn(maintain);
             infrastructure.loaded().await;
-            let expected = Facts { is_infrastructure_stale: is_stale, ..Facts::default() };
-            assert_eq!(infrastructure.describe(Facts::default()), expected, "{code}");
+            let expected =
+                ObservedState { is_infrastructure_stale: is_stale, ..ObservedState::default() };
+            assert_eq!(infrastructure.describe(ObservedState::default()), expected, "{code}");
         }
     }
 }

@@ -13,22 +13,22 @@ use kube::{Client, Error, ResourceExt};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::api_error::{has_changed, in_words};
+use crate::api_error::{error_message, has_changed};
 use crate::config::Config;
 use crate::election::Election;
 
 const LEASE: &str = "ringkv-operator";
 /// Interval between polls of the Lease, and the timeout of each. A leader gets several attempts to
 /// renew before it must step down.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// This process's part in leader election, as a standby or as the leader.
 pub(crate) struct Candidate {
     leases: Api<Lease>,
     election: Election,
-    began: Instant,
+    started: Instant,
     /// The last error, so that it is logged only once.
-    told: Option<String>,
+    last_error: Option<String>,
 }
 
 impl Candidate {
@@ -36,36 +36,36 @@ impl Candidate {
         Self {
             leases: Api::namespaced(client, &config.own_namespace),
             election: Election::new(&config.identity),
-            began: Instant::now(),
-            told: None,
+            started: Instant::now(),
+            last_error: None,
         }
     }
 
     /// Waits until this process is the leader.
-    pub(crate) async fn elected(&mut self) {
+    pub(crate) async fn acquire(&mut self) {
         loop {
-            self.look().await;
-            if self.leads() {
+            self.poll().await;
+            if self.is_leader() {
                 return;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Keeps renewing the Lease, and returns when this process is no longer the leader.
-    pub(crate) async fn deposed(&mut self) {
-        while self.leads() {
-            tokio::time::sleep(LOOK_EVERY).await;
-            self.look().await;
+    pub(crate) async fn renew_until_lost(&mut self) {
+        while self.is_leader() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.poll().await;
         }
     }
 
     /// Releases the Lease if this process holds it, so that a successor need not wait for it.
-    pub(crate) async fn resign(&mut self) {
-        if !self.leads() {
+    pub(crate) async fn release(&mut self) {
+        if !self.is_leader() {
             return;
         }
-        let nobody = json!({
+        let released_spec = json!({
             "acquireTime": null,
             "holderIdentity": null,
             "leaseDurationSeconds": null,
@@ -73,48 +73,48 @@ impl Candidate {
         });
         let released = async {
             let lease = self.leases.get(LEASE).await?;
-            self.write(&lease, nobody).await
+            self.write(&lease, released_spec).await
         };
-        match tokio::time::timeout(LOOK_EVERY, released).await {
+        match tokio::time::timeout(POLL_INTERVAL, released).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                let error = in_words(&error);
+                let error = error_message(&error);
                 tracing::warn!(error, "cannot release the Lease; it will expire");
             }
             Err(_) => tracing::warn!("timed out releasing the Lease; it will expire"),
         }
     }
 
-    fn leads(&self) -> bool {
-        self.election.leads(self.began.elapsed())
+    fn is_leader(&self) -> bool {
+        self.election.is_leader(self.started.elapsed())
     }
 
     /// Reads the Lease, and acquires or renews it if possible.
-    async fn look(&mut self) {
-        let wrong = match tokio::time::timeout(LOOK_EVERY, self.stand()).await {
+    async fn poll(&mut self) {
+        let failure = match tokio::time::timeout(POLL_INTERVAL, self.try_acquire()).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) if has_changed(&error) => None,
-            Ok(Err(error)) => Some(in_words(&error)),
-            Err(_) => Some(format!("no response within {} s", LOOK_EVERY.as_secs())),
+            Ok(Err(error)) => Some(error_message(&error)),
+            Err(_) => Some(format!("no response within {} s", POLL_INTERVAL.as_secs())),
         };
-        if let Some(error) = wrong.as_ref().filter(|_| self.told != wrong) {
+        if let Some(error) = failure.as_ref().filter(|_| self.last_error != failure) {
             tracing::warn!(error, "cannot acquire or renew the Lease {LEASE}; retrying");
         }
-        self.told = wrong;
+        self.last_error = failure;
     }
 
-    async fn stand(&mut self) -> Result<(), Error> {
+    async fn try_acquire(&mut self) -> Result<(), Error> {
         let lease = match self.leases.get_opt(LEASE).await? {
             Some(lease) => lease,
             None => self.create().await?,
         };
-        let (seen, none) = (self.began.elapsed(), LeaseSpec::default());
+        let (seen, none) = (self.started.elapsed(), LeaseSpec::default());
         let record = lease.spec.as_ref().unwrap_or(&none);
-        let Some(next) = self.election.look(record, seen, &MicroTime(Timestamp::now())) else {
+        let Some(next) = self.election.observe(record, seen, &MicroTime(Timestamp::now())) else {
             return Ok(());
         };
         self.write(&lease, json!(next)).await?;
-        self.election.won(seen);
+        self.election.record_renewal(seen);
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! Shell. The operator's Prometheus metrics, and the health checks that share their data.
 
-mod copies;
+mod replication;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -13,9 +13,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use self::copies::{Labels, labels};
+use self::replication::{Labels, labels};
 use crate::backlog::Backlog;
-use crate::reach::Reach;
+use crate::reachability::Reachability;
 
 /// All metrics of the operator.
 #[derive(Debug, Default)]
@@ -23,12 +23,12 @@ pub(crate) struct Metrics {
     registry: Registry,
     requests: Family<RequestLabels, Counter>,
     unanswered: Counter,
-    reach: Reach,
+    reachability: Reachability,
     backlog: Mutex<Backlog>,
     unreconciled: Family<Labels, Gauge>,
     pub(crate) reconciles: Family<OutcomeLabels, Counter>,
-    pub(crate) leads: Gauge,
-    pub(crate) copies: copies::CopyMetrics,
+    pub(crate) is_leader: Gauge,
+    pub(crate) replication: replication::ReplicationMetrics,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -54,15 +54,15 @@ impl Metrics {
         registry.register("requests_unanswered", help, all.unanswered.clone());
         registry.register("reconciles", "Reconciles by outcome", all.reconciles.clone());
         let help = "Whether this operator is the leader";
-        registry.register("leads", help, all.leads.clone());
+        registry.register("leads", help, all.is_leader.clone());
         let help = "How long a cluster has been waiting for a reconcile";
         registry.register("unreconciled_seconds", help, all.unreconciled.clone());
-        all.copies.register(registry);
+        all.replication.register(registry);
         Arc::new(all)
     }
 
     /// Counts a request to the API server.
-    pub(crate) fn count(&self, request: &Request<Body>) {
+    pub(crate) fn record_request(&self, request: &Request<Body>) {
         let uri = request.uri();
         let verb = verb(request.method(), uri.query().unwrap_or_default());
         let labels = RequestLabels { verb, resource: resource(uri.path()) };
@@ -70,8 +70,8 @@ impl Metrics {
     }
 
     /// Records the result of a request to the API server.
-    pub(crate) fn heard<B, E: std::fmt::Display>(&self, result: &Result<Response<B>, E>) {
-        if !self.reach.note(result) {
+    pub(crate) fn record_response<B, E: std::fmt::Display>(&self, result: &Result<Response<B>, E>) {
+        if !self.reachability.record(result) {
             self.unanswered.inc();
         }
     }
@@ -81,8 +81,8 @@ impl Metrics {
     }
 
     /// Returns why the operator is not ready, or `None` if it is.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        self.reach.trouble().or_else(|| self.backlog().trouble())
+    pub(crate) fn readiness_error(&self) -> Option<String> {
+        self.reachability.readiness_error().or_else(|| self.backlog().readiness_error())
     }
 
     /// Encodes the response body of `/metrics`.
@@ -105,8 +105,8 @@ pub fn sample_metrics() -> anyhow::Result<String> {
     let cluster = labels(&"default/sample".parse()?);
     all.requests.get_or_create(&RequestLabels { verb: "", resource: String::new() }).inc();
     all.reconciles.get_or_create(&OutcomeLabels { outcome: "" }).inc();
-    all.copies.leader_changes.get_or_create(&cluster).inc();
-    for gauge in all.copies.gauges.iter().chain([&all.unreconciled]) {
+    all.replication.leader_changes.get_or_create(&cluster).inc();
+    for gauge in all.replication.gauges.iter().chain([&all.unreconciled]) {
         gauge.get_or_create(&cluster).inc();
     }
     let mut text = String::new();
@@ -155,7 +155,7 @@ mod tests {
         }
         let line = "ringkv_operator_unreconciled_seconds{kvcluster=\"shop/demo\"} 300\n";
         assert!(metrics.text().unwrap().contains(line));
-        assert!(metrics.trouble().unwrap().contains("shop/demo"));
+        assert!(metrics.readiness_error().unwrap().contains("shop/demo"));
     }
 
     #[test]

@@ -3,31 +3,35 @@
 use crd::names::CLUSTER_LABEL;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
-use crate::obstacle::Obstacle;
+use crate::error::ReconcileError;
 
 /// Accepts an object that the cluster owns, or that has the cluster's label and is not owned by an
 /// earlier KvCluster. `name` identifies the object in error messages.
 ///
 /// # Errors
-/// [`Obstacle::Waiting`] if an earlier KvCluster of the same name owns the object, which will
-/// therefore be garbage-collected. [`Obstacle::Failed`] if the object is unrelated to the cluster.
-pub(crate) fn check(name: &str, found: &ObjectMeta, wanted: &ObjectMeta) -> Result<(), Obstacle> {
-    let nobody = OwnerReference::default();
-    let cluster = wanted.owner_references.iter().flatten().next().unwrap_or(&nobody);
+/// [`ReconcileError::Waiting`] if an earlier KvCluster of the same name owns the object, which will
+/// therefore be garbage-collected. [`ReconcileError::Failed`] if the object is unrelated to the cluster.
+pub(crate) fn check(
+    name: &str,
+    found: &ObjectMeta,
+    desired: &ObjectMeta,
+) -> Result<(), ReconcileError> {
+    let none = OwnerReference::default();
+    let cluster = desired.owner_references.iter().flatten().next().unwrap_or(&none);
     let mut owners = found.owner_references.iter().flatten();
     if owners.clone().any(|one| one.uid == cluster.uid) {
         return Ok(());
     }
     if owners.any(|one| one.kind == cluster.kind && one.name == cluster.name) {
-        return Err(Obstacle::Waiting(format!(
+        return Err(ReconcileError::Waiting(format!(
             "{name} belongs to an earlier cluster of this name; waiting for it to be deleted"
         )));
     }
     let label = |metadata: &ObjectMeta| metadata.labels.as_ref()?.get(CLUSTER_LABEL).cloned();
-    if label(found).is_some() && label(found) == label(wanted) {
+    if label(found).is_some() && label(found) == label(desired) {
         return Ok(());
     }
-    Err(Obstacle::Failed(format!(
+    Err(ReconcileError::Failed(format!(
         "{name} exists but is not managed by this cluster; delete it, or use another cluster name"
     )))
 }
@@ -50,7 +54,7 @@ mod tests {
     #[test]
     fn ownership_is_decided_by_uid() {
         let demo = Some("demo");
-        let wanted = object(demo, &[("KvCluster", "demo", "2")]);
+        let desired = object(demo, &[("KvCluster", "demo", "2")]);
         for (expected, label, owners) in [
             ("", demo, vec![("KvCluster", "demo", "2")]),
             ("", None, vec![("KvCluster", "demo", "2")]),
@@ -63,10 +67,10 @@ mod tests {
             ("not managed", Some("other"), vec![("KvCluster", "other", "3")]),
             ("not managed", None, vec![("Deployment", "demo", "4")]),
         ] {
-            let checked = check("it", &object(label, &owners), &wanted);
-            let told = checked.err().map(|obstacle| obstacle.to_string()).unwrap_or_default();
-            assert!(told.contains(expected), "{label:?} {owners:?}: {told}");
-            assert_eq!(told.is_empty(), expected.is_empty(), "{label:?} {owners:?}: {told}");
+            let checked = check("it", &object(label, &owners), &desired);
+            let message = checked.err().map(|error| error.to_string()).unwrap_or_default();
+            assert!(message.contains(expected), "{label:?} {owners:?}: {message}");
+            assert_eq!(message.is_empty(), expected.is_empty(), "{label:?} {owners:?}: {message}");
         }
     }
 }

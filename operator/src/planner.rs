@@ -7,11 +7,11 @@ use std::time::Duration;
 use crd::{AcceptedLoss, KvClusterStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use ring::RingDocument;
-use shard_api::{HostOrder, Hosts};
+use shard_api::{HostCommand, Hosts};
 
-use crate::facts::{CopyFacts, Facts};
 use crate::groups::Groups;
 use crate::healing::Healer;
+use crate::observed::{ObservedReplication, ObservedState};
 use crate::plan::{Plan, Step};
 use crate::status::Pending;
 use crate::view::View;
@@ -22,24 +22,24 @@ pub(crate) struct Planner {
     pub(crate) groups: Groups,
     pub(crate) healer: Healer,
     /// Why hosts rejected the commands of the previous reconcile.
-    pub(crate) refusals: Vec<String>,
+    pub(crate) rejections: Vec<String>,
 }
 
 impl Planner {
     /// Starts from the stored status.
     pub(crate) fn new(status: &KvClusterStatus) -> Self {
-        Self { groups: Groups::default(), healer: Healer::new(status), refusals: Vec::new() }
+        Self { groups: Groups::default(), healer: Healer::new(status), rejections: Vec::new() }
     }
 
     /// Updates the replica groups from the reports of the hosts.
     pub(crate) fn observe_hosts(
         &mut self,
         hosts: Hosts,
-        facts: &Facts,
+        observed: &ObservedState,
         document: Option<&RingDocument>,
         now: Duration,
     ) {
-        self.groups.learn(hosts, facts, document, now);
+        self.groups.observe(hosts, observed, document, now);
         self.groups.vacating = self.healer.separating().map(str::to_owned);
     }
 
@@ -47,14 +47,15 @@ impl Planner {
     /// commands that implement it. The closure generates the ID of a new replica group.
     pub(crate) fn place_replicas(
         &mut self,
-        observed: View<'_>,
+        base: View<'_>,
         accepted: &[AcceptedLoss],
-        draw: impl Fn() -> u64,
-    ) -> (Facts, Vec<HostOrder>) {
-        let commands = self.groups.orders(&observed, accepted, draw);
-        let (moved, refusals) = (self.healer.moved.clone(), self.refusals.clone());
-        let copies = CopyFacts { moved, refusals, ..self.groups.facts(observed.cluster) };
-        (Facts { copies, ..observed.facts.clone() }, commands)
+        new_id: impl Fn() -> u64,
+    ) -> (ObservedState, Vec<HostCommand>) {
+        let commands = self.groups.commands(&base, accepted, new_id);
+        let (moved, rejections) = (self.healer.moved.clone(), self.rejections.clone());
+        let replication =
+            ObservedReplication { moved, rejections, ..self.groups.observed(base.cluster) };
+        (ObservedState { replication, ..base.observed.clone() }, commands)
     }
 
     /// Advances the replacement timers. Returns the observed state with a decision added for each
@@ -66,11 +67,14 @@ impl Planner {
         stored: &KvClusterStatus,
         now: Duration,
         wall: &Time,
-    ) -> Facts {
-        let facts = Facts { nodes_with_room, ..placed.facts.clone() };
+    ) -> ObservedState {
+        let observed = ObservedState { nodes_with_room, ..placed.observed.clone() };
         let announced = &stored.volume_replacements;
-        let volumes = self.healer.observe(&placed.with(&facts), announced, now, wall);
-        Facts { copies: CopyFacts { volumes, ..facts.copies }, ..facts }
+        let volumes = self.healer.observe(&placed.with(&observed), announced, now, wall);
+        ObservedState {
+            replication: ObservedReplication { volumes, ..observed.replication },
+            ..observed
+        }
     }
 
     /// Returns the next status. The stored one is kept during a brief election or just after the
@@ -86,7 +90,7 @@ impl Planner {
         if self.healer.is_unsettled() {
             return stored;
         }
-        let growing = plan.steps.iter().filter(|step| matches!(step, Step::GrowClaim { .. }));
+        let growing = plan.steps.iter().filter(|step| matches!(step, Step::ExpandPvc { .. }));
         let (outdated_pods, growing_volumes) = (plan.outdated_pods, growing.count());
         let pending = Pending { outdated_pods, growing_volumes, is_workload_stale };
         let attempted_moves = self.healer.attempted_moves();
@@ -95,6 +99,6 @@ impl Planner {
 
     /// Whether a decision may change without any event that would trigger a reconcile.
     pub(crate) fn is_waiting(&self, view: View<'_>) -> bool {
-        self.healer.is_unsettled() || view.facts.wait_for_copies()
+        self.healer.is_unsettled() || view.observed.is_placement_pending()
     }
 }

@@ -18,9 +18,9 @@ use shell::clock::since_boot;
 
 use crate::apply::apply;
 use crate::build::objects;
-use crate::context::{Context, Memory, name_of};
-use crate::hosting::draw_group;
-use crate::obstacle::Obstacle;
+use crate::context::{ClusterMemory, Context, name_of};
+use crate::error::ReconcileError;
+use crate::hosting::new_group_id;
 use crate::view::View;
 use crate::watches::Cluster;
 use crate::{events, secrets};
@@ -37,7 +37,7 @@ const MAX_RECONCILE: Duration = Duration::from_secs(60);
 struct Reconcile<'a> {
     context: &'a Context,
     object: &'a Cluster,
-    memory: &'a mut Memory,
+    memory: &'a mut ClusterMemory,
 }
 
 /// The result of a reconcile that ran all of its steps.
@@ -47,7 +47,7 @@ struct Reconciled {
     /// When to reconcile again even if nothing changes.
     requeue: Option<Duration>,
     /// The first request that failed. It did not prevent the others.
-    error: Option<Obstacle>,
+    error: Option<ReconcileError>,
 }
 
 /// Moves a cluster towards its desired state, and reports its status.
@@ -57,8 +57,8 @@ struct Reconciled {
 pub(crate) async fn reconcile(
     object: Arc<Cluster>,
     context: Arc<Context>,
-) -> Result<Action, Obstacle> {
-    let mut memory = context.recall(&object);
+) -> Result<Action, ReconcileError> {
+    let mut memory = context.take_memory(&object);
     if object.meta().deletion_timestamp.is_some() {
         return Ok(Action::await_change());
     }
@@ -72,63 +72,68 @@ pub(crate) async fn reconcile(
 
 impl Reconcile<'_> {
     /// Runs the steps. Each one reads the results of earlier steps and returns a new value.
-    async fn run(&mut self) -> Result<Reconciled, Obstacle> {
+    async fn run(&mut self) -> Result<Reconciled, ReconcileError> {
         let Context { client, config, watched, .. } = self.context;
 
         // Observe Kubernetes and validate the spec.
         let resource = self.active_resource()?;
-        let (id, facts) = self.observe_kubernetes(resource).await?;
-        let cluster = self.validate(resource, id, &facts)?;
-        let token = secrets::provide(client, watched, &cluster).await?;
+        let (id, observed) = self.observe_kubernetes(resource).await?;
+        let cluster = self.validate(resource, id, &observed)?;
+        let token = secrets::ensure(client, watched, &cluster).await?;
 
         // Observe the hosts and the ring. If one of these steps fails, `hosting` is dropped, which
         // restarts the replacement timers.
-        let mut hosting = self.observe_hosts(resource, &cluster, &facts, &token).await;
+        let mut hosting = self.observe_hosts(resource, &cluster, &observed, &token).await;
         let cluster = self.resolve_replication_factor(cluster, &hosting).await?;
-        let coordinator = self.run_coordinator(resource, &cluster, &facts, &hosting, token).await?;
+        let coordinator =
+            self.run_coordinator(resource, &cluster, &observed, &hosting, token).await?;
         let accepted = self.accept_losses(resource, &coordinator).await;
         let (ring, document) = (coordinator.status(), self.memory.document());
-        let observed =
-            View { cluster: &cluster, facts: &facts, document: document.as_ref(), ring: &ring };
+        let base = View {
+            cluster: &cluster,
+            observed: &observed,
+            document: document.as_ref(),
+            ring: &ring,
+        };
 
         // Place replicas (pure), and measure the free capacity of the nodes they might move to.
-        let (placed, commands) = hosting.planner.place_replicas(observed, &accepted, draw_group);
-        let placed = observed.with(&placed);
-        self.publish(events::of_last_replicas(placed.facts, &accepted)).await;
+        let (placed, commands) = hosting.planner.place_replicas(base, &accepted, new_group_id);
+        let placed = base.with(&placed);
+        self.publish(events::of_last_replicas(placed.observed, &accepted)).await;
         let (room, turn) = self.measure_capacity(&placed, &mut hosting.capacity).await;
 
         // Decide on volumes, plan, and build the objects (all pure).
         let before = self.stored_status();
         let reviewed = hosting.planner.review_volumes(placed, room, &before, since_boot(), &now());
-        let view = observed.with(&reviewed);
+        let view = base.with(&reviewed);
         let plan = view.plan();
-        let manifests = objects(&cluster, view.facts, plan.pods, &config.own_namespace);
+        let manifests = objects(&cluster, view.observed, plan.pods, &config.own_namespace);
 
         // Act on the ring, the objects, the hosts, and single pods and PVCs.
         act::update_ring(&coordinator, &cluster, &plan);
         let applied = apply(client, watched, &mut self.memory.written, manifests).await;
-        let has_commands = hosting.send(view.facts, commands, applied.lacks_access).await;
-        self.publish(events::of_scaling(view.facts, &plan, applied.is_set_written)).await;
+        let has_commands = hosting.send(view.observed, commands, applied.lacks_access).await;
+        self.publish(events::of_scaling(view.observed, &plan, applied.is_set_written)).await;
         let taken = self.take_steps(&cluster, &plan, &mut hosting.planner.healer, turn).await;
 
         // Derive the status (pure) and the metrics.
         let is_stale = applied.is_workload_stale || applied.has_changed;
         let status = hosting.planner.status(view, &plan, is_stale, self.stored_status(), &now());
-        self.context.metrics.copies.set(&name_of(self.object), &view);
+        self.context.metrics.replication.set(&name_of(self.object), &view);
         let poll = (has_commands || hosting.planner.is_waiting(view)).then_some(POLL_INTERVAL);
         self.memory.hosting = Some(hosting);
         Ok(Reconciled {
             status,
             last_rebalance: ring.last_rebalance.clone(),
             requeue: (applied.has_changed || taken.has_changed).then_some(RETRY_DELAY).or(poll),
-            error: applied.refused.or(taken.error),
+            error: applied.error.or(taken.error),
         })
     }
 
     /// The status as it was last written, without the ring document.
     fn stored_status(&self) -> KvClusterStatus {
         let watched = || self.object.0.as_ref().ok()?.status.clone();
-        let stored = self.memory.told.clone().or_else(watched).unwrap_or_default();
+        let stored = self.memory.last_status.clone().or_else(watched).unwrap_or_default();
         KvClusterStatus { ring: None, ..stored }
     }
 
@@ -148,9 +153,11 @@ impl Reconcile<'_> {
 /// Abandons work that misses its deadline. That is as safe as a crash of the operator.
 async fn within<T>(
     limit: Duration,
-    work: impl Future<Output = Result<T, Obstacle>>,
-) -> Result<T, Obstacle> {
-    tokio::time::timeout(limit, work).await.unwrap_or(Err(Obstacle::TimedOut(limit.as_secs())))
+    work: impl Future<Output = Result<T, ReconcileError>>,
+) -> Result<T, ReconcileError> {
+    tokio::time::timeout(limit, work)
+        .await
+        .unwrap_or(Err(ReconcileError::TimedOut(limit.as_secs())))
 }
 
 /// The current time, in whole seconds as conditions store it.
@@ -166,6 +173,6 @@ mod tests {
     #[tokio::test]
     async fn a_reconcile_that_hangs_fails() {
         let result: Result<(), _> = within(Duration::ZERO, std::future::pending()).await;
-        assert_eq!(result, Err(Obstacle::TimedOut(0)));
+        assert_eq!(result, Err(ReconcileError::TimedOut(0)));
     }
 }

@@ -7,11 +7,11 @@ use rebalance::{RingStore, RingStoreError};
 use ring::RingDocument;
 use serde_json::json;
 
-use crate::api_error::in_words;
+use crate::api_error::error_message;
 use crate::validate::ValidCluster;
 
 /// Maximum attempts at a swap, which fails when another field is written concurrently.
-const SWAP_TRIES: usize = 10;
+const MAX_SWAP_ATTEMPTS: usize = 10;
 
 /// The ring document of one cluster, in `status.ring`. Reads bypass the cache, and writes are
 /// conditional on the resource version that was read.
@@ -36,20 +36,20 @@ impl ResourceRingStore {
     }
 
     fn failed(&self, action: &'static str, error: String) -> RingStoreError {
-        RingStoreError::Io { action, place: self.place.clone(), error }
+        RingStoreError::Io { action, location: self.place.clone(), error }
     }
 
     /// Fetches the KvCluster and parses its ring document.
     async fn read(&self) -> Result<(KvCluster, Option<RingDocument>), RingStoreError> {
         let cluster = self.api.get(&self.name).await;
-        let cluster = cluster.map_err(|error| self.failed("read", in_words(&error)))?;
+        let cluster = cluster.map_err(|error| self.failed("read", error_message(&error)))?;
         if cluster.metadata.uid.as_ref() != Some(&self.uid) {
             return Err(self.failed("read", "the KvCluster was recreated".to_owned()));
         }
         let document = cluster.status.as_ref().map_or(Ok(None), KvClusterStatus::ring_document);
         match document {
             Ok(document) => Ok((cluster, document)),
-            Err(error) => Err(RingStoreError::Invalid { place: self.place.clone(), error }),
+            Err(error) => Err(RingStoreError::Invalid { location: self.place.clone(), error }),
         }
     }
 }
@@ -65,7 +65,7 @@ impl RingStore for ResourceRingStore {
         next: &RingDocument,
     ) -> Result<(), RingStoreError> {
         let mut last = None;
-        for _ in 0..SWAP_TRIES {
+        for _ in 0..MAX_SWAP_ATTEMPTS {
             let (cluster, current) = self.read().await?;
             // An earlier attempt may have succeeded although its response was lost.
             if last.is_some() && current.as_ref() == Some(next) {
@@ -80,7 +80,7 @@ impl RingStore for ResourceRingStore {
             }));
             match self.api.patch_status(&self.name, &PatchParams::default(), &patch).await {
                 Ok(_) => return Ok(()),
-                Err(error) => last = Some(in_words(&error)),
+                Err(error) => last = Some(error_message(&error)),
             }
         }
         Err(self.failed("write", last.unwrap_or_default()))

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use crate::facts::{Facts, Health, MachineFacts};
+use crate::observed::{NodeHealth, ObservedNode, ObservedState};
 use crate::quantity::millis;
 
 /// The resources of a container. There are no limits by default, because an OOM kill makes a
@@ -25,7 +25,7 @@ pub(crate) fn resources(settings: &PodSettings) -> ResourceRequirements {
 }
 
 /// Whether a node that runs these pods has room for one more with these settings.
-pub(crate) fn has_room(node: &MachineFacts, pods: &[Pod], settings: &PodSettings) -> bool {
+pub(crate) fn has_room(node: &ObservedNode, pods: &[Pod], settings: &PodSettings) -> bool {
     let has_ended = |pod: &Pod| {
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
         matches!(phase, Some("Succeeded" | "Failed"))
@@ -42,66 +42,66 @@ pub(crate) fn has_room(node: &MachineFacts, pods: &[Pod], settings: &PodSettings
     };
     // A limit without a request also serves as the request.
     let ResourceRequirements { limits, requests, .. } = resources(settings);
-    let wanted: BTreeMap<_, _> = limits.into_iter().chain(requests).flatten().collect();
+    let desired: BTreeMap<_, _> = limits.into_iter().chain(requests).flatten().collect();
     let n_pods = running().count() as u128 + 1;
-    amount(&node.allocatable, "pods").is_none_or(|most| n_pods * 1_000 <= most)
-        && wanted.keys().all(|kind| {
-            let total = used(kind).saturating_add(amount(&wanted, kind).unwrap_or(0));
+    amount(&node.allocatable, "pods").is_none_or(|max| n_pods * 1_000 <= max)
+        && desired.keys().all(|kind| {
+            let total = used(kind).saturating_add(amount(&desired, kind).unwrap_or(0));
             total <= amount(&node.allocatable, kind).unwrap_or(0)
         })
 }
 
 /// The nodes that would accept this storage pod, ignoring its volume and their free capacity.
 pub(crate) fn feasible_nodes<'a>(
-    facts: &'a Facts,
+    observed: &'a ObservedState,
     settings: &PodSettings,
     pod: &str,
-) -> Vec<(&'a String, &'a MachineFacts)> {
+) -> Vec<(&'a String, &'a ObservedNode)> {
     let affinity = settings.affinity.as_ref();
     let required = affinity
         .and_then(|it| it.node_affinity.as_ref())
         .and_then(|it| it.required_during_scheduling_ignored_during_execution.as_ref());
-    let mut nodes: Vec<_> = facts.machines.iter().collect();
+    let mut nodes: Vec<_> = observed.nodes.iter().collect();
     nodes.retain(|(name, node)| {
         selects(required, name, node)
             && settings.node_selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
     });
     let n_others = |key: &String, domain: &String| {
-        let others = facts.pods.keys().filter(|other| *other != pod);
+        let others = observed.pods.keys().filter(|other| *other != pod);
         others
-            .filter(|it| facts.machine(it).and_then(|it| it.labels.get(key)) == Some(domain))
+            .filter(|it| observed.node(it).and_then(|it| it.labels.get(key)) == Some(domain))
             .count()
     };
     // Every anti-affinity and spread rule is assumed to select the cluster's own storage pods.
-    let mut most_pods: Vec<(&String, usize)> = Vec::new();
+    let mut max_pods: Vec<(&String, usize)> = Vec::new();
     let anti_affinity = affinity
         .and_then(|it| it.pod_anti_affinity.as_ref())
         .and_then(|it| it.required_during_scheduling_ignored_during_execution.as_ref());
-    most_pods.extend(anti_affinity.into_iter().flatten().map(|term| (&term.topology_key, 1)));
+    max_pods.extend(anti_affinity.into_iter().flatten().map(|term| (&term.topology_key, 1)));
     let constraints = settings.topology_spread_constraints.iter().flatten();
     for constraint in constraints.filter(|it| it.when_unsatisfiable == "DoNotSchedule") {
         let key = &constraint.topology_key;
         let honors_taints = constraint.node_taints_policy.as_deref() == Some("Honor");
         let counted =
-            nodes.iter().filter(|(_, node)| !honors_taints || tolerates(facts, settings, node));
+            nodes.iter().filter(|(_, node)| !honors_taints || tolerates(observed, settings, node));
         let domains: BTreeSet<_> = counted.filter_map(|(_, node)| node.labels.get(key)).collect();
         let fewest = domains.into_iter().map(|domain| n_others(key, domain)).min().unwrap_or(0);
-        most_pods.push((key, fewest + usize::try_from(constraint.max_skew).unwrap_or(0)));
+        max_pods.push((key, fewest + usize::try_from(constraint.max_skew).unwrap_or(0)));
     }
     nodes.retain(|(_, node)| {
-        let is_within = |(key, most): &(&String, usize)| {
-            node.labels.get(*key).is_some_and(|domain| n_others(key, domain) < *most)
+        let is_within = |(key, max): &(&String, usize)| {
+            node.labels.get(*key).is_some_and(|domain| n_others(key, domain) < *max)
         };
-        node.health == Health::Ready
+        node.health == NodeHealth::Ready
             && !node.is_cordoned
-            && tolerates(facts, settings, node)
-            && most_pods.iter().all(is_within)
+            && tolerates(observed, settings, node)
+            && max_pods.iter().all(is_within)
     });
     nodes
 }
 
 /// Whether a node matches a required node affinity. Every node matches `None`.
-pub(crate) fn selects(selector: Option<&NodeSelector>, name: &String, node: &MachineFacts) -> bool {
+pub(crate) fn selects(selector: Option<&NodeSelector>, name: &String, node: &ObservedNode) -> bool {
     selector.is_none_or(|selector| {
         selector.node_selector_terms.iter().any(|term| {
             let labels = term.match_expressions.iter().flatten();
@@ -128,7 +128,7 @@ fn satisfies(requirement: &NodeSelectorRequirement, value: Option<&String>) -> b
     }
 }
 
-fn tolerates(facts: &Facts, settings: &PodSettings, node: &MachineFacts) -> bool {
+fn tolerates(observed: &ObservedState, settings: &PodSettings, node: &ObservedNode) -> bool {
     let covers = |toleration: &Toleration, taint: &Taint| {
         let is_any_or =
             |own: Option<&str>, other: &str| own.is_none_or(|it| ["", other].contains(&it));
@@ -139,7 +139,7 @@ fn tolerates(facts: &Facts, settings: &PodSettings, node: &MachineFacts) -> bool
     };
     // A soft taint outweighs the anti-affinity, unless the nodes of the other pods have it too.
     let is_everywhere = |taint: &Taint| {
-        let mut used = facts.pods.keys().filter_map(|pod| facts.machine(pod));
+        let mut used = observed.pods.keys().filter_map(|pod| observed.node(pod));
         used.all(|node| node.taints.iter().any(|it| it.key == taint.key))
     };
     let mut taints =

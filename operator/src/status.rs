@@ -1,20 +1,20 @@
 //! Pure. Derives the status of a KvCluster from the observed state and the plan.
 
-mod copies;
+mod replication;
 mod volumes;
 
 use crd::names::Component;
 use crd::{
-    ACCEPT_DATA_LOSS, ConditionType, KvClusterStatus, RebalanceStatus, ServerState,
+    ACCEPT_DATA_LOSS, ConditionType, KvClusterStatus, RebalanceStatus, ShardSummary,
     condition_reasons as reason,
 };
 use handoff::Incarnation;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use rebalance::{ClusterState, Rebalance, ServerRole, ServerStatus};
+use rebalance::{ClusterState, Rebalance, ShardRole, ShardStatus};
 
 pub(crate) use self::volumes::without_announcements;
-use crate::condition::{Verdict, summarize};
-use crate::obstacle::TAKE_BACK;
+use crate::condition::{ConditionState, summarize};
+use crate::error::EXPANSION_REMEDY;
 use crate::quantity::bytes;
 use crate::view::View;
 
@@ -39,16 +39,16 @@ impl View<'_> {
         now: &Time,
     ) -> KvClusterStatus {
         // Count only desired shards: a shard that is leaving may be ready too.
-        let ready = self.of_role(ServerRole::Member).filter(|one| one.ready);
-        let ready = ready.filter(|one| self.is_wanted(&one.name)).count();
+        let ready = self.of_role(ShardRole::Member).filter(|one| one.ready);
+        let ready = ready.filter(|one| self.is_desired(&one.name)).count();
         let (available, progressing) = (self.available(), self.progressing(pending));
         let spread = self.spread(before);
         let degraded = self.degraded(before, spread.as_ref());
         let activity = match &self.ring.rebalance {
-            Some(open) if progressing.reason == reason::SCALING => {
-                format!("Scaling {} to {}", open.from, open.to)
+            Some(rebalance) if progressing.reason == reason::SCALING => {
+                format!("Scaling {} to {}", rebalance.from, rebalance.to)
             }
-            _ if progressing.holds => progressing.reason.to_owned(),
+            _ if progressing.is_true => progressing.reason.to_owned(),
             _ => "Running".to_owned(),
         };
         let generation = self.cluster.generation;
@@ -58,132 +58,151 @@ impl View<'_> {
             (ConditionType::Degraded, degraded),
             (ConditionType::Rebalancing, self.rebalancing()),
         ];
-        let spread = spread.map(|verdict| (ConditionType::Spread, verdict));
+        let spread = spread.map(|state| (ConditionType::Spread, state));
         let status = KvClusterStatus {
             observed_generation: generation,
             cluster_id: Some(self.cluster.id.to_string()),
-            replicas: to_i32(self.facts.pods.len()),
+            replicas: to_i32(self.observed.pods.len()),
             ready_replicas: to_i32(ready),
             ready: Some(format!("{ready}/{}", self.cluster.spec.replicas)),
-            copies: Some(format!("{}/{}", self.fewest_copies(), self.cluster.copies)),
+            copies: Some(format!(
+                "{}/{}",
+                self.min_in_sync_replicas(),
+                self.cluster.replication_factor
+            )),
             phase: Some(activity),
-            volume_size: self.facts.largest_volume().map(str::to_owned),
-            selector: Some(self.cluster.names().selector_text(Component::Node)),
+            volume_size: self.observed.largest_volume().map(str::to_owned),
+            selector: Some(self.cluster.names().selector_text(Component::Storage)),
             ring: None,
             rebalance: self.ring.rebalance.as_ref().map(rebalance_status),
-            servers: self.ring.servers.iter().map(|one| self.server_state(one)).collect(),
+            servers: self.ring.shards.iter().map(|one| self.shard_state(one)).collect(),
             attempted_moves: Vec::new(),
             volume_replacements: self.volume_replacements(),
             conditions: conditions
                 .into_iter()
                 .chain(spread)
-                .map(|(of, verdict)| verdict.condition(of, generation, before, now))
+                .map(|(of, state)| state.condition(of, generation, before, now))
                 .collect(),
         };
         summarize(status, before, now)
     }
 
-    fn of_role(&self, role: ServerRole) -> impl Iterator<Item = &ServerStatus> {
-        self.ring.servers.iter().filter(move |one| one.role == role)
+    fn of_role(&self, role: ShardRole) -> impl Iterator<Item = &ShardStatus> {
+        self.ring.shards.iter().filter(move |one| one.role == role)
     }
 
     /// Describes the unavailable shards that may own data, each with its cause.
-    fn absent(&self) -> Option<String> {
-        let listed = self.of_role(ServerRole::Member).chain(self.of_role(ServerRole::Leaving));
-        let absent = listed.filter(|one| !one.ready && self.is_listed(&one.name));
-        let (leaderless, others): (Vec<_>, Vec<_>) = absent.partition(|one| {
-            let group = self.facts.copies.groups.get(&one.name);
-            group.is_some_and(|group| group.copies.leader.is_none() && group.loss.is_none())
+    fn unavailable_shards(&self) -> Option<String> {
+        let listed = self.of_role(ShardRole::Member).chain(self.of_role(ShardRole::Leaving));
+        let unavailable = listed.filter(|one| !one.ready && self.is_listed(&one.name));
+        let (leaderless, others): (Vec<_>, Vec<_>) = unavailable.partition(|one| {
+            let group = self.observed.replication.groups.get(&one.name);
+            group.is_some_and(|group| group.status.leader.is_none() && group.loss.is_none())
         });
         let others = others.into_iter().map(|one| format!("{} {}", one.name, self.cause(one)));
         joined(others.chain(self.without_leader(leaderless.into_iter().map(|one| &one.name))))
     }
 
     /// Why a shard is unavailable. Its pod's status is more informative than a connection error.
-    fn cause(&self, server: &ServerStatus) -> String {
-        if let Some(cause) = self.lacks_leader(&server.name) {
+    fn cause(&self, shard: &ShardStatus) -> String {
+        if let Some(cause) = self.leaderless_cause(&shard.name) {
             return cause;
         }
-        let Some(pod) = self.facts.pods.get(&server.name) else {
+        let Some(pod) = self.observed.pods.get(&shard.name) else {
             let set = &self.cluster.name;
             return format!("has no pod; see kubectl events --for statefulset/{set}");
         };
-        match (&pod.trouble, &server.error) {
-            (Some(trouble), _) => format!("is not running: {trouble}"),
+        match (&pod.failure, &shard.error) {
+            (Some(failure), _) => format!("is not running: {failure}"),
             (None, Some(error)) => format!("is not serving: {error}"),
             (None, None) => "is not serving yet".to_owned(),
         }
     }
 
-    fn available(&self) -> Verdict {
+    fn available(&self) -> ConditionState {
         if !self.is_bootstrapped() {
             let message = self.first_reason("bootstrapping the ring");
-            return Verdict::no(reason::BOOTSTRAPPING, message);
+            return ConditionState::no(reason::BOOTSTRAPPING, message);
         }
         if let Some(loss) = self.loss() {
-            return Verdict::no(reason::DATA_LOST, loss);
+            return ConditionState::no(reason::DATA_LOST, loss);
         }
-        if let Some(absent) = self.absent() {
-            return Verdict::no(reason::SERVERS_UNAVAILABLE, absent);
+        if let Some(unavailable) = self.unavailable_shards() {
+            return ConditionState::no(reason::SERVERS_UNAVAILABLE, unavailable);
         }
-        if self.facts.routers_available == 0 {
-            return Verdict::no(reason::ROUTERS_UNAVAILABLE, NO_ROUTER);
+        if self.observed.routers_available == 0 {
+            return ConditionState::no(reason::ROUTERS_UNAVAILABLE, NO_ROUTER);
         }
-        Verdict::yes(reason::ALL_ARCS_SERVED, "all shards are serving")
+        ConditionState::yes(reason::ALL_ARCS_SERVED, "all shards are serving")
     }
 
-    fn progressing(&self, pending: Pending) -> Verdict {
+    fn progressing(&self, pending: Pending) -> ConditionState {
         let Pending { outdated_pods, growing_volumes, is_workload_stale } = pending;
         if !self.is_bootstrapped() {
             let message = self.first_reason("bootstrapping the ring");
-            return Verdict::yes(reason::BOOTSTRAPPING, message);
+            return ConditionState::yes(reason::BOOTSTRAPPING, message);
         }
         if let Some(why) = self.blocked() {
-            return Verdict::no(reason::BLOCKED, why);
+            return ConditionState::no(reason::BLOCKED, why);
         }
         if self.is_scaling() {
             let message = match &self.ring.rebalance {
-                Some(open) => {
-                    format!("scaling from {} to {} shards: {}", open.from, open.to, progress(open))
+                Some(rebalance) => {
+                    format!(
+                        "scaling from {} to {} shards: {}",
+                        rebalance.from,
+                        rebalance.to,
+                        progress(rebalance)
+                    )
                 }
                 None => {
                     self.first_reason(&format!("scaling to {} shards", self.cluster.spec.replicas))
                 }
             };
-            return Verdict::yes(reason::SCALING, message);
+            return ConditionState::yes(reason::SCALING, message);
         }
         if outdated_pods > 0 {
-            let all = self.facts.pods.len();
+            let all = self.observed.pods.len();
             let message = format!("{outdated_pods} of {all} storage pods still need to be updated");
-            return Verdict::yes(reason::ROLLING, message);
+            return ConditionState::yes(reason::ROLLING, message);
         }
-        let set = self.facts.stateful_set.as_ref();
+        let set = self.observed.stateful_set.as_ref();
         if is_workload_stale || set.is_none_or(|set| set.update_revision.is_none()) {
-            return Verdict::yes(reason::ROLLING, "waiting for Kubernetes to observe the new spec");
+            return ConditionState::yes(
+                reason::ROLLING,
+                "waiting for Kubernetes to observe the new spec",
+            );
         }
-        if let Some(message) = self.copying() {
-            return Verdict::yes(reason::COPYING, message);
+        if let Some(message) = self.replication_progress() {
+            return ConditionState::yes(reason::COPYING, message);
         }
         if self.is_restarting() {
-            return Verdict::yes(reason::RESTARTING, "a storage pod is starting");
+            return ConditionState::yes(reason::RESTARTING, "a storage pod is starting");
         }
         if let Some((pod, _)) = self.relocation() {
             let message = format!("restarting pod {pod} to move it away from another replica");
-            return Verdict::yes(reason::RESTARTING, message);
+            return ConditionState::yes(reason::RESTARTING, message);
         }
-        if !self.facts.are_routers_current {
+        if !self.observed.are_routers_current {
             let routers = self.cluster.names().router();
-            return Verdict::yes(reason::ROLLING, format!("Deployment {routers} is rolling out"));
+            return ConditionState::yes(
+                reason::ROLLING,
+                format!("Deployment {routers} is rolling out"),
+            );
         }
         if growing_volumes > 0 {
             let message = format!("expanding {growing_volumes} volumes");
-            return Verdict::yes(reason::GROWING_VOLUMES, message);
+            return ConditionState::yes(reason::GROWING_VOLUMES, message);
         }
-        Verdict::no(reason::AS_SPECIFIED, "the cluster matches its spec")
+        ConditionState::no(reason::AS_SPECIFIED, "the cluster matches its spec")
     }
 
     /// Builds `Degraded` from the worst problem. Its message starts with any volume decisions.
-    fn degraded(&self, before: &KvClusterStatus, spread: Option<&Verdict>) -> Verdict {
+    fn degraded(
+        &self,
+        before: &KvClusterStatus,
+        spread: Option<&ConditionState>,
+    ) -> ConditionState {
         let mut worst = self.worst_problem(before, spread);
         if let Some(volumes) = self.volume_decisions() {
             worst.message = format!("{volumes}; {}", worst.message);
@@ -191,78 +210,87 @@ impl View<'_> {
         worst
     }
 
-    fn worst_problem(&self, before: &KvClusterStatus, spread: Option<&Verdict>) -> Verdict {
+    fn worst_problem(
+        &self,
+        before: &KvClusterStatus,
+        spread: Option<&ConditionState>,
+    ) -> ConditionState {
         if let Some(loss) = self.loss() {
-            return Verdict::yes(reason::DATA_LOST, loss);
+            return ConditionState::yes(reason::DATA_LOST, loss);
         }
-        if let Some(absent) = self.absent().filter(|_| self.is_bootstrapped()) {
-            return Verdict::yes(reason::SERVERS_UNAVAILABLE, absent);
+        if let Some(unavailable) = self.unavailable_shards().filter(|_| self.is_bootstrapped()) {
+            return ConditionState::yes(reason::SERVERS_UNAVAILABLE, unavailable);
         }
         if let Some(why) = self.blocked() {
-            return Verdict::yes(reason::BLOCKED, why);
+            return ConditionState::yes(reason::BLOCKED, why);
         }
-        if self.is_bootstrapped() && self.facts.routers_available == 0 {
-            return Verdict::yes(reason::ROUTERS_UNAVAILABLE, NO_ROUTER);
+        if self.is_bootstrapped() && self.observed.routers_available == 0 {
+            return ConditionState::yes(reason::ROUTERS_UNAVAILABLE, NO_ROUTER);
         }
-        if let Some(missing) = self.missing_copies(before) {
-            return Verdict::yes(reason::COPIES_MISSING, missing);
+        if let Some(missing) = self.missing_replicas(before) {
+            return ConditionState::yes(reason::COPIES_MISSING, missing);
         }
-        let serving = self.ring.servers.iter().filter(|one| one.ready);
+        let serving = self.ring.shards.iter().filter(|one| one.ready);
         let errors =
             serving.filter_map(|one| Some(format!("{}: {}", one.name, one.error.as_ref()?)));
         if let Some(unreadable) = joined(errors) {
-            return Verdict::yes(reason::DATA_UNREADABLE, unreadable);
+            return ConditionState::yes(reason::DATA_UNREADABLE, unreadable);
         }
         if let Some(why) = self.stuck_volume() {
-            return Verdict::yes(reason::VOLUMES_CANNOT_GROW, why);
+            return ConditionState::yes(reason::VOLUMES_CANNOT_GROW, why);
         }
         if let Some(unreachable) = self.unreachable_volumes() {
-            return Verdict::yes(reason::VOLUME_UNREACHABLE, unreachable);
+            return ConditionState::yes(reason::VOLUME_UNREACHABLE, unreachable);
         }
-        match spread.filter(|spread| !spread.holds) {
-            Some(it) if it.reason == reason::SHARED_MACHINE => Verdict::yes(it.reason, &it.message),
+        match spread.filter(|spread| !spread.is_true) {
+            Some(it) if it.reason == reason::SHARED_MACHINE => {
+                ConditionState::yes(it.reason, &it.message)
+            }
             // `kubectl get` shows this message.
-            Some(it) => Verdict::no(reason::AS_SPECIFIED, &it.message),
-            None => Verdict::no(reason::AS_SPECIFIED, "no problems detected"),
+            Some(it) => ConditionState::no(reason::AS_SPECIFIED, &it.message),
+            None => ConditionState::no(reason::AS_SPECIFIED, "no problems detected"),
         }
     }
 
     /// Describes a volume that its driver cannot expand to the desired size.
     fn stuck_volume(&self) -> Option<String> {
-        self.facts.claims.iter().find_map(|(server, claim)| {
-            let (error, size) = (claim.resize_error.as_ref()?, &claim.capacity);
+        self.observed.pvcs.iter().find_map(|(shard, pvc)| {
+            let (error, size) = (pvc.resize_error.as_ref()?, &pvc.capacity);
             let is_small = bytes(size)? < self.cluster.storage_bytes;
-            let told =
-                || format!("cannot expand the {size} volume of {server}: {error}; {TAKE_BACK}");
-            is_small.then(told)
+            let message = || {
+                format!("cannot expand the {size} volume of {shard}: {error}; {EXPANSION_REMEDY}")
+            };
+            is_small.then(message)
         })
     }
 
-    fn rebalancing(&self) -> Verdict {
-        let Some(open) = &self.ring.rebalance else {
-            return Verdict::no(reason::AT_REST, "no rebalance is in progress");
+    fn rebalancing(&self) -> ConditionState {
+        let Some(rebalance) = &self.ring.rebalance else {
+            return ConditionState::no(reason::AT_REST, "no rebalance is in progress");
         };
-        let Rebalance { from, to, keys_moved, keys_total, .. } = open;
+        let Rebalance { from, to, keys_moved, keys_total, .. } = rebalance;
         let message = format!("{from} to {to} shards: {keys_moved} of {keys_total} keys moved");
-        Verdict::yes(reason::MOVING, message)
+        ConditionState::yes(reason::MOVING, message)
     }
 
     /// Describes a problem that blocks scaling and will not resolve itself, or that endangers data.
     fn blocked(&self) -> Option<String> {
-        let is_member =
-            |server: &str| self.of_role(ServerRole::Member).any(|one| one.name == server);
-        if let Some(why) = self.ending_claims() {
+        let is_member = |shard: &str| self.of_role(ShardRole::Member).any(|one| one.name == shard);
+        if let Some(why) = self.terminating_pvc_problem() {
             return Some(why);
         }
-        let serves = |name: &str| is_member(name) && self.server(name).is_some_and(|one| one.ready);
-        let wanted = self.cluster.servers().into_iter();
-        let stuck = wanted.filter(|server| !serves(server)).filter_map(|it| self.pod_failure(&it));
-        if let Some(stuck) = joined(stuck.chain(self.facts.copies.refusals.iter().cloned())) {
+        let serves = |name: &str| is_member(name) && self.shard(name).is_some_and(|one| one.ready);
+        let desired = self.cluster.shards().into_iter();
+        let stuck = desired.filter(|shard| !serves(shard)).filter_map(|it| self.pod_failure(&it));
+        if let Some(stuck) =
+            joined(stuck.chain(self.observed.replication.rejections.iter().cloned()))
+        {
             return Some(stuck);
         }
-        let is_starting = self.ring.servers.iter().any(|one| one.incarnation.is_none());
+        let is_starting = self.ring.shards.iter().any(|one| one.incarnation.is_none());
         let is_blocked = self.ring.state == ClusterState::Blocked && !is_starting;
-        let reasons = self.ring.reasons.iter().filter(|_| is_blocked && self.absent().is_none());
+        let reasons =
+            self.ring.reasons.iter().filter(|_| is_blocked && self.unavailable_shards().is_none());
         joined(reasons.cloned())
     }
 
@@ -272,22 +300,22 @@ impl View<'_> {
         self.ring.rebalance.is_some()
             || self.ring.state == ClusterState::Moving
             || to_i32(in_ring) != replicas
-            || self.facts.stateful_set.as_ref().is_some_and(|set| set.replicas != replicas)
-            || self.ring.servers.iter().any(|one| one.role != ServerRole::Member)
+            || self.observed.stateful_set.as_ref().is_some_and(|set| set.replicas != replicas)
+            || self.ring.shards.iter().any(|one| one.role != ShardRole::Member)
     }
 
     fn is_restarting(&self) -> bool {
-        let pods = &self.facts.pods;
+        let pods = &self.observed.pods;
         to_i32(pods.len()) != self.cluster.spec.replicas
             || pods.values().any(|pod| pod.is_terminating || !pod.is_ready)
     }
 
     fn pod_failure(&self, pod: &str) -> Option<String> {
-        Some(format!("{pod} is not running: {}", self.facts.pods.get(pod)?.trouble.as_ref()?))
+        Some(format!("{pod} is not running: {}", self.observed.pods.get(pod)?.failure.as_ref()?))
     }
 
     fn first_reason(&self, otherwise: &str) -> String {
-        let stuck = self.facts.pods.keys().find_map(|pod| self.pod_failure(pod));
+        let stuck = self.observed.pods.keys().find_map(|pod| self.pod_failure(pod));
         let reason = || self.ring.reasons.first().cloned();
         stuck.or_else(reason).unwrap_or_else(|| otherwise.to_owned())
     }
@@ -295,65 +323,66 @@ impl View<'_> {
     /// Describes any lost data, and how to accept the loss.
     fn loss(&self) -> Option<String> {
         joined(self.ring.lost.iter().map(|lost| {
-            let handoff::Server { name: server, incarnation } = &lost.server;
+            let handoff::Shard { name: shard, incarnation } = &lost.shard;
             format!(
-                "volume {incarnation} of shard {server} is lost, and with it {:.1} % of the ring. \
+                "volume {incarnation} of shard {shard} is lost, and with it {:.1}% of the ring. \
                  Restore the volume, or accept the data loss with: {}",
                 lost.share * 100.0,
-                self.acceptance(server, *incarnation)
+                self.acceptance(shard, *incarnation)
             )
         }))
     }
 
     /// The kubectl command that accepts a data loss.
-    fn acceptance(&self, server: &str, loss: Incarnation) -> String {
+    fn acceptance(&self, shard: &str, loss: Incarnation) -> String {
         let (name, namespace) = (&self.cluster.name, &self.cluster.namespace);
         format!(
             "kubectl annotate kvcluster {name} --namespace {namespace} --overwrite \
-             {ACCEPT_DATA_LOSS}={server}/{loss}"
+             {ACCEPT_DATA_LOSS}={shard}/{loss}"
         )
     }
 
-    fn server_state(&self, one: &ServerStatus) -> ServerState {
+    fn shard_state(&self, one: &ShardStatus) -> ShardSummary {
         let role = match one.role {
-            ServerRole::Joining => "Joining",
-            ServerRole::Member => "Member",
-            ServerRole::Leaving => "Leaving",
-            ServerRole::Retired => "Retired",
+            ShardRole::Joining => "Joining",
+            ShardRole::Member => "Member",
+            ShardRole::Leaving => "Leaving",
+            ShardRole::Retired => "Retired",
         };
-        let group = self.facts.copies.groups.get(&one.name);
-        ServerState {
+        let group = self.observed.replication.groups.get(&one.name);
+        ShardSummary {
             leader: group.and_then(|group| group.last_leader.clone()),
-            copies: group.map(copies::standings).unwrap_or_default(),
+            copies: group.map(replication::replica_states).unwrap_or_default(),
             name: one.name.clone(),
             incarnation: one.incarnation.clone(),
             role: role.to_owned(),
             ready: one.ready,
-            share: format!("{:.1} %", one.arc_share * 100.0),
+            share: format!("{:.1} %", one.ring_share * 100.0),
             error: if one.ready { one.error.clone() } else { Some(self.cause(one)) },
         }
     }
 }
 
 /// Converts a rebalance to its representation in the status.
-pub(crate) fn rebalance_status(open: &Rebalance) -> RebalanceStatus {
-    let unfinished = open.handoffs.iter().filter(|handoff| !handoff.state.is_over());
+pub(crate) fn rebalance_status(rebalance: &Rebalance) -> RebalanceStatus {
+    let unfinished = rebalance.handoffs.iter().filter(|handoff| !handoff.state.is_finished());
     let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     RebalanceStatus {
-        from: to_i32(open.from),
-        to: to_i32(open.to),
-        progress: progress(open),
-        keys_moved: count(open.keys_moved),
-        keys_total: count(open.keys_total),
-        bytes_moved: count(open.bytes_moved),
-        bytes_total: count(open.bytes_total),
+        from: to_i32(rebalance.from),
+        to: to_i32(rebalance.to),
+        progress: progress(rebalance),
+        keys_moved: count(rebalance.keys_moved),
+        keys_total: count(rebalance.keys_total),
+        bytes_moved: count(rebalance.bytes_moved),
+        bytes_total: count(rebalance.bytes_total),
         handoffs_open: to_i32(unfinished.count()),
     }
 }
 
 /// Formats progress in percent. The totals are estimates, so it is capped at 99.
-fn progress(open: &Rebalance) -> String {
-    let percent = open.bytes_moved.saturating_mul(100).checked_div(open.bytes_total).unwrap_or(0);
+fn progress(rebalance: &Rebalance) -> String {
+    let percent =
+        rebalance.bytes_moved.saturating_mul(100).checked_div(rebalance.bytes_total).unwrap_or(0);
     format!("{} %", percent.min(99))
 }
 

@@ -10,9 +10,11 @@ use planted::Bug;
 use serde_json::{Value, json};
 
 use crate::api_error::has_changed;
-use crate::facts::{Cause, ClaimFacts, Health, MachineFacts, PodFacts, RETIRED};
-use crate::obstacle::Obstacle;
-use crate::plan::{Replacement, Step};
+use crate::error::ReconcileError;
+use crate::observed::{
+    NodeHealth, ObservedNode, ObservedPod, ObservedPvc, RETIRED, ReplacementCause,
+};
+use crate::plan::{PodReplacement, Step};
 use crate::validate::ValidCluster;
 use crate::watches::api;
 
@@ -22,24 +24,26 @@ pub(crate) async fn take(
     client: &Client,
     cluster: &ValidCluster,
     step: &Step<'_>,
-) -> Result<bool, Obstacle> {
+) -> Result<bool, ReconcileError> {
     let namespace = Some(&*cluster.namespace);
-    let claims: Api<PersistentVolumeClaim> = api(client, namespace);
+    let pvcs: Api<PersistentVolumeClaim> = api(client, namespace);
     let annotate = |value: Value| json!({ "metadata": { "annotations": { RETIRED: value } } });
     let result = match step {
-        Step::MarkRetired { claim, incarnation, .. } => {
-            patch(&claims, claim, annotate(json!(incarnation))).await
+        Step::MarkRetired { pvc, incarnation, .. } => {
+            patch(&pvcs, pvc, annotate(json!(incarnation))).await
         }
-        Step::Unmark { claim } => patch(&claims, claim, annotate(Value::Null)).await,
-        Step::GrowClaim { claim, .. } => {
+        Step::Unmark { pvc } => patch(&pvcs, pvc, annotate(Value::Null)).await,
+        Step::ExpandPvc { pvc, .. } => {
             let requests = json!({ "storage": cluster.spec.storage.size });
             let spec = json!({ "resources": { "requests": requests } });
-            patch(&claims, claim, json!({ "spec": spec })).await
+            patch(&pvcs, pvc, json!({ "spec": spec })).await
         }
-        Step::OwnClaim { claim, is_owned } => own(client, cluster, claim, *is_owned).await,
-        Step::DeleteClaim { server, claim } => delete(client, cluster, server, claim).await,
-        Step::GiveUpClaim { claim, cause, .. } => give_up(client, cluster, claim, cause).await,
-        Step::ReplacePod { server, pod, why } => replace(client, cluster, server, pod, why).await,
+        Step::SetPvcOwner { pvc, is_owned } => own(client, cluster, pvc, *is_owned).await,
+        Step::DeletePvc { pod_name, pvc } => delete(client, cluster, pod_name, pvc).await,
+        Step::DiscardPvc { pvc, cause, .. } => discard(client, cluster, pvc, cause).await,
+        Step::ReplacePod { pod_name, pod, why } => {
+            replace(client, cluster, pod_name, pod, why).await
+        }
     };
     match result {
         Err(error) if has_changed(&error) => {
@@ -48,11 +52,11 @@ pub(crate) async fn take(
         }
         // Rejected by a quota or by the storage class.
         Err(Error::Api(status))
-            if matches!(step, Step::GrowClaim { .. }) && matches!(status.code, 403 | 422) =>
+            if matches!(step, Step::ExpandPvc { .. }) && matches!(status.code, 403 | 422) =>
         {
-            Err(Obstacle::CannotGrow(format!("cannot {step}: {}", status.message)))
+            Err(ReconcileError::CannotGrow(format!("cannot {step}: {}", status.message)))
         }
-        result => result.map_err(Obstacle::to(step)),
+        result => result.map_err(ReconcileError::context(step)),
     }
 }
 
@@ -61,26 +65,29 @@ pub(crate) async fn take(
 async fn replace(
     client: &Client,
     cluster: &ValidCluster,
-    server: &str,
-    pod: &PodFacts,
-    why: &Replacement,
+    pod_name: &str,
+    pod: &ObservedPod,
+    why: &PodReplacement,
 ) -> Result<bool, Error> {
-    let (pods, this) = (api::<Pod>(client, Some(&cluster.namespace)), only(&pod.uid, None));
-    if *why == Replacement::Stranded {
+    let (pods, options) =
+        (api::<Pod>(client, Some(&cluster.namespace)), preconditions_for(&pod.uid, None));
+    if *why == PodReplacement::Stranded {
         // If the pod is still running, it has no vote, and its replacement uses another volume.
-        return pods.delete(server, &this.grace_period(0)).await.map(|_| true);
+        return pods.delete(pod_name, &options.grace_period(0)).await.map(|_| true);
     }
-    if *why == Replacement::Broken || *why == Replacement::Outdated && cluster.copies == 1 {
-        return pods.delete(server, &this).await.map(|_| true);
+    if *why == PodReplacement::Broken
+        || *why == PodReplacement::Outdated && cluster.replication_factor == 1
+    {
+        return pods.delete(pod_name, &options).await.map(|_| true);
     }
     let eviction = json!({
         "apiVersion": "policy/v1",
         "kind": "Eviction",
-        "metadata": { "name": server },
-        "deleteOptions": this,
+        "metadata": { "name": pod_name },
+        "deleteOptions": options,
     });
     let post = PostParams::default();
-    match pods.create_subresource::<_, Value>("eviction", server, &post, &eviction).await {
+    match pods.create_subresource::<_, Value>("eviction", pod_name, &post, &eviction).await {
         Err(Error::Api(status)) if status.code == 429 => Ok(false),
         evicted => evicted.map(|_| true),
     }
@@ -88,13 +95,13 @@ async fn replace(
 
 /// Patches a PVC if it still has the UID and version that the plan observed.
 async fn patch(
-    claims: &Api<PersistentVolumeClaim>,
-    claim: &ClaimFacts,
+    pvcs: &Api<PersistentVolumeClaim>,
+    pvc: &ObservedPvc,
     mut patch: Value,
 ) -> Result<bool, Error> {
-    patch["metadata"]["uid"] = json!(claim.uid);
-    patch["metadata"]["resourceVersion"] = json!(claim.resource_version);
-    claims.patch(&claim.name, &PatchParams::default(), &Patch::Merge(patch)).await.map(|_| true)
+    patch["metadata"]["uid"] = json!(pvc.uid);
+    patch["metadata"]["resourceVersion"] = json!(pvc.resource_version);
+    pvcs.patch(&pvc.name, &PatchParams::default(), &Patch::Merge(patch)).await.map(|_| true)
 }
 
 /// Adds or removes the owner reference of a PVC. Checks the live KvCluster first, because a PVC
@@ -102,20 +109,20 @@ async fn patch(
 async fn own(
     client: &Client,
     cluster: &ValidCluster,
-    claim: &ClaimFacts,
+    pvc: &ObservedPvc,
     is_owned: bool,
 ) -> Result<bool, Error> {
     let Some(live) = live(client, cluster).await? else { return Ok(false) };
-    let wants = live.spec.pvc_retention_policy.when_deleted == PvcRetention::Delete;
-    if wants != is_owned {
+    let should_own = live.spec.pvc_retention_policy.when_deleted == PvcRetention::Delete;
+    if should_own != is_owned {
         return Ok(false);
     }
-    let claims: Api<PersistentVolumeClaim> = api(client, Some(&cluster.namespace));
-    let found = claims.get_metadata(&claim.name).await?;
+    let pvcs: Api<PersistentVolumeClaim> = api(client, Some(&cluster.namespace));
+    let found = pvcs.get_metadata(&pvc.name).await?;
     let mut owners = found.metadata.owner_references.unwrap_or_default();
     owners.retain(|owner| owner.uid != cluster.uid);
     owners.extend(is_owned.then(|| cluster.as_owner()));
-    patch(&claims, claim, json!({ "metadata": { "ownerReferences": owners } })).await
+    patch(&pvcs, pvc, json!({ "metadata": { "ownerReferences": owners } })).await
 }
 
 /// Deletes a retired PVC after a final uncached check that its shard is not in the ring document,
@@ -123,8 +130,8 @@ async fn own(
 async fn delete(
     client: &Client,
     cluster: &ValidCluster,
-    server: &str,
-    claim: &ClaimFacts,
+    pod_name: &str,
+    pvc: &ObservedPvc,
 ) -> Result<bool, Error> {
     let namespace = Some(&*cluster.namespace);
     let Some(live) = live(client, cluster).await? else { return Ok(false) };
@@ -132,26 +139,26 @@ async fn delete(
     let Some(Ok(Some(document))) = document else { return Ok(false) };
     let set = api::<StatefulSet>(client, namespace).get(&cluster.name).await?;
     let pods = set.spec.and_then(|spec| spec.replicas).unwrap_or(i32::MAX);
-    let ordinal = cluster.names().ordinal(server).unwrap_or(0);
-    let is_used = api::<Pod>(client, namespace).get_metadata_opt(server).await?.is_some();
-    if document.lists(server) || ordinal < live.spec.replicas.max(pods) || is_used {
+    let ordinal = cluster.names().ordinal(pod_name).unwrap_or(0);
+    let is_used = api::<Pod>(client, namespace).get_metadata_opt(pod_name).await?.is_some();
+    if document.lists(pod_name) || ordinal < live.spec.replicas.max(pods) || is_used {
         return Ok(false);
     }
-    let mut parameters = only(&claim.uid, Some(&claim.resource_version));
+    let mut parameters = preconditions_for(&pvc.uid, Some(&pvc.resource_version));
     if planted::is(Bug::OperatorDeletesPvcByName) {
         parameters.preconditions = None;
     }
-    let claims: Api<PersistentVolumeClaim> = api(client, namespace);
-    claims.delete(&claim.name, &parameters).await.map(|_| true)
+    let pvcs: Api<PersistentVolumeClaim> = api(client, namespace);
+    pvcs.delete(&pvc.name, &parameters).await.map(|_| true)
 }
 
 /// Deletes a PVC unless the caches were stale: the user may have just changed the policy or paused
 /// the cluster, and the node may have just recovered.
-async fn give_up(
+async fn discard(
     client: &Client,
     cluster: &ValidCluster,
-    claim: &ClaimFacts,
-    cause: &Cause,
+    pvc: &ObservedPvc,
+    cause: &ReplacementCause,
 ) -> Result<bool, Error> {
     if live(client, cluster)
         .await?
@@ -159,14 +166,16 @@ async fn give_up(
     {
         return Ok(false);
     }
-    if let Cause::NodeUnreachable(node) = cause {
+    if let ReplacementCause::NodeUnreachable(node) = cause {
         let node = Api::<Node>::all(client.clone()).get(node).await?;
-        if MachineFacts::of(&node).health != Health::Unreachable {
+        if ObservedNode::of(&node).health != NodeHealth::Unreachable {
             return Ok(false);
         }
     }
-    let claims: Api<PersistentVolumeClaim> = api(client, Some(&cluster.namespace));
-    claims.delete(&claim.name, &only(&claim.uid, Some(&claim.resource_version))).await.map(|_| true)
+    let pvcs: Api<PersistentVolumeClaim> = api(client, Some(&cluster.namespace));
+    pvcs.delete(&pvc.name, &preconditions_for(&pvc.uid, Some(&pvc.resource_version)))
+        .await
+        .map(|_| true)
 }
 
 /// Fetches the KvCluster. Returns `None` if it is terminating or was recreated.
@@ -177,7 +186,7 @@ async fn live(client: &Client, cluster: &ValidCluster) -> Result<Option<KvCluste
 }
 
 /// Restricts a deletion to the object with this UID and, if given, this resource version.
-fn only(uid: &str, version: Option<&str>) -> DeleteParams {
+fn preconditions_for(uid: &str, version: Option<&str>) -> DeleteParams {
     let (uid, resource_version) = (Some(uid.to_owned()), version.map(str::to_owned));
     let preconditions = Some(Preconditions { uid, resource_version });
     DeleteParams { preconditions, ..DeleteParams::default() }

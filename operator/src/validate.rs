@@ -32,7 +32,7 @@ pub(crate) struct ValidCluster {
     /// `spec.storage.size` in bytes.
     pub(crate) storage_bytes: u128,
     /// The replication factor: `spec.copies`, or the current one if that is not set.
-    pub(crate) copies: usize,
+    pub(crate) replication_factor: usize,
     /// The spec, with `image` always set.
     pub(crate) spec: KvClusterSpec,
 }
@@ -43,13 +43,13 @@ impl ValidCluster {
     }
 
     /// The names of the desired shards, in ordinal order.
-    pub(crate) fn servers(&self) -> Vec<String> {
-        (0..self.spec.replicas).map(|number| self.names().server(number)).collect()
+    pub(crate) fn shards(&self) -> Vec<String> {
+        (0..self.spec.replicas).map(|number| self.names().shard(number)).collect()
     }
 
     /// Whether this is the name of a desired shard.
-    pub(crate) fn wants(&self, server: &str) -> bool {
-        self.names().ordinal(server).is_some_and(|ordinal| ordinal < self.spec.replicas)
+    pub(crate) fn is_desired(&self, shard: &str) -> bool {
+        self.names().ordinal(shard).is_some_and(|ordinal| ordinal < self.spec.replicas)
     }
 
     /// `spec.replaceAfterSeconds`.
@@ -63,11 +63,11 @@ impl ValidCluster {
     ///
     /// # Errors
     /// There are too few pods to keep the replicas. The message says what to change.
-    pub(crate) fn keep_copies(&mut self, is_replicated: bool) -> Result<(), String> {
+    pub(crate) fn keep_replication_factor(&mut self, is_replicated: bool) -> Result<(), String> {
         if self.spec.copies.is_some() || !is_replicated {
             return Ok(());
         }
-        self.copies = 3;
+        self.replication_factor = 3;
         (self.spec.replicas >= 3).then_some(()).ok_or_else(|| {
             "spec.copies is not set, so the cluster keeps three replicas of each shard; set \
              spec.replicas to at least 3, or spec.copies to 1"
@@ -87,21 +87,21 @@ impl ValidCluster {
     }
 }
 
-/// Validates a KvCluster. `own_image` is the default for `spec.image`.
+/// Validates a KvCluster. `default_image` is the default for `spec.image`.
 ///
 /// # Errors
 /// The name or the spec is invalid. The message says what to change.
 pub(crate) fn validate(
     cluster: &KvCluster,
     id: ClusterId,
-    own_image: &str,
+    default_image: &str,
 ) -> Result<ValidCluster, String> {
     let name = cluster.name_any();
     let mut spec = cluster.spec.clone();
     check_name(&name)?;
     check_ranges(&spec)?;
     check_secret(&spec, Names(&name))?;
-    let image = spec.image.get_or_insert_with(|| own_image.to_owned());
+    let image = spec.image.get_or_insert_with(|| default_image.to_owned());
     if image.is_empty() || image.contains(char::is_whitespace) {
         let why =
             "spec.image is empty or has spaces; fix it, or omit it to use the operator's image";
@@ -117,7 +117,7 @@ pub(crate) fn validate(
         generation: cluster.metadata.generation,
         id,
         storage_bytes: storage_bytes(&spec.storage.size)?,
-        copies: if spec.copies == Some(3) { 3 } else { 1 },
+        replication_factor: if spec.copies == Some(3) { 3 } else { 1 },
         spec,
     })
 }
@@ -140,14 +140,14 @@ fn check_name(name: &str) -> Result<(), String> {
 }
 
 fn check_ranges(spec: &KvClusterSpec) -> Result<(), String> {
-    let most_servers = i64::try_from(MAX_MEMBERS).unwrap_or(i64::MAX);
+    let max_shards = i64::try_from(MAX_MEMBERS).unwrap_or(i64::MAX);
     let rate = spec.rebalance.max_bytes_per_second.unwrap_or(i64::MAX);
-    let copies = spec.copies.unwrap_or(1);
-    if ![1, 3].contains(&copies) {
-        return Err(format!("spec.copies is {copies}; set it to 1 or 3"));
+    let replication_factor = spec.copies.unwrap_or(1);
+    if ![1, 3].contains(&replication_factor) {
+        return Err(format!("spec.copies is {replication_factor}; set it to 1 or 3"));
     }
     for (field, value, min, max) in [
-        ("replicas", spec.replicas.into(), copies.into(), most_servers),
+        ("replicas", spec.replicas.into(), replication_factor.into(), max_shards),
         ("replaceAfterSeconds", spec.replace_after_seconds.into(), 10, i32::MAX.into()),
         ("virtualNodes", spec.virtual_nodes.into(), 1, MAX_VIRTUAL_NODES.into()),
         ("router.replicas", spec.router.replicas.into(), 1, 100),
@@ -172,10 +172,10 @@ fn check_secret(spec: &KvClusterSpec, names: Names<'_>) -> Result<(), String> {
 }
 
 fn storage_bytes(size: &str) -> Result<u128, String> {
-    let wrong = |remedy| format!("spec.storage.size is {size:?}; set it to {remedy}");
-    let bytes = bytes(size).ok_or_else(|| wrong("a number with a suffix, such as 10Gi"))?;
+    let invalid = |remedy| format!("spec.storage.size is {size:?}; set it to {remedy}");
+    let bytes = bytes(size).ok_or_else(|| invalid("a number with a suffix, such as 10Gi"))?;
     if bytes < MIN_STORAGE_BYTES {
-        return Err(wrong("at least 64Mi, preferably several Gi"));
+        return Err(invalid("at least 64Mi, preferably several Gi"));
     }
     Ok(bytes)
 }

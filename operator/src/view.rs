@@ -1,9 +1,9 @@
 //! Pure. The desired and the observed state of one cluster at one moment.
 
-use rebalance::{ServerStatus, Status};
+use rebalance::{ShardStatus, Status};
 use ring::{Phase, RingDocument};
 
-use crate::facts::Facts;
+use crate::observed::ObservedState;
 use crate::validate::ValidCluster;
 
 /// The input to all decisions: `plan.rs` derives the next steps from it, and `status.rs` the
@@ -11,7 +11,7 @@ use crate::validate::ValidCluster;
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
     pub(crate) cluster: &'a ValidCluster,
-    pub(crate) facts: &'a Facts,
+    pub(crate) observed: &'a ObservedState,
     /// The committed ring document; `None` until the first one exists.
     pub(crate) document: Option<&'a RingDocument>,
     /// The coordinator's status.
@@ -20,13 +20,13 @@ pub(crate) struct View<'a> {
 
 impl<'a> View<'a> {
     /// The same view, with observed state that a later step has extended.
-    pub(crate) fn with(self, facts: &'a Facts) -> Self {
-        Self { facts, ..self }
+    pub(crate) fn with(self, observed: &'a ObservedState) -> Self {
+        Self { observed, ..self }
     }
 
     /// Whether the spec asks for this shard.
-    pub(crate) fn is_wanted(&self, server: &str) -> bool {
-        self.cluster.wants(server)
+    pub(crate) fn is_desired(&self, shard: &str) -> bool {
+        self.cluster.is_desired(shard)
     }
 
     /// Whether the ring has finished bootstrapping.
@@ -35,12 +35,12 @@ impl<'a> View<'a> {
     }
 
     /// Whether the ring document lists the shard, which may therefore own data.
-    pub(crate) fn is_listed(&self, server: &str) -> bool {
-        self.document.is_some_and(|document| document.lists(server))
+    pub(crate) fn is_listed(&self, shard: &str) -> bool {
+        self.document.is_some_and(|document| document.lists(shard))
     }
 
     /// The coordinator's status of the shard.
-    pub(crate) fn server(&self, name: &str) -> Option<&ServerStatus> {
-        self.ring.servers.iter().find(|one| one.name == name)
+    pub(crate) fn shard(&self, name: &str) -> Option<&ShardStatus> {
+        self.ring.shards.iter().find(|one| one.name == name)
     }
 }

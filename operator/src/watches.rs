@@ -24,7 +24,9 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 
-use crate::facts::{ClaimFacts, Facts, PodFacts, SetFacts, is_rolled_out};
+use crate::observed::{
+    ObservedPod, ObservedPvc, ObservedState, ObservedStatefulSet, is_rolled_out,
+};
 
 /// A KvCluster, guarded so that one that fails to parse does not break the watch for the others.
 pub(crate) type Cluster = DeserializeGuard<KvCluster>;
@@ -37,7 +39,7 @@ pub(crate) struct Watched {
     stateful_sets: Store<StatefulSet>,
     deployments: Store<Deployment>,
     pods: Store<Pod>,
-    claims: Store<PersistentVolumeClaim>,
+    pvcs: Store<PersistentVolumeClaim>,
     pub(crate) secrets: Store<Secret>,
     kinds: Kinds,
     /// Completes when all stores are filled. [`Store::wait_until_ready`] wakes only the last task
@@ -63,7 +65,7 @@ impl Watched {
             stateful_sets: watches.watch(),
             deployments: watches.watch(),
             pods: watches.watch(),
-            claims: watches.watch(),
+            pvcs: watches.watch(),
             secrets: watches.watch(),
             kinds: watches.kinds,
             synced: future::join_all(watches.waiters).map(drop).boxed().shared(),
@@ -77,7 +79,7 @@ impl Watched {
     }
 
     /// The observed state of one cluster, from the caches.
-    pub(crate) fn facts(&self, namespace: &str, cluster: &str) -> Facts {
+    pub(crate) fn observed(&self, namespace: &str, cluster: &str) -> ObservedState {
         let names = Names(cluster);
         let set = self.stateful_sets.get(&ObjectRef::new(cluster).within(namespace));
         let routers = self.deployments.get(&ObjectRef::new(&names.router()).within(namespace));
@@ -90,28 +92,28 @@ impl Watched {
                 && pod.metadata.deletion_timestamp.is_none()
                 && pod.status.as_ref().and_then(|it| it.phase.as_deref()) == Some("Pending")
         });
-        let running = pods.iter().filter(|pod| PodFacts::of(pod).address.is_some());
+        let running = pods.iter().filter(|pod| ObservedPod::of(pod).address.is_some());
         let containers = running.flat_map(|pod| pod.spec.iter().flat_map(|spec| &spec.containers));
-        let ours = [Component::Node, Component::Router].map(Component::as_str);
+        let ours = [Component::Storage, Component::Router].map(Component::as_str);
         let ours = containers.filter(|container| ours.contains(&&*container.name));
         let images = ours.filter_map(|container| container.image.clone()).collect();
         let pods = pods.into_iter().filter(|pod| {
             let component = pod.labels().get(COMPONENT_LABEL);
-            component.is_some_and(|component| component == Component::Node.as_str())
+            component.is_some_and(|component| component == Component::Storage.as_str())
                 && names.ordinal(&pod.name_any()).is_some()
         });
-        let claims = of_cluster(&self.claims, namespace, cluster).into_iter().filter_map(|claim| {
-            let name = claim.name_any();
-            Some((names.server_of_claim(&name)?.to_owned(), ClaimFacts::of(&claim)))
+        let pvcs = of_cluster(&self.pvcs, namespace, cluster).into_iter().filter_map(|pvc| {
+            let name = pvc.name_any();
+            Some((names.shard_of_pvc(&name)?.to_owned(), ObservedPvc::of(&pvc)))
         });
-        Facts {
-            stateful_set: set.map(|set| SetFacts::of(&set)),
-            pods: pods.map(|pod| (pod.name_any(), PodFacts::of(&pod))).collect(),
-            claims: claims.collect(),
+        ObservedState {
+            stateful_set: set.map(|set| ObservedStatefulSet::of(&set)),
+            pods: pods.map(|pod| (pod.name_any(), ObservedPod::of(&pod))).collect(),
+            pvcs: pvcs.collect(),
             routers_available: routers.unwrap_or(0),
             are_routers_current: is_rolled_out && !is_router_pending,
             images,
-            ..Facts::default()
+            ..ObservedState::default()
         }
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use net::http::{address_of, url_of};
-use net::{Listening, Sharing, listen};
-use shard_api::NodeClient;
+use net::{Sharing, StdListener, listen};
+use shard_api::ShardClient;
 use shell::budget::Budget;
 use shell::clock::{Clock, SystemClock};
 use shell::drain::{self, Drain, DrainToken};
@@ -32,7 +32,7 @@ use crate::{Config, Source};
 /// Capacity of each data thread's queue of HTTP requests.
 const MAX_REQUESTS: usize = 1_024;
 /// Timeout for a membership long poll. A healthy coordinator responds within a second.
-const MEMBERSHIP_WAIT: Duration = Duration::from_secs(10);
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A running router.
 #[derive(Debug)]
@@ -43,11 +43,11 @@ pub struct Router {
     pub http_address: SocketAddr,
     leave: Drain,
     drain: Drain,
-    parts: Vec<Part>,
+    threads: Vec<ThreadExit>,
 }
 
 /// Receives the result of a thread or its main task. Closes without a value if that panicked.
-type Part = oneshot::Receiver<anyhow::Result<()>>;
+type ThreadExit = oneshot::Receiver<anyhow::Result<()>>;
 
 impl Router {
     /// Opens the ports and starts the threads.
@@ -56,25 +56,26 @@ impl Router {
     /// Fails if a port cannot be bound or the coordinator URL is invalid.
     pub fn start(config: Config) -> anyhow::Result<Self> {
         // Busy polling is only worth a CPU if no network latency dwarfs the wakeup time.
-        let stays_awake = config.resp_address.ip().is_loopback()
+        let busy_polls = config.resp_address.ip().is_loopback()
             && std::thread::available_parallelism().is_ok_and(|processors| processors.get() > 1);
         Self::start_with(config, |number, data| {
-            let data = DataThread { stays_awake, ..data };
+            let data = DataThread { busy_polls, ..data };
             spawn(format!("data-{number}"), || data.serve())
         })
     }
 
     fn start_with(
         config: Config,
-        start: impl Fn(usize, DataThread) -> anyhow::Result<Part>,
+        start: impl Fn(usize, DataThread) -> anyhow::Result<ThreadExit>,
     ) -> anyhow::Result<Self> {
-        let Parts { resp_address, http_address, leave, drain, data, control } = assemble(config)?;
-        let mut parts = Vec::with_capacity(data.len() + 1);
+        let Components { resp_address, http_address, leave, drain, data, control } =
+            assemble(config)?;
+        let mut threads = Vec::with_capacity(data.len() + 1);
         for (number, data) in data.into_iter().enumerate() {
-            parts.push(start(number, data)?);
+            threads.push(start(number, data)?);
         }
-        parts.push(spawn("control".to_owned(), || control.run())?);
-        Ok(Self { resp_address, http_address, leave, drain, parts })
+        threads.push(spawn("control".to_owned(), || control.run())?);
+        Ok(Self { resp_address, http_address, leave, drain, threads })
     }
 
     /// Makes `/readyz` fail so that load balancers remove the router. New clients are still served.
@@ -90,16 +91,16 @@ impl Router {
         self.leave.start();
         self.drain.start();
         let mut result = Ok(());
-        for part in self.parts {
-            let ended = part.blocking_recv().context("a thread panicked").flatten();
-            result = result.and(ended);
+        for thread in self.threads {
+            let exit = thread.blocking_recv().context("a thread panicked").flatten();
+            result = result.and(exit);
         }
         result
     }
 }
 
 /// An assembled router whose ports are bound but whose threads have not started.
-pub(crate) struct Parts {
+pub(crate) struct Components {
     resp_address: SocketAddr,
     http_address: SocketAddr,
     leave: Drain,
@@ -108,18 +109,18 @@ pub(crate) struct Parts {
     pub(crate) control: Control,
 }
 
-pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Parts> {
+pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
     config.clients_max = open_files::at_most(config.clients_max, Purpose::Clients);
     let (source, administration) = source(&config)?;
     anyhow::ensure!(config.threads > 0, "a router needs at least one data thread");
-    let http_listener = bind_alone(config.http_address, "HTTP")?;
+    let http_listener = bind_exclusive(config.http_address, "HTTP")?;
     let http_address = http_listener.local_addr()?;
     let listeners = bind_shared(config.resp_address, config.threads)?;
     let resp_address = listeners.first().context("no RESP listener")?.local_addr()?;
     config.resp_address = resp_address;
 
     let config = Arc::new(config);
-    let clients_memory = Budget::new(config.clients_bytes_max, config.unread_wait);
+    let clients_memory = Budget::new(config.clients_bytes_max, config.unread_timeout);
     let metrics = Arc::new(Metrics::new(config.threads, clients_memory)?);
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let (tables, published) = watch::channel(Arc::new(Table::default()));
@@ -143,13 +144,13 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Parts> {
             requests,
             new_scripts,
             drain,
-            stays_awake: false,
+            busy_polls: false,
         });
     }
     let readiness = Readiness::new(leaving);
     let api = Api::new(senders, administration, metrics, published, readiness, &config);
     let control = Control { config, source, tables, http_listener, api, drain: token };
-    Ok(Parts { resp_address, http_address, leave, drain, data, control })
+    Ok(Components { resp_address, http_address, leave, drain, data, control })
 }
 
 /// The control thread, which maintains the routing table and serves HTTP.
@@ -157,7 +158,7 @@ pub(crate) struct Control {
     config: Arc<Config>,
     source: MembershipSource,
     tables: watch::Sender<Arc<Table>>,
-    http_listener: Listening,
+    http_listener: StdListener,
     api: Api,
     drain: DrainToken,
 }
@@ -166,11 +167,11 @@ impl Control {
     /// Runs until the router shuts down. Must be called inside a `LocalSet`.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let Self { config, source, tables, http_listener, api, drain } = self;
-        let drain_wait = config.drain_wait;
+        let drain_timeout = config.drain_timeout;
         tokio::task::spawn_local(crate::control::run(source, tables.clone(), config));
-        http::serve(http_listener, api, drain, drain_wait).await?;
+        http::serve(http_listener, api, drain, drain_timeout).await?;
         // Keep updating the table: draining commands may still need a new leader or owner.
-        let _ = tokio::time::timeout(drain_wait, tables.closed()).await;
+        let _ = tokio::time::timeout(drain_timeout, tables.closed()).await;
         Ok(())
     }
 }
@@ -181,7 +182,8 @@ fn source(config: &Config) -> anyhow::Result<(MembershipSource, Administration)>
             let address = address_of(url).with_context(|| {
                 format!("the coordinator URL {url:?} is not of the form http://host:port")
             })?;
-            let client = NodeClient::new(MEMBERSHIP_WAIT).with_token(config.access.token.as_ref());
+            let client =
+                ShardClient::new(MEMBERSHIP_TIMEOUT).with_token(config.access.token.as_ref());
             let administration = Administration::Coordinator(url_of(&address));
             Ok((MembershipSource::Coordinator(client, address), administration))
         }
@@ -190,32 +192,32 @@ fn source(config: &Config) -> anyhow::Result<(MembershipSource, Administration)>
             use crd::api::LazyClient;
             let client = api_server.clone().map_or_else(LazyClient::default, LazyClient::at);
             let token = config.access.token.clone();
-            let (source, facts) = KubernetesSource::new(cluster.clone(), client, token);
-            let administration = Administration::Kubernetes { cluster: cluster.clone(), facts };
+            let (source, observed) = KubernetesSource::new(cluster.clone(), client, token);
+            let administration = Administration::Kubernetes { cluster: cluster.clone(), observed };
             Ok((MembershipSource::Kubernetes(Box::new(source)), administration))
         }
     }
 }
 
-/// Runs a router until a shutdown signal arrives or, with `stdin_too`, standard input closes. The
+/// Runs a router until a shutdown signal arrives or, with `exit_with_stdin`, standard input closes. The
 /// router then keeps serving for [`Config::drain_delay`], unless a second signal arrives.
 ///
 /// # Errors
 /// Fails if the router cannot start or one of its threads fails.
-pub fn run(config: Config, stdin_too: bool) -> anyhow::Result<()> {
+pub fn run(config: Config, exit_with_stdin: bool) -> anyhow::Result<()> {
     let delay = config.drain_delay;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     // Install the signal handlers first: a signal may arrive as soon as a port is open.
-    let mut shutdown = runtime.block_on(async { Shutdown::listen(stdin_too) })?;
+    let mut shutdown = runtime.block_on(async { Shutdown::listen(exit_with_stdin) })?;
     let router = Router::start(config)?;
     tracing::info!(resp = %router.resp_address, http = %router.http_address, "router started");
     runtime.block_on(async {
-        let reason = shutdown.asked().await;
+        let reason = shutdown.recv().await;
         tracing::info!(?reason, delay_ms = delay.as_millis(), "router stopping");
         router.leave();
         tokio::select! {
             () = tokio::time::sleep(delay) => {}
-            _ = shutdown.asked() => tracing::info!("skipping the drain delay"),
+            _ = shutdown.recv() => tracing::info!("skipping the drain delay"),
         }
     });
     router.stop()
@@ -226,7 +228,7 @@ pub fn run(config: Config, stdin_too: bool) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// Fails if the router cannot start or one of its threads fails.
-pub fn run_beside_others(
+pub fn run_on_pool(
     config: Config,
     threads: &LocalPoolHandle,
     stopped: impl Future<Output = ()>,
@@ -234,25 +236,25 @@ pub fn run_beside_others(
     anyhow::ensure!(config.threads == threads.num_threads(), "the thread pool has the wrong size");
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let router = Router::start_with(config, |number, data| {
-        let (sender, ended) = oneshot::channel();
+        let (sender, exit) = oneshot::channel();
         let serve = async move || {
             // The receiver is only dropped if nobody needs the result.
             let _ = sender.send(data.serve().await);
         };
         threads.spawn_pinned_by_idx(serve, number);
-        Ok(ended)
+        Ok(exit)
     })?;
     runtime.block_on(stopped);
     router.stop()
 }
 
 /// Runs `work` on a new thread with a single-threaded runtime.
-fn spawn<W>(name: String, work: impl FnOnce() -> W + Send + 'static) -> anyhow::Result<Part>
+fn spawn<W>(name: String, work: impl FnOnce() -> W + Send + 'static) -> anyhow::Result<ThreadExit>
 where
     W: Future<Output = anyhow::Result<()>> + 'static,
 {
-    let (sender, ended) = oneshot::channel();
-    let shown = name.clone();
+    let (sender, exit) = oneshot::channel();
+    let thread_name = name.clone();
     let run = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.context("start a runtime");
@@ -260,30 +262,30 @@ where
         let task = async { tokio::task::spawn_local(work()).await? };
         let result = runtime.and_then(|runtime| LocalSet::new().block_on(&runtime, task));
         if let Err(error) = &result {
-            tracing::error!(thread = shown, "{error:#}");
+            tracing::error!(thread = thread_name, "{error:#}");
         }
         // The receiver is only dropped if nobody needs the result.
         let _ = sender.send(result);
     };
     std::thread::Builder::new().name(name).spawn(run).context("start a thread")?;
-    Ok(ended)
+    Ok(exit)
 }
 
-fn bind_alone(address: SocketAddr, what: &str) -> anyhow::Result<Listening> {
-    listen(address, Sharing::Alone).with_context(|| cannot_listen(address, what))
+fn bind_exclusive(address: SocketAddr, protocol: &str) -> anyhow::Result<StdListener> {
+    listen(address, Sharing::Exclusive).with_context(|| cannot_listen(address, protocol))
 }
 
 /// Binds one listener per thread to the same port. The kernel balances connections across them.
-fn bind_shared(address: SocketAddr, count: usize) -> anyhow::Result<Vec<Listening>> {
+fn bind_shared(address: SocketAddr, count: usize) -> anyhow::Result<Vec<StdListener>> {
     // Bind exclusively first, or another process of this user could share the port unnoticed.
-    let address = bind_alone(address, "RESP")?.local_addr()?;
+    let address = bind_exclusive(address, "RESP")?.local_addr()?;
     let shared = || listen(address, Sharing::Shared);
     (0..count).map(|_| shared().with_context(|| cannot_listen(address, "RESP"))).collect()
 }
 
-fn cannot_listen(address: SocketAddr, what: &str) -> String {
+fn cannot_listen(address: SocketAddr, protocol: &str) -> String {
     format!(
-        "cannot listen for {what} on {address}; if another process has the port, stop it or choose \
+        "cannot listen for {protocol} on {address}; if another process has the port, stop it or choose \
          another one"
     )
 }

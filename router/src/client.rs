@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use planted::Bug;
 use resp::redis::{Session, SlowCommand};
 use ring::HashTags;
-use shell::budget::{Kept, Share};
+use shell::budget::{MemoryUsage, Share};
 use tokio::time::Instant;
 
 use crate::thread::Thread;
@@ -37,11 +37,11 @@ pub(crate) use slot::{Slot, Work, enter_database};
 /// Growth of a client's unwritten replies, in bytes, that triggers the next memory check.
 const MEMORY_CHECK_BYTES: usize = 1024 * 1024;
 /// Output size at which a flush also wakes the client's task, since it may relieve backpressure.
-const MUCH_OUTPUT: usize = 64 * 1024;
+const WAKE_OUTPUT_BYTES: usize = 64 * 1024;
 
 /// The result of sending a command, or one part of it, to a shard.
 #[derive(Debug)]
-pub(crate) enum Outcome {
+pub(crate) enum RequestOutcome {
     /// The request completed with this reply.
     Reply(Bytes),
     /// The request is safe to resend, because it was not applied or is read-only.
@@ -113,14 +113,14 @@ impl Client {
 
     /// Delivers the outcome of a request. Returns true if the caller must queue the client for a
     /// flush.
-    pub(crate) fn complete(&self, sequence: u64, part: u32, outcome: Outcome) -> bool {
+    pub(crate) fn complete(&self, sequence: u64, part: u32, outcome: RequestOutcome) -> bool {
         let mut core = self.core.borrow_mut();
         let was_full = core.is_full();
         core.in_flight.remove();
         if core.connection.is_closed() {
             return false;
         }
-        core.take(sequence, part, outcome);
+        core.apply_outcome(sequence, part, outcome);
         let has_room = was_full && !core.is_full();
         if core.may_retry() || has_room || core.reply_bytes() > core.check_memory_at {
             self.wake();
@@ -130,16 +130,16 @@ impl Client {
 
     /// Adds the command with this sequence number to the slow log.
     #[cold]
-    pub(crate) fn note_slow(&self, sequence: u64, took: Duration) {
+    pub(crate) fn record_slow(&self, sequence: u64, duration: Duration) {
         let core = &mut *self.core.borrow_mut();
-        let place = core.pipeline.place_of(sequence);
-        let Some(command) = core.pipeline.slot(place).and_then(|slot| slot.command()) else {
+        let position = core.pipeline.position_of(sequence);
+        let Some(command) = core.pipeline.slot(position).and_then(|slot| slot.command()) else {
             return;
         };
-        core.thread.metrics.slow_log.lock().note(SlowCommand {
+        core.thread.metrics.slow_log.lock().record(SlowCommand {
             id: (core.session.id(), sequence),
-            ended: Duration::from_millis(core.thread.clock.unix_ms()),
-            took,
+            finished_at: Duration::from_millis(core.thread.clock.unix_ms()),
+            duration,
             command,
             client: core.session.client_address().to_owned(),
             client_name: core.session.name().clone(),
@@ -155,44 +155,44 @@ impl Client {
         if core.in_flight.count() > 0 && !core.connection.awaits_exec {
             return waker.wake_by_ref();
         }
-        let much = core.connection.output.len() >= MUCH_OUTPUT;
+        let is_large = core.connection.output.len() >= WAKE_OUTPUT_BYTES;
         core.flush(&mut Context::from_waker(&waker));
-        let is_over = !core.connection.is_open() && core.pipeline.is_empty();
-        if core.connection.is_closed() || much || is_over || core.share.is_counted() {
+        let is_finished = !core.connection.is_open() && core.pipeline.is_empty();
+        if core.connection.is_closed() || is_large || is_finished || core.share.is_counted() {
             waker.wake_by_ref();
         }
     }
 }
 
 impl Core {
-    fn take(&mut self, sequence: u64, part: u32, outcome: Outcome) {
-        let place = self.pipeline.place_of(sequence);
-        let Some(slot) = self.pipeline.slot(place) else { return };
+    fn apply_outcome(&mut self, sequence: u64, part: u32, outcome: RequestOutcome) {
+        let position = self.pipeline.position_of(sequence);
+        let Some(slot) = self.pipeline.slot(position) else { return };
         match outcome {
-            Outcome::Reply(reply) => {
+            RequestOutcome::Reply(reply) => {
                 let writes = slot.writes();
-                let reply = slot.answer(part, reply, &mut self.session);
+                let reply = slot.on_reply(part, reply, &mut self.session);
                 if let Some(parked) = slot.take_parked(reply.is_some()) {
                     self.retry.reset_backoff();
                     if parked.handoff && writes {
-                        self.thread.metrics.write_pause(parked.sent - parked.since);
+                        self.thread.metrics.record_write_pause(parked.sent - parked.since);
                     }
                 }
                 if let Some(reply) = reply {
-                    self.done(place, reply);
+                    self.complete(position, reply);
                 } else {
-                    self.go_on_after_lookup(place);
+                    self.continue_after_lookup(position);
                 }
             }
-            Outcome::Retry(why) => {
+            RequestOutcome::Retry(reason) => {
                 let now = self.thread.now();
-                if let Some(reply) = slot.give_back(part, &mut self.session) {
-                    return self.done(place, reply);
+                if let Some(reply) = slot.requeue(part, &mut self.session) {
+                    return self.complete(position, reply);
                 }
-                slot.park(why, now);
+                slot.park(reason, now);
                 // A command that runs exclusively keeps its client stalled throughout, but must
                 // still back off between attempts.
-                if !self.retry.is_stalled() || slot.goes_alone() {
+                if !self.retry.is_stalled() || slot.is_exclusive() {
                     self.retry.refused(now);
                 }
             }
@@ -200,8 +200,8 @@ impl Core {
     }
 
     /// Completes the command at this pipeline position.
-    pub(crate) fn done(&mut self, place: usize, reply: Bytes) {
-        self.pipeline.complete(place, reply, &mut self.connection.output);
+    pub(crate) fn complete(&mut self, position: usize, reply: Bytes) {
+        self.pipeline.complete(position, reply, &mut self.connection.output);
     }
 
     /// Queues an immediate reply behind the replies to all earlier commands.
@@ -229,7 +229,7 @@ impl Core {
     }
 
     /// Whether the last reply has been written and no further command can arrive.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         !self.connection.is_open()
             && !self.retry.is_stalled()
             && self.pipeline.is_empty()
@@ -255,15 +255,15 @@ impl Core {
     }
 
     /// Whether newly read input must wait before it is decoded.
-    pub(crate) fn is_held_up(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.retry.is_stalled() || self.is_full()
     }
 
     /// Whether to read from the socket. Many clients read only after sending a whole pipeline, so
     /// the router reads ahead while unread replies keep it from executing their commands.
     pub(crate) fn may_read(&self) -> bool {
-        let may_read_ahead = || self.is_unread() && !self.has_enough_ahead();
-        self.connection.is_open() && (!self.is_held_up() || may_read_ahead())
+        let may_read_ahead = || self.has_unread_backlog() && !self.is_read_ahead_full();
+        self.connection.is_open() && (!self.is_paused() || may_read_ahead())
     }
 
     /// Reports the client's memory to the shared budget, and disconnects it if that is too much.
@@ -275,16 +275,16 @@ impl Core {
     ) -> Result<Option<Instant>, Disconnected> {
         let output_bytes_max = self.thread.config.output_bytes_max;
         self.check_memory_at = self.reply_bytes() + MEMORY_CHECK_BYTES;
-        let kept = Kept {
+        let usage = MemoryUsage {
             bytes: self.connection.input().len()
                 + self.connection.ahead_bytes()
                 + self.pipeline.command_bytes()
                 + self.session.queued_bytes()
                 + self.reply_bytes(),
             unread_bytes: self.connection.output.len(),
-            must_read: self.is_unread() && self.has_enough_ahead(),
+            must_read: self.has_unread_backlog() && self.is_read_ahead_full(),
         };
-        let reason = match self.share.keep(kept, || now, cx.waker()) {
+        let reason = match self.share.update(usage, || now, cx.waker()) {
             Err(excess) => excess.to_string(),
             Ok(_) if self.reply_bytes() > output_bytes_max => {
                 format!("its replies are over the limit of {output_bytes_max} bytes")
@@ -292,17 +292,17 @@ impl Core {
             Ok(until) => return Ok(until),
         };
         let client = self.session.client_address();
-        tracing::warn!(client, ?kept, reason, "disconnected a client");
+        tracing::warn!(client, ?usage, reason, "disconnected a client");
         self.thread.counters.clients_disconnected.add(1);
         self.close();
         Err(Disconnected)
     }
 
-    fn is_unread(&self) -> bool {
+    fn has_unread_backlog(&self) -> bool {
         self.connection.output.len() >= self.thread.config.output_bytes_pause
     }
 
-    fn has_enough_ahead(&self) -> bool {
+    fn is_read_ahead_full(&self) -> bool {
         self.connection.ahead_bytes() >= self.thread.config.ahead_bytes_max
     }
 

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::client::{Client, Core, Disconnected, Sink};
-use crate::dispatch::Turn;
+use crate::dispatch::DispatchContext;
 use crate::worker::Worker;
 
 /// Maximum number of reads before the task yields.
@@ -23,31 +23,31 @@ const MAX_ROUNDS: usize = 8;
 pub(crate) async fn serve(stream: TcpStream, worker: Rc<Worker>) {
     let client = Client::new(Sink::Stream(stream), &worker.thread);
     run(&client, &worker).await;
-    worker.thread.client_ended();
+    worker.thread.unregister_client();
 }
 
 /// Executes one command outside any RESP connection. Returns `None` if it gets no reply.
 pub(crate) async fn submit(database: u8, command: Command, worker: &Rc<Worker>) -> Option<Bytes> {
-    run_once(database, worker, |core, turn| core.accept(command, turn)).await
+    run_once(database, worker, |core, ctx| core.accept(command, ctx)).await
 }
 
 /// Like [`submit`], but for one step of a rename.
 pub(crate) async fn submit_step(request: &Request, worker: &Rc<Worker>) -> Option<Bytes> {
-    run_once(request.rename.database, worker, |core, turn| core.accept_step(request, turn)).await
+    run_once(request.rename.database, worker, |core, ctx| core.accept_step(request, ctx)).await
 }
 
 async fn run_once(
     database: u8,
     worker: &Rc<Worker>,
-    accept: impl FnOnce(&mut Core, &Turn),
+    accept: impl FnOnce(&mut Core, &DispatchContext),
 ) -> Option<Bytes> {
     let (sender, reply) = oneshot::channel();
     let client = Client::new(Sink::Once(Some(sender)), &worker.thread);
     {
         let mut core = client.core.borrow_mut();
         core.connection.stop_reading();
-        core.session.enter(database);
-        accept(&mut core, &Turn { client: &client, worker, now: worker.thread.now() });
+        core.session.set_database(database);
+        accept(&mut core, &DispatchContext { client: &client, worker, now: worker.thread.now() });
     }
     run(&client, worker).await;
     reply.await.ok()
@@ -55,19 +55,19 @@ async fn run_once(
 
 async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
     let id = client.core.borrow().session.id();
-    worker.client_began(id, client);
-    let (mut timer, mut has_looked) = (None, false);
-    while !poll_fn(|cx| poll(client, worker, &mut timer, has_looked, cx)).await {
+    worker.register_client(id, client);
+    let (mut timer, mut has_yielded) = (None, false);
+    while !poll_fn(|cx| poll(client, worker, &mut timer, has_yielded, cx)).await {
         // Let the runtime poll the socket again, in case more input has arrived.
         tokio::task::yield_now().await;
-        has_looked = true;
+        has_yielded = true;
     }
     let stream = client.core.borrow_mut().connection.take_stream();
     client.core.borrow_mut().close();
     if let Some(stream) = stream {
         close(stream, b"").await;
     }
-    worker.client_ended(id);
+    worker.unregister_client(id);
 }
 
 /// Returns `Ready(true)` when the client is finished. Returns `Ready(false)` if it appears idle
@@ -76,7 +76,7 @@ fn poll(
     client: &Rc<Client>,
     worker: &Rc<Worker>,
     timer: &mut Option<Pin<Box<Sleep>>>,
-    has_looked: bool,
+    has_yielded: bool,
     cx: &mut Context<'_>,
 ) -> Poll<bool> {
     client.waker.borrow_mut().clone_from(cx.waker());
@@ -84,9 +84,9 @@ fn poll(
     for _ in 0..MAX_ROUNDS {
         let now = worker.thread.now();
         let core = &mut *client.core.borrow_mut();
-        core.pump(&Turn { client, worker, now });
+        core.pump(&DispatchContext { client, worker, now });
         if std::mem::take(&mut has_read) {
-            worker.thread.awake.heard(core.session.id(), core.in_flight.count(), now);
+            worker.thread.busy_poll.on_input(core.session.id(), core.in_flight.count(), now);
         }
         let was_full = core.is_full();
         if !core.connection.awaits_exec {
@@ -99,20 +99,20 @@ fn poll(
             // Buffered commands may have been waiting for this room.
             continue;
         }
-        if core.is_over() {
+        if core.is_finished() {
             return Poll::Ready(true);
         }
         if core.may_read() {
-            let is_held_up = core.is_held_up();
+            let is_held_up = core.is_paused();
             if core.connection.poll_read(is_held_up, &core.thread.counters, cx).is_ready() {
                 has_read = true;
                 continue;
             }
-            if core.thread.is_ending.get() && core.is_idle() {
-                if has_looked {
+            if core.thread.is_draining.get() && core.is_idle() {
+                if has_yielded {
                     core.connection.stop_reading();
                 }
-                return Poll::Ready(has_looked);
+                return Poll::Ready(has_yielded);
             }
         }
         match core.check_memory(now, cx) {
@@ -135,11 +135,11 @@ fn poll_timer(
     timer: &mut Option<Pin<Box<Sleep>>>,
     cx: &mut Context<'_>,
 ) -> bool {
-    let tries_again = core.may_retry();
-    if tries_again && (core.generation != core.thread.generation() || core.retry.due().is_none()) {
+    let may_retry = core.may_retry();
+    if may_retry && (core.generation != core.thread.generation() || core.retry.due().is_none()) {
         return true;
     }
-    let retry_at = core.retry.due().filter(|_| tries_again);
+    let retry_at = core.retry.due().filter(|_| may_retry);
     let Some(at) = retry_at.into_iter().chain(until).min() else {
         *timer = None;
         return false;

@@ -54,7 +54,7 @@ pub struct Config {
     /// replies only after it has sent a whole pipeline.
     pub ahead_bytes_max: usize,
     /// How long a client with a full read-ahead buffer may read nothing before it is disconnected.
-    pub unread_wait: Duration,
+    pub unread_timeout: Duration,
     /// Bytes of unsent replies above which disconnected a client.
     pub output_bytes_max: usize,
     /// Limit on pending commands and unread replies over all clients, in bytes. When it is
@@ -70,14 +70,14 @@ pub struct Config {
     /// Maximum total size of the keys in a KEYS reply, in bytes.
     pub keys_reply_bytes_max: usize,
     /// Timeout for connecting to a shard, and for its next reply.
-    pub server_wait: Duration,
+    pub shard_timeout: Duration,
     /// How long a command may wait for a range that is being handed off or has no known owner.
-    pub refusal_wait: Duration,
+    pub retry_timeout: Duration,
     /// How long the router keeps accepting clients at shutdown while `/readyz` fails, so that load
     /// balancers have time to remove it.
     pub drain_delay: Duration,
     /// How long pending commands may take to finish at shutdown.
-    pub drain_wait: Duration,
+    pub drain_timeout: Duration,
 }
 
 impl Config {
@@ -94,17 +94,17 @@ impl Config {
             pipeline_bytes_max: 32 * MIB,
             output_bytes_pause: 4 * MIB,
             ahead_bytes_max: 128 * MIB,
-            unread_wait: Duration::from_secs(30),
+            unread_timeout: Duration::from_secs(30),
             output_bytes_max: 256 * MIB,
             clients_bytes_max: 1024 * MIB,
             upstream_queue_bytes_max: 64 * MIB,
             value_bytes_max: 16 * MIB,
             reply_bytes_max: resp::MAX_BULK_BYTES + MIB,
             keys_reply_bytes_max: 64 * MIB,
-            server_wait: Duration::from_secs(5),
-            refusal_wait: Duration::from_secs(10),
+            shard_timeout: Duration::from_secs(5),
+            retry_timeout: Duration::from_secs(10),
             drain_delay: Duration::ZERO,
-            drain_wait: Duration::from_secs(8),
+            drain_timeout: Duration::from_secs(8),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use planted::Bug;
-use shard_api::{Membership, NodeView};
+use shard_api::{RingMembership, ShardView};
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -14,19 +14,19 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::Config;
 use crate::membership::MembershipSource;
-use crate::table::{Node, Table};
+use crate::table::{ShardInfo, Table};
 
 mod watcher;
 
 /// Initial and maximum delay before retrying the membership source or a shard watch.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// Capacity of the update queue.
-const MAX_NEWS: usize = 256;
+const MAX_UPDATES: usize = 256;
 
 /// A change to one of the routing table's inputs.
-pub(crate) enum News {
-    Membership(Membership),
-    View(NodeView),
+pub(crate) enum Update {
+    Membership(RingMembership),
+    View(ShardView),
 }
 
 /// Keeps the table up to date until the thread exits. Must be called inside a `LocalSet`.
@@ -35,17 +35,17 @@ pub(crate) async fn run(
     tables: watch::Sender<Arc<Table>>,
     config: Arc<Config>,
 ) {
-    let (sender, mut news) = mpsc::channel(MAX_NEWS);
+    let (sender, mut updates) = mpsc::channel(MAX_UPDATES);
     spawn_local(follow(source, sender.clone()));
-    let mut known = Known::default();
-    while let Some(one) = news.recv().await {
-        known.learn(one);
-        while let Ok(another) = news.try_recv() {
-            known.learn(another);
+    let mut inputs = TableInputs::default();
+    while let Some(update) = updates.recv().await {
+        inputs.apply(update);
+        while let Ok(another) = updates.try_recv() {
+            inputs.apply(another);
         }
-        let Some(membership) = &known.membership else { continue };
-        let table = Table::build(membership, &known.views);
-        known.watch(&table, &sender, &config);
+        let Some(membership) = &inputs.membership else { continue };
+        let table = Table::build(membership, &inputs.views);
+        inputs.watch(&table, &sender, &config);
         tables.send_if_modified(|published| {
             let changed = **published != table;
             if changed {
@@ -59,15 +59,15 @@ pub(crate) async fn run(
 }
 
 /// Forwards each new membership. The last one stays in effect while the source is unavailable.
-async fn follow(mut source: MembershipSource, news: mpsc::Sender<News>) {
-    let mut known: Option<Membership> = None;
-    let mut pause = BACKOFF.0;
+async fn follow(mut source: MembershipSource, updates: mpsc::Sender<Update>) {
+    let mut known: Option<RingMembership> = None;
+    let mut backoff = BACKOFF.0;
     let mut reported = false;
     loop {
         match source.next(known.as_ref()).await {
-            Ok(None) => (pause, reported) = (BACKOFF.0, false),
+            Ok(None) => (backoff, reported) = (BACKOFF.0, false),
             Ok(Some(membership)) => {
-                (pause, reported) = (BACKOFF.0, false);
+                (backoff, reported) = (BACKOFF.0, false);
                 if is_older(&membership, known.as_ref()) {
                     tracing::warn!(
                         epoch = membership.document.epoch,
@@ -77,7 +77,7 @@ async fn follow(mut source: MembershipSource, news: mpsc::Sender<News>) {
                     continue;
                 }
                 known = Some(membership.clone());
-                if news.send(News::Membership(membership)).await.is_err() {
+                if updates.send(Update::Membership(membership)).await.is_err() {
                     return;
                 }
             }
@@ -89,15 +89,15 @@ async fn follow(mut source: MembershipSource, news: mpsc::Sender<News>) {
                     }
                 }
                 if !source.backs_off() {
-                    sleep(pause).await;
-                    pause = (pause * 2).min(BACKOFF.1);
+                    sleep(backoff).await;
+                    backoff = (backoff * 2).min(BACKOFF.1);
                 }
             }
         }
     }
 }
 
-fn is_older(membership: &Membership, known: Option<&Membership>) -> bool {
+fn is_older(membership: &RingMembership, known: Option<&RingMembership>) -> bool {
     known.is_some_and(|known| {
         known.document.cluster != membership.document.cluster
             || known.document.epoch > membership.document.epoch
@@ -105,35 +105,35 @@ fn is_older(membership: &Membership, known: Option<&Membership>) -> bool {
 }
 
 #[derive(Default)]
-struct Known {
-    membership: Option<Membership>,
-    views: BTreeMap<String, NodeView>,
-    watchers: Vec<(Node, AbortOnDropHandle<()>)>,
+struct TableInputs {
+    membership: Option<RingMembership>,
+    views: BTreeMap<String, ShardView>,
+    watchers: Vec<(ShardInfo, AbortOnDropHandle<()>)>,
 }
 
-impl Known {
-    fn learn(&mut self, news: News) {
-        match news {
-            News::View(view) => {
-                self.views.insert(view.server.name.clone(), view);
+impl TableInputs {
+    fn apply(&mut self, update: Update) {
+        match update {
+            Update::View(view) => {
+                self.views.insert(view.shard.name.clone(), view);
             }
-            News::Membership(_)
+            Update::Membership(_)
                 if self.membership.is_some() && planted::is(Bug::RouterKeepsOldRing) => {}
-            News::Membership(membership) => {
-                self.views.retain(|name, _| membership.servers.contains_key(name));
+            Update::Membership(membership) => {
+                self.views.retain(|name, _| membership.shards.contains_key(name));
                 self.membership = Some(membership);
             }
         }
     }
 
     /// Keeps one watcher running for each shard in the table whose incarnation is known.
-    fn watch(&mut self, table: &Table, sender: &mpsc::Sender<News>, config: &Arc<Config>) {
-        self.watchers.retain(|(node, _)| table.nodes.contains(node));
-        for node in table.nodes.iter().filter(|node| node.incarnation.is_some()) {
-            if !self.watchers.iter().any(|(known, _)| known == node) {
+    fn watch(&mut self, table: &Table, sender: &mpsc::Sender<Update>, config: &Arc<Config>) {
+        self.watchers.retain(|(shard, _)| table.shards.contains(shard));
+        for shard in table.shards.iter().filter(|shard| shard.incarnation.is_some()) {
+            if !self.watchers.iter().any(|(known, _)| known == shard) {
                 let (cluster, config) = (Arc::clone(&table.cluster), Arc::clone(config));
-                let task = watcher::watch(node.clone(), cluster, sender.clone(), config);
-                self.watchers.push((node.clone(), AbortOnDropHandle::new(spawn_local(task))));
+                let task = watcher::watch(shard.clone(), cluster, sender.clone(), config);
+                self.watchers.push((shard.clone(), AbortOnDropHandle::new(spawn_local(task))));
             }
         }
     }

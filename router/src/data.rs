@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use futures_util::future::join;
-use net::{Acceptor, Listening, Refusals, TcpListener, TcpStream};
+use net::{Acceptor, ClientRejector, StdListener, TcpListener, TcpStream};
 use resp::Command;
 use resp::redis::TOO_MANY_CLIENTS;
 use shell::drain::DrainToken;
@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::client_task;
 use crate::rename;
-use crate::script_keeper;
-use crate::stall_clock::LOOK_EVERY;
+use crate::script_store;
+use crate::stall_clock::TICK_INTERVAL;
 use crate::table::Table;
 use crate::thread::Thread;
 use crate::worker::Worker;
@@ -29,52 +29,52 @@ pub(crate) type Request = (Command, oneshot::Sender<Bytes>);
 /// A data thread's state, listener and input channels.
 pub(crate) struct DataThread {
     pub(crate) thread: Thread,
-    pub(crate) listener: Listening,
+    pub(crate) listener: StdListener,
     pub(crate) tables: watch::Receiver<Arc<Table>>,
     pub(crate) requests: mpsc::Receiver<Request>,
     /// New scripts to store in the cluster. Set only on the thread that runs background work.
     pub(crate) new_scripts: Option<mpsc::Receiver<Bytes>>,
     pub(crate) drain: DrainToken,
-    /// Enables busy polling ([`crate::awake`]). Requires a dedicated thread and a real clock.
-    pub(crate) stays_awake: bool,
+    /// Enables busy polling ([`crate::busy_poll`]). Requires a dedicated thread and a real clock.
+    pub(crate) busy_polls: bool,
 }
 
 impl DataThread {
     /// Serves clients until the drain completes. Must be called inside a `LocalSet`.
     pub(crate) async fn serve(self) -> anyhow::Result<()> {
-        let Self { thread, listener, tables, requests, new_scripts, drain, stays_awake } = self;
+        let Self { thread, listener, tables, requests, new_scripts, drain, busy_polls } = self;
         let worker = Worker::new(thread);
         let listener = TcpListener::from_std(listener).context("register the RESP listener")?;
-        let following = spawn_local(follow_tables(tables, Rc::clone(&worker)));
-        let keeping = new_scripts.map(|new| {
-            let scripts = script_keeper::keep_all(new, Rc::clone(&worker));
+        let table_task = spawn_local(follow_tables(tables, Rc::clone(&worker)));
+        let background_task = new_scripts.map(|new| {
+            let scripts = script_store::store_all(new, Rc::clone(&worker));
             spawn_local(join(scripts, rename::recover_all(Rc::clone(&worker))))
         });
         spawn_local(tick(Rc::clone(&worker)));
-        if stays_awake {
+        if busy_polls {
             let thread = Rc::clone(&worker.thread);
-            spawn_local(async move { thread.awake.keep(|| thread.now()).await });
+            spawn_local(async move { thread.busy_poll.run(|| thread.now()).await });
         }
-        let requests = spawn_local(take_requests(requests, Rc::clone(&worker)));
-        let mut refusals = Refusals::default();
+        let requests = spawn_local(serve_requests(requests, Rc::clone(&worker)));
+        let mut refusals = ClientRejector::default();
         let mut acceptor = Acceptor::new(listener);
         let accepting = async {
             loop {
-                take(acceptor.accept().await.0, &worker, &mut refusals);
+                admit(acceptor.accept().await.0, &worker, &mut refusals);
             }
         };
         tokio::select! {
             () = accepting => {}
             () = drain.signaled() => {}
         }
-        acceptor.into_backlog().for_each(|(stream, _)| take(stream, &worker, &mut refusals));
+        acceptor.into_backlog().for_each(|(stream, _)| admit(stream, &worker, &mut refusals));
         worker.drain_clients();
-        let wait = worker.thread.config.drain_wait;
+        let wait = worker.thread.config.drain_timeout;
         let (busy, limit) = (Instant::now() + wait / 2, Instant::now() + wait);
         let end_busy = Rc::clone(&worker);
         spawn_local(async move {
             tokio::time::sleep_until(busy).await;
-            end_busy.end_clients();
+            end_busy.stop_reading_clients();
         });
         let served = async {
             // The request channel closes when the HTTP server has stopped.
@@ -85,18 +85,18 @@ impl DataThread {
             tracing::warn!("the drain timed out with commands still pending");
         }
         // The thread may be shared and outlive the router, so stop our tasks explicitly.
-        following.abort();
-        keeping.inspect(|keeping| keeping.abort());
-        worker.leave_servers();
+        table_task.abort();
+        background_task.inspect(|background_task| background_task.abort());
+        worker.close_upstreams();
         Ok(())
     }
 }
 
-fn take(stream: TcpStream, worker: &Rc<Worker>, refusals: &mut Refusals) {
-    if worker.thread.client_began() {
+fn admit(stream: TcpStream, worker: &Rc<Worker>, refusals: &mut ClientRejector) {
+    if worker.thread.register_client() {
         spawn_local(client_task::serve(stream, Rc::clone(worker)));
     } else {
-        refusals.refuse(stream, worker.thread.config.clients_max, TOO_MANY_CLIENTS);
+        refusals.reject(stream, worker.thread.config.clients_max, TOO_MANY_CLIENTS);
     }
 }
 
@@ -111,14 +111,15 @@ async fn follow_tables(mut tables: watch::Receiver<Arc<Table>>, worker: Rc<Worke
 }
 
 async fn tick(worker: Rc<Worker>) {
-    let period = LOOK_EVERY.min(worker.thread.config.server_wait / 4).max(Duration::from_millis(1));
-    while !worker.has_left() {
+    let period =
+        TICK_INTERVAL.min(worker.thread.config.shard_timeout / 4).max(Duration::from_millis(1));
+    while !worker.is_stopped() {
         sleep(period).await;
         worker.tick();
     }
 }
 
-async fn take_requests(mut requests: mpsc::Receiver<Request>, worker: Rc<Worker>) {
+async fn serve_requests(mut requests: mpsc::Receiver<Request>, worker: Rc<Worker>) {
     while let Some((command, reply)) = requests.recv().await {
         let worker = Rc::clone(&worker);
         spawn_local(async move {

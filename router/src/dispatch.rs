@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use renaming::Request;
 use resp::commands::{CommandSpec, Id, Kind, Spread};
-use resp::redis::{Outcome, Reply, Unlisted, answer_about_server};
+use resp::redis::{CommandResult, Reply, Unlisted, execute_server_command};
 use resp::{Command, Decoded, encode};
 use ring::{KeyHash, Point};
 use shell::rng::{OsRng, Rng as _};
@@ -17,18 +17,18 @@ use crate::client::{Client, Core, Slot, Work, enter_database};
 use crate::merge::Gather;
 use crate::rename;
 use crate::route::{Route, route};
-use crate::scripts::{self, Naming};
+use crate::scripts::{self, ScriptRequest};
 use crate::thread::Thread;
-use crate::transaction::work_of;
+use crate::transaction::plan;
 use crate::upstream::{Destination, Upstream};
 use crate::wait_reason::WaitReason;
 use crate::walk::Walk;
-use crate::worker::{Owned, Worker};
+use crate::worker::{ResolvedOwner, Worker};
 
 const ONE_DATABASE: &str = "ERR only database 0 is available until every shard has been upgraded";
 
 /// The arguments that stay the same while a batch of one client's commands is dispatched.
-pub(crate) struct Turn<'a> {
+pub(crate) struct DispatchContext<'a> {
     pub(crate) client: &'a Rc<Client>,
     pub(crate) worker: &'a Rc<Worker>,
     pub(crate) now: Instant,
@@ -36,12 +36,12 @@ pub(crate) struct Turn<'a> {
 
 impl Core {
     /// Sends everything that can be sent now.
-    pub(crate) fn pump(&mut self, turn: &Turn) {
-        while !self.connection.is_closed() && self.go_on(turn) && !self.is_full() {
+    pub(crate) fn pump(&mut self, ctx: &DispatchContext) {
+        while !self.connection.is_closed() && self.retry_waiting(ctx) && !self.is_full() {
             match self.connection.decode() {
                 Ok(None) => break,
-                Ok(Some(Decoded::Command(command))) => self.accept(command, turn),
-                Ok(Some(Decoded::Refused(refusal))) => {
+                Ok(Some(Decoded::Command(command))) => self.accept(command, ctx),
+                Ok(Some(Decoded::Rejected(refusal))) => {
                     self.session.refuse_command();
                     self.push_reply(|out| refusal.encode(out));
                 }
@@ -55,16 +55,16 @@ impl Core {
     }
 
     /// Queues one step of a rename.
-    pub(crate) fn accept_step(&mut self, request: &Request, turn: &Turn) {
+    pub(crate) fn accept_step(&mut self, request: &Request, ctx: &DispatchContext) {
         self.overtakes = true;
         let (hash, [key, _]) = (self.key_hash(), request.keys());
         let (frame, point) = (request.command().into_raw(), hash.point(key));
-        let work = Work::One { frame, point, writes: true, several: false, sent: false };
-        self.begin(hash.database, 0, work, turn);
+        let work = Work::One { frame, point, writes: true, multi_key: false, sent: false };
+        self.enqueue(hash.database, 0, work, ctx);
     }
 
     /// Resends waiting commands if a retry is due. Returns whether new commands may be sent.
-    fn go_on(&mut self, turn: &Turn) -> bool {
+    fn retry_waiting(&mut self, ctx: &DispatchContext) -> bool {
         let changed = self.generation != self.thread.generation();
         if (self.retry.is_stalled() || changed) && self.in_flight.count() > 0 {
             self.retry.stall();
@@ -81,17 +81,17 @@ impl Core {
         if !self.retry.is_stalled() {
             return true;
         }
-        let due = self.retry.due().is_none_or(|at| at <= turn.now);
+        let due = self.retry.due().is_none_or(|at| at <= ctx.now);
         if !due && !changed {
             return false;
         }
-        let mut place = 0;
-        while place < self.pipeline.len() {
-            match self.attempt(place, turn) {
-                Attempt::Sent => place += 1,
+        let mut position = 0;
+        while position < self.pipeline.len() {
+            match self.attempt(position, ctx) {
+                Attempt::Sent => position += 1,
                 // Completing a command may have shifted the queue, so start over.
-                Attempt::Answered => place = 0,
-                Attempt::Waits => return false,
+                Attempt::Advanced => position = 0,
+                Attempt::Blocked => return false,
             }
         }
         self.retry.resume();
@@ -100,17 +100,17 @@ impl Core {
 
     /// Sends the unsent parts of the command at this position, if ordering allows it. Fails the
     /// command instead if it has waited too long.
-    fn attempt(&mut self, place: usize, turn: &Turn) -> Attempt {
-        let Some(slot) = self.pipeline.slot(place) else { return Attempt::Sent };
-        let is_alone = slot.goes_alone();
-        let sent = if is_alone { Attempt::Waits } else { Attempt::Sent };
+    fn attempt(&mut self, position: usize, ctx: &DispatchContext) -> Attempt {
+        let Some(slot) = self.pipeline.slot(position) else { return Attempt::Sent };
+        let is_exclusive = slot.is_exclusive();
+        let sent = if is_exclusive { Attempt::Blocked } else { Attempt::Sent };
         if !slot.is_unsent() {
             return sent;
         }
         if let Some(parked) = &slot.parked
-            && parked.since + slot.patience(self.thread.refusal_wait()) <= turn.now
+            && parked.since + slot.timeout(self.thread.retry_timeout()) <= ctx.now
         {
-            let error = parked.why.error(turn.now - parked.since);
+            let error = parked.reason.error(ctx.now - parked.since);
             let failed = slot.fail(error, &mut self.session);
             self.retry.reset_backoff();
             if self.connection.write_failed() && failed.is_some() {
@@ -118,33 +118,33 @@ impl Core {
                 self.connection.discard_input();
             }
             match failed {
-                Some(reply) => self.done(place, reply),
-                None if self.go_on_after_lookup(place) => {}
+                Some(reply) => self.complete(position, reply),
+                None if self.continue_after_lookup(position) => {}
                 None => return Attempt::Sent,
             }
-            return Attempt::Answered;
+            return Attempt::Advanced;
         }
-        if self.in_flight.count() > 0 && (is_alone || slot.is_hindered(&self.in_flight)) {
-            return Attempt::Waits;
+        if self.in_flight.count() > 0 && (is_exclusive || slot.has_conflict(&self.in_flight)) {
+            return Attempt::Blocked;
         }
-        let Err(why) = self.send(place, turn) else { return sent };
-        if let Some(slot) = self.pipeline.slot(place) {
-            slot.park(why, turn.now);
+        let Err(reason) = self.send(position, ctx) else { return sent };
+        if let Some(slot) = self.pipeline.slot(position) {
+            slot.park(reason, ctx.now);
         }
-        self.retry.blocked(turn.now);
-        Attempt::Waits
+        self.retry.blocked(ctx.now);
+        Attempt::Blocked
     }
 
-    pub(crate) fn accept(&mut self, command: Command, turn: &Turn) {
+    pub(crate) fn accept(&mut self, command: Command, ctx: &DispatchContext) {
         self.thread.counters.commands.add(1);
         if self.session.is_restricted() {
             if let Some(transaction) = self.session.end_transaction(&command) {
-                self.accept_naming(Naming::Transaction(transaction), turn);
+                self.accept_script_request(ScriptRequest::Transaction(transaction), ctx);
                 self.connection.awaits_exec = self.in_flight.count() > 0;
                 return;
             }
-            if let Some(reply) = self.session.hold_back(&command) {
-                return self.answer_with(&reply, false);
+            if let Some(reply) = self.session.intercept(&command) {
+                return self.reply_with(&reply, false);
             }
         }
         let (len, hash) = (command.raw().len(), self.key_hash());
@@ -153,33 +153,33 @@ impl Core {
         let work = match self.route(&command) {
             Route::Local(spec) | Route::One { spec, .. }
                 if needs_databases(spec)
-                    && !self.thread.takes_databases.get()
+                    && !self.thread.supports_databases.get()
                     && !command.arg_is(1, "0") =>
             {
                 return self.push_reply(|out| encode::error(out, ONE_DATABASE));
             }
             Route::Local(spec) if spec.id != Id::Script => {
-                return self.answer_here(spec, &command, turn.worker);
+                return self.execute_locally(spec, &command, ctx.worker);
             }
             Route::Refuse(error) => return self.push_reply(|out| encode::error(out, &error)),
-            Route::Unlisted => return self.answer_unlisted(&command),
+            Route::Unlisted => return self.handle_unlisted(&command),
             Route::One { point, writes, spec } if !spec.is_script() => {
-                let several = spec.spread == Spread::Together || spec.id == Id::Move;
-                Work::One { frame: command.into_raw(), point, writes, several, sent: false }
+                let multi_key = spec.spread == Spread::Together || spec.id == Id::Move;
+                Work::One { frame: command.into_raw(), point, writes, multi_key, sent: false }
             }
             Route::Local(_) | Route::One { .. } => {
-                return self.accept_naming(Naming::Command(command), turn);
+                return self.accept_script_request(ScriptRequest::Command(command), ctx);
             }
             Route::Gather(spec) => Work::Gather(Box::new(Gather::new(spec, command, hash))),
             Route::Rename => Work::Rename(Some(Box::new(command))),
             Route::Walk(mut walk) => {
-                if !self.thread.takes_databases.get() {
-                    walk.keep_to_one_database();
+                if !self.thread.supports_databases.get() {
+                    walk.restrict_to_one_database();
                 }
                 Work::Walk(walk)
             }
         };
-        self.begin(hash.database, len, work, turn);
+        self.enqueue(hash.database, len, work, ctx);
     }
 
     fn route(&self, command: &Command) -> Route {
@@ -193,39 +193,38 @@ impl Core {
     }
 
     /// Accepts a request that may refer to scripts, and first looks up any that are not cached.
-    fn accept_naming(&mut self, naming: Naming, turn: &Turn) {
-        let (len, hash) = (naming.n_bytes(), self.key_hash());
-        let lookups = self.thread.scripts.lookups(&naming);
-        if !lookups.is_empty() && self.thread.takes_databases.get() {
+    fn accept_script_request(&mut self, request: ScriptRequest, ctx: &DispatchContext) {
+        let (len, hash) = (request.n_bytes(), self.key_hash());
+        let lookups = self.thread.scripts.lookups(&request);
+        if !lookups.is_empty() && self.thread.supports_databases.get() {
             let hash = KeyHash { database: scripts::DATABASE, ..hash };
             let gather = Box::new(Gather::of_transaction(&lookups, hash));
-            let work = Work::Lookup { gather, then: Box::new(naming) };
-            return self.begin(hash.database, len, work, turn);
+            let work = Work::Lookup { gather, then: Box::new(request) };
+            return self.enqueue(hash.database, len, work, ctx);
         }
-        match self.work_of(naming) {
-            Ok((database, work)) => self.begin(database, len, work, turn),
-            Err(reply) => self.answer_with(&reply, false),
+        match self.plan(request) {
+            Ok((database, work)) => self.enqueue(database, len, work, ctx),
+            Err(reply) => self.reply_with(&reply, false),
         }
     }
 
     /// Returns the database and the work for the shards, or `Err` with an immediate reply.
-    fn work_of(&self, naming: Naming) -> Result<(u8, Work), Reply> {
-        let (Thread { scripts, takes_databases, .. }, hash) = (&*self.thread, self.key_hash());
-        match naming {
-            Naming::Transaction(mut transaction) => {
+    fn plan(&self, request: ScriptRequest) -> Result<(u8, Work), Reply> {
+        let (Thread { scripts, supports_databases, .. }, hash) = (&*self.thread, self.key_hash());
+        match request {
+            ScriptRequest::Transaction(mut transaction) => {
                 let resolved = scripts.resolve_all(&mut transaction.commands);
-                let work =
-                    resolved.map_err(str::to_owned).and_then(|()| work_of(transaction, hash));
+                let work = resolved.map_err(str::to_owned).and_then(|()| plan(transaction, hash));
                 work.map(|work| (hash.database, work)).map_err(|error| Reply::Error(error.into()))
             }
-            Naming::Command(command) => match self.route(&command) {
+            ScriptRequest::Command(command) => match self.route(&command) {
                 Route::One { point, writes, .. } => {
                     let frame = scripts.resolve(command).into_raw();
-                    let work = Work::One { frame, point, writes, several: true, sent: false };
+                    let work = Work::One { frame, point, writes, multi_key: true, sent: false };
                     Ok((hash.database, work))
                 }
-                _ => match scripts.answer(&command).unwrap_or_else(Reply::Error) {
-                    Reply::Ok if command.arg_is(1, "FLUSH") && takes_databases.get() => {
+                _ => match scripts.execute(&command).unwrap_or_else(Reply::Error) {
+                    Reply::Ok if command.arg_is(1, "FLUSH") && supports_databases.get() => {
                         Ok((scripts::DATABASE, Work::Walk(Box::new(Walk::flush(false)))))
                     }
                     reply => Err(reply),
@@ -236,12 +235,12 @@ impl Core {
 
     /// If the script lookup at this position has finished, replaces it with the original command or
     /// that command's reply, and returns true.
-    pub(crate) fn go_on_after_lookup(&mut self, place: usize) -> bool {
-        let lookup = self.pipeline.slot(place).and_then(Slot::take_lookup);
+    pub(crate) fn continue_after_lookup(&mut self, position: usize) -> bool {
+        let lookup = self.pipeline.slot(position).and_then(Slot::take_lookup);
         let Some((gather, then)) = lookup else { return false };
-        self.thread.scripts.learn(gather.finish(&mut self.session));
-        let work = self.work_of(then);
-        let Some(slot) = self.pipeline.slot(place) else { return true };
+        self.thread.scripts.cache_fetched(gather.finish(&mut self.session));
+        let work = self.plan(then);
+        let Some(slot) = self.pipeline.slot(position) else { return true };
         slot.parked = None;
         match work {
             Ok((database, mut work)) => {
@@ -253,59 +252,59 @@ impl Core {
             Err(reply) => {
                 let mut out = BytesMut::new();
                 reply.encode(&mut out, slot.protocol);
-                self.done(place, out.freeze());
+                self.complete(position, out.freeze());
             }
         }
         true
     }
 
-    fn begin(&mut self, database: u8, mut len: usize, mut work: Work, turn: &Turn) {
+    fn enqueue(&mut self, database: u8, mut len: usize, mut work: Work, ctx: &DispatchContext) {
         if let Work::One { frame, .. } = &mut work {
             enter_database(frame, database);
             // Resolving a script may make the frame longer than what the client sent.
             len = frame.len();
         }
         self.pipeline.push(self.session.protocol(), database, len, work);
-        if let Attempt::Waits = self.attempt(self.pipeline.len() - 1, turn) {
+        if let Attempt::Blocked = self.attempt(self.pipeline.len() - 1, ctx) {
             self.retry.stall();
         }
     }
 
-    fn answer_here(&mut self, spec: &'static CommandSpec, command: &Command, worker: &Worker) {
+    fn execute_locally(&mut self, spec: &'static CommandSpec, command: &Command, worker: &Worker) {
         let outcome = match spec.kind {
             Kind::Server if spec.id == Id::SlowLog => {
-                self.thread.metrics.slow_log.lock().answer(command)
+                self.thread.metrics.slow_log.lock().execute(command)
             }
-            Kind::Server => answer_about_server(spec.id, command, &worker.facts()),
-            _ => self.answer_about_connection(spec.id, command),
+            Kind::Server => execute_server_command(spec.id, command, &worker.server_info()),
+            _ => self.execute_connection_command(spec.id, command),
         };
-        self.answer_with(&outcome.unwrap_or_else(Reply::Error), spec.id == Id::Quit);
+        self.reply_with(&outcome.unwrap_or_else(Reply::Error), spec.id == Id::Quit);
     }
 
-    fn answer_unlisted(&mut self, command: &Command) {
-        match self.session.answer_unlisted(command) {
-            Unlisted::Answer(reply) => self.answer_with(&reply, false),
+    fn handle_unlisted(&mut self, command: &Command) {
+        match self.session.handle_unlisted(command) {
+            Unlisted::Reply(reply) => self.reply_with(&reply, false),
             Unlisted::Close(reply) => {
                 let client = self.session.client_address();
                 tracing::warn!(client, "closing a connection that sent HTTP to the RESP port");
-                self.answer_with(&reply, true);
+                self.reply_with(&reply, true);
             }
         }
     }
 
     /// Queues a reply. If `ends` is set, accepts no further commands from the client.
-    fn answer_with(&mut self, reply: &Reply, ends: bool) {
+    fn reply_with(&mut self, reply: &Reply, closes: bool) {
         let protocol = self.session.protocol();
         self.push_reply(|out| reply.encode(out, protocol));
-        if ends {
+        if closes {
             self.connection.discard_input();
         }
     }
 
-    fn answer_about_connection(&mut self, id: Id, command: &Command) -> Outcome {
+    fn execute_connection_command(&mut self, id: Id, command: &Command) -> CommandResult {
         let was_locked = self.session.is_locked();
         let check = |given: &[u8]| self.thread.config.access.check_password(given);
-        let outcome = self.session.answer(id, command, self.thread.clock.unix_ms(), check);
+        let outcome = self.session.execute(id, command, self.thread.clock.unix_ms(), check);
         if self.session.is_locked() != was_locked {
             self.connection.set_limits(self.thread.limits_for(&self.session));
         }
@@ -313,12 +312,12 @@ impl Core {
     }
 
     /// Sends as many unsent parts of the command at this position as possible.
-    fn send(&mut self, place: usize, turn: &Turn) -> Result<(), WaitReason> {
-        let &Turn { client, worker, now } = turn;
-        let by_table = self.retry.trusts_table();
-        let sequence = self.pipeline.sequence_of(place);
-        let Some(slot) = self.pipeline.slot(place) else { return Ok(()) };
-        let apart = self.in_flight.choose_read_connections(slot.writes());
+    fn send(&mut self, position: usize, ctx: &DispatchContext) -> Result<(), WaitReason> {
+        let &DispatchContext { client, worker, now } = ctx;
+        let trust_table = self.retry.trusts_table();
+        let sequence = self.pipeline.sequence_of(position);
+        let Some(slot) = self.pipeline.slot(position) else { return Ok(()) };
+        let for_reads = self.in_flight.choose_read_connections(slot.writes());
         let to = |part| Destination { client: Rc::clone(client), sequence, part };
         let Slot { work, parked, database, .. } = slot;
         if let Some(parked) = parked {
@@ -327,7 +326,7 @@ impl Core {
         match work {
             Work::Done(_) => Ok(()),
             Work::One { frame, point, writes, sent, .. } => {
-                let upstream = worker.owner(*point, by_table)?.upstream.link(apart);
+                let upstream = worker.owner(*point, trust_table)?.upstream.link(for_reads);
                 upstream.check(*point, self.overtakes)?;
                 upstream.send(frame, to(0), *writes, now);
                 *sent = true;
@@ -337,13 +336,13 @@ impl Core {
             Work::Rename(command) => {
                 if let Some(command) = command.take() {
                     let worker = Rc::clone(worker);
-                    spawn_local(rename::carry_out(*command, *database, to(0), worker));
+                    spawn_local(rename::execute(*command, *database, to(0), worker));
                     self.in_flight.add();
                 }
                 Ok(())
             }
             Work::Gather(gather) | Work::Lookup { gather, .. } => {
-                let (groups, result) = group(gather, worker, by_table, apart);
+                let (groups, result) = group_by_shard(gather, worker, trust_table, for_reads);
                 for (upstream, keys) in groups.into_values() {
                     if keys.len() > 1 {
                         let points = keys.iter().map(|key| gather.point(*key));
@@ -358,10 +357,10 @@ impl Core {
             }
             Work::Walk(walk) => {
                 while let Some(start) = walk.next_start() {
-                    let Owned { upstream, range, .. } = worker.owner(start, by_table)?;
-                    let upstream = upstream.link(apart);
+                    let ResolvedOwner { upstream, range, .. } = worker.owner(start, trust_table)?;
+                    let upstream = upstream.link(for_reads);
                     upstream.check_range(&range)?;
-                    if let Some((part, mut frame)) = walk.take_piece(range.last()) {
+                    if let Some((part, mut frame)) = walk.take_chunk(range.last()) {
                         enter_database(&mut frame, *database);
                         upstream.send(&frame, to(part), walk.writes(), now);
                         self.in_flight.add();
@@ -377,30 +376,32 @@ enum Attempt {
     /// The command has nothing left to send.
     Sent,
     /// The command timed out or finished its script lookup, so the pipeline has changed.
-    Answered,
+    Advanced,
     /// The command, or the commands behind it, cannot be sent yet.
-    Waits,
+    Blocked,
 }
 
 type Groups = BTreeMap<u32, (Rc<Upstream>, Vec<u32>)>;
 
 /// Takes the unsent keys and groups them by shard. Keys that must wait stay in `gather`, and the
 /// first reason is returned.
-fn group(
+fn group_by_shard(
     gather: &mut Gather,
     worker: &Worker,
-    by_table: bool,
-    apart: bool,
+    trust_table: bool,
+    for_reads: bool,
 ) -> (Groups, Result<(), WaitReason>) {
     let (mut groups, mut waiting, mut result) = (Groups::new(), Vec::new(), Ok(()));
     for key in gather.take_unsent() {
         let point = gather.point(key);
-        let found = worker.owner(point, by_table).and_then(|Owned { node, upstream, .. }| {
-            let upstream = upstream.link(apart);
-            upstream.check(point, false)?;
-            groups.entry(node).or_insert_with(|| (upstream, Vec::new())).1.push(key);
-            Ok(())
-        });
+        let found = worker.owner(point, trust_table).and_then(
+            |ResolvedOwner { shard, upstream, .. }| {
+                let upstream = upstream.link(for_reads);
+                upstream.check(point, false)?;
+                groups.entry(shard).or_insert_with(|| (upstream, Vec::new())).1.push(key);
+                Ok(())
+            },
+        );
         if found.is_err() {
             waiting.push(key);
             result = result.and(found);

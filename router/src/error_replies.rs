@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use resp::Value;
 
-use crate::table::Node;
+use crate::table::ShardInfo;
 
 /// Prefix of the error for a command that may or may not have been applied.
 const OUTCOME_UNKNOWN: &str = "ERR outcome unknown";
@@ -16,29 +16,29 @@ pub(crate) fn error_reply(text: &str) -> Bytes {
 }
 
 /// The error for a command that was not sent because its shard is unreachable.
-pub(crate) fn unreachable(server: &Node) -> Bytes {
+pub(crate) fn unreachable(shard: &ShardInfo) -> Bytes {
     error_reply(&format!(
-        "TRYAGAIN shard {server} is unreachable; the command was not applied; try again"
+        "TRYAGAIN shard {shard} is unreachable; the command was not applied; try again"
     ))
 }
 
 /// The error for a read whose reply was lost, if a retry could observe the client's later write.
-pub(crate) fn answer_lost(server: &str) -> Bytes {
+pub(crate) fn reply_lost(shard: &str) -> Bytes {
     error_reply(&format!(
-        "TRYAGAIN connection to {server} was lost before the reply arrived; try again"
+        "TRYAGAIN connection to {shard} was lost before the reply arrived; try again"
     ))
 }
 
 /// The error for a write that may or may not have been applied.
-pub(crate) fn outcome_unknown(server: &str) -> Bytes {
+pub(crate) fn outcome_unknown(shard: &str) -> Bytes {
     error_reply(&format!(
-        "{OUTCOME_UNKNOWN}: connection to {server} was lost after sending; \
+        "{OUTCOME_UNKNOWN}: connection to {shard} was lost after sending; \
          the command may or may not have been applied"
     ))
 }
 
 /// The error text for a shard reply that has an unexpected shape.
-pub(crate) const NOT_UNDERSTOOD: Bytes =
+pub(crate) const UNEXPECTED_REPLY: Bytes =
     Bytes::from_static(b"ERR a shard sent an unexpected reply");
 
 /// Whether an error text says that the command may have been applied.
@@ -47,7 +47,7 @@ pub(crate) fn is_outcome_unknown(text: &Bytes) -> bool {
 }
 
 /// Keeps the first error of a multi-part command, except that "outcome unknown" takes precedence.
-pub(crate) fn keep_error(kept: &mut Option<Bytes>, text: Bytes) {
+pub(crate) fn merge_error(kept: &mut Option<Bytes>, text: Bytes) {
     if kept.as_ref().is_none_or(|kept| !is_outcome_unknown(kept) && is_outcome_unknown(&text)) {
         *kept = Some(text);
     }

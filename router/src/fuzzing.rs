@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use serde::Deserialize;
-use shard_api::router_protocol::Refusal;
-use shard_api::{Membership, NodeView};
+use shard_api::router_protocol::RangeRefusal;
+use shard_api::{RingMembership, ShardView};
 
 use crate::http::conditions::Conditions;
 use crate::http::kv::{key, ttl_ms};
@@ -37,35 +37,38 @@ pub fn http(request: &[u8]) {
     }
     #[cfg(feature = "kubernetes")]
     {
-        use crate::kubernetes::{Facts, advice};
+        use crate::kubernetes::{ObservedState, advice};
         let body = request.split_once("\n\n").map_or("", |(_, body)| body);
         let cluster = crd::api::ClusterName { namespace: "default".into(), name: "demo".into() };
-        assert!(advice(&cluster, &Facts::default(), uri.path(), body.as_bytes()).contains("demo"));
+        assert!(
+            advice(&cluster, &ObservedState::default(), uri.path(), body.as_bytes())
+                .contains("demo")
+        );
     }
 }
 
 /// The inputs of a routing table.
 #[derive(Deserialize)]
-struct Told {
-    membership: Membership,
-    views: Vec<NodeView>,
+struct TableInputs {
+    membership: RingMembership,
+    views: Vec<ShardView>,
 }
 
 /// Checks that a membership and shard views, given as JSON, yield a valid, deterministic table.
 pub fn table(json: &[u8]) {
-    let Ok(Told { membership, views }) = serde_json::from_slice(json) else { return };
-    let views: BTreeMap<String, NodeView> =
-        views.into_iter().map(|view| (view.server.name.clone(), view)).collect();
+    let Ok(TableInputs { membership, views }) = serde_json::from_slice(json) else { return };
+    let views: BTreeMap<String, ShardView> =
+        views.into_iter().map(|view| (view.shard.name.clone(), view)).collect();
     let table = Table::build(&membership, &views);
     assert_eq!(table, Table::build(&membership, &views));
     for (range, owner) in table.owners.iter() {
-        let (Owner::Claimed { node, .. } | Owner::Expected(node)) = owner;
-        assert!(table.node(*node).is_some(), "{range:?} has an unknown owner");
+        let (Owner::Claimed { shard, .. } | Owner::Expected(shard)) = owner;
+        assert!(table.shard(*shard).is_some(), "{range:?} has an unknown owner");
     }
 }
 
 /// Parses a shard's error reply as a refusal, and checks that its range is valid.
 pub fn refusal(reply: &[u8]) {
-    let range = Refusal::parse(reply).map(|refusal| refusal.range());
+    let range = RangeRefusal::parse(reply).map(|refusal| refusal.range());
     assert!(range.is_none_or(|range| range.start() <= range.last()));
 }

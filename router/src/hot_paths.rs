@@ -14,11 +14,11 @@ use tokio::task::LocalSet;
 use tokio::time::Instant;
 
 use crate::client::{Client, Sink};
-use crate::dispatch::Turn;
+use crate::dispatch::DispatchContext;
 use crate::metrics::Metrics;
 use crate::route::{Route, route};
 use crate::scripts::SharedScripts;
-use crate::table::{Node, NodeIndex, Owner, Table};
+use crate::table::{Owner, ShardIndex, ShardInfo, Table};
 use crate::thread::Thread;
 use crate::upstream::Upstream;
 use crate::worker::Worker;
@@ -31,13 +31,13 @@ const READ_BYTES: usize = 64 * 1024;
 pub struct Relay {
     worker: Rc<Worker>,
     client: Rc<Client>,
-    servers: Vec<Server>,
+    shards: Vec<ShardLink>,
     now: Instant,
     /// Holds the connection tasks, which are never run.
     _tasks: LocalSet,
 }
 
-struct Server {
+struct ShardLink {
     upstream: Rc<Upstream>,
     decoder: ReplyDecoder,
     input: BytesMut,
@@ -59,7 +59,7 @@ impl Relay {
         let address = ([127, 0, 0, 1], 0).into();
         let config = Config::new(address, address, Source::Coordinator(String::new()));
         let config = Arc::new(Config { threads: 1, ..config });
-        let metrics = Metrics::new(1, Budget::new(usize::MAX, config.unread_wait));
+        let metrics = Metrics::new(1, Budget::new(usize::MAX, config.unread_timeout));
         let metrics = Arc::new(metrics.expect("valid histogram bounds"));
         let (clock, scripts) = (Arc::new(SystemClock::new()), SharedScripts::new().0);
         let worker = Worker::new(Thread::new(0, config, metrics, clock, scripts));
@@ -67,45 +67,47 @@ impl Relay {
         let inside = tasks.enter();
         worker.install(Arc::new(table(document)));
         drop(inside);
-        let servers = worker.upstreams().into_iter().map(|upstream| Server {
+        let shards = worker.upstreams().into_iter().map(|upstream| ShardLink {
             upstream,
             decoder: ReplyDecoder::new(worker.thread.reply_limits()),
             input: BytesMut::new(),
         });
-        let servers = servers.collect();
+        let shards = shards.collect();
         let client = Client::new(Sink::Once(None), &worker.thread);
-        Self { worker, client, servers, now: Instant::now(), _tasks: tasks }
+        Self { worker, client, shards, now: Instant::now(), _tasks: tasks }
     }
 
     /// Returns the index of the shard that a single-key command is routed to.
-    pub fn server_of(&self, command: &Command) -> Option<u32> {
+    pub fn shard_of(&self, command: &Command) -> Option<u32> {
         let max_keys_bytes = self.worker.thread.config.keys_reply_bytes_max;
         match route(command, KeyHash::default(), || Point::MIN, max_keys_bytes) {
-            Route::One { point, .. } => self.worker.owner(point, true).ok().map(|owned| owned.node),
+            Route::One { point, .. } => {
+                self.worker.owner(point, true).ok().map(|owned| owned.shard)
+            }
             _ => None,
         }
     }
 
     /// Sends the commands once, and records the replies that the closure produces for each shard.
-    pub fn rehearse(
+    pub fn record(
         &mut self,
         commands: impl Into<Bytes>,
-        answer: impl Fn(&Command) -> Value,
+        respond: impl Fn(&Command) -> Value,
     ) -> Round {
         let commands = commands.into();
         self.receive(&commands);
         let mut replies = Vec::new();
-        for server in &self.servers {
+        for shard in &self.shards {
             let mut sent = BytesMut::new();
-            server.upstream.write(self.now, |bytes| sent.extend_from_slice(bytes));
+            shard.upstream.write(self.now, |bytes| sent.extend_from_slice(bytes));
             let mut decoder = CommandDecoder::new(Limits::default());
             let mut out = BytesMut::new();
             while let Ok(Some(Decoded::Command(command))) = decoder.decode(&mut sent) {
-                answer(&command).encode(&mut out, Protocol::Resp2);
+                respond(&command).encode(&mut out, Protocol::Resp2);
             }
             replies.push(out.freeze());
         }
-        self.answer(&replies);
+        self.deliver_replies(&replies);
         Round { commands, replies }
     }
 
@@ -113,12 +115,12 @@ impl Relay {
     /// client's output. Returns whether every command got its reply.
     pub fn run(&mut self, round: &Round) -> bool {
         self.receive(&round.commands);
-        for server in &self.servers {
-            server.upstream.write(self.now, |bytes| {
+        for shard in &self.shards {
+            shard.upstream.write(self.now, |bytes| {
                 std::hint::black_box(bytes);
             });
         }
-        self.answer(&round.replies);
+        self.deliver_replies(&round.replies);
         self.client.core.borrow().is_idle()
     }
 
@@ -127,18 +129,18 @@ impl Relay {
         let mut core = self.client.core.borrow_mut();
         core.connection.input().reserve(READ_BYTES);
         core.connection.input().extend_from_slice(bytes);
-        core.pump(&Turn { client: &self.client, worker: &self.worker, now: self.now });
+        core.pump(&DispatchContext { client: &self.client, worker: &self.worker, now: self.now });
     }
 
-    fn answer(&mut self, replies: &[Bytes]) {
-        for (server, reply) in self.servers.iter_mut().zip(replies) {
+    fn deliver_replies(&mut self, replies: &[Bytes]) {
+        for (shard, reply) in self.shards.iter_mut().zip(replies) {
             if reply.is_empty() {
                 continue;
             }
-            let Server { upstream, decoder, input } = server;
+            let ShardLink { upstream, decoder, input } = shard;
             input.reserve(READ_BYTES);
             input.extend_from_slice(reply);
-            let taken = upstream.take_replies(decoder, input);
+            let taken = upstream.process_replies(decoder, input);
             assert!(taken.is_ok(), "the replies match the requests");
         }
     }
@@ -147,15 +149,17 @@ impl Relay {
 /// Builds a table in which every shard claims the ranges that the document assigns to it.
 fn table(document: &RingDocument) -> Table {
     let ring = Ring::from_document(document).expect("the document describes a ring");
-    let address = |name: &str| Node {
+    let address = |name: &str| ShardInfo {
         name: name.into(),
         address: format!("{name}:1").into(),
         incarnation: None,
     };
-    let nodes: Vec<Node> = document.members.iter().map(|member| address(&member.name)).collect();
-    let index: BTreeMap<&str, NodeIndex> = nodes.iter().map(|node| &*node.name).zip(0..).collect();
-    let owner = |name: &String| Owner::Claimed { node: index[&**name], epoch: 1, frozen: false };
+    let shards: Vec<ShardInfo> =
+        document.members.iter().map(|member| address(&member.name)).collect();
+    let index: BTreeMap<&str, ShardIndex> =
+        shards.iter().map(|shard| &*shard.name).zip(0..).collect();
+    let owner = |name: &String| Owner::Claimed { shard: index[&**name], epoch: 1, frozen: false };
     let owners = ring.assignment().iter().map(|(range, name)| (range, owner(name))).collect();
     let ring_epoch = document.epoch;
-    Table { ring_epoch, hash_tags: HashTags::On, nodes, owners, ..Table::default() }
+    Table { ring_epoch, hash_tags: HashTags::On, shards, owners, ..Table::default() }
 }

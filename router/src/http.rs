@@ -12,7 +12,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
-use net::{Listening, TcpListener};
+use net::{StdListener, TcpListener};
 use resp::Command;
 use shard_api::Problem;
 use shell::drain::DrainToken;
@@ -42,7 +42,7 @@ pub(crate) struct Api(Arc<Inner>);
 struct Inner {
     requests: Vec<mpsc::Sender<DataRequest>>,
     /// Round-robin counter that selects a data thread.
-    turn: AtomicUsize,
+    next_thread: AtomicUsize,
     administration: Administration,
     metrics: Arc<Metrics>,
     tables: watch::Receiver<Arc<Table>>,
@@ -59,7 +59,7 @@ pub(crate) enum Administration {
     #[cfg(feature = "kubernetes")]
     Kubernetes {
         cluster: crd::api::ClusterName,
-        facts: watch::Receiver<Arc<crate::kubernetes::Facts>>,
+        observed: watch::Receiver<Arc<crate::kubernetes::ObservedState>>,
     },
 }
 
@@ -75,7 +75,7 @@ impl Api {
     ) -> Self {
         Self(Arc::new(Inner {
             requests,
-            turn: AtomicUsize::new(0),
+            next_thread: AtomicUsize::new(0),
             administration,
             metrics,
             tables,
@@ -88,9 +88,9 @@ impl Api {
     /// Executes a command on a data thread and returns its reply.
     async fn execute(&self, command: Command) -> Result<Bytes, HttpError> {
         let inner = &self.0;
-        let turn = inner.turn.fetch_add(1, Relaxed) % inner.requests.len().max(1);
+        let next_thread = inner.next_thread.fetch_add(1, Relaxed) % inner.requests.len().max(1);
         let (sender, reply) = oneshot::channel();
-        let thread = inner.requests.get(turn).ok_or_else(stopping)?;
+        let thread = inner.requests.get(next_thread).ok_or_else(stopping)?;
         thread.try_send((command, sender)).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => HttpError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -110,12 +110,12 @@ impl Api {
     }
 }
 
-/// Serves HTTP until the drain starts, then waits up to `drain_wait` for requests in progress.
+/// Serves HTTP until the drain starts, then waits up to `drain_timeout` for requests in progress.
 pub(crate) async fn serve(
-    listener: Listening,
+    listener: StdListener,
     api: Api,
     drain: DrainToken,
-    drain_wait: Duration,
+    drain_timeout: Duration,
 ) -> anyhow::Result<()> {
     let listener = TcpListener::from_std(listener).context("register the HTTP listener")?;
     let limit = api.0.value_bytes_max;
@@ -135,7 +135,7 @@ pub(crate) async fn serve(
     let over = drain.clone();
     tokio::select! {
         () = shard_api::serve_writes(listener, routes, drain) => Ok(()),
-        () = async { over.signaled().await; tokio::time::sleep(drain_wait).await } => {
+        () = async { over.signaled().await; tokio::time::sleep(drain_timeout).await } => {
             tracing::warn!("the drain timed out with HTTP requests still pending");
             Ok(())
         }

@@ -12,32 +12,32 @@ use kube::core::DynamicObject;
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client};
-use shard_api::{Membership, Secret};
+use shard_api::{RingMembership, Secret};
 use tokio::sync::watch;
 
 mod advice;
-mod known;
+mod endpoints;
 mod leaders;
-mod servers;
 mod status;
+mod watch_state;
 
 pub(crate) use advice::advice;
-pub(crate) use known::Facts;
 pub(crate) use status::status;
+pub(crate) use watch_state::ObservedState;
 
-use known::Known;
 use leaders::Leaders;
+use watch_state::WatchState;
 
 /// The Kubernetes watches, and the state observed through them.
 pub(crate) struct KubernetesSource {
     cluster: ClusterName,
     client: LazyClient,
     watches: Option<Watches>,
-    known: Known,
+    state: WatchState,
     leaders: Leaders,
     /// The last error about the KvCluster, kept so that it is reported only once.
-    told: Option<String>,
-    facts: watch::Sender<Arc<Facts>>,
+    reported: Option<String>,
+    observed: watch::Sender<Arc<ObservedState>>,
 }
 
 type Stream<K> = BoxStream<'static, watcher::Result<Event<K>>>;
@@ -56,10 +56,13 @@ impl KubernetesSource {
         cluster: ClusterName,
         client: LazyClient,
         token: Option<Secret>,
-    ) -> (Self, watch::Receiver<Arc<Facts>>) {
-        let (facts, published) = watch::channel(Arc::default());
-        let (known, leaders) = (Known::new(cluster.clone()), Leaders::new(token));
-        (Self { cluster, client, watches: None, known, leaders, told: None, facts }, published)
+    ) -> (Self, watch::Receiver<Arc<ObservedState>>) {
+        let (observed, published) = watch::channel(Arc::default());
+        let (state, leaders) = (WatchState::new(cluster.clone()), Leaders::new(token));
+        (
+            Self { cluster, client, watches: None, state, leaders, reported: None, observed },
+            published,
+        )
     }
 
     /// Whether the watches are running. They back off internally, so the caller need not sleep
@@ -69,23 +72,23 @@ impl KubernetesSource {
     }
 
     /// Waits for one watch event. Returns the membership if the event changed it.
-    pub(crate) async fn next(&mut self) -> Result<Option<Membership>, String> {
+    pub(crate) async fn next(&mut self) -> Result<Option<RingMembership>, String> {
         if self.watches.is_none() {
             let client = self.client.get().await.map_err(|error| self.explain(&error, CLUSTERS))?;
             self.watches = Some(Watches::start(client, &self.cluster));
         }
         let Some(Watches { clusters, slices }) = &mut self.watches else { return Ok(None) };
-        let taken = tokio::select! {
+        let applied = tokio::select! {
             Some(event) = clusters.next() => {
                 let event = event.map_err(|error| self.failed(error, CLUSTERS))?;
-                Some(self.known.take_cluster(event))
+                Some(self.state.apply_cluster_event(event))
             }
             Some(event) = slices.next() => {
-                self.known.take_slice(&event.map_err(|error| self.failed(error, SLICES))?);
+                self.state.apply_slice_event(&event.map_err(|error| self.failed(error, SLICES))?);
                 None
             }
             Some(hosts) = self.leaders.next() => {
-                self.known.take_hosts(hosts);
+                self.state.set_hosts(hosts);
                 None
             }
             else => {
@@ -93,19 +96,19 @@ impl KubernetesSource {
                 return Err("the watches ended".to_owned());
             }
         };
-        if let Some((cluster, hosts)) = self.known.hosts() {
+        if let Some((cluster, hosts)) = self.state.hosts() {
             self.leaders.follow(cluster, &hosts);
         }
-        self.facts.send_replace(self.known.facts());
-        if let Some(taken) = taken {
-            let trouble = taken.err();
-            let is_news = trouble != self.told;
-            self.told.clone_from(&trouble);
-            if let (Some(why), true) = (trouble, is_news) {
+        self.observed.send_replace(self.state.observed());
+        if let Some(applied) = applied {
+            let error = applied.err();
+            let is_new = error != self.reported;
+            self.reported.clone_from(&error);
+            if let (Some(why), true) = (error, is_new) {
                 return Err(why);
             }
         }
-        Ok(self.known.membership())
+        Ok(self.state.membership())
     }
 
     fn explain(&self, error: &kube::Error, resource: &'static str) -> String {
@@ -134,10 +137,10 @@ impl Watches {
             Api::namespaced_with(client.clone(), namespace, &api_resource());
         let this_one = watcher::Config::default().fields(&format!("metadata.name={name}"));
         let slices: Api<EndpointSlice> = Api::namespaced(client.clone(), namespace);
-        let of_nodes = watcher::Config::default().labels(&Names(name).slice_selector());
+        let of_shards = watcher::Config::default().labels(&Names(name).slice_selector());
         Self {
             clusters: watcher(clusters, this_one).default_backoff().boxed(),
-            slices: watcher(slices, of_nodes).default_backoff().boxed(),
+            slices: watcher(slices, of_shards).default_backoff().boxed(),
         }
     }
 }

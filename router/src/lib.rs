@@ -2,7 +2,7 @@
 //! to the shard that owns its key.
 
 mod app;
-mod awake;
+mod busy_poll;
 mod client;
 mod client_task;
 mod config;
@@ -24,9 +24,9 @@ mod output;
 mod readiness;
 mod rename;
 mod route;
-mod script_keeper;
+mod script_store;
 mod scripts;
-mod server_connection;
+mod shard_connection;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 mod stall_clock;
@@ -38,7 +38,7 @@ mod wait_reason;
 mod walk;
 mod worker;
 
-pub use app::{Router, run, run_beside_others};
+pub use app::{Router, run, run_on_pool};
 pub use config::{Config, Source};
 pub use metrics::WritePause;
 pub use shard_api::Access;

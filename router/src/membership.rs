@@ -1,6 +1,6 @@
 //! Shell. The sources of the ring document and the shard addresses.
 
-use shard_api::{Membership, NodeClient};
+use shard_api::{RingMembership, ShardClient};
 
 #[cfg(feature = "kubernetes")]
 use crate::kubernetes::KubernetesSource;
@@ -8,7 +8,7 @@ use crate::kubernetes::KubernetesSource;
 /// Where the router gets the cluster's membership.
 pub(crate) enum MembershipSource {
     /// The coordinator at this address.
-    Coordinator(NodeClient, String),
+    Coordinator(ShardClient, String),
     /// A KvCluster and the endpoints of its storage pods.
     #[cfg(feature = "kubernetes")]
     Kubernetes(Box<KubernetesSource>),
@@ -28,8 +28,8 @@ impl MembershipSource {
     /// the source is unavailable.
     pub(crate) async fn next(
         &mut self,
-        known: Option<&Membership>,
-    ) -> Result<Option<Membership>, String> {
+        known: Option<&RingMembership>,
+    ) -> Result<Option<RingMembership>, String> {
         match self {
             Self::Coordinator(client, address) => {
                 let generation = known.map(|known| known.generation);

@@ -3,12 +3,12 @@
 
 use bytes::{Bytes, BytesMut};
 use resp::commands::{CommandSpec, Keys, Kind, Spread};
-use resp::redis::{Reply, Session, Transaction, Watched};
+use resp::redis::{Reply, Session, Transaction, WatchedKey};
 use resp::{Command, Protocol, Value};
 use ring::{KeyHash, Point};
 use shard_api::router_protocol::{exec, first_key};
 
-use crate::error_replies::{NOT_UNDERSTOOD, error_with_note, keep_error};
+use crate::error_replies::{UNEXPECTED_REPLY, error_with_note, merge_error};
 
 /// The `+OK` reply.
 pub(crate) const OK: Value = Value::Simple(Bytes::from_static(b"OK"));
@@ -21,7 +21,7 @@ pub(crate) type KeyIndex = u32;
 
 /// The original request.
 #[derive(Debug)]
-enum Whole {
+enum Original {
     /// A multi-key command.
     Command(&'static CommandSpec, Command),
     /// A transaction as single-key commands, and for each original command its merge rule and its
@@ -32,7 +32,7 @@ enum Whole {
 /// A multi-key command or transaction in progress.
 #[derive(Debug)]
 pub(crate) struct Gather {
-    whole: Whole,
+    original: Original,
     writes: bool,
     /// The point of each key.
     points: Vec<Point>,
@@ -40,7 +40,7 @@ pub(crate) struct Gather {
     unsent: Vec<KeyIndex>,
     /// The keys of each part that was sent.
     parts: Vec<Vec<KeyIndex>>,
-    under_way: usize,
+    in_flight: usize,
     applied: usize,
     n_reply_bytes: usize,
     sum: i64,
@@ -52,16 +52,16 @@ pub(crate) struct Gather {
 impl Gather {
     /// Prepares a multi-key command.
     pub(crate) fn new(spec: &'static CommandSpec, command: Command, hash: KeyHash) -> Self {
-        let point = |place| hash.point(command.arg(place).unwrap_or_default());
-        let points = spec.key_places(&command).map(point).collect();
-        Self::of(Whole::Command(spec, command), spec.kind == Kind::Write, points)
+        let point = |position| hash.point(command.arg(position).unwrap_or_default());
+        let points = spec.key_positions(&command).map(point).collect();
+        Self::of(Original::Command(spec, command), spec.kind == Kind::Write, points)
     }
 
     /// Returns the client's command, or EXEC for a transaction.
     pub(crate) fn command(&self) -> Command {
-        match &self.whole {
-            Whole::Command(_, command) => command.clone(),
-            Whole::Transaction(..) => Command::new(&["EXEC"]),
+        match &self.original {
+            Original::Command(_, command) => command.clone(),
+            Original::Transaction(..) => Command::new(&["EXEC"]),
         }
     }
 
@@ -72,40 +72,42 @@ impl Gather {
     ) -> Self {
         let (mut parts, mut joins, mut points) = (Vec::new(), Vec::new(), Vec::new());
         for (spec, command) in commands {
-            let places: Vec<usize> = spec.key_places(command).collect();
-            joins.push((spec.spread, places.len().max(1)));
-            let key = |place: &usize| command.arg(*place).unwrap_or_default();
-            if places.len() < 2 {
+            let positions: Vec<usize> = spec.key_positions(command).collect();
+            joins.push((spec.spread, positions.len().max(1)));
+            let key = |position: &usize| command.arg(*position).unwrap_or_default();
+            if positions.len() < 2 {
                 // A command without a key goes to the same shard as the preceding key.
                 let last = points.last().copied().unwrap_or(Point::MIN);
-                points.push(places.first().map_or(last, |place| hash.point(key(place))));
+                points.push(positions.first().map_or(last, |position| hash.point(key(position))));
                 parts.push(command.clone());
                 continue;
             }
-            for place in places {
-                let words = [0].into_iter().chain(place..place + spec.keys.step);
-                let words: Vec<&[u8]> = words.filter_map(|place| command.arg(place)).collect();
-                points.push(hash.point(key(&place)));
-                parts.push(Command::new(&words));
+            for position in positions {
+                let args = [0].into_iter().chain(position..position + spec.keys.step);
+                let args: Vec<&[u8]> = args.filter_map(|position| command.arg(position)).collect();
+                points.push(hash.point(key(&position)));
+                parts.push(Command::new(&args));
             }
         }
         let writes = commands.iter().any(|(spec, _)| spec.kind == Kind::Write);
-        Self::of(Whole::Transaction(parts, joins), writes, points)
+        Self::of(Original::Transaction(parts, joins), writes, points)
     }
 
-    fn of(whole: Whole, writes: bool, points: Vec<Point>) -> Self {
-        let has_elements = match &whole {
-            Whole::Command(spec, _) => matches!(spec.spread, Spread::Elements | Spread::Versions),
-            Whole::Transaction(..) => true,
+    fn of(original: Original, writes: bool, points: Vec<Point>) -> Self {
+        let has_elements = match &original {
+            Original::Command(spec, _) => {
+                matches!(spec.spread, Spread::Elements | Spread::Versions)
+            }
+            Original::Transaction(..) => true,
         };
         Self {
-            whole,
+            original,
             writes,
             elements: vec![Value::Null; if has_elements { points.len() } else { 0 }],
             unsent: (0..).zip(&points).map(|(key, _)| key).collect(),
             points,
             parts: Vec::new(),
-            under_way: 0,
+            in_flight: 0,
             applied: 0,
             n_reply_bytes: 0,
             sum: 0,
@@ -115,11 +117,11 @@ impl Gather {
 
     /// Recomputes the points of the keys after the hash tag setting has changed.
     pub(crate) fn rehash(&mut self, hash: KeyHash) {
-        let keys: Vec<_> = match &self.whole {
-            Whole::Command(spec, command) => {
-                spec.key_places(command).map(|place| command.arg_bytes(place)).collect()
+        let keys: Vec<_> = match &self.original {
+            Original::Command(spec, command) => {
+                spec.key_positions(command).map(|position| command.arg_bytes(position)).collect()
             }
-            Whole::Transaction(commands, _) => commands.iter().map(first_key).collect(),
+            Original::Transaction(commands, _) => commands.iter().map(first_key).collect(),
         };
         for (point, key) in self.points.iter_mut().zip(keys) {
             *point = key.map_or(*point, |key| hash.point(&key));
@@ -132,12 +134,12 @@ impl Gather {
     }
 
     pub(crate) const fn is_transaction(&self) -> bool {
-        matches!(self.whole, Whole::Transaction(..))
+        matches!(self.original, Original::Transaction(..))
     }
 
     /// Whether the client's later commands depend on the reply, as they do for WATCH.
-    pub(crate) fn goes_alone(&self) -> bool {
-        matches!(&self.whole, Whole::Command(spec, _) if spec.spread == Spread::Versions)
+    pub(crate) fn is_exclusive(&self) -> bool {
+        matches!(&self.original, Original::Command(spec, _) if spec.spread == Spread::Versions)
     }
 
     /// The keys that remain to be sent, in order.
@@ -161,34 +163,34 @@ impl Gather {
 
     /// Encodes the part for these keys. Reuses the client's command if they are all of its keys.
     pub(crate) fn frame(&self, keys: &[KeyIndex]) -> Bytes {
-        let (spec, command) = match &self.whole {
-            Whole::Command(_, command) if keys.len() == self.points.len() => {
+        let (spec, command) = match &self.original {
+            Original::Command(_, command) if keys.len() == self.points.len() => {
                 return command.raw().clone();
             }
-            Whole::Command(spec, command) => (spec, command),
-            Whole::Transaction(commands, _) => {
+            Original::Command(spec, command) => (spec, command),
+            Original::Transaction(commands, _) => {
                 let commands = keys.iter().filter_map(|key| commands.get(*key as usize).cloned());
                 return exec(&Transaction::new(Vec::new(), commands.collect())).into_raw();
             }
         };
         let Keys { first, step, .. } = spec.keys;
-        let places = keys.iter().flat_map(|key| {
-            let place = first + *key as usize * step;
-            place..place + step
+        let positions = keys.iter().flat_map(|key| {
+            let position = first + *key as usize * step;
+            position..position + step
         });
-        let words = [0].into_iter().chain(places).filter_map(|place| command.arg(place));
-        Command::new(&words.collect::<Vec<_>>()).into_raw()
+        let args = [0].into_iter().chain(positions).filter_map(|position| command.arg(position));
+        Command::new(&args.collect::<Vec<_>>()).into_raw()
     }
 
     /// Records that these keys were sent as one part, and returns the part's number.
     pub(crate) fn sent(&mut self, keys: Vec<KeyIndex>) -> u32 {
-        self.under_way += 1;
+        self.in_flight += 1;
         self.parts.push(keys);
         u32::try_from(self.parts.len() - 1).unwrap_or(u32::MAX)
     }
 
     /// Requeues the keys of a part that was not executed.
-    pub(crate) fn give_back(&mut self, part: u32) {
+    pub(crate) fn requeue(&mut self, part: u32) {
         let keys = self.take_part(part);
         self.put_back(keys);
     }
@@ -196,20 +198,20 @@ impl Gather {
     /// Fails all unsent keys with this error.
     pub(crate) fn fail_unsent(&mut self, error: Bytes) {
         self.unsent.clear();
-        keep_error(&mut self.error, error);
+        merge_error(&mut self.error, error);
     }
 
     /// Records the reply to a part, or an error that the router generated for it.
-    pub(crate) fn answer(&mut self, part: u32, reply: &Bytes) {
+    pub(crate) fn on_reply(&mut self, part: u32, reply: &Bytes) {
         let keys = self.take_part(part);
         self.n_reply_bytes += reply.len();
         if self.n_reply_bytes > MAX_MERGED_BYTES && !self.writes {
             let text =
                 format!("ERR reply is over the limit of {MAX_MERGED_BYTES} bytes; read less");
-            return keep_error(&mut self.error, text.into());
+            return merge_error(&mut self.error, text.into());
         }
         match Value::parse(reply) {
-            Ok(Value::Error(error)) => return keep_error(&mut self.error, error),
+            Ok(Value::Error(error)) => return merge_error(&mut self.error, error),
             Ok(Value::Simple(_)) if self.spread() == Spread::Ok => {}
             Ok(Value::Integer(n)) if self.spread() == Spread::Sum => self.sum += n,
             Ok(Value::Array(Some(values)))
@@ -221,14 +223,14 @@ impl Gather {
                     }
                 }
             }
-            _ => return keep_error(&mut self.error, NOT_UNDERSTOOD),
+            _ => return merge_error(&mut self.error, UNEXPECTED_REPLY),
         }
         self.applied += keys.len();
     }
 
     /// Whether every key has a result.
     pub(crate) fn is_done(&self) -> bool {
-        self.under_way == 0 && self.unsent.is_empty()
+        self.in_flight == 0 && self.unsent.is_empty()
     }
 
     /// Builds the client's reply. For WATCH, also stores the keys' versions in `session`.
@@ -240,23 +242,23 @@ impl Gather {
             let partial = partial.map(|rest| [b"ERR one shard's part was", rest].concat().into());
             return error_with_note(partial.as_ref().unwrap_or(error), &note);
         }
-        match self.whole {
-            Whole::Transaction(_, joins) => {
+        match self.original {
+            Original::Transaction(_, joins) => {
                 let mut elements = self.elements.into_iter();
-                let answers = joins.into_iter().map(|(spread, n_parts)| {
+                let replies = joins.into_iter().map(|(spread, n_parts)| {
                     join(spread, elements.by_ref().take(n_parts).collect())
                 });
-                Value::Array(Some(answers.collect()))
+                Value::Array(Some(replies.collect()))
             }
-            Whole::Command(spec, command) => match spec.spread {
+            Original::Command(spec, command) => match spec.spread {
                 Spread::Elements => Value::Array(Some(self.elements)),
                 Spread::Sum => Value::Integer(self.sum),
                 Spread::Ok | Spread::One | Spread::Together => OK,
                 Spread::Versions => {
-                    let versions = spec.key_places(&command).zip(&self.elements);
-                    match session.watch(versions.filter_map(|(place, version)| {
-                        let key = command.arg_bytes(place)?;
-                        Some(Watched { key, version: version.as_integer()? })
+                    let versions = spec.key_positions(&command).zip(&self.elements);
+                    match session.watch(versions.filter_map(|(position, version)| {
+                        let key = command.arg_bytes(position)?;
+                        Some(WatchedKey { key, version: version.as_integer()? })
                     })) {
                         Reply::Error(text) => Value::Error(text.into_owned().into()),
                         _ => OK,
@@ -268,9 +270,9 @@ impl Gather {
 
     /// The rule for merging the replies.
     fn spread(&self) -> Spread {
-        match &self.whole {
-            Whole::Command(spec, _) => spec.spread,
-            Whole::Transaction(..) => Spread::Elements,
+        match &self.original {
+            Original::Command(spec, _) => spec.spread,
+            Original::Transaction(..) => Spread::Elements,
         }
     }
 
@@ -279,16 +281,16 @@ impl Gather {
         if !self.writes() || self.applied == 0 {
             return String::new();
         }
-        let name = match &self.whole {
-            Whole::Command(spec, _) => spec.name.to_ascii_uppercase(),
-            Whole::Transaction(..) => "EXEC".to_owned(),
+        let name = match &self.original {
+            Original::Command(spec, _) => spec.name.to_ascii_uppercase(),
+            Original::Transaction(..) => "EXEC".to_owned(),
         };
         let (applied, all) = (self.applied, self.points.len());
         format!(" ({name} was applied to {applied} of its {all} keys; the error concerns the rest)")
     }
 
     fn take_part(&mut self, part: u32) -> Vec<KeyIndex> {
-        self.under_way = self.under_way.saturating_sub(1);
+        self.in_flight = self.in_flight.saturating_sub(1);
         self.parts.get_mut(part as usize).map(std::mem::take).unwrap_or_default()
     }
 }
@@ -300,17 +302,17 @@ pub(crate) fn encoded(value: &Value, protocol: Protocol) -> Bytes {
 }
 
 /// Merges the per-key replies of one command in a transaction.
-fn join(spread: Spread, mut answers: Vec<Value>) -> Value {
-    if answers.len() < 2 {
-        return answers.pop().unwrap_or(Value::Null);
+fn join(spread: Spread, mut replies: Vec<Value>) -> Value {
+    if replies.len() < 2 {
+        return replies.pop().unwrap_or(Value::Null);
     }
-    if let Some(error) = answers.iter().find(|answer| matches!(answer, Value::Error(_))) {
+    if let Some(error) = replies.iter().find(|reply| matches!(reply, Value::Error(_))) {
         return error.clone();
     }
     match spread {
-        Spread::Sum => Value::Integer(answers.iter().filter_map(Value::as_integer).sum()),
+        Spread::Sum => Value::Integer(replies.iter().filter_map(Value::as_integer).sum()),
         Spread::Elements => {
-            let elements = answers.into_iter().filter_map(|answer| match answer {
+            let elements = replies.into_iter().filter_map(|reply| match reply {
                 Value::Array(Some(elements)) => Some(elements),
                 _ => None,
             });

@@ -13,7 +13,7 @@ use prometheus_client::metrics::histogram::Histogram as Buckets;
 use prometheus_client::registry::{Registry, Unit};
 use resp::redis::SlowLog;
 use serde::{Deserialize, Serialize};
-use shard_api::router_protocol::Refusal;
+use shard_api::router_protocol::RangeRefusal;
 use shell::budget::Budget;
 use shell::rng::{OsRng, Rng as _};
 
@@ -22,14 +22,14 @@ use crate::table::Table;
 /// Longer write pauses are recorded as this value.
 const MAX_PAUSE_MICROS: u64 = 600_000_000;
 /// Bucket boundaries of the exported write pause histogram, in seconds.
-const PAUSE_BOUNDS: [f64; 12] =
+const PAUSE_BUCKETS: [f64; 12] =
     [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0, 10.0];
 
 /// A counter with a single writer thread, which therefore needs no atomic read-modify-write.
 #[derive(Debug, Default)]
-pub(crate) struct Tally(AtomicU64);
+pub(crate) struct LocalCounter(AtomicU64);
 
-impl Tally {
+impl LocalCounter {
     /// Adds a number of events or bytes.
     pub(crate) fn add(&self, count: usize) {
         self.0.store(self.0.load(Relaxed) + count as u64, Relaxed);
@@ -39,36 +39,36 @@ impl Tally {
 /// The counters of one data thread.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
-    pub(crate) commands: Tally,
+    pub(crate) commands: LocalCounter,
     /// Writes that may or may not have been applied.
-    pub(crate) outcomes_unknown: Tally,
-    pub(crate) clients_accepted: Tally,
-    pub(crate) clients_refused: Tally,
+    pub(crate) outcomes_unknown: LocalCounter,
+    pub(crate) clients_accepted: LocalCounter,
+    pub(crate) clients_refused: LocalCounter,
     /// Clients disconnected for not reading their replies.
-    pub(crate) clients_disconnected: Tally,
+    pub(crate) clients_disconnected: LocalCounter,
     /// Bytes read from RESP clients.
-    pub(crate) input_bytes: Tally,
+    pub(crate) input_bytes: LocalCounter,
     /// Bytes written to RESP clients.
-    pub(crate) output_bytes: Tally,
-    frozen: Tally,
-    moved: Tally,
-    loading: Tally,
+    pub(crate) output_bytes: LocalCounter,
+    frozen: LocalCounter,
+    moved: LocalCounter,
+    loading: LocalCounter,
 }
 
 impl Counters {
     /// Returns the counter for this kind of refusal.
-    pub(crate) fn refusals(&self, refusal: &Refusal) -> &Tally {
+    pub(crate) fn refusals(&self, refusal: &RangeRefusal) -> &LocalCounter {
         match refusal {
-            Refusal::Frozen(_) => &self.frozen,
-            Refusal::Moved { .. } => &self.moved,
-            Refusal::Loading(_) => &self.loading,
+            RangeRefusal::Frozen(_) => &self.frozen,
+            RangeRefusal::Moved { .. } => &self.moved,
+            RangeRefusal::Loading(_) => &self.loading,
         }
     }
 }
 
-type Pick = fn(&Counters) -> &Tally;
+type CounterSelector = fn(&Counters) -> &LocalCounter;
 
-const COUNTED: [(&str, &str, Pick); 5] = [
+const COUNTERS: [(&str, &str, CounterSelector); 5] = [
     ("commands", "Commands received from clients", |of| &of.commands),
     ("outcomes_unknown", "Writes whose outcome is unknown", |of| &of.outcomes_unknown),
     ("clients_accepted", "RESP clients accepted", |of| &of.clients_accepted),
@@ -77,7 +77,7 @@ const COUNTED: [(&str, &str, Pick); 5] = [
         &of.clients_disconnected
     }),
 ];
-const REFUSED: [(&str, Pick); 3] =
+const REFUSAL_COUNTERS: [(&str, CounterSelector); 3] =
     [("frozen", |of| &of.frozen), ("moved", |of| &of.moved), ("loading", |of| &of.loading)];
 
 /// Statistics on how long writes waited for a handoff of their range.
@@ -119,18 +119,18 @@ impl Metrics {
             clients: AtomicU64::new(0),
             clients_memory,
             pauses: Mutex::new(Histogram::new_with_bounds(1, MAX_PAUSE_MICROS, 3)?),
-            pause_buckets: Buckets::new(PAUSE_BOUNDS),
+            pause_buckets: Buckets::new(PAUSE_BUCKETS),
             slow_log: Mutex::default(),
         })
     }
 
     /// Sums one counter over all threads.
-    pub(crate) fn sum(&self, of: impl Fn(&Counters) -> &Tally) -> u64 {
+    pub(crate) fn sum(&self, of: impl Fn(&Counters) -> &LocalCounter) -> u64 {
         self.threads.iter().map(|counters| of(counters).0.load(Relaxed)).sum()
     }
 
     /// Records how long a write waited for a handoff.
-    pub(crate) fn write_pause(&self, pause: Duration) {
+    pub(crate) fn record_write_pause(&self, pause: Duration) {
         self.pause_buckets.observe(pause.as_secs_f64());
         let micros = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
         self.pauses.lock().saturating_record(micros);
@@ -151,11 +151,11 @@ impl Metrics {
     /// Encodes all metrics in the Prometheus text format. The ring gauges come from `table`.
     pub(crate) fn encode(&self, table: &Table) -> Result<String, std::fmt::Error> {
         let mut registry = Registry::with_prefix("ringkv_router");
-        for (name, help, of) in COUNTED {
+        for (name, help, of) in COUNTERS {
             registry.register(name, help, ConstCounter::new(self.sum(of)));
         }
         let refusals = Family::<[(&str, &str); 1], Counter>::default();
-        for (reason, of) in REFUSED {
+        for (reason, of) in REFUSAL_COUNTERS {
             refusals.get_or_create(&[("reason", reason)]).inc_by(self.sum(of));
         }
         registry.register("refusals", "Requests refused by shards and retried", refusals);
@@ -163,7 +163,7 @@ impl Metrics {
         for (name, help, value) in [
             ("clients", "Connected RESP clients", self.clients.load(Relaxed)),
             ("ring_epoch", "Epoch of the ring document", table.ring_epoch),
-            ("servers", "Shards in the routing table", table.nodes.len() as u64),
+            ("servers", "Shards in the routing table", table.shards.len() as u64),
             ("table_complete", "Whether every range has an owner", table.is_complete().into()),
         ] {
             registry.register(name, help, gauge(value));

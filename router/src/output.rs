@@ -34,16 +34,16 @@ impl Output {
     }
 
     /// Appends a chunk, without copying it if it is large.
-    pub(crate) fn push(&mut self, piece: &Bytes) {
-        let is_long = piece.len() > MAX_COPY;
-        if is_long || self.tail.len() + piece.len() > MAX_GATHER {
+    pub(crate) fn push(&mut self, chunk: &Bytes) {
+        let is_long = chunk.len() > MAX_COPY;
+        if is_long || self.tail.len() + chunk.len() > MAX_GATHER {
             self.close_tail();
         }
-        self.len += piece.len();
+        self.len += chunk.len();
         if is_long {
-            self.closed.push_back(piece.clone());
+            self.closed.push_back(chunk.clone());
         } else {
-            self.tail.extend_from_slice(piece);
+            self.tail.extend_from_slice(chunk);
         }
     }
 
@@ -86,7 +86,7 @@ impl Output {
     /// Removes all queued bytes and returns them as one buffer.
     pub(crate) fn take(&mut self) -> Bytes {
         let mut all = BytesMut::with_capacity(self.len);
-        self.pieces().for_each(|piece| all.extend_from_slice(piece));
+        self.chunks().for_each(|chunk| all.extend_from_slice(chunk));
         self.clear();
         all.freeze()
     }
@@ -112,16 +112,16 @@ impl Output {
     }
 
     /// Iterates over the queued chunks in order.
-    pub(crate) fn pieces(&self) -> impl Iterator<Item = &[u8]> {
-        self.closed.iter().map(|piece| &piece[..]).chain([&self.tail[..]])
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
+        self.closed.iter().map(|chunk| &chunk[..]).chain([&self.tail[..]])
     }
 
     /// Fills `slices` from the front of the queue, and returns how many were filled.
     fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; MAX_SLICES]) -> usize {
         let mut n = 0;
-        for (slot, piece) in slices.iter_mut().zip(self.pieces()) {
-            if !piece.is_empty() {
-                *slot = IoSlice::new(piece);
+        for (slot, chunk) in slices.iter_mut().zip(self.chunks()) {
+            if !chunk.is_empty() {
+                *slot = IoSlice::new(chunk);
                 n += 1;
             }
         }
@@ -146,17 +146,17 @@ mod tests {
 
         #[test]
         fn bytes_come_out_as_they_went_in(
-            pieces in prop::collection::vec((0..20_000_usize, any::<u8>(), any::<bool>()), 0..30),
+            chunks in prop::collection::vec((0..20_000_usize, any::<u8>(), any::<bool>()), 0..30),
             steps in prop::collection::vec(1..30_000_usize, 1..10),
         ) {
             let (mut output, mut expected, mut found) = (Output::default(), Vec::new(), Vec::new());
-            for (len, fill, shared) in pieces {
-                let piece = Bytes::from(vec![fill; len]);
-                expected.extend_from_slice(&piece);
+            for (len, fill, shared) in chunks {
+                let chunk = Bytes::from(vec![fill; len]);
+                expected.extend_from_slice(&chunk);
                 if shared {
-                    output.push(&piece);
+                    output.push(&chunk);
                 } else {
-                    output.write(|out| out.extend_from_slice(&piece));
+                    output.write(|out| out.extend_from_slice(&chunk));
                 }
             }
             prop_assert_eq!(output.len(), expected.len());

@@ -42,7 +42,7 @@ fn decide(table: &Table, was_ready: bool, age: Duration) -> Result<(), String> {
         return Ok(());
     }
     let expected = |owner: &Owner| match owner {
-        Owner::Expected(node) => table.node(*node).map(ToString::to_string),
+        Owner::Expected(shard) => table.shard(*shard).map(ToString::to_string),
         Owner::Claimed { .. } => None,
     };
     let mut missing: Vec<String> =
@@ -61,11 +61,11 @@ mod tests {
     use ring::{Point, RangeMap, RingRange};
 
     use super::*;
-    use crate::table::Node;
+    use crate::table::ShardInfo;
 
     /// Builds a table with these owners for the two halves of the ring.
     fn table(owners: [Owner; 2]) -> Table {
-        let node = |name: &str| Node {
+        let shard = |name: &str| ShardInfo {
             name: name.into(),
             address: "10.0.0.1:6400".into(),
             incarnation: None,
@@ -74,13 +74,13 @@ mod tests {
         let ranges = [(0, half), (half + 1, u128::MAX)];
         let ranges = ranges.map(|(start, last)| RingRange::new(Point(start), Point(last)));
         let owners = ranges.into_iter().flatten().zip(owners);
-        let nodes = vec![node("kv-0"), node("kv-1")];
-        Table { nodes, owners: RangeMap::from_iter(owners), ..Table::default() }
+        let shards = vec![shard("kv-0"), shard("kv-1")];
+        Table { shards, owners: RangeMap::from_iter(owners), ..Table::default() }
     }
 
     #[test]
     fn a_new_router_waits_a_bounded_time_for_all_shards() {
-        let owner = Owner::Claimed { node: 0, epoch: 1, frozen: false };
+        let owner = Owner::Claimed { shard: 0, epoch: 1, frozen: false };
         let unknown = Owner::Expected(1);
         let (young, old) = (PARTIAL_AFTER - Duration::from_millis(1), PARTIAL_AFTER);
         assert_eq!(decide(&table([owner, owner]), false, Duration::ZERO), Ok(()));
@@ -97,7 +97,7 @@ mod tests {
     fn a_draining_router_is_not_ready() {
         let (drain, leaving) = shell::drain::channel();
         let readiness = Readiness::new(leaving);
-        let owner = Owner::Claimed { node: 0, epoch: 1, frozen: false };
+        let owner = Owner::Claimed { shard: 0, epoch: 1, frozen: false };
         assert_eq!(readiness.check(&table([owner, owner])), Ok(()));
         drain.start();
         let error = readiness.check(&table([owner, owner])).expect_err("leaving");

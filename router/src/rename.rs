@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use renaming::{Answer, Attempt, Failure, Outcome, Rename, Request};
+use renaming::{Attempt, Rename, RenameOutcome, Request, StepError, StepReply};
 use resp::{Command, Protocol, Value};
 use shell::rng::{OsRng, Rng as _};
 use tokio::task::spawn_local;
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::client;
 use crate::client_task::submit_step;
-use crate::error_replies::{NOT_UNDERSTOOD, is_outcome_unknown};
+use crate::error_replies::{UNEXPECTED_REPLY, is_outcome_unknown};
 use crate::merge::{OK, encoded};
 use crate::upstream::Destination;
 use crate::worker::Worker;
@@ -24,7 +24,7 @@ use crate::worker::Worker;
 /// other's keys do not collide again.
 const MAX_BACKOFF_MS: u64 = 50;
 /// Interval between checks for abandoned renames.
-const RECOVERY_PAUSE: Duration = Duration::from_millis(250);
+const RECOVERY_INTERVAL: Duration = Duration::from_millis(250);
 
 const NO_SUCH_KEY: &str = "ERR no such key";
 const CONTENDED: &str = "TRYAGAIN the rename was interrupted repeatedly by other renames or \
@@ -34,28 +34,29 @@ const NOT_UPGRADED: &str = "TRYAGAIN a shard is not upgraded yet and cannot rena
 const STOPPING: &str = "ERR outcome unknown: the router is stopping";
 
 /// Executes a RENAME and delivers its reply to the client.
-pub(crate) async fn carry_out(command: Command, database: u8, to: Destination, worker: Rc<Worker>) {
-    let [source, target] = [1, 2].map(|place| command.arg(place).unwrap_or_default().to_vec());
+pub(crate) async fn execute(command: Command, database: u8, to: Destination, worker: Rc<Worker>) {
+    let [source, target] =
+        [1, 2].map(|position| command.arg(position).unwrap_or_default().to_vec());
     let (thread, rename) = (&worker.thread, Rename { id: 0, database, source, target });
-    let began = thread.now();
+    let started_at = thread.now();
     let value = loop {
         let attempt = Attempt::new(Rename { id: OsRng.next_u64(), ..rename.clone() });
         match run(attempt, &worker).await {
-            Outcome::Renamed => break OK,
-            Outcome::NoSuchKey => break Value::Error(NO_SUCH_KEY.into()),
-            Outcome::Failed(Failure::Refused(text) | Failure::Unknown(text)) => {
+            RenameOutcome::Renamed => break OK,
+            RenameOutcome::NoSuchKey => break Value::Error(NO_SUCH_KEY.into()),
+            RenameOutcome::Failed(StepError::Refused(text) | StepError::Unknown(text)) => {
                 break Value::Error(text);
             }
-            Outcome::Aborted if began + thread.refusal_wait() <= thread.now() => {
+            RenameOutcome::Aborted if started_at + thread.retry_timeout() <= thread.now() => {
                 break Value::Error(CONTENDED.into());
             }
-            Outcome::Aborted => {
+            RenameOutcome::Aborted => {
                 sleep(Duration::from_millis(OsRng.next_u64() % MAX_BACKOFF_MS)).await;
             }
         }
     };
     let reply = encoded(&value, Protocol::Resp2);
-    if to.client.complete(to.sequence, to.part, client::Outcome::Reply(reply)) {
+    if to.client.complete(to.sequence, to.part, client::RequestOutcome::Reply(reply)) {
         to.client.flush();
     }
 }
@@ -63,17 +64,17 @@ pub(crate) async fn carry_out(command: Command, database: u8, to: Destination, w
 /// Finishes the renames that shards report as abandoned, until dropped. Several routers may safely
 /// finish the same rename.
 pub(crate) async fn recover_all(worker: Rc<Worker>) {
-    let under_way = Rc::new(RefCell::new(BTreeSet::new()));
+    let in_flight = Rc::new(RefCell::new(BTreeSet::new()));
     loop {
-        sleep(RECOVERY_PAUSE).await;
+        sleep(RECOVERY_INTERVAL).await;
         for rename in worker.abandoned_renames() {
             let id = rename.id;
-            if under_way.borrow_mut().insert(id) {
-                let (worker, under_way) = (Rc::clone(&worker), Rc::clone(&under_way));
+            if in_flight.borrow_mut().insert(id) {
+                let (worker, in_flight) = (Rc::clone(&worker), Rc::clone(&in_flight));
                 spawn_local(async move {
                     let outcome = run(Attempt::recover(rename), &worker).await;
                     tracing::debug!(id, ?outcome, "tried to finish an abandoned rename");
-                    under_way.borrow_mut().remove(&id);
+                    in_flight.borrow_mut().remove(&id);
                 });
             }
         }
@@ -81,7 +82,7 @@ pub(crate) async fn recover_all(worker: Rc<Worker>) {
 }
 
 /// Runs an attempt until its outcome is known. The last step continues in the background.
-async fn run(mut attempt: Attempt, worker: &Rc<Worker>) -> Outcome {
+async fn run(mut attempt: Attempt, worker: &Rc<Worker>) -> RenameOutcome {
     loop {
         match (attempt.outcome(), attempt.request()) {
             (None, Some(request)) => attempt = attempt.advance(send(&request, worker).await),
@@ -90,27 +91,27 @@ async fn run(mut attempt: Attempt, worker: &Rc<Worker>) -> Outcome {
                     let worker = Rc::clone(worker);
                     spawn_local(async move { send(&request, &worker).await });
                 }
-                return outcome.cloned().unwrap_or(Outcome::Aborted);
+                return outcome.cloned().unwrap_or(RenameOutcome::Aborted);
             }
         }
     }
 }
 
-async fn send(request: &Request, worker: &Rc<Worker>) -> Result<Answer, Failure> {
-    let reply = submit_step(request, worker).await.ok_or(Failure::Unknown(STOPPING.into()))?;
+async fn send(request: &Request, worker: &Rc<Worker>) -> Result<StepReply, StepError> {
+    let reply = submit_step(request, worker).await.ok_or(StepError::Unknown(STOPPING.into()))?;
     match Value::parse(&reply) {
         Ok(Value::Error(text)) => Err(failure(text)),
-        Ok(value) => Answer::parse(&value).ok_or(Failure::Unknown(NOT_UNDERSTOOD)),
-        Err(_) => Err(Failure::Unknown(NOT_UNDERSTOOD)),
+        Ok(value) => StepReply::parse(&value).ok_or(StepError::Unknown(UNEXPECTED_REPLY)),
+        Err(_) => Err(StepError::Unknown(UNEXPECTED_REPLY)),
     }
 }
 
-fn failure(text: Bytes) -> Failure {
+fn failure(text: Bytes) -> StepError {
     if is_outcome_unknown(&text) {
-        Failure::Unknown(text)
+        StepError::Unknown(text)
     } else if text.starts_with(b"ERR unknown command") || text.starts_with(b"ERR RINGKV.IN") {
-        Failure::Refused(NOT_UPGRADED.into())
+        StepError::Refused(NOT_UPGRADED.into())
     } else {
-        Failure::Refused(text)
+        StepError::Refused(text)
     }
 }

@@ -41,14 +41,15 @@ pub(crate) fn route(
     random: impl FnOnce() -> Point,
     max_keys_bytes: usize,
 ) -> Route {
-    let Some(spec) = commands::lookup(command.name()).filter(|spec| spec.kind != Kind::Node) else {
+    let Some(spec) = commands::lookup(command.name()).filter(|spec| spec.kind != Kind::Internal)
+    else {
         return Route::Unlisted;
     };
-    if !spec.takes(command.len()) {
+    if !spec.accepts_arg_count(command.len()) {
         return Route::Refuse(spec.arity_error());
     }
     match spec.kind {
-        Kind::Connection | Kind::Server | Kind::Node => Route::Local(spec),
+        Kind::Connection | Kind::Server | Kind::Internal => Route::Local(spec),
         Kind::Read | Kind::Write => keyed(command, spec, hash),
         Kind::Range => match walk_of(command, spec.id, random, max_keys_bytes) {
             Ok(walk) => Route::Walk(Box::new(walk)),
@@ -58,7 +59,7 @@ pub(crate) fn route(
 }
 
 fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route {
-    let mut keys = spec.key_places(command).filter_map(|place| command.arg(place));
+    let mut keys = spec.key_positions(command).filter_map(|position| command.arg(position));
     let one = |point| Route::One { point, writes: spec.kind == Kind::Write, spec };
     let Some(first) = keys.next() else {
         // A script without keys can run on any shard; hashing it always picks the same one.
@@ -72,10 +73,12 @@ fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route 
     let checked = |route| spec.check_keys(command).map_or_else(Route::Refuse, |()| route);
     match spec.spread {
         Spread::One => one(),
-        Spread::Together if !keys.all(|key| hash.joins(point, hash.point(key))) => match spec.id {
-            Id::Rename => checked(Route::Rename),
-            _ => Route::Refuse(crossslot(hash.hash_tags == HashTags::On)),
-        },
+        Spread::Together if !keys.all(|key| hash.are_colocated(point, hash.point(key))) => {
+            match spec.id {
+                Id::Rename => checked(Route::Rename),
+                _ => Route::Refuse(crossslot(hash.hash_tags == HashTags::On)),
+            }
+        }
         Spread::Together => one(),
         Spread::Elements | Spread::Ok | Spread::Sum if keys.next().is_none() => one(),
         Spread::Elements | Spread::Ok | Spread::Sum | Spread::Versions => {
@@ -113,12 +116,12 @@ mod tests {
     const HASH: KeyHash = KeyHash { hash_tags: HashTags::On, database: 0 };
 
     fn check(command: &str) -> String {
-        let words: Vec<&str> = command.split(' ').collect();
-        match route(&Command::new(&words), HASH, || Point(5), 1_000) {
+        let args: Vec<&str> = command.split(' ').collect();
+        match route(&Command::new(&args), HASH, || Point(5), 1_000) {
             Route::Local(spec) => format!("local {}", spec.name),
             Route::One { point, writes, .. } => {
-                let place = words.iter().position(|word| Point::of(word.as_bytes()) == point);
-                format!("one key {place:?} writes {writes}")
+                let position = args.iter().position(|word| Point::of(word.as_bytes()) == point);
+                format!("one key {position:?} writes {writes}")
             }
             Route::Gather(spec) => format!("gather {}", spec.name),
             Route::Rename => "rename".to_owned(),

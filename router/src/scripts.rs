@@ -6,32 +6,32 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use resp::commands::{CommandSpec, lookup};
-use resp::redis::{Outcome, ScriptTexts, Transaction, script_name};
+use resp::redis::{CommandResult, ScriptCache, Transaction, script_sha};
 use resp::{Command, Value};
 use tokio::sync::mpsc;
 
 /// The database that stores scripts. Clients cannot select it.
 pub(crate) const DATABASE: u8 = 16;
 /// TTL of a stored script (30 days). After that, a client of a new router must resend the script.
-const LIFE_SECONDS: &str = "2592000";
+const TTL_SECONDS: &str = "2592000";
 /// Capacity of the queue of scripts waiting to be stored.
-const MAX_NEWS: usize = 256;
+const MAX_PENDING_STORES: usize = 256;
 
 /// A handle to the script cache. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct SharedScripts {
-    texts: Arc<Mutex<ScriptTexts>>,
-    news: mpsc::Sender<Bytes>,
+    texts: Arc<Mutex<ScriptCache>>,
+    to_store: mpsc::Sender<Bytes>,
 }
 
 /// A command or transaction that may refer to scripts.
 #[derive(Debug)]
-pub(crate) enum Naming {
+pub(crate) enum ScriptRequest {
     Command(Command),
     Transaction(Transaction),
 }
 
-impl Naming {
+impl ScriptRequest {
     /// Approximate size in bytes.
     pub(crate) fn n_bytes(&self) -> usize {
         match self {
@@ -51,70 +51,70 @@ impl Naming {
 impl SharedScripts {
     /// Creates an empty cache, and a receiver for the scripts to store in the cluster.
     pub(crate) fn new() -> (Self, mpsc::Receiver<Bytes>) {
-        let (news, receiver) = mpsc::channel(MAX_NEWS);
-        (Self { texts: Arc::default(), news }, receiver)
+        let (to_store, receiver) = mpsc::channel(MAX_PENDING_STORES);
+        (Self { texts: Arc::default(), to_store }, receiver)
     }
 
     /// Returns the commands that must run first, to fetch uncached scripts and store loaded ones.
-    pub(crate) fn lookups(&self, naming: &Naming) -> Vec<(&'static CommandSpec, Command)> {
+    pub(crate) fn lookups(&self, request: &ScriptRequest) -> Vec<(&'static CommandSpec, Command)> {
         let texts = self.texts.lock();
-        let mut questions: Vec<Command> = Vec::new();
-        for command in naming.commands() {
-            let shas = texts.unknown(command);
-            questions.extend(shas.map(|sha| Command::new(&["GET", &sha])));
+        let mut requests: Vec<Command> = Vec::new();
+        for command in request.commands() {
+            let shas = texts.missing_digests(command);
+            requests.extend(shas.map(|sha| Command::new(&["GET", &sha])));
             if command.name_is("SCRIPT")
                 && command.arg_is(1, "LOAD")
                 && let Some(text) = command.arg_bytes(2)
                 && scripting::check(&text).is_ok()
             {
-                questions.push(keep(&text));
+                requests.push(store_command(&text));
             }
         }
-        questions.dedup();
+        requests.dedup();
         let spec = |command: Command| Some((lookup(command.name())?, command));
-        questions.into_iter().filter_map(spec).collect()
+        requests.into_iter().filter_map(spec).collect()
     }
 
     /// Caches the scripts that a lookup returned. If the lookup failed, the scripts remain unknown
     /// and the client resends them.
-    pub(crate) fn learn(&self, answers: Value) {
-        let Value::Array(Some(answers)) = answers else { return };
+    pub(crate) fn cache_fetched(&self, replies: Value) {
+        let Value::Array(Some(replies)) = replies else { return };
         let mut texts = self.texts.lock();
-        answers.iter().filter_map(Value::as_bytes).for_each(|text| texts.keep(text));
+        replies.iter().filter_map(Value::as_bytes).for_each(|text| texts.insert(text));
     }
 
     /// Rewrites EVALSHA as EVAL, so that the shard does not need to have the script cached.
     pub(crate) fn resolve(&self, command: Command) -> Command {
         let (command, new) = self.texts.lock().resolve(command);
-        self.tell(new);
+        self.queue_for_storing(new);
         command
     }
 
     /// Like [`Self::resolve`], for all commands of a transaction.
     pub(crate) fn resolve_all(&self, commands: &mut [Command]) -> Result<(), &'static str> {
-        let news = self.texts.lock().resolve_all(commands)?;
-        self.tell(news);
+        let to_store = self.texts.lock().resolve_all(commands)?;
+        self.queue_for_storing(to_store);
         Ok(())
     }
 
     /// Executes a SCRIPT command.
-    pub(crate) fn answer(&self, command: &Command) -> Outcome {
-        self.texts.lock().answer(command, scripting::check)
+    pub(crate) fn execute(&self, command: &Command) -> CommandResult {
+        self.texts.lock().execute(command, scripting::check)
     }
 
     /// Causes each script to be stored again the next time it is used.
-    pub(crate) fn tell_again(&self) {
-        self.texts.lock().tell_again();
+    pub(crate) fn refresh(&self) {
+        self.texts.lock().reset_shared();
     }
 
-    fn tell(&self, news: impl IntoIterator<Item = Bytes>) {
+    fn queue_for_storing(&self, to_store: impl IntoIterator<Item = Bytes>) {
         // If the queue is full, the script is stored after the next periodic refresh.
-        news.into_iter().for_each(|text| drop(self.news.try_send(text)));
+        to_store.into_iter().for_each(|text| drop(self.to_store.try_send(text)));
     }
 }
 
 /// Builds the command that stores a script in the cluster.
-pub(crate) fn keep(text: &[u8]) -> Command {
-    let name = script_name(text);
-    Command::new(&[b"SET", name.as_bytes(), text, b"EX", LIFE_SECONDS.as_bytes()])
+pub(crate) fn store_command(text: &[u8]) -> Command {
+    let name = script_sha(text);
+    Command::new(&[b"SET", name.as_bytes(), text, b"EX", TTL_SECONDS.as_bytes()])
 }

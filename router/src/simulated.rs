@@ -3,18 +3,18 @@
 use tokio::task::spawn_local;
 
 use crate::Config;
-use crate::app::{Parts, assemble};
+use crate::app::{Components, assemble};
 
 /// Runs a router until dropped, which simulates a crash. Must be called inside a `LocalSet`.
 ///
 /// # Errors
 /// Fails if the router cannot start or its control task fails.
 pub async fn run(config: Config) -> anyhow::Result<()> {
-    let Parts { drain, data, control, .. } = assemble(config)?;
+    let Components { drain, data, control, .. } = assemble(config)?;
     for data in data {
         spawn_local(data.serve());
     }
-    let ended = control.run().await;
+    let exit = control.run().await;
     drop(drain);
-    ended
+    exit
 }

@@ -7,22 +7,22 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A longer gap between two readings is a stall, because a running thread reads the clock at least
-/// every [`LOOK_EVERY`].
+/// every [`TICK_INTERVAL`].
 const MAX_GAP: Duration = Duration::from_millis(500);
 /// Maximum interval between clock readings on an idle thread.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(crate) const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A per-thread clock. Its instants lag the system clock by the total stall time, so they can only
 /// be compared with each other.
 #[derive(Debug)]
 pub(crate) struct StallClock {
-    looked: Cell<Instant>,
-    missed: Cell<Duration>,
+    last_reading: Cell<Instant>,
+    stalled: Cell<Duration>,
 }
 
 impl StallClock {
     pub(crate) fn start_at(now: Instant) -> Self {
-        Self { looked: Cell::new(now), missed: Cell::default() }
+        Self { last_reading: Cell::new(now), stalled: Cell::default() }
     }
 
     /// Returns the current time. The first reading after a stall accounts for it for all callers.
@@ -31,16 +31,16 @@ impl StallClock {
     }
 
     fn at(&self, now: Instant) -> Instant {
-        let gap = now.saturating_duration_since(self.looked.replace(now));
+        let gap = now.saturating_duration_since(self.last_reading.replace(now));
         if gap > MAX_GAP {
-            self.missed.set(self.missed.get() + gap.saturating_sub(LOOK_EVERY));
+            self.stalled.set(self.stalled.get() + gap.saturating_sub(TICK_INTERVAL));
         }
-        now.checked_sub(self.missed.get()).unwrap_or(now)
+        now.checked_sub(self.stalled.get()).unwrap_or(now)
     }
 
     /// Converts an instant of this clock to the system clock, assuming no further stalls.
     pub(crate) fn to_system(&self, instant: Instant) -> Instant {
-        instant + self.missed.get()
+        instant + self.stalled.get()
     }
 }
 
@@ -48,7 +48,7 @@ impl StallClock {
 mod tests {
     use super::*;
 
-    const STEP: Duration = LOOK_EVERY;
+    const STEP: Duration = TICK_INTERVAL;
 
     #[test]
     fn time_advances_while_the_thread_runs() {
@@ -57,8 +57,8 @@ mod tests {
         for n in 1..=100 {
             assert_eq!(clock.at(start + STEP * n), start + STEP * n);
         }
-        let at_the_bound = start + STEP * 100 + MAX_GAP;
-        assert_eq!(clock.at(at_the_bound), at_the_bound);
+        let at_limit = start + STEP * 100 + MAX_GAP;
+        assert_eq!(clock.at(at_limit), at_limit);
     }
 
     #[test]

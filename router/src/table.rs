@@ -11,14 +11,14 @@ use handoff::{Epoch, Incarnation};
 use renaming::Rename;
 use ring::{HashTags, RangeMap, RangeSet, Ring, RingDocument, RingRange};
 use shard_api::router_protocol::{Lookups, Replication, Stored};
-use shard_api::{Membership, NodeView};
+use shard_api::{RingMembership, ShardView};
 
-/// An index into [`Table::nodes`].
-pub(crate) type NodeIndex = u32;
+/// An index into [`Table::shards`].
+pub(crate) type ShardIndex = u32;
 
 /// The identity and address of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Node {
+pub(crate) struct ShardInfo {
     /// The shard's name in the ring.
     pub(crate) name: Arc<str>,
     /// The shard's RESP address.
@@ -28,7 +28,7 @@ pub(crate) struct Node {
 }
 
 /// Formats the name and address, for error messages.
-impl fmt::Display for Node {
+impl fmt::Display for ShardInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.name, self.address)
     }
@@ -39,14 +39,14 @@ impl fmt::Display for Node {
 pub(crate) enum Owner {
     /// The shard with the newest claim to the range.
     Claimed {
-        node: NodeIndex,
+        shard: ShardIndex,
         /// The epoch of the claim.
         epoch: Epoch,
         /// Whether the shard refuses commands for the range until a handoff is decided.
         frozen: bool,
     },
     /// No shard claims the range yet, but the ring document assigns it to this one.
-    Expected(NodeIndex),
+    Expected(ShardIndex),
 }
 
 /// The routing table, with the cluster-wide statistics that INFO reports.
@@ -59,7 +59,7 @@ pub(crate) struct Table {
     /// The ring document's hash tag setting.
     pub(crate) hash_tags: HashTags,
     /// The shards, sorted by name.
-    pub(crate) nodes: Vec<Node>,
+    pub(crate) shards: Vec<ShardInfo>,
     /// The owner of each range. Ranges without a known owner are absent.
     pub(crate) owners: RangeMap<Owner>,
     /// Whether some shard runs an older release that supports only database 0.
@@ -78,38 +78,38 @@ impl Table {
     /// Merges the membership with the shards' views. Ignores the claims of shards outside the
     /// membership, which cannot be reached, and of dead or replaced incarnations. Omits a shard
     /// that is not in the ring and serves nothing, since it is just starting or about to stop.
-    pub(crate) fn build(membership: &Membership, views: &BTreeMap<String, NodeView>) -> Self {
+    pub(crate) fn build(membership: &RingMembership, views: &BTreeMap<String, ShardView>) -> Self {
         let document = &membership.document;
-        let node = |(name, addresses): (&String, &shard_api::ServerAddresses)| {
+        let shard = |(name, addresses): (&String, &shard_api::ShardAddresses)| {
             let of_document = document.listed().find(|member| member.name == *name);
             let of_document = of_document.and_then(|member| member.incarnation.parse().ok());
-            let of_view = views.get(name).map(|view| view.server.incarnation);
-            Node {
+            let of_view = views.get(name).map(|view| view.shard.incarnation);
+            ShardInfo {
                 name: name.as_str().into(),
                 address: addresses.resp.as_str().into(),
                 incarnation: of_document.or(of_view),
             }
         };
-        let takes_part = |name: &str| {
+        let is_active = |name: &str| {
             document.lists(name) || views.get(name).is_some_and(|view| !view.ranges.is_empty())
         };
-        let servers = membership.servers.iter().filter(|(name, _)| takes_part(name));
-        let nodes: Vec<Node> = servers.map(node).collect();
-        let valid = nodes.iter().zip(0..).filter_map(|(node, index)| {
-            let view = views.get(&*node.name)?;
-            let incarnation = view.server.incarnation;
-            let dead = document.is_dead(&node.name, &incarnation.to_string());
-            (!dead && node.incarnation == Some(incarnation)).then_some((index, view))
+        let active = membership.shards.iter().filter(|(name, _)| is_active(name));
+        let shards: Vec<ShardInfo> = active.map(shard).collect();
+        let valid = shards.iter().zip(0..).filter_map(|(shard, index)| {
+            let view = views.get(&*shard.name)?;
+            let incarnation = view.shard.incarnation;
+            let dead = document.is_dead(&shard.name, &incarnation.to_string());
+            (!dead && shard.incarnation == Some(incarnation)).then_some((index, view))
         });
         // Only a bug can produce two claims with the same epoch. The first shard by name wins, so
         // that all routers agree.
-        let claims = valid.flat_map(|(node, view)| {
+        let claims = valid.flat_map(|(shard, view)| {
             let claims = view.ranges.iter();
-            claims.map(move |(range, claim)| (range, (claim.epoch, Reverse(node), claim.frozen)))
+            claims.map(move |(range, claim)| (range, (claim.epoch, Reverse(shard), claim.frozen)))
         });
         let claims = RangeMap::of_greatest(claims.collect());
-        let claimed = claims.iter().map(|(range, (epoch, Reverse(node), frozen))| {
-            (range, Owner::Claimed { node: *node, epoch: *epoch, frozen: *frozen })
+        let claimed = claims.iter().map(|(range, (epoch, Reverse(shard), frozen))| {
+            (range, Owner::Claimed { shard: *shard, epoch: *epoch, frozen: *frozen })
         });
         let (mut stored, mut lookups) = (Stored::default(), Lookups::default());
         views.values().for_each(|view| stored += &view.stored);
@@ -118,15 +118,15 @@ impl Table {
         let owning = views.values().filter(|view| !view.ranges.is_empty());
         let replication = owning.map(|view| view.replication).reduce(Replication::weakest);
         let mut owners: Vec<_> =
-            claimed.chain(expected_owners(document, &unclaimed, &nodes)).collect();
+            claimed.chain(expected_owners(document, &unclaimed, &shards)).collect();
         owners.sort_unstable_by_key(|(range, _)| range.start());
         Self {
             cluster: document.cluster.as_str().into(),
             ring_epoch: document.epoch,
             hash_tags: document.hash_tags(),
-            nodes,
+            shards,
             owners: owners.into_iter().collect(),
-            one_database: views.values().any(|view| !view.takes_databases),
+            one_database: views.values().any(|view| !view.supports_databases),
             stored,
             lookups,
             replication: replication.filter(|_| unclaimed.is_empty()).unwrap_or_default(),
@@ -137,14 +137,14 @@ impl Table {
         }
     }
 
-    pub(crate) fn node(&self, index: NodeIndex) -> Option<&Node> {
-        self.nodes.get(index as usize)
+    pub(crate) fn shard(&self, index: ShardIndex) -> Option<&ShardInfo> {
+        self.shards.get(index as usize)
     }
 
     /// Whether both tables route every command identically.
-    pub(crate) fn routes_as(&self, other: &Self) -> bool {
-        (&self.cluster, self.hash_tags, &self.nodes, &self.owners)
-            == (&other.cluster, other.hash_tags, &other.nodes, &other.owners)
+    pub(crate) fn has_same_routes(&self, other: &Self) -> bool {
+        (&self.cluster, self.hash_tags, &self.shards, &self.owners)
+            == (&other.cluster, other.hash_tags, &other.shards, &other.owners)
     }
 
     /// The points that some shard claims.
@@ -162,14 +162,14 @@ impl Table {
 fn expected_owners(
     document: &RingDocument,
     unclaimed: &RangeSet,
-    nodes: &[Node],
+    shards: &[ShardInfo],
 ) -> Vec<(RingRange, Owner)> {
     if unclaimed.is_empty() {
         return Vec::new();
     }
     let owner = |name: &String| {
-        let index = nodes.binary_search_by(|node| (*node.name).cmp(name.as_str())).ok()?;
-        NodeIndex::try_from(index).ok().map(Owner::Expected)
+        let index = shards.binary_search_by(|shard| (*shard.name).cmp(name.as_str())).ok()?;
+        ShardIndex::try_from(index).ok().map(Owner::Expected)
     };
     let assignment = Ring::from_document(document).map(|ring| ring.assignment());
     let assignment = assignment.unwrap_or_default().restrict(unclaimed);

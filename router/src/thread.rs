@@ -7,20 +7,20 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use resp::Limits;
-use resp::redis::{Session, limits_before_password};
+use resp::redis::{Session, limits_before_auth};
 use ring::HashTags;
 use shell::clock::Clock;
 use tokio::time::Instant;
 
 use crate::Config;
-use crate::awake::Awake;
+use crate::busy_poll::BusyPoll;
 use crate::metrics::{Counters, Metrics};
 use crate::scripts::SharedScripts;
 use crate::stall_clock::StallClock;
 
 /// How long a command may wait for a table change during shutdown. It is short so that the client
 /// gets a reply before the router exits.
-const REFUSAL_WAIT_AT_END: Duration = Duration::from_secs(1);
+const DRAIN_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of a data thread, excluding its clients and shard connections.
 pub(crate) struct Thread {
@@ -33,16 +33,16 @@ pub(crate) struct Thread {
     pub(crate) clock: Arc<dyn Clock>,
     /// Shared by all threads, because a client may load a script on one and run it on another.
     pub(crate) scripts: SharedScripts,
-    pub(crate) awake: Awake,
+    pub(crate) busy_poll: BusyPoll,
     pub(crate) stall_clock: StallClock,
     generation: Cell<u64>,
     /// The hash tag setting of the newest table.
     pub(crate) hash_tags: Cell<HashTags>,
     /// Whether all shards support databases other than 0, which older releases do not.
-    pub(crate) takes_databases: Cell<bool>,
+    pub(crate) supports_databases: Cell<bool>,
     next_client: Cell<u64>,
     /// Whether the router is shutting down.
-    pub(crate) is_ending: Cell<bool>,
+    pub(crate) is_draining: Cell<bool>,
 }
 
 impl Thread {
@@ -61,13 +61,13 @@ impl Thread {
             metrics,
             clock,
             scripts,
-            awake: Awake::default(),
+            busy_poll: BusyPoll::default(),
             stall_clock: StallClock::start_at(Instant::now()),
             generation: Cell::new(0),
             hash_tags: Cell::new(HashTags::On),
-            takes_databases: Cell::new(true),
+            supports_databases: Cell::new(true),
             next_client: Cell::new(0),
-            is_ending: Cell::new(false),
+            is_draining: Cell::new(false),
         }
     }
 
@@ -90,7 +90,7 @@ impl Thread {
     /// The decoder limits for a client, which are tighter before it authenticates.
     pub(crate) fn limits_for(&self, session: &Session) -> Limits {
         let limits = Limits::for_values(self.config.value_bytes_max);
-        if session.is_locked() { limits_before_password(limits) } else { limits }
+        if session.is_locked() { limits_before_auth(limits) } else { limits }
     }
 
     /// The decoder limits for shard replies.
@@ -107,25 +107,25 @@ impl Thread {
     }
 
     /// Counts a new client. Returns false if the client limit has been reached.
-    pub(crate) fn client_began(&self) -> bool {
+    pub(crate) fn register_client(&self) -> bool {
         let has_room = self.metrics.clients.fetch_add(1, Relaxed) < self.config.clients_max as u64;
         if has_room {
             self.counters.clients_accepted.add(1);
         } else {
             self.counters.clients_refused.add(1);
-            self.client_ended();
+            self.unregister_client();
         }
         has_room
     }
 
     /// Releases a client's share of the client limit.
-    pub(crate) fn client_ended(&self) {
+    pub(crate) fn unregister_client(&self) {
         self.metrics.clients.fetch_sub(1, Relaxed);
     }
 
     /// How long a command may wait for a table change.
-    pub(crate) fn refusal_wait(&self) -> Duration {
-        let wait = self.config.refusal_wait;
-        if self.is_ending.get() { wait.min(REFUSAL_WAIT_AT_END) } else { wait }
+    pub(crate) fn retry_timeout(&self) -> Duration {
+        let wait = self.config.retry_timeout;
+        if self.is_draining.get() { wait.min(DRAIN_RETRY_TIMEOUT) } else { wait }
     }
 }

@@ -1,7 +1,7 @@
 //! Pure. Decides whether a transaction runs on one shard or is split across several.
 
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
-use resp::redis::{Transaction, how_to_join_keys};
+use resp::redis::{Transaction, colocation_advice};
 use resp::{Command, is_keyword};
 use ring::{HashTags, KeyHash, Point};
 use shard_api::router_protocol::exec;
@@ -14,26 +14,26 @@ use crate::merge::Gather;
 ///
 /// # Errors
 /// Returns the text of a CROSSSLOT error if the transaction must be atomic but cannot be.
-pub(crate) fn work_of(transaction: Transaction, hash: KeyHash) -> Result<Work, String> {
+pub(crate) fn plan(transaction: Transaction, hash: KeyHash) -> Result<Work, String> {
     let Transaction { watched, commands, .. } = &transaction;
     let specs = commands.iter().filter_map(|command| lookup(command.name()));
     let specs: Vec<&'static CommandSpec> = specs.collect();
     let parts = || specs.iter().copied().zip(commands);
     let named = parts().flat_map(|(spec, command)| {
-        spec.key_places(command).filter_map(|place| command.arg(place))
+        spec.key_positions(command).filter_map(|position| command.arg(position))
     });
     let mut points = watched.iter().map(|key| &key.key[..]).chain(named).map(|key| hash.point(key));
     let point = points.next().unwrap_or(Point::MIN);
-    if points.all(|other| hash.joins(point, other)) {
+    if points.all(|other| hash.are_colocated(point, other)) {
         let writes = specs.iter().any(|spec| spec.kind == Kind::Write);
         let frame = exec(&transaction).into_raw();
-        return Ok(Work::One { frame, point, writes, several: true, sent: false });
+        return Ok(Work::One { frame, point, writes, multi_key: true, sent: false });
     }
     let dependent = parts().find(|(spec, command)| !is_independent(spec, command));
     let dependent = dependent.map(|(spec, _)| spec.name.to_ascii_uppercase());
     let dependent = dependent.or((!watched.is_empty()).then(|| "WATCH".to_owned()));
     if let Some(name) = dependent {
-        let remedy = how_to_join_keys(hash.hash_tags == HashTags::On);
+        let remedy = colocation_advice(hash.hash_tags == HashTags::On);
         return Err(format!(
             "CROSSSLOT {name} in a transaction over different keys, which may live on different \
              shards; nothing was applied; send the commands without MULTI, or {remedy}"
@@ -65,7 +65,7 @@ mod tests {
 
     fn check(lines: &[&str]) -> String {
         let commands = lines.iter().map(|line| Command::new(&line.split(' ').collect::<Vec<_>>()));
-        match work_of(Transaction::new(Vec::new(), commands.collect()), KeyHash::default()) {
+        match plan(Transaction::new(Vec::new(), commands.collect()), KeyHash::default()) {
             Ok(Work::One { writes, point, .. }) => {
                 format!("one writes {writes} at a {}", point == Point::of(b"a"))
             }

@@ -11,33 +11,33 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use resp::ReplyDecoder;
-use resp::redis::SLOW;
+use resp::redis::SLOW_THRESHOLD;
 use ring::{Point, RingRange};
-use shard_api::router_protocol::{BYE, Refusal};
+use shard_api::router_protocol::{BYE, RangeRefusal};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::{Client, Outcome};
+use crate::client::{Client, RequestOutcome};
 use crate::error_replies;
-use crate::server_connection::ServerConnection;
-use crate::table::Node;
+use crate::shard_connection::ShardConnection;
+use crate::table::ShardInfo;
 use crate::thread::Thread;
 use crate::wait_reason::WaitReason;
 
 mod queue;
 
 pub(crate) use queue::Destination;
-use queue::{Flight, Queue};
+use queue::{PendingRequest, Queue};
 
 /// Initial and maximum delay between connection attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 /// Timeout for replies from a shard's old address after the shard has moved.
-const LEFT_WAIT: Duration = Duration::from_millis(200);
+const MOVED_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum rounds of reading and writing before the task yields.
 const MAX_ROUNDS: usize = 8;
 
 /// A connection from one data thread to one shard, which reconnects when it fails.
 pub(crate) struct Upstream {
-    node: Node,
+    shard: ShardInfo,
     cluster: Arc<str>,
     thread: Rc<Thread>,
     queue: RefCell<Queue>,
@@ -48,9 +48,9 @@ pub(crate) struct Upstream {
     /// stopped or not yet noticed that it was replaced.
     has_moved: Cell<bool>,
     /// Set by the worker's tick when a reply has timed out and the connection must be closed.
-    silent: Cell<bool>,
+    timed_out: Cell<bool>,
     /// Clients with new replies to flush.
-    answered: RefCell<Vec<Rc<Client>>>,
+    to_flush: RefCell<Vec<Rc<Client>>>,
     /// A second connection, opened if the shard acknowledges writes only after fsync. Replies
     /// arrive in command order, so a read behind another client's write would also wait for the
     /// disk. Clients with only reads in flight use this connection instead.
@@ -62,13 +62,13 @@ pub(crate) struct Upstream {
 impl Upstream {
     /// Spawns the connection task. Must be called inside a `LocalSet`.
     pub(crate) fn start(
-        node: Node,
+        shard: ShardInfo,
         cluster: Arc<str>,
         thread: Rc<Thread>,
         is_for_reads: bool,
     ) -> Rc<Self> {
         let upstream = Rc::new(Self {
-            node,
+            shard,
             cluster,
             queue: RefCell::new(Queue::new(thread.now())),
             thread,
@@ -76,8 +76,8 @@ impl Upstream {
             connected: Cell::new(false),
             retired: Cell::new(false),
             has_moved: Cell::new(false),
-            silent: Cell::new(false),
-            answered: RefCell::default(),
+            timed_out: Cell::new(false),
+            to_flush: RefCell::default(),
             reads: RefCell::default(),
             is_for_reads,
         });
@@ -85,8 +85,8 @@ impl Upstream {
         upstream
     }
 
-    pub(crate) fn node(&self) -> &Node {
-        &self.node
+    pub(crate) fn shard(&self) -> &ShardInfo {
+        &self.shard
     }
 
     /// Whether the handshake has completed and the connection is still open.
@@ -102,8 +102,8 @@ impl Upstream {
     }
 
     /// Returns the read connection if it is requested and connected, and otherwise this one.
-    pub(crate) fn link(self: Rc<Self>, apart: bool) -> Rc<Self> {
-        if !apart {
+    pub(crate) fn link(self: Rc<Self>, for_reads: bool) -> Rc<Self> {
+        if !for_reads {
             return self;
         }
         let reads = self.reads.borrow().clone();
@@ -128,7 +128,7 @@ impl Upstream {
             return Err(if queue.is_leaving() { WaitReason::Lost } else { WaitReason::Frozen });
         }
         if queue.output().len() >= self.thread.config.upstream_queue_bytes_max {
-            return Err(WaitReason::Busy(self.node.name.to_string()));
+            return Err(WaitReason::Busy(self.shard.name.to_string()));
         }
         Ok(())
     }
@@ -148,21 +148,22 @@ impl Upstream {
         self.retired.set(true);
         self.has_moved.set(has_moved);
         if !self.connected.get() {
-            self.lose();
+            self.on_disconnected();
         }
         self.wake();
     }
 
     /// Fails requests that waited too long for a connection, and closes an unresponsive connection.
-    pub(crate) fn watch_over(&self, now: Instant) {
+    pub(crate) fn check_timeouts(&self, now: Instant) {
         if let Some(reads) = &*self.reads.borrow() {
-            reads.watch_over(now);
+            reads.check_timeouts(now);
         }
-        let wait = if self.has_moved.get() { LEFT_WAIT } else { self.thread.config.server_wait };
+        let wait =
+            if self.has_moved.get() { MOVED_TIMEOUT } else { self.thread.config.shard_timeout };
         if self.connected.get() {
             let silent = self.queue.borrow().silent_since();
             if silent.is_some_and(|since| since + wait <= now) {
-                self.silent.set(true);
+                self.timed_out.set(true);
                 self.wake();
             }
             return;
@@ -172,9 +173,9 @@ impl Upstream {
         if expired.is_empty() {
             return;
         }
-        let error = error_replies::unreachable(&self.node);
-        for flight in expired {
-            self.finish(flight, Outcome::Reply(error.clone()));
+        let error = error_replies::unreachable(&self.shard);
+        for request in expired {
+            self.finish(request, RequestOutcome::Reply(error.clone()));
         }
         self.flush_clients();
     }
@@ -188,26 +189,26 @@ impl Upstream {
     /// Connects and reconnects until the upstream is retired and has no pending requests.
     async fn run(self: Rc<Self>) {
         let Thread { config, .. } = &*self.thread;
-        let mut pause = BACKOFF.0;
+        let mut backoff = BACKOFF.0;
         let mut reported = false;
         while !self.retired.get() {
             let (token, limits) = (config.access.token.as_ref(), self.thread.reply_limits());
-            let connecting = ServerConnection::open(&self.node, &self.cluster, token, limits);
-            match timeout(config.server_wait, connecting).await {
+            let connecting = ShardConnection::open(&self.shard, &self.cluster, token, limits);
+            match timeout(config.shard_timeout, connecting).await {
                 // Retiring has already handed the queued requests back to their clients.
                 Ok(Ok(_)) if self.retired.get() => break,
                 Ok(Ok(connection)) => {
-                    (pause, reported) = (BACKOFF.0, false);
-                    self.began(&connection);
+                    (backoff, reported) = (BACKOFF.0, false);
+                    self.on_connected(&connection);
                     let end = self.drive(connection).await;
                     self.connected.set(false);
                     if let Err(error) = end
                         && !self.retired.get()
                     {
-                        let server = &*self.node.name;
-                        tracing::warn!(server, %error, "lost the connection to a shard");
+                        let shard = &*self.shard.name;
+                        tracing::warn!(shard, %error, "lost the connection to a shard");
                     }
-                    self.lose();
+                    self.on_disconnected();
                 }
                 failed => {
                     if !std::mem::replace(&mut reported, true) {
@@ -215,27 +216,27 @@ impl Upstream {
                             Ok(Err(error)) => error.to_string(),
                             _ => "timed out".to_owned(),
                         };
-                        tracing::warn!(shard = %self.node, error, "cannot reach a shard");
+                        tracing::warn!(shard = %self.shard, error, "cannot reach a shard");
                     }
                 }
             }
             if !self.retired.get() {
-                sleep(pause).await;
-                pause = (pause * 2).min(BACKOFF.1);
+                sleep(backoff).await;
+                backoff = (backoff * 2).min(BACKOFF.1);
             }
         }
-        self.lose();
+        self.on_disconnected();
     }
 
-    fn began(&self, connection: &ServerConnection) {
+    fn on_connected(&self, connection: &ShardConnection) {
         self.connected.set(true);
-        self.silent.set(false);
+        self.timed_out.set(false);
         self.queue.borrow_mut().made_progress(self.thread.now());
         if self.is_for_reads {
             self.thread.reroute();
-        } else if connection.welcome.answers_after_fsync && self.reads.borrow().is_none() {
+        } else if connection.welcome.replies_after_fsync && self.reads.borrow().is_none() {
             let (cluster, thread) = (Arc::clone(&self.cluster), Rc::clone(&self.thread));
-            self.reads.replace(Some(Self::start(self.node.clone(), cluster, thread, true)));
+            self.reads.replace(Some(Self::start(self.shard.clone(), cluster, thread, true)));
         }
     }
 
@@ -245,21 +246,17 @@ impl Upstream {
         queue.is_over() || (queue.is_empty() && (self.retired.get() || queue.is_leaving()))
     }
 
-    async fn drive(&self, mut connection: ServerConnection) -> io::Result<()> {
+    async fn drive(&self, mut connection: ShardConnection) -> io::Result<()> {
         // More input may have arrived together with the handshake reply.
-        self.take_replies(&mut connection.decoder, &mut connection.input)?;
+        self.process_replies(&mut connection.decoder, &mut connection.input)?;
         // Opt out of tokio's cooperative budget, which would cut reads short while many clients are
         // being flushed. `poll` yields on its own.
         tokio::task::unconstrained(poll_fn(|cx| self.poll(&mut connection, cx))).await
     }
 
-    fn poll(
-        &self,
-        connection: &mut ServerConnection,
-        cx: &mut Context<'_>,
-    ) -> Poll<io::Result<()>> {
+    fn poll(&self, connection: &mut ShardConnection, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         for _ in 0..MAX_ROUNDS {
-            if self.silent.take() {
+            if self.timed_out.take() {
                 return Poll::Ready(Err(io::Error::other("timed out")));
             }
             let now = self.thread.now();
@@ -268,8 +265,8 @@ impl Upstream {
                 Poll::Ready(read) => {
                     read?;
                     self.queue.borrow_mut().made_progress(now);
-                    let ServerConnection { decoder, input, .. } = connection;
-                    self.take_replies(decoder, input)?;
+                    let ShardConnection { decoder, input, .. } = connection;
+                    self.process_replies(decoder, input)?;
                     self.queue.borrow_mut().resume(now);
                     true
                 }
@@ -286,7 +283,7 @@ impl Upstream {
                 }
             }
             if !reading {
-                self.keep_waker(cx);
+                self.register_waker(cx);
                 return Poll::Pending;
             }
         }
@@ -294,7 +291,7 @@ impl Upstream {
         Poll::Pending
     }
 
-    fn keep_waker(&self, cx: &Context<'_>) {
+    fn register_waker(&self, cx: &Context<'_>) {
         let mut waker = self.waker.borrow_mut();
         if !waker.as_ref().is_some_and(|known| known.will_wake(cx.waker())) {
             *waker = Some(cx.waker().clone());
@@ -302,7 +299,7 @@ impl Upstream {
     }
 
     /// Decodes the buffered replies, delivers them to their clients, and flushes those clients.
-    pub(crate) fn take_replies(
+    pub(crate) fn process_replies(
         &self,
         decoder: &mut ReplyDecoder,
         input: &mut BytesMut,
@@ -317,76 +314,78 @@ impl Upstream {
                 }
                 continue;
             }
-            let Some((flight, number)) = self.queue.borrow_mut().pop() else {
+            let Some((request, number)) = self.queue.borrow_mut().pop() else {
                 return Err(io::Error::other("the shard sent an unsolicited reply"));
             };
-            if flight.destination.is_none() {
+            if request.destination.is_none() {
                 if !reply.starts_with(b"+") {
                     return Err(io::Error::other("the shard failed to resume a range"));
                 }
                 continue;
             }
-            let refusal = if reply.starts_with(b"-") { Refusal::parse(&reply) } else { None };
+            let refusal = if reply.starts_with(b"-") { RangeRefusal::parse(&reply) } else { None };
             let outcome = match refusal {
                 None => {
-                    let took = self.queue.borrow().took(&flight);
-                    if let Some(to) = flight.destination.as_ref().filter(|_| took >= SLOW) {
-                        to.client.note_slow(to.sequence, took);
+                    let took = self.queue.borrow().latency(&request);
+                    if let Some(to) =
+                        request.destination.as_ref().filter(|_| took >= SLOW_THRESHOLD)
+                    {
+                        to.client.record_slow(to.sequence, took);
                     }
-                    Outcome::Reply(reply)
+                    RequestOutcome::Reply(reply)
                 }
                 Some(refusal) => {
                     self.queue.borrow_mut().refused(refusal.range(), number);
                     self.thread.counters.refusals(&refusal).add(1);
-                    Outcome::Retry(refusal.into())
+                    RequestOutcome::Retry(refusal.into())
                 }
             };
-            self.finish(flight, outcome);
+            self.finish(request, outcome);
         }
         self.flush_clients();
         Ok(())
     }
 
     /// Handles a lost connection by retrying or failing each pending request, as is safe.
-    fn lose(&self) {
+    fn on_disconnected(&self) {
         let lost = self.queue.borrow_mut().take_lost(self.thread.now());
-        let repeatable = lost.repeatable_reads();
-        for (flight, repeatable) in lost.sent.into_iter().zip(repeatable) {
-            let outcome = if flight.writes {
+        let retryable = lost.retryable_reads();
+        for (request, retryable) in lost.sent.into_iter().zip(retryable) {
+            let outcome = if request.writes {
                 self.thread.counters.outcomes_unknown.add(1);
-                Outcome::Reply(error_replies::outcome_unknown(&self.node.name))
-            } else if repeatable {
-                Outcome::Retry(WaitReason::Lost)
+                RequestOutcome::Reply(error_replies::outcome_unknown(&self.shard.name))
+            } else if retryable {
+                RequestOutcome::Retry(WaitReason::Lost)
             } else {
-                Outcome::Reply(error_replies::answer_lost(&self.node.name))
+                RequestOutcome::Reply(error_replies::reply_lost(&self.shard.name))
             };
-            self.finish(flight, outcome);
+            self.finish(request, outcome);
         }
-        for flight in lost.unsent {
-            self.finish(flight, Outcome::Retry(WaitReason::Lost));
+        for request in lost.unsent {
+            self.finish(request, RequestOutcome::Retry(WaitReason::Lost));
         }
         self.flush_clients();
     }
 
-    fn finish(&self, flight: Flight, outcome: Outcome) {
-        let Some(Destination { client, sequence, part }) = flight.destination else { return };
+    fn finish(&self, request: PendingRequest, outcome: RequestOutcome) {
+        let Some(Destination { client, sequence, part }) = request.destination else { return };
         if client.complete(sequence, part, outcome) {
-            self.answered.borrow_mut().push(client);
+            self.to_flush.borrow_mut().push(client);
         }
     }
 
     /// Flushes the clients that have received replies.
     fn flush_clients(&self) {
-        let mut clients = self.answered.take();
+        let mut clients = self.to_flush.take();
         clients.drain(..).for_each(|client| client.flush());
         // Reuse the allocation.
-        self.answered.replace(clients);
+        self.to_flush.replace(clients);
     }
 
     /// Passes all queued bytes to `socket` and marks them as written. Used by [`crate::hot_paths`].
     pub(crate) fn write(&self, now: Instant, socket: impl FnMut(&[u8])) {
         let mut queue = self.queue.borrow_mut();
-        queue.output().pieces().for_each(socket);
+        queue.output().chunks().for_each(socket);
         let n_bytes = queue.output().len();
         queue.wrote(n_bytes, now);
     }

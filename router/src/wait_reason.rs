@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shard_api::router_protocol::Refusal;
+use shard_api::router_protocol::RangeRefusal;
 
 /// Why a command is waiting. No waiting request has modified any data.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,12 +21,12 @@ pub(crate) enum WaitReason {
     Lost,
 }
 
-impl From<Refusal> for WaitReason {
-    fn from(refusal: Refusal) -> Self {
+impl From<RangeRefusal> for WaitReason {
+    fn from(refusal: RangeRefusal) -> Self {
         match refusal {
-            Refusal::Frozen(_) => Self::Frozen,
-            Refusal::Moved { .. } => Self::Moved,
-            Refusal::Loading(why) => Self::Loading(why),
+            RangeRefusal::Frozen(_) => Self::Frozen,
+            RangeRefusal::Moved { .. } => Self::Moved,
+            RangeRefusal::Loading(why) => Self::Loading(why),
         }
     }
 }
@@ -46,11 +46,11 @@ impl WaitReason {
             }
             Self::Moved => "the new owner of the key's range is not known".to_owned(),
             Self::Loading(why) => format!("the key's shard is not serving yet: {why}"),
-            Self::Unowned(Some(server)) => {
-                format!("no shard serves the key's range; it belongs to {server}")
+            Self::Unowned(Some(shard)) => {
+                format!("no shard serves the key's range; it belongs to {shard}")
             }
             Self::Unowned(None) => "no shard serves the key's range".to_owned(),
-            Self::Busy(server) => format!("shard {server} is overloaded"),
+            Self::Busy(shard) => format!("shard {shard} is overloaded"),
             Self::Lost => "the connection to the key's shard was lost".to_owned(),
         };
         let remedy = match self {

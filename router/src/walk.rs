@@ -9,31 +9,31 @@ use bytes::Bytes;
 use resp::redis::{ScanOptions, cursor_at, parse_cursor};
 use resp::{Command, Value};
 use ring::{Point, RingRange};
-use shard_api::router_protocol::{self, ALL_DATABASES, parse_piece_reply};
+use shard_api::router_protocol::{self, ALL_DATABASES, parse_chunk_reply};
 
-use crate::error_replies::{NOT_UNDERSTOOD, error_with_note, keep_error};
+use crate::error_replies::{UNEXPECTED_REPLY, error_with_note, merge_error};
 
 /// Maximum chunks in flight, for commands whose reply does not depend on the order of chunks.
-const PIECES_AT_ONCE: usize = 16;
+const MAX_CHUNKS_IN_FLIGHT: usize = 16;
 /// Number of completed chunks after which SCAN returns the keys it has found so far.
-const MAX_SCAN_PIECES: usize = 64;
+const MAX_SCAN_CHUNKS: usize = 64;
 /// Keys listed per chunk of KEYS.
-const KEYS_PIECE: usize = 1_000;
+const KEYS_CHUNK: usize = 1_000;
 /// Keys counted per chunk of DBSIZE.
-const COUNT_PIECE: usize = 10_000;
+const COUNT_CHUNK: usize = 10_000;
 /// Keys removed per chunk of FLUSHALL.
-const FLUSH_PIECE: usize = 1_000;
+const FLUSH_CHUNK: usize = 1_000;
 
 /// A ring-wide command in progress.
 #[derive(Debug)]
 pub(crate) struct Walk {
-    what: What,
+    kind: WalkKind,
     /// A stack of the ranges that are neither done nor in flight.
     todo: Vec<RingRange>,
     /// The chunks in flight, by number.
-    pieces: BTreeMap<u32, RingRange>,
+    chunks: BTreeMap<u32, RingRange>,
     started: u32,
-    answered: usize,
+    completed: usize,
     keys: Vec<Value>,
     keys_bytes: usize,
     count: i64,
@@ -41,7 +41,7 @@ pub(crate) struct Walk {
 }
 
 #[derive(Debug)]
-enum What {
+enum WalkKind {
     Scan { cursor: u64, count: usize, options: Vec<Bytes> },
     Keys { options: [Bytes; 2], max_bytes: usize },
     Count,
@@ -50,13 +50,13 @@ enum What {
 }
 
 impl Walk {
-    fn new(what: What, todo: impl IntoIterator<Item = RingRange>) -> Self {
+    fn new(kind: WalkKind, todo: impl IntoIterator<Item = RingRange>) -> Self {
         Self {
-            what,
+            kind,
             todo: todo.into_iter().collect(),
-            pieces: BTreeMap::new(),
+            chunks: BTreeMap::new(),
             started: 0,
-            answered: 0,
+            completed: 0,
             keys: Vec::new(),
             keys_bytes: 0,
             count: 0,
@@ -68,32 +68,33 @@ impl Walk {
     pub(crate) fn scan(command: &Command) -> Result<Self, &'static str> {
         let start = command.arg(1).and_then(parse_cursor).ok_or("ERR invalid cursor")?;
         let (_, count) = ScanOptions::parse(command, 2)?;
-        let names = (2..command.len()).step_by(2).filter(|place| !command.arg_is(*place, "COUNT"));
-        let words = names.flat_map(|place| [place, place + 1]);
-        let options = words.filter_map(|place| command.arg_bytes(place)).collect();
+        let names =
+            (2..command.len()).step_by(2).filter(|position| !command.arg_is(*position, "COUNT"));
+        let args = names.flat_map(|position| [position, position + 1]);
+        let options = args.filter_map(|position| command.arg_bytes(position)).collect();
         let range = RingRange::new(Point(start), Point::MAX);
-        Ok(Self::new(What::Scan { cursor: cursor_at(start), count, options }, range))
+        Ok(Self::new(WalkKind::Scan { cursor: cursor_at(start), count, options }, range))
     }
 
     /// `KEYS pattern`, which fails if the matching keys exceed `max_bytes`.
     pub(crate) fn keys(pattern: Bytes, max_bytes: usize) -> Self {
         let options = [Bytes::from_static(b"MATCH"), pattern];
-        Self::new(What::Keys { options, max_bytes }, [RingRange::FULL])
+        Self::new(WalkKind::Keys { options, max_bytes }, [RingRange::FULL])
     }
 
     /// `DBSIZE`.
     pub(crate) fn count() -> Self {
-        Self::new(What::Count, [RingRange::FULL])
+        Self::new(WalkKind::Count, [RingRange::FULL])
     }
 
     /// `FLUSHALL` if `all_databases` is set, and otherwise `FLUSHDB`.
     pub(crate) fn flush(all_databases: bool) -> Self {
-        Self::new(What::Flush { all_databases }, [RingRange::FULL])
+        Self::new(WalkKind::Flush { all_databases }, [RingRange::FULL])
     }
 
     /// Omits the all-databases option, which shards that support only database 0 would reject.
-    pub(crate) fn keep_to_one_database(&mut self) {
-        if let What::Flush { all_databases } = &mut self.what {
+    pub(crate) fn restrict_to_one_database(&mut self) {
+        if let WalkKind::Flush { all_databases } = &mut self.kind {
             *all_databases = false;
         }
     }
@@ -102,48 +103,50 @@ impl Walk {
     pub(crate) fn random_key(from: Point) -> Self {
         let after = RingRange::new(from, Point::MAX);
         let before = from.previous().and_then(|last| RingRange::new(Point::MIN, last));
-        Self::new(What::RandomKey, before.into_iter().chain(after))
+        Self::new(WalkKind::RandomKey, before.into_iter().chain(after))
     }
 
     /// The name of the client's command.
     pub(crate) const fn name(&self) -> &'static str {
-        match self.what {
-            What::Scan { .. } => "SCAN",
-            What::Keys { .. } => "KEYS",
-            What::Count => "DBSIZE",
-            What::Flush { all_databases: true } => "FLUSHALL",
-            What::Flush { all_databases: false } => "FLUSHDB",
-            What::RandomKey => "RANDOMKEY",
+        match self.kind {
+            WalkKind::Scan { .. } => "SCAN",
+            WalkKind::Keys { .. } => "KEYS",
+            WalkKind::Count => "DBSIZE",
+            WalkKind::Flush { all_databases: true } => "FLUSHALL",
+            WalkKind::Flush { all_databases: false } => "FLUSHDB",
+            WalkKind::RandomKey => "RANDOMKEY",
         }
     }
 
     /// Whether the command modifies data.
     pub(crate) fn writes(&self) -> bool {
-        matches!(self.what, What::Flush { .. })
+        matches!(self.kind, WalkKind::Flush { .. })
     }
 
     /// The first point of the next chunk, or `None` if no chunk may be sent now.
     pub(crate) fn next_start(&self) -> Option<Point> {
-        let at_once = match self.what {
-            What::Scan { .. } | What::RandomKey => 1,
-            What::Keys { .. } | What::Count | What::Flush { .. } => PIECES_AT_ONCE,
+        let max_in_flight = match self.kind {
+            WalkKind::Scan { .. } | WalkKind::RandomKey => 1,
+            WalkKind::Keys { .. } | WalkKind::Count | WalkKind::Flush { .. } => {
+                MAX_CHUNKS_IN_FLIGHT
+            }
         };
-        if self.pieces.len() >= at_once || self.is_satisfied() {
+        if self.chunks.len() >= max_in_flight || self.is_satisfied() {
             return None;
         }
         self.todo.last().map(RingRange::start)
     }
 
     /// Takes the next chunk, which starts at [`Self::next_start`] and ends at or before
-    /// `segment_last`. Returns its number and its encoded command.
-    pub(crate) fn take_piece(&mut self, segment_last: Point) -> Option<(u32, Bytes)> {
+    /// `range_last`. Returns its number and its encoded command.
+    pub(crate) fn take_chunk(&mut self, range_last: Point) -> Option<(u32, Bytes)> {
         let todo = self.todo.pop()?;
-        let piece = RingRange::new(todo.start(), todo.last().min(segment_last))?;
-        self.todo.extend(piece.last().next().and_then(|start| RingRange::new(start, todo.last())));
+        let chunk = RingRange::new(todo.start(), todo.last().min(range_last))?;
+        self.todo.extend(chunk.last().next().and_then(|start| RingRange::new(start, todo.last())));
         let number = self.started;
         self.started += 1;
-        self.pieces.insert(number, piece);
-        Some((number, self.frame(piece)))
+        self.chunks.insert(number, chunk);
+        Some((number, self.frame(chunk)))
     }
 
     /// Restarts a flush after the hash function changed, since keys may have moved behind it.
@@ -154,96 +157,99 @@ impl Walk {
     }
 
     /// Requeues a chunk that was not executed.
-    pub(crate) fn give_back(&mut self, number: u32) {
-        self.todo.extend(self.pieces.remove(&number));
+    pub(crate) fn requeue(&mut self, number: u32) {
+        self.todo.extend(self.chunks.remove(&number));
     }
 
     /// Records a shard's reply to a chunk.
-    pub(crate) fn answer(&mut self, number: u32, reply: &Bytes) {
-        let Some(piece) = self.pieces.remove(&number) else { return };
-        self.answered += 1;
+    pub(crate) fn on_reply(&mut self, number: u32, reply: &Bytes) {
+        let Some(chunk) = self.chunks.remove(&number) else { return };
+        self.completed += 1;
         let value = match Value::parse(reply) {
             Ok(Value::Error(error)) => return self.fail(error),
             parsed => parsed.ok(),
         };
-        let Some((next, found)) = value.and_then(parse_piece_reply) else {
-            return self.fail(NOT_UNDERSTOOD);
+        let Some((next, found)) = value.and_then(parse_chunk_reply) else {
+            return self.fail(UNEXPECTED_REPLY);
         };
-        match (&self.what, found) {
-            (What::Count | What::Flush { .. }, Value::Integer(n)) => self.count += n,
-            (What::Scan { .. } | What::Keys { .. } | What::RandomKey, Value::Array(Some(keys))) => {
+        match (&self.kind, found) {
+            (WalkKind::Count | WalkKind::Flush { .. }, Value::Integer(n)) => self.count += n,
+            (
+                WalkKind::Scan { .. } | WalkKind::Keys { .. } | WalkKind::RandomKey,
+                Value::Array(Some(keys)),
+            ) => {
                 let lengths = keys.iter().filter_map(Value::as_bytes).map(Bytes::len);
                 self.keys_bytes += lengths.sum::<usize>();
                 self.keys.extend(keys);
             }
-            _ => return self.fail(NOT_UNDERSTOOD),
+            _ => return self.fail(UNEXPECTED_REPLY),
         }
-        if let What::Keys { max_bytes, .. } = self.what
+        if let WalkKind::Keys { max_bytes, .. } = self.kind
             && self.keys_bytes > max_bytes
         {
-            let bound = format!("over the limit of {max_bytes} bytes");
-            self.fail(format!("ERR the matching keys are {bound}; use SCAN").into());
+            let limit = format!("over the limit of {max_bytes} bytes");
+            self.fail(format!("ERR the matching keys are {limit}; use SCAN").into());
         }
-        if next.is_some_and(|next| next <= piece.start()) {
-            return self.fail(NOT_UNDERSTOOD);
+        if next.is_some_and(|next| next <= chunk.start()) {
+            return self.fail(UNEXPECTED_REPLY);
         }
         // Requeue the rest of the chunk, unless the next key lies beyond it.
-        self.todo.extend(next.and_then(|next| RingRange::new(next, piece.last())));
+        self.todo.extend(next.and_then(|next| RingRange::new(next, chunk.last())));
     }
 
     /// Ends the walk with an error.
     pub(crate) fn fail(&mut self, error: Bytes) {
-        keep_error(&mut self.error, error);
+        merge_error(&mut self.error, error);
     }
 
     /// A value that changes whenever the first outstanding chunk completes.
     pub(crate) fn progress(&self) -> u128 {
-        if let What::Scan { .. } | What::RandomKey = self.what {
-            return self.answered as u128;
+        if let WalkKind::Scan { .. } | WalkKind::RandomKey = self.kind {
+            return self.completed as u128;
         }
-        let first = self.pieces.values().chain(&self.todo).map(RingRange::start).min();
+        let first = self.chunks.values().chain(&self.todo).map(RingRange::start).min();
         first.map_or(u128::MAX, |point| point.0)
     }
 
     /// Whether no chunk is in flight or remains to be sent.
     pub(crate) fn is_done(&self) -> bool {
-        self.pieces.is_empty() && (self.todo.is_empty() || self.is_satisfied())
+        self.chunks.is_empty() && (self.todo.is_empty() || self.is_satisfied())
     }
 
     /// Builds the client's reply.
     pub(crate) fn finish(self) -> Value {
         if let Some(error) = self.error {
-            let has_removed = matches!(self.what, What::Flush { .. }) && self.count > 0;
+            let has_removed = matches!(self.kind, WalkKind::Flush { .. }) && self.count > 0;
             let note = format!(" ({} keys were already removed)", self.count);
             return error_with_note(&error, if has_removed { &note } else { "" });
         }
-        match self.what {
-            What::Scan { .. } => {
+        match self.kind {
+            WalkKind::Scan { .. } => {
                 let next = self.todo.last().map_or(0, |range| cursor_at(range.start().0));
                 let next = Value::Bulk(Some(next.to_string().into()));
                 Value::Array(Some(vec![next, Value::Array(Some(self.keys))]))
             }
-            What::Keys { .. } => Value::Array(Some(self.keys)),
-            What::Count => Value::Integer(self.count),
-            What::Flush { .. } => Value::Simple("OK".into()),
-            What::RandomKey => self.keys.into_iter().next().unwrap_or(Value::Null),
+            WalkKind::Keys { .. } => Value::Array(Some(self.keys)),
+            WalkKind::Count => Value::Integer(self.count),
+            WalkKind::Flush { .. } => Value::Simple("OK".into()),
+            WalkKind::RandomKey => self.keys.into_iter().next().unwrap_or(Value::Null),
         }
     }
 
     fn frame(&self, range: RingRange) -> Bytes {
-        let (name, limit, options) = match &self.what {
-            What::Scan { count, options, .. } => {
+        let (name, limit, options) = match &self.kind {
+            WalkKind::Scan { count, options, .. } => {
                 ("RINGKV.SCAN", count.saturating_sub(self.keys.len()).max(1), &options[..])
             }
-            What::Keys { options, .. } => ("RINGKV.SCAN", KEYS_PIECE, &options[..]),
-            What::RandomKey => ("RINGKV.SCAN", 1, &[][..]),
-            What::Count => ("RINGKV.COUNT", COUNT_PIECE, &[][..]),
-            What::Flush { all_databases: false } => ("RINGKV.FLUSH", FLUSH_PIECE, &[][..]),
-            What::Flush { all_databases: true } => {
-                ("RINGKV.FLUSH", FLUSH_PIECE, &[Bytes::from_static(ALL_DATABASES.as_bytes())][..])
+            WalkKind::Keys { options, .. } => ("RINGKV.SCAN", KEYS_CHUNK, &options[..]),
+            WalkKind::RandomKey => ("RINGKV.SCAN", 1, &[][..]),
+            WalkKind::Count => ("RINGKV.COUNT", COUNT_CHUNK, &[][..]),
+            WalkKind::Flush { all_databases: false } => ("RINGKV.FLUSH", FLUSH_CHUNK, &[][..]),
+            WalkKind::Flush { all_databases: true } => {
+                ("RINGKV.FLUSH", FLUSH_CHUNK, &[Bytes::from_static(ALL_DATABASES.as_bytes())][..])
             }
         };
-        router_protocol::piece(name, range, limit, options).into_raw()
+        router_protocol::chunk(name, range, limit, options).into_raw()
     }
 
     /// Whether the walk can stop before it has covered the whole ring.
@@ -251,16 +257,16 @@ impl Walk {
         if self.error.is_some() {
             return true;
         }
-        match &self.what {
-            What::RandomKey => !self.keys.is_empty(),
-            What::Scan { cursor, count, .. } => {
+        match &self.kind {
+            WalkKind::RandomKey => !self.keys.is_empty(),
+            WalkKind::Scan { cursor, count, .. } => {
                 // A chunk may end between keys that share a cursor; continue until it advances.
                 let rest = self.todo.last();
                 let moved = rest.is_none_or(|range| cursor_at(range.start().0) > *cursor);
-                let enough = self.keys.len() >= *count || self.answered >= MAX_SCAN_PIECES;
+                let enough = self.keys.len() >= *count || self.completed >= MAX_SCAN_CHUNKS;
                 moved && enough
             }
-            What::Keys { .. } | What::Count | What::Flush { .. } => false,
+            WalkKind::Keys { .. } | WalkKind::Count | WalkKind::Flush { .. } => false,
         }
     }
 }

@@ -7,20 +7,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use renaming::Rename;
-use resp::redis::{Facts, Sampler};
+use resp::redis::{Sampler, ServerInfo};
 use ring::{Point, RingRange};
 use tokio::sync::Notify;
 
 use crate::client::Client;
-use crate::table::{Node, NodeIndex, Owner, Table};
+use crate::table::{Owner, ShardIndex, ShardInfo, Table};
 use crate::thread::Thread;
 use crate::upstream::Upstream;
 use crate::wait_reason::WaitReason;
 
 /// The result of looking up a point's owner.
-pub(crate) struct Owned {
+pub(crate) struct ResolvedOwner {
     /// The shard's index in the table.
-    pub(crate) node: NodeIndex,
+    pub(crate) shard: ShardIndex,
     /// The connection to the shard.
     pub(crate) upstream: Rc<Upstream>,
     /// The range of the table that contains the point.
@@ -53,20 +53,25 @@ impl Worker {
         })
     }
 
-    /// Looks up the shard that owns `point`. With `by_table`, fails if the table shows the range as
+    /// Looks up the shard that owns `point`. With `trust_table`, fails if the table shows the range as
     /// frozen.
-    pub(crate) fn owner(&self, point: Point, by_table: bool) -> Result<Owned, WaitReason> {
+    pub(crate) fn owner(
+        &self,
+        point: Point,
+        trust_table: bool,
+    ) -> Result<ResolvedOwner, WaitReason> {
         let table = self.table.borrow();
         let expected = match table.owners.entry(point) {
-            Some((_, Owner::Claimed { frozen: true, .. })) if by_table => {
+            Some((_, Owner::Claimed { frozen: true, .. })) if trust_table => {
                 return Err(WaitReason::Frozen);
             }
-            Some((range, Owner::Claimed { node, .. })) => {
-                let upstream = self.upstreams.borrow().get(*node as usize).cloned();
-                let owned = upstream.map(|upstream| Owned { node: *node, upstream, range });
+            Some((range, Owner::Claimed { shard, .. })) => {
+                let upstream = self.upstreams.borrow().get(*shard as usize).cloned();
+                let owned =
+                    upstream.map(|upstream| ResolvedOwner { shard: *shard, upstream, range });
                 return owned.ok_or(WaitReason::Unowned(None));
             }
-            Some((_, Owner::Expected(node))) => table.node(*node),
+            Some((_, Owner::Expected(shard))) => table.shard(*shard),
             None => None,
         };
         Err(WaitReason::Unowned(expected.map(ToString::to_string)))
@@ -79,20 +84,20 @@ impl Worker {
 
     /// Switches to a new routing table, keeping the connections to unchanged shards.
     pub(crate) fn install(&self, table: Arc<Table>) {
-        self.thread.takes_databases.set(!table.one_database);
-        if self.table.borrow().routes_as(&table) {
+        self.thread.supports_databases.set(!table.one_database);
+        if self.table.borrow().has_same_routes(&table) {
             self.table.replace(table);
             return;
         }
         let mut old = self.upstreams.take();
         let same_cluster = self.table.borrow().cluster == table.cluster;
-        let upstreams = table.nodes.iter().map(|node| {
-            let known = old.iter().position(|upstream| same_cluster && upstream.node() == node);
+        let upstreams = table.shards.iter().map(|shard| {
+            let known = old.iter().position(|upstream| same_cluster && upstream.shard() == shard);
             match known {
-                Some(place) => old.swap_remove(place),
+                Some(position) => old.swap_remove(position),
                 None => {
                     let (cluster, thread) = (Arc::clone(&table.cluster), Rc::clone(&self.thread));
-                    Upstream::start(node.clone(), cluster, thread, false)
+                    Upstream::start(shard.clone(), cluster, thread, false)
                 }
             }
         });
@@ -107,25 +112,27 @@ impl Worker {
     }
 
     /// Closes each shard connection once it has no pending requests.
-    pub(crate) fn leave_servers(&self) {
+    pub(crate) fn close_upstreams(&self) {
         self.retire(self.upstreams.take());
     }
 
     fn retire(&self, upstreams: Vec<Rc<Upstream>>) {
         let table = self.table.borrow();
         for upstream in &upstreams {
-            let Node { name, incarnation, .. } = upstream.node();
-            let has_moved = |node: &Node| (&node.name, &node.incarnation) == (name, incarnation);
-            upstream.retire(!self.thread.is_ending.get() && table.nodes.iter().any(has_moved));
+            let ShardInfo { name, incarnation, .. } = upstream.shard();
+            let has_moved =
+                |shard: &ShardInfo| (&shard.name, &shard.incarnation) == (name, incarnation);
+            upstream.retire(!self.thread.is_draining.get() && table.shards.iter().any(has_moved));
         }
         drop(table);
         self.retired.borrow_mut().extend(upstreams);
     }
 
     /// Whether the router is shutting down and all shard connections have closed.
-    pub(crate) fn has_left(&self) -> bool {
-        let is_alone = self.upstreams.borrow().is_empty() && self.retired.borrow().is_empty();
-        self.thread.is_ending.get() && is_alone
+    pub(crate) fn is_stopped(&self) -> bool {
+        let is_disconnected =
+            self.upstreams.borrow().is_empty() && self.retired.borrow().is_empty();
+        self.thread.is_draining.get() && is_disconnected
     }
 
     /// The shard connections, in table order.
@@ -139,19 +146,19 @@ impl Worker {
         let mut upstreams = self.upstreams();
         upstreams.extend(self.retired.borrow().iter().cloned());
         let now = self.thread.now();
-        upstreams.iter().for_each(|upstream| upstream.watch_over(now));
+        upstreams.iter().for_each(|upstream| upstream.check_timeouts(now));
         let Thread { metrics, clock, .. } = &*self.thread;
         let (commands, bytes) = (metrics.sum(|of| &of.commands), self.table.borrow().stored.bytes);
         self.sampler.borrow_mut().record(clock.monotonic(), commands, bytes);
     }
 
     /// Registers a client, so that it is woken on table changes and at shutdown.
-    pub(crate) fn client_began(&self, id: u64, client: &Rc<Client>) {
+    pub(crate) fn register_client(&self, id: u64, client: &Rc<Client>) {
         self.clients.borrow_mut().insert(id, Rc::clone(client));
     }
 
     /// Unregisters a client.
-    pub(crate) fn client_ended(&self, id: u64) {
+    pub(crate) fn unregister_client(&self, id: u64) {
         self.clients.borrow_mut().remove(&id);
         self.client_gone.notify_one();
     }
@@ -165,12 +172,12 @@ impl Worker {
 
     /// Starts the drain: each client is closed as soon as it is idle.
     pub(crate) fn drain_clients(&self) {
-        self.thread.is_ending.set(true);
+        self.thread.is_draining.set(true);
         self.clients.borrow().values().for_each(|client| client.wake());
     }
 
     /// Stops reading from all clients, including busy ones.
-    pub(crate) fn end_clients(&self) {
+    pub(crate) fn stop_reading_clients(&self) {
         for client in self.clients.borrow().values() {
             client.core.borrow_mut().connection.stop_reading();
             client.wake();
@@ -178,7 +185,7 @@ impl Worker {
     }
 
     /// Collects the data that INFO and TIME report.
-    pub(crate) fn facts(&self) -> Facts {
+    pub(crate) fn server_info(&self) -> ServerInfo {
         let table = self.table.borrow();
         let connected = self.upstreams.borrow().iter().filter(|up| up.is_connected()).count();
         let Thread { config, metrics, clock, .. } = &*self.thread;
@@ -189,11 +196,11 @@ impl Worker {
             ("total_net_output_bytes", metrics.sum(|of| &of.output_bytes).to_string()),
         ];
         let cluster = vec![
-            ("ringkv_servers", table.nodes.len().to_string()),
+            ("ringkv_servers", table.shards.len().to_string()),
             ("ringkv_servers_connected", connected.to_string()),
             ("ringkv_ring_epoch", table.ring_epoch.to_string()),
         ];
-        Facts {
+        ServerInfo {
             unix_micros: clock.unix_ms().saturating_mul(1_000),
             process_id: std::process::id(),
             port: config.resp_address.port(),
@@ -214,8 +221,8 @@ impl Worker {
             quorum_followers: table.replication.quorum_followers,
             sampler: *self.sampler.borrow(),
             process_usage: Some(shard_api::process_usage),
-            own: vec![("server", server), ("stats", stats), ("cluster", cluster)],
-            ..Facts::default()
+            extra_fields: vec![("server", server), ("stats", stats), ("cluster", cluster)],
+            ..ServerInfo::default()
         }
     }
 }

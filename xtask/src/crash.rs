@@ -29,7 +29,7 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
 fn tests(report: &mut Report, options: Options, flags: &[String]) -> anyhow::Result<()> {
     report.call("strace and ext4", || {
         // A test that needs a missing tool reports that itself.
-        if let Err(missing) = packages::provide(&TOOLS, !options.no_install) {
+        if let Err(missing) = packages::ensure_installed(&TOOLS, !options.no_install) {
             println!("{missing}");
         }
         Ok(())

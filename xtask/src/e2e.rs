@@ -22,13 +22,13 @@ const RELEASES: [Release; 2] = [
     Release {
         name: "first",
         commit: "dfd6aa0",
-        scenario: "scenarios::copies::planned::the_first_release_is_upgraded_and_gets_copies",
+        scenario: "scenarios::replication::maintenance::the_first_release_is_upgraded_and_replicated",
         needs_long: true,
     },
     Release {
         name: "previous",
         commit: "6987668",
-        scenario: "scenarios::copies::planned::the_previous_release_is_upgraded_with_three_copies",
+        scenario: "scenarios::replication::maintenance::the_previous_release_is_upgraded_with_three_replicas",
         needs_long: false,
     },
 ];
@@ -47,7 +47,7 @@ const MAIN_SCENARIOS: [&str; 8] = [
     "charts_are_clean",
     "a_lost_volume_and_the_death_of_all_pods",
     "drains_and_updates",
-    "machines_die",
+    "nodes_die",
     "a_node_bound_volume_is_replaced",
 ];
 
@@ -63,26 +63,26 @@ struct Release {
 }
 
 /// Runs the tests on the release build. Arguments, if any, select tests by substring.
-pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
+pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     let mut report = Report::default();
-    if !is_given() {
+    if !has_external_cluster() {
         cluster::can_run()?;
         release::build(&mut report, Options::full())?;
     }
-    scenarios(report, Options::full(), words)
+    scenarios(report, Options::full(), args)
 }
 
 /// Runs the Kubernetes tests as part of the test suite, using the existing build.
 pub(crate) fn stages(options: Options) -> anyhow::Result<()> {
-    let words = if options.full { Vec::new() } else { MAIN_SCENARIOS.map(str::to_owned).into() };
-    scenarios(Report::default(), options, &words)
+    let args = if options.full { Vec::new() } else { MAIN_SCENARIOS.map(str::to_owned).into() };
+    scenarios(Report::default(), options, &args)
 }
 
-fn scenarios(mut report: Report, options: Options, words: &[String]) -> anyhow::Result<()> {
-    if is_given() {
-        tests(&mut report, options, words, |_| ())?;
+fn scenarios(mut report: Report, options: Options, args: &[String]) -> anyhow::Result<()> {
+    if has_external_cluster() {
+        tests(&mut report, options, args, |_| ())?;
     } else {
-        on_test_cluster(&mut report, options, words)?;
+        on_test_cluster(&mut report, options, args)?;
     }
     report.finish();
     Ok(())
@@ -90,7 +90,7 @@ fn scenarios(mut report: Report, options: Options, words: &[String]) -> anyhow::
 
 /// Whether a cluster exists or can be started. If not, prints why, or fails if one is required.
 pub(crate) fn can_run() -> anyhow::Result<bool> {
-    if !is_given()
+    if !has_external_cluster()
         && let Err(reason) = cluster::can_run()
     {
         ensure!(env::var_os(REQUIRED).is_none(), "{REQUIRED} is set, but {reason}");
@@ -101,28 +101,28 @@ pub(crate) fn can_run() -> anyhow::Result<bool> {
 }
 
 /// Whether the user supplied a cluster, which must already have the images.
-fn is_given() -> bool {
+fn has_external_cluster() -> bool {
     env::var_os("KUBECONFIG").is_some_and(|value| !value.is_empty())
 }
 
-fn on_test_cluster(report: &mut Report, options: Options, words: &[String]) -> anyhow::Result<()> {
+fn on_test_cluster(report: &mut Report, options: Options, args: &[String]) -> anyhow::Result<()> {
     let mut archives = Vec::new();
     report.call("images", || {
         archives = pack(options.build())?;
-        for release in releases(words) {
+        for release in releases(args) {
             archives.push(release.pack()?);
         }
         Ok(())
     })?;
     let directory = root().join("target/cluster");
-    let ran_before = cluster::runs(&directory);
+    let was_running = cluster::is_running(&directory);
     let mut up = vec!["up".to_owned()];
     up.extend(options.no_install.then(|| "--no-install".to_owned()));
     report.call("test cluster", || cluster::run(&up))?;
     let result = report.call("load the images", || load(&archives)).and_then(|()| {
-        tests(report, options, words, |command| use_cluster(command, &directory, words))
+        tests(report, options, args, |command| use_cluster(command, &directory, args))
     });
-    if ran_before {
+    if was_running {
         println!("\nthe test cluster was already running, so it stays up");
         return result;
     }
@@ -151,11 +151,11 @@ fn pack(build: Build) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// The releases that the selected scenarios upgrade from.
-fn releases(words: &[String]) -> impl Iterator<Item = Release> {
-    let (long, words): (Vec<_>, Vec<_>) = words.iter().partition(|word| *word == LONG);
+fn releases(args: &[String]) -> impl Iterator<Item = Release> {
+    let (long, args): (Vec<_>, Vec<_>) = args.iter().partition(|word| *word == LONG);
     RELEASES.into_iter().filter(move |release| {
         (!release.needs_long || !long.is_empty())
-            && (words.is_empty() || words.iter().any(|word| release.scenario.contains(*word)))
+            && (args.is_empty() || args.iter().any(|word| release.scenario.contains(*word)))
     })
 }
 
@@ -212,8 +212,8 @@ impl Release {
     }
 }
 
-fn use_cluster(command: &mut Command, directory: &Path, words: &[String]) {
-    for release in releases(words) {
+fn use_cluster(command: &mut Command, directory: &Path, args: &[String]) {
+    for release in releases(args) {
         command.env(release.variable("IMAGE"), release.image());
         command.env(release.variable("CHART"), release.directory().join("charts/ringkv"));
     }
@@ -230,7 +230,7 @@ fn use_cluster(command: &mut Command, directory: &Path, words: &[String]) {
 fn tests(
     report: &mut Report,
     options: Options,
-    words: &[String],
+    args: &[String],
     environment: impl FnOnce(&mut Command),
 ) -> anyhow::Result<()> {
     let applications = root().join("target/applications");
@@ -239,10 +239,10 @@ fn tests(
     report.call("applications", || {
         output_of(Command::new("sh").arg(script).current_dir(applications)).map(drop)
     })?;
-    let (long, words): (Vec<_>, Vec<_>) = words.iter().partition(|word| *word == LONG);
+    let (long, args): (Vec<_>, Vec<_>) = args.iter().partition(|word| *word == LONG);
     let mut command = options.build().tests(options, &["--test", "kubernetes"]);
     command.args(["--", "--nocapture", if long.is_empty() { THREADS } else { "--test-threads=1" }]);
-    command.args(words).env(REQUIRED, "1");
+    command.args(args).env(REQUIRED, "1");
     if !long.is_empty() {
         command.env("RINGKV_LONG", "1");
     }
@@ -260,12 +260,12 @@ mod tests {
     #[test]
     fn only_the_releases_of_selected_scenarios_are_built() {
         let needed = |line: &str| {
-            let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-            releases(&words).map(|release| release.name).collect::<Vec<_>>()
+            let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+            releases(&args).map(|release| release.name).collect::<Vec<_>>()
         };
         assert_eq!(needed(""), ["previous"]);
         assert_eq!(needed("drain upgraded"), ["previous"]);
-        assert_eq!(needed("copies --long"), ["first", "previous"]);
+        assert_eq!(needed("replication:: --long"), ["first", "previous"]);
         assert!(needed(&MAIN_SCENARIOS.join(" ")).is_empty());
     }
 }

@@ -32,7 +32,7 @@ const PROGRAMS: [(&str, &str); 11] = [
 ];
 /// The setup scripts in `foreign/`: the name of each, what it installs, and the environment
 /// variable that passes the installation directory to the tests.
-const PARTS: [(&str, &str, &str); 5] = [
+const SETUP_SCRIPTS: [(&str, &str, &str); 5] = [
     ("go_applications", "Go libraries for Redis", "RINGKV_GO_APPLICATIONS"),
     ("node_applications", "Node.js libraries for Redis", "RINGKV_NODE_APPLICATIONS"),
     ("python_applications", "Python applications for Redis", "RINGKV_PYTHON_APPLICATIONS"),
@@ -43,7 +43,7 @@ const PARTS: [(&str, &str, &str); 5] = [
 /// Run third-party Redis tests and applications against ringkv
 #[derive(Debug, Default, Parser)]
 #[command(bin_name = "cargo xtask foreign", no_binary_name = true)]
-struct Choice {
+struct Arguments {
     /// Number of random commands whose replies are compared with redis-server's
     #[arg(long, value_name = "N")]
     commands: Option<u64>,
@@ -55,10 +55,10 @@ struct Choice {
 }
 
 pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
-    let choice = Choice::parse_from(flags);
+    let arguments = Arguments::parse_from(flags);
     let (mut report, options) = (Report::default(), Options::full());
     release::build(&mut report, options)?;
-    tests(&mut report, options, &choice)?;
+    tests(&mut report, options, &arguments)?;
     report.finish();
     Ok(())
 }
@@ -67,16 +67,16 @@ pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
 /// the results of random commands and scripts with redis-server's.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let short =
-        Choice { commands: Some(SHORT_COMMANDS), seed: Some(1), words: vec!["random_".into()] };
-    tests(report, options, &if options.full { Choice::default() } else { short })
+        Arguments { commands: Some(SHORT_COMMANDS), seed: Some(1), words: vec!["random_".into()] };
+    tests(report, options, &if options.full { Arguments::default() } else { short })
 }
 
-fn tests(report: &mut Report, options: Options, choice: &Choice) -> anyhow::Result<()> {
+fn tests(report: &mut Report, options: Options, arguments: &Arguments) -> anyhow::Result<()> {
     let mut command = options.build().tests(options, &["--test", "foreign"]);
-    report.call("install third-party Redis tests", || provide(options, &mut command))?;
-    command.args(["--", "--nocapture", "--test-threads=1"]).args(&choice.words);
+    report.call("install third-party Redis tests", || install(options, &mut command))?;
+    command.args(["--", "--nocapture", "--test-threads=1"]).args(&arguments.words);
     for (name, number) in
-        [("RINGKV_FOREIGN_COMMANDS", choice.commands), ("RINGKV_FOREIGN_SEED", choice.seed)]
+        [("RINGKV_FOREIGN_COMMANDS", arguments.commands), ("RINGKV_FOREIGN_SEED", arguments.seed)]
     {
         command.envs(number.map(|number| (name, number.to_string())));
     }
@@ -87,21 +87,21 @@ fn tests(report: &mut Report, options: Options, choice: &Choice) -> anyhow::Resu
 }
 
 /// Installs the third-party software and passes its locations to the tests.
-fn provide(options: Options, tests: &mut Command) -> anyhow::Result<()> {
+fn install(options: Options, tests: &mut Command) -> anyhow::Result<()> {
     if !options.full {
-        let provided = packages::provide(&[REDIS_SERVER], !options.no_install);
+        let provided = packages::ensure_installed(&[REDIS_SERVER], !options.no_install);
         return provided.or_else(|why| options.skip("the comparison with redis-server", &why));
     }
-    match packages::provide(&PROGRAMS, !options.no_install) {
+    match packages::ensure_installed(&PROGRAMS, !options.no_install) {
         Ok(()) => drop(tests.env("RINGKV_DEBIAN_APPLICATIONS", applications())),
         Err(why) => options.skip("some or all third-party Redis tests", &why)?,
     }
-    let parts = thread::scope(|scope| {
-        let parts = PARTS.map(|(script, ..)| scope.spawn(|| part(script)));
-        parts.map(|part| part.join().expect("no panic"))
+    let results = thread::scope(|scope| {
+        let results = SETUP_SCRIPTS.map(|(script, ..)| scope.spawn(|| run_setup_script(script)));
+        results.map(|installed| installed.join().expect("no panic"))
     });
-    for ((_, what, variable), part) in PARTS.into_iter().zip(parts) {
-        match part {
+    for ((_, what, variable), installed) in SETUP_SCRIPTS.into_iter().zip(results) {
+        match installed {
             Ok(directory) => drop(tests.env(variable, directory)),
             Err(why) => options.skip(what, &why)?,
         }
@@ -114,7 +114,7 @@ fn applications() -> PathBuf {
 }
 
 /// Runs a setup script in its own directory, and returns that directory.
-fn part(script: &str) -> anyhow::Result<PathBuf> {
+fn run_setup_script(script: &str) -> anyhow::Result<PathBuf> {
     let directory = root().join("target/foreign").join(script);
     fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
     let path = root().join("xtask/src/foreign").join(script).with_extension("sh");

@@ -14,7 +14,7 @@ use stages::{Options, Report, cargo, packages, release, root};
 const JOBS: usize = 2;
 /// Limits on total memory, a single allocation, the time per input (a hang is a failure), and the
 /// input length, which is enough for a few documents.
-const BOUNDS: [&str; 4] =
+const LIMITS: [&str; 4] =
     ["-rss_limit_mb=1024", "-malloc_limit_mb=256", "-timeout=20", "-max_len=8192"];
 const CORPORA: &str = "testing/fuzz/corpus";
 const PROGRAM: &str = "fuzz";
@@ -22,7 +22,7 @@ const PROGRAM: &str = "fuzz";
 /// Run the targets of testing/fuzz under libFuzzer
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask fuzz", no_binary_name = true)]
-struct Choice {
+struct Arguments {
     /// How long each target runs
     #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u32,
@@ -30,8 +30,8 @@ struct Choice {
     targets: Vec<String>,
 }
 
-pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
-    let Choice { seconds, targets: mut chosen } = Choice::parse_from(words);
+pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
+    let Arguments { seconds, targets: mut chosen } = Arguments::parse_from(args);
     let known = targets()?;
     if let Some(unknown) = chosen.iter().find(|name| !known.contains(*name)) {
         bail!("unknown target {unknown}; expected one of {known:?}");
@@ -39,7 +39,7 @@ pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     if chosen.is_empty() {
         chosen.extend(known);
     }
-    packages::provide(&[("c++", "g++")], true)?;
+    packages::ensure_installed(&[("c++", "g++")], true)?;
     let mut report = Report::default();
     fuzz(&mut report, Options::default(), &chosen, seconds)?;
     report.finish();
@@ -65,13 +65,13 @@ fn fuzz(
     build.env("RUSTC_WORKSPACE_WRAPPER", root().join("testing/fuzz/instrument.sh"));
     report.run("build of the fuzz targets", &mut build)?;
     for some in targets.chunks(JOBS) {
-        report.call(&format!("fuzz {}", some.join(", ")), || side_by_side(some, seconds))?;
+        report.call(&format!("fuzz {}", some.join(", ")), || run_concurrently(some, seconds))?;
     }
     Ok(())
 }
 
 /// Runs the targets concurrently, and prints the output of each after it exits.
-fn side_by_side(names: &[String], seconds: u32) -> anyhow::Result<()> {
+fn run_concurrently(names: &[String], seconds: u32) -> anyhow::Result<()> {
     let running = names.iter().map(|name| start(name, seconds));
     let running: Vec<Child> = running.collect::<anyhow::Result<_>>()?;
     let mut failed = Vec::new();
@@ -94,7 +94,7 @@ fn start(name: &str, seconds: u32) -> anyhow::Result<Child> {
     fs::create_dir_all(&failed)?;
     let mut command = Command::new(release::target_directory().join("debug").join(PROGRAM));
     command.current_dir(root()).env("RINGKV_FUZZ_TARGET", name);
-    command.arg(found).arg(format!("{CORPORA}/{name}")).args(BOUNDS);
+    command.arg(found).arg(format!("{CORPORA}/{name}")).args(LIMITS);
     command.args(["-print_final_stats=1", "-print_funcs=0", "-verbosity=0"]);
     command.arg(format!("-max_total_time={seconds}"));
     command.arg(format!("-artifact_prefix={}/{name}-", failed.display()));

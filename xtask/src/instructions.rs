@@ -13,14 +13,14 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Parser;
 use stages::{Options, Report, cargo, packages, release, root};
 
-use budget::{judge, per_operation, total};
+use budget::{check_budget, per_operation, total};
 
 const PROGRAM: &str = "hot-paths";
 /// The file that maps each case to its instructions per operation, relative to the repository root.
 const BUDGETS: &str = "testing/hot-paths/budgets.json";
 /// glibc picks its memcpy and similar functions by CPU features. This setting selects the baseline
 /// versions, so that the counts are the same on every CPU.
-const PLAIN_PROCESSOR: (&str, &str) =
+const BASELINE_CPU: (&str, &str) =
     ("GLIBC_TUNABLES", "glibc.cpu.hwcaps=-AVX,-AVX2,-AVX_Fast_Unaligned_Load,-ERMS");
 /// strace arguments that make `prctl` fail. Otherwise rustix finds the kernel's vDSO, which
 /// valgrind has unmapped, and crashes on its first clock read. Its fallback reads valgrind's /proc.
@@ -32,7 +32,7 @@ const REMEDY: &str = "fix the regression or, if the cost is justified, store the
 /// Compare the instruction count of each hot path with its budget
 #[derive(Debug, Default, Parser)]
 #[command(bin_name = "cargo xtask instructions", no_binary_name = true)]
-struct Choice {
+struct Arguments {
     /// Store the measured counts as the new budgets
     #[arg(long)]
     update: bool,
@@ -43,27 +43,27 @@ struct Choice {
     words: Vec<String>,
 }
 
-pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
-    let choice = Choice::parse_from(words);
-    provide(!choice.no_install)?;
+pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
+    let arguments = Arguments::parse_from(args);
+    install_tools(!arguments.no_install)?;
     build(&mut Report::default(), Options::default())?;
-    count(&choice)
+    count(&arguments)
 }
 
 /// Checks all cases against their budgets as part of the test suite.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    if let Err(why) = provide(!options.no_install) {
+    if let Err(why) = install_tools(!options.no_install) {
         return options.skip("instructions of the hot paths", &why);
     }
     build(report, options)?;
-    report.call("instructions of the hot paths", || count(&Choice::default()))
+    report.call("instructions of the hot paths", || count(&Arguments::default()))
 }
 
 /// Installs valgrind and strace if they are missing. Fails on platforms other than x86-64 Linux.
-fn provide(may_install: bool) -> anyhow::Result<()> {
+fn install_tools(may_install: bool) -> anyhow::Result<()> {
     let is_possible = cfg!(all(target_os = "linux", target_arch = "x86_64"));
     ensure!(is_possible, "the budgets apply only to x86-64 Linux");
-    packages::provide(&[("valgrind", "valgrind"), ("strace", "strace")], may_install)
+    packages::ensure_installed(&[("valgrind", "valgrind"), ("strace", "strace")], may_install)
         .context("valgrind")
 }
 
@@ -74,7 +74,7 @@ fn build(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.run("build of the hot paths", release::release(&mut build))
 }
 
-fn count(choice: &Choice) -> anyhow::Result<()> {
+fn count(arguments: &Arguments) -> anyhow::Result<()> {
     let path = root().join(BUDGETS);
     let budgets = fs::read_to_string(&path).with_context(|| format!("cannot read {BUDGETS}"))?;
     let mut budgets: BTreeMap<String, u64> = serde_json::from_str(&budgets).context(BUDGETS)?;
@@ -86,20 +86,20 @@ fn count(choice: &Choice) -> anyhow::Result<()> {
         }
         is_case
     });
-    let words = &choice.words;
-    cases.retain(|name, _| words.is_empty() || words.iter().any(|word| name.contains(word)));
-    ensure!(!cases.is_empty(), "no case matches {words:?}");
+    let filters = &arguments.words;
+    cases.retain(|name, _| filters.is_empty() || filters.iter().any(|word| name.contains(word)));
+    ensure!(!cases.is_empty(), "no case matches {filters:?}");
     for (name, n_operations) in cases {
         let counted = instructions(&name, n_operations)?;
-        let judgement = judge(counted, budgets.get(&name).copied());
-        let remark = judgement.as_ref().unwrap_or_else(|failure| failure);
+        let verdict = check_budget(counted, budgets.get(&name).copied());
+        let remark = verdict.as_ref().unwrap_or_else(|failure| failure);
         println!("{counted:>9}  {name:<48} {remark}");
-        if let Err(failure) = judgement {
+        if let Err(failure) = verdict {
             failed.push(format!("{name}: {counted} instructions, {failure}"));
         }
         budgets.insert(name, counted);
     }
-    if choice.update {
+    if arguments.update {
         let budgets = serde_json::to_string_pretty(&budgets)? + "\n";
         fs::write(&path, budgets).with_context(|| format!("cannot write {BUDGETS}"))?;
         println!("stored in {BUDGETS}");
@@ -138,7 +138,7 @@ fn run_under_callgrind(case: &str, n_operations: u64) -> anyhow::Result<u64> {
     command.arg(release::program(PROGRAM)).args([case, &n_operations.to_string()]);
     command.stdin(Stdio::null()).env_clear();
     command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
-    command.env(PLAIN_PROCESSOR.0, PLAIN_PROCESSOR.1);
+    command.env(BASELINE_CPU.0, BASELINE_CPU.1);
     let status = command.status().context("cannot start valgrind")?;
     ensure!(status.success(), "{case} failed under valgrind ({status})");
     total(&fs::read_to_string(&profile).with_context(|| profile.display().to_string())?)

@@ -66,11 +66,11 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(words: &[String]) -> anyhow::Result<()> {
-    if let Some((asked, words)) = words.split_first()
-        && let Some((.., run)) = TASKS.iter().find(|(name, ..)| name == asked)
+fn run(args: &[String]) -> anyhow::Result<()> {
+    if let Some((requested, args)) = args.split_first()
+        && let Some((.., run)) = TASKS.iter().find(|(name, ..)| name == requested)
     {
-        return run(words);
+        return run(args);
     }
     let tasks = TASKS.iter().map(|(name, what, _)| format!("\n  cargo xtask {name:<15} {what}"));
     anyhow::bail!("expected one of these tasks:{}", tasks.collect::<String>())

@@ -27,17 +27,17 @@ const SHORT_RUN: [&str; 9] = [
 /// Passes the arguments to the test program, where they select cases, workflows or the sweep.
 /// Without arguments, runs the same selection as the full test suite. If `RINGKV_BIN` holds the
 /// absolute path of a `ringkv` binary, tests that binary instead of building a release.
-pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
+pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     cluster::can_run_without_nodes()?;
     let mut report = Report::default();
     let options = Options { full: env::var_os(PROGRAM).is_none(), ..Options::default() };
     if options.full {
         release::build(&mut report, options)?;
     }
-    if words.is_empty() {
-        on_control_plane(&mut report, options, &share(Options::full()))?;
+    if args.is_empty() {
+        on_control_plane(&mut report, options, &selection(Options::full()))?;
     } else {
-        on_control_plane(&mut report, options, &[(FAULTS, words.to_vec())])?;
+        on_control_plane(&mut report, options, &[(FAULTS, args.to_vec())])?;
     }
     report.finish();
     Ok(())
@@ -47,7 +47,7 @@ pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
 /// start, fails in CI and reports a skip elsewhere.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     match cluster::can_run_without_nodes() {
-        Ok(()) => on_control_plane(report, options, &share(options)),
+        Ok(()) => on_control_plane(report, options, &selection(options)),
         Err(reason) if options.ci => bail!("the operator cannot be tested under faults: {reason}"),
         Err(reason) => {
             println!("\nskipped: the operator under faults: {reason}");
@@ -58,7 +58,7 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
 
 /// Returns the name and arguments of each stage. A full run has a sample of the faults, the
 /// restarts and the sweep. A short run has a few cases and restarts.
-fn share(options: Options) -> Vec<(&'static str, Vec<String>)> {
+fn selection(options: Options) -> Vec<(&'static str, Vec<String>)> {
     if !options.full {
         return vec![(FAULTS, SHORT_RUN.map(str::to_owned).into())];
     }
@@ -84,8 +84,8 @@ fn on_control_plane(
         Ok(())
     })?;
     let Some(plane) = plane else { return Ok(()) };
-    for (name, words) in parts {
-        report.run(name, test(options, &plane).args(words))?;
+    for (name, args) in parts {
+        report.run(name, test(options, &plane).args(args))?;
     }
     Ok(())
 }

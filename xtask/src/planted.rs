@@ -13,7 +13,7 @@ use clap::builder::PossibleValuesParser;
 use planted::Bug;
 use stages::{Build, Options, Report, cargo, release};
 
-use cell::Outcome;
+use cell::TierResult;
 
 /// The cargo arguments that compile in the planted bugs.
 const FEATURE: [&str; 2] = ["--features", "planted/planted"];
@@ -21,7 +21,7 @@ const FEATURE: [&str; 2] = ["--features", "planted/planted"];
 /// Enable one planted bug at a time and check that the tests catch it
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask planted", no_binary_name = true)]
-struct Choice {
+struct Arguments {
     /// Check only this bug; may be repeated
     #[arg(long = "bug", value_name = "NAME", value_parser = names())]
     bugs: Vec<String>,
@@ -37,8 +37,8 @@ pub(crate) fn stages(report: &mut Report) -> anyhow::Result<()> {
 }
 
 /// Runs the task. Fails if a tier misses a bug that it must catch.
-pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
-    let Choice { bugs } = Choice::parse_from(words);
+pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
+    let Arguments { bugs } = Arguments::parse_from(args);
     let (mut built, mut missed) = (BTreeMap::new(), Vec::new());
     let is_chosen = |bug: &&Bug| bugs.is_empty() || bugs.iter().any(|name| name == bug.name());
     for bug in Bug::ALL.iter().filter(is_chosen) {
@@ -48,7 +48,7 @@ pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
             }
             let outcome = cell::run(*tier, &built[tier], *bug)?;
             println!("{bug}, {tier}: {outcome}");
-            if !matches!(outcome, Outcome::Caught { .. }) {
+            if !matches!(outcome, TierResult::Caught { .. }) {
                 missed.push(format!("{bug} by {tier}"));
             }
         }

@@ -42,8 +42,8 @@ struct Arguments {
 }
 
 /// Builds the release files, or checks them.
-pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
-    let Arguments { dir, program, check, install_options } = Arguments::parse_from(words);
+pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
+    let Arguments { dir, program, check, install_options } = Arguments::parse_from(args);
     let dir = std::path::absolute(dir.unwrap_or_else(|| root().join("target/release-files")))?;
     if check.is_empty() {
         return build(&dir, program.as_deref());

@@ -17,7 +17,7 @@ use stages::{Options, Report, cargo, root};
 const JOBS: u64 = 2;
 /// CPU time limit per seed, in seconds. Seeds run at low priority alongside other tests, so the
 /// wall-clock limit is much longer and only catches deadlocks.
-const SEED_PROCESSOR_LIMIT: &str = "--cpu=120";
+const SEED_CPU_LIMIT: &str = "--cpu=120";
 const SEED_SECONDS: &str = "1800";
 /// A campaign stops after this many failures.
 const MAX_FAILURES: usize = 5;
@@ -43,14 +43,14 @@ struct Campaign {
 pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
     let campaign = Campaign::parse_from(flags);
     build(Options::default())?;
-    play(campaign)
+    run_campaign(campaign)
 }
 
 /// Runs the simulation as part of the test suite.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.call("build of the simulation", || build(options))?;
     let campaign = if options.full { Campaign::parse_from([""; 0]) } else { SHORT };
-    report.call("simulation", || play(campaign))
+    report.call("simulation", || run_campaign(campaign))
 }
 
 fn sim() -> PathBuf {
@@ -69,36 +69,41 @@ fn build(options: Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn play(campaign: Campaign) -> anyhow::Result<()> {
-    let began = Instant::now();
+fn run_campaign(campaign: Campaign) -> anyhow::Result<()> {
+    let started = Instant::now();
     let program = sim().join("target/debug/ringkv-sim");
-    let (next, sums) = (AtomicU64::new(0), Mutex::new(Sums::default()));
+    let (next, totals) = (AtomicU64::new(0), Mutex::new(Totals::default()));
     std::thread::scope(|scope| {
         for _ in 0..JOBS {
-            scope.spawn(|| work(campaign, &program, &next, &sums));
+            scope.spawn(|| run_worker(campaign, &program, &next, &totals));
         }
     });
-    let sums = sums.into_inner().unwrap_or_else(PoisonError::into_inner);
-    println!("{}, {:.0} s", sums.line(), began.elapsed().as_secs_f64());
-    ensure!(sums.failures.is_empty(), "the simulation found {} violations", sums.failures.len());
+    let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
+    println!("{}, {:.0} s", totals.summary(), started.elapsed().as_secs_f64());
+    ensure!(
+        totals.failures.is_empty(),
+        "the simulation found {} violations",
+        totals.failures.len()
+    );
     Ok(())
 }
 
-fn work(campaign: Campaign, program: &Path, next: &AtomicU64, sums: &Mutex<Sums>) {
+fn run_worker(campaign: Campaign, program: &Path, next: &AtomicU64, totals: &Mutex<Totals>) {
     loop {
         let number = next.fetch_add(1, Ordering::Relaxed);
         let seed = campaign.from + number;
-        let is_over = |sums: &Sums| sums.failures.len() >= MAX_FAILURES;
-        if number >= campaign.seeds || is_over(&sums.lock().unwrap_or_else(PoisonError::into_inner))
+        let is_over = |totals: &Totals| totals.failures.len() >= MAX_FAILURES;
+        if number >= campaign.seeds
+            || is_over(&totals.lock().unwrap_or_else(PoisonError::into_inner))
         {
             return;
         }
-        let outcome = one(program, seed);
-        let again = (number < campaign.twice).then(|| one(program, seed));
-        let mut sums = sums.lock().unwrap_or_else(PoisonError::into_inner);
-        sums.add(seed, outcome, again);
-        if sums.seeds.is_multiple_of(100) {
-            println!("{}", sums.line());
+        let outcome = run_seed(program, seed);
+        let second_run = (number < campaign.twice).then(|| run_seed(program, seed));
+        let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
+        totals.add(seed, outcome, second_run);
+        if totals.seeds.is_multiple_of(100) {
+            println!("{}", totals.summary());
             let _ = std::io::stdout().flush();
         }
     }
@@ -106,7 +111,7 @@ fn work(campaign: Campaign, program: &Path, next: &AtomicU64, sums: &Mutex<Sums>
 
 /// The JSON report that the simulation prints for one seed.
 #[derive(Debug, Default, Deserialize)]
-struct Outcome {
+struct SeedReport {
     operations: u64,
     errors: u64,
     scales: u64,
@@ -116,9 +121,9 @@ struct Outcome {
     violation: Option<String>,
 }
 
-fn one(program: &Path, seed: u64) -> Result<Outcome, String> {
+fn run_seed(program: &Path, seed: u64) -> Result<SeedReport, String> {
     let output = Command::new("timeout")
-        .args(["--signal=KILL", SEED_SECONDS, "prlimit", SEED_PROCESSOR_LIMIT])
+        .args(["--signal=KILL", SEED_SECONDS, "prlimit", SEED_CPU_LIMIT])
         .arg(program)
         .args(["--seed", &seed.to_string()])
         .stdin(Stdio::null())
@@ -133,20 +138,20 @@ fn one(program: &Path, seed: u64) -> Result<Outcome, String> {
 }
 
 #[derive(Default)]
-struct Sums {
+struct Totals {
     seeds: u64,
     /// The counters summed over all seeds.
-    all: Outcome,
+    all: SeedReport,
     twice: u64,
     failures: Vec<String>,
 }
 
-impl Sums {
+impl Totals {
     fn add(
         &mut self,
         seed: u64,
-        outcome: Result<Outcome, String>,
-        again: Option<Result<Outcome, String>>,
+        outcome: Result<SeedReport, String>,
+        second_run: Option<Result<SeedReport, String>>,
     ) {
         self.seeds += 1;
         let outcome = match outcome {
@@ -156,8 +161,8 @@ impl Sums {
         if let Some(violation) = &outcome.violation {
             self.fail(seed, violation);
         }
-        match again {
-            Some(Ok(again)) if again.trace == outcome.trace => self.twice += 1,
+        match second_run {
+            Some(Ok(second_run)) if second_run.trace == outcome.trace => self.twice += 1,
             Some(Ok(_)) => self.fail(seed, "two runs of the seed produced different traces"),
             Some(Err(error)) => self.fail(seed, &error),
             None => {}
@@ -176,8 +181,8 @@ impl Sums {
         self.failures.push(failure);
     }
 
-    fn line(&self) -> String {
-        let Outcome { operations, errors, scales, faults, simulated_ms, .. } = self.all;
+    fn summary(&self) -> String {
+        let SeedReport { operations, errors, scales, faults, simulated_ms, .. } = self.all;
         let hours = Duration::from_millis(simulated_ms).as_secs_f64() / 3_600.0;
         format!(
             "{} seeds, {operations} operations ({errors} refused or uncertain), {scales} scale \

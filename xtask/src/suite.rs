@@ -4,7 +4,7 @@
 use std::env;
 use std::process::Command;
 
-use stages::{Beside, Build, Options, Report, cargo, packages, release};
+use stages::{BackgroundStage, Build, Options, Report, cargo, packages, release};
 
 use crate::{
     crash, e2e, foreign, instructions, model, operator_faults, planted, simulation, tidy, torture,
@@ -17,18 +17,18 @@ const UNDER_LOAD: [&str; 4] = [
     "redis_clients_against",
     "gets_hash_tags_under_load",
     "rescaling_under_load",
-    "kills_without_rest",
+    "back_to_back_rescaling_and_kills",
 ];
 /// The niceness of CPU-bound stages, so that they do not starve tests that have deadlines.
-const COMPUTING_NICE: i32 = 15;
+const CPU_BOUND_NICE: i32 = 15;
 
 /// Runs the stages that the options select. Stops at the first failure.
 pub(crate) fn run(options: Options) -> anyhow::Result<()> {
     let mut report = Report::default();
-    let goes_on = options.ci || options.full;
+    let runs_all_stages = options.ci || options.full;
     report.run("formatting", cargo(options, "fmt").args(["--all", "--check"]))?;
     report.call("tidy", tidy::run)?;
-    if options.quick || goes_on {
+    if options.quick || runs_all_stages {
         let everything = ["--workspace", "--all-targets", "--test", "*", "--", "-D", "warnings"];
         report.run("lints", cargo(options, "clippy").args(everything))?;
     }
@@ -38,8 +38,8 @@ pub(crate) fn run(options: Options) -> anyhow::Result<()> {
     if !options.quick {
         end_to_end(&mut report, options)?;
     }
-    if goes_on {
-        everything_else(&mut report, options)?;
+    if runs_all_stages {
+        extended_stages(&mut report, options)?;
     } else {
         println!(
             "\nnot run: lints, load, faults, Kubernetes and the simulation; see docs/testing.md"
@@ -53,7 +53,7 @@ pub(crate) fn run(options: Options) -> anyhow::Result<()> {
 fn end_to_end(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.call("redis-cli and redis-benchmark", || {
         // The tests that need these tools report their own skips.
-        if let Err(missing) = packages::provide(&REDIS_TOOLS, !options.no_install) {
+        if let Err(missing) = packages::ensure_installed(&REDIS_TOOLS, !options.no_install) {
             println!("skipped: the tests that use them: {missing}");
         }
         Ok(())
@@ -71,7 +71,7 @@ fn end_to_end_tests(build: Build, options: Options) -> Command {
 }
 
 /// Runs the stages of `--ci` and `--full`. Those that mostly wait run alongside the CPU-bound ones.
-fn everything_else(report: &mut Report, options: Options) -> anyhow::Result<()> {
+fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     if options.full {
         release::build(report, options)?;
     } else {
@@ -84,19 +84,20 @@ fn everything_else(report: &mut Report, options: Options) -> anyhow::Result<()> 
     // Built now, because cargo lets only one command use a target directory at a time.
     let suites = ["--no-run", "--test", "kubernetes", "--test", "foreign", "--test", "operator"];
     report.run("build of the other suites", &mut options.build().tests(options, &suites))?;
-    let mut waiting: Vec<Beside> = Vec::new();
+    let mut waiting: Vec<BackgroundStage> = Vec::new();
     if e2e::can_run()? {
         // The cluster has deadlines to meet. Without root, `nice` leaves the priority unchanged.
         let mut nice = Command::new("nice");
         nice.args(["-n", "-10"]).arg(env::current_exe()?);
-        waiting.push(
-            report.start_beside("tests on Kubernetes", &mut part(nice, "kubernetes", options))?,
-        );
+        waiting.push(report.start_in_background(
+            "tests on Kubernetes",
+            &mut subtask(nice, "kubernetes", options),
+        )?);
     }
-    let mut faults = part(Command::new(env::current_exe()?), "faults", options);
-    waiting.push(report.start_beside("tests under faults", &mut faults)?);
+    let mut faults = subtask(Command::new(env::current_exe()?), "faults", options);
+    waiting.push(report.start_in_background("tests under faults", &mut faults)?);
     // This fails harmlessly if the priority is already lower.
-    let _ = rustix::process::setpriority_process(None, COMPUTING_NICE);
+    let _ = rustix::process::setpriority_process(None, CPU_BOUND_NICE);
     simulation::stages(report, options)?;
     if options.full {
         model::stages(report, options)?;
@@ -110,7 +111,7 @@ fn everything_else(report: &mut Report, options: Options) -> anyhow::Result<()> 
 }
 
 /// Adds the task name and the current options to a command that runs xtask.
-fn part(mut command: Command, task: &str, options: Options) -> Command {
+fn subtask(mut command: Command, task: &str, options: Options) -> Command {
     let flags =
         [("--ci", options.ci), ("--full", options.full), ("--no-install", options.no_install)];
     command.arg(task).args(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag));

@@ -1,7 +1,7 @@
 //! Shell. Checks the repository rules that the compiler cannot, both as a task and as a test. This
 //! module reads the files, and its pure submodules implement the rules.
 
-mod circles;
+mod cycles;
 mod docs;
 mod links;
 mod manifests;
@@ -35,9 +35,9 @@ pub(crate) struct File {
 
 /// Rule violations, one message each.
 #[derive(Default)]
-pub(crate) struct Findings(Vec<String>);
+pub(crate) struct Violations(Vec<String>);
 
-impl Findings {
+impl Violations {
     /// Records a violation. Lines are numbered from 1, and 0 refers to the whole file.
     fn add(&mut self, file: &File, line: usize, message: impl fmt::Display) {
         self.0.push(format!("{}:{line}: {message}", file.path));
@@ -47,24 +47,24 @@ impl Findings {
 /// Checks every file of the repository.
 pub(crate) fn run() -> anyhow::Result<()> {
     let files = read_all(&stages::root())?;
-    let findings = check(&files);
-    findings.iter().for_each(|finding| println!("{finding}"));
-    ensure!(findings.is_empty(), "{} tidy violations", findings.len());
+    let violations = check(&files);
+    violations.iter().for_each(|finding| println!("{finding}"));
+    ensure!(violations.is_empty(), "{} tidy violations", violations.len());
     println!("{} files are tidy", files.len());
     Ok(())
 }
 
 /// Applies all rules and returns the violations.
 fn check(files: &[File]) -> Vec<String> {
-    let mut findings = Findings::default();
+    let mut violations = Violations::default();
     for file in files {
-        source::check(file, &mut findings);
-        manifests::check(file, &mut findings);
-        docs::check(file, files, &mut findings);
+        source::check(file, &mut violations);
+        manifests::check(file, &mut violations);
+        docs::check(file, files, &mut violations);
     }
-    links::check(files, &mut findings);
-    circles::check(files, &mut findings);
-    findings.0
+    links::check(files, &mut violations);
+    cycles::check(files, &mut violations);
+    violations.0
 }
 
 fn read_all(root: &Path) -> anyhow::Result<Vec<File>> {

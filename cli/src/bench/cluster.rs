@@ -10,17 +10,17 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster_api::is_at_rest;
+use crate::cluster_api::is_converged;
 use crate::cluster_client::ClusterClient;
 use crate::failure::Failure;
 use crate::local::free_ports;
 use crate::options::Durability;
 
 /// How long the cluster may take to become ready.
-const MAX_READY: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the cluster may take to shut down before it is killed.
-const MAX_END: Duration = Duration::from_secs(20);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of trailing output lines to show if the cluster fails.
 const LINES_SHOWN: usize = 20;
 
@@ -34,33 +34,33 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Starts a cluster and waits until all of its shards are ready.
     pub(super) async fn start(
-        servers: u16,
+        shards: u16,
         durability: Option<Durability>,
     ) -> Result<Self, Failure> {
         let [resp, http] = free_ports().map_err(Failure::unavailable)?;
-        let mut cluster = Self::spawn(servers, durability, resp, http)?;
+        let mut cluster = Self::spawn(shards, durability, resp, http)?;
         let client = ClusterClient::new(&net::http::url_of(format_args!("127.0.0.1:{http}")))?;
         let serves = async {
             loop {
-                if let Ok(whole) = client.status("/status?count=false").await
-                    && whole.status.servers.len() == usize::from(servers)
-                    && whole.status.servers.iter().all(|server| server.ready)
-                    && is_at_rest(&whole.status)
+                if let Ok(response) = client.status("/status?count=false").await
+                    && response.status.shards.len() == usize::from(shards)
+                    && response.status.shards.iter().all(|shard| shard.ready)
+                    && is_converged(&response.status)
                 {
                     return;
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {
             () = serves => Ok(cluster),
             status = cluster.process.wait() => Err(cluster.failed("exited", status.ok())),
-            () = sleep(MAX_READY) => Err(cluster.failed("did not become ready in time", None)),
+            () = sleep(READY_TIMEOUT) => Err(cluster.failed("did not become ready in time", None)),
         }
     }
 
     fn spawn(
-        servers: u16,
+        shards: u16,
         durability: Option<Durability>,
         resp: u16,
         http: u16,
@@ -76,7 +76,7 @@ impl Cluster {
             .arg("local")
             .arg("--data")
             .arg(directory.path().join("data"))
-            .args([format!("--shards={servers}"), format!("--resp-port={resp}")])
+            .args([format!("--shards={shards}"), format!("--resp-port={resp}")])
             .arg(format!("--http-port={http}"))
             .args(durability.map(|durability| format!("--durability={}", durability.as_str())))
             // Keep Ctrl-C from reaching the child, because this process stops it.
@@ -100,7 +100,7 @@ impl Cluster {
             // This fails harmlessly if the process has already exited.
             let _ = kill_process(pid, Signal::TERM);
         }
-        match timeout(MAX_END, self.process.wait()).await {
+        match timeout(STOP_TIMEOUT, self.process.wait()).await {
             Ok(Ok(status)) if status.success() => Ok(()),
             Ok(status) => Err(self.failed("did not shut down cleanly", status.ok())),
             Err(_) => Err(self.failed("did not shut down in time", None)),

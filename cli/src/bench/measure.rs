@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bench::sweep::{self, Point};
-use bench::{Outcome, Plan, Progress, Row, RunError, table, timeline};
+use bench::{Plan, Progress, Row, RunError, RunResult, table, timeline};
 use clap::Args;
 use serde::Serialize;
 use shell::clock::{Clock, SystemClock};
 
 use super::cluster::Cluster;
 use super::{report, view, watch};
-use crate::bars::Console;
+use crate::console::Console;
 use crate::failure::Failure;
 use crate::options::Durability;
 
@@ -62,11 +62,11 @@ struct Run {
     /// The row that is also written to the CSV file.
     run: Row,
     /// The detailed result.
-    result: Outcome,
+    result: RunResult,
 }
 
 /// Performs all requested runs, then writes and prints their results.
-pub(super) async fn all(args: &RunArgs) -> Result<(), Failure> {
+pub(super) async fn run_all(args: &RunArgs) -> Result<(), Failure> {
     let interval = args.timeline.is_some().then(|| Duration::from_millis(args.interval));
     let plan = Plan { interval, ..args.plan.clone() };
     let (variable, points) = match &args.sweep {
@@ -86,7 +86,9 @@ pub(super) async fn all(args: &RunArgs) -> Result<(), Failure> {
         }
     }
     if args.json || runs.len() > 1 {
-        Console::answer(args.json, &runs, |runs| report::sweep(runs.iter().map(|run| &run.run)));
+        Console::print_document(args.json, &runs, |runs| {
+            report::sweep(runs.iter().map(|run| &run.run))
+        });
     }
     let violations: u64 = runs.iter().map(|run| run.result.violations).sum();
     if violations > 0 {
@@ -109,8 +111,8 @@ async fn measure(
     }
     // Each run gets a new cluster, so that it does not see the keys of an earlier run.
     let result = match plan.servers {
-        Some(servers) => {
-            let cluster = Cluster::start(servers, args.durability).await?;
+        Some(shards) => {
+            let cluster = Cluster::start(shards, args.durability).await?;
             plan.target = cluster.resp();
             let result = run(args, &plan, &title).await?;
             cluster.stop().await?;
@@ -127,7 +129,7 @@ async fn measure(
     }
     if let Some(path) = &args.timeline {
         let rows = table::write(&result.timeline)?;
-        let written = fs::write(path, format!("# {}\n{rows}", bench::caption::of_row(&row)));
+        let written = fs::write(path, format!("# {}\n{rows}", bench::caption::for_row(&row)));
         written
             .with_context(|| format!("--timeline {}", path.display()))
             .map_err(Failure::storage)?;
@@ -139,22 +141,22 @@ async fn measure(
 }
 
 /// Performs one run while displaying its progress and watching for rebalances.
-async fn run(args: &RunArgs, plan: &Plan, title: &str) -> Result<Outcome, Failure> {
+async fn run(args: &RunArgs, plan: &Plan, title: &str) -> Result<RunResult, Failure> {
     let clock = SystemClock::new();
     let progress = Arc::new(Progress::default());
     let watched = match &args.watch_rebalance {
-        Some(url) => Some(watch::find(url, plan.password_file.as_deref()).await?),
+        Some(url) => Some(watch::connect(url, plan.password_file.as_deref()).await?),
         None => None,
     };
     let seen = RefCell::new(Vec::new());
     let mut outcome = tokio::select! {
         outcome = bench::run(plan, clock, Arc::clone(&progress)) => outcome.map_err(failure)?,
         never = view::show(title, plan, &progress) => match never {},
-        never = watch::look(watched.as_ref(), clock, &seen) => match never {},
+        never = watch::poll_handoffs(watched.as_ref(), clock, &seen) => match never {},
     };
     if let Some(interval) = plan.interval {
-        let began = outcome.began;
-        timeline::mark_handoffs(&mut outcome.timeline, interval, began, &seen.borrow());
+        let started = outcome.started;
+        timeline::mark_handoffs(&mut outcome.timeline, interval, started, &seen.borrow());
     }
     Ok(outcome)
 }

@@ -1,19 +1,19 @@
 //! Pure. Formats benchmark results for the console.
 
-use bench::{Latency, Outcome, Row};
+use bench::{Latency, Row, RunResult};
 
-use crate::figures;
+use crate::humanize;
 
 /// Formats the result of one run.
-pub(super) fn run(row: &Row, outcome: &Outcome) -> String {
-    let mut text = format!("{}\n", bench::caption::of_row(row));
+pub(super) fn run(row: &Row, outcome: &RunResult) -> String {
+    let mut text = format!("{}\n", bench::caption::for_row(row));
     text.push_str(&format!(
         "{} in {:.2} s: {} per second; {} sent, {} received\n\n",
-        figures::of(outcome.operations, "operation"),
+        humanize::plural(outcome.operations, "operation"),
         outcome.elapsed_s,
-        whole(outcome.throughput),
-        figures::bytes(outcome.bytes_sent),
-        figures::bytes(outcome.bytes_received),
+        rounded(outcome.throughput),
+        humanize::bytes(outcome.bytes_sent),
+        humanize::bytes(outcome.bytes_received),
     ));
     let header = ["latency in µs", "operations", "min", "p50", "p90", "p99", "p99.9", "max"];
     let mut rows: Vec<Vec<String>> =
@@ -21,7 +21,7 @@ pub(super) fn run(row: &Row, outcome: &Outcome) -> String {
     if rows.len() != 1 {
         rows.push(cells("all", &outcome.latency));
     }
-    text.push_str(&figures::table(&header, &rows));
+    text.push_str(&humanize::table(&header, &rows));
     text.push_str(match row.rate {
         Some(_) => "latency is measured from when a request was scheduled (open loop)\n",
         None => "latency is measured from when a request was sent (closed loop)\n",
@@ -37,7 +37,7 @@ pub(super) fn run(row: &Row, outcome: &Outcome) -> String {
     text
 }
 
-fn verdict(outcome: &Outcome) -> String {
+fn verdict(outcome: &RunResult) -> String {
     if outcome.violations == 0 {
         return "verified: all replies were correct\n".to_owned();
     }
@@ -59,15 +59,15 @@ pub(super) fn sweep<'a>(rows: impl Iterator<Item = &'a Row> + Clone) -> String {
         vec![
             row.point.clone(),
             row.repetition.to_string(),
-            whole(row.throughput),
+            rounded(row.throughput),
             format!("{:.1}", row.p50_us),
             format!("{:.1}", row.p99_us),
             format!("{:.1}", row.max_us),
-            figures::count(row.errors),
-            if row.verify { figures::count(row.violations) } else { "-".to_owned() },
+            humanize::count(row.errors),
+            if row.verify { humanize::count(row.violations) } else { "-".to_owned() },
         ]
     };
-    format!("\n{}", figures::table(&header, &rows.map(line).collect::<Vec<_>>()))
+    format!("\n{}", humanize::table(&header, &rows.map(line).collect::<Vec<_>>()))
 }
 
 fn cells(name: &str, latency: &Latency) -> Vec<String> {
@@ -79,21 +79,21 @@ fn cells(name: &str, latency: &Latency) -> Vec<String> {
         latency.p999_us,
         latency.max_us,
     ];
-    let mut cells = vec![name.to_owned(), figures::count(latency.operations)];
+    let mut cells = vec![name.to_owned(), humanize::count(latency.operations)];
     cells.extend(times.map(|micros| format!("{micros:.1}")));
     cells
 }
 
 /// Formats a rate, rounded to an integer.
-fn whole(rate: f64) -> String {
-    figures::count(rate.round() as u64)
+fn rounded(rate: f64) -> String {
+    humanize::count(rate.round() as u64)
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
-    use bench::{Latency, Outcome, Row};
+    use bench::{Latency, Row, RunResult};
 
     use super::{run, sweep};
 
@@ -110,10 +110,10 @@ mod tests {
         }
     }
 
-    fn outcome() -> Outcome {
+    fn outcome() -> RunResult {
         let latency =
             Latency { operations: 600, min_us: 20.1, max_us: 1_234.5, ..Latency::default() };
-        Outcome {
+        RunResult {
             elapsed_s: 0.012,
             operations: 1_200,
             throughput: 100_000.4,
@@ -126,7 +126,7 @@ mod tests {
             violation_examples: vec!["stale: get key:000000000001: x".into()],
             bytes_sent: 2_048,
             bytes_received: 1_000,
-            ..Outcome::default()
+            ..RunResult::default()
         }
     }
 

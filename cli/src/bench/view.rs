@@ -6,42 +6,42 @@ use std::time::Duration;
 use bench::{Phase, Plan, Progress};
 use tokio::time::Instant;
 
-use crate::bars::Console;
-use crate::figures;
+use crate::console::Console;
+use crate::humanize;
 
-const DRAW_EVERY: Duration = Duration::from_millis(200);
+const DRAW_INTERVAL: Duration = Duration::from_millis(200);
 /// Time between progress lines when standard error is not a terminal.
-const LINE_EVERY: Duration = Duration::from_secs(10);
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
 const TEMPLATE: &str = "{prefix} [{bar:30}] {wide_msg}";
 
 /// Displays progress until the future is dropped, which clears the bar.
 pub(super) async fn show(title: &str, plan: &Plan, progress: &Progress) -> Infallible {
     let console = Console::new();
     let bar = console.is_terminal().then(|| console.bar(TEMPLATE).with_prefix(title.to_owned()));
-    let every = if bar.is_some() { DRAW_EVERY } else { LINE_EVERY };
-    let mut began = (Phase::Connecting, Instant::now());
+    let every = if bar.is_some() { DRAW_INTERVAL } else { LINE_INTERVAL };
+    let mut started = (Phase::Connecting, Instant::now());
     loop {
         tokio::time::sleep(every).await;
-        let (phase, answers) = progress.now();
-        if phase != began.0 {
-            began = (phase, Instant::now());
+        let (phase, replies) = progress.now();
+        if phase != started.0 {
+            started = (phase, Instant::now());
         }
-        let elapsed = millis(began.1.elapsed());
-        let (doing, done, all) = match (phase, plan.seconds) {
+        let elapsed = millis(started.1.elapsed());
+        let (label, done, all) = match (phase, plan.seconds) {
             (Phase::Connecting, _) => ("connecting", 0, 1),
-            (Phase::Preloading, _) => ("preloading keys", answers, plan.keys),
+            (Phase::Preloading, _) => ("preloading keys", replies, plan.keys),
             (Phase::WarmingUp, _) => ("warming up", elapsed, millis(plan.warmup_seconds)),
             (Phase::Measuring, Some(time)) => ("measuring", elapsed, millis(time)),
-            (Phase::Measuring, None) => ("measuring", answers, plan.requests),
+            (Phase::Measuring, None) => ("measuring", replies, plan.requests),
         };
-        let text = format!("{doing}: {} replies", figures::count(answers));
+        let text = format!("{label}: {} replies", humanize::count(replies));
         match &bar {
             Some(bar) => {
                 bar.set_length(all);
                 bar.set_position(done.min(all));
                 bar.set_message(text);
             }
-            None => console.say(&format!("{title}: {text}")),
+            None => console.eprintln(&format!("{title}: {text}")),
         }
     }
 }

@@ -11,21 +11,22 @@ use crate::cluster_client::ClusterClient;
 use crate::failure::Failure;
 use crate::options::ClusterOptions;
 
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of recorded changes. Later changes are left out of the timeline.
 const MAX_CHANGES: usize = 100_000;
 const PATH: &str = "/status?count=false";
 
 /// Creates a client for the cluster to watch, and checks that the cluster responds.
-pub(super) async fn find(url: &str, password: Option<&Path>) -> Result<ClusterClient, Failure> {
+pub(super) async fn connect(url: &str, password: Option<&Path>) -> Result<ClusterClient, Failure> {
     let password_file = password.map(Path::to_path_buf);
-    let client = ClusterClient::of(&ClusterOptions { url: url.to_owned(), password_file })?;
+    let client =
+        ClusterClient::from_options(&ClusterOptions { url: url.to_owned(), password_file })?;
     client.status(PATH).await?;
     Ok(client)
 }
 
 /// Records each change in the number of active handoffs. Does nothing if there is no cluster.
-pub(super) async fn look(
+pub(super) async fn poll_handoffs(
     cluster: Option<&ClusterClient>,
     clock: SystemClock,
     seen: &RefCell<Vec<(Duration, u64)>>,
@@ -33,18 +34,19 @@ pub(super) async fn look(
     let Some(cluster) = cluster else { return std::future::pending().await };
     let mut before = 0;
     loop {
-        let asked = clock.monotonic();
+        let requested_at = clock.monotonic();
         // Ignore errors, because the coordinator may be restarting.
-        if let Ok(whole) = cluster.status(PATH).await {
-            let handoffs = whole.status.rebalance.iter().flat_map(|rebalance| &rebalance.handoffs);
-            let now = handoffs.filter(|handoff| !handoff.state.is_over()).count() as u64;
+        if let Ok(response) = cluster.status(PATH).await {
+            let handoffs =
+                response.status.rebalance.iter().flat_map(|rebalance| &rebalance.handoffs);
+            let now = handoffs.filter(|handoff| !handoff.state.is_finished()).count() as u64;
             let mut seen = seen.borrow_mut();
             if now != before && seen.len() < MAX_CHANGES {
                 // The change happened during the request. Pick the time that widens the span.
-                seen.push((if now > before { asked } else { clock.monotonic() }, now));
+                seen.push((if now > before { requested_at } else { clock.monotonic() }, now));
                 before = now;
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

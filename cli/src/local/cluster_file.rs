@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use handoff::ClusterId;
 use ring::Placement;
 use serde::{Deserialize, Serialize};
-use shard_api::CopyPorts;
+use shard_api::ReplicaPorts;
 
 use super::limits::Limits;
 use crate::options::Durability;
@@ -33,8 +33,8 @@ pub(super) struct ClusterFile {
     pub(super) virtual_nodes: u16,
     pub(super) max_bytes_per_second: Option<u64>,
     /// The desired replication factor.
-    #[serde(default = "one", skip_serializing_if = "is_one")]
-    pub(super) copies: u16,
+    #[serde(rename = "copies", default = "one", skip_serializing_if = "is_one")]
+    pub(super) replication_factor: u16,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) no_leases: bool,
     /// The highest id of any replica group that may still exist. A new group needs a higher one.
@@ -47,9 +47,11 @@ pub(super) struct ClusterFile {
     pub(super) password_file: Option<PathBuf>,
     /// The desired shards, as of the last accepted change. The ring document converges to this
     /// list.
-    pub(super) wanted: Vec<String>,
+    #[serde(rename = "wanted")]
+    pub(super) desired: Vec<String>,
     /// Every host that has a process and a directory.
-    pub(super) servers: Vec<ServerEntry>,
+    #[serde(rename = "servers")]
+    pub(super) hosts: Vec<HostRecord>,
 }
 
 const fn one() -> u16 {
@@ -57,19 +59,19 @@ const fn one() -> u16 {
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)]
-const fn is_one(copies: &u16) -> bool {
-    *copies == 1
+const fn is_one(replication_factor: &u16) -> bool {
+    *replication_factor == 1
 }
 
 /// One host, and the shard of the same name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ServerEntry {
+pub(super) struct HostRecord {
     pub(super) name: String,
     /// The ports of the host. It uses `resp` and `peer` only while its shard is unreplicated.
     pub(super) ports: Ports,
     /// The ports that are allocated to the replicas on this host, by shard.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) replicas: BTreeMap<String, CopyPorts>,
+    pub(super) replicas: BTreeMap<String, ReplicaPorts>,
     /// Present only until the directory has been converted from format 1 or 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) group: Option<LegacyGroup>,
@@ -83,9 +85,11 @@ pub(super) struct ServerEntry {
 pub(super) struct LegacyGroup {
     pub(super) id: u64,
     /// The ports of each replica, by host.
-    pub(super) copies: BTreeMap<String, CopyPorts>,
+    #[serde(rename = "copies")]
+    pub(super) replicas: BTreeMap<String, ReplicaPorts>,
     /// If false, the group has a single replica and has not been bootstrapped yet.
-    pub(super) is_founded: bool,
+    #[serde(rename = "is_founded")]
+    pub(super) is_bootstrapped: bool,
     /// Whether the shard is new, and has never been given keys.
     pub(super) is_withheld: bool,
 }
@@ -118,7 +122,7 @@ pub(super) enum ClusterFileError {
     )]
     UnknownFormat(u32),
     #[error("the file lists no shards, or lists a shard twice")]
-    Servers,
+    Shards,
 }
 
 impl ClusterFile {
@@ -126,23 +130,23 @@ impl ClusterFile {
     /// format gets its own error.
     pub(super) fn from_json(json: &[u8]) -> Result<Self, ClusterFileError> {
         #[derive(Deserialize)]
-        struct Head {
+        struct Header {
             format: u32,
         }
         let unreadable = |error: serde_json::Error| ClusterFileError::Unreadable(error.to_string());
         let text = shell::text::decode(json);
         let json = text.as_bytes();
-        if !ring::is_whole(json) {
+        if !ring::has_valid_checksum(json) {
             return Err(ClusterFileError::Unreadable("checksum mismatch".to_owned()));
         }
-        let head: Head = serde_json::from_slice(json).map_err(unreadable)?;
-        if !(CLUSTER_FORMAT..=HOSTS_FORMAT).contains(&head.format) {
-            return Err(ClusterFileError::UnknownFormat(head.format));
+        let header: Header = serde_json::from_slice(json).map_err(unreadable)?;
+        if !(CLUSTER_FORMAT..=HOSTS_FORMAT).contains(&header.format) {
+            return Err(ClusterFileError::UnknownFormat(header.format));
         }
         let file: Self = serde_json::from_slice(json).map_err(unreadable)?;
-        let names: BTreeSet<&str> = file.servers.iter().map(|entry| entry.name.as_str()).collect();
-        if file.wanted.is_empty() || names.len() != file.servers.len() {
-            return Err(ClusterFileError::Servers);
+        let names: BTreeSet<&str> = file.hosts.iter().map(|entry| entry.name.as_str()).collect();
+        if file.desired.is_empty() || names.len() != file.hosts.len() {
+            return Err(ClusterFileError::Shards);
         }
         Ok(file)
     }
@@ -164,37 +168,38 @@ impl ClusterFile {
 
     /// Whether any host may hold replicas, or is about to.
     pub(super) fn is_replicated(&self) -> bool {
-        let has_replicas =
-            |entry: &ServerEntry| entry.group.is_some() || !entry.replicas.is_empty();
-        self.copies > 1 || self.last_group.is_some() || self.servers.iter().any(has_replicas)
+        let has_replicas = |entry: &HostRecord| entry.group.is_some() || !entry.replicas.is_empty();
+        self.replication_factor > 1
+            || self.last_group.is_some()
+            || self.hosts.iter().any(has_replicas)
     }
 
     /// Returns the entry with this name, creating it if necessary.
-    pub(super) fn server_mut(&mut self, name: &str) -> &mut ServerEntry {
-        let index = match self.servers.iter().position(|entry| entry.name == name) {
+    pub(super) fn host_mut(&mut self, name: &str) -> &mut HostRecord {
+        let index = match self.hosts.iter().position(|entry| entry.name == name) {
             Some(index) => index,
             None => {
-                self.servers.push(ServerEntry { name: name.to_owned(), ..ServerEntry::default() });
-                self.servers.len() - 1
+                self.hosts.push(HostRecord { name: name.to_owned(), ..HostRecord::default() });
+                self.hosts.len() - 1
             }
         };
-        &mut self.servers[index]
+        &mut self.hosts[index]
     }
 
-    pub(super) fn server(&self, name: &str) -> Option<&ServerEntry> {
-        self.servers.iter().find(|entry| entry.name == name)
+    pub(super) fn host(&self, name: &str) -> Option<&HostRecord> {
+        self.hosts.iter().find(|entry| entry.name == name)
     }
 
     /// The ports of all hosts and replicas.
     pub(super) fn internal_ports(&self) -> Vec<u16> {
-        let groups = self.servers.iter().flat_map(|entry| &entry.group).map(|group| &group.copies);
-        let replicas = self.servers.iter().map(|entry| &entry.replicas).chain(groups);
+        let groups = self.hosts.iter().flat_map(|entry| &entry.group).map(|group| &group.replicas);
+        let replicas = self.hosts.iter().map(|entry| &entry.replicas).chain(groups);
         let replicas = replicas.flat_map(BTreeMap::values).flat_map(|ports| ports.all());
-        self.servers.iter().flat_map(|entry| entry.ports.all()).chain(replicas).collect()
+        self.hosts.iter().flat_map(|entry| entry.ports.all()).chain(replicas).collect()
     }
 
     /// Every port that is allocated, except for those in `own`.
-    pub(super) fn ports_beside(&self, own: &[u16]) -> Vec<u16> {
+    pub(super) fn ports_except(&self, own: &[u16]) -> Vec<u16> {
         let others = self.internal_ports().into_iter().filter(|port| !own.contains(port));
         others.chain([self.resp_port, self.http_port]).collect()
     }
@@ -202,7 +207,7 @@ impl ClusterFile {
 
 /// Names that are already used in DIR or DIR/logs. They are in lower case because some file systems
 /// are case-insensitive.
-const OTHER_FILES: [&str; 8] = [
+const RESERVED_NAMES: [&str; 8] = [
     "lock",
     "logs",
     "cluster.json",
@@ -216,10 +221,10 @@ const OTHER_FILES: [&str; 8] = [
 const MAX_NAME_BYTES: usize = 128;
 
 /// Checks that a shard name is usable for a directory and a log file, and causes no collision.
-pub(super) fn check_name(name: &str, servers: &[ServerEntry]) -> Result<(), String> {
+pub(super) fn check_name(name: &str, shards: &[HostRecord]) -> Result<(), String> {
     let lower = name.to_ascii_lowercase();
-    let mut others = servers.iter().filter(|entry| entry.name != name);
-    if OTHER_FILES.contains(&lower.as_str()) {
+    let mut others = shards.iter().filter(|entry| entry.name != name);
+    if RESERVED_NAMES.contains(&lower.as_str()) {
         Err(format!("{name} is reserved for a file of the cluster; choose another name"))
     } else if name.len() > MAX_NAME_BYTES {
         Err(format!("shard names in a local cluster are limited to {MAX_NAME_BYTES} bytes"))
@@ -231,18 +236,18 @@ pub(super) fn check_name(name: &str, servers: &[ServerEntry]) -> Result<(), Stri
 }
 
 /// Checks that there are enough shards, and therefore hosts, for the replication factor.
-pub(super) fn check_hosts(n_servers: usize, copies: u16) -> Result<(), String> {
-    if copies == 1 || n_servers >= usize::from(copies) {
+pub(super) fn check_hosts(n_shards: usize, replication_factor: u16) -> Result<(), String> {
+    if replication_factor == 1 || n_shards >= usize::from(replication_factor) {
         return Ok(());
     }
     Err(format!(
-        "replication factor {copies} needs at least {copies} shards, not {n_servers}, because each \
+        "replication factor {replication_factor} needs at least {replication_factor} shards, not {n_shards}, because each \
          replica needs a different host"
     ))
 }
 
 /// The shard names of a new cluster.
-pub(super) fn first_names(count: u16) -> Vec<String> {
+pub(super) fn initial_names(count: u16) -> Vec<String> {
     (0..count).map(|index| format!("kv-{index}")).collect()
 }
 
@@ -265,23 +270,23 @@ mod tests {
     #[test]
     fn an_existing_entry_is_reused() {
         let mut cluster = ClusterFile::example();
-        assert_eq!(cluster.server_mut("kv-0").ports.peer, 13);
-        assert_eq!(cluster.servers.len(), 2);
-        assert_eq!(cluster.ports_beside(&[0]), [11, 12, 13, 6379, 5000]);
-        assert_eq!(cluster.ports_beside(&[11, 12, 13]), [0, 0, 0, 6379, 5000]);
+        assert_eq!(cluster.host_mut("kv-0").ports.peer, 13);
+        assert_eq!(cluster.hosts.len(), 2);
+        assert_eq!(cluster.ports_except(&[0]), [11, 12, 13, 6379, 5000]);
+        assert_eq!(cluster.ports_except(&[11, 12, 13]), [0, 0, 0, 6379, 5000]);
     }
 
     #[test]
     fn shard_names_cannot_collide_with_other_files() {
-        let servers = ClusterFile::example().servers;
+        let shards = ClusterFile::example().hosts;
         for name in ["kv-0", "kv-2", "a", "kv-0.json", &"k".repeat(128)] {
-            assert_eq!(check_name(name, &servers), Ok(()));
+            assert_eq!(check_name(name, &shards), Ok(()));
         }
         for name in ["logs", "LOCK", "ring.json", "Cluster.json", "router", "KV-0"] {
-            let error = check_name(name, &servers).expect_err(name);
+            let error = check_name(name, &shards).expect_err(name);
             assert!(error.contains("choose another name"), "{error}");
         }
-        assert!(check_name(&"k".repeat(129), &servers).is_err());
+        assert!(check_name(&"k".repeat(129), &shards).is_err());
     }
 
     #[test]
@@ -289,7 +294,7 @@ mod tests {
         let cluster = ClusterFile::example();
         assert_eq!((cluster.cluster, cluster.durability), (ClusterId(7), Durability::Always));
         assert_eq!(
-            cluster.servers.iter().map(|entry| entry.removing).collect::<Vec<_>>(),
+            cluster.hosts.iter().map(|entry| entry.removing).collect::<Vec<_>>(),
             [false, true]
         );
         assert_eq!(serde_json::to_string_pretty(&cluster).expect("JSON"), FIXTURE.trim_end());
@@ -306,14 +311,15 @@ mod tests {
     #[test]
     fn replicas_raise_the_format_until_they_are_gone() {
         let fixture = include_str!("../../fixtures/cluster-3.json");
-        let mut cluster = ClusterFile { copies: 3, last_group: Some(9), ..ClusterFile::example() };
-        let ports = CopyPorts { resp: 21, http: 22, peer: 23, copy: 24 };
-        cluster.server_mut("kv-0").replicas.insert("kv-1".into(), ports);
+        let mut cluster =
+            ClusterFile { replication_factor: 3, last_group: Some(9), ..ClusterFile::example() };
+        let ports = ReplicaPorts { resp: 21, http: 22, peer: 23, raft: 24 };
+        cluster.host_mut("kv-0").replicas.insert("kv-1".into(), ports);
         let mut cluster = cluster.with_oldest_format();
         assert_eq!(ClusterFile::from_json(fixture.as_bytes()).as_ref(), Ok(&cluster));
-        (cluster.copies, cluster.last_group) = (1, None);
+        (cluster.replication_factor, cluster.last_group) = (1, None);
         assert!(cluster.is_replicated());
-        cluster.server_mut("kv-0").replicas.clear();
+        cluster.host_mut("kv-0").replicas.clear();
         assert_eq!(cluster.with_oldest_format(), ClusterFile::example());
     }
 
@@ -340,8 +346,8 @@ mod tests {
         let later = ClusterFile::from_json(br#"{"format": 4, "anything": 1}"#);
         assert_eq!(later, Err(ClusterFileError::UnknownFormat(4)));
         let mut twice = ClusterFile::example();
-        twice.servers[1].name = "kv-0".into();
+        twice.hosts[1].name = "kv-0".into();
         let json = serde_json::to_vec(&twice).expect("serializable");
-        assert_eq!(ClusterFile::from_json(&json), Err(ClusterFileError::Servers));
+        assert_eq!(ClusterFile::from_json(&json), Err(ClusterFileError::Shards));
     }
 }

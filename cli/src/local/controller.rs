@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use handoff::Server;
-use placement::{CopyGroup, Desired, Groups, Infrastructure, View};
-use rebalance::{Coordinator, Copies, ServerRole, Status};
+use handoff::Shard;
+use placement::{Desired, Groups, Infrastructure, ReplicaGroup, View};
+use rebalance::{Coordinator, ReplicationStatus, ShardRole, Status};
 use shard_api::{
-    ClientError, HostOrder, HostTask, HostWatch, Hosts, Membership, NodeClient, ServerAddresses,
-    Standing,
+    ClientError, HostCommand, HostOperation, HostWatch, Hosts, RingMembership, ShardAddresses,
+    ShardClient, SyncState,
 };
 use shell::clock::{Clock as _, SystemClock, since_boot};
 use shell::rng::{OsRng, Rng as _};
@@ -19,11 +19,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::cluster_file::{ClusterFile, ServerEntry};
+use super::cluster_file::{ClusterFile, HostRecord};
 use super::fleet::{Fleet, addresses_of};
 
 /// The time between two reconciles. A failover does not wait for one.
-const RECONCILE_EVERY: Duration = Duration::from_millis(100);
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay before retrying after a disk error.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How long a host may take to execute a command. After that, the command is planned again.
@@ -38,9 +38,9 @@ pub(super) struct Controller {
     pub(super) fleet: Arc<Fleet>,
     pub(super) coordinator: Coordinator,
     /// Where the coordinator reaches each shard.
-    addresses: watch::Sender<BTreeMap<String, ServerAddresses>>,
+    addresses: watch::Sender<BTreeMap<String, ShardAddresses>>,
     replace_after: Duration,
-    client: NodeClient,
+    client: ShardClient,
     state: Mutex<State>,
 }
 
@@ -57,17 +57,18 @@ impl Controller {
     pub(super) fn new(
         fleet: Arc<Fleet>,
         coordinator: Coordinator,
-        addresses: watch::Sender<BTreeMap<String, ServerAddresses>>,
+        addresses: watch::Sender<BTreeMap<String, ShardAddresses>>,
         replace_after: Duration,
     ) -> Self {
-        let client = NodeClient::new(MAX_COMMAND_TIME).with_token(fleet.meeting.secrets.token());
+        let client =
+            ShardClient::new(MAX_COMMAND_TIME).with_token(fleet.connectivity.secrets.token());
         Self { fleet, coordinator, addresses, replace_after, client, state: Mutex::default() }
     }
 
     /// Runs until it is dropped. The loops are separate, so a slow host cannot delay a failover.
     pub(super) async fn run(self: Arc<Self>) {
         let mut hosts =
-            HostWatch::new(self.fleet.cluster().cluster, self.fleet.meeting.secrets.token());
+            HostWatch::new(self.fleet.cluster().cluster, self.fleet.connectivity.secrets.token());
         let (mut reports, latest) = (hosts.subscribe(), hosts.subscribe());
         let mut cluster = self.fleet.watch();
         let observing = async {
@@ -84,23 +85,24 @@ impl Controller {
             loop {
                 self.observe(latest.borrow().clone());
                 let errors = self.reconcile().await.unwrap_or_else(|it| vec![format!("{it:#}")]);
-                let pause = if errors.is_empty() { RECONCILE_EVERY } else { RETRY_AFTER };
+                let delay = if errors.is_empty() { RECONCILE_INTERVAL } else { RETRY_AFTER };
                 self.state().errors = errors;
-                sleep(pause).await;
+                sleep(delay).await;
             }
         };
         tokio::join!(observing, reconciling, self.remove_unused_hosts());
     }
 
     /// Bootstraps a new group from the surviving replica of a shard, which must be on `host`.
-    pub(super) async fn accept_lost_copies(&self, shard: &str, host: &str) -> anyhow::Result<()> {
-        let mut groups = self.state().groups.facts(&self.desired(&self.fleet.cluster()));
+    pub(super) async fn accept_lost_replicas(&self, shard: &str, host: &str) -> anyhow::Result<()> {
+        let mut groups = self.state().groups.observed(&self.desired(&self.fleet.cluster()));
         let loss =
             groups.remove(shard).and_then(|group| group.loss).filter(|(last, _)| last == host);
         let (_, incarnation) = loss.context("/status reports no surviving replica on that host")?;
-        let commands = self.plan(&[Server { name: shard.to_owned(), incarnation }])?;
-        let is_bootstrap =
-            |it: &HostOrder| it.server == shard && matches!(it.task, HostTask::Found(_));
+        let commands = self.plan(&[Shard { name: shard.to_owned(), incarnation }])?;
+        let is_bootstrap = |it: &HostCommand| {
+            it.shard == shard && matches!(it.operation, HostOperation::Bootstrap(_))
+        };
         let results = self.send(commands.into_iter().filter(is_bootstrap)).await;
         Ok(results.into_iter().next().context("the shard is being removed")?.1?)
     }
@@ -111,24 +113,28 @@ impl Controller {
         let (cluster, mut status) = (self.fleet.cluster(), status.clone());
         let (State { groups, errors, .. }, desired) = (&*self.state(), self.desired(&cluster));
         let policy = groups.policy(&desired);
-        status.reasons.extend(groups.all().flat_map(CopyGroup::reasons).chain(errors.clone()));
-        let mut is_finished = cluster.servers.len() == cluster.wanted.len();
-        for shard in &mut status.servers {
+        status.reasons.extend(groups.all().flat_map(ReplicaGroup::reasons).chain(errors.clone()));
+        let mut is_finished = cluster.hosts.len() == cluster.desired.len();
+        for shard in &mut status.shards {
             let (name, group) = (&shard.name, groups.get(&shard.name));
-            let unknown = Copies { wanted: policy.copies, ..Copies::default() };
-            shard.copies = match group {
+            let unknown = ReplicationStatus {
+                desired: policy.replication_factor,
+                ..ReplicationStatus::default()
+            };
+            shard.replication = match group {
                 Some(group) => Some(group.status(policy)),
-                None if policy.copies == 1 => None,
-                None if groups.only_copy(name).is_none() => Some(unknown),
-                None => Some(Copies {
-                    complete: 1,
+                None if policy.replication_factor == 1 => None,
+                None if groups.unreplicated_shard(name).is_none() => Some(unknown),
+                None => Some(ReplicationStatus {
+                    in_sync: 1,
                     leader: Some(name.clone()),
-                    hosts: [(name.clone(), Standing::Complete)].into(),
+                    hosts: [(name.clone(), SyncState::InSync)].into(),
                     ..unknown
                 }),
             };
-            let is_placed = group.map_or(policy.copies == 1, |group| group.is_placed(policy));
-            is_finished &= is_placed && shard.role == ServerRole::Member;
+            let is_placed =
+                group.map_or(policy.replication_factor == 1, |group| group.is_placed(policy));
+            is_finished &= is_placed && shard.role == ShardRole::Member;
         }
         if !is_finished {
             status.mark_unfinished();
@@ -140,7 +146,7 @@ impl Controller {
     fn observe(&self, reports: Hosts) {
         let (cluster, membership) = (self.fleet.cluster(), self.membership());
         let groups = &mut self.state().groups;
-        groups.learn(reports, [], membership.as_ref().map(|it| &it.document), since_boot());
+        groups.observe(reports, [], membership.as_ref().map(|it| &it.document), since_boot());
         let current = groups.addresses(&self.desired(&cluster), &self.infrastructure(&cluster));
         self.addresses.send_if_modified(|known| std::mem::replace(known, current) != *known);
     }
@@ -149,40 +155,41 @@ impl Controller {
     async fn reconcile(&self) -> anyhow::Result<Vec<String>> {
         let (cluster, membership) = (self.fleet.cluster(), self.membership());
         let listed = membership.iter().flat_map(|it| it.document.listed()).map(|it| &it.name);
-        cluster.wanted.iter().chain(listed).for_each(|host| self.fleet.start(host));
+        cluster.desired.iter().chain(listed).for_each(|host| self.fleet.start(host));
         let removable = self.coordinator.watch_removable().borrow().clone();
         let retired: Vec<_> =
             removable.into_iter().filter(|shard| self.coordinator.claim_removal(shard)).collect();
         self.state().retired.extend(retired);
 
         let is_unreplicated =
-            |host: &ServerEntry| self.state().groups.only_copy(&host.name).is_some();
-        if cluster.copies == 1 && cluster.servers.iter().all(is_unreplicated) {
+            |host: &HostRecord| self.state().groups.unreplicated_shard(&host.name).is_some();
+        if cluster.replication_factor == 1 && cluster.hosts.iter().all(is_unreplicated) {
             // This lowers the format, so that earlier releases can open the directory again.
             self.fleet.edit(|cluster| {
                 cluster.last_group = None;
-                cluster.servers.iter_mut().for_each(|host| host.replicas.clear());
+                cluster.hosts.iter_mut().for_each(|host| host.replicas.clear());
             })?;
         }
         let mut errors = Vec::new();
-        for (HostOrder { host, server, task, .. }, result) in self.send(self.plan(&[])?).await {
+        for (HostCommand { host, shard, operation, .. }, result) in self.send(self.plan(&[])?).await
+        {
             match result {
-                Ok(()) if task == HostTask::Discard => self.fleet.edit(|cluster| {
-                    let entry = cluster.servers.iter_mut().find(|entry| entry.name == host);
-                    entry.and_then(|entry| entry.replicas.remove(&server));
+                Ok(()) if operation == HostOperation::Discard => self.fleet.edit(|cluster| {
+                    let entry = cluster.hosts.iter_mut().find(|entry| entry.name == host);
+                    entry.and_then(|entry| entry.replicas.remove(&shard));
                 })?,
                 Ok(()) => {}
                 Err(ClientError::Refused(problem)) if problem.status == INSUFFICIENT_STORAGE => {
                     errors.push(format!("the volume of {host}: {}", problem.detail));
                 }
-                Err(error) => tracing::debug!(host, server, ?task, %error, "a command failed"),
+                Err(error) => tracing::debug!(host, shard, ?operation, %error, "a command failed"),
             }
         }
         Ok(errors)
     }
 
     /// Plans the next host commands. The ids of new groups are persisted before they are returned.
-    fn plan(&self, accepted: &[Server]) -> anyhow::Result<Vec<HostOrder>> {
+    fn plan(&self, accepted: &[Shard]) -> anyhow::Result<Vec<HostCommand>> {
         let (cluster, membership) = (self.fleet.cluster(), self.membership());
         let ring = self.coordinator.status();
         let view = View {
@@ -190,15 +197,15 @@ impl Controller {
             infrastructure: &self.infrastructure(&cluster),
             document: membership.as_ref().map(|it| &it.document),
             ring: &ring,
-            is_ring_current: BTreeSet::from_iter(&ring.wished)
-                == BTreeSet::from_iter(&cluster.wanted),
+            is_ring_current: BTreeSet::from_iter(&ring.desired_members)
+                == BTreeSet::from_iter(&cluster.desired),
         };
         // Groups that were converted from format 1 or 2 have random ids, which may exceed the time.
         let base = cluster.last_group.unwrap_or(0).max(SystemClock::new().unix_ms() << RANDOM_BITS);
         let new_id = || base.saturating_add(1 + (OsRng.next_u64() >> (u64::BITS - RANDOM_BITS)));
-        let commands = self.state().groups.orders(&view, accepted, new_id);
-        let ids = commands.iter().filter_map(|command| match command.task {
-            HostTask::Found(id) => Some(id),
+        let commands = self.state().groups.commands(&view, accepted, new_id);
+        let ids = commands.iter().filter_map(|command| match command.operation {
+            HostOperation::Bootstrap(id) => Some(id),
             _ => None,
         });
         self.fleet.edit(|cluster| cluster.last_group = cluster.last_group.max(ids.max()))?;
@@ -207,13 +214,13 @@ impl Controller {
 
     async fn send(
         &self,
-        commands: impl IntoIterator<Item = HostOrder>,
-    ) -> Vec<(HostOrder, Result<(), ClientError>)> {
+        commands: impl IntoIterator<Item = HostCommand>,
+    ) -> Vec<(HostCommand, Result<(), ClientError>)> {
         let hosts = self.fleet.host_addresses(&self.fleet.cluster());
         let requests = commands.into_iter().filter_map(|command| {
             let (client, address) = (self.client.clone(), hosts.get(&command.host)?.to_string());
             Some(async move {
-                let result = client.order(&address, &command).await;
+                let result = client.send_command(&address, &command).await;
                 (command, result)
             })
         });
@@ -222,7 +229,7 @@ impl Controller {
 
     async fn remove_unused_hosts(&self) {
         loop {
-            sleep(RECONCILE_EVERY).await;
+            sleep(RECONCILE_INTERVAL).await;
             while let Some(host) = self.unused_host() {
                 if let Err(error) = self.fleet.remove(&host).await {
                     tracing::error!(host, error = format!("{error:#}"), "cannot remove the host");
@@ -236,36 +243,37 @@ impl Controller {
     fn unused_host(&self) -> Option<String> {
         let (cluster, membership) = (self.fleet.cluster(), self.membership()?);
         let (State { groups, retired, .. }, desired) = (&mut *self.state(), self.desired(&cluster));
-        retired.retain(|shard| !cluster.wanted.contains(shard) && cluster.server(shard).is_some());
+        retired.retain(|shard| !cluster.desired.contains(shard) && cluster.host(shard).is_some());
         let is_settled = |shard: &String| match groups.get(shard) {
             Some(group) => group.status(groups.policy(&desired)).settled,
-            None => groups.only_copy(shard).is_some(),
+            None => groups.unreplicated_shard(shard).is_some(),
         };
         let is_unused = |name: &String| {
-            let is_vacated = match groups.hosts().answering(name) {
-                Some(host) if host.copies.is_empty() => true,
-                Some(_) => retired.contains(name) && groups.only_copy(name).is_some(),
+            let is_vacated = match groups.hosts().reachable(name) {
+                Some(host) if host.replicas.is_empty() => true,
+                Some(_) => retired.contains(name) && groups.unreplicated_shard(name).is_some(),
                 // An unreachable host may hold any replica, so all shards must be in sync without
                 // it.
                 None => {
                     retired.contains(name)
-                        && (!cluster.is_replicated() || cluster.wanted.iter().all(is_settled))
+                        && (!cluster.is_replicated() || cluster.desired.iter().all(is_settled))
                 }
             };
-            let is_independent =
-                |group: &CopyGroup| group.leader().is_some() && group.hosts().all(|it| it != name);
-            !cluster.wanted.contains(name)
+            let is_independent = |group: &ReplicaGroup| {
+                group.leader().is_some() && group.hosts().all(|it| it != name)
+            };
+            !cluster.desired.contains(name)
                 && !membership.document.lists(name)
                 && is_vacated
                 && groups.all().all(is_independent)
         };
-        cluster.servers.iter().map(|host| &host.name).find(|name| is_unused(name)).cloned()
+        cluster.hosts.iter().map(|host| &host.name).find(|name| is_unused(name)).cloned()
     }
 
     fn desired(&self, cluster: &ClusterFile) -> Desired {
         Desired {
-            shards: cluster.wanted.clone(),
-            replication_factor: cluster.copies.into(),
+            shards: cluster.desired.clone(),
+            replication_factor: cluster.replication_factor.into(),
             replace_after: self.replace_after,
             max_bytes_per_second: cluster.max_bytes_per_second,
             vacating: None,
@@ -273,14 +281,14 @@ impl Controller {
     }
 
     fn infrastructure(&self, cluster: &ClusterFile) -> Infrastructure {
-        let hosts: BTreeSet<_> = cluster.servers.iter().map(|host| host.name.clone()).collect();
-        let started = cluster.servers.iter().filter(|host| host.ports.http != 0);
-        let ip = self.fleet.meeting.reached_at;
+        let hosts: BTreeSet<_> = cluster.hosts.iter().map(|host| host.name.clone()).collect();
+        let started = cluster.hosts.iter().filter(|host| host.ports.http != 0);
+        let ip = self.fleet.connectivity.reached_at;
         let addresses = started.map(|it| (it.name.clone(), addresses_of(ip, it.ports))).collect();
         Infrastructure { volumes: hosts.clone(), hosts, addresses, ..Infrastructure::default() }
     }
 
-    fn membership(&self) -> Option<Arc<Membership>> {
+    fn membership(&self) -> Option<Arc<RingMembership>> {
         self.coordinator.watch_membership().borrow().clone()
     }
 

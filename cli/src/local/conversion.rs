@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
-use handoff::{Incarnation, Server};
+use handoff::{Incarnation, Shard};
 use kvnode::{Config, HostEntry};
 use ring::RingDocument;
 
-use super::cluster_file::{ClusterFile, ServerEntry};
-use super::data_dir::{DataDir, GUESTS};
+use super::cluster_file::{ClusterFile, HostRecord};
+use super::data_dir::{DataDir, GUEST_REPLICAS_DIR};
 
 /// No group has this id, so discarding a replica with it sets the data aside without deleting it.
 const NO_GROUP: u64 = 0;
@@ -32,7 +32,7 @@ pub(super) fn convert(
     cluster: &mut ClusterFile,
     document: Option<&RingDocument>,
 ) -> anyhow::Result<()> {
-    let groups = || cluster.servers.iter().flat_map(|shard| &shard.group);
+    let groups = || cluster.hosts.iter().flat_map(|shard| &shard.group);
     let Some(last_group) = groups().map(|group| group.id).max() else { return Ok(()) };
     ensure!(
         document.is_some() || groups().all(|group| group.is_withheld),
@@ -40,12 +40,12 @@ pub(super) fn convert(
          directory once more, which rebuilds the file",
         data.ring_document().display()
     );
-    let listed = document.iter().flat_map(|it| it.listed()).filter_map(Server::of);
+    let listed = document.iter().flat_map(|it| it.listed()).filter_map(Shard::of);
     let new_group = last_group.saturating_add(1);
     let plan = plan(cluster, &listed.map(|it| (it.name, it.incarnation)).collect(), new_group);
-    for (host, _) in plan.hosts.iter().filter(|(_, it)| it.values().any(|it| it.is_founded)) {
+    for (host, _) in plan.hosts.iter().filter(|(_, it)| it.values().any(|it| it.is_bootstrapped)) {
         // A disk that is mounted later would have replicas, but no host file.
-        let (volume, guests) = (data.host(host), data.host(host).join(GUESTS));
+        let (volume, guests) = (data.host(host), data.host(host).join(GUEST_REPLICAS_DIR));
         ensure!(
             volume.join("store").exists() || guests.exists(),
             "{} should hold replicas, but is empty; mount its disk, or create the directory {} if \
@@ -58,8 +58,11 @@ pub(super) fn convert(
     data.store(cluster)?;
     for (host, shard, group) in plan.discarded {
         let volume = data.host(&host);
-        let dir = if shard == host { volume } else { volume.join(GUESTS).join(&shard) };
-        kvnode::discard_copy(&Config::for_directory(shard, cluster.cluster, dir.clone()), group)?;
+        let dir = if shard == host { volume } else { volume.join(GUEST_REPLICAS_DIR).join(&shard) };
+        kvnode::discard_replica(
+            &Config::for_directory(shard, cluster.cluster, dir.clone()),
+            group,
+        )?;
         // This fails, as it should, if anything is left in the directory.
         let _ = std::fs::remove_dir(dir);
     }
@@ -67,27 +70,30 @@ pub(super) fn convert(
         let config = Config::for_directory(host.clone(), cluster.cluster, data.host(&host));
         kvnode::create_host_file(&config, &replicas).with_context(|| format!("convert {host}"))?;
         // A host outlives its shard for as long as it holds replicas of other shards.
-        cluster.server_mut(&host).removing &= replicas.is_empty();
+        cluster.host_mut(&host).removing &= replicas.is_empty();
         for shard in replicas.into_keys() {
-            let group = cluster.server(&shard).and_then(|shard| shard.group.as_ref());
-            let ports = group.and_then(|group| group.copies.get(&host)).copied();
-            cluster.server_mut(&host).replicas.insert(shard, ports.unwrap_or_default());
+            let group = cluster.host(&shard).and_then(|shard| shard.group.as_ref());
+            let ports = group.and_then(|group| group.replicas.get(&host)).copied();
+            cluster.host_mut(&host).replicas.insert(shard, ports.unwrap_or_default());
         }
     }
-    cluster.servers.iter_mut().for_each(|shard| shard.group = None);
+    cluster.hosts.iter_mut().for_each(|shard| shard.group = None);
     cluster.last_group = Some(new_group);
     data.store(cluster)
 }
 
 fn plan(cluster: &ClusterFile, listed: &BTreeMap<String, Incarnation>, new_group: u64) -> Plan {
     let mut plan = Plan::default();
-    for ServerEntry { name, group, removing, .. } in &cluster.servers {
+    for HostRecord { name, group, removing, .. } in &cluster.hosts {
         let Some(group) = group else { continue };
         plan.hosts.entry(name.clone()).or_default();
-        for host in group.copies.keys() {
+        for host in group.replicas.keys() {
             if let Some(&incarnation) = listed.get(name).filter(|_| !removing) {
-                let entry =
-                    HostEntry { incarnation, group: group.id, is_founded: group.is_founded };
+                let entry = HostEntry {
+                    incarnation,
+                    group: group.id,
+                    is_bootstrapped: group.is_bootstrapped,
+                };
                 plan.hosts.entry(host.clone()).or_default().insert(name.clone(), entry);
             } else {
                 // The shard owns no keys. If it is desired, placement bootstraps it again.
@@ -97,13 +103,12 @@ fn plan(cluster: &ClusterFile, listed: &BTreeMap<String, Incarnation>, new_group
         }
     }
     // A host cannot run an unreplicated shard next to replicas, so that shard becomes a group.
-    for ServerEntry { name, removing, .. } in cluster.servers.iter().filter(|it| it.group.is_none())
-    {
+    for HostRecord { name, removing, .. } in cluster.hosts.iter().filter(|it| it.group.is_none()) {
         let Some(replicas) = plan.hosts.get_mut(name) else { continue };
         if let Some(&incarnation) = listed.get(name).filter(|_| !removing) {
             replicas.insert(
                 name.clone(),
-                HostEntry { incarnation, group: new_group, is_founded: false },
+                HostEntry { incarnation, group: new_group, is_bootstrapped: false },
             );
         } else {
             plan.discarded.push((name.clone(), name.clone(), NO_GROUP));
@@ -118,21 +123,21 @@ mod tests {
     use crate::local::cluster_file::LegacyGroup;
 
     fn group(id: u64, hosts: &str) -> LegacyGroup {
-        let copies = hosts.chars().map(|host| (host.into(), shard_api::CopyPorts::default()));
-        LegacyGroup { id, copies: copies.collect(), is_founded: true, is_withheld: false }
+        let copies = hosts.chars().map(|host| (host.into(), shard_api::ReplicaPorts::default()));
+        LegacyGroup { id, replicas: copies.collect(), is_bootstrapped: true, is_withheld: false }
     }
 
     /// Shards and hosts are letters. The host z belongs to a shard that was removed earlier.
     fn cluster() -> ClusterFile {
-        let mut cluster = ClusterFile { servers: Vec::new(), ..ClusterFile::example() };
-        cluster.server_mut("a").group = Some(group(1, "abrz"));
-        cluster.server_mut("b");
-        cluster.server_mut("c").group = Some(LegacyGroup { is_founded: false, ..group(2, "a") });
-        cluster.server_mut("d");
-        cluster.server_mut("n").group = Some(LegacyGroup { is_withheld: true, ..group(3, "an") });
-        cluster.server_mut("r").group = Some(group(4, "r"));
-        cluster.server_mut("r").removing = true;
-        cluster.server_mut("u").group = Some(group(5, "u"));
+        let mut cluster = ClusterFile { hosts: Vec::new(), ..ClusterFile::example() };
+        cluster.host_mut("a").group = Some(group(1, "abrz"));
+        cluster.host_mut("b");
+        cluster.host_mut("c").group = Some(LegacyGroup { is_bootstrapped: false, ..group(2, "a") });
+        cluster.host_mut("d");
+        cluster.host_mut("n").group = Some(LegacyGroup { is_withheld: true, ..group(3, "an") });
+        cluster.host_mut("r").group = Some(group(4, "r"));
+        cluster.host_mut("r").removing = true;
+        cluster.host_mut("u").group = Some(group(5, "u"));
         cluster.with_oldest_format()
     }
 
@@ -149,7 +154,7 @@ mod tests {
         let Plan { hosts, discarded } = plan(&cluster(), &listed, 6);
         let replicas = hosts.iter().flat_map(|(host, replicas)| {
             let text = move |(shard, it): (_, &HostEntry)| {
-                format!("{shard}@{host} {} {}", it.group, it.is_founded)
+                format!("{shard}@{host} {} {}", it.group, it.is_bootstrapped)
             };
             replicas.iter().map(text)
         });
@@ -174,17 +179,18 @@ mod tests {
         assert_eq!(data.load().expect("readable"), None, "nothing was changed");
 
         for host in ["a", "b", "r", "z"] {
-            std::fs::create_dir_all(data.host(host).join(GUESTS).join("a")).expect("made");
+            std::fs::create_dir_all(data.host(host).join(GUEST_REPLICAS_DIR).join("a"))
+                .expect("made");
         }
-        let obstacle = data.host("z").join("host.json");
-        std::fs::create_dir(&obstacle).expect("made");
+        let blocker = data.host("z").join("host.json");
+        std::fs::create_dir(&blocker).expect("made");
         assert!(error(Some(&document)).contains("convert z"));
-        std::fs::remove_dir(obstacle).expect("removed");
+        std::fs::remove_dir(blocker).expect("removed");
         let mut stored = data.load().expect("readable").expect("stored");
         assert_eq!((stored.format, &stored), (3, &cluster()));
         convert(&data, &mut stored, Some(&document)).expect("converted");
-        assert!(stored.servers.iter().all(|host| host.group.is_none() && !host.removing));
-        assert!(stored.server("z").is_some() && data.host("z").join("host.json").is_file());
+        assert!(stored.hosts.iter().all(|host| host.group.is_none() && !host.removing));
+        assert!(stored.host("z").is_some() && data.host("z").join("host.json").is_file());
         assert_eq!(data.load().expect("readable"), Some(stored));
     }
 }

@@ -13,7 +13,7 @@ use crate::failure::Failure;
 const LOCK_FILE: &str = "LOCK";
 const LOGS: &str = "logs";
 /// The subdirectory of a host's volume that holds the replicas of other shards.
-pub(super) const GUESTS: &str = "copies";
+pub(super) const GUEST_REPLICAS_DIR: &str = "copies";
 
 /// The data directory, which stays locked until this value is dropped.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ impl DataDir {
         let is_ours =
             |entry: &fs::DirEntry| ["store", "host.json"].iter().any(|it| entry.file_name() == *it);
         let delete = |entry: io::Result<fs::DirEntry>| match entry? {
-            entry if entry.file_name() == GUESTS => Ok(()),
+            entry if entry.file_name() == GUEST_REPLICAS_DIR => Ok(()),
             // A symlink may point to a disk that also holds unrelated files.
             entry if path.is_symlink() && !is_ours(&entry) => Ok(()),
             entry if entry.file_type()?.is_dir() => fs::remove_dir_all(entry.path()),
@@ -135,7 +135,7 @@ impl DataDir {
             deleted => deleted.with_context(|| format!("cannot delete {}", path.display()))?,
         }
         // These stay if they are not empty, or are mount points.
-        let _ = fs::remove_dir(path.join(GUESTS));
+        let _ = fs::remove_dir(path.join(GUEST_REPLICAS_DIR));
         let _ = fs::remove_dir(path);
         Ok(())
     }

@@ -8,24 +8,24 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use shard_api::{CopyPorts, HostAddresses, PortRequest, ServerAddresses};
+use shard_api::{HostAddresses, PortRequest, ReplicaPorts, ShardAddresses};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::cluster_file::{ClusterFile, Ports};
+use super::component::Component;
 use super::data_dir::DataDir;
-use super::keeper::{Keeper, Place};
 use super::ports;
-use super::role::Role;
 use super::secrets::Secrets;
-use crate::bars::Console;
+use super::supervised::{ProcessMode, Supervised};
+use crate::console::Console;
 
 /// How long a host may take to exit before its process is killed.
 const STOP_GRACE: Duration = Duration::from_secs(20);
 
 /// The addresses and secrets with which the processes of a cluster connect to each other.
 #[derive(Clone, Debug)]
-pub(super) struct Meeting {
+pub(super) struct Connectivity {
     /// The IP address at which other processes reach the hosts.
     pub(super) reached_at: IpAddr,
     /// The base URL of the coordinator.
@@ -36,11 +36,11 @@ pub(super) struct Meeting {
 /// All hosts of a local cluster.
 pub(super) struct Fleet {
     pub(super) data: DataDir,
-    pub(super) meeting: Meeting,
+    pub(super) connectivity: Connectivity,
     console: Console,
-    place: Place,
+    mode: ProcessMode,
     cluster: watch::Sender<ClusterFile>,
-    running: Mutex<BTreeMap<String, Keeper>>,
+    running: Mutex<BTreeMap<String, Supervised>>,
 }
 
 impl Fleet {
@@ -49,11 +49,11 @@ impl Fleet {
         data: DataDir,
         cluster: ClusterFile,
         console: Console,
-        meeting: Meeting,
-        place: Place,
+        connectivity: Connectivity,
+        mode: ProcessMode,
     ) -> Self {
         let (cluster, running) = (watch::Sender::new(cluster), Mutex::default());
-        Self { data, meeting, console, place, cluster, running }
+        Self { data, connectivity, console, mode, cluster, running }
     }
 
     /// The current contents of cluster.json.
@@ -80,20 +80,22 @@ impl Fleet {
 
     /// Records which shards should be in the ring. The coordinator has already accepted them, so
     /// they take effect even if the file cannot be stored.
-    pub(super) fn store_wanted(&self, wanted: Vec<String>) -> anyhow::Result<()> {
-        self.cluster.send_modify(|cluster| cluster.wanted = wanted);
+    pub(super) fn store_desired(&self, desired: Vec<String>) -> anyhow::Result<()> {
+        self.cluster.send_modify(|cluster| cluster.desired = desired);
         self.data.store(&self.cluster())
     }
 
     /// The HTTP address of each host that has been given ports.
     pub(super) fn host_addresses(&self, cluster: &ClusterFile) -> HostAddresses {
-        let hosts = cluster.servers.iter().filter(|host| host.ports.http != 0);
-        hosts.map(|it| (it.name.clone(), (self.meeting.reached_at, it.ports.http).into())).collect()
+        let hosts = cluster.hosts.iter().filter(|host| host.ports.http != 0);
+        hosts
+            .map(|it| (it.name.clone(), (self.connectivity.reached_at, it.ports.http).into()))
+            .collect()
     }
 
     /// Starts every host that cluster.json names, and finishes interrupted removals.
     pub(super) fn start_known(self: &Arc<Self>) -> anyhow::Result<()> {
-        for host in self.cluster().servers {
+        for host in self.cluster().hosts {
             if host.removing {
                 self.delete(&host.name)?;
             } else {
@@ -105,84 +107,85 @@ impl Fleet {
 
     /// Starts a host, unless it is running or being removed.
     pub(super) fn start(self: &Arc<Self>, name: &str) {
-        let is_removing = self.cluster.borrow().server(name).is_some_and(|host| host.removing);
+        let is_removing = self.cluster.borrow().host(name).is_some_and(|host| host.removing);
         if is_removing || self.running().contains_key(name) {
             return;
         }
         // The entry is stored together with its ports, before the host creates any file.
-        self.cluster.send_modify(|cluster| _ = cluster.server_mut(name));
+        self.cluster.send_modify(|cluster| _ = cluster.host_mut(name));
         let (fleet, host, console) = (Arc::clone(self), name.to_owned(), self.console.clone());
-        let role = Role { name: host.clone(), log: self.data.log(name), console };
+        let component = Component { name: host.clone(), log: self.data.log(name), console };
         let arguments = Box::new(move || fleet.prepare_start(&host));
-        self.running().insert(name.to_owned(), Keeper::start(role, self.place.clone(), arguments));
+        self.running()
+            .insert(name.to_owned(), Supervised::start(component, self.mode.clone(), arguments));
     }
 
     /// Stops a host and deletes its volume. If this is interrupted by a crash,
     /// [`Fleet::start_known`] completes the removal.
     pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
-        self.edit(|cluster| cluster.server_mut(name).removing = true)?;
-        let keeper = self.running().remove(name);
-        if let Some(keeper) = keeper {
-            keeper.stop(STOP_GRACE).await;
+        self.edit(|cluster| cluster.host_mut(name).removing = true)?;
+        let process = self.running().remove(name);
+        if let Some(process) = process {
+            process.stop(STOP_GRACE).await;
         }
         self.delete(name)
     }
 
     /// Stops all hosts at the same time.
     pub(super) async fn stop(&self) {
-        let keepers = std::mem::take(&mut *self.running()).into_values();
-        keepers.map(|keeper| keeper.stop(STOP_GRACE)).collect::<JoinSet<()>>().join_all().await;
+        let processes = std::mem::take(&mut *self.running()).into_values();
+        processes.map(|process| process.stop(STOP_GRACE)).collect::<JoinSet<()>>().join_all().await;
     }
 
     /// Allocates the ports of a replica that is about to start, preferring its previous ones.
-    pub(super) fn allocate_ports(&self, request: PortRequest) -> anyhow::Result<CopyPorts> {
+    pub(super) fn allocate_ports(&self, request: PortRequest) -> anyhow::Result<ReplicaPorts> {
         let (cluster, PortRequest { host, shard }) = (self.cluster(), request);
-        let replicas = &cluster.server(&host).context("there is no such host")?.replicas;
+        let replicas = &cluster.host(&host).context("there is no such host")?.replicas;
         // A host that was down may still hold a replica of a removed shard, with ports allocated.
         ensure!(
-            cluster.server(&shard).is_some() || replicas.contains_key(&shard),
+            cluster.host(&shard).is_some() || replicas.contains_key(&shard),
             "there is no such shard"
         );
         let stored = replicas.get(&shard).copied().unwrap_or_default().all();
-        let [resp, http, peer, copy] = ports::choose(stored, &cluster.ports_beside(&stored))?;
-        let ports = CopyPorts { resp, http, peer, copy };
-        self.edit(|cluster| _ = cluster.server_mut(&host).replicas.insert(shard, ports))?;
+        let [resp, http, peer, raft] = ports::choose(stored, &cluster.ports_except(&stored))?;
+        let ports = ReplicaPorts { resp, http, peer, raft };
+        self.edit(|cluster| _ = cluster.host_mut(&host).replicas.insert(shard, ports))?;
         Ok(ports)
     }
 
     fn delete(&self, name: &str) -> anyhow::Result<()> {
         self.data.delete(name)?;
-        self.edit(|cluster| cluster.servers.retain(|host| host.name != name))
+        self.edit(|cluster| cluster.hosts.retain(|host| host.name != name))
     }
 
     /// Allocates the ports of a host that is about to start, and returns its command line.
     fn prepare_start(&self, name: &str) -> anyhow::Result<Vec<OsString>> {
         let cluster = self.cluster();
-        let stored = cluster.server(name).context("the host was removed")?.ports.all();
-        let [resp, http, peer] = ports::choose(stored, &cluster.ports_beside(&stored))?;
+        let stored = cluster.host(name).context("the host was removed")?.ports.all();
+        let [resp, http, peer] = ports::choose(stored, &cluster.ports_except(&stored))?;
         let ports = Ports { resp, http, peer };
-        self.edit(|cluster| cluster.server_mut(name).ports = ports)?;
+        self.edit(|cluster| cluster.host_mut(name).ports = ports)?;
 
-        let (id, coordinator) = (cluster.cluster.to_string(), &self.meeting.coordinator_url);
-        let ServerAddresses { resp, http, peer } = addresses_of(Ipv4Addr::LOCALHOST.into(), ports);
-        let words = ["node", "--exit-with-stdin", "--name", name, "--cluster", &id];
-        let places =
+        let (id, coordinator) = (cluster.cluster.to_string(), &self.connectivity.coordinator_url);
+        let ShardAddresses { resp, http, peer } = addresses_of(Ipv4Addr::LOCALHOST.into(), ports);
+        let args = ["node", "--exit-with-stdin", "--name", name, "--cluster", &id];
+        let address_args =
             ["--resp", &resp, "--http", &http, "--peer", &peer, "--coordinator", coordinator];
-        let more = ["--durability", cluster.durability.as_str()].into_iter();
-        let more = more.chain(cluster.no_leases.then_some("--no-leases"));
-        let words = words.into_iter().chain(places).chain(more).map(OsString::from);
+        let extra_args = ["--durability", cluster.durability.as_str()].into_iter();
+        let extra_args = extra_args.chain(cluster.no_leases.then_some("--no-leases"));
+        let args = args.into_iter().chain(address_args).chain(extra_args).map(OsString::from);
         let paths = [("--data", self.data.host(name)), ("--replica-logs", self.data.logs())];
         let paths = paths.into_iter().flat_map(|(option, path)| [option.into(), path.into()]);
         let limits = cluster.limits.node_options().map(OsString::from);
-        Ok(words.chain(paths).chain(limits).chain(self.meeting.secrets.options()).collect())
+        Ok(args.chain(paths).chain(limits).chain(self.connectivity.secrets.options()).collect())
     }
 
-    fn running(&self) -> MutexGuard<'_, BTreeMap<String, Keeper>> {
+    fn running(&self) -> MutexGuard<'_, BTreeMap<String, Supervised>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-pub(super) fn addresses_of(ip: IpAddr, ports: Ports) -> ServerAddresses {
+pub(super) fn addresses_of(ip: IpAddr, ports: Ports) -> ShardAddresses {
     let [resp, http, peer] = ports.all().map(|port| SocketAddr::new(ip, port).to_string());
-    ServerAddresses { resp, http, peer }
+    ShardAddresses { resp, http, peer }
 }

@@ -12,18 +12,22 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use rebalance::{Change, ChangeError, Coordinator, Preview, Status};
+use rebalance::{ChangeError, Coordinator, MemberChange, Preview, Status};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use shard_api::{Accepted, CopyPorts, HostAddresses, Membership, PortRequest, Problem, Secret};
+use shard_api::{
+    Accepted, HostAddresses, PortRequest, Problem, ReplicaPorts, RingMembership, Secret,
+};
 
-use super::MAX_SERVERS;
+use super::MAX_SHARDS;
 use super::cluster_file::{check_hosts, check_name};
 use super::controller::Controller;
-use crate::cluster_api::{CopiesOfEach, GoOnWith, Scale, WhichServers};
+use crate::cluster_api::{
+    AcceptLostReplicasRequest, ReplicationRequest, ScaleRequest, ShardSelector,
+};
 
 /// How long a long poll is held if nothing changes.
-const MEMBERSHIP_WAIT: Duration = Duration::from_secs(1);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum age of the key counts in a response. It is longer during a rebalance, which counting
 /// would slow down.
 const COUNT_AGE_IDLE: Duration = Duration::from_secs(1);
@@ -34,14 +38,14 @@ const TOO_FEW: &str = "too few shards";
 type Api = Arc<Controller>;
 
 /// A JSON response, or an error response.
-type Answer<T> = Result<(StatusCode, Json<T>), Refusal>;
+type ApiResult<T> = Result<(StatusCode, Json<T>), ApiError>;
 
 /// Builds the coordinator's routes. All of them require the token, if there is one.
 pub(super) fn routes(api: Api, token: Option<Secret>) -> Router {
     Router::new()
         .route("/status", get(status))
-        .route("/add-server", post(add_server))
-        .route("/remove-server", post(remove_server))
+        .route("/add-server", post(add_shard))
+        .route("/remove-server", post(remove_shard))
         .route("/scale", post(scale))
         .route("/copies", post(copies))
         .route("/plan", get(plan))
@@ -49,17 +53,17 @@ pub(super) fn routes(api: Api, token: Option<Secret>) -> Router {
         .route("/hosts", post(hosts))
         .route("/replica-ports", post(replica_ports))
         .route("/accept-data-loss", post(accept_data_loss))
-        .route("/accept-lost-copies", post(accept_lost_copies))
+        .route("/accept-lost-copies", post(accept_lost_replicas))
         .route("/hash-tags", post(add_hash_tags))
         .fallback(async || {
-            Refusal::new(
+            ApiError::new(
                 404,
                 "no such path",
                 "see /status, /plan, /scale, /copies, /add-server, /remove-server, /hash-tags",
             )
         })
         .method_not_allowed_fallback(async || {
-            Refusal::new(
+            ApiError::new(
                 405,
                 "method not allowed",
                 "use GET for /status and /plan, POST for changes",
@@ -77,16 +81,17 @@ async fn check_token(
 ) -> Response {
     let header = request.headers().get(header::AUTHORIZATION);
     let given = header.and_then(|value| shard_api::bearer(value.as_bytes()));
-    if token.is_none_or(|token| given.is_some_and(|given| token.is(given))) {
+    if token.is_none_or(|token| given.is_some_and(|given| token.matches(given))) {
         return next.run(request).await;
     }
     let detail = "this port is for the cluster's own processes; use the router's HTTP port";
-    let refusal = Refusal::new(401, "token required", detail);
-    ([(header::WWW_AUTHENTICATE, "Bearer")], refusal).into_response()
+    let error = ApiError::new(401, "token required", detail);
+    ([(header::WWW_AUTHENTICATE, "Bearer")], error).into_response()
 }
 
-async fn check_origin(request: Request, next: Next) -> Result<Response, Refusal> {
-    shard_api::check_origin(request.method(), request.uri(), request.headers()).map_err(Refusal)?;
+async fn check_origin(request: Request, next: Next) -> Result<Response, ApiError> {
+    shard_api::check_origin(request.method(), request.uri(), request.headers())
+        .map_err(ApiError)?;
     Ok(next.run(request).await)
 }
 
@@ -104,8 +109,8 @@ const fn yes() -> bool {
 async fn status(
     State(api): State<Api>,
     query: Result<Query<StatusQuery>, QueryRejection>,
-) -> Answer<Status> {
-    let query = query.map_err(|error| Refusal::bad_request(error.body_text()))?.0;
+) -> ApiResult<Status> {
+    let query = query.map_err(|error| ApiError::bad_request(error.body_text()))?.0;
     let mut status = api.coordinator.status();
     if query.count {
         let moving = status.rebalance.is_some();
@@ -115,46 +120,59 @@ async fn status(
     Ok((StatusCode::OK, Json(api.with_replicas(&status))))
 }
 
-async fn add_server(State(api): State<Api>, body: Result<Bytes, BytesRejection>) -> Answer<Change> {
-    let WhichServers { name, count } = parse(body)?;
+async fn add_shard(
+    State(api): State<Api>,
+    body: Result<Bytes, BytesRejection>,
+) -> ApiResult<MemberChange> {
+    let ShardSelector { name, count } = parse_selector(body)?;
     if let Some(name) = &name {
-        check_name(name, &api.fleet.cluster().servers)
-            .map_err(|why| Refusal::new(400, "invalid name", why))?;
+        check_name(name, &api.fleet.cluster().hosts)
+            .map_err(|reason| ApiError::new(400, "invalid name", reason))?;
     }
-    api.change(|coordinator, servers| {
-        let wanted = bounded(servers + count.map_or(1, usize::from))?;
+    api.change(|coordinator, shards| {
+        let desired = check_max_shards(shards + count.map_or(1, usize::from))?;
         Ok(match count {
-            Some(_) => coordinator.set_replicas(wanted)?,
-            None => coordinator.add_server(name.as_deref())?,
+            Some(_) => coordinator.set_shard_count(desired)?,
+            None => coordinator.add_shard(name.as_deref())?,
         })
     })
 }
 
-async fn remove_server(
+async fn remove_shard(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
-) -> Answer<Change> {
-    let WhichServers { name, count } = parse(body)?;
-    api.keep_hosts(api.fleet.cluster().wanted.len().saturating_sub(count.map_or(1, usize::from)))?;
-    api.change(|coordinator, servers| match count.map(|count| servers.checked_sub(count.into())) {
-        None => Ok(coordinator.remove_server(name.as_deref())?),
-        Some(None | Some(0)) => Err(ChangeError::LastServer.into()),
-        Some(Some(replicas)) => Ok(coordinator.set_replicas(replicas)?),
+) -> ApiResult<MemberChange> {
+    let ShardSelector { name, count } = parse_selector(body)?;
+    api.check_shard_count(
+        api.fleet.cluster().desired.len().saturating_sub(count.map_or(1, usize::from)),
+    )?;
+    api.change(|coordinator, shards| match count.map(|count| shards.checked_sub(count.into())) {
+        None => Ok(coordinator.remove_shard(name.as_deref())?),
+        Some(None | Some(0)) => Err(ChangeError::LastShard.into()),
+        Some(Some(replicas)) => Ok(coordinator.set_shard_count(replicas)?),
     })
 }
 
-async fn scale(State(api): State<Api>, body: Result<Bytes, BytesRejection>) -> Answer<Change> {
-    let Scale { servers } = parse_some(&body?, "\"servers\", the number of shards")?;
-    api.keep_hosts(servers.into())?;
-    api.change(|coordinator, _| Ok(coordinator.set_replicas(bounded(servers.into())?)?))
+async fn scale(
+    State(api): State<Api>,
+    body: Result<Bytes, BytesRejection>,
+) -> ApiResult<MemberChange> {
+    let ScaleRequest { shards } = parse_json(&body?, "\"servers\", the number of shards")?;
+    api.check_shard_count(shards.into())?;
+    api.change(|coordinator, _| Ok(coordinator.set_shard_count(check_max_shards(shards.into())?)?))
 }
 
-async fn copies(State(api): State<Api>, body: Result<Bytes, BytesRejection>) -> Answer<Accepted> {
-    let CopiesOfEach { copies } = parse_some(&body?, "\"copies\", the replication factor")?;
-    let copies = super::copies(&copies.to_string()).map_err(Refusal::bad_request)?;
-    check_hosts(api.fleet.cluster().wanted.len(), copies)
-        .map_err(|why| Refusal::new(409, TOO_FEW, format!("{why}; run `ringkv scale 3` first")))?;
-    api.fleet.edit(|cluster| cluster.copies = copies).map_err(not_kept)?;
+async fn copies(
+    State(api): State<Api>,
+    body: Result<Bytes, BytesRejection>,
+) -> ApiResult<Accepted> {
+    let ReplicationRequest { replication_factor } =
+        parse_json(&body?, "\"copies\", the replication factor")?;
+    let copies = super::copies(&replication_factor.to_string()).map_err(ApiError::bad_request)?;
+    check_hosts(api.fleet.cluster().desired.len(), copies).map_err(|reason| {
+        ApiError::new(409, TOO_FEW, format!("{reason}; run `ringkv scale 3` first"))
+    })?;
+    api.fleet.edit(|cluster| cluster.replication_factor = copies).map_err(persist_error)?;
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
 
@@ -166,12 +184,14 @@ struct PlanQuery {
 async fn plan(
     State(api): State<Api>,
     query: Result<Query<PlanQuery>, QueryRejection>,
-) -> Answer<Preview> {
+) -> ApiResult<Preview> {
     let replicas = query.map_err(|error| {
-        let why = error.body_text();
-        Refusal::bad_request(format!("{why}; expected a number of shards, as in /plan?replicas=5"))
+        let reason = error.body_text();
+        ApiError::bad_request(format!(
+            "{reason}; expected a number of shards, as in /plan?replicas=5"
+        ))
     })?;
-    let replicas = bounded(replicas.0.replicas)?;
+    let replicas = check_max_shards(replicas.0.replicas)?;
     Ok((StatusCode::OK, Json(api.coordinator.preview(replicas).await?)))
 }
 
@@ -184,17 +204,17 @@ struct MembershipQuery {
 async fn membership(
     State(api): State<Api>,
     query: Result<Query<MembershipQuery>, QueryRejection>,
-) -> Answer<Membership> {
-    let after = query.map_err(|error| Refusal::bad_request(error.body_text()))?.0.after;
+) -> ApiResult<RingMembership> {
+    let after = query.map_err(|error| ApiError::bad_request(error.body_text()))?.0.after;
     let mut memberships = api.coordinator.watch_membership();
-    let news = memberships.wait_for(|membership| {
+    let changed = memberships.wait_for(|membership| {
         membership.as_ref().is_some_and(|membership| Some(membership.generation) != after)
     });
     // On timeout, respond with the unchanged membership, which serves as a heartbeat.
-    let _ = tokio::time::timeout(MEMBERSHIP_WAIT, news).await.is_ok();
+    let _ = tokio::time::timeout(LONG_POLL_TIMEOUT, changed).await.is_ok();
     let membership = api.coordinator.watch_membership().borrow().clone();
     match membership {
-        Some(membership) => Ok((StatusCode::OK, Json(Membership::clone(&membership)))),
+        Some(membership) => Ok((StatusCode::OK, Json(RingMembership::clone(&membership)))),
         None => Err(ChangeError::Starting.into()),
     }
 }
@@ -203,54 +223,54 @@ async fn membership(
 async fn hosts(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
-) -> Answer<HostAddresses> {
-    let known: HostAddresses = parse_some(&body?, "the address of each host")?;
+) -> ApiResult<HostAddresses> {
+    let known: HostAddresses = parse_json(&body?, "the address of each host")?;
     let mut cluster = api.fleet.watch();
     let changed = cluster.wait_for(|cluster| api.fleet.host_addresses(cluster) != known);
-    let _ = tokio::time::timeout(MEMBERSHIP_WAIT, changed).await.is_ok();
+    let _ = tokio::time::timeout(LONG_POLL_TIMEOUT, changed).await.is_ok();
     Ok((StatusCode::OK, Json(api.fleet.host_addresses(&api.fleet.cluster()))))
 }
 
 async fn replica_ports(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
-) -> Answer<CopyPorts> {
-    let request: PortRequest = parse_some(&body?, "the \"host\" and \"shard\" of a replica")?;
+) -> ApiResult<ReplicaPorts> {
+    let request: PortRequest = parse_json(&body?, "the \"host\" and \"shard\" of a replica")?;
     let ports = api.fleet.allocate_ports(request);
-    let ports = ports.map_err(|error| Refusal::new(409, "no ports", format!("{error:#}")))?;
+    let ports = ports.map_err(|error| ApiError::new(409, "no ports", format!("{error:#}")))?;
     Ok((StatusCode::OK, Json(ports)))
 }
 
 async fn accept_data_loss(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
-) -> Answer<Accepted> {
-    let server = parse_some(&body?, "the \"name\" and \"incarnation\" that /status reports lost")?;
-    api.coordinator.accept_data_loss(server)?;
+) -> ApiResult<Accepted> {
+    let shard = parse_json(&body?, "the \"name\" and \"incarnation\" that /status reports lost")?;
+    api.coordinator.accept_data_loss(shard)?;
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
 
-async fn accept_lost_copies(
+async fn accept_lost_replicas(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
-) -> Answer<Accepted> {
-    let GoOnWith { name, host } =
-        parse_some(&body?, "the \"name\" of a shard and the \"host\" of its surviving replica")?;
-    let accepted = api.accept_lost_copies(&name, &host).await;
-    accepted.map_err(|error| Refusal::new(409, "not accepted", format!("{name}: {error:#}")))?;
+) -> ApiResult<Accepted> {
+    let AcceptLostReplicasRequest { name, host } =
+        parse_json(&body?, "the \"name\" of a shard and the \"host\" of its surviving replica")?;
+    let accepted = api.accept_lost_replicas(&name, &host).await;
+    accepted.map_err(|error| ApiError::new(409, "not accepted", format!("{name}: {error:#}")))?;
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
 
-async fn add_hash_tags(State(api): State<Api>) -> Answer<Accepted> {
+async fn add_hash_tags(State(api): State<Api>) -> ApiResult<Accepted> {
     api.coordinator.add_hash_tags();
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
 
 impl Controller {
     /// Rejects a shard count below the replication factor.
-    fn keep_hosts(&self, n_servers: usize) -> Result<(), Refusal> {
-        check_hosts(n_servers, self.fleet.cluster().copies).map_err(|why| {
-            Refusal::new(409, TOO_FEW, format!("{why}; run `ringkv copies 1` first"))
+    fn check_shard_count(&self, n_shards: usize) -> Result<(), ApiError> {
+        check_hosts(n_shards, self.fleet.cluster().replication_factor).map_err(|reason| {
+            ApiError::new(409, TOO_FEW, format!("{reason}; run `ringkv copies 1` first"))
         })
     }
 
@@ -258,52 +278,52 @@ impl Controller {
     /// shards before responding.
     fn change(
         &self,
-        ask: impl FnOnce(&Coordinator, usize) -> Result<Change, Refusal>,
-    ) -> Answer<Change> {
-        let change = ask(&self.coordinator, self.fleet.cluster().wanted.len())?;
-        self.fleet.store_wanted(change.to.clone()).map_err(not_kept)?;
+        apply: impl FnOnce(&Coordinator, usize) -> Result<MemberChange, ApiError>,
+    ) -> ApiResult<MemberChange> {
+        let change = apply(&self.coordinator, self.fleet.cluster().desired.len())?;
+        self.fleet.store_desired(change.to.clone()).map_err(persist_error)?;
         Ok((StatusCode::ACCEPTED, Json(change)))
     }
 }
 
 #[allow(clippy::needless_pass_by_value)]
-fn not_kept(error: anyhow::Error) -> Refusal {
+fn persist_error(error: anyhow::Error) -> ApiError {
     tracing::error!(error = format!("{error:#}"), "cannot persist a change");
-    Refusal::new(500, "cannot persist the change", format!("{error:#}"))
+    ApiError::new(500, "cannot persist the change", format!("{error:#}"))
 }
 
 /// Rejects a shard count that is too large for one machine.
-fn bounded(servers: usize) -> Result<usize, Refusal> {
-    if servers > MAX_SERVERS {
-        let detail = format!("`ringkv local` runs at most {MAX_SERVERS} shards, not {servers}");
-        return Err(Refusal::new(400, "too many shards for one machine", detail));
+fn check_max_shards(shards: usize) -> Result<usize, ApiError> {
+    if shards > MAX_SHARDS {
+        let detail = format!("`ringkv local` runs at most {MAX_SHARDS} shards, not {shards}");
+        return Err(ApiError::new(400, "too many shards for one machine", detail));
     }
-    Ok(servers)
+    Ok(shards)
 }
 
 /// Parses the body as JSON, regardless of its content type. An empty body selects the defaults.
-fn parse(body: Result<Bytes, BytesRejection>) -> Result<WhichServers, Refusal> {
+fn parse_selector(body: Result<Bytes, BytesRejection>) -> Result<ShardSelector, ApiError> {
     let body = body?;
     if body.trim_ascii().is_empty() {
-        return Ok(WhichServers::default());
+        return Ok(ShardSelector::default());
     }
-    let which: WhichServers = parse_some(&body, "a \"name\" (string) or a \"count\" (number)")?;
-    if which.name.is_some() && which.count.is_some() {
-        return Err(Refusal::bad_request("specify a name or a count, not both"));
+    let selector: ShardSelector = parse_json(&body, "a \"name\" (string) or a \"count\" (number)")?;
+    if selector.name.is_some() && selector.count.is_some() {
+        return Err(ApiError::bad_request("specify a name or a count, not both"));
     }
-    Ok(which)
+    Ok(selector)
 }
 
-fn parse_some<T: DeserializeOwned>(body: &[u8], fields: &str) -> Result<T, Refusal> {
+fn parse_json<T: DeserializeOwned>(body: &[u8], fields: &str) -> Result<T, ApiError> {
     // Require an object, because serde would also accept an array of the fields in order.
     let object: serde_json::Map<String, serde_json::Value> =
         serde_json::from_str(&shell::text::decode(body)).map_err(|error| {
-            Refusal::bad_request(format!(
+            ApiError::bad_request(format!(
                 "the body is not a JSON object: {error}; expected {fields}"
             ))
         })?;
     serde_json::from_value(object.into()).map_err(|error| {
-        Refusal::bad_request(format!("invalid request body: {error}; expected {fields}"))
+        ApiError::bad_request(format!("invalid request body: {error}; expected {fields}"))
     })
 }
 
@@ -318,9 +338,9 @@ impl<T: Serialize> IntoResponse for Json<T> {
 
 /// A rejected request, returned as `application/problem+json` (RFC 9457).
 #[derive(Debug)]
-pub(super) struct Refusal(Problem);
+pub(super) struct ApiError(Problem);
 
-impl Refusal {
+impl ApiError {
     fn new(status: u16, title: &str, detail: impl Into<String>) -> Self {
         Self(Problem { status, title: title.into(), detail: detail.into() })
     }
@@ -330,15 +350,15 @@ impl Refusal {
     }
 }
 
-impl From<ChangeError> for Refusal {
+impl From<ChangeError> for ApiError {
     fn from(error: ChangeError) -> Self {
         let (status, title) = match &error {
-            ChangeError::UnknownServer { .. } => (404, "unknown shard"),
+            ChangeError::UnknownShard { .. } => (404, "unknown shard"),
             ChangeError::NotLost { .. } => (404, "no such loss"),
             ChangeError::AlreadyMember(_) => (409, "already in the ring"),
             ChangeError::BeingRemoved(_) => (409, "being removed"),
-            ChangeError::LastServer => (409, "cannot remove the last shard"),
-            ChangeError::Replicas(_) => (400, "invalid number of shards"),
+            ChangeError::LastShard => (409, "cannot remove the last shard"),
+            ChangeError::InvalidShardCount(_) => (400, "invalid number of shards"),
             ChangeError::Document(_) => (400, "invalid ring"),
             ChangeError::Starting => (503, "starting"),
         };
@@ -346,13 +366,13 @@ impl From<ChangeError> for Refusal {
     }
 }
 
-impl From<BytesRejection> for Refusal {
+impl From<BytesRejection> for ApiError {
     fn from(error: BytesRejection) -> Self {
         Self::new(error.status().as_u16(), "unreadable body", error.body_text())
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.0.status).unwrap_or(StatusCode::BAD_REQUEST);
         (status, json("application/problem+json", &self.0)).into_response()

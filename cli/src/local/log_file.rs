@@ -35,7 +35,7 @@ impl Logs {
         let mut errors = Vec::new();
         for (name, path) in list(&self.dir) {
             let new = LogFile { path, offset: 0, partial: Vec::new() };
-            match self.files.entry(name.clone()).or_insert(new).look() {
+            match self.files.entry(name.clone()).or_insert(new).poll() {
                 Ok(lines) => errors.extend(lines.iter().map(|line| format!("{name}: {line}"))),
                 Err(error) => tracing::debug!(name, %error, "cannot read the log"),
             }
@@ -70,7 +70,7 @@ impl LogFile {
     }
 
     /// Returns the error lines that were written since the last call.
-    fn look(&mut self) -> io::Result<Vec<String>> {
+    fn poll(&mut self) -> io::Result<Vec<String>> {
         let mut file = File::open(&self.path)?;
         let len = file.metadata()?.len();
         if len < self.offset {
@@ -80,7 +80,7 @@ impl LogFile {
         file.seek(SeekFrom::Start(self.offset))?;
         let mut text = Vec::new();
         self.offset += file.take(MAX_READ_BYTES).read_to_end(&mut text)? as u64;
-        let lines = self.whole_lines(&text);
+        let lines = self.complete_lines(&text);
         if self.offset > MAX_LOG_BYTES {
             // Copy and truncate instead of renaming, because the child keeps the file open.
             fs::copy(&self.path, self.path.with_extension("log.1"))?;
@@ -90,26 +90,26 @@ impl LogFile {
         Ok(lines)
     }
 
-    fn whole_lines(&mut self, text: &[u8]) -> Vec<String> {
-        let mut troubles = Vec::new();
+    fn complete_lines(&mut self, text: &[u8]) -> Vec<String> {
+        let mut lines = Vec::new();
         for piece in text.split_inclusive(|byte| *byte == b'\n') {
             self.partial.extend_from_slice(piece);
             if piece.ends_with(b"\n") {
                 let line = String::from_utf8_lossy(&self.partial);
                 let line = line.trim_end();
-                if is_trouble(line) {
-                    troubles.push(line.chars().take(MAX_LINE_CHARS).collect());
+                if should_show(line) {
+                    lines.push(line.chars().take(MAX_LINE_CHARS).collect());
                 }
                 self.partial.clear();
             }
         }
         self.partial.truncate(MAX_LINE_CHARS * 4);
-        troubles
+        lines
     }
 }
 
 /// Whether a line should be shown on the console: an error, a panic or a replica restart.
-fn is_trouble(line: &str) -> bool {
+fn should_show(line: &str) -> bool {
     let level = line.split_whitespace().nth(1);
     level == Some("ERROR")
         || ["ringkv: ", "error: "].iter().any(|start| line.starts_with(start))
@@ -133,16 +133,16 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let mut log = LogFile::open(&directory.path().join("kv-0.log")).expect("made");
         let mut writer = writer(&log.path).expect("writable");
-        let mut look = |text: &str| {
+        let mut poll = |text: &str| {
             writer.write_all(text.as_bytes()).expect("writable");
-            log.look().expect("readable")
+            log.poll().expect("readable")
         };
-        assert!(look("2026-11-23T12:00:00Z  INFO serving ERROR\n").is_empty());
-        assert!(look("2026-11-23T12:00:01Z ERROR the disk").is_empty());
-        assert_eq!(look(" is gone\n"), ["2026-11-23T12:00:01Z ERROR the disk is gone"]);
-        assert_eq!(look("ringkv: no port\n"), ["ringkv: no port"]);
+        assert!(poll("2026-11-23T12:00:00Z  INFO serving ERROR\n").is_empty());
+        assert!(poll("2026-11-23T12:00:01Z ERROR the disk").is_empty());
+        assert_eq!(poll(" is gone\n"), ["2026-11-23T12:00:01Z ERROR the disk is gone"]);
+        assert_eq!(poll("ringkv: no port\n"), ["ringkv: no port"]);
         let panic = "thread 'main' (7) panicked at kvnode/src/app.rs:1:1:";
-        assert_eq!(look(&format!("{panic}\nboom\n")), [panic]);
+        assert_eq!(poll(&format!("{panic}\nboom\n")), [panic]);
     }
 
     #[test]
@@ -163,7 +163,7 @@ mod tests {
         let long = usize::try_from(MAX_LOG_BYTES + 1).expect("small enough");
         std::fs::write(&path, vec![b'\n'; long]).expect("writable");
         let mut log = LogFile::open(&path).expect("made");
-        assert_eq!(log.look().expect("readable"), [""; 0]);
+        assert_eq!(log.poll().expect("readable"), [""; 0]);
         assert_eq!(std::fs::metadata(&path).expect("made").len(), 0);
         assert!(directory.path().join("kv-0.log.1").exists());
     }

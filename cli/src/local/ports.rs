@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use shell::rng::{OsRng, Rng};
 
-use crate::bars::Console;
+use crate::console::Console;
 use crate::failure::Failure;
 
 /// The range of internal ports. It lies above the well-known ports, and below the ephemeral range,
 /// in which an outgoing connection could take a port while its host restarts.
 const RANGE: std::ops::Range<u16> = 10_000..32_000;
-const MAX_DRAWS: usize = 1_000;
+const MAX_ATTEMPTS: usize = 1_000;
 /// Interval between checks of a port that is in use.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Shorter waits are not reported.
-const TOLD_AFTER: Duration = Duration::from_secs(1);
+const REPORT_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether `address` can be bound.
 pub(super) fn is_free(address: SocketAddr) -> io::Result<bool> {
@@ -40,58 +40,61 @@ pub(super) struct PublicPort {
 
 impl PublicPort {
     /// Fails unless the port becomes free within `wait`, which gives a previous run time to exit.
-    pub(super) fn demand(self, wait: Duration, console: &Console) -> Result<(), Failure> {
+    pub(super) fn wait_until_free(self, wait: Duration, console: &Console) -> Result<(), Failure> {
         let Self { address, option, usual_owner } = self;
-        let (port, began, mut told) = (address.port(), Instant::now(), false);
+        let (port, started, mut reported) = (address.port(), Instant::now(), false);
         let refused = |error| {
             let text = format!("cannot listen on {address}: {error}; see --bind and {option}");
             Failure::unavailable(text)
         };
         while !is_free(address).map_err(refused)? {
-            if began.elapsed() >= wait {
+            if started.elapsed() >= wait {
                 return Err(Failure::unavailable(format!(
                     "port {port} is in use, possibly by {usual_owner} \
                      (check with `ss -ltnp 'sport = :{port}'` or `lsof -i :{port}`); \
                      stop that process, or choose another port with {option}"
                 )));
             }
-            if !told && began.elapsed() > TOLD_AFTER {
-                told = true;
-                console
-                    .say(&format!("port {port} is in use; waiting for the previous run to exit"));
+            if !reported && started.elapsed() > REPORT_AFTER {
+                reported = true;
+                console.eprintln(&format!(
+                    "port {port} is in use; waiting for the previous run to exit"
+                ));
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
 }
 
 /// Waits up to `wait` for all of these loopback ports to become free.
-pub(super) fn settle(ports: &[u16], wait: Duration) {
-    let began = Instant::now();
-    while ports.iter().any(|port| *port != 0 && !is_free_here(*port)) && began.elapsed() < wait {
-        std::thread::sleep(LOOK_EVERY);
+pub(super) fn wait_until_all_free(ports: &[u16], wait: Duration) {
+    let started = Instant::now();
+    while ports.iter().any(|port| *port != 0 && !is_free_on_loopback(*port))
+        && started.elapsed() < wait
+    {
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Returns the stored ports if all are free and none is in `taken`. Otherwise allocates new ones.
 pub(super) fn choose<const N: usize>(stored: [u16; N], taken: &[u16]) -> anyhow::Result<[u16; N]> {
-    let is_free = |port: u16| port != 0 && !taken.contains(&port) && is_free_here(port);
-    if stored.into_iter().all(is_free) { Ok(stored) } else { draw(is_free) }
+    let is_free = |port: u16| port != 0 && !taken.contains(&port) && is_free_on_loopback(port);
+    if stored.into_iter().all(is_free) { Ok(stored) } else { pick_random(is_free) }
 }
 
 /// Returns `N` distinct free ports on the loopback address.
 pub(crate) fn free_ports<const N: usize>() -> anyhow::Result<[u16; N]> {
-    draw(is_free_here)
+    pick_random(is_free_on_loopback)
 }
 
-fn is_free_here(port: u16) -> bool {
+fn is_free_on_loopback(port: u16) -> bool {
     is_free(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port)).unwrap_or(false)
 }
 
-fn draw<const N: usize>(is_free: impl Fn(u16) -> bool) -> anyhow::Result<[u16; N]> {
+fn pick_random<const N: usize>(is_free: impl Fn(u16) -> bool) -> anyhow::Result<[u16; N]> {
     let mut chosen = Vec::with_capacity(N);
-    for _ in 0..MAX_DRAWS {
+    for _ in 0..MAX_ATTEMPTS {
         let random = OsRng.next_u64() % u64::from(RANGE.end - RANGE.start);
         let port = RANGE.start + random as u16;
         if !chosen.contains(&port) && is_free(port) {

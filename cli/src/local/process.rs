@@ -11,17 +11,17 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
+use super::component::{Component, StopReceiver};
 use super::log_file;
-use super::role::{Role, Stop};
 
 /// Runs this program with the arguments. Returns how it exited, or `None` if it was stopped.
 pub(super) async fn run(
-    role: &Role,
+    component: &Component,
     arguments: Vec<OsString>,
-    stop: &mut Stop,
+    stop: &mut StopReceiver,
 ) -> anyhow::Result<Option<String>> {
-    let opened = log_file::writer(&role.log);
-    let log = opened.with_context(|| format!("cannot open the log {}", role.log.display()))?;
+    let opened = log_file::writer(&component.log);
+    let log = opened.with_context(|| format!("cannot open the log {}", component.log.display()))?;
     let mut child = Command::from(shell::program::command().context("cannot locate ringkv")?)
         .args(arguments)
         .stdin(Stdio::piped())
@@ -38,27 +38,27 @@ pub(super) async fn run(
         status = child.wait() => Some(status),
         grace = stop => {
             drop(stdin);
-            end(role, &mut child, grace.unwrap_or_default()).await;
+            terminate(component, &mut child, grace.unwrap_or_default()).await;
             None
         }
     };
-    Ok(status.map(|status| format!("{}; its log is {}", describe(status), role.log.display())))
+    Ok(status.map(|status| format!("{}; its log is {}", describe(status), component.log.display())))
 }
 
 /// Sends SIGTERM, and kills the process if it has not exited within `grace`.
-async fn end(role: &Role, child: &mut Child, grace: Duration) {
+async fn terminate(component: &Component, child: &mut Child, grace: Duration) {
     let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
     if let Some(pid) = pid
         && let Err(error) = kill_process(pid, Signal::TERM)
     {
-        tracing::warn!(name = role.name, %error, "cannot send SIGTERM");
+        tracing::warn!(name = component.name, %error, "cannot send SIGTERM");
     }
     if timeout(grace, child.wait()).await.is_err() {
         if !grace.is_zero() {
-            role.say_late(grace, "killing it");
+            component.report_slow_stop(grace, "killing it");
         }
         if let Err(error) = child.kill().await {
-            role.console.say(&format!("cannot kill {}: {error}", role.name));
+            component.console.eprintln(&format!("cannot kill {}: {error}", component.name));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use rebalance::Status;
 
 use crate::options::DEFAULT_URL;
-use crate::{copy_news, figures};
+use crate::{humanize, replica_report};
 
 /// The ready banner, with the cluster's addresses and some commands to try.
 pub(super) fn text(
@@ -16,18 +16,23 @@ pub(super) fn text(
     http: SocketAddr,
     password_file: Option<&Path>,
 ) -> String {
-    let servers = status.servers.len();
+    let shards = status.shards.len();
     let mut text = format!(
         "ringkv is ready: {}, data in {}\n",
-        figures::of(servers as u64, "shard"),
+        humanize::plural(shards as u64, "shard"),
         data.display()
     );
     let local = |address: SocketAddr| reachable(address).port();
     text.push_str(&format!("  Redis clients  {resp}\n  HTTP clients   {http}\n"));
-    for server in &status.servers {
-        let address = server.address.as_deref().unwrap_or("-");
-        let copies = server.copies.as_ref().map(|it| format!("  {}", copy_news::text(it)));
-        text.push_str(&format!("  {:<13}  {address}{}\n", server.name, copies.unwrap_or_default()));
+    for shard in &status.shards {
+        let address = shard.address.as_deref().unwrap_or("-");
+        let replicas =
+            shard.replication.as_ref().map(|it| format!("  {}", replica_report::text(it)));
+        text.push_str(&format!(
+            "  {:<13}  {address}{}\n",
+            shard.name,
+            replicas.unwrap_or_default()
+        ));
     }
     // These options make redis-cli and curl prompt for the password.
     let (askpass, user, file) = password_file.map_or_else(Default::default, |file| {
@@ -46,14 +51,14 @@ pub(super) fn text(
 
 /// Describes what the cluster is waiting for before it is ready.
 pub(super) fn waiting_text(status: &Status, router_ready: bool) -> String {
-    let missing = status.servers.iter().filter(|server| !server.ready);
+    let missing = status.shards.iter().filter(|shard| !shard.ready);
     let mut waiting: Vec<String> = missing
-        .map(|server| match &server.error {
-            Some(error) => format!("{} ({error})", server.name),
-            None => server.name.clone(),
+        .map(|shard| match &shard.error {
+            Some(error) => format!("{} ({error})", shard.name),
+            None => shard.name.clone(),
         })
         .collect();
-    if status.servers.is_empty() {
+    if status.shards.is_empty() {
         waiting.push("the shards".into());
     }
     if !router_ready {
@@ -99,20 +104,20 @@ fn host(address: SocketAddr) -> String {
 mod tests {
     use std::path::Path;
 
-    use rebalance::{ServerStatus, Status};
+    use rebalance::{ShardStatus, Status};
 
     use super::{reachable, text, waiting_text};
 
     fn status() -> Status {
-        let server = |name: &str, ready, error: Option<&str>| ServerStatus {
+        let shard = |name: &str, ready, error: Option<&str>| ShardStatus {
             name: name.into(),
             address: Some("127.0.0.1:10001".into()),
             ready,
             error: error.map(Into::into),
-            ..ServerStatus::default()
+            ..ShardStatus::default()
         };
-        let servers = vec![server("kv-0", true, None), server("kv-1", false, Some("refused"))];
-        Status { servers, ..Status::default() }
+        let shards = vec![shard("kv-0", true, None), shard("kv-1", false, Some("refused"))];
+        Status { shards, ..Status::default() }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use thread_priority::{
 ///
 /// See sched(7), `SCHED_BATCH`.
 #[cfg(target_os = "linux")]
-pub(super) fn take_turns() {
+pub(super) fn use_batch_scheduling() {
     if rustix::process::getpriority_process(None) != Ok(0) {
         return;
     }
@@ -25,12 +25,12 @@ pub(super) fn take_turns() {
 
 /// Batch scheduling is only available on Linux.
 #[cfg(not(target_os = "linux"))]
-pub(super) const fn take_turns() {}
+pub(super) const fn use_batch_scheduling() {}
 
 /// The number of router workers: half of the CPUs, leaving the rest for the shards. More workers
 /// would each batch fewer commands per write.
 pub(super) fn router_threads() -> usize {
-    std::thread::available_parallelism().map_or(1, |processors| processors.get() / 2).max(1)
+    std::thread::available_parallelism().map_or(1, |cpus| cpus.get() / 2).max(1)
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -44,7 +44,7 @@ mod tests {
             _ => NormalThreadSchedulePolicy::Other,
         };
         let policy = std::thread::spawn(|| {
-            take_turns();
+            use_batch_scheduling();
             std::thread::spawn(thread_priority::thread_schedule_policy).join()
         });
         let policy = policy.join().expect("a thread").expect("a thread").expect("a policy");

@@ -31,9 +31,9 @@ impl Secrets {
         generated: PathBuf,
     ) -> Result<Self, Failure> {
         if let Some(path) = &password_file {
-            read_file(path).map_err(|why| {
+            read_file(path).map_err(|reason| {
                 Failure::unavailable(format!(
-                    "--password-file: {why}; use another file, or pass --no-password"
+                    "--password-file: {reason}; use another file, or pass --no-password"
                 ))
             })?;
         }
@@ -47,7 +47,8 @@ impl Secrets {
             given => given,
         };
         let token = token_file.map(|path| read_file(&path).map(|token| (path, token))).transpose();
-        let token = token.map_err(|why| Failure::unavailable(format!("--token-file: {why}")))?;
+        let token =
+            token.map_err(|reason| Failure::unavailable(format!("--token-file: {reason}")))?;
         Ok(Self { password_file, token })
     }
 

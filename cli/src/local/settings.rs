@@ -3,9 +3,9 @@
 use handoff::ClusterId;
 
 use super::LocalArgs;
-use super::cluster_file::{CLUSTER_FORMAT, ClusterFile, first_names};
+use super::cluster_file::{CLUSTER_FORMAT, ClusterFile, initial_names};
 
-pub(super) const DEFAULT_NODES: u16 = 3;
+pub(super) const DEFAULT_SHARDS: u16 = 3;
 pub(super) const DEFAULT_RESP_PORT: u16 = 6379;
 pub(super) const DEFAULT_HTTP_PORT: u16 = 5000;
 pub(super) const DEFAULT_VIRTUAL_NODES: u16 = 100;
@@ -27,12 +27,12 @@ pub(super) fn resolve(
     new_id: ClusterId,
 ) -> Settings {
     match stored {
-        None => Settings { cluster: made(args, new_id), new: true, notes: vec![] },
-        Some(stored) => kept(args, stored),
+        None => Settings { cluster: new_cluster(args, new_id), new: true, notes: vec![] },
+        Some(stored) => existing_cluster(args, stored),
     }
 }
 
-fn made(args: &LocalArgs, id: ClusterId) -> ClusterFile {
+fn new_cluster(args: &LocalArgs, id: ClusterId) -> ClusterFile {
     ClusterFile {
         format: CLUSTER_FORMAT,
         cluster: id,
@@ -42,24 +42,24 @@ fn made(args: &LocalArgs, id: ClusterId) -> ClusterFile {
         placement: args.placement.unwrap_or_default(),
         virtual_nodes: args.virtual_nodes.unwrap_or(DEFAULT_VIRTUAL_NODES),
         max_bytes_per_second: args.max_bytes_per_second.filter(|rate| *rate > 0),
-        copies: args.copies.unwrap_or(1),
+        replication_factor: args.copies.unwrap_or(1),
         no_leases: args.leases == Some(false),
         last_group: None,
         limits: args.limits,
         password_file: None,
-        wanted: first_names(args.nodes.unwrap_or(DEFAULT_NODES)),
-        servers: Vec::new(),
+        desired: initial_names(args.nodes.unwrap_or(DEFAULT_SHARDS)),
+        hosts: Vec::new(),
     }
     .with_password_file(args.password_file.clone())
 }
 
-fn kept(args: &LocalArgs, stored: ClusterFile) -> Settings {
+fn existing_cluster(args: &LocalArgs, stored: ClusterFile) -> Settings {
     let mut notes = Vec::new();
-    let servers = stored.wanted.len();
-    if let Some(nodes) = args.nodes.filter(|nodes| usize::from(*nodes) != servers) {
+    let shards = stored.desired.len();
+    if let Some(n_shards) = args.nodes.filter(|n_shards| usize::from(*n_shards) != shards) {
         notes.push(format!(
-            "ignoring --shards {nodes} because the existing cluster has {servers}; \
-             run `ringkv scale {nodes}` to resize it"
+            "ignoring --shards {n_shards} because the existing cluster has {shards}; \
+             run `ringkv scale {n_shards}` to resize it"
         ));
     }
     if args.placement.is_some_and(|placement| placement != stored.placement)
@@ -80,7 +80,7 @@ fn kept(args: &LocalArgs, stored: ClusterFile) -> Settings {
             .max_bytes_per_second
             .or(stored.max_bytes_per_second)
             .filter(|rate| *rate > 0),
-        copies: args.copies.unwrap_or(stored.copies),
+        replication_factor: args.copies.unwrap_or(stored.replication_factor),
         no_leases: args.leases.map_or(stored.no_leases, |leases| !leases),
         limits: args.limits.or(stored.limits),
         ..stored
@@ -116,45 +116,49 @@ mod tests {
         let settings = check("", None);
         assert!(settings.new && settings.notes.is_empty());
         let cluster = settings.cluster;
-        assert_eq!(cluster.wanted, ["kv-0", "kv-1", "kv-2"]);
+        assert_eq!(cluster.desired, ["kv-0", "kv-1", "kv-2"]);
         assert_eq!((cluster.resp_port, cluster.http_port), (6379, 5000));
         assert_eq!((cluster.durability, cluster.virtual_nodes), (Durability::Always, 100));
     }
 
     #[test]
     fn a_restart_keeps_the_saved_settings() {
-        let made =
+        let new_cluster =
             check("--nodes 5 --resp-port 7000 --durability everysec --leases false", None).cluster;
-        assert!(made.no_leases);
-        let again = check("", Some(made.clone()));
-        assert_eq!(again, Settings { cluster: made.clone(), new: false, notes: vec![] });
-        let same = check("--nodes 5 --placement balanced --virtual-nodes 100", Some(made));
+        assert!(new_cluster.no_leases);
+        let again = check("", Some(new_cluster.clone()));
+        assert_eq!(again, Settings { cluster: new_cluster.clone(), new: false, notes: vec![] });
+        let same = check("--nodes 5 --placement balanced --virtual-nodes 100", Some(new_cluster));
         assert_eq!(same.notes, [""; 0]);
     }
 
     #[test]
     fn ports_and_durability_change_and_the_ring_does_not() {
-        let made = check("--shards 5", None).cluster;
+        let new_cluster = check("--shards 5", None).cluster;
         let other = "--nodes 2 --http-port 5001 --durability everysec --placement classic";
-        let settings = check(other, Some(made));
-        assert_eq!(settings.cluster.wanted.len(), 5);
+        let settings = check(other, Some(new_cluster));
+        assert_eq!(settings.cluster.desired.len(), 5);
         assert_eq!(settings.cluster.http_port, 5001);
         assert_eq!(settings.cluster.durability, Durability::Everysec);
         assert_eq!(settings.cluster.placement, ring::Placement::Balanced);
-        let [nodes, ring] = &settings.notes[..] else { panic!("{:?}", settings.notes) };
-        assert!(nodes.contains("`ringkv scale 2`"), "{nodes}");
+        let [n_shards, ring] = &settings.notes[..] else { panic!("{:?}", settings.notes) };
+        assert!(n_shards.contains("`ringkv scale 2`"), "{n_shards}");
         assert!(ring.contains("Balanced placement and 100 virtual nodes"), "{ring}");
     }
 
     #[test]
     fn limits_and_the_password_are_kept_until_they_are_changed() {
-        let made = check("--cache-bytes 7 --max-value-bytes 8 --password-file pw", None).cluster;
-        let json = serde_json::to_vec(&made).expect("JSON");
-        let kept = check("--max-value-bytes 9", ClusterFile::from_json(&json).ok()).cluster;
-        assert!(kept.limits.node_options().eq(["--max-value-bytes=9", "--cache-bytes=7"]));
-        assert!(kept.limits.router_options().eq(["--max-value-bytes=9"]));
-        assert!(kept.password_file.as_ref().is_some_and(|path| path.is_absolute()));
-        assert_eq!(check("--no-password", Some(kept)).cluster.password_file, None);
+        let new_cluster =
+            check("--cache-bytes 7 --max-value-bytes 8 --password-file pw", None).cluster;
+        let json = serde_json::to_vec(&new_cluster).expect("JSON");
+        let existing_cluster =
+            check("--max-value-bytes 9", ClusterFile::from_json(&json).ok()).cluster;
+        assert!(
+            existing_cluster.limits.node_options().eq(["--max-value-bytes=9", "--cache-bytes=7"])
+        );
+        assert!(existing_cluster.limits.router_options().eq(["--max-value-bytes=9"]));
+        assert!(existing_cluster.password_file.as_ref().is_some_and(|path| path.is_absolute()));
+        assert_eq!(check("--no-password", Some(existing_cluster)).cluster.password_file, None);
     }
 
     #[test]
@@ -162,9 +166,12 @@ mod tests {
         let rate = |line, stored| check(line, stored).cluster;
         let bounded = rate("--max-bytes-per-second 1024", None);
         assert_eq!(bounded.max_bytes_per_second, Some(1_024));
-        let kept = rate("", Some(bounded));
-        assert_eq!(kept.max_bytes_per_second, Some(1_024));
-        assert_eq!(rate("--max-bytes-per-second 0", Some(kept)).max_bytes_per_second, None);
+        let existing_cluster = rate("", Some(bounded));
+        assert_eq!(existing_cluster.max_bytes_per_second, Some(1_024));
+        assert_eq!(
+            rate("--max-bytes-per-second 0", Some(existing_cluster)).max_bytes_per_second,
+            None
+        );
         assert_eq!(rate("--max-bytes-per-second 0", None).max_bytes_per_second, None);
     }
 }

@@ -12,7 +12,7 @@ fn rebalance(handoffs: &[(&str, HandoffState, u64, u64)]) -> Rebalance {
         source: (*source).into(),
         target: "kv-3".into(),
         state: *state,
-        arc_share: 0.1,
+        ring_share: 0.1,
         keys_moved: *keys_moved,
         keys_total: *keys_total,
         bytes_moved: keys_moved * 1_024,
@@ -43,10 +43,10 @@ fn rebalance(handoffs: &[(&str, HandoffState, u64, u64)]) -> Rebalance {
 }
 
 /// A tracker that has observed these (milliseconds, keys moved) samples, out of 1,000 keys.
-fn observed(looks: &[(u64, u64)]) -> Tracker {
+fn observed(samples: &[(u64, u64)]) -> Tracker {
     let copying = |keys| rebalance(&[("kv-0", HandoffState::Copying, keys, 1_000)]);
     let mut tracker = Tracker::new(Duration::ZERO, &copying(0));
-    for (ms, keys) in looks {
+    for (ms, keys) in samples {
         tracker.observe(Duration::from_millis(*ms), &copying(*keys));
     }
     tracker
@@ -57,7 +57,7 @@ fn rate_and_time_left_follow_the_observations() {
     let tracker = observed(&[(1_000, 100)]);
     assert_eq!(tracker.title(), "rebalance 3 -> 4 shards");
     let text = "100/1,000 keys  100.0 KiB  handoffs 0/1  100.0 KiB/s  ETA 9.0 s";
-    assert_eq!(tracker.whole().text(), text);
+    assert_eq!(tracker.overall().text(), text);
     let pair = tracker.pairs().next().expect("one pair");
     assert_eq!(pair.title, "kv-0 -> kv-3");
     assert_eq!(pair.text(), "100/1,000 keys  100.0 KiB  copying  100.0 KiB/s  ETA 9.0 s");
@@ -66,13 +66,13 @@ fn rate_and_time_left_follow_the_observations() {
 
 #[test]
 fn no_rate_is_shown_after_one_sample_or_one_chunk() {
-    assert_eq!(observed(&[]).whole().text(), "0/1,000 keys  0 B  handoffs 0/1");
+    assert_eq!(observed(&[]).overall().text(), "0/1,000 keys  0 B  handoffs 0/1");
     for too_close in [1, 100] {
-        let text = observed(&[(too_close, 100)]).whole().text();
+        let text = observed(&[(too_close, 100)]).overall().text();
         assert_eq!(text, "100/1,000 keys  100.0 KiB  handoffs 0/1");
     }
-    let looks = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10].map(|tenth| (tenth * 100, 100));
-    let text = observed(&looks).whole().text();
+    let samples = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10].map(|tenth| (tenth * 100, 100));
+    let text = observed(&samples).overall().text();
     let speed = text.split("  ").nth(3).and_then(|text| text.strip_suffix(" KiB/s"));
     let speed: f64 = speed.expect("a rate").parse().expect("a number");
     assert!((80.0..=100.0).contains(&speed), "{text}");
@@ -81,7 +81,7 @@ fn no_rate_is_shown_after_one_sample_or_one_chunk() {
 #[test]
 fn moving_more_keys_than_estimated_raises_the_total() {
     let tracker = observed(&[(1, 1_200)]);
-    assert_eq!(tracker.whole().keys, (1_200, 1_200));
+    assert_eq!(tracker.overall().keys, (1_200, 1_200));
     assert_eq!(tracker.pairs().next().expect("one pair").keys, (1_200, 1_200));
 }
 

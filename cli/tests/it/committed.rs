@@ -3,17 +3,17 @@
 use std::{env, fs};
 
 use crate::repository::{crd_version, fields, read, root, schema_of_values};
-use crate::{printed, reference};
+use crate::{reference, stdout_of};
 
 /// With `RINGKV_GENERATE` set, this rewrites the stale files instead of failing.
 #[test]
 fn generated_files_are_up_to_date() {
     let mut stale = Vec::new();
     for (path, text) in [
-        ("crds/kvclusters.ringkv.dev.yaml", printed("crd")),
+        ("crds/kvclusters.ringkv.dev.yaml", stdout_of("crd")),
         // A chart can only hold files of its own, so it has a copy.
-        ("charts/ringkv/files/kvclusters.ringkv.dev.yaml", printed("crd")),
-        ("docs/reference/cli.md", printed("help-markdown")),
+        ("charts/ringkv/files/kvclusters.ringkv.dev.yaml", stdout_of("crd")),
+        ("docs/reference/cli.md", stdout_of("help-markdown")),
         ("docs/reference/commands.md", reference::commands()),
         ("docs/reference/kvcluster.md", reference::kvcluster()),
         ("docs/reference/metrics.md", reference::metrics()),
@@ -53,7 +53,11 @@ fn every_field_of_a_cluster_can_be_set_by_its_chart() {
     for field in specified {
         let has_parts = |whole: &str| values.iter().any(|value| value.starts_with(whole));
         let mut wholes = field.match_indices('.').map(|(dot, _)| (&field[..dot], &field[..=dot]));
-        let is_passed_on = wholes.any(|(whole, dot)| values.contains(whole) && !has_parts(dot));
-        assert!(values.contains(&field) || is_passed_on, "charts/kvcluster cannot set {field}");
+        let is_passed_through =
+            wholes.any(|(whole, dot)| values.contains(whole) && !has_parts(dot));
+        assert!(
+            values.contains(&field) || is_passed_through,
+            "charts/kvcluster cannot set {field}"
+        );
     }
 }

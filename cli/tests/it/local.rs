@@ -74,7 +74,7 @@ impl Cluster {
     }
 
     /// Authenticates, sends the commands, and returns their replies.
-    fn ask(&self, commands: &str) -> String {
+    fn send_commands(&self, commands: &str) -> String {
         let request = format!("AUTH {PASSWORD}\r\n{commands}\r\nQUIT\r\n");
         let replies = exchange(self.resp, &request).expect("replies");
         let inner = replies.strip_prefix("+OK\r\n").and_then(|rest| rest.strip_suffix("+OK\r\n"));
@@ -84,9 +84,9 @@ impl Cluster {
     /// Checks that no port serves a client without the password.
     fn check_locked(&self) {
         let file: Value = serde_json::from_str(&self.read("data/cluster.json")).expect("JSON");
-        let server = &file["servers"][0];
-        let replica = &server["replicas"]["kv-0"];
-        let ports = if replica.is_object() { replica } else { &server["ports"] };
+        let shard = &file["servers"][0];
+        let replica = &shard["replicas"]["kv-0"];
+        let ports = if replica.is_object() { replica } else { &shard["ports"] };
         let port = |name: &str| ports[name].as_u64().and_then(|it| it.try_into().ok()).expect(name);
         for port in [self.resp, port("resp")] {
             let reply = exchange(port, "GET a\r\nQUIT\r\n").expect("a reply");
@@ -118,9 +118,9 @@ impl Cluster {
 fn one_process_has_its_password_and_limits_and_converges_at_the_new_size() {
     let cluster = Cluster::start("--nodes 1");
     cluster.check_locked();
-    assert_eq!(cluster.ask("SET a 1\r\nWAIT 1 0\r\nREADONLY"), "+OK\r\n:0\r\n+OK\r\n");
-    assert!(cluster.ask("SETRANGE a 100 x").starts_with("-ERR string exceeds"));
-    assert!(cluster.ask("INFO").contains("\r\nmaxclients:50\r\n"));
+    assert_eq!(cluster.send_commands("SET a 1\r\nWAIT 1 0\r\nREADONLY"), "+OK\r\n:0\r\n+OK\r\n");
+    assert!(cluster.send_commands("SETRANGE a 100 x").starts_with("-ERR string exceeds"));
+    assert!(cluster.send_commands("INFO").contains("\r\nmaxclients:50\r\n"));
     let metadata = |file: &str| fs::metadata(cluster.dir.path().join(file)).expect(file);
     assert_eq!(metadata("data/kv-0/store/engine/RESERVE").len(), 4_096);
     assert_eq!(metadata("data/cluster.token").permissions().mode() & 0o777, 0o600);
@@ -128,7 +128,7 @@ fn one_process_has_its_password_and_limits_and_converges_at_the_new_size() {
         cluster.run(&format!("scale {size} --no-wait"));
         assert_eq!(cluster.converged().len(), size);
     }
-    assert_eq!(cluster.ask("GET a"), "$1\r\n1\r\n");
+    assert_eq!(cluster.send_commands("GET a"), "$1\r\n1\r\n");
     cluster.stop();
 }
 
@@ -136,23 +136,23 @@ fn one_process_has_its_password_and_limits_and_converges_at_the_new_size() {
 fn replicas_start_with_the_password_after_the_program_was_replaced() {
     let cluster = Cluster::start("--nodes 3 --apart --max-bytes-per-second 100000");
     cluster.check_locked();
-    assert_eq!(cluster.ask("SET a 1"), "+OK\r\n");
+    assert_eq!(cluster.send_commands("SET a 1"), "+OK\r\n");
     let [new, program] = ["new", "ringkv"].map(|name| cluster.dir.path().join(name));
     fs::write(&new, "not a program").expect("written");
     fs::rename(new, program).expect("replaced");
 
     // New replicas are started, and restart themselves once they have their snapshot.
     cluster.run("copies 3 --no-wait");
-    for server in cluster.converged() {
-        let hosts = server["copies"]["hosts"].as_object().map(serde_json::Map::len);
-        assert_eq!(hosts, Some(3), "{server}");
+    for shard in cluster.converged() {
+        let hosts = shard["copies"]["hosts"].as_object().map(serde_json::Map::len);
+        assert_eq!(hosts, Some(3), "{shard}");
     }
     cluster.check_locked();
-    until("the router reports the followers", || cluster.ask("WAIT 1 0") == ":1\r\n");
-    assert_eq!(cluster.ask("INCR a\r\nWAIT 2 10"), ":2\r\n:1\r\n");
+    until("the router reports the followers", || cluster.send_commands("WAIT 1 0") == ":1\r\n");
+    assert_eq!(cluster.send_commands("INCR a\r\nWAIT 2 10"), ":2\r\n:1\r\n");
 
     cluster.run("copies 1 --no-wait");
-    assert!(cluster.converged().iter().all(|server| server["copies"].is_null()));
-    assert_eq!(cluster.ask("INCR a\r\nWAIT 1 10"), ":3\r\n:0\r\n");
+    assert!(cluster.converged().iter().all(|shard| shard["copies"].is_null()));
+    assert_eq!(cluster.send_commands("INCR a\r\nWAIT 1 10"), ":3\r\n:0\r\n");
     cluster.stop();
 }

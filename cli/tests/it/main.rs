@@ -15,7 +15,7 @@ mod signals;
 mod usage;
 
 /// How long a test waits for one condition.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A `ringkv` process that is killed when this value is dropped.
 struct Running(Child);
@@ -41,7 +41,7 @@ fn command(arguments: &str) -> Command {
 }
 
 /// Runs `ringkv` and returns its standard output.
-fn printed(arguments: &str) -> String {
+fn stdout_of(arguments: &str) -> String {
     String::from_utf8(command(arguments).output().expect("runs").stdout).expect("UTF-8")
 }
 
@@ -50,9 +50,9 @@ fn printed(arguments: &str) -> String {
 fn exchange(port: u16, request: &str) -> Option<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
     stream.write_all(request.as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    Some(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    Some(response)
 }
 
 /// Sends an HTTP request without a body, and returns the raw response.
@@ -62,7 +62,7 @@ fn http(port: u16, method: &str, path: &str) -> Option<String> {
 }
 
 fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let limit = Instant::now() + PATIENCE;
+    let limit = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < limit, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(1));

@@ -8,14 +8,14 @@ use serde_json::Value;
 
 use crate::components::Components;
 use crate::repository::{crd_version, fields, root, schema_of_values};
-use crate::{exchange, printed};
+use crate::{exchange, stdout_of};
 
 /// Headings, each followed by indented lines of names.
 const RELEASED: &str = include_str!("released.txt");
 
 #[test]
 fn nothing_that_was_released_is_gone() {
-    let (components, help) = (Components::start(), printed("help-markdown"));
+    let (components, help) = (Components::start(), stdout_of("help-markdown"));
     let mut gone = Vec::new();
     let (mut heading, mut offered) = ("", BTreeSet::new());
     for line in RELEASED.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {

@@ -25,12 +25,12 @@ impl Router {
         kill_process(Pid::from_child(&self.process.0), signal).expect("it runs");
     }
 
-    fn is_leaving(&self) -> bool {
+    fn is_draining(&self) -> bool {
         let ready = http(self.http, "GET", "/readyz").expect("a response");
         ready.starts_with("HTTP/1.1 503 ") && ready.contains("leaving")
     }
 
-    fn ends_well(&mut self) {
+    fn assert_clean_exit(&mut self) {
         let child = &mut self.process.0;
         until("the router exits", || child.try_wait().expect("a child").is_some());
         assert!(child.wait().expect("a child").success());
@@ -41,13 +41,13 @@ impl Router {
 fn a_router_serves_during_its_drain_delay_until_a_second_signal() {
     for second in [Signal::TERM, Signal::INT] {
         let mut router = Router::start(1_000_000);
-        assert!(!router.is_leaving());
+        assert!(!router.is_draining());
         router.signal(Signal::TERM);
-        until("the router reports that it is draining", || router.is_leaving());
-        let answer = exchange(router.resp, "PING\r\nQUIT\r\n");
-        assert_eq!(answer.as_deref(), Some("+PONG\r\n+OK\r\n"), "new clients are served");
+        until("the router reports that it is draining", || router.is_draining());
+        let response = exchange(router.resp, "PING\r\nQUIT\r\n");
+        assert_eq!(response.as_deref(), Some("+PONG\r\n+OK\r\n"), "new clients are served");
         router.signal(second);
-        router.ends_well();
+        router.assert_clean_exit();
     }
 }
 
@@ -55,5 +55,5 @@ fn a_router_serves_during_its_drain_delay_until_a_second_signal() {
 fn without_a_delay_a_router_exits_immediately() {
     let mut router = Router::start(0);
     router.signal(Signal::TERM);
-    router.ends_well();
+    router.assert_clean_exit();
 }

@@ -4,31 +4,31 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use serde_json::Value;
 
-use crate::{command, free_port, printed};
+use crate::{command, free_port, stdout_of};
 
-fn check_fails(arguments: &str, code: i32, says: &[&str]) {
+fn check_fails(arguments: &str, code: i32, expected: &[&str]) {
     let output = command(arguments).output().expect("runs");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "ringkv {arguments}: {stderr}");
-    for text in says {
+    for text in expected {
         assert!(stderr.contains(text), "ringkv {arguments} did not print {text:?}: {stderr}");
     }
 }
 
 #[test]
 fn a_computed_ring_is_a_table_or_json() {
-    let table = printed("ring --nodes 3 --keys 1000");
+    let table = stdout_of("ring --nodes 3 --keys 1000");
     let lines: Vec<&str> = table.lines().collect();
     assert_eq!(lines[0], "shard  ring share  keys");
     assert!(lines[1].starts_with("kv-0") && lines[3].starts_with("kv-2"), "{table}");
     assert!(lines[5].starts_with("max/mean"), "{table}");
 
-    let json = printed("ring --nodes 5 --keys 10000 --placement classic --json");
+    let json = stdout_of("ring --nodes 5 --keys 10000 --placement classic --json");
     let value: Value = serde_json::from_str(&json).expect("JSON");
-    let servers = value["servers"].as_array().expect("a list");
-    assert_eq!((servers.len(), &servers[4]["name"]), (5, &"kv-4".into()));
-    let keys: u64 = servers.iter().filter_map(|server| server["keys"].as_u64()).sum();
-    let share: f64 = servers.iter().filter_map(|server| server["arc_share"].as_f64()).sum();
+    let shards = value["servers"].as_array().expect("a list");
+    assert_eq!((shards.len(), &shards[4]["name"]), (5, &"kv-4".into()));
+    let keys: u64 = shards.iter().filter_map(|shard| shard["keys"].as_u64()).sum();
+    let share: f64 = shards.iter().filter_map(|shard| shard["arc_share"].as_f64()).sum();
     assert!(keys == 10_000 && (share - 1.0).abs() < 1e-9, "{json}");
     assert!(value["max_over_mean"].as_f64().expect("a number") >= 1.0);
 }
@@ -71,7 +71,7 @@ fn usage_errors_exit_with_64() {
 #[test]
 fn help_succeeds_and_has_examples() {
     for command in ["local", "status", "scale", "plan", "ring", "node", "router", "crd"] {
-        let help = printed(&format!("help {command}"));
+        let help = stdout_of(&format!("help {command}"));
         assert!(help.contains("\nExamples:\n"), "{command}: {help}");
     }
     assert!(command("--version").output().expect("runs").status.success());
@@ -106,10 +106,10 @@ fn a_port_in_use_exits_with_69_and_nothing_is_started() {
 #[test]
 fn damaged_or_newer_cluster_files_exit_with_74() {
     let directory = tempfile::tempdir().expect("a directory");
-    for (content, says) in [("{", "not readable"), (r#"{"format": 99}"#, "format 99")] {
+    for (content, expected) in [("{", "not readable"), (r#"{"format": 99}"#, "format 99")] {
         std::fs::write(directory.path().join("cluster.json"), content).expect("writable");
         let arguments = format!("local --data {}", directory.path().display());
-        check_fails(&arguments, 74, &["cluster.json", says]);
+        check_fails(&arguments, 74, &["cluster.json", expected]);
     }
 }
 

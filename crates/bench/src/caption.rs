@@ -3,13 +3,13 @@
 use crate::row::Row;
 
 /// Returns a one-line summary of a run's parameters.
-pub fn of_row(row: &Row) -> String {
-    of_rows(std::slice::from_ref(row), "")
+pub fn for_row(row: &Row) -> String {
+    for_rows(std::slice::from_ref(row), "")
 }
 
 /// Summarizes the parameters that all rows share, except the `swept` one. A parameter that differs
 /// between rows is shown as, for example, "several sizes".
-pub(crate) fn of_rows(rows: &[Row], swept: &str) -> String {
+pub(crate) fn for_rows(rows: &[Row], swept: &str) -> String {
     let mut parts = Vec::new();
     let mut add = |name: &str, text: Option<String>| {
         if name != swept
@@ -75,7 +75,7 @@ pub(crate) fn count_of(count: u64, noun: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::of_rows;
+    use super::for_rows;
     use crate::row::Row;
 
     #[test]
@@ -96,7 +96,7 @@ mod tests {
         };
         let other = Row { clients: 1, value_size: 16, repetition: 2, ..row.clone() };
         assert_eq!(
-            of_rows(&[row, other], "clients"),
+            for_rows(&[row, other], "clients"),
             "127.0.0.1:6379 · pipeline 1 · several sizes · 10000 keys (uniform) · mix mixed · \
              closed loop · 1000 requests · median of 2 runs, whiskers from least to most · \
              2 cores · ringkv 0.1.0 · 2026-11-28"

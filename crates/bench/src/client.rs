@@ -14,12 +14,12 @@ use crate::connection::Connection;
 use crate::pacer::Pacer;
 use crate::plan::Plan;
 use crate::progress::{Phase, Progress};
-use crate::schedule::Task;
+use crate::schedule::PhasePlan;
 use crate::tally::Tally;
-use crate::values::Pool;
+use crate::values::ValuePool;
 use crate::workload::Workload;
 
-const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
+const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 /// The error kind for open-loop requests that could not be sent before the deadline.
 const NOT_SENT: &str = "not-sent";
 
@@ -30,7 +30,7 @@ pub(crate) struct Run {
     pub(crate) password: Option<Secret>,
     pub(crate) clock: SystemClock,
     pub(crate) progress: Arc<Progress>,
-    pub(crate) pool: Arc<Pool>,
+    pub(crate) pool: Arc<ValuePool>,
     /// Uniquely identifies the run.
     pub(crate) number: u64,
 }
@@ -49,7 +49,7 @@ pub(crate) struct Client {
     connection: Connection,
     out: BytesMut,
     /// The start of the current phase, from which all times are measured.
-    begin: Duration,
+    phase_start: Duration,
 }
 
 impl Client {
@@ -60,23 +60,23 @@ impl Client {
     pub(crate) async fn connect(run: &Arc<Run>, number: u32) -> io::Result<Self> {
         let workload = Workload::new(&run.plan, number, Arc::clone(&run.pool), run.number);
         let connection = run.connect().await?;
-        let (run, out, begin) = (Arc::clone(run), BytesMut::new(), Duration::ZERO);
-        Ok(Self { number, run, workload, connection, out, begin })
+        let (run, out, phase_start) = (Arc::clone(run), BytesMut::new(), Duration::ZERO);
+        Ok(Self { number, run, workload, connection, out, phase_start })
     }
 
     /// Runs this client's share of a phase that starts at the given time.
     ///
     /// # Errors
     /// Fails if the target stays unreachable for longer than the connect timeout.
-    pub(crate) async fn work(
+    pub(crate) async fn run_phase(
         &mut self,
         phase: Phase,
-        begin: Duration,
+        phase_start: Duration,
         tally: &RefCell<Tally>,
     ) -> io::Result<()> {
-        self.begin = begin;
-        tokio::time::sleep(begin.saturating_sub(self.run.clock.monotonic())).await;
-        let task = Task::new(&self.run.plan, phase, self.number, self.workload.preloads());
+        self.phase_start = phase_start;
+        tokio::time::sleep(phase_start.saturating_sub(self.run.clock.monotonic())).await;
+        let task = PhasePlan::new(&self.run.plan, phase, self.number, self.workload.preloads());
         let pacer = task.schedule.map(|schedule| {
             let first = schedule.intended(0).saturating_sub(self.now());
             Pacer::new(first, schedule.period())
@@ -102,12 +102,12 @@ impl Client {
             }
             let pacer = pacer.as_mut().filter(|_| task.may_send(sent, in_flight));
             if let Err(error) = self.exchange(pacer, tally).await {
-                self.come_back(error, task.end, tally).await?;
+                self.reconnect(error, task.end, tally).await?;
             }
         }
         // Requests that were not sent or got no reply before the deadline count as errors.
         let (now, mut tally) = (self.now(), tally.borrow_mut());
-        self.workload.lose(now, &mut tally);
+        self.workload.fail_in_flight(now, &mut tally);
         if task.schedule.is_some() && sent < task.requests {
             tally.record_error(NOT_SENT, task.requests - sent, now);
         }
@@ -136,7 +136,7 @@ impl Client {
             filled = self.connection.fill() => filled?,
             ticked = due => return ticked,
         }
-        self.take_in(tally)
+        self.process_replies(tally)
     }
 
     #[inline]
@@ -147,10 +147,10 @@ impl Client {
             start = self.now();
             self.workload.mark_sent(start);
         }
-        tally.borrow_mut().note_send(start, self.out.len());
+        tally.borrow_mut().record_send(start, self.out.len());
         let mut sent = 0;
         while !self.connection.write(&self.out, &mut sent).await? {
-            self.take_in(tally)?;
+            self.process_replies(tally)?;
         }
         self.out.clear();
         Ok(())
@@ -158,19 +158,19 @@ impl Client {
 
     /// Processes all replies received so far.
     #[inline]
-    fn take_in(&mut self, tally: &RefCell<Tally>) -> io::Result<()> {
+    fn process_replies(&mut self, tally: &RefCell<Tally>) -> io::Result<()> {
         let (now, mut tally) = (self.now(), tally.borrow_mut());
-        let mut answers = 0;
+        let mut replies = 0;
         while let Some(reply) = self.connection.next_reply()? {
-            self.workload.answer(&reply, now, &mut tally).map_err(io::Error::other)?;
-            answers += 1;
+            self.workload.on_reply(&reply, now, &mut tally).map_err(io::Error::other)?;
+            replies += 1;
         }
-        self.run.progress.add(answers);
+        self.run.progress.add(replies);
         Ok(())
     }
 
     /// Counts the in-flight requests as errors and tries to reconnect until `end`.
-    async fn come_back(
+    async fn reconnect(
         &mut self,
         mut error: io::Error,
         end: Duration,
@@ -179,7 +179,7 @@ impl Client {
         let lost_at = self.now();
         self.out.clear();
         self.run.progress.add(self.workload.in_flight());
-        self.workload.lose(lost_at, &mut tally.borrow_mut());
+        self.workload.fail_in_flight(lost_at, &mut tally.borrow_mut());
         while self.now() <= end {
             if self.now().saturating_sub(lost_at) > self.run.plan.connect_timeout
                 || error.kind() == io::ErrorKind::PermissionDenied
@@ -193,7 +193,7 @@ impl Client {
                 }
                 Err(another) => error = another,
             }
-            tokio::time::sleep(RECONNECT_PAUSE).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
         Ok(())
     }
@@ -201,6 +201,6 @@ impl Client {
     /// Time since the start of the phase.
     #[inline]
     fn now(&self) -> Duration {
-        self.run.clock.monotonic().saturating_sub(self.begin)
+        self.run.clock.monotonic().saturating_sub(self.phase_start)
     }
 }

@@ -42,14 +42,14 @@ impl Connection {
             let input = BytesMut::with_capacity(READ_BYTES);
             let mut connection = Self { stream, decoder: ReplyDecoder::new(limits), input };
             if let Some(password) = password {
-                connection.log_in(password).await?;
+                connection.authenticate(password).await?;
             }
             Ok(connection)
         };
         tokio::time::timeout(within, connecting).await.map_err(|_| io::ErrorKind::TimedOut)?
     }
 
-    async fn log_in(&mut self, password: &Secret) -> io::Result<()> {
+    async fn authenticate(&mut self, password: &Secret) -> io::Result<()> {
         let mut out = BytesMut::new();
         resp::encode::command(&mut out, &[b"AUTH", password.reveal()]);
         let mut sent = 0;

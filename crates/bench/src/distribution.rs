@@ -18,7 +18,7 @@ pub enum Distribution {
     },
 }
 
-const USUAL_THETA: f64 = 0.99;
+const DEFAULT_THETA: f64 = 0.99;
 /// Anything lower is practically uniform.
 const MIN_THETA: f64 = 0.01;
 /// Anything higher sends nearly every request to one key.
@@ -30,7 +30,7 @@ impl FromStr for Distribution {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let theta = match text.split_once('=') {
             None if text == "uniform" => return Ok(Self::Uniform),
-            None if text == "zipf" => Some(USUAL_THETA),
+            None if text == "zipf" => Some(DEFAULT_THETA),
             Some(("zipf", number)) => number.parse().ok(),
             _ => None,
         };

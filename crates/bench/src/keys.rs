@@ -26,14 +26,14 @@ pub(crate) fn key(kind: Kind, number: u64) -> [u8; KEY_BYTES] {
 
 /// The keys that one client uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Share {
+pub(crate) struct KeyShare {
     first: u64,
     step: u64,
     /// The number of keys in the share.
     pub(crate) keys: u64,
 }
 
-impl Share {
+impl KeyShare {
     pub(crate) const fn whole(keys: u64) -> Self {
         Self { first: 0, step: 1, keys }
     }
@@ -56,7 +56,7 @@ impl Share {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::{MAX_KEYS, Share, key};
+    use super::{KeyShare, MAX_KEYS, key};
     use crate::mix::Kind;
 
     #[test]
@@ -70,13 +70,13 @@ mod tests {
         for (keys, clients) in [(10, 3), (3, 3), (2, 3), (1, 1), (1_000, 7)] {
             let mut seen = BTreeSet::new();
             for client in 0..clients {
-                let share = Share::of_client(keys, client, clients);
+                let share = KeyShare::of_client(keys, client, clients);
                 for place in 0..share.keys {
                     assert!(seen.insert(share.number(place)), "duplicate key");
                 }
             }
             assert_eq!(seen, (0..keys).collect());
         }
-        assert_eq!(Share::whole(5).number(4), 4);
+        assert_eq!(KeyShare::whole(5).number(4), 4);
     }
 }

@@ -29,15 +29,15 @@ struct ValueState {
     acknowledged: u64,
     deleted: bool,
     /// The sequence number of the first write with an unknown outcome, or 0 if there is none.
-    unanswered: u64,
-    deletion_unanswered: bool,
+    unknown: u64,
+    deletion_unknown: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct CounterState {
     last: Option<i64>,
     /// Increments with an unknown outcome that have not been observed yet.
-    unanswered: i64,
+    unknown: i64,
 }
 
 impl Ledger {
@@ -51,8 +51,8 @@ impl Ledger {
     }
 
     /// Records that a write is being sent, and returns the stamp for its value.
-    pub(crate) fn change(&mut self, place: usize) -> Stamp {
-        let counter = self.values.get_mut(place).map_or(0, |state| {
+    pub(crate) fn change(&mut self, index: usize) -> Stamp {
+        let counter = self.values.get_mut(index).map_or(0, |state| {
             state.sent += 1;
             state.sent
         });
@@ -60,35 +60,35 @@ impl Ledger {
     }
 
     /// Records that the write with sequence number `counter` succeeded.
-    pub(crate) fn acknowledge(&mut self, place: usize, counter: u64, change: Change) {
-        if let Some(state) = self.values.get_mut(place) {
+    pub(crate) fn acknowledge(&mut self, index: usize, counter: u64, change: Change) {
+        if let Some(state) = self.values.get_mut(index) {
             state.acknowledged = counter;
             state.deleted = change == Change::Delete;
         }
     }
 
     /// Records that the write with sequence number `counter` got an error or no reply.
-    pub(crate) fn leave_open(&mut self, place: usize, counter: u64, change: Change) {
-        if let Some(state) = self.values.get_mut(place) {
-            if state.unanswered == 0 {
-                state.unanswered = counter;
+    pub(crate) fn mark_unknown(&mut self, index: usize, counter: u64, change: Change) {
+        if let Some(state) = self.values.get_mut(index) {
+            if state.unknown == 0 {
+                state.unknown = counter;
             }
-            state.deletion_unanswered |= change == Change::Delete;
+            state.deletion_unknown |= change == Change::Delete;
         }
     }
 
     /// Checks the value that a `GET` returned.
-    pub(crate) fn judge_value(
+    pub(crate) fn check_value(
         &self,
-        place: usize,
+        index: usize,
         found: Result<Stamp, Violation>,
     ) -> Result<(), Violation> {
         let stamp = found?;
-        self.judge_presence(place, true)?;
-        let Some(state) = self.values.get(place) else { return Ok(()) };
-        let least = match state.unanswered {
+        self.check_presence(index, true)?;
+        let Some(state) = self.values.get(index) else { return Ok(()) };
+        let min = match state.unknown {
             0 => state.acknowledged,
-            unanswered => state.acknowledged.min(unanswered),
+            unknown => state.acknowledged.min(unknown),
         };
         if stamp.run != self.run {
             return if state.acknowledged == 0 { Ok(()) } else { Err(Violation::Stale) };
@@ -96,40 +96,40 @@ impl Ledger {
         if stamp.counter > state.sent || stamp.counter == 0 {
             return Err(Violation::NeverWritten);
         }
-        if stamp.counter < least { Err(Violation::Stale) } else { Ok(()) }
+        if stamp.counter < min { Err(Violation::Stale) } else { Ok(()) }
     }
 
     /// Checks that the key is allowed to exist if it was `found`, or to be missing if it was not.
-    pub(crate) fn judge_presence(&self, place: usize, found: bool) -> Result<(), Violation> {
-        let Some(state) = self.values.get(place) else { return Ok(()) };
+    pub(crate) fn check_presence(&self, index: usize, found: bool) -> Result<(), Violation> {
+        let Some(state) = self.values.get(index) else { return Ok(()) };
         let known = state.acknowledged > 0;
         if found {
-            let may_be = !known || !state.deleted || state.unanswered > 0;
-            return if may_be { Ok(()) } else { Err(Violation::Undeleted) };
+            let is_allowed = !known || !state.deleted || state.unknown > 0;
+            return if is_allowed { Ok(()) } else { Err(Violation::Undeleted) };
         }
-        let may_be = !known || state.deleted || state.deletion_unanswered;
-        if may_be { Ok(()) } else { Err(Violation::Lost) }
+        let is_allowed = !known || state.deleted || state.deletion_unknown;
+        if is_allowed { Ok(()) } else { Err(Violation::Lost) }
     }
 
     /// Checks and records the result of an `INCR`.
-    pub(crate) fn judge_increment(&mut self, place: usize, value: i64) -> Result<(), Violation> {
-        let Some(state) = self.counters.get_mut(place) else { return Ok(()) };
+    pub(crate) fn check_increment(&mut self, index: usize, value: i64) -> Result<(), Violation> {
+        let Some(state) = self.counters.get_mut(index) else { return Ok(()) };
         let Some(last) = state.last.replace(value) else { return Ok(()) };
-        let besides = value.saturating_sub(last).saturating_sub(1);
-        if besides < 0 {
+        let extra = value.saturating_sub(last).saturating_sub(1);
+        if extra < 0 {
             return Err(Violation::IncrementLost);
         }
-        if besides > state.unanswered {
+        if extra > state.unknown {
             return Err(Violation::IncrementTwice);
         }
-        state.unanswered -= besides;
+        state.unknown -= extra;
         Ok(())
     }
 
     /// Records that an `INCR` got an error or no reply.
-    pub(crate) fn leave_increment_open(&mut self, place: usize) {
-        if let Some(state) = self.counters.get_mut(place) {
-            state.unanswered += 1;
+    pub(crate) fn mark_increment_unknown(&mut self, index: usize) {
+        if let Some(state) = self.counters.get_mut(index) {
+            state.unknown += 1;
         }
     }
 }
@@ -148,10 +148,10 @@ mod tests {
     fn values_from_earlier_runs_are_valid_before_the_first_write() {
         let ledger = Ledger::new(RUN, 1);
         let of_another_run = Ok(Stamp { run: 1, counter: 5 });
-        assert_eq!(ledger.judge_value(0, of_another_run), Ok(()));
-        assert_eq!(ledger.judge_presence(0, false), Ok(()));
-        assert_eq!(ledger.judge_value(0, stamp(1)), Err(Violation::NeverWritten));
-        assert_eq!(ledger.judge_value(0, Err(Violation::Damaged)), Err(Violation::Damaged));
+        assert_eq!(ledger.check_value(0, of_another_run), Ok(()));
+        assert_eq!(ledger.check_presence(0, false), Ok(()));
+        assert_eq!(ledger.check_value(0, stamp(1)), Err(Violation::NeverWritten));
+        assert_eq!(ledger.check_value(0, Err(Violation::Damaged)), Err(Violation::Damaged));
     }
 
     #[test]
@@ -161,13 +161,13 @@ mod tests {
             assert_eq!(ledger.change(0).counter, counter);
         }
         ledger.acknowledge(0, 2, Change::Set);
-        assert_eq!(ledger.judge_value(0, stamp(1)), Err(Violation::Stale));
-        assert_eq!(ledger.judge_value(0, stamp(2)), Ok(()));
-        assert_eq!(ledger.judge_value(0, stamp(3)), Ok(()), "sent, not yet acknowledged");
-        assert_eq!(ledger.judge_value(0, stamp(4)), Err(Violation::NeverWritten));
+        assert_eq!(ledger.check_value(0, stamp(1)), Err(Violation::Stale));
+        assert_eq!(ledger.check_value(0, stamp(2)), Ok(()));
+        assert_eq!(ledger.check_value(0, stamp(3)), Ok(()), "sent, not yet acknowledged");
+        assert_eq!(ledger.check_value(0, stamp(4)), Err(Violation::NeverWritten));
         let of_another_run = Ok(Stamp { run: 1, counter: 9 });
-        assert_eq!(ledger.judge_value(0, of_another_run), Err(Violation::Stale));
-        assert_eq!(ledger.judge_presence(0, false), Err(Violation::Lost));
+        assert_eq!(ledger.check_value(0, of_another_run), Err(Violation::Stale));
+        assert_eq!(ledger.check_presence(0, false), Err(Violation::Lost));
     }
 
     #[test]
@@ -177,11 +177,11 @@ mod tests {
             ledger.change(0);
             ledger.acknowledge(0, counter, change);
         }
-        assert_eq!(ledger.judge_presence(0, false), Ok(()));
-        assert_eq!(ledger.judge_value(0, stamp(1)), Err(Violation::Undeleted));
+        assert_eq!(ledger.check_presence(0, false), Ok(()));
+        assert_eq!(ledger.check_value(0, stamp(1)), Err(Violation::Undeleted));
         ledger.change(0);
         ledger.acknowledge(0, 3, Change::Set);
-        assert_eq!(ledger.judge_value(0, stamp(3)), Ok(()));
+        assert_eq!(ledger.check_value(0, stamp(3)), Ok(()));
     }
 
     #[test]
@@ -189,24 +189,24 @@ mod tests {
         let mut ledger = Ledger::new(RUN, 1);
         let counters: Vec<u64> = (0..4).map(|_| ledger.change(0).counter).collect();
         ledger.acknowledge(0, counters[0], Change::Set);
-        ledger.leave_open(0, counters[1], Change::Set);
+        ledger.mark_unknown(0, counters[1], Change::Set);
         ledger.acknowledge(0, counters[3], Change::Set);
-        assert_eq!(ledger.judge_value(0, stamp(1)), Err(Violation::Stale));
-        assert_eq!(ledger.judge_value(0, stamp(2)), Ok(()));
-        assert_eq!(ledger.judge_presence(0, false), Err(Violation::Lost));
-        ledger.leave_open(0, 5, Change::Delete);
-        assert_eq!(ledger.judge_presence(0, false), Ok(()));
+        assert_eq!(ledger.check_value(0, stamp(1)), Err(Violation::Stale));
+        assert_eq!(ledger.check_value(0, stamp(2)), Ok(()));
+        assert_eq!(ledger.check_presence(0, false), Err(Violation::Lost));
+        ledger.mark_unknown(0, 5, Change::Delete);
+        assert_eq!(ledger.check_presence(0, false), Ok(()));
     }
 
     #[test]
     fn counters_grow_by_one_for_each_increment() {
         let mut ledger = Ledger::new(RUN, 1);
-        assert_eq!(ledger.judge_increment(0, 41), Ok(()), "from an earlier run");
-        assert_eq!(ledger.judge_increment(0, 42), Ok(()));
-        assert_eq!(ledger.judge_increment(0, 42), Err(Violation::IncrementLost));
-        assert_eq!(ledger.judge_increment(0, 44), Err(Violation::IncrementTwice));
-        ledger.leave_increment_open(0);
-        assert_eq!(ledger.judge_increment(0, 46), Ok(()), "the unacknowledged one was applied");
-        assert_eq!(ledger.judge_increment(0, 48), Err(Violation::IncrementTwice), "only once");
+        assert_eq!(ledger.check_increment(0, 41), Ok(()), "from an earlier run");
+        assert_eq!(ledger.check_increment(0, 42), Ok(()));
+        assert_eq!(ledger.check_increment(0, 42), Err(Violation::IncrementLost));
+        assert_eq!(ledger.check_increment(0, 44), Err(Violation::IncrementTwice));
+        ledger.mark_increment_unknown(0);
+        assert_eq!(ledger.check_increment(0, 46), Ok(()), "the unacknowledged one was applied");
+        assert_eq!(ledger.check_increment(0, 48), Err(Violation::IncrementTwice), "only once");
     }
 }

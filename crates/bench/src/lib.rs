@@ -13,13 +13,13 @@ mod keys;
 mod ledger;
 mod mix;
 mod number;
-mod outcome;
 mod pacer;
 mod plan;
 #[cfg(feature = "plot")]
 pub mod plot;
 mod progress;
 mod random;
+mod result;
 mod row;
 mod run;
 mod schedule;
@@ -31,8 +31,8 @@ mod values;
 mod workload;
 
 pub use error::RunError;
-pub use outcome::{Latency, Outcome};
 pub use plan::Plan;
 pub use progress::{Phase, Progress};
+pub use result::{Latency, RunResult};
 pub use row::Row;
 pub use run::{cpus, run};

@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn invalid_mixes_are_explained() {
         let too_large = format!("get={}", u64::from(MAX_WEIGHT) + 1);
-        for (text, says) in [
+        for (text, expected) in [
             ("", "`` is not a valid mix: use read-only"),
             ("get", "`get` is not a valid mix"),
             ("fetch=1", "unknown operation `fetch`"),
@@ -160,7 +160,7 @@ mod tests {
             ("get=0,set=0", "a weight above 0"),
         ] {
             let error = text.parse::<Mix>().expect_err(text);
-            assert!(error.contains(says), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
         assert!(format!("del={MAX_WEIGHT}").parse::<Mix>().is_ok());
     }

@@ -95,8 +95,8 @@ pub struct Plan {
 impl Plan {
     /// The number of client threads to use on a machine with `cpus` CPUs.
     pub(crate) fn threads_used(&self, cpus: u64) -> u32 {
-        let usual = if cpus >= CPUS_FOR_TWO_THREADS { 2 } else { 1 };
-        self.threads.unwrap_or(usual).min(self.clients).max(1)
+        let default = if cpus >= CPUS_FOR_TWO_THREADS { 2 } else { 1 };
+        self.threads.unwrap_or(default).min(self.clients).max(1)
     }
 
     /// Checks the parameters against their limits and against each other.
@@ -120,8 +120,8 @@ impl Plan {
         if let Some(interval) = self.interval {
             range("interval", millis(interval), millis(MIN_INTERVAL), millis(MAX_RUN))?;
         }
-        let least = if self.verify { MIN_VERIFIED_BYTES as u64 } else { 0 };
-        range("value-size", self.value_size.into(), least, MAX_VALUE_BYTES.into())?;
+        let min = if self.verify { MIN_VERIFIED_BYTES as u64 } else { 0 };
+        range("value-size", self.value_size.into(), min, MAX_VALUE_BYTES.into())?;
         let batch = u64::from(self.pipeline) * u64::from(self.value_size);
         if batch > MAX_BATCH_BYTES {
             return Err(RunError::Plan(format!(
@@ -143,11 +143,11 @@ impl Plan {
     }
 }
 
-fn range(option: &str, given: u64, least: u64, most: u64) -> Result<(), RunError> {
-    if (least..=most).contains(&given) {
+fn range(option: &str, given: u64, min: u64, max: u64) -> Result<(), RunError> {
+    if (min..=max).contains(&given) {
         return Ok(());
     }
-    Err(RunError::Plan(format!("--{option} {given}: expected {least} to {most}")))
+    Err(RunError::Plan(format!("--{option} {given}: expected {min} to {max}")))
 }
 
 fn millis(time: Duration) -> u64 {
@@ -156,10 +156,10 @@ fn millis(time: Duration) -> u64 {
 
 /// Parses a whole or fractional number of seconds.
 fn seconds(text: &str) -> Result<Duration, String> {
-    let most = MAX_RUN.as_secs_f64();
+    let max = MAX_RUN.as_secs_f64();
     match text.parse::<f64>() {
-        Ok(seconds) if (0.0..=most).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
-        _ => Err(format!("expected 0 to {most} seconds, such as 30 or 0.5")),
+        Ok(seconds) if (0.0..=max).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
+        _ => Err(format!("expected 0 to {max} seconds, such as 30 or 0.5")),
     }
 }
 
@@ -192,13 +192,13 @@ pub(crate) mod tests {
         Line::parse_from(["bench"].into_iter().chain(line.split_whitespace())).plan
     }
 
-    fn refusal(line: &str) -> Option<String> {
+    fn rejection(line: &str) -> Option<String> {
         plan(line).validate().err().map(|error| error.to_string())
     }
 
     #[test]
     fn every_limit_is_enforced_at_both_ends() {
-        for (option, least, most) in [
+        for (option, min, max) in [
             ("clients", 1, MAX_CLIENTS.into()),
             ("threads", 1, MAX_THREADS.into()),
             ("pipeline", 1, MAX_PIPELINE.into()),
@@ -207,16 +207,16 @@ pub(crate) mod tests {
             ("rate", 1, MAX_RATE),
             ("value-size", 0, MAX_VALUE_BYTES.into()),
         ] {
-            for inside in [least, most] {
-                assert_eq!(refusal(&format!("--{option} {inside}")), None);
+            for inside in [min, max] {
+                assert_eq!(rejection(&format!("--{option} {inside}")), None);
             }
-            for outside in [least.checked_sub(1), Some(most + 1)].into_iter().flatten() {
-                let text = refusal(&format!("--{option} {outside}"));
-                assert_eq!(text, Some(format!("--{option} {outside}: expected {least} to {most}")));
+            for outside in [min.checked_sub(1), Some(max + 1)].into_iter().flatten() {
+                let text = rejection(&format!("--{option} {outside}"));
+                assert_eq!(text, Some(format!("--{option} {outside}: expected {min} to {max}")));
             }
         }
         for times in ["--seconds 0", "--connect-timeout 0.0001"] {
-            assert!(refusal(times).is_some_and(|text| text.contains("expected 1 to 86400000")));
+            assert!(rejection(times).is_some_and(|text| text.contains("expected 1 to 86400000")));
         }
         let with_interval = |interval| Plan { interval: Some(interval), ..plan("") }.validate();
         assert!(with_interval(MIN_INTERVAL).is_ok());
@@ -225,13 +225,13 @@ pub(crate) mod tests {
 
     #[test]
     fn batch_size_and_verification_have_limits() {
-        assert_eq!(refusal("--pipeline 16 --value-size 16m"), None);
-        let text = refusal("--pipeline 17 --value-size 16m").expect("too much");
+        assert_eq!(rejection("--pipeline 16 --value-size 16m"), None);
+        let text = rejection("--pipeline 17 --value-size 16m").expect("too much");
         assert!(text.starts_with("285212672 bytes") && text.contains("--pipeline"), "{text}");
-        assert_eq!(refusal("--verify --value-size 64 --clients 2 --keys 2"), None);
-        assert!(refusal("--verify --value-size 63").is_some());
-        assert!(refusal(&format!("--verify --keys {}", MAX_VERIFIED_KEYS + 1)).is_some());
-        let text = refusal("--verify --clients 2 --keys 1").expect("too few");
+        assert_eq!(rejection("--verify --value-size 64 --clients 2 --keys 2"), None);
+        assert!(rejection("--verify --value-size 63").is_some());
+        assert!(rejection(&format!("--verify --keys {}", MAX_VERIFIED_KEYS + 1)).is_some());
+        let text = rejection("--verify --clients 2 --keys 1").expect("too few");
         assert!(text.contains("1 keys are too few for 2 clients"), "{text}");
     }
 

@@ -72,7 +72,7 @@ fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<s
                     row.point = number.to_string();
                 }
             }
-            demand_numbers(rows.iter().flat_map(|row| [row.p50_us, row.p99_us, row.throughput]))?;
+            validate_numbers(rows.iter().flat_map(|row| [row.p50_us, row.p99_us, row.throughput]))?;
             let sweeps: BTreeSet<&str> = rows.iter().map(|row| row.sweep.as_str()).collect();
             let names = Vec::from_iter(sweeps);
             let of = match names[..] {
@@ -84,9 +84,9 @@ fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<s
         }
         Kind::Distribution => {
             let rows: Vec<DistributionRow> = sheet.read()?;
-            let has_servers = rows.iter().all(|row| !row.server.is_empty());
-            ensure!(has_servers, "a row has an empty server column; remove totals and notes");
-            demand_numbers(rows.iter().map(|row| row.keys))?;
+            let has_shards = rows.iter().all(|row| !row.server.is_empty());
+            ensure!(has_shards, "a row has an empty server column; remove totals and notes");
+            validate_numbers(rows.iter().map(|row| row.keys))?;
             let series = rows.iter().map(|row| &row.series).collect::<BTreeSet<_>>().len();
             ensure!(
                 series <= MAX_SERIES,
@@ -99,7 +99,7 @@ fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<s
             let figures = |row: &IntervalRow| {
                 [row.seconds, row.throughput, row.p50_us, row.p99_us, row.max_us]
             };
-            demand_numbers(rows.iter().flat_map(figures))?;
+            validate_numbers(rows.iter().flat_map(figures))?;
             rows.sort_by(|one, other| one.seconds.total_cmp(&other.seconds));
             Ok(timeline::draw(&rows, &sheet.caption, title))
         }
@@ -117,9 +117,9 @@ fn guess(columns: &[String]) -> Option<Kind> {
     kinds.into_iter().find(|(_, names)| names.iter().all(has)).map(|(kind, _)| kind)
 }
 
-fn demand_numbers(mut numbers: impl Iterator<Item = f64>) -> anyhow::Result<()> {
-    const MOST: f64 = 1e15;
-    let drawable = numbers.all(|number| (0.0..=MOST).contains(&number));
+fn validate_numbers(mut numbers: impl Iterator<Item = f64>) -> anyhow::Result<()> {
+    const MAX_VALUE: f64 = 1e15;
+    let drawable = numbers.all(|number| (0.0..=MAX_VALUE).contains(&number));
     ensure!(drawable, "the file contains a negative, too large or invalid number; remove it");
     Ok(())
 }

@@ -21,22 +21,22 @@ pub enum Phase {
 #[derive(Debug, Default)]
 pub struct Progress {
     phase: Mutex<Phase>,
-    answers: AtomicU64,
+    replies: AtomicU64,
 }
 
 impl Progress {
     /// Returns the current phase and the number of requests completed in it.
     pub fn now(&self) -> (Phase, u64) {
-        (*self.phase(), self.answers.load(Ordering::Relaxed))
+        (*self.phase(), self.replies.load(Ordering::Relaxed))
     }
 
     pub(crate) fn enter(&self, phase: Phase) {
         *self.phase() = phase;
-        self.answers.store(0, Ordering::Relaxed);
+        self.replies.store(0, Ordering::Relaxed);
     }
 
-    pub(crate) fn add(&self, answers: u64) {
-        self.answers.fetch_add(answers, Ordering::Relaxed);
+    pub(crate) fn add(&self, replies: u64) {
+        self.replies.fetch_add(replies, Ordering::Relaxed);
     }
 
     fn phase(&self) -> MutexGuard<'_, Phase> {

@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::outcome::Outcome;
 use crate::plan::Plan;
+use crate::result::RunResult;
 
 /// One run, with its fields in column order. docs/benchmarks.md describes the columns. An unset
 /// parameter leaves its column empty.
@@ -73,7 +73,7 @@ pub struct Row {
 impl Row {
     /// Builds the row for a run that ended at `ended_unix_ms` on a machine with `cpus` CPUs. The
     /// sweep columns are left empty.
-    pub fn new(plan: &Plan, outcome: &Outcome, cpus: u64, ended_unix_ms: u64) -> Self {
+    pub fn new(plan: &Plan, outcome: &RunResult, cpus: u64, ended_unix_ms: u64) -> Self {
         let ended = i64::try_from(ended_unix_ms / 1_000).unwrap_or(i64::MAX);
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -100,7 +100,7 @@ impl Row {
         }
     }
 
-    fn results(outcome: &Outcome) -> Self {
+    fn results(outcome: &RunResult) -> Self {
         let kinds = outcome.error_kinds.iter().map(|(kind, count)| format!("{kind}={count}"));
         let [get, set, incr, del, exists] = ["get", "set", "incr", "del", "exists"]
             .map(|kind| outcome.kinds.get(kind).copied().unwrap_or_default());

@@ -14,16 +14,16 @@ use tokio_util::task::LocalPoolHandle;
 
 use crate::client::{Client, Run};
 use crate::error::RunError;
-use crate::outcome::Outcome;
 use crate::plan::Plan;
 use crate::progress::{Phase, Progress};
+use crate::result::RunResult;
 use crate::tally::Tally;
-use crate::values::Pool;
+use crate::values::ValuePool;
 
 /// Delay before a phase starts, so that the clients on all threads start together.
-const BEGIN_AFTER: Duration = Duration::from_millis(5);
+const START_DELAY: Duration = Duration::from_millis(5);
 /// A run is aborted if it makes no progress for this long.
-const MAX_SILENCE: Duration = Duration::from_secs(60);
+const MAX_STALL: Duration = Duration::from_secs(60);
 
 /// Executes a plan, taking all times from `clock`.
 ///
@@ -34,12 +34,12 @@ pub async fn run(
     plan: &Plan,
     clock: SystemClock,
     progress: Arc<Progress>,
-) -> Result<Outcome, RunError> {
+) -> Result<RunResult, RunError> {
     plan.validate()?;
-    let mut crew = Crew::hire(plan, clock, progress).await?;
+    let mut client_pool = ClientPool::connect(plan, clock, progress).await?;
     let mut before = Tally::new(None);
     if plan.preload {
-        before = crew.work(Phase::Preloading).await?.0;
+        before = client_pool.run_phase(Phase::Preloading).await?.0;
         if let Some((kind, count)) = before.errors.kinds.first_key_value() {
             return Err(RunError::Target(format!(
                 "failed to preload {count} keys ({kind}); check the target's log"
@@ -47,12 +47,12 @@ pub async fn run(
         }
     }
     if plan.warmup_seconds > Duration::ZERO {
-        before.add(&crew.work(Phase::WarmingUp).await?.0);
+        before.add(&client_pool.run_phase(Phase::WarmingUp).await?.0);
     }
-    let (mut tally, begin) = crew.work(Phase::Measuring).await?;
+    let (mut tally, phase_start) = client_pool.run_phase(Phase::Measuring).await?;
     // Violations during preload and warm-up count too.
     tally.violations.extend(&before.violations);
-    Ok(Outcome::new(tally, begin))
+    Ok(RunResult::new(tally, phase_start))
 }
 
 /// Returns the number of CPUs available to this process.
@@ -61,16 +61,16 @@ pub fn cpus() -> u64 {
 }
 
 /// The clients of a run and the threads that they run on.
-struct Crew {
+struct ClientPool {
     run: Arc<Run>,
     threads: LocalPoolHandle,
     /// The clients of each thread. Empty while a phase is running.
     clients: Vec<Vec<Client>>,
 }
 
-impl Crew {
+impl ClientPool {
     /// Connects all clients and assigns them to threads round-robin.
-    async fn hire(
+    async fn connect(
         plan: &Plan,
         clock: SystemClock,
         progress: Arc<Progress>,
@@ -86,14 +86,14 @@ impl Crew {
             password,
             clock,
             progress,
-            pool: Arc::new(Pool::new(plan.seed, plan.value_size as usize)),
+            pool: Arc::new(ValuePool::new(plan.seed, plan.value_size as usize)),
             number: clock.unix_ms(),
         });
         let threads = LocalPoolHandle::new(plan.threads_used(cpus()) as usize);
-        let mut crew = Self { run, threads, clients: Vec::new() };
-        let n_threads = crew.threads.num_threads();
+        let mut client_pool = Self { run, threads, clients: Vec::new() };
+        let n_threads = client_pool.threads.num_threads();
         let connecting = (0..n_threads).map(|thread| {
-            let run = Arc::clone(&crew.run);
+            let run = Arc::clone(&client_pool.run);
             let connect = move || async move {
                 let mut clients = Vec::new();
                 for client in (0..run.plan.clients).skip(thread).step_by(n_threads) {
@@ -101,77 +101,77 @@ impl Crew {
                 }
                 Ok(clients)
             };
-            crew.threads.spawn_pinned_by_idx(connect, thread)
+            client_pool.threads.spawn_pinned_by_idx(connect, thread)
         });
-        crew.clients = crew.all(Phase::Connecting, connecting).await?;
-        Ok(crew)
+        client_pool.clients = client_pool.join_threads(Phase::Connecting, connecting).await?;
+        Ok(client_pool)
     }
 
     /// Runs a phase on every client. Returns the merged measurements and the phase's start time.
-    async fn work(&mut self, phase: Phase) -> Result<(Tally, Duration), RunError> {
+    async fn run_phase(&mut self, phase: Phase) -> Result<(Tally, Duration), RunError> {
         self.run.progress.enter(phase);
-        let begin = self.run.clock.monotonic() + BEGIN_AFTER;
+        let phase_start = self.run.clock.monotonic() + START_DELAY;
         let interval = self.run.plan.interval.filter(|_| phase == Phase::Measuring);
         let clients = std::mem::take(&mut self.clients);
         let working = clients.into_iter().enumerate().map(|(thread, clients)| {
-            let work = move || work(clients, phase, begin, Tally::new(interval));
-            self.threads.spawn_pinned_by_idx(work, thread)
+            let run_thread = move || run_thread(clients, phase, phase_start, Tally::new(interval));
+            self.threads.spawn_pinned_by_idx(run_thread, thread)
         });
         let mut all = Tally::new(interval);
-        for (clients, tally) in self.all(phase, working).await? {
+        for (clients, tally) in self.join_threads(phase, working).await? {
             self.clients.push(clients);
             all.add(&tally);
         }
-        Ok((all, begin))
+        Ok((all, phase_start))
     }
 
     /// Collects the threads' results in order. Fails if a thread fails or progress stalls.
-    async fn all<T>(
+    async fn join_threads<T>(
         &self,
         phase: Phase,
         threads: impl Iterator<Item = JoinHandle<io::Result<T>>>,
     ) -> Result<Vec<T>, RunError> {
-        let answers = threads.map(|thread| async {
-            let answer = thread.await.map_err(|_| RunError::Thread)?;
-            answer.map_err(|error| failure(&self.run.plan, phase, &error))
+        let results = threads.map(|thread| async {
+            let result = thread.await.map_err(|_| RunError::Thread)?;
+            result.map_err(|error| failure(&self.run.plan, phase, &error))
         });
-        let silence = async {
+        let stalled = async {
             loop {
                 let before = self.run.progress.now();
-                tokio::time::sleep(MAX_SILENCE).await;
+                tokio::time::sleep(MAX_STALL).await;
                 if self.run.progress.now() == before {
                     break;
                 }
             }
         };
         tokio::select! {
-            answers = try_join_all(answers) => answers,
-            () = silence => Err(RunError::Target(format!(
+            results = try_join_all(results) => results,
+            () = stalled => Err(RunError::Target(format!(
                 "no reply for {} s; check the target's log",
-                MAX_SILENCE.as_secs()
+                MAX_STALL.as_secs()
             ))),
         }
     }
 }
 
 /// Runs a phase on the clients of one thread, and returns them with their measurements.
-async fn work(
+async fn run_thread(
     clients: Vec<Client>,
     phase: Phase,
-    begin: Duration,
+    phase_start: Duration,
     tally: Tally,
 ) -> io::Result<(Vec<Client>, Tally)> {
     let tally = Rc::new(RefCell::new(tally));
-    let mut at_work = JoinSet::new();
+    let mut tasks = JoinSet::new();
     for mut client in clients {
         let tally = Rc::clone(&tally);
-        at_work.spawn_local(async move {
-            client.work(phase, begin, &tally).await?;
+        tasks.spawn_local(async move {
+            client.run_phase(phase, phase_start, &tally).await?;
             io::Result::Ok(client)
         });
     }
     let mut clients = Vec::new();
-    while let Some(joined) = at_work.join_next().await {
+    while let Some(joined) = tasks.join_next().await {
         clients.push(joined.map_err(io::Error::other)??);
     }
     Ok((clients, tally.replace(Tally::new(None))))

@@ -12,7 +12,7 @@ const MAX_OVERRUN: Duration = Duration::from_secs(30);
 
 /// The work of one client in one phase of a run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Task {
+pub(crate) struct PhasePlan {
     /// The number of requests to send, time permitting.
     pub(crate) requests: u64,
     /// The deadline, measured from the start of the phase. A closed loop stops sending then, and an
@@ -24,7 +24,7 @@ pub(crate) struct Task {
     pipeline: u64,
 }
 
-impl Task {
+impl PhasePlan {
     /// `preloads` is the number of keys that the client writes during preload.
     pub(crate) fn new(plan: &Plan, phase: Phase, client: u32, preloads: u64) -> Self {
         let pipeline = u64::from(plan.pipeline);
@@ -97,8 +97,8 @@ impl Schedule {
     /// The scheduled time of request `number` (counting from 0), from the start of the phase.
     #[inline]
     pub(crate) fn intended(self, number: u64) -> Duration {
-        let place = u128::from(self.client) + u128::from(number) * u128::from(self.clients);
-        let nanos = place * SECOND / u128::from(self.rate.max(1));
+        let slot = u128::from(self.client) + u128::from(number) * u128::from(self.clients);
+        let nanos = slot * SECOND / u128::from(self.rate.max(1));
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 

@@ -104,9 +104,9 @@ mod tests {
 
     #[test]
     fn invalid_sweeps_are_explained() {
-        let refusal = |sweep: &str| points(&plan("--seconds 1"), sweep).expect_err(sweep);
+        let rejection = |sweep: &str| points(&plan("--seconds 1"), sweep).expect_err(sweep);
         for bad in ["", "colour=1"] {
-            assert!(refusal(bad).contains("use VARIABLE="), "{bad}");
+            assert!(rejection(bad).contains("use VARIABLE="), "{bad}");
         }
         for bad in [
             "clients",
@@ -116,13 +116,13 @@ mod tests {
             "clients=4294967296",
             "servers=65536",
         ] {
-            assert!(refusal(bad).contains("is not a valid value for"), "{bad}");
+            assert!(rejection(bad).contains("is not a valid value for"), "{bad}");
         }
-        assert!(refusal("mix=get=70,odd=1").contains("odd"));
-        assert!(refusal("requests=1").contains("--seconds"));
+        assert!(rejection("mix=get=70,odd=1").contains("odd"));
+        assert!(rejection("requests=1").contains("--seconds"));
         let many = |count| format!("clients=1{}", ",1".repeat(count - 1));
         assert!(points(&plan(""), &many(MAX_POINTS)).is_ok());
-        assert!(refusal(&many(MAX_POINTS + 1)).contains("65 points exceed the limit of 64"));
+        assert!(rejection(&many(MAX_POINTS + 1)).contains("65 points exceed the limit of 64"));
     }
 
     proptest! {

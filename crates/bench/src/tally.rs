@@ -34,7 +34,7 @@ pub(crate) struct Tally {
     /// When the first request was sent, or `Duration::MAX` if none was.
     first_send: Duration,
     /// When the last successful reply arrived.
-    last_answer: Duration,
+    last_reply: Duration,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -97,19 +97,19 @@ impl Tally {
             bytes_received: 0,
             intervals: interval.map(Intervals::new),
             first_send: Duration::MAX,
-            last_answer: Duration::ZERO,
+            last_reply: Duration::ZERO,
         }
     }
 
     #[inline]
-    pub(crate) fn note_send(&mut self, at: Duration, bytes: usize) {
+    pub(crate) fn record_send(&mut self, at: Duration, bytes: usize) {
         self.bytes_sent += bytes as u64;
         self.first_send = self.first_send.min(at);
     }
 
     /// The time from the first request to the last successful reply.
     pub(crate) fn elapsed(&self) -> Duration {
-        self.last_answer.saturating_sub(self.first_send)
+        self.last_reply.saturating_sub(self.first_send)
     }
 
     /// Records a successful reply.
@@ -120,7 +120,7 @@ impl Tally {
         if let Some(intervals) = &mut self.intervals {
             intervals.record(latency, at);
         }
-        self.last_answer = at;
+        self.last_reply = at;
     }
 
     /// Records `count` requests that got an error or no reply.
@@ -143,7 +143,7 @@ impl Tally {
         self.bytes_sent += other.bytes_sent;
         self.bytes_received += other.bytes_received;
         self.first_send = self.first_send.min(other.first_send);
-        self.last_answer = self.last_answer.max(other.last_answer);
+        self.last_reply = self.last_reply.max(other.last_reply);
         if let (Some(mine), Some(theirs)) = (&mut self.intervals, &other.intervals) {
             mine.add(theirs);
         }
@@ -206,8 +206,8 @@ pub(crate) fn error_kind(reply: &[u8]) -> String {
 }
 
 fn histogram() -> Histogram<u64> {
-    let most = u64::try_from(MAX_LATENCY.as_nanos()).unwrap_or(u64::MAX);
-    match Histogram::new_with_bounds(1, most, SIGNIFICANT_DIGITS) {
+    let max = u64::try_from(MAX_LATENCY.as_nanos()).unwrap_or(u64::MAX);
+    match Histogram::new_with_bounds(1, max, SIGNIFICANT_DIGITS) {
         Ok(histogram) => histogram,
         Err(_) => unreachable!("the histogram parameters are valid"),
     }
@@ -228,8 +228,8 @@ mod tests {
         let gets = one.latencies(Kind::Get);
         assert_eq!((gets.len(), one.all_latencies().len()), (2, 3));
         assert!(gets.max() >= 3_000_000 && gets.max() < 3_010_000);
-        one.note_send(ms(4), 10);
-        other.note_send(ms(2), 10);
+        one.record_send(ms(4), 10);
+        other.record_send(ms(2), 10);
         one.add(&Tally::new(None));
         assert_eq!(one.elapsed(), ms(16));
         one.add(&other);

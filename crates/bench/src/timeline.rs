@@ -33,11 +33,11 @@ pub struct IntervalRow {
 #[derive(Debug)]
 pub(crate) struct Intervals {
     interval: Duration,
-    parts: BTreeMap<u64, Part>,
+    parts: BTreeMap<u64, IntervalSamples>,
 }
 
 #[derive(Debug, Default)]
-struct Part {
+struct IntervalSamples {
     /// The number of samples for each latency in microseconds.
     latencies: BTreeMap<u64, u64>,
     errors: u64,
@@ -62,7 +62,7 @@ impl Intervals {
         }
     }
 
-    fn part(&mut self, at: Duration) -> Option<&mut Part> {
+    fn part(&mut self, at: Duration) -> Option<&mut IntervalSamples> {
         let index = at.as_nanos() / self.interval.as_nanos().max(1);
         let index = u64::try_from(index).ok().filter(|index| *index < MAX_INTERVALS)?;
         Some(self.parts.entry(index).or_default())
@@ -82,26 +82,26 @@ impl Intervals {
     /// last interval is treated as full-length, so throughput appears to drop at the end of a run.
     pub(crate) fn rows(&self) -> Vec<IntervalRow> {
         let count = self.parts.last_key_value().map_or(0, |(last, _)| last + 1);
-        let none = Part::default();
+        let none = IntervalSamples::default();
         let rows = (0..count).map(|index| (index, self.parts.get(&index).unwrap_or(&none)));
         rows.map(|(index, part)| part.row(index, self.interval)).collect()
     }
 }
 
-impl Part {
+impl IntervalSamples {
     fn row(&self, index: u64, interval: Duration) -> IntervalRow {
-        let (seconds, answers) = (interval.as_secs_f64(), self.latencies.values().sum::<u64>());
+        let (seconds, replies) = (interval.as_secs_f64(), self.latencies.values().sum::<u64>());
         let below = |share: f64| {
             let mut passed = 0;
             let found = self.latencies.iter().find(|(_, count)| {
                 passed += **count;
-                passed as f64 >= answers as f64 * share
+                passed as f64 >= replies as f64 * share
             });
             found.map_or(0.0, |(micros, _)| *micros as f64)
         };
         IntervalRow {
             seconds: (index as f64 * seconds * 1e6).round() / 1e6,
-            throughput: (answers as f64 / seconds * 10.0).round() / 10.0,
+            throughput: (replies as f64 / seconds * 10.0).round() / 10.0,
             p50_us: below(0.5),
             p99_us: below(0.99),
             max_us: below(1.0),
@@ -116,17 +116,17 @@ impl Part {
 pub fn mark_handoffs(
     rows: &mut [IntervalRow],
     interval: Duration,
-    began: Duration,
+    started: Duration,
     seen: &[(Duration, u64)],
 ) {
-    let mut under_way = 0;
+    let mut in_progress = 0;
     let mut seen = seen.iter().peekable();
     for row in rows {
-        let end = began.as_secs_f64() + row.seconds + interval.as_secs_f64();
-        row.handoffs = under_way;
+        let end = started.as_secs_f64() + row.seconds + interval.as_secs_f64();
+        row.handoffs = in_progress;
         while let Some((_, count)) = seen.next_if(|(at, _)| at.as_secs_f64() < end) {
             row.handoffs = row.handoffs.max(*count);
-            under_way = *count;
+            in_progress = *count;
         }
     }
 }

@@ -15,11 +15,11 @@ const CHECKSUM: usize = 8;
 
 /// Incompressible bytes from which values are sliced.
 #[derive(Debug)]
-pub(crate) struct Pool {
+pub(crate) struct ValuePool {
     bytes: Vec<u8>,
 }
 
-impl Pool {
+impl ValuePool {
     pub(crate) fn new(seed: u64, value_bytes: usize) -> Self {
         let mut random = Random::new(seed, u64::MAX);
         let mut bytes = Vec::with_capacity(value_bytes + POOL_STARTS + 8);
@@ -52,7 +52,7 @@ impl Stamp {
         self,
         out: &mut Vec<u8>,
         key: &[u8; KEY_BYTES],
-        pool: &Pool,
+        pool: &ValuePool,
         value_bytes: usize,
     ) {
         let Self { run, counter } = self;
@@ -103,7 +103,7 @@ mod tests {
             let stamp = Stamp { run, counter };
             let [own, other] = [number, number + 1].map(|number| key(Kind::Get, number));
             let mut value = Vec::new();
-            stamp.write(&mut value, &own, &Pool::new(1, bytes), bytes);
+            stamp.write(&mut value, &own, &ValuePool::new(1, bytes), bytes);
             prop_assert_eq!(value.len(), bytes);
             prop_assert_eq!(Stamp::read(&own, &value), Ok(stamp));
             prop_assert_eq!(Stamp::read(&other, &value), Err(Violation::OtherKey));
@@ -115,9 +115,9 @@ mod tests {
 
     #[test]
     fn pool_slices_differ() {
-        let pool = Pool::new(1, 100);
+        let pool = ValuePool::new(1, 100);
         assert_eq!(pool.slice(3, 100).len(), 100);
         assert_ne!(pool.slice(3, 100), pool.slice(4, 100));
-        assert_eq!(Pool::new(1, 0).slice(u64::MAX, 0), b"");
+        assert_eq!(ValuePool::new(1, 0).slice(u64::MAX, 0), b"");
     }
 }

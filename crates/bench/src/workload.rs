@@ -8,13 +8,13 @@ use bytes::BytesMut;
 use resp::encode;
 
 use crate::distribution::Sampler;
-use crate::keys::{Share, key};
+use crate::keys::{KeyShare, key};
 use crate::ledger::{Change, Ledger};
 use crate::mix::{Kind, Mix};
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::tally::{OTHER_ERRORS, Tally, Violation, error_kind};
-use crate::values::{Pool, Stamp};
+use crate::values::{Stamp, ValuePool};
 
 /// The error kind for requests that were in flight when their connection was lost.
 const CONNECTION_ERROR: &str = "connection";
@@ -26,10 +26,10 @@ pub(crate) struct Workload {
     sampler: Sampler,
     mix: Mix,
     /// The keys that this client writes during preload.
-    own: Share,
+    own: KeyShare,
     /// The keys that this client accesses after preload.
-    share: Share,
-    pool: Arc<Pool>,
+    share: KeyShare,
+    pool: Arc<ValuePool>,
     value_bytes: usize,
     /// A reusable buffer for building verifiable values.
     value: Vec<u8>,
@@ -41,7 +41,7 @@ pub(crate) struct Workload {
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     kind: Kind,
-    place: usize,
+    index: usize,
     /// The sequence number of a write under `--verify`, otherwise 0.
     counter: u64,
     /// When the request was sent or, in an open loop, scheduled.
@@ -50,9 +50,9 @@ struct Pending {
 
 impl Workload {
     /// Creates the workload for the client with index `client`. `run` uniquely identifies the run.
-    pub(crate) fn new(plan: &Plan, client: u32, pool: Arc<Pool>, run: u64) -> Self {
-        let own = Share::of_client(plan.keys, client, plan.clients);
-        let share = if plan.verify { own } else { Share::whole(plan.keys) };
+    pub(crate) fn new(plan: &Plan, client: u32, pool: Arc<ValuePool>, run: u64) -> Self {
+        let own = KeyShare::of_client(plan.keys, client, plan.clients);
+        let share = if plan.verify { own } else { KeyShare::whole(plan.keys) };
         Self {
             random: Random::new(plan.seed, u64::from(client)),
             sampler: Sampler::new(plan.distribution, share.keys),
@@ -77,16 +77,16 @@ impl Workload {
     }
 
     /// Appends a `SET` for the key at the given index in this client's own share.
-    pub(crate) fn push_preload(&mut self, out: &mut BytesMut, place: u64) {
-        self.push_request(out, Kind::Set, self.own, place, Duration::ZERO);
+    pub(crate) fn push_preload(&mut self, out: &mut BytesMut, index: u64) {
+        self.push_request(out, Kind::Set, self.own, index, Duration::ZERO);
     }
 
     /// Appends the next request.
     #[inline]
     pub(crate) fn push(&mut self, out: &mut BytesMut, start: Duration) {
         let kind = self.mix.draw(&mut self.random);
-        let place = self.sampler.draw(&mut self.random);
-        self.push_request(out, kind, self.share, place, start);
+        let index = self.sampler.draw(&mut self.random);
+        self.push_request(out, kind, self.share, index, start);
     }
 
     #[inline]
@@ -94,15 +94,15 @@ impl Workload {
         &mut self,
         out: &mut BytesMut,
         kind: Kind,
-        share: Share,
-        place: u64,
+        share: KeyShare,
+        index: u64,
         start: Duration,
     ) {
-        let key = key(kind, share.number(place));
+        let key = key(kind, share.number(index));
         // Only the ledger uses this index, and with a ledger it always fits in a `usize`.
-        let place = usize::try_from(place).unwrap_or(usize::MAX);
+        let index = usize::try_from(index).unwrap_or(usize::MAX);
         let is_change = matches!(kind, Kind::Set | Kind::Del);
-        let stamp = self.ledger.as_mut().filter(|_| is_change).map(|ledger| ledger.change(place));
+        let stamp = self.ledger.as_mut().filter(|_| is_change).map(|ledger| ledger.change(index));
         match kind {
             Kind::Set => {
                 let value = match stamp {
@@ -120,7 +120,7 @@ impl Workload {
             Kind::Exists => encode::command(out, &[b"EXISTS", &key[..]]),
         }
         let counter = stamp.map_or(0, |stamp| stamp.counter);
-        self.in_flight.push_back(Pending { kind, place, counter, start });
+        self.in_flight.push_back(Pending { kind, index, counter, start });
     }
 
     /// Sets the start time of all in-flight requests to `now`.
@@ -135,7 +135,7 @@ impl Workload {
     /// # Errors
     /// Fails if no request is in flight.
     #[inline]
-    pub(crate) fn answer(
+    pub(crate) fn on_reply(
         &mut self,
         reply: &[u8],
         now: Duration,
@@ -149,9 +149,9 @@ impl Workload {
             _ => {
                 tally.record(pending.kind, now.saturating_sub(pending.start), now);
                 if let Some(ledger) = &mut self.ledger
-                    && let Err(violation) = judge(ledger, pending, self.share, reply)
+                    && let Err(violation) = check(ledger, pending, self.share, reply)
                 {
-                    self.note(violation, pending, reply, tally);
+                    self.record_violation(violation, pending, reply, tally);
                 }
             }
         }
@@ -159,7 +159,7 @@ impl Workload {
     }
 
     /// Counts all in-flight requests as failed after the connection was lost.
-    pub(crate) fn lose(&mut self, now: Duration, tally: &mut Tally) {
+    pub(crate) fn fail_in_flight(&mut self, now: Duration, tally: &mut Tally) {
         while let Some(pending) = self.in_flight.pop_front() {
             self.fail(pending, CONNECTION_ERROR, now, tally);
         }
@@ -169,18 +169,24 @@ impl Workload {
         tally.record_error(kind, 1, now);
         let Some(ledger) = &mut self.ledger else { return };
         match pending.kind {
-            Kind::Set => ledger.leave_open(pending.place, pending.counter, Change::Set),
-            Kind::Del => ledger.leave_open(pending.place, pending.counter, Change::Delete),
-            Kind::Incr => ledger.leave_increment_open(pending.place),
+            Kind::Set => ledger.mark_unknown(pending.index, pending.counter, Change::Set),
+            Kind::Del => ledger.mark_unknown(pending.index, pending.counter, Change::Delete),
+            Kind::Incr => ledger.mark_increment_unknown(pending.index),
             Kind::Get | Kind::Exists => {}
         }
     }
 
     #[cold]
-    fn note(&self, violation: Violation, pending: Pending, reply: &[u8], tally: &mut Tally) {
+    fn record_violation(
+        &self,
+        violation: Violation,
+        pending: Pending,
+        reply: &[u8],
+        tally: &mut Tally,
+    ) {
         const SHOWN: usize = 100;
         tally.violations.add(violation, || {
-            let key = key(pending.kind, self.share.number(pending.place as u64));
+            let key = key(pending.kind, self.share.number(pending.index as u64));
             let shown = reply.get(..SHOWN).unwrap_or(reply).escape_ascii();
             format!("{} {}: {shown}", pending.kind.name(), String::from_utf8_lossy(&key))
         });
@@ -188,34 +194,34 @@ impl Workload {
 }
 
 /// Checks a reply against the ledger. A reply of the wrong type counts as damaged.
-fn judge(
+fn check(
     ledger: &mut Ledger,
     pending: Pending,
-    share: Share,
+    share: KeyShare,
     reply: &[u8],
 ) -> Result<(), Violation> {
-    let Pending { kind, place, counter, .. } = pending;
+    let Pending { kind, index, counter, .. } = pending;
     let number = || integer(reply).ok_or(Violation::Damaged);
     match kind {
         Kind::Get => match bulk(reply) {
             Some(Some(value)) => {
-                let key = key(kind, share.number(place as u64));
-                ledger.judge_value(place, Stamp::read(&key, value))
+                let key = key(kind, share.number(index as u64));
+                ledger.check_value(index, Stamp::read(&key, value))
             }
-            Some(None) => ledger.judge_presence(place, false),
+            Some(None) => ledger.check_presence(index, false),
             None => Err(Violation::Damaged),
         },
         Kind::Set => {
-            ledger.acknowledge(place, counter, Change::Set);
+            ledger.acknowledge(index, counter, Change::Set);
             if reply == b"+OK\r\n" { Ok(()) } else { Err(Violation::Damaged) }
         }
         Kind::Del => {
-            let judged = ledger.judge_presence(place, number()? == 1);
-            ledger.acknowledge(place, counter, Change::Delete);
-            judged
+            let checked = ledger.check_presence(index, number()? == 1);
+            ledger.acknowledge(index, counter, Change::Delete);
+            checked
         }
-        Kind::Exists => ledger.judge_presence(place, number()? == 1),
-        Kind::Incr => ledger.judge_increment(place, number()?),
+        Kind::Exists => ledger.check_presence(index, number()? == 1),
+        Kind::Incr => ledger.check_increment(index, number()?),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use bench::{Outcome, Phase, Plan, Progress, RunError, run};
+use bench::{Phase, Plan, Progress, RunError, RunResult, run};
 use bytes::BytesMut;
 use clap::Parser;
 use resp::encode::{self, Protocol};
@@ -33,7 +33,7 @@ enum Fault {
 /// A RESP server that implements the benchmarked commands.
 struct Server {
     fault: Fault,
-    began: Instant,
+    started: Instant,
     commands: AtomicU64,
     values: Mutex<BTreeMap<Vec<u8>, Vec<u8>>>,
 }
@@ -44,7 +44,7 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         let (commands, values) = (AtomicU64::new(0), Mutex::default());
-        let server = Arc::new(Self { fault, began: Instant::now(), commands, values });
+        let server = Arc::new(Self { fault, started: Instant::now(), commands, values });
         let accepting = server.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -61,14 +61,14 @@ impl Server {
         while stream.read_buf(&mut input).await.is_ok_and(|bytes| bytes > 0) {
             while let Ok(Some(Decoded::Command(command))) = decoder.decode(&mut input) {
                 let args: Vec<Vec<u8>> = command.args().map(<[u8]>::to_vec).collect();
-                if !self.answer(&args, &mut is_admitted, &mut out) {
+                if !self.execute(&args, &mut is_admitted, &mut out) {
                     return;
                 }
             }
             if let Fault::Stall(from, to) = self.fault
-                && self.began.elapsed() >= from
+                && self.started.elapsed() >= from
             {
-                tokio::time::sleep(to.saturating_sub(self.began.elapsed())).await;
+                tokio::time::sleep(to.saturating_sub(self.started.elapsed())).await;
             }
             if stream.write_all_buf(&mut out).await.is_err() {
                 return;
@@ -77,7 +77,7 @@ impl Server {
     }
 
     /// Executes one command. Returns false if the connection should be closed.
-    fn answer(&self, args: &[Vec<u8>], is_admitted: &mut bool, out: &mut BytesMut) -> bool {
+    fn execute(&self, args: &[Vec<u8>], is_admitted: &mut bool, out: &mut BytesMut) -> bool {
         let (name, key) = (args[0].as_slice(), &args[1]);
         if name == b"AUTH" {
             *is_admitted |= matches!(self.fault, Fault::Password(right) if key == right.as_bytes());
@@ -131,13 +131,13 @@ struct Line {
 
 /// A short run with additional `options`. It sends 2,000 requests unless they set a duration.
 fn plan(target: &str, options: &str) -> Plan {
-    let usual = "bench --clients 4 --threads 2 --value-size 100 --keys 200 \
+    let default = "bench --clients 4 --threads 2 --value-size 100 --keys 200 \
         --distribution zipf --mix get=4,set=4,incr=1,del=1,exists=1 --connect-timeout 20 --target";
-    let words = usual.split_whitespace().chain([target]).chain(options.split_whitespace());
+    let words = default.split_whitespace().chain([target]).chain(options.split_whitespace());
     Plan { requests: 2_000, ..Line::parse_from(words).plan }
 }
 
-async fn measure(plan: &Plan) -> Result<Outcome, RunError> {
+async fn measure(plan: &Plan) -> Result<RunResult, RunError> {
     run(plan, SystemClock::new(), Arc::new(Progress::default())).await
 }
 
@@ -228,8 +228,8 @@ async fn startup_failures_are_explained() {
     let refused = measure(&with("wrong")).await.expect_err("refused").to_string();
     assert!(refused.contains("WRONGPASS") && refused.contains("--password-file"), "{refused}");
     assert_eq!(measure(&with("right")).await.expect("a run").errors, 0);
-    let unasked = measure(&plan(&target, "")).await.expect("a run");
-    assert_eq!(unasked.error_kinds.get("NOAUTH"), Some(&2_000));
+    let unauthenticated = measure(&plan(&target, "")).await.expect("a run");
+    assert_eq!(unauthenticated.error_kinds.get("NOAUTH"), Some(&2_000));
     let preload = measure(&plan(&target, "--preload")).await.expect_err("refused");
     assert!(preload.to_string().contains("NOAUTH"), "{preload}");
 

@@ -3,7 +3,9 @@
 use resp::is_keyword;
 
 use super::bits::{bit_at, put_bit, read_offset};
-use super::{Context, Failure, NOT_AN_INTEGER, Outcome, Reply, SYNTAX_ERROR, parse_integer};
+use super::{
+    CommandError, CommandResult, Context, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer,
+};
 
 const BAD_TYPE: &str = "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not \
     supported but i64 is.";
@@ -39,7 +41,7 @@ struct Operation {
 
 impl Field {
     /// Parses a type and an offset, such as `i16 8` or `u8 #3`.
-    fn parse(kind: &[u8], offset: &[u8]) -> Result<Self, Failure> {
+    fn parse(kind: &[u8], offset: &[u8]) -> Result<Self, CommandError> {
         let (is_signed, digits) = match kind {
             [b'i' | b'I', digits @ ..] => (true, digits),
             [b'u' | b'U', digits @ ..] => (false, digits),
@@ -62,8 +64,8 @@ impl Field {
 
     /// Wraps `number` around into this field's range.
     fn wrap(self, number: i128) -> i128 {
-        let (least, _) = self.range();
-        (number - least).rem_euclid(1 << self.n_bits) + least
+        let (min, _) = self.range();
+        (number - min).rem_euclid(1 << self.n_bits) + min
     }
 
     fn end_bytes(self) -> usize {
@@ -76,19 +78,19 @@ impl Field {
     }
 
     fn write(self, bytes: &mut [u8], number: i128) {
-        for place in 0..self.n_bits as usize {
-            let is_set = number >> (self.n_bits as usize - 1 - place) & 1 == 1;
-            put_bit(bytes, self.offset + place, is_set);
+        for index in 0..self.n_bits as usize {
+            let is_set = number >> (self.n_bits as usize - 1 - index) & 1 == 1;
+            put_bit(bytes, self.offset + index, is_set);
         }
     }
 }
 
 impl Operation {
-    fn parse_all(ctx: &Context<'_>) -> Result<Vec<Self>, Failure> {
+    fn parse_all(ctx: &Context<'_>) -> Result<Vec<Self>, CommandError> {
         let (mut operations, mut overflow) = (Vec::new(), Overflow::Wrap);
-        let mut words = ctx.command.args().skip(2);
-        while let Some(name) = words.next() {
-            let mut next = || words.next().ok_or(SYNTAX_ERROR);
+        let mut args = ctx.command.args().skip(2);
+        while let Some(name) = args.next() {
+            let mut next = || args.next().ok_or(SYNTAX_ERROR);
             if is_keyword(name, "OVERFLOW") {
                 overflow = match next()?.to_ascii_uppercase().as_slice() {
                     b"WRAP" => Overflow::Wrap,
@@ -124,11 +126,11 @@ impl Operation {
             Change::Set(number) => number.into(),
             Change::Add(amount) => old + i128::from(amount),
         };
-        let (least, most) = field.range();
+        let (min, max) = field.range();
         let new = match self.overflow {
-            _ if (least..=most).contains(&wanted) => wanted,
+            _ if (min..=max).contains(&wanted) => wanted,
             Overflow::Wrap => field.wrap(wanted),
-            Overflow::Saturate => wanted.clamp(least, most),
+            Overflow::Saturate => wanted.clamp(min, max),
             Overflow::Fail => return Reply::Null,
         };
         field.write(bytes, new);
@@ -141,11 +143,11 @@ fn reply(number: i128) -> Reply {
 }
 
 /// Runs BITFIELD, or BITFIELD_RO, which accepts only GET.
-pub(super) fn bit_field(ctx: &mut Context<'_>, reads_only: bool) -> Outcome {
+pub(super) fn bit_field(ctx: &mut Context<'_>, read_only: bool) -> CommandResult {
     let operations = Operation::parse_all(ctx)?;
     let writing = operations.iter().filter(|one| !matches!(one.change, Change::None));
     let end = writing.map(|one| one.field.end_bytes()).max();
-    if reads_only && end.is_some() {
+    if read_only && end.is_some() {
         return Err("ERR BITFIELD_RO only supports the GET subcommand".into());
     }
     ctx.check_length(end.unwrap_or(0))?;

@@ -5,7 +5,9 @@ use std::ops::Range;
 
 use resp::is_keyword;
 
-use super::{Context, Failure, Kind, Outcome, Reply, SYNTAX_ERROR, WRONG_TYPE, parse_integer};
+use super::{
+    CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR, WRONG_TYPE, parse_integer,
+};
 
 /// Limits the bytes that one BITOP processes, to keep it within tens of milliseconds.
 const MAX_OPERATION_BYTES: usize = 64 << 20;
@@ -13,8 +15,8 @@ const MAX_BITS: usize = 1 << 32;
 const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 
 /// Parses an offset in multiples of `unit` bits. It must lie within Redis' maximum string size.
-pub(super) fn read_offset(word: &[u8], unit: usize) -> Result<usize, Failure> {
-    let number = parse_integer(word).and_then(|number| usize::try_from(number).ok());
+pub(super) fn read_offset(arg: &[u8], unit: usize) -> Result<usize, CommandError> {
+    let number = parse_integer(arg).and_then(|number| usize::try_from(number).ok());
     let offset = number.and_then(|number| number.checked_mul(unit));
     Ok(offset.filter(|offset| *offset < MAX_BITS).ok_or(BAD_OFFSET)?)
 }
@@ -35,7 +37,7 @@ const fn bit_in_byte(offset: usize) -> u8 {
     0b1000_0000 >> (offset % 8)
 }
 
-pub(super) fn set_bit(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn set_bit(ctx: &mut Context<'_>) -> CommandResult {
     let offset = read_offset(ctx.arg(2), 1)?;
     let bit = match ctx.arg(3) {
         b"0" => false,
@@ -52,7 +54,7 @@ pub(super) fn set_bit(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::flag(old))
 }
 
-pub(super) fn get_bit(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn get_bit(ctx: &mut Context<'_>) -> CommandResult {
     let offset = read_offset(ctx.arg(2), 1)?;
     Ok(Reply::flag(bit_at(&ctx.get_or("")?.0, offset)))
 }
@@ -61,7 +63,7 @@ pub(super) fn get_bit(ctx: &mut Context<'_>) -> Outcome {
 fn bits_between(n_bytes: usize, start: i64, end: i64, in_bits: bool) -> Range<usize> {
     let (n_units, width) = if in_bits { (n_bytes * 8, 1) } else { (n_bytes, 8) };
     let length = i64::try_from(n_units).unwrap_or(i64::MAX);
-    let from_end = |place: i64| if place < 0 { length.saturating_add(place).max(0) } else { place };
+    let from_end = |index: i64| if index < 0 { length.saturating_add(index).max(0) } else { index };
     let (start, end) = (from_end(start), from_end(end).min(length - 1));
     match (usize::try_from(start), usize::try_from(end)) {
         (Ok(start), Ok(end)) if start <= end => start * width..(end + 1) * width,
@@ -70,10 +72,10 @@ fn bits_between(n_bytes: usize, start: i64, end: i64, in_bits: bool) -> Range<us
 }
 
 /// Parses the optional `BIT` or `BYTE` argument.
-fn is_in_bits(word: Option<&[u8]>) -> Result<bool, Failure> {
-    match word {
-        Some(word) if is_keyword(word, "BIT") => Ok(true),
-        Some(word) if !is_keyword(word, "BYTE") => Err(SYNTAX_ERROR.into()),
+fn is_in_bits(arg: Option<&[u8]>) -> Result<bool, CommandError> {
+    match arg {
+        Some(arg) if is_keyword(arg, "BIT") => Ok(true),
+        Some(arg) if !is_keyword(arg, "BYTE") => Err(SYNTAX_ERROR.into()),
         _ => Ok(false),
     }
 }
@@ -95,7 +97,7 @@ fn count_ones(bytes: &[u8], bits: Range<usize>) -> usize {
     }
 }
 
-pub(super) fn bit_count(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn bit_count(ctx: &mut Context<'_>) -> CommandResult {
     let Some(entry) = ctx.get()? else { return Ok(Reply::Integer(0)) };
     let bits = match ctx.command.len() {
         2 => 0..entry.value.len() * 8,
@@ -111,40 +113,40 @@ pub(super) fn bit_count(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::count(count_ones(&entry.value, bits)))
 }
 
-pub(super) fn bit_pos(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn bit_pos(ctx: &mut Context<'_>) -> CommandResult {
     let wanted = match ctx.integer(2)? {
         0 => false,
         1 => true,
         _ => return Err("ERR The bit argument must be 1 or 0.".into()),
     };
     let Some(entry) = ctx.get()? else { return Ok(Reply::Integer(if wanted { -1 } else { 0 })) };
-    let (value, words) = (entry.value, ctx.command.len());
-    if words > 6 {
+    let (value, n_args) = (entry.value, ctx.command.len());
+    if n_args > 6 {
         return Err(SYNTAX_ERROR.into());
     }
-    let start = if words > 3 { ctx.integer(3)? } else { 0 };
+    let start = if n_args > 3 { ctx.integer(3)? } else { 0 };
     let in_bits = is_in_bits(ctx.command.arg(5))?;
-    let end = if words > 4 { ctx.integer(4)? } else { -1 };
+    let end = if n_args > 4 { ctx.integer(4)? } else { -1 };
     let bits = bits_between(value.len(), start, end, in_bits);
     let Range { start, end } = bits;
     // Skip whole bytes that cannot contain the requested bit.
-    let barren = if wanted { 0 } else { u8::MAX };
-    let mut place = start;
-    while place < end {
-        if place.is_multiple_of(8) && value.get(place / 8) == Some(&barren) {
-            place += 8;
-        } else if bit_at(&value, place) == wanted {
-            return Ok(Reply::count(place));
+    let skippable = if wanted { 0 } else { u8::MAX };
+    let mut index = start;
+    while index < end {
+        if index.is_multiple_of(8) && value.get(index / 8) == Some(&skippable) {
+            index += 8;
+        } else if bit_at(&value, index) == wanted {
+            return Ok(Reply::count(index));
         } else {
-            place += 1;
+            index += 1;
         }
     }
     // Without an explicit end, the value is treated as padded with zeros.
-    let has_zeros_behind = !wanted && words <= 4 && start < end;
-    Ok(if has_zeros_behind { Reply::count(end) } else { Reply::Integer(-1) })
+    let is_zero_padded = !wanted && n_args <= 4 && start < end;
+    Ok(if is_zero_padded { Reply::count(end) } else { Reply::Integer(-1) })
 }
 
-pub(super) fn bit_op(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn bit_op(ctx: &mut Context<'_>) -> CommandResult {
     let operation: fn(u8, u8) -> u8 = match ctx.arg(1).to_ascii_uppercase().as_slice() {
         b"AND" => |one, other| one & other,
         b"OR" => |one, other| one | other,
@@ -165,7 +167,7 @@ pub(super) fn bit_op(ctx: &mut Context<'_>) -> Outcome {
         n_seen += value.len().max(result.len());
         if n_seen > MAX_OPERATION_BYTES {
             let text = format!("ERR BITOP input exceeds the limit of {MAX_OPERATION_BYTES} bytes");
-            return Err(Failure::limit(text));
+            return Err(CommandError::limit(text));
         }
         if number == 0 {
             result = value.to_vec();

@@ -5,12 +5,12 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use resp::commands::Id;
-use resp::redis::{Outcome, PasswordCheck, Session as ClientSession};
+use resp::redis::{CommandResult, PasswordCheck, Session as ClientSession};
 use resp::{Command, Protocol};
 use ring::{RangeSet, RingRange};
 
 /// Maximum number of blocked ranges per connection. Above it, the whole ring is blocked.
-const MAX_MARKS: usize = 64;
+const MAX_BLOCKED_RANGES: usize = 64;
 
 /// The state of one connection to this shard.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub struct Session {
     /// The reply encoding, if the peer is a router.
     router_protocol: Protocol,
     /// Ranges in which this router's commands are rejected until it resumes them.
-    marks: RangeSet,
+    blocked_ranges: RangeSet,
     /// A time by which every command read so far had arrived. Set only while there is no lease.
     pub arrived: Cell<Option<Duration>>,
 }
@@ -35,7 +35,7 @@ impl Session {
             client,
             is_router: false,
             router_protocol: Protocol::Resp2WithMaps,
-            marks: RangeSet::default(),
+            blocked_ranges: RangeSet::default(),
             arrived: Cell::new(None),
         }
     }
@@ -53,7 +53,7 @@ impl Session {
     }
 
     /// Marks the peer as an authenticated router of this cluster.
-    pub fn greet_router(&mut self, reads_resp3: bool) {
+    pub fn authenticate_router(&mut self, reads_resp3: bool) {
         self.client.unlock();
         self.is_router = true;
         self.router_protocol =
@@ -61,36 +61,36 @@ impl Session {
     }
 
     /// Executes a command of kind `Connection`, using `check` to verify passwords.
-    pub fn answer(
+    pub fn execute(
         &mut self,
         id: Id,
         command: &Command,
         now_ms: u64,
         check: impl FnOnce(&[u8]) -> PasswordCheck,
-    ) -> Outcome {
+    ) -> CommandResult {
         if id == Id::Reset {
             self.is_router = false;
-            self.marks = RangeSet::default();
+            self.blocked_ranges = RangeSet::default();
         }
-        self.client.answer(id, command, now_ms, check)
+        self.client.execute(id, command, now_ms, check)
     }
 
     /// The ranges in which this router's commands are rejected.
     #[inline]
-    pub const fn marks(&self) -> &RangeSet {
-        &self.marks
+    pub const fn blocked_ranges(&self) -> &RangeSet {
+        &self.blocked_ranges
     }
 
     /// Rejects this router's commands on the range until it resumes them.
-    pub fn mark(&mut self, range: RingRange) {
-        self.marks = self.marks.union(&range.into());
-        if self.marks.len() > MAX_MARKS {
-            self.marks = RangeSet::full();
+    pub fn block(&mut self, range: RingRange) {
+        self.blocked_ranges = self.blocked_ranges.union(&range.into());
+        if self.blocked_ranges.len() > MAX_BLOCKED_RANGES {
+            self.blocked_ranges = RangeSet::full();
         }
     }
 
     /// Accepts this router's commands on the range again.
     pub fn resume(&mut self, range: RingRange) {
-        self.marks = self.marks.subtract(&range.into());
+        self.blocked_ranges = self.blocked_ranges.subtract(&range.into());
     }
 }

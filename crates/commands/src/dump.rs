@@ -9,8 +9,8 @@ use crc::{CRC_64_REDIS, Crc};
 use resp::is_keyword;
 
 use super::{
-    Context, Entry, Failure, Kind, NOT_AN_INTEGER, Outcome, Reply, SYNTAX_ERROR, Value, hash,
-    parse_integer,
+    CommandError, CommandResult, Context, Entry, Kind, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, Value,
+    hash, parse_integer,
 };
 
 /// The RDB version of Redis 7.0. The string encoding is the same in earlier and later versions.
@@ -25,7 +25,7 @@ const BAD_CHECKSUM: &str = "ERR DUMP payload version or checksum are wrong";
 const BAD_DATA: &str = "ERR Bad data format, or value too large; ringkv restores only strings \
     and hashes that it dumped itself";
 
-pub(super) fn dump(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn dump(ctx: &mut Context<'_>) -> CommandResult {
     let Some(Entry { kind, value, .. }) = ctx.entry()? else { return Ok(Reply::Null) };
     Ok(Reply::Bulk(encode(&Value { kind, bytes: value })?))
 }
@@ -59,8 +59,8 @@ pub fn fuzz_payload(content: &[u8]) {
     let limit = 1 << 20;
     if let Ok(value) = decode(&payload.into(), limit) {
         assert!(value.bytes.len() <= limit);
-        let again = encode(&value).and_then(|payload| decode(&payload, limit));
-        assert_eq!(again, Ok(value));
+        let round_tripped = encode(&value).and_then(|payload| decode(&payload, limit));
+        assert_eq!(round_tripped, Ok(value));
     }
 }
 
@@ -82,25 +82,25 @@ fn put_length(bytes: &mut BytesMut, length: usize) {
     }
 }
 
-pub(super) fn restore(ctx: &mut Context<'_>) -> Outcome {
-    let (mut replaces, mut is_at) = (false, false);
-    let mut words = ctx.command.args().skip(4);
-    while let Some(word) = words.next() {
-        if is_keyword(word, "REPLACE") {
-            replaces = true;
-        } else if is_keyword(word, "ABSTTL") {
-            is_at = true;
-        } else if is_keyword(word, "IDLETIME") || is_keyword(word, "FREQ") {
+pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
+    let (mut replace, mut is_absolute) = (false, false);
+    let mut args = ctx.command.args().skip(4);
+    while let Some(arg) = args.next() {
+        if is_keyword(arg, "REPLACE") {
+            replace = true;
+        } else if is_keyword(arg, "ABSTTL") {
+            is_absolute = true;
+        } else if is_keyword(arg, "IDLETIME") || is_keyword(arg, "FREQ") {
             // ringkv never evicts, so access statistics are validated and ignored.
-            let number = parse_integer(words.next().ok_or(SYNTAX_ERROR)?).ok_or(NOT_AN_INTEGER)?;
+            let number = parse_integer(args.next().ok_or(SYNTAX_ERROR)?).ok_or(NOT_AN_INTEGER)?;
             if number < 0 {
-                return Err(format!("ERR Invalid {} value, must be >= 0", text_of(word)).into());
+                return Err(format!("ERR Invalid {} value, must be >= 0", to_uppercase(arg)).into());
             }
         } else {
             return Err(SYNTAX_ERROR.into());
         }
     }
-    if !replaces && ctx.entry()?.is_some() {
+    if !replace && ctx.entry()?.is_some() {
         return Err("BUSYKEY Target key name already exists.".into());
     }
     let ttl = u64::try_from(ctx.integer(2)?);
@@ -108,14 +108,14 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> Outcome {
     let payload = ctx.command.arg_bytes(3).unwrap_or_default();
     // Redis would probably accept a payload with a valid checksum, so this counts as our limit.
     let value = decode(&payload, ctx.max_value_bytes)
-        .map_err(|text| if text == BAD_DATA { Failure::limit(text) } else { text.into() })?;
-    let from_ms = if is_at || ttl == 0 { 0 } else { ctx.space.life_from_ms() };
+        .map_err(|text| if text == BAD_DATA { CommandError::limit(text) } else { text.into() })?;
+    let from_ms = if is_absolute || ttl == 0 { 0 } else { ctx.space.ttl_base_ms() };
     ctx.put_unless_past(value, (ttl > 0).then(|| from_ms.saturating_add(ttl)));
     Ok(Reply::Ok)
 }
 
-fn text_of(word: &[u8]) -> String {
-    String::from_utf8_lossy(word).to_ascii_uppercase()
+fn to_uppercase(arg: &[u8]) -> String {
+    String::from_utf8_lossy(arg).to_ascii_uppercase()
 }
 
 /// Decodes a payload into a value of at most `max_bytes`.
@@ -134,12 +134,12 @@ pub(super) fn decode(payload: &Bytes, max_bytes: usize) -> Result<Value, &'stati
     value.filter(|_| content.is_empty()).ok_or(BAD_DATA)
 }
 
-fn take_hash(content: &mut Bytes, mut left: usize) -> Option<Value> {
-    let Length::Of(n_fields) = take_length(content)? else { return None };
+fn take_hash(content: &mut Bytes, mut budget: usize) -> Option<Value> {
+    let Length::Raw(n_fields) = take_length(content)? else { return None };
     let mut fields = Vec::new();
     for _ in 0..n_fields {
-        left = left.checked_sub(hash::FIELD_BYTES)?;
-        fields.push((take_text(content, &mut left)?, take_text(content, &mut left)?));
+        budget = budget.checked_sub(hash::FIELD_BYTES)?;
+        fields.push((take_text(content, &mut budget)?, take_text(content, &mut budget)?));
     }
     (!fields.is_empty()).then(|| Value { kind: Kind::Hash, bytes: hash::encode(&fields) })
 }
@@ -147,7 +147,7 @@ fn take_hash(content: &mut Bytes, mut left: usize) -> Option<Value> {
 /// The prefix of an encoded string.
 enum Length {
     /// The length of a raw string, in bytes.
-    Of(usize),
+    Raw(usize),
     /// The width of an integer-encoded string, in bytes.
     Number(usize),
     Compressed,
@@ -157,10 +157,10 @@ fn take_length(content: &mut Bytes) -> Option<Length> {
     let first = content.try_get_u8().ok()?;
     let low = usize::from(first & 0x3f);
     Some(match (first >> 6, low) {
-        (0, low) => Length::Of(low),
-        (1, low) => Length::Of(low << 8 | usize::from(content.try_get_u8().ok()?)),
-        (2, 0) => Length::Of(usize::try_from(content.try_get_u32().ok()?).ok()?),
-        (2, 1) => Length::Of(usize::try_from(content.try_get_u64().ok()?).ok()?),
+        (0, low) => Length::Raw(low),
+        (1, low) => Length::Raw(low << 8 | usize::from(content.try_get_u8().ok()?)),
+        (2, 0) => Length::Raw(usize::try_from(content.try_get_u32().ok()?).ok()?),
+        (2, 1) => Length::Raw(usize::try_from(content.try_get_u64().ok()?).ok()?),
         (3, power @ 0..=2) => Length::Number(1 << power),
         (3, 3) => Length::Compressed,
         _ => return None,
@@ -168,29 +168,29 @@ fn take_length(content: &mut Bytes) -> Option<Length> {
 }
 
 /// Reads a string and deducts its length from the remaining byte budget.
-fn take_text(content: &mut Bytes, left: &mut usize) -> Option<Bytes> {
+fn take_text(content: &mut Bytes, budget: &mut usize) -> Option<Bytes> {
     let text: Bytes = match take_length(content)? {
-        Length::Of(length) => (length <= content.len()).then(|| content.split_to(length))?,
+        Length::Raw(length) => (length <= content.len()).then(|| content.split_to(length))?,
         Length::Number(n_bytes) => {
             let number = content.try_get_int_le(n_bytes).ok()?;
             number.to_string().into()
         }
         Length::Compressed => {
-            let (Length::Of(packed), Length::Of(length)) =
+            let (Length::Raw(packed), Length::Raw(length)) =
                 (take_length(content)?, take_length(content)?)
             else {
                 return None;
             };
             let packed = (packed <= content.len()).then(|| content.split_to(packed))?;
-            unpack(&packed, length, *left)?
+            decompress(&packed, length, *budget)?
         }
     };
-    *left = left.checked_sub(text.len())?;
+    *budget = budget.checked_sub(text.len())?;
     Some(text)
 }
 
 /// Decompresses LZF data, which is a sequence of literal runs and back-references.
-fn unpack(mut packed: &[u8], length: usize, max_bytes: usize) -> Option<Bytes> {
+fn decompress(mut packed: &[u8], length: usize, max_bytes: usize) -> Option<Bytes> {
     // A three-byte back-reference expands to at most 264 bytes.
     if length > packed.len().saturating_mul(264).min(max_bytes) {
         return None;
@@ -199,8 +199,8 @@ fn unpack(mut packed: &[u8], length: usize, max_bytes: usize) -> Option<Bytes> {
     while let Ok(control) = packed.try_get_u8() {
         let control = usize::from(control);
         if control < 32 {
-            let (piece, rest) = packed.split_at_checked(control + 1)?;
-            text.extend_from_slice(piece);
+            let (literal, rest) = packed.split_at_checked(control + 1)?;
+            text.extend_from_slice(literal);
             packed = rest;
             continue;
         }
@@ -211,8 +211,8 @@ fn unpack(mut packed: &[u8], length: usize, max_bytes: usize) -> Option<Bytes> {
         let back = (control & 0x1f) << 8 | usize::from(packed.try_get_u8().ok()?);
         let start = text.len().checked_sub(back + 1)?;
         // Copy byte by byte, because a back-reference may overlap its own output.
-        for place in start..start + n_bytes + 2 {
-            text.push(*text.get(place)?);
+        for index in start..start + n_bytes + 2 {
+            text.push(*text.get(index)?);
         }
         if text.len() > length {
             return None;
@@ -239,9 +239,9 @@ mod tests {
             let n_bytes = text.len();
             assert_eq!(value, text.into());
             assert!(decode(&whole.clone().into(), n_bytes - 1).is_err());
-            for place in 0..whole.len() {
+            for index in 0..whole.len() {
                 let mut damaged = whole.clone();
-                damaged[place] ^= 1;
+                damaged[index] ^= 1;
                 assert!(decode(&damaged.into(), 100).is_err());
             }
         }

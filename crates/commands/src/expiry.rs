@@ -2,25 +2,25 @@
 
 use resp::is_keyword;
 
-use super::{Context, Failure, Keyspace, NOT_AN_INTEGER, Outcome, Reply, parse_integer};
+use super::{CommandError, CommandResult, Context, Keyspace, NOT_AN_INTEGER, Reply, parse_integer};
 
 /// The unit and origin of an expiry argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Form {
+pub(super) struct ExpiryFormat {
     unit_ms: u32,
     /// Whether the number is relative to the current time rather than to the Unix epoch.
-    is_life: bool,
+    is_relative: bool,
 }
 
-pub(super) const SECONDS: Form = Form { unit_ms: 1_000, is_life: true };
-pub(super) const MILLISECONDS: Form = Form { unit_ms: 1, is_life: true };
-pub(super) const AT_SECONDS: Form = Form { unit_ms: 1_000, is_life: false };
-pub(super) const AT_MILLISECONDS: Form = Form { unit_ms: 1, is_life: false };
+pub(super) const SECONDS: ExpiryFormat = ExpiryFormat { unit_ms: 1_000, is_relative: true };
+pub(super) const MILLISECONDS: ExpiryFormat = ExpiryFormat { unit_ms: 1, is_relative: true };
+pub(super) const AT_SECONDS: ExpiryFormat = ExpiryFormat { unit_ms: 1_000, is_relative: false };
+pub(super) const AT_MILLISECONDS: ExpiryFormat = ExpiryFormat { unit_ms: 1, is_relative: false };
 
-impl Form {
+impl ExpiryFormat {
     /// Converts `number` to Unix milliseconds. Returns `None` on overflow.
     fn expiry_ms(self, number: i64, space: &mut dyn Keyspace) -> Option<i64> {
-        let from_ms = if self.is_life { i64::try_from(space.life_from_ms()).ok()? } else { 0 };
+        let from_ms = if self.is_relative { i64::try_from(space.ttl_base_ms()).ok()? } else { 0 };
         number.checked_mul(self.unit_ms.into())?.checked_add(from_ms)
     }
 }
@@ -28,11 +28,11 @@ impl Form {
 /// Parses an expiry argument, which must be positive, into Unix milliseconds.
 pub(super) fn read_expiry(
     ctx: &mut Context<'_>,
-    word: &[u8],
-    form: Form,
+    arg: &[u8],
+    form: ExpiryFormat,
     command: &str,
-) -> Result<u64, Failure> {
-    let number = parse_integer(word).ok_or(NOT_AN_INTEGER)?;
+) -> Result<u64, CommandError> {
+    let number = parse_integer(arg).ok_or(NOT_AN_INTEGER)?;
     let expiry_ms = form.expiry_ms(number, ctx.space).filter(|_| number > 0);
     let expiry_ms = expiry_ms.and_then(|expiry_ms| u64::try_from(expiry_ms).ok());
     Ok(expiry_ms.ok_or_else(|| invalid_expiry(command))?)
@@ -42,7 +42,7 @@ fn invalid_expiry(command: &str) -> String {
     format!("ERR invalid expire time in '{command}' command")
 }
 
-pub(super) fn expire(ctx: &mut Context<'_>, form: Form) -> Outcome {
+pub(super) fn expire(ctx: &mut Context<'_>, form: ExpiryFormat) -> CommandResult {
     let [only_without, only_with, greater, less] = conditions(ctx)?;
     let new = form.expiry_ms(ctx.integer(2)?, ctx.space).ok_or_else(|| {
         invalid_expiry(&String::from_utf8_lossy(ctx.command.name()).to_ascii_lowercase())
@@ -59,12 +59,12 @@ pub(super) fn expire(ctx: &mut Context<'_>, form: Form) -> Outcome {
 }
 
 /// Parses the flags of EXPIRE, returned in the order NX, XX, GT, LT.
-fn conditions(ctx: &Context<'_>) -> Result<[bool; 4], Failure> {
+fn conditions(ctx: &Context<'_>) -> Result<[bool; 4], CommandError> {
     let mut given = [false; 4];
-    for word in ctx.command.args().skip(3) {
-        let place = ["NX", "XX", "GT", "LT"].iter().position(|name| is_keyword(word, name));
-        let unsupported = || format!("ERR Unsupported option {}", String::from_utf8_lossy(word));
-        given[place.ok_or_else(unsupported)?] = true;
+    for arg in ctx.command.args().skip(3) {
+        let index = ["NX", "XX", "GT", "LT"].iter().position(|name| is_keyword(arg, name));
+        let unsupported = || format!("ERR Unsupported option {}", String::from_utf8_lossy(arg));
+        given[index.ok_or_else(unsupported)?] = true;
     }
     match given {
         [true, _, true, _] | [true, _, _, true] | [true, true, ..] => {
@@ -77,8 +77,8 @@ fn conditions(ctx: &Context<'_>) -> Result<[bool; 4], Failure> {
     }
 }
 
-pub(super) fn ttl(ctx: &mut Context<'_>, form: Form) -> Outcome {
-    let from_ms = if form.is_life { ctx.space.now_ms() } else { 0 };
+pub(super) fn ttl(ctx: &mut Context<'_>, form: ExpiryFormat) -> CommandResult {
+    let from_ms = if form.is_relative { ctx.space.now_ms() } else { 0 };
     let Some(entry) = ctx.entry()? else { return Ok(Reply::Integer(-2)) };
     let Some(expiry_ms) = entry.expiry_ms else { return Ok(Reply::Integer(-1)) };
     let unit_ms = u64::from(form.unit_ms);
@@ -86,7 +86,7 @@ pub(super) fn ttl(ctx: &mut Context<'_>, form: Form) -> Outcome {
     Ok(Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX)))
 }
 
-pub(super) fn persist(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn persist(ctx: &mut Context<'_>) -> CommandResult {
     let entry = ctx.entry()?.filter(|entry| entry.expiry_ms.is_some());
     if let Some(entry) = &entry {
         ctx.set_expiry(entry, None);

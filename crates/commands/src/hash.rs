@@ -6,14 +6,16 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use resp::is_keyword;
 
 use super::number::Decimal;
-use super::{Context, Failure, Glob, Kind, Outcome, Reply, SYNTAX_ERROR, Value, parse_integer};
+use super::{
+    CommandError, CommandResult, Context, Glob, Kind, Reply, SYNTAX_ERROR, Value, parse_integer,
+};
 
 /// Maximum encoded size of a hash, including its length prefixes.
 pub(super) const MAX_BYTES: usize = 1 << 20;
 /// Size of a field's two length prefixes.
 pub(super) const FIELD_BYTES: usize = 8;
 /// Commands with at least this many arguments use a hash map instead of a linear search.
-const MANY_WORDS: usize = 32;
+const MIN_ARGS_FOR_MAP: usize = 32;
 pub(super) const DAMAGED: &str = "ERR the hash is damaged";
 
 /// A stored hash in the format of [`encode`], with its expiry. It stays encoded because most
@@ -25,17 +27,17 @@ struct Hash {
 }
 
 impl Hash {
-    fn read(ctx: &mut Context<'_>) -> Result<Self, Failure> {
+    fn read(ctx: &mut Context<'_>) -> Result<Self, CommandError> {
         let entry = ctx.entry_of(Kind::Hash)?;
         let hash = entry.map(|entry| Self { bytes: entry.value, expiry_ms: entry.expiry_ms });
         Ok(hash.unwrap_or_default())
     }
 
-    fn into_fields(self) -> Result<impl Iterator<Item = (Bytes, Bytes)>, Failure> {
+    fn into_fields(self) -> Result<impl Iterator<Item = (Bytes, Bytes)>, CommandError> {
         Ok(decode(&self.bytes).ok_or(DAMAGED)?.into_iter())
     }
 
-    fn get(&self, field: &[u8]) -> Result<Option<Bytes>, Failure> {
+    fn get(&self, field: &[u8]) -> Result<Option<Bytes>, CommandError> {
         let mut fields = Fields(&self.bytes);
         if let Some((_, value)) = fields.find(|(name, _)| *name == field) {
             return Ok(Some(self.bytes.slice_ref(value)));
@@ -44,33 +46,33 @@ impl Hash {
     }
 
     /// Returns the encoded hash after `changes`, and how many of the changed fields existed before.
-    fn with(&self, changes: &Changes) -> Result<(BytesMut, usize), Failure> {
+    fn with_changes(&self, changes: &Changes) -> Result<(BytesMut, usize), CommandError> {
         let mut bytes = BytesMut::with_capacity(self.bytes.len() + changes.n_bytes());
-        let mut was_there = vec![false; changes.list.len()];
+        let mut existed = vec![false; changes.list.len()];
         let (mut fields, mut uncopied) = (Fields(&self.bytes), &self.bytes[..]);
         let mut here = fields.0;
         while let Some((name, _)) = fields.next() {
-            if let Some(place) = changes.place_of(name) {
-                was_there[place] = true;
+            if let Some(index) = changes.index_of(name) {
+                existed[index] = true;
                 bytes.put_slice(&uncopied[..uncopied.len() - here.len()]);
                 uncopied = fields.0;
-                put_field(&mut bytes, name, changes.list[place].1.as_deref());
+                put_field(&mut bytes, name, changes.list[index].1.as_deref());
             }
             here = fields.0;
         }
         fields.check_end()?;
         bytes.put_slice(uncopied);
-        let new = changes.list.iter().zip(&was_there).filter(|(_, was_there)| !**was_there);
+        let new = changes.list.iter().zip(&existed).filter(|(_, existed)| !**existed);
         new.for_each(|((name, value), _)| put_field(&mut bytes, name, value.as_deref()));
-        Ok((bytes, was_there.into_iter().filter(|was_there| *was_there).count()))
+        Ok((bytes, existed.into_iter().filter(|existed| *existed).count()))
     }
 
     /// Stores the changed hash, or deletes the key if no field is left. Returns how many of the
     /// changed fields existed before.
-    fn change(self, ctx: &mut Context<'_>, changes: &Changes) -> Result<usize, Failure> {
-        let (bytes, n_there) = self.with(changes)?;
+    fn apply(self, ctx: &mut Context<'_>, changes: &Changes) -> Result<usize, CommandError> {
+        let (bytes, n_existing) = self.with_changes(changes)?;
         let limit = MAX_BYTES.min(ctx.max_value_bytes);
-        if n_there == 0 && bytes.len() == self.bytes.len() {
+        if n_existing == 0 && bytes.len() == self.bytes.len() {
             // There was nothing to delete.
         } else if bytes.is_empty() {
             ctx.space.remove(ctx.key);
@@ -79,11 +81,11 @@ impl Hash {
                 "ERR hash is over the limit of {limit} bytes; split it into several hashes or \
                  use separate keys"
             );
-            return Err(Failure::limit(text));
+            return Err(CommandError::limit(text));
         } else {
             ctx.put(Value { kind: Kind::Hash, bytes: bytes.freeze() }, self.expiry_ms);
         }
-        Ok(n_there)
+        Ok(n_existing)
     }
 }
 
@@ -99,7 +101,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Fails if undecodable bytes remain after iteration has finished.
-    fn check_end(&self) -> Result<(), Failure> {
+    fn check_end(&self) -> Result<(), CommandError> {
         if self.0.is_empty() { Ok(()) } else { Err(DAMAGED.into()) }
     }
 }
@@ -119,26 +121,26 @@ impl<'a> Iterator for Fields<'a> {
 struct Changes {
     list: Vec<(Bytes, Option<Bytes>)>,
     /// Positions in `list` by field name. Built only for commands with many arguments.
-    places: Option<HashMap<Bytes, usize>>,
+    indexes: Option<HashMap<Bytes, usize>>,
 }
 
 impl Changes {
     /// Collects changes in argument order. If a field is repeated, its last value wins.
     fn new(
         ctx: &Context<'_>,
-        all: impl IntoIterator<Item = Result<(Bytes, Option<Bytes>), Failure>>,
-    ) -> Result<Self, Failure> {
-        let places = (ctx.command.len() >= MANY_WORDS).then(HashMap::new);
-        let mut changes = Self { list: Vec::new(), places };
+        all: impl IntoIterator<Item = Result<(Bytes, Option<Bytes>), CommandError>>,
+    ) -> Result<Self, CommandError> {
+        let indexes = (ctx.command.len() >= MIN_ARGS_FOR_MAP).then(HashMap::new);
+        let mut changes = Self { list: Vec::new(), indexes };
         for change in all {
             let (name, value) = change?;
-            let place = changes.place_of(&name);
-            if let Some((_, earlier)) = place.and_then(|place| changes.list.get_mut(place)) {
+            let index = changes.index_of(&name);
+            if let Some((_, earlier)) = index.and_then(|index| changes.list.get_mut(index)) {
                 *earlier = value;
                 continue;
             }
-            if let Some(places) = &mut changes.places {
-                places.insert(name.clone(), changes.list.len());
+            if let Some(indexes) = &mut changes.indexes {
+                indexes.insert(name.clone(), changes.list.len());
             }
             changes.list.push((name, value));
         }
@@ -146,13 +148,13 @@ impl Changes {
     }
 
     /// A change to the command's first field.
-    fn one(ctx: &Context<'_>, value: Bytes) -> Result<Self, Failure> {
+    fn one(ctx: &Context<'_>, value: Bytes) -> Result<Self, CommandError> {
         Self::new(ctx, [Ok((ctx.value(2)?, Some(value)))])
     }
 
-    fn place_of(&self, field: &[u8]) -> Option<usize> {
-        match &self.places {
-            Some(places) => places.get(field).copied(),
+    fn index_of(&self, field: &[u8]) -> Option<usize> {
+        match &self.indexes {
+            Some(indexes) => indexes.get(field).copied(),
             None => self.list.iter().position(|(name, _)| name == field),
         }
     }
@@ -189,37 +191,37 @@ pub(super) fn decode(bytes: &Bytes) -> Option<Vec<(Bytes, Bytes)>> {
 }
 
 /// Runs HSET, which replies with the number of new fields.
-pub(super) fn set(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
     if ctx.command.len() % 2 == 1 {
         let name = String::from_utf8_lossy(ctx.command.name()).to_ascii_lowercase();
         return Err(resp::commands::arity_error(&name).into());
     }
-    let places = (2..ctx.command.len()).step_by(2);
-    let values = places.map(|place| Ok((ctx.value(place)?, Some(ctx.value(place + 1)?))));
+    let indexes = (2..ctx.command.len()).step_by(2);
+    let values = indexes.map(|index| Ok((ctx.value(index)?, Some(ctx.value(index + 1)?))));
     let changes = Changes::new(ctx, values)?;
-    let n_there = Hash::read(ctx)?.change(ctx, &changes)?;
-    Ok(Reply::count(changes.list.len() - n_there))
+    let n_existing = Hash::read(ctx)?.apply(ctx, &changes)?;
+    Ok(Reply::count(changes.list.len() - n_existing))
 }
 
-pub(super) fn set_nx(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn set_nx(ctx: &mut Context<'_>) -> CommandResult {
     let hash = Hash::read(ctx)?;
     let is_new = hash.get(ctx.arg(2))?.is_none();
     if is_new {
         let changes = Changes::one(ctx, ctx.value(3)?)?;
-        hash.change(ctx, &changes)?;
+        hash.apply(ctx, &changes)?;
     }
     Ok(Reply::flag(is_new))
 }
 
-pub(super) fn get(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn get(ctx: &mut Context<'_>) -> CommandResult {
     Ok(Reply::value(Hash::read(ctx)?.get(ctx.arg(2))?))
 }
 
-pub(super) fn get_many(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn get_many(ctx: &mut Context<'_>) -> CommandResult {
     let hash = Hash::read(ctx)?;
     let mut fields = Fields(&hash.bytes);
     let all: Option<HashMap<_, _>> =
-        (ctx.command.len() >= MANY_WORDS).then(|| fields.by_ref().collect());
+        (ctx.command.len() >= MIN_ARGS_FOR_MAP).then(|| fields.by_ref().collect());
     if all.is_some() {
         fields.check_end()?;
     }
@@ -237,22 +239,22 @@ pub(super) fn get_many(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::Array(values))
 }
 
-pub(super) fn get_all(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn get_all(ctx: &mut Context<'_>) -> CommandResult {
     let fields = Hash::read(ctx)?.into_fields()?;
     Ok(Reply::Map(fields.map(|(field, value)| (Reply::Bulk(field), Reply::Bulk(value))).collect()))
 }
 
-pub(super) fn keys(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn keys(ctx: &mut Context<'_>) -> CommandResult {
     let fields = Hash::read(ctx)?.into_fields()?;
     Ok(Reply::Array(fields.map(|(field, _)| Reply::Bulk(field)).collect()))
 }
 
-pub(super) fn values(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn values(ctx: &mut Context<'_>) -> CommandResult {
     let fields = Hash::read(ctx)?.into_fields()?;
     Ok(Reply::Array(fields.map(|(_, value)| Reply::Bulk(value)).collect()))
 }
 
-pub(super) fn len(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn len(ctx: &mut Context<'_>) -> CommandResult {
     let hash = Hash::read(ctx)?;
     let mut fields = Fields(&hash.bytes);
     let n_fields = fields.by_ref().count();
@@ -260,32 +262,32 @@ pub(super) fn len(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::count(n_fields))
 }
 
-pub(super) fn exists(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn exists(ctx: &mut Context<'_>) -> CommandResult {
     Ok(Reply::flag(Hash::read(ctx)?.get(ctx.arg(2))?.is_some()))
 }
 
-pub(super) fn strlen(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn strlen(ctx: &mut Context<'_>) -> CommandResult {
     Ok(Reply::count(Hash::read(ctx)?.get(ctx.arg(2))?.map_or(0, |value| value.len())))
 }
 
-pub(super) fn delete(ctx: &mut Context<'_>) -> Outcome {
-    let fields = (2..ctx.command.len()).map(|place| Ok((ctx.value(place)?, None)));
+pub(super) fn delete(ctx: &mut Context<'_>) -> CommandResult {
+    let fields = (2..ctx.command.len()).map(|index| Ok((ctx.value(index)?, None)));
     let changes = Changes::new(ctx, fields)?;
-    Ok(Reply::count(Hash::read(ctx)?.change(ctx, &changes)?))
+    Ok(Reply::count(Hash::read(ctx)?.apply(ctx, &changes)?))
 }
 
-pub(super) fn incr_by(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn incr_by(ctx: &mut Context<'_>) -> CommandResult {
     let amount = ctx.integer(3)?;
     let hash = Hash::read(ctx)?;
     let value = hash.get(ctx.arg(2))?.map_or(Some(0), |value| parse_integer(&value));
     let value = value.ok_or("ERR hash value is not an integer")?;
     let sum = value.checked_add(amount).ok_or("ERR increment or decrement would overflow")?;
     let changes = Changes::one(ctx, sum.to_string().into())?;
-    hash.change(ctx, &changes)?;
+    hash.apply(ctx, &changes)?;
     Ok(Reply::Integer(sum))
 }
 
-pub(super) fn incr_by_float(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn incr_by_float(ctx: &mut Context<'_>) -> CommandResult {
     let amount = Decimal::parse(ctx.arg(3)).ok_or("ERR value is not a valid float")?;
     if !amount.is_finite() {
         return Err("ERR value is NaN or Infinity".into());
@@ -295,30 +297,34 @@ pub(super) fn incr_by_float(ctx: &mut Context<'_>) -> Outcome {
     let value = value.ok_or("ERR hash value is not a float")?;
     let sum = value.add(amount).ok_or("ERR increment would produce NaN or Infinity")?.to_string();
     let changes = Changes::one(ctx, sum.clone().into())?;
-    hash.change(ctx, &changes)?;
+    hash.apply(ctx, &changes)?;
     Ok(Reply::text(sum))
 }
 
 /// Runs HSCAN. Hashes are small, so a single call returns all matching fields.
-pub(super) fn scan(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn scan(ctx: &mut Context<'_>) -> CommandResult {
     resp::redis::parse_cursor(ctx.arg(2)).ok_or("ERR invalid cursor")?;
     let mut pattern = None;
-    let mut words = ctx.command.args().skip(3);
-    while let Some(word) = words.next() {
-        let value = words.next().ok_or(SYNTAX_ERROR)?;
-        if is_keyword(word, "MATCH") {
+    let mut items = ctx.command.args().skip(3);
+    while let Some(arg) = items.next() {
+        let value = items.next().ok_or(SYNTAX_ERROR)?;
+        if is_keyword(arg, "MATCH") {
             pattern = Some(Glob::new(value));
-        } else if is_keyword(word, "COUNT") {
+        } else if is_keyword(arg, "COUNT") {
             resp::redis::parse_count(value)?;
         } else {
             return Err(SYNTAX_ERROR.into());
         }
     }
-    let mut words = Vec::new();
+    let mut items = Vec::new();
     for (field, value) in Hash::read(ctx)?.into_fields()? {
-        if pattern.as_ref().map_or(Ok(true), |it| it.matches(&field)).map_err(Failure::limit)? {
-            words.extend([Reply::Bulk(field), Reply::Bulk(value)]);
+        if pattern
+            .as_ref()
+            .map_or(Ok(true), |it| it.matches(&field))
+            .map_err(CommandError::limit)?
+        {
+            items.extend([Reply::Bulk(field), Reply::Bulk(value)]);
         }
     }
-    Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(words)]))
+    Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(items)]))
 }

@@ -4,11 +4,11 @@ use resp::commands::Id;
 use resp::redis::parse_database;
 use resp::{Command, is_keyword};
 
-use super::{Context, Entry, Failure, Outcome, Reply, SYNTAX_ERROR, Value};
+use super::{CommandError, CommandResult, Context, Entry, Reply, SYNTAX_ERROR, Value};
 
 const SAME_KEY: &str = "ERR source and destination objects are the same";
 
-pub(super) fn delete(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn delete(ctx: &mut Context<'_>) -> CommandResult {
     // Read all keys first, so that a failed read deletes nothing.
     let mut found = Vec::new();
     for key in ctx.keys {
@@ -20,7 +20,7 @@ pub(super) fn delete(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::count(found.len()))
 }
 
-pub(super) fn exists(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn exists(ctx: &mut Context<'_>) -> CommandResult {
     let mut found = 0;
     for key in ctx.keys {
         found += i64::from(ctx.space.get(key)?.is_some());
@@ -28,24 +28,24 @@ pub(super) fn exists(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::Integer(found))
 }
 
-pub(super) fn type_of(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn type_of(ctx: &mut Context<'_>) -> CommandResult {
     Ok(Reply::Simple(ctx.entry()?.map_or("none", |entry| entry.kind.name())))
 }
 
 struct CopyOptions {
-    replaces: bool,
+    replace: bool,
     database: Option<u8>,
 }
 
 impl CopyOptions {
-    fn parse(command: &Command) -> Result<Self, Failure> {
-        let mut options = Self { replaces: false, database: None };
-        let mut words = command.args().skip(3);
-        while let Some(word) = words.next() {
-            if is_keyword(word, "REPLACE") {
-                options.replaces = true;
-            } else if is_keyword(word, "DB") {
-                options.database = Some(parse_database(words.next().ok_or(SYNTAX_ERROR)?)?);
+    fn parse(command: &Command) -> Result<Self, CommandError> {
+        let mut options = Self { replace: false, database: None };
+        let mut args = command.args().skip(3);
+        while let Some(arg) = args.next() {
+            if is_keyword(arg, "REPLACE") {
+                options.replace = true;
+            } else if is_keyword(arg, "DB") {
+                options.database = Some(parse_database(args.next().ok_or(SYNTAX_ERROR)?)?);
             } else {
                 return Err(SYNTAX_ERROR.into());
             }
@@ -57,7 +57,7 @@ impl CopyOptions {
 /// Returns the argument index and database of the destination key of a MOVE, or of a COPY with the
 /// DB option. Returns `None` for other commands, and fails on invalid options.
 #[inline]
-pub fn target(id: Id, command: &Command) -> Result<Option<(usize, u8)>, Failure> {
+pub fn target(id: Id, command: &Command) -> Result<Option<(usize, u8)>, CommandError> {
     Ok(match id {
         Id::Move => Some((1, parse_database(command.arg(2).unwrap_or_default())?)),
         Id::Copy => CopyOptions::parse(command)?.database.map(|database| (2, database)),
@@ -66,50 +66,54 @@ pub fn target(id: Id, command: &Command) -> Result<Option<(usize, u8)>, Failure>
 }
 
 /// Copies or moves the record at the first key to the second key.
-fn bring(ctx: &mut Context<'_>, replaces: bool, keeps: bool) -> Result<Brought, Failure> {
+fn copy_record(
+    ctx: &mut Context<'_>,
+    replace: bool,
+    keep_source: bool,
+) -> Result<CopyOutcome, CommandError> {
     let Some(Entry { kind, value: bytes, expiry_ms, .. }) = ctx.entry()? else {
-        return Ok(Brought::NothingThere);
+        return Ok(CopyOutcome::SourceMissing);
     };
     let Some(target) = ctx.keys.get(1) else { return Err(SYNTAX_ERROR.into()) };
-    if !replaces && ctx.space.get(target)?.is_some() {
-        return Ok(Brought::IsTaken);
+    if !replace && ctx.space.get(target)?.is_some() {
+        return Ok(CopyOutcome::TargetExists);
     }
     if target != ctx.key {
         ctx.space.put(target, Value { kind, bytes }, expiry_ms);
-        if !keeps {
+        if !keep_source {
             ctx.space.remove(ctx.key);
         }
     }
-    Ok(Brought::Yes)
+    Ok(CopyOutcome::Copied)
 }
 
 #[derive(PartialEq, Eq)]
-enum Brought {
-    Yes,
-    NothingThere,
-    IsTaken,
+enum CopyOutcome {
+    Copied,
+    SourceMissing,
+    TargetExists,
 }
 
-pub(super) fn rename(ctx: &mut Context<'_>, only_absent: bool) -> Outcome {
-    match bring(ctx, !only_absent, false)? {
-        Brought::NothingThere => Err("ERR no such key".into()),
-        brought if only_absent => Ok(Reply::flag(brought == Brought::Yes)),
+pub(super) fn rename(ctx: &mut Context<'_>, only_absent: bool) -> CommandResult {
+    match copy_record(ctx, !only_absent, false)? {
+        CopyOutcome::SourceMissing => Err("ERR no such key".into()),
+        outcome if only_absent => Ok(Reply::flag(outcome == CopyOutcome::Copied)),
         _ => Ok(Reply::Ok),
     }
 }
 
-pub(super) fn copy(ctx: &mut Context<'_>) -> Outcome {
-    let CopyOptions { replaces, .. } = CopyOptions::parse(ctx.command)?;
-    carry(ctx, replaces, true)
+pub(super) fn copy(ctx: &mut Context<'_>) -> CommandResult {
+    let CopyOptions { replace, .. } = CopyOptions::parse(ctx.command)?;
+    copy_to_other_key(ctx, replace, true)
 }
 
-pub(super) fn move_to(ctx: &mut Context<'_>) -> Outcome {
-    carry(ctx, false, false)
+pub(super) fn move_to(ctx: &mut Context<'_>) -> CommandResult {
+    copy_to_other_key(ctx, false, false)
 }
 
-fn carry(ctx: &mut Context<'_>, replaces: bool, keeps: bool) -> Outcome {
+fn copy_to_other_key(ctx: &mut Context<'_>, replace: bool, keep_source: bool) -> CommandResult {
     if ctx.keys.get(1) == Some(ctx.key) {
         return Err(SAME_KEY.into());
     }
-    Ok(Reply::flag(bring(ctx, replaces, keeps)? == Brought::Yes))
+    Ok(Reply::flag(copy_record(ctx, replace, keep_source)? == CopyOutcome::Copied))
 }

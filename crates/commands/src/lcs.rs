@@ -5,7 +5,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use resp::is_keyword;
 
-use super::{Context, Failure, Kind, NOT_AN_INTEGER, Outcome, Reply, SYNTAX_ERROR, parse_integer};
+use super::{
+    CommandError, CommandResult, Context, Kind, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer,
+};
 
 /// Limits the product of the string lengths, to keep LCS within tens of milliseconds and 64 MiB.
 const MAX_PAIRS: usize = 16 << 20;
@@ -13,31 +15,31 @@ const MAX_PAIRS: usize = 16 << 20;
 #[derive(Default)]
 struct Options {
     only_length: bool,
-    places: bool,
+    indexes: bool,
     min_length: usize,
     with_lengths: bool,
 }
 
 impl Options {
-    fn parse(ctx: &Context<'_>) -> Result<Self, Failure> {
+    fn parse(ctx: &Context<'_>) -> Result<Self, CommandError> {
         let mut options = Self::default();
-        let mut words = ctx.command.args().skip(3);
-        while let Some(word) = words.next() {
-            if is_keyword(word, "LEN") {
+        let mut args = ctx.command.args().skip(3);
+        while let Some(arg) = args.next() {
+            if is_keyword(arg, "LEN") {
                 options.only_length = true;
-            } else if is_keyword(word, "IDX") {
-                options.places = true;
-            } else if is_keyword(word, "WITHMATCHLEN") {
+            } else if is_keyword(arg, "IDX") {
+                options.indexes = true;
+            } else if is_keyword(arg, "WITHMATCHLEN") {
                 options.with_lengths = true;
-            } else if is_keyword(word, "MINMATCHLEN") {
-                let word = words.next().ok_or(SYNTAX_ERROR)?;
-                let number = parse_integer(word).ok_or(NOT_AN_INTEGER)?;
+            } else if is_keyword(arg, "MINMATCHLEN") {
+                let arg = args.next().ok_or(SYNTAX_ERROR)?;
+                let number = parse_integer(arg).ok_or(NOT_AN_INTEGER)?;
                 options.min_length = usize::try_from(number).unwrap_or(0);
             } else {
                 return Err(SYNTAX_ERROR.into());
             }
         }
-        if options.only_length && options.places {
+        if options.only_length && options.indexes {
             return Err("ERR If you want both the length and indexes, please just use IDX.".into());
         }
         Ok(options)
@@ -52,11 +54,11 @@ struct Match {
 
 impl Match {
     fn reply(&self, with_length: bool) -> Reply {
-        let place = |end: usize| {
+        let index = |end: usize| {
             let Range { start, end } = end - self.length..end - 1;
             Reply::Array(vec![Reply::count(start), Reply::count(end)])
         };
-        let mut parts = vec![place(self.ends.0), place(self.ends.1)];
+        let mut parts = vec![index(self.ends.0), index(self.ends.1)];
         parts.extend(with_length.then(|| Reply::count(self.length)));
         Reply::Array(parts)
     }
@@ -83,16 +85,16 @@ fn matches(one: &[u8], other: &[u8]) -> Vec<Match> {
         }
     }
     let mut matches: Vec<Match> = Vec::new();
-    let (mut row, mut column, mut goes_on) = (one.len(), other.len(), false);
+    let (mut row, mut column, mut is_contiguous) = (one.len(), other.len(), false);
     while row > 0 && column > 0 {
         if one.get(row - 1) == other.get(column - 1) {
-            match matches.last_mut().filter(|_| goes_on) {
+            match matches.last_mut().filter(|_| is_contiguous) {
                 Some(last) => last.length += 1,
                 None => matches.push(Match { ends: (row, column), length: 1 }),
             }
-            (row, column, goes_on) = (row - 1, column - 1, true);
+            (row, column, is_contiguous) = (row - 1, column - 1, true);
         } else {
-            goes_on = false;
+            is_contiguous = false;
             if at(&table, row - 1, column) > at(&table, row, column - 1) {
                 row -= 1;
             } else {
@@ -103,7 +105,7 @@ fn matches(one: &[u8], other: &[u8]) -> Vec<Match> {
     matches
 }
 
-pub(super) fn lcs(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn lcs(ctx: &mut Context<'_>) -> CommandResult {
     let mut strings = Vec::with_capacity(2);
     for key in ctx.keys {
         match ctx.space.get(key)? {
@@ -117,14 +119,14 @@ pub(super) fn lcs(ctx: &mut Context<'_>) -> Outcome {
     let [one, other] = <[Bytes; 2]>::try_from(strings).map_err(|_| SYNTAX_ERROR)?;
     if one.len().saturating_mul(other.len()) > MAX_PAIRS {
         let text = format!("ERR the strings are too long: product of lengths exceeds {MAX_PAIRS}");
-        return Err(Failure::limit(text));
+        return Err(CommandError::limit(text));
     }
     let matches = matches(&one, &other);
     let length: usize = matches.iter().map(|one| one.length).sum();
     if options.only_length {
         return Ok(Reply::count(length));
     }
-    if options.places {
+    if options.indexes {
         let long = matches.iter().filter(|one| one.length >= options.min_length);
         let long = long.map(|one| one.reply(options.with_lengths)).collect();
         return Ok(Reply::Map(vec![

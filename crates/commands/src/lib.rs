@@ -4,6 +4,7 @@
 
 mod bit_field;
 mod bits;
+mod chunk;
 mod connection;
 mod counter;
 mod dump;
@@ -13,7 +14,6 @@ mod keys;
 mod lcs;
 mod number;
 mod object;
-mod piece;
 mod slice;
 mod string;
 mod versioned;
@@ -29,21 +29,21 @@ use store::{Kind, RecordKey, StoreError};
 
 use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
 
+pub use chunk::{Chunk, ChunkKind};
 pub use connection::Session;
 #[doc(hidden)]
 pub use dump::fuzz_payload;
 pub use keys::target;
-pub use piece::{Piece, PieceKind};
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// The records that a command operates on. Expired records and tombstones appear as missing.
 pub trait Keyspace {
     /// Returns the live record of a key.
-    fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, Failure>;
+    fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, CommandError>;
     /// Returns a number that changes whenever the key does: its version, or a token if the key is
     /// missing.
-    fn watch(&mut self, key: &RecordKey) -> Result<i64, Failure>;
+    fn watch(&mut self, key: &RecordKey) -> Result<i64, CommandError>;
     /// Writes a record under a new version, which it returns.
     fn put(&mut self, key: &RecordKey, value: Value, expiry_ms: Option<u64>) -> Version;
     /// Changes the expiry of a live record, which also gives it a new version.
@@ -53,7 +53,7 @@ pub trait Keyspace {
     /// The current time for expiry, in Unix milliseconds. Constant during a command.
     fn now_ms(&self) -> u64;
     /// Like [`Self::now_ms`], but also records that the command sets a TTL relative to this time.
-    fn life_from_ms(&mut self) -> u64;
+    fn ttl_base_ms(&mut self) -> u64;
 }
 
 /// A typed value.
@@ -86,11 +86,11 @@ pub struct Entry {
 
 /// Why a command failed. A failed command has applied nothing.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum CommandError {
     /// An error that Redis would also return, as reply text starting with the error code. A script
     /// or transaction continues after it; every other variant aborts them.
     #[error("{0}")]
-    Refused(Cow<'static, str>),
+    Redis(Cow<'static, str>),
     /// An error where Redis would have succeeded: a ringkv limit or an unsupported feature.
     #[error("{0}")]
     Limit(Cow<'static, str>),
@@ -99,7 +99,7 @@ pub enum Failure {
     Store(#[from] StoreError),
 }
 
-impl Failure {
+impl CommandError {
     /// Creates a [`Self::Limit`] error.
     pub fn limit(text: impl Into<Cow<'static, str>>) -> Self {
         Self::Limit(text.into())
@@ -108,7 +108,7 @@ impl Failure {
     /// Converts the error into the text of an error reply.
     pub fn into_text(self) -> Cow<'static, str> {
         match self {
-            Self::Refused(text) | Self::Limit(text) => text,
+            Self::Redis(text) | Self::Limit(text) => text,
             Self::Store(error) => {
                 let error = error.or_fatal();
                 tracing::debug!(%error, "a command read damaged data");
@@ -118,25 +118,25 @@ impl Failure {
     }
 }
 
-impl From<&'static str> for Failure {
+impl From<&'static str> for CommandError {
     fn from(text: &'static str) -> Self {
-        Self::Refused(text.into())
+        Self::Redis(text.into())
     }
 }
 
-impl From<String> for Failure {
+impl From<String> for CommandError {
     fn from(text: String) -> Self {
-        Self::Refused(text.into())
+        Self::Redis(text.into())
     }
 }
 
-impl From<Cow<'static, str>> for Failure {
+impl From<Cow<'static, str>> for CommandError {
     fn from(text: Cow<'static, str>) -> Self {
-        Self::Refused(text)
+        Self::Redis(text)
     }
 }
 
-type Outcome = Result<Reply, Failure>;
+type CommandResult = Result<Reply, CommandError>;
 
 /// The inputs of one key command.
 pub struct Context<'a> {
@@ -159,12 +159,12 @@ impl<'a> Context<'a> {
         self.command.arg(index).unwrap_or_default()
     }
 
-    fn integer(&self, index: usize) -> Result<i64, Failure> {
+    fn integer(&self, index: usize) -> Result<i64, CommandError> {
         Ok(parse_integer(self.arg(index)).ok_or(NOT_AN_INTEGER)?)
     }
 
     /// Returns an argument as a zero-copy slice of the frame. Fails if it is too large for a value.
-    fn value(&self, index: usize) -> Result<Bytes, Failure> {
+    fn value(&self, index: usize) -> Result<Bytes, CommandError> {
         let value = self.command.arg_bytes(index).unwrap_or_default();
         if value.len() <= self.max_value_bytes {
             Ok(value)
@@ -174,7 +174,7 @@ impl<'a> Context<'a> {
     }
 
     /// Fails if a string of `n_bytes` would exceed the value size limit.
-    fn check_length(&self, n_bytes: usize) -> Result<(), Failure> {
+    fn check_length(&self, n_bytes: usize) -> Result<(), CommandError> {
         let limit = self.max_value_bytes;
         if n_bytes <= limit {
             return Ok(());
@@ -182,40 +182,40 @@ impl<'a> Context<'a> {
         let text =
             format!("ERR string exceeds maximum allowed size (proto-max-bulk-len): {limit} bytes");
         // Above its own limit, Redis rejects the string too.
-        Err(if n_bytes > resp::MAX_BULK_BYTES { text.into() } else { Failure::limit(text) })
+        Err(if n_bytes > resp::MAX_BULK_BYTES { text.into() } else { CommandError::limit(text) })
     }
 
-    fn too_long(&self, n_bytes: usize) -> Failure {
+    fn too_long(&self, n_bytes: usize) -> CommandError {
         let limit = self.max_value_bytes;
         let text = format!(
             "ERR value of {n_bytes} bytes is over the limit of {limit} bytes (max value size); \
              split it or raise the limit"
         );
-        Failure::limit(text)
+        CommandError::limit(text)
     }
 
     /// Fails if `n_bytes` of values would exceed the reply size limit.
-    fn check_reply(&self, n_bytes: usize, of: &str) -> Result<(), Failure> {
+    fn check_reply(&self, n_bytes: usize, noun: &str) -> Result<(), CommandError> {
         let limit = self.max_reply_bytes;
         if n_bytes <= limit {
             return Ok(());
         }
-        Err(Failure::limit(format!(
-            "ERR reply is over the limit of {limit} bytes; request fewer {of}"
+        Err(CommandError::limit(format!(
+            "ERR reply is over the limit of {limit} bytes; request fewer {noun}"
         )))
     }
 
     /// Reads the first key, regardless of its type.
-    fn entry(&mut self) -> Result<Option<Entry>, Failure> {
+    fn entry(&mut self) -> Result<Option<Entry>, CommandError> {
         self.space.get(self.key)
     }
 
     /// Reads the first key, which must hold a string.
-    fn get(&mut self) -> Result<Option<Entry>, Failure> {
+    fn get(&mut self) -> Result<Option<Entry>, CommandError> {
         self.entry_of(Kind::String)
     }
 
-    fn entry_of(&mut self, kind: Kind) -> Result<Option<Entry>, Failure> {
+    fn entry_of(&mut self, kind: Kind) -> Result<Option<Entry>, CommandError> {
         match self.entry()? {
             Some(entry) if entry.kind != kind => Err(WRONG_TYPE.into()),
             entry => Ok(entry),
@@ -223,7 +223,7 @@ impl<'a> Context<'a> {
     }
 
     /// Reads the first key's string value and expiry, with a default value if the key is missing.
-    fn get_or(&mut self, absent: &'static str) -> Result<(Bytes, Option<u64>), Failure> {
+    fn get_or(&mut self, absent: &'static str) -> Result<(Bytes, Option<u64>), CommandError> {
         let entry = self.get()?.map(|entry| (entry.value, entry.expiry_ms));
         Ok(entry.unwrap_or((absent.into(), None)))
     }
@@ -256,7 +256,7 @@ impl<'a> Context<'a> {
 }
 
 /// Runs a key command. The caller must have checked its arity and collected its keys.
-pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, Failure> {
+pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, CommandError> {
     match id {
         Id::Get => string::get(ctx),
         Id::Set => string::set(ctx),

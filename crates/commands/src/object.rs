@@ -3,7 +3,7 @@
 use resp::commands::unknown_subcommand_error;
 use store::unix_ms_of;
 
-use super::{Context, Entry, Kind, Outcome, Reply, SYNTAX_ERROR, hash, parse_integer};
+use super::{CommandResult, Context, Entry, Kind, Reply, SYNTAX_ERROR, hash, parse_integer};
 
 /// Strings up to this length are `embstr` in Redis.
 const MAX_EMBEDDED_BYTES: usize = 44;
@@ -12,7 +12,7 @@ const MAX_PACKED: (usize, usize) = (128, 64);
 /// Approximate storage overhead of a record, in addition to its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 48;
 
-pub(super) fn object(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn object(ctx: &mut Context<'_>) -> CommandResult {
     let subcommand = ctx.arg(1).to_ascii_lowercase();
     if !matches!(subcommand.as_slice(), b"encoding" | b"refcount" | b"idletime" | b"freq")
         || ctx.command.len() != 3
@@ -39,17 +39,17 @@ fn encoding(entry: &Entry) -> &'static str {
         Kind::String => "raw",
         Kind::Hash => {
             let fields = hash::decode(&entry.value).unwrap_or_default();
-            let (most, longest) = MAX_PACKED;
+            let (max, longest) = MAX_PACKED;
             let is_short = |(field, value): &(bytes::Bytes, bytes::Bytes)| {
                 field.len().max(value.len()) <= longest
             };
-            let is_packed = fields.len() <= most && fields.iter().all(is_short);
+            let is_packed = fields.len() <= max && fields.iter().all(is_short);
             if is_packed { "listpack" } else { "hashtable" }
         }
     }
 }
 
-pub(super) fn memory(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn memory(ctx: &mut Context<'_>) -> CommandResult {
     if !ctx.command.arg_is(1, "USAGE") {
         return Err(unknown_subcommand_error("memory", ctx.arg(1)).into());
     }

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use super::{Context, Outcome, Reply};
+use super::{CommandResult, Context, Reply};
 
-pub(super) fn append(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn append(ctx: &mut Context<'_>) -> CommandResult {
     let suffix = ctx.arg(2);
     let old = ctx.get()?;
     let is_new = old.is_none();
@@ -17,17 +17,17 @@ pub(super) fn append(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::count(length))
 }
 
-pub(super) fn strlen(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn strlen(ctx: &mut Context<'_>) -> CommandResult {
     Ok(Reply::count(ctx.get_or("")?.0.len()))
 }
 
-pub(super) fn get_range(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn get_range(ctx: &mut Context<'_>) -> CommandResult {
     let (start, end) = (ctx.integer(2)?, ctx.integer(3)?);
     let (value, _) = ctx.get_or("")?;
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
     let is_backwards = start < 0 && end < 0 && start > end;
     let from_end =
-        |place: i64| if place < 0 { (length + place.max(-length)).max(0) } else { place };
+        |index: i64| if index < 0 { (length + index.max(-length)).max(0) } else { index };
     let (start, end) = (from_end(start), from_end(end).min(length - 1));
     Ok(Reply::Bulk(match (usize::try_from(start), usize::try_from(end)) {
         (Ok(start), Ok(end)) if start <= end && !is_backwards => value.slice(start..=end),
@@ -35,7 +35,7 @@ pub(super) fn get_range(ctx: &mut Context<'_>) -> Outcome {
     }))
 }
 
-pub(super) fn set_range(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn set_range(ctx: &mut Context<'_>) -> CommandResult {
     let offset = usize::try_from(ctx.integer(2)?).map_err(|_| "ERR offset is out of range")?;
     let patch = ctx.arg(3);
     let (value, expiry_ms) = ctx.get_or("")?;
@@ -48,8 +48,8 @@ pub(super) fn set_range(ctx: &mut Context<'_>) -> Outcome {
     let mut new = Vec::with_capacity(length);
     new.extend_from_slice(&value);
     new.resize(length, 0);
-    if let Some(place) = new.get_mut(offset..end) {
-        place.copy_from_slice(patch);
+    if let Some(target) = new.get_mut(offset..end) {
+        target.copy_from_slice(patch);
     }
     ctx.put(new, expiry_ms);
     Ok(Reply::count(length))

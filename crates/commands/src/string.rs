@@ -3,10 +3,12 @@
 use bytes::Bytes;
 use resp::is_keyword;
 
-use super::expiry::{AT_MILLISECONDS, AT_SECONDS, Form, MILLISECONDS, SECONDS, read_expiry};
-use super::{Context, Failure, Kind, Outcome, Reply, SYNTAX_ERROR};
+use super::expiry::{
+    AT_MILLISECONDS, AT_SECONDS, ExpiryFormat, MILLISECONDS, SECONDS, read_expiry,
+};
+use super::{CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR};
 
-pub(super) fn get(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn get(ctx: &mut Context<'_>) -> CommandResult {
     Ok(Reply::value(ctx.get()?.map(|entry| entry.value)))
 }
 
@@ -19,15 +21,15 @@ struct Options {
     keep_ttl: bool,
     persist: bool,
     /// The unit of the expiry and the index of its argument.
-    expiry: Option<(Form, usize)>,
+    expiry: Option<(ExpiryFormat, usize)>,
 }
 
 impl Options {
-    fn parse(ctx: &Context<'_>, first: usize, is_set: bool) -> Result<Self, Failure> {
+    fn parse(ctx: &Context<'_>, first: usize, is_set: bool) -> Result<Self, CommandError> {
         let mut options = Self::default();
-        let mut places = first..ctx.command.len();
-        while let Some(place) = places.next() {
-            let is = |name| is_keyword(ctx.arg(place), name);
+        let mut indexes = first..ctx.command.len();
+        while let Some(index) = indexes.next() {
+            let is = |name| is_keyword(ctx.arg(index), name);
             if is_set && is("NX") && !options.only_present {
                 options.only_absent = true;
             } else if is_set && is("XX") && !options.only_absent {
@@ -46,23 +48,23 @@ impl Options {
                     ("PXAT", AT_MILLISECONDS),
                 ];
                 let form = forms.into_iter().find_map(|(name, form)| is(name).then_some(form));
-                let is_free = !options.keep_ttl
+                let is_allowed = !options.keep_ttl
                     && !options.persist
                     && options.expiry.is_none_or(|(other, _)| Some(other) == form);
-                let expiry = form.zip(places.next()).filter(|_| is_free);
+                let expiry = form.zip(indexes.next()).filter(|_| is_allowed);
                 options.expiry = Some(expiry.ok_or(SYNTAX_ERROR)?);
             }
         }
         Ok(options)
     }
 
-    fn expiry_ms(&self, ctx: &mut Context<'_>, name: &str) -> Result<Option<u64>, Failure> {
-        let expiry = self.expiry.map(|(form, place)| read_expiry(ctx, ctx.arg(place), form, name));
+    fn expiry_ms(&self, ctx: &mut Context<'_>, name: &str) -> Result<Option<u64>, CommandError> {
+        let expiry = self.expiry.map(|(form, index)| read_expiry(ctx, ctx.arg(index), form, name));
         expiry.transpose()
     }
 }
 
-pub(super) fn set(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
     let options = Options::parse(ctx, 3, true)?;
     let expiry_ms = options.expiry_ms(ctx, "set")?;
     let value = ctx.value(2)?;
@@ -84,7 +86,7 @@ pub(super) fn set(ctx: &mut Context<'_>) -> Outcome {
     })
 }
 
-pub(super) fn set_nx(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn set_nx(ctx: &mut Context<'_>) -> CommandResult {
     let value = ctx.value(2)?;
     let is_absent = ctx.entry()?.is_none();
     if is_absent {
@@ -93,7 +95,7 @@ pub(super) fn set_nx(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::flag(is_absent))
 }
 
-pub(super) fn set_ex(ctx: &mut Context<'_>, form: Form) -> Outcome {
+pub(super) fn set_ex(ctx: &mut Context<'_>, form: ExpiryFormat) -> CommandResult {
     let name = if form == SECONDS { "setex" } else { "psetex" };
     let expiry_ms = read_expiry(ctx, ctx.arg(2), form, name)?;
     let value = ctx.value(3)?;
@@ -101,14 +103,14 @@ pub(super) fn set_ex(ctx: &mut Context<'_>, form: Form) -> Outcome {
     Ok(Reply::Ok)
 }
 
-pub(super) fn get_set(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn get_set(ctx: &mut Context<'_>) -> CommandResult {
     let value = ctx.value(2)?;
     let old = get(ctx)?;
     ctx.put(value, None);
     Ok(old)
 }
 
-pub(super) fn get_del(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn get_del(ctx: &mut Context<'_>) -> CommandResult {
     let old = get(ctx)?;
     if old != Reply::Null {
         ctx.space.remove(ctx.key);
@@ -116,7 +118,7 @@ pub(super) fn get_del(ctx: &mut Context<'_>) -> Outcome {
     Ok(old)
 }
 
-pub(super) fn get_ex(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn get_ex(ctx: &mut Context<'_>) -> CommandResult {
     let options = Options::parse(ctx, 2, false)?;
     let Some(entry) = ctx.get()? else { return Ok(Reply::Null) };
     let expiry_ms = options.expiry_ms(ctx, "getex")?;
@@ -126,7 +128,7 @@ pub(super) fn get_ex(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::Bulk(entry.value))
 }
 
-pub(super) fn mget(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn mget(ctx: &mut Context<'_>) -> CommandResult {
     let mut values = Vec::with_capacity(ctx.keys.len());
     let mut n_bytes = 0;
     for key in ctx.keys {
@@ -139,13 +141,13 @@ pub(super) fn mget(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::Array(values))
 }
 
-pub(super) fn mset(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn mset(ctx: &mut Context<'_>) -> CommandResult {
     let values = values(ctx)?;
     put_all(ctx, values);
     Ok(Reply::Ok)
 }
 
-pub(super) fn mset_nx(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn mset_nx(ctx: &mut Context<'_>) -> CommandResult {
     let values = values(ctx)?;
     let mut is_absent = true;
     for key in ctx.keys {
@@ -158,7 +160,7 @@ pub(super) fn mset_nx(ctx: &mut Context<'_>) -> Outcome {
 }
 
 /// Returns the value of each key-value pair.
-fn values(ctx: &Context<'_>) -> Result<Vec<Bytes>, Failure> {
+fn values(ctx: &Context<'_>) -> Result<Vec<Bytes>, CommandError> {
     (0..ctx.keys.len()).map(|pair| ctx.value(2 + 2 * pair)).collect()
 }
 

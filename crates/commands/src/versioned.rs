@@ -4,7 +4,7 @@ use handoff::Version;
 use resp::is_keyword;
 
 use super::expiry::{MILLISECONDS, read_expiry};
-use super::{Context, Entry, NOT_AN_INTEGER, Outcome, Reply, SYNTAX_ERROR};
+use super::{CommandResult, Context, Entry, NOT_AN_INTEGER, Reply, SYNTAX_ERROR};
 
 /// The precondition of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,8 +16,8 @@ enum Condition {
 
 impl Condition {
     /// Parses the argument of IFMATCH.
-    fn parse(word: Option<&[u8]>) -> Result<Self, &'static str> {
-        let text = std::str::from_utf8(word.ok_or(SYNTAX_ERROR)?).unwrap_or_default();
+    fn parse(arg: Option<&[u8]>) -> Result<Self, &'static str> {
+        let text = std::str::from_utf8(arg.ok_or(SYNTAX_ERROR)?).unwrap_or_default();
         text.parse().map(Self::Version).map_err(|_| NOT_AN_INTEGER)
     }
 
@@ -39,17 +39,17 @@ fn found_reply(entry: Option<&Entry>) -> Reply {
     entry.map_or(Reply::Null, |entry| version_reply(entry.version))
 }
 
-fn conflict(entry: Option<&Entry>) -> Outcome {
+fn conflict(entry: Option<&Entry>) -> CommandResult {
     Ok(Reply::Array(vec![Reply::Integer(0), found_reply(entry)]))
 }
 
 /// Runs WATCH: replies with the number that EXEC later compares for each key.
-pub(super) fn versions(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn versions(ctx: &mut Context<'_>) -> CommandResult {
     let versions = ctx.keys.iter().map(|key| ctx.space.watch(key).map(Reply::Integer));
     Ok(Reply::Array(versions.collect::<Result<_, _>>()?))
 }
 
-pub(super) fn get(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn get(ctx: &mut Context<'_>) -> CommandResult {
     let now_ms = ctx.space.now_ms();
     let Some(entry) = ctx.get()? else { return Ok(Reply::Null) };
     let left = entry.expiry_ms.map_or(-1, |expiry_ms| {
@@ -59,38 +59,38 @@ pub(super) fn get(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::Array(vec![Reply::Bulk(entry.value), version, Reply::Integer(left)]))
 }
 
-pub(super) fn put(ctx: &mut Context<'_>) -> Outcome {
-    let (mut condition, mut expiry_ms, mut tells_old) = (Condition::Any, None, false);
-    let mut words = ctx.command.args().skip(3);
-    while let Some(word) = words.next() {
-        if is_keyword(word, "IFNONE") && condition == Condition::Any {
+pub(super) fn put(ctx: &mut Context<'_>) -> CommandResult {
+    let (mut condition, mut expiry_ms, mut returns_old) = (Condition::Any, None, false);
+    let mut args = ctx.command.args().skip(3);
+    while let Some(arg) = args.next() {
+        if is_keyword(arg, "IFNONE") && condition == Condition::Any {
             condition = Condition::Absent;
-        } else if is_keyword(word, "IFMATCH") && condition == Condition::Any {
-            condition = Condition::parse(words.next())?;
-        } else if is_keyword(word, "PX") && expiry_ms.is_none() {
-            let word = words.next().ok_or(SYNTAX_ERROR)?;
-            expiry_ms = Some(read_expiry(ctx, word, MILLISECONDS, "ringkv.put")?);
-        } else if is_keyword(word, "OLD") && !tells_old {
-            tells_old = true;
+        } else if is_keyword(arg, "IFMATCH") && condition == Condition::Any {
+            condition = Condition::parse(args.next())?;
+        } else if is_keyword(arg, "PX") && expiry_ms.is_none() {
+            let arg = args.next().ok_or(SYNTAX_ERROR)?;
+            expiry_ms = Some(read_expiry(ctx, arg, MILLISECONDS, "ringkv.put")?);
+        } else if is_keyword(arg, "OLD") && !returns_old {
+            returns_old = true;
         } else {
             return Err(SYNTAX_ERROR.into());
         }
     }
     let value = ctx.value(2)?;
     let mut old = None;
-    if condition != Condition::Any || tells_old {
+    if condition != Condition::Any || returns_old {
         old = ctx.entry()?;
         if !condition.holds(old.as_ref()) {
             return conflict(old.as_ref());
         }
     }
     let version = ctx.put(value, expiry_ms);
-    let mut answer = vec![Reply::Integer(1), version_reply(version)];
-    answer.extend(tells_old.then(|| found_reply(old.as_ref())));
-    Ok(Reply::Array(answer))
+    let mut reply = vec![Reply::Integer(1), version_reply(version)];
+    reply.extend(returns_old.then(|| found_reply(old.as_ref())));
+    Ok(Reply::Array(reply))
 }
 
-pub(super) fn remove(ctx: &mut Context<'_>) -> Outcome {
+pub(super) fn remove(ctx: &mut Context<'_>) -> CommandResult {
     let condition = match ctx.command.len() {
         2 => Condition::Any,
         4 if ctx.command.arg_is(2, "IFMATCH") => Condition::parse(ctx.command.arg(3))?,

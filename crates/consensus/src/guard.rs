@@ -1,12 +1,12 @@
 //! Pure. Validates messages from other replicas. Given a bad message, raft-rs can panic, or commit
-//! or retain the wrong entries (docs/adr/0015-raft-library.md).
+//! or retain the wrong entries (docs/replication-design.md).
 
 use planted::Bug;
 use raft::eraftpb::{Message, MessageType, SnapshotMetadata};
 use raft::{INVALID_ID, Raft, RaftLog, Storage};
 
 /// The largest accepted term or index. raft-rs adds to them without checking for overflow.
-pub(crate) const MAX_NUMBER: u64 = u64::MAX / 2;
+pub(crate) const MAX_TERM_OR_INDEX: u64 = u64::MAX / 2;
 
 /// A log inconsistency revealed by a message from the leader. The replica must stop; it can rejoin
 /// as a new replica through a snapshot transfer.
@@ -14,7 +14,7 @@ pub(crate) const MAX_NUMBER: u64 = u64::MAX / 2;
 pub enum LogFault {
     /// The replica has lost entries that it acknowledged, so its votes cannot be trusted.
     #[error("the replica has lost entries that it acknowledged")]
-    Forgotten,
+    LostEntries,
     /// The replica has applied entries that are not in the leader's log, so its data is wrong.
     #[error("the replica has applied entries that the leader does not have")]
     Diverged,
@@ -25,7 +25,7 @@ pub enum LogFault {
 pub(crate) fn is_valid<L: Storage>(message: &Message, raft: &Raft<L>) -> bool {
     let is_from_peer = message.to == raft.id && ![raft.id, INVALID_ID].contains(&message.from);
     let largest = message.term.max(message.index).max(message.reject_hint);
-    if !is_from_peer || message.term == 0 || largest > MAX_NUMBER {
+    if !is_from_peer || message.term == 0 || largest > MAX_TERM_OR_INDEX {
         return false;
     }
     let is_in_log = message.index <= raft.raft_log.last_index();
@@ -41,11 +41,11 @@ pub(crate) fn is_valid<L: Storage>(message: &Message, raft: &Raft<L>) -> bool {
     }
 }
 
-fn is_valid_snapshot(about: &SnapshotMetadata) -> bool {
-    let members = about.get_conf_state();
+fn is_valid_snapshot(metadata: &SnapshotMetadata) -> bool {
+    let members = metadata.get_conf_state();
     let voters = || members.voters.iter().chain(&members.voters_outgoing);
-    about.term > 0
-        && (1..=MAX_NUMBER).contains(&about.index)
+    metadata.term > 0
+        && (1..=MAX_TERM_OR_INDEX).contains(&metadata.index)
         && !members.voters.is_empty()
         && voters().chain(&members.learners).all(|id| *id != INVALID_ID)
         && voters().all(|id| !members.learners.contains(id))
@@ -62,7 +62,9 @@ pub(crate) fn compare_logs<L: Storage>(
 ) -> Result<(), LogFault> {
     match message.msg_type {
         // A heartbeat's commit index never exceeds what this replica has acknowledged.
-        MessageType::MsgHeartbeat if message.commit > log.last_index() => Err(LogFault::Forgotten),
+        MessageType::MsgHeartbeat if message.commit > log.last_index() => {
+            Err(LogFault::LostEntries)
+        }
         // A power cut can bring back entries that acknowledged ones had replaced. Only an entry
         // from the leader's own term proves that the logs match up to the commit index.
         MessageType::MsgHeartbeat if !log.match_term(message.commit, message.term) => {

@@ -5,54 +5,54 @@ use std::time::Duration;
 
 use planted::Bug;
 
-use crate::timing::LEASE;
+use crate::timing::LEASE_DURATION;
 
 /// The leader's ReadIndex requests in one term, and the lease that they establish.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
-    n_asked: u64,
+    n_requests: u64,
     /// The sequence number and send time of each unconfirmed request.
-    asked: VecDeque<(u64, Duration)>,
+    pending: VecDeque<(u64, Duration)>,
     /// The send time of the latest request that a quorum has confirmed.
     confirmed: Option<Duration>,
     /// The commit index at that time.
     committed: u64,
     /// Set once a leadership transfer has started, because it may complete at any later time.
-    is_given_up: bool,
+    is_revoked: bool,
 }
 
 impl Lease {
     /// Registers a ReadIndex request and returns its sequence number.
-    pub(crate) fn ask(&mut self, now: Duration) -> u64 {
-        self.n_asked += 1;
-        self.asked.push_back((self.n_asked, now));
-        self.n_asked
+    pub(crate) fn request(&mut self, now: Duration) -> u64 {
+        self.n_requests += 1;
+        self.pending.push_back((self.n_requests, now));
+        self.n_requests
     }
 
     /// The send time of the latest request.
-    pub(crate) fn asked_at(&self) -> Option<Duration> {
-        self.asked.back().map(|(_, at)| *at).max(self.confirmed)
+    pub(crate) fn last_request_at(&self) -> Option<Duration> {
+        self.pending.back().map(|(_, at)| *at).max(self.confirmed)
     }
 
     /// Records that a quorum has confirmed request `number`, whose read index is `committed`.
     pub(crate) fn confirm(&mut self, number: u64, committed: u64, now: Duration) {
-        while let Some(&(asked, at)) = self.asked.front()
-            && asked <= number
+        while let Some(&(pending, at)) = self.pending.front()
+            && pending <= number
         {
-            self.asked.pop_front();
+            self.pending.pop_front();
             self.confirmed = Some(if planted::is(Bug::LeaseFromAnswer) { now } else { at });
         }
         self.committed = self.committed.max(committed);
     }
 
     /// Revokes the lease for the rest of the term. Each read then needs a later ReadIndex request.
-    pub(crate) fn give_up(&mut self) {
-        self.is_given_up = !planted::is(Bug::LeaseDuringHandover);
+    pub(crate) fn revoke(&mut self) {
+        self.is_revoked = !planted::is(Bug::LeaseDuringHandover);
     }
 
     /// Whether a read that arrived at the given time may be served from the applied state.
-    pub(crate) fn covers(&self, asked: Duration, applied: u64, now: Duration) -> bool {
-        self.confirmed(applied).is_some_and(|confirmed| asked <= confirmed)
+    pub(crate) fn covers(&self, arrived: Duration, applied: u64, now: Duration) -> bool {
+        self.confirmed(applied).is_some_and(|confirmed| arrived <= confirmed)
             || self.until(applied).is_some_and(|until| now < until)
     }
 
@@ -63,6 +63,8 @@ impl Lease {
 
     /// When the lease expires; `None` if there is none or `applied` is behind its read index.
     pub(crate) fn until(&self, applied: u64) -> Option<Duration> {
-        self.confirmed(applied).filter(|_| !self.is_given_up).map(|confirmed| confirmed + LEASE)
+        self.confirmed(applied)
+            .filter(|_| !self.is_revoked)
+            .map(|confirmed| confirmed + LEASE_DURATION)
     }
 }

@@ -3,29 +3,31 @@
 //!
 //! raft-rs implements elections and log replication (docs/adr/0015-raft-library.md). This crate
 //! adds the storage contract, leader leases and the replacement of lost replicas
-//! (docs/adr/0016-leases-and-identity-of-copies.md).
+//! (docs/adr/0016-leases-and-replica-identity.md).
 
-mod amnesia;
 mod followers;
 mod guard;
 mod id;
+mod leadership;
 mod lease;
 mod log;
 mod members;
 mod message;
 mod pacing;
 mod proposals;
-mod server_copy;
-mod succession;
+mod replica;
 mod timing;
+mod vote_guard;
 
 #[cfg(test)]
 mod tests;
 
-pub use amnesia::{Amnesia, LastEntry};
 pub use followers::Follower;
 pub use guard::LogFault;
-pub use id::{CopyId, copy_id};
+pub use id::{ReplicaId, replica_id};
+pub use leadership::{
+    Fitness, HealthIssue, TransferReason, is_spare, transfer_reason, transfer_target,
+};
 pub use log::{Log, Write};
 pub use message::{
     MessageError, decode as decode_message, decode_members, encode as encode_message,
@@ -36,6 +38,6 @@ pub use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, Message
 pub use raft::{
     Error as RaftError, GetEntriesContext, RaftState, Result as RaftResult, Storage, StorageError,
 };
-pub use server_copy::{Proposed, ServerCopy, StartError, Writing};
-pub use succession::{Fitness, Resignation, Trouble, is_spare, resignation, successor};
+pub use replica::{PendingWrite, Proposal, Replica, StartError};
 pub use timing::TICK;
+pub use vote_guard::{LastEntry, VoteGuard};

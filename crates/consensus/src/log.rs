@@ -7,7 +7,7 @@ use planted::Bug;
 use raft::Storage;
 use raft::eraftpb::{Entry, HardState, Snapshot};
 
-use crate::CopyId;
+use crate::ReplicaId;
 
 /// The persistent state of a replica: a snapshot (the engine's tables) up to some index, the log
 /// after that index, and the term and vote.
@@ -19,7 +19,7 @@ use crate::CopyId;
 /// disk is unknown, and the replica must stop.
 pub trait Log: Storage {
     /// The index of the last entry included in the snapshot.
-    fn in_tables(&self) -> u64;
+    fn snapshot_index(&self) -> u64;
 
     /// The indexes, in ascending order, of the membership changes that the log held after the
     /// snapshot when the storage was opened.
@@ -29,7 +29,7 @@ pub trait Log: Storage {
     fn stored_commit(&self) -> u64;
 
     /// Persists the term and the vote in that term (0 for none).
-    fn store_vote(&mut self, term: u64, vote: CopyId) -> io::Result<()>;
+    fn store_vote(&mut self, term: u64, vote: ReplicaId) -> io::Result<()>;
 
     /// Persists a commit index. The entries up to it must already be durable.
     fn store_commit(&mut self, index: u64) -> io::Result<()>;
@@ -43,7 +43,7 @@ pub trait Log: Storage {
 
     /// Atomically and durably replaces the tables and the log with a snapshot. The storage must be
     /// reopened afterwards.
-    fn install(&mut self, tables: &Snapshot) -> io::Result<()>;
+    fn install(&mut self, snapshot: &Snapshot) -> io::Result<()>;
 }
 
 /// The state that a replica must persist before it sends its responses.
@@ -52,7 +52,7 @@ pub struct Write {
     /// The term and vote, if either has changed. The commit index is not stored with them.
     pub state: Option<HardState>,
     /// A snapshot from the leader, which replaces the local tables and log.
-    pub tables: Option<Snapshot>,
+    pub snapshot: Option<Snapshot>,
     /// Entries to append, replacing any at or after the first one's index.
     pub entries: Vec<Entry>,
 }
@@ -70,8 +70,8 @@ impl Write {
                 log.store_commit(state.commit)?;
             }
         }
-        match &self.tables {
-            Some(tables) => log.install(tables),
+        match &self.snapshot {
+            Some(snapshot) => log.install(snapshot),
             None if self.entries.is_empty() => Ok(()),
             None => log.append(&self.entries),
         }

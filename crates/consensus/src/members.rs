@@ -7,7 +7,7 @@ use planted::Bug;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 use raft::{Raft, Storage};
 
-use crate::CopyId;
+use crate::ReplicaId;
 use crate::followers::Followers;
 
 /// Size of one encoded change: type (1 byte) and replica id (8 bytes, big-endian).
@@ -15,12 +15,12 @@ const CHANGE_BYTES: usize = 9;
 
 /// Returns the leader's next change towards the desired replicas, or `None` if it must wait or is
 /// done. All voters change in one step, by joint consensus, because an intermediate group of two
-/// would tolerate no failure. If the list is partial (`are_all` is false), only adds learners.
+/// would tolerate no failure. If the list is partial (`is_full_list` is false), only adds learners.
 pub(crate) fn next_step<L: Storage>(
     raft: &Raft<L>,
     followers: &Followers,
-    copies: &[CopyId],
-    are_all: bool,
+    replicas: &[ReplicaId],
+    is_full_list: bool,
 ) -> Option<ConfChangeV2> {
     use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
     if raft.has_pending_conf() {
@@ -31,28 +31,28 @@ pub(crate) fn next_step<L: Storage>(
         // An earlier leader entered the joint configuration and did not leave it.
         return Some(ConfChangeV2::default());
     }
-    let without = |all: &[CopyId], some: &[CopyId]| -> BTreeSet<CopyId> {
+    let without = |all: &[ReplicaId], some: &[ReplicaId]| -> BTreeSet<ReplicaId> {
         all.iter().copied().filter(|id| !some.contains(id)).collect()
     };
-    if let Some(gone) = without(&members.learners, copies).first().filter(|_| are_all) {
-        return Some(change([(RemoveNode, *gone)]));
+    if let Some(removed) = without(&members.learners, replicas).first().filter(|_| is_full_list) {
+        return Some(change([(RemoveNode, *removed)]));
     }
-    let (new, gone) = (without(copies, &members.voters), without(&members.voters, copies));
+    let (new, removed) = (without(replicas, &members.voters), without(&members.voters, replicas));
     if let Some(unknown) = new.iter().find(|id| !members.learners.contains(id)) {
         return Some(change([(AddLearnerNode, *unknown)]));
     }
-    let are_full =
-        new.iter().all(|id| followers.is_complete(*id)) || planted::is(Bug::VotesBeforeFull);
-    let keeps_up = |id: &CopyId| *id == raft.id || followers.is_complete(*id);
-    let weakens = gone.iter().any(keeps_up) && !copies.iter().all(keeps_up);
+    let are_in_sync =
+        new.iter().all(|id| followers.is_in_sync(*id)) || planted::is(Bug::VotesBeforeFull);
+    let is_in_sync = |id: &ReplicaId| *id == raft.id || followers.is_in_sync(*id);
+    let weakens = removed.iter().any(is_in_sync) && !replicas.iter().all(is_in_sync);
     // A leader must transfer leadership before it is removed.
-    let may_go = !weakens && !gone.contains(&raft.id);
-    let is_due = are_all && are_full && may_go && new.len() + gone.len() > 0;
+    let may_remove = !weakens && !removed.contains(&raft.id);
+    let is_due = is_full_list && are_in_sync && may_remove && new.len() + removed.len() > 0;
     let added = new.into_iter().map(|id| (AddNode, id));
-    is_due.then(|| change(added.chain(gone.into_iter().map(|id| (RemoveNode, id)))))
+    is_due.then(|| change(added.chain(removed.into_iter().map(|id| (RemoveNode, id)))))
 }
 
-fn change(changes: impl IntoIterator<Item = (ConfChangeType, CopyId)>) -> ConfChangeV2 {
+fn change(changes: impl IntoIterator<Item = (ConfChangeType, ReplicaId)>) -> ConfChangeV2 {
     let singles = changes.into_iter().map(|(kind, node_id)| {
         let mut single = ConfChangeSingle { node_id, ..ConfChangeSingle::default() };
         single.set_change_type(kind);
@@ -78,7 +78,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<ConfChangeV2> {
         let kinds =
             [ConfChangeType::AddNode, ConfChangeType::RemoveNode, ConfChangeType::AddLearnerNode];
         let kind = kinds.into_iter().find(|it| *it as u8 == *kind)?;
-        Some((kind, CopyId::from_be_bytes(*id)))
+        Some((kind, ReplicaId::from_be_bytes(*id)))
     });
     let singles = singles.collect::<Option<Vec<_>>>()?;
     rest.is_empty().then(|| change(singles))

@@ -37,7 +37,7 @@ pub enum MessageError {
     Truncated,
     /// The input has an unknown type, an invalid field or trailing bytes.
     #[error("malformed Raft message")]
-    Impossible,
+    Malformed,
 }
 
 /// Encodes a Raft message.
@@ -61,7 +61,7 @@ pub fn encode(message: &Message) -> Vec<u8> {
     bytes.put_u8(u8::try_from(message.context.len()).unwrap_or(u8::MAX));
     bytes.put_slice(&message.context);
     if message.get_msg_type() == MessageType::MsgSnapshot {
-        put_tables(&mut bytes, message.get_snapshot());
+        put_snapshot(&mut bytes, message.get_snapshot());
         return bytes;
     }
     let mut term = message.log_term;
@@ -80,12 +80,12 @@ pub fn encode(message: &Message) -> Vec<u8> {
     bytes
 }
 
-fn put_tables(bytes: &mut Vec<u8>, tables: &Snapshot) {
-    let about = tables.get_metadata();
-    bytes.put_u64(about.index);
-    bytes.put_u64(about.term);
-    put_members(bytes, about.get_conf_state());
-    bytes.put_slice(&tables.data);
+fn put_snapshot(bytes: &mut Vec<u8>, snapshot: &Snapshot) {
+    let metadata = snapshot.get_metadata();
+    bytes.put_u64(metadata.index);
+    bytes.put_u64(metadata.term);
+    put_members(bytes, metadata.get_conf_state());
+    bytes.put_slice(&snapshot.data);
 }
 
 fn put_members(bytes: &mut Vec<u8>, members: &ConfState) {
@@ -112,7 +112,7 @@ pub fn encode_members(members: &ConfState) -> Vec<u8> {
 /// Fails if `bytes` is truncated or malformed.
 pub fn decode_members(mut bytes: Bytes) -> Result<ConfState, MessageError> {
     let members = take_members(&mut bytes)?;
-    if bytes.has_remaining() { Err(MessageError::Impossible) } else { Ok(members) }
+    if bytes.has_remaining() { Err(MessageError::Malformed) } else { Ok(members) }
 }
 
 /// Decodes the output of [`encode`].
@@ -120,11 +120,11 @@ pub fn decode_members(mut bytes: Bytes) -> Result<ConfState, MessageError> {
 /// # Errors
 /// Fails if `bytes` is truncated or malformed.
 pub fn decode(mut bytes: Bytes) -> Result<Message, MessageError> {
-    let cut = |_| MessageError::Truncated;
-    let kind = bytes.try_get_u8().map_err(cut)?;
-    let kind = KINDS.into_iter().find(|it| *it as u8 == kind).ok_or(MessageError::Impossible)?;
+    let truncated = |_| MessageError::Truncated;
+    let kind = bytes.try_get_u8().map_err(truncated)?;
+    let kind = KINDS.into_iter().find(|it| *it as u8 == kind).ok_or(MessageError::Malformed)?;
     let reject = flag(&mut bytes)?;
-    let mut number = || bytes.try_get_u64().map_err(cut);
+    let mut number = || bytes.try_get_u64().map_err(truncated);
     let mut message = Message {
         reject,
         to: number()?,
@@ -138,12 +138,12 @@ pub fn decode(mut bytes: Bytes) -> Result<Message, MessageError> {
         ..Message::default()
     };
     message.set_msg_type(kind);
-    let n_context_bytes = usize::from(bytes.try_get_u8().map_err(cut)?);
+    let n_context_bytes = usize::from(bytes.try_get_u8().map_err(truncated)?);
     message.context = take(&mut bytes, n_context_bytes)?;
     match kind {
         MessageType::MsgAppend => message.entries = entries(bytes, &message)?.into(),
-        MessageType::MsgSnapshot => message.set_snapshot(tables(bytes)?),
-        _ if bytes.has_remaining() => return Err(MessageError::Impossible),
+        MessageType::MsgSnapshot => message.set_snapshot(decode_snapshot(bytes)?),
+        _ if bytes.has_remaining() => return Err(MessageError::Malformed),
         _ => {}
     }
     Ok(message)
@@ -152,26 +152,28 @@ pub fn decode(mut bytes: Bytes) -> Result<Message, MessageError> {
 fn flag(bytes: &mut Bytes) -> Result<bool, MessageError> {
     match bytes.try_get_u8().map_err(|_| MessageError::Truncated)? {
         flag @ 0..=1 => Ok(flag == 1),
-        _ => Err(MessageError::Impossible),
+        _ => Err(MessageError::Malformed),
     }
 }
 
-fn tables(mut bytes: Bytes) -> Result<Snapshot, MessageError> {
-    let cut = |_| MessageError::Truncated;
-    let mut tables = Snapshot::default();
-    let about = tables.mut_metadata();
-    about.index = bytes.try_get_u64().map_err(cut)?;
-    about.term = bytes.try_get_u64().map_err(cut)?;
-    about.set_conf_state(take_members(&mut bytes)?);
-    tables.data = bytes;
-    Ok(tables)
+fn decode_snapshot(mut bytes: Bytes) -> Result<Snapshot, MessageError> {
+    let truncated = |_| MessageError::Truncated;
+    let mut snapshot = Snapshot::default();
+    let metadata = snapshot.mut_metadata();
+    metadata.index = bytes.try_get_u64().map_err(truncated)?;
+    metadata.term = bytes.try_get_u64().map_err(truncated)?;
+    metadata.set_conf_state(take_members(&mut bytes)?);
+    snapshot.data = bytes;
+    Ok(snapshot)
 }
 
 fn take_members(bytes: &mut Bytes) -> Result<ConfState, MessageError> {
-    let cut = |_| MessageError::Truncated;
+    let truncated = |_| MessageError::Truncated;
     let mut group = || {
-        let n_copies = bytes.try_get_u8().map_err(cut)?;
-        (0..n_copies).map(|_| bytes.try_get_u64().map_err(cut)).collect::<Result<Vec<_>, _>>()
+        let n_replicas = bytes.try_get_u8().map_err(truncated)?;
+        (0..n_replicas)
+            .map(|_| bytes.try_get_u64().map_err(truncated))
+            .collect::<Result<Vec<_>, _>>()
     };
     let members = ConfState {
         voters: group()?,
@@ -184,24 +186,24 @@ fn take_members(bytes: &mut Bytes) -> Result<ConfState, MessageError> {
 }
 
 fn entries(mut bytes: Bytes, message: &Message) -> Result<Vec<Entry>, MessageError> {
-    let cut = |_| MessageError::Truncated;
+    let truncated = |_| MessageError::Truncated;
     let (mut entries, mut term, mut index) = (Vec::new(), message.log_term, message.index);
     while bytes.has_remaining() {
-        let mut kind = bytes.try_get_u8().map_err(cut)?;
+        let mut kind = bytes.try_get_u8().map_err(truncated)?;
         if kind == NEXT_TERM {
-            let next = bytes.try_get_u64().map_err(cut)?;
+            let next = bytes.try_get_u64().map_err(truncated)?;
             if next <= term || next > message.term {
-                return Err(MessageError::Impossible);
+                return Err(MessageError::Malformed);
             }
             term = next;
-            kind = bytes.try_get_u8().map_err(cut)?;
+            kind = bytes.try_get_u8().map_err(truncated)?;
         }
         let kind = ENTRY_KINDS.into_iter().find(|it| *it as u8 == kind);
-        index = index.checked_add(1).ok_or(MessageError::Impossible)?;
+        index = index.checked_add(1).ok_or(MessageError::Malformed)?;
         let mut entry = Entry { term, index, ..Entry::default() };
-        entry.set_entry_type(kind.ok_or(MessageError::Impossible)?);
-        let n_context_bytes = bytes.try_get_u32().map_err(cut)? as usize;
-        let n_data_bytes = bytes.try_get_u32().map_err(cut)? as usize;
+        entry.set_entry_type(kind.ok_or(MessageError::Malformed)?);
+        let n_context_bytes = bytes.try_get_u32().map_err(truncated)? as usize;
+        let n_data_bytes = bytes.try_get_u32().map_err(truncated)? as usize;
         entry.context = take(&mut bytes, n_context_bytes)?;
         entry.data = take(&mut bytes, n_data_bytes)?;
         entries.push(entry);
@@ -210,6 +212,6 @@ fn entries(mut bytes: Bytes, message: &Message) -> Result<Vec<Entry>, MessageErr
 }
 
 fn take(bytes: &mut Bytes, n_bytes: usize) -> Result<Bytes, MessageError> {
-    let is_there = n_bytes <= bytes.len();
-    if is_there { Ok(bytes.split_to(n_bytes)) } else { Err(MessageError::Truncated) }
+    let is_available = n_bytes <= bytes.len();
+    if is_available { Ok(bytes.split_to(n_bytes)) } else { Err(MessageError::Truncated) }
 }

@@ -2,7 +2,7 @@
 //! so under load the faster follower gets each entry at once, and the other syncs once per batch.
 //!
 //! To Raft this looks like a slow network, so it cannot affect safety
-//! (docs/adr/0020-pacing-the-third-copy.md).
+//! (docs/adr/0020-pacing-the-third-replica.md).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use std::time::Duration;
 use raft::eraftpb::{Message, MessageType};
 use raft::{Raft, Storage};
 
-use crate::CopyId;
-use crate::timing::{HEDGE, PACE};
+use crate::ReplicaId;
+use crate::timing::{BATCH_INTERVAL, HEDGE_DELAY};
 
 /// Maximum number of unacknowledged appends to one follower.
-pub(crate) const MAX_UNANSWERED: usize = 32;
+pub(crate) const MAX_INFLIGHT: usize = 32;
 /// Entry count that flushes a batch. raft-rs counts held appends as in flight and would soon pause.
-pub(crate) const MAX_HELD: usize = MAX_UNANSWERED / 2;
+pub(crate) const MAX_HELD: usize = MAX_INFLIGHT / 2;
 /// Size of the entries that flushes a batch.
 pub(crate) const MAX_HELD_BYTES: usize = 256 << 10;
 
@@ -24,15 +24,15 @@ pub(crate) const MAX_HELD_BYTES: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct Pacing {
     /// The follower that first acknowledged the newest entry. `None` disables batching.
-    quickest: Option<CopyId>,
-    outboxes: BTreeMap<CopyId, Outbox>,
+    fastest: Option<ReplicaId>,
+    outboxes: BTreeMap<ReplicaId, Outbox>,
 }
 
 #[derive(Debug, Default)]
 struct Outbox {
     held: Option<Held>,
-    /// [`PACE`] after the previous batch was sent.
-    rests_until: Duration,
+    /// [`BATCH_INTERVAL`] after the previous batch was sent.
+    next_send_at: Duration,
 }
 
 #[derive(Debug)]
@@ -45,26 +45,26 @@ struct Held {
 
 impl Pacing {
     /// Updates the fastest follower after a response from `id`.
-    pub(crate) fn heard<L: Storage>(&mut self, id: CopyId, raft: &Raft<L>) {
+    pub(crate) fn on_response<L: Storage>(&mut self, id: ReplicaId, raft: &Raft<L>) {
         let matched = |id| raft.prs().get(id).map(|progress| progress.matched);
         if raft.prs().iter().len() != 3 || !raft.prs().conf().learners().is_empty() {
-            self.quickest = None;
-        } else if matched(id) > self.quickest.and_then(matched) {
-            self.quickest = Some(id);
+            self.fastest = None;
+        } else if matched(id) > self.fastest.and_then(matched) {
+            self.fastest = Some(id);
         }
-        let confirmed = self.quickest.and_then(matched);
+        let confirmed = self.fastest.and_then(matched);
         for held in self.outboxes.values_mut().filter_map(|outbox| outbox.held.as_mut()) {
             held.unconfirmed_since.take_if(|_| confirmed >= Some(last_index(&held.append)));
         }
     }
 
     /// Returns the new and held messages that should be sent now, in order for each follower.
-    pub(crate) fn pass(&mut self, messages: Vec<Message>, now: Duration) -> Vec<Message> {
+    pub(crate) fn pace(&mut self, messages: Vec<Message>, now: Duration) -> Vec<Message> {
         let mut sent = Vec::new();
         for message in messages {
             let can_wait = message.msg_type == MessageType::MsgAppend
                 && !message.entries.is_empty()
-                && self.quickest.is_some_and(|quickest| quickest != message.to);
+                && self.fastest.is_some_and(|fastest| fastest != message.to);
             if can_wait {
                 sent.extend(self.outboxes.entry(message.to).or_default().hold(message, now));
             } else {
@@ -76,7 +76,7 @@ impl Pacing {
             if outbox.due().is_some_and(|due| due <= now) {
                 sent.extend(outbox.take(now));
             }
-            now < outbox.rests_until
+            now < outbox.next_send_at
         });
         sent
     }
@@ -107,13 +107,13 @@ impl Outbox {
     fn due(&self) -> Option<Duration> {
         let held = self.held.as_ref()?;
         let is_full = held.append.entries.len() >= MAX_HELD || held.n_bytes >= MAX_HELD_BYTES;
-        let overdue = held.unconfirmed_since.map_or(Duration::MAX, |since| since + HEDGE);
-        Some(if is_full { Duration::ZERO } else { self.rests_until.min(overdue) })
+        let overdue = held.unconfirmed_since.map_or(Duration::MAX, |since| since + HEDGE_DELAY);
+        Some(if is_full { Duration::ZERO } else { self.next_send_at.min(overdue) })
     }
 
     fn take(&mut self, now: Duration) -> Option<Message> {
         let held = self.held.take()?;
-        self.rests_until = now + PACE;
+        self.next_send_at = now + BATCH_INTERVAL;
         Some(held.append)
     }
 }

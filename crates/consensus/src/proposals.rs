@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use planted::Bug;
 use raft::eraftpb::Entry;
 
-use crate::Proposed;
+use crate::Proposal;
 
 /// The waiters for a leader's proposals, in log order. Each write is executed on top of all earlier
 /// ones, so once a proposal is rejected or overwritten, no later waiter is released.
 #[derive(Debug)]
-pub struct Proposals<T>(VecDeque<(Option<Proposed>, T)>);
+pub struct Proposals<T>(VecDeque<(Option<Proposal>, T)>);
 
 impl<T> Default for Proposals<T> {
     fn default() -> Self {
@@ -20,7 +20,7 @@ impl<T> Default for Proposals<T> {
 
 impl<T> Proposals<T> {
     /// Queues a waiter for a proposal. `proposed` is `None` if the proposal was rejected.
-    pub fn push(&mut self, proposed: Option<Proposed>, waiter: T) {
+    pub fn push(&mut self, proposed: Option<Proposal>, waiter: T) {
         self.0.push_back((proposed, waiter));
     }
 

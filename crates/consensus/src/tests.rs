@@ -7,11 +7,11 @@ mod group;
 mod guard;
 mod host;
 mod invariants;
+mod leadership;
 mod lease;
 mod members;
 mod network;
 mod pacing;
-mod succession;
 mod votes;
 mod world;
 
@@ -21,23 +21,23 @@ use world::World;
 const SEEDS: std::ops::Range<u64> = 0..150;
 
 fn seeds() -> std::ops::Range<u64> {
-    let Ok(asked) = std::env::var("COPIES_SEEDS") else { return SEEDS };
+    let Ok(range) = std::env::var("COPIES_SEEDS") else { return SEEDS };
     let (first, end) =
-        asked.split_once("..").expect("COPIES_SEEDS must be a range, such as 0..10000");
+        range.split_once("..").expect("COPIES_SEEDS must be a range, such as 0..10000");
     first.parse().expect("a first seed")..end.parse().expect("a seed after the last")
 }
 
 #[test]
 fn histories_are_linearizable_under_faults_and_clock_drift() {
-    let (mut n_new_copies, mut failed) = (0, Vec::new());
+    let (mut total_snapshots, mut failed) = (0, Vec::new());
     for seed in seeds() {
-        match std::panic::catch_unwind(|| World::new(seed).run().n_filled) {
-            Ok(n_filled) => n_new_copies += n_filled,
+        match std::panic::catch_unwind(|| World::new(seed).run().n_snapshots) {
+            Ok(n_snapshots) => total_snapshots += n_snapshots,
             Err(_) => failed.push(seed),
         }
     }
     assert!(failed.is_empty(), "these seeds fail, for the reasons above: {failed:?}");
-    assert!(n_new_copies > 0 || seeds() != SEEDS, "no replica received a snapshot");
+    assert!(total_snapshots > 0 || seeds() != SEEDS, "no replica received a snapshot");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Pure. Election, lease and replication timing.
 //!
-//! After a message from the leader, a replica grants no vote for [`PROMISE`]. A leader confirmed by
+//! After a message from the leader, a replica grants no vote for [`VOTE_HOLDOFF`]. A leader confirmed by
 //! a quorum is therefore the only leader for that long, measured from when it sent the request.
 
 use std::time::Duration;
@@ -10,29 +10,30 @@ pub const TICK: Duration = Duration::from_millis(50);
 /// raft-rs's election timeout. A leader steps down if no quorum has responded for this long.
 pub(crate) const ELECTION_TICKS: u32 = 20;
 /// How long a replica refuses to vote after a message from the leader.
-pub(crate) const PROMISE: Duration = TICK.saturating_mul(ELECTION_TICKS);
+pub(crate) const VOTE_HOLDOFF: Duration = TICK.saturating_mul(ELECTION_TICKS);
 /// The election timeouts of the three voters: long enough that the others are free to vote, and
 /// staggered to avoid split votes.
 pub(crate) const CAMPAIGN_TICKS: [usize; 3] = [22, 25, 28];
 /// Tick multiplier for a pre-candidate, so that it retries sooner. Pre-votes are not disruptive,
 /// and the other replicas may have been only moments away from being free to vote.
-pub(crate) const PRE_VOTE_HASTE: usize = 4;
+pub(crate) const PRE_VOTE_SPEEDUP: usize = 4;
 /// The heartbeat interval.
 pub(crate) const HEARTBEAT_TICKS: u32 = 4;
 /// The lease renewal interval. A few renewals can fail before the lease expires.
-pub(crate) const CONFIRM_EACH: Duration = Duration::from_millis(200);
+pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_millis(200);
 /// The duration of the leader lease.
-pub(crate) const LEASE: Duration = Duration::from_millis(800);
+pub(crate) const LEASE_DURATION: Duration = Duration::from_millis(800);
 /// The interval between batches to the follower that is not needed for commits.
-pub(crate) const PACE: Duration = Duration::from_millis(50);
+pub(crate) const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// A batch is sent early if the faster follower has not acknowledged its entries within this time.
-pub(crate) const HEDGE: Duration = Duration::from_millis(4);
+pub(crate) const HEDGE_DELAY: Duration = Duration::from_millis(4);
 /// A follower is in sync while it has everything that was committed this long ago.
 pub(crate) const MAX_LAG: Duration = Duration::from_secs(1);
 /// How long the preferred replica must be in sync before leadership returns to it.
-pub(crate) const CALM: Duration = Duration::from_secs(120);
+pub(crate) const MIN_STABLE_TIME: Duration = Duration::from_secs(120);
 
 // The lease tolerates 10% clock drift.
-const _: () = assert!(LEASE.as_millis() * 110 <= PROMISE.as_millis() * 100);
+const _: () = assert!(LEASE_DURATION.as_millis() * 110 <= VOTE_HOLDOFF.as_millis() * 100);
 // A replica must not campaign during a lease, even if a tick immediately follows a heartbeat.
-const _: () = assert!(PROMISE.as_millis() <= TICK.as_millis() * (CAMPAIGN_TICKS[0] as u128 - 1));
+const _: () =
+    assert!(VOTE_HOLDOFF.as_millis() <= TICK.as_millis() * (CAMPAIGN_TICKS[0] as u128 - 1));

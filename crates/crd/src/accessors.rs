@@ -18,7 +18,7 @@ pub fn definition() -> CustomResourceDefinition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcceptedLoss {
     /// The name of the shard, which is also the name of its storage pod.
-    pub server: String,
+    pub shard: String,
     /// The incarnation of the lost volume.
     pub incarnation: Incarnation,
 }
@@ -29,7 +29,7 @@ pub struct AcceptedLoss {
     "annotation {ACCEPT_DATA_LOSS}: {part:?} is not a <pod>/<incarnation> pair of this cluster; \
      status.servers lists both values"
 )]
-pub struct InvalidAcceptance {
+pub struct InvalidDataLossAnnotation {
     /// The invalid entry.
     pub part: String,
 }
@@ -44,7 +44,7 @@ impl KvClusterStatus {
     /// Returns the condition of the given type, if the status has one.
     #[must_use]
     pub fn condition(&self, condition: ConditionType) -> Option<&Condition> {
-        self.conditions.iter().find(|told| told.type_ == condition.as_str())
+        self.conditions.iter().find(|existing| existing.type_ == condition.as_str())
     }
 }
 
@@ -54,7 +54,7 @@ impl KvCluster {
     /// # Errors
     /// Fails if any entry is not `<pod>/<incarnation>`. The valid entries are then ignored too,
     /// because the user's intent is unclear.
-    pub fn accepted_losses(&self) -> Result<Vec<AcceptedLoss>, InvalidAcceptance> {
+    pub fn accepted_losses(&self) -> Result<Vec<AcceptedLoss>, InvalidDataLossAnnotation> {
         let name = self.name_any();
         let text = self.annotations().get(ACCEPT_DATA_LOSS).map_or("", String::as_str);
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
@@ -62,11 +62,11 @@ impl KvCluster {
     }
 }
 
-fn accepted_loss(names: Names<'_>, part: &str) -> Result<AcceptedLoss, InvalidAcceptance> {
+fn accepted_loss(names: Names<'_>, part: &str) -> Result<AcceptedLoss, InvalidDataLossAnnotation> {
     let parse = || {
-        let (server, incarnation) = part.split_once('/')?;
-        names.ordinal(server)?;
-        Some(AcceptedLoss { server: server.to_owned(), incarnation: incarnation.parse().ok()? })
+        let (shard, incarnation) = part.split_once('/')?;
+        names.ordinal(shard)?;
+        Some(AcceptedLoss { shard: shard.to_owned(), incarnation: incarnation.parse().ok()? })
     };
-    parse().ok_or_else(|| InvalidAcceptance { part: part.to_owned() })
+    parse().ok_or_else(|| InvalidDataLossAnnotation { part: part.to_owned() })
 }

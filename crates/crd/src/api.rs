@@ -9,6 +9,6 @@ mod time_limit;
 
 pub use client::LazyClient;
 pub use cluster::{ClusterName, ClusterNameError, RingError, api_resource, committed_ring};
-pub use endpoints::{MAX_SERVER_PODS, ServerPod, server_pods};
-pub use explain::{DEFINITION, Request, explain, is_unknown};
-pub use time_limit::{ANSWER_WITHIN, TimeLimit, TimeLimitLayer, Unanswered};
+pub use endpoints::{MAX_STORAGE_PODS, StoragePod, storage_pods};
+pub use explain::{CRD_MISSING_HINT, Request, explain, is_unknown_resource};
+pub use time_limit::{REQUEST_TIMEOUT, RequestTimedOut, TimeLimit, TimeLimitLayer};

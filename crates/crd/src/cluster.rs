@@ -7,7 +7,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::pods::{NodeSettings, RouterSettings};
+use crate::pods::{RouterSettings, StoragePodSettings};
 use crate::status::KvClusterStatus;
 use crate::{rules, schemas};
 
@@ -29,12 +29,12 @@ use crate::{rules, schemas};
         label_selector_path = ".status.selector"
     ),
     validation = rules::NAME,
-    validation = rules::NAME_OF_A_PART,
-    validation = rules::SECRET_OF_OURS,
+    validation = rules::RESERVED_NAME_SUFFIX,
+    validation = rules::RESERVED_SECRET_NAME,
     validation = rules::SIZE_GROWS,
-    validation = rules::COPIES_NEED_SERVERS,
-    validation = rules::COPIES_NEED_SPACE,
-    validation = rules::KEPT_COPIES_NEED_SERVERS,
+    validation = rules::REPLICATION_NEEDS_PODS,
+    validation = rules::REPLICATION_NEEDS_SPACE,
+    validation = rules::KEPT_REPLICATION_NEEDS_PODS,
     printcolumn(name = "Servers", type_ = "integer", json_path = ".spec.replicas"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.ready"),
     printcolumn(name = "Copies", type_ = "string", json_path = ".status.copies"),
@@ -78,7 +78,7 @@ pub struct KvClusterSpec {
     /// changed at any time. If unset, a new cluster gets 1 and an existing cluster keeps its
     /// current factor.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[x_kube(validation = rules::COPIES)]
+    #[x_kube(validation = rules::REPLICATION_FACTOR)]
     pub copies: Option<i32>,
     /// How long a storage pod may be unreachable before its replicas are rebuilt on other pods. The
     /// status also announces the deletion of a PVC this long in advance. Applies only if `copies`
@@ -89,11 +89,11 @@ pub struct KvClusterSpec {
     /// Number of tokens (virtual nodes) per shard on the hash ring. Immutable.
     #[serde(default = "defaults::virtual_nodes")]
     #[schemars(range(min = 1, max = 1000))]
-    #[x_kube(validation = rules::VIRTUAL_NODES_STAY)]
+    #[x_kube(validation = rules::VIRTUAL_NODES_IMMUTABLE)]
     pub virtual_nodes: i32,
     /// How tokens are placed on the hash ring. Immutable.
     #[serde(default)]
-    #[x_kube(validation = rules::PLACEMENT_STAYS)]
+    #[x_kube(validation = rules::PLACEMENT_IMMUTABLE)]
     pub placement: Placement,
     /// Enables hash tags on a cluster that was created before ringkv supported them. Newer clusters
     /// always have hash tags. This cannot be undone.
@@ -121,11 +121,11 @@ pub struct KvClusterSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schemas::pull_secrets")]
     #[x_kube(validation = rules::PULL_SECRETS)]
-    #[x_kube(validation = rules::PULL_SECRETS_ONCE)]
+    #[x_kube(validation = rules::PULL_SECRETS_UNIQUE)]
     pub image_pull_secrets: Vec<LocalObjectReference>,
     /// Settings for the storage pods.
     #[serde(default)]
-    pub node: NodeSettings,
+    pub node: StoragePodSettings,
     /// Settings for the routers, which clients connect to.
     #[serde(default)]
     pub router: RouterSettings,
@@ -173,7 +173,7 @@ pub enum Durability {
 /// The data volume of each storage pod.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = rules::CLASS_STAYS)]
+#[x_kube(validation = rules::CLASS_IMMUTABLE)]
 pub struct Storage {
     /// Size of each volume, such as `10Gi`. It can be increased if the storage class allows volume
     /// expansion. Volumes cannot shrink, but after a failed expansion you can set the size back to

@@ -12,14 +12,14 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-pub use accessors::{AcceptedLoss, InvalidAcceptance, definition};
+pub use accessors::{AcceptedLoss, InvalidDataLossAnnotation, definition};
 pub use cluster::{
     Auth, Durability, ImagePullPolicy, KvCluster, KvClusterSpec, Placement, PvcRetention,
     PvcRetentionPolicy, Rebalance, Storage,
 };
-pub use pods::{NodeSettings, PodSettings, RouterSettings, ServiceSettings, ServiceType};
+pub use pods::{PodSettings, RouterSettings, ServiceSettings, ServiceType, StoragePodSettings};
 pub use status::{
-    ConditionType, KvClusterStatus, RebalanceStatus, ServerState, VolumeReplacement,
+    ConditionType, KvClusterStatus, RebalanceStatus, ShardSummary, VolumeReplacement,
     condition_reasons,
 };
 

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 
 /// The RESP port of a storage pod.
-pub const NODE_RESP_PORT: u16 = 6400;
+pub const STORAGE_RESP_PORT: u16 = 6400;
 /// The port of a storage pod for health checks, metrics and the admin API.
-pub const NODE_HTTP_PORT: u16 = 6401;
+pub const STORAGE_HTTP_PORT: u16 = 6401;
 /// The port on which a storage pod accepts handoff streams.
-pub const NODE_PEER_PORT: u16 = 6402;
+pub const STORAGE_PEER_PORT: u16 = 6402;
 /// The base ports of a replica for RESP, HTTP, handoff streams and Raft, in that order. A replica
 /// adds the ordinal of its shard to each.
-pub const COPY_PORTS: [u16; 4] = [7000, 7300, 7600, 7900];
+pub const REPLICA_BASE_PORTS: [u16; 4] = [7000, 7300, 7600, 7900];
 /// The port on which a router serves Redis clients.
 pub const ROUTER_RESP_PORT: u16 = 6379;
 /// The port on which a router serves HTTP clients.
@@ -27,13 +27,13 @@ pub const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
 pub const DATA_VOLUME: &str = "data";
 
 #[expect(clippy::cast_possible_truncation, clippy::cast_possible_wrap, reason = "it is 256")]
-const MAX_SERVERS: i32 = ring::MAX_MEMBERS as i32;
+const MAX_SHARDS: i32 = ring::MAX_MEMBERS as i32;
 
 /// The kind of a pod in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Component {
     /// A storage pod.
-    Node,
+    Storage,
     /// A router.
     Router,
 }
@@ -43,7 +43,7 @@ impl Component {
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::Node => "node",
+            Self::Storage => "node",
             Self::Router => "router",
         }
     }
@@ -57,14 +57,14 @@ pub struct Names<'a>(pub &'a str);
 impl Names<'_> {
     /// The name of the storage pods' headless Service, PodDisruptionBudget and NetworkPolicy.
     #[must_use]
-    pub fn nodes(self) -> String {
+    pub fn storage(self) -> String {
         format!("{}-nodes", self.0)
     }
 
     /// The label selector for the EndpointSlices of the headless Service.
     #[must_use]
     pub fn slice_selector(self) -> String {
-        format!("kubernetes.io/service-name={}", self.nodes())
+        format!("kubernetes.io/service-name={}", self.storage())
     }
 
     /// The name of the routers' Deployment, PodDisruptionBudget and NetworkPolicy.
@@ -77,7 +77,7 @@ impl Names<'_> {
     #[must_use]
     pub fn account(self, component: Component) -> String {
         match component {
-            Component::Node => self.nodes(),
+            Component::Storage => self.storage(),
             Component::Router => self.router(),
         }
     }
@@ -97,24 +97,24 @@ impl Names<'_> {
 
     /// The name of the shard with this ordinal, which is also the name of its storage pod.
     #[must_use]
-    pub fn server(self, ordinal: i32) -> String {
+    pub fn shard(self, ordinal: i32) -> String {
         format!("{}-{ordinal}", self.0)
     }
 
     /// Parses the ordinal from a shard's name. Returns `None` if the name belongs to another
     /// cluster or the ordinal is out of range.
     #[must_use]
-    pub fn ordinal(self, server: &str) -> Option<i32> {
-        let digits = server.strip_prefix(self.0)?.strip_prefix('-')?;
+    pub fn ordinal(self, shard: &str) -> Option<i32> {
+        let digits = shard.strip_prefix(self.0)?.strip_prefix('-')?;
         let ordinal = digits.parse().ok()?;
-        ((0..MAX_SERVERS).contains(&ordinal) && self.server(ordinal) == server).then_some(ordinal)
+        ((0..MAX_SHARDS).contains(&ordinal) && self.shard(ordinal) == shard).then_some(ordinal)
     }
 
     /// Returns the name of the shard that a PVC belongs to, or `None` for an unrelated PVC.
     #[must_use]
-    pub fn server_of_claim(self, claim: &str) -> Option<&str> {
-        let server = claim.strip_prefix(DATA_VOLUME)?.strip_prefix('-')?;
-        self.ordinal(server).map(|_| server)
+    pub fn shard_of_pvc(self, pvc: &str) -> Option<&str> {
+        let shard = pvc.strip_prefix(DATA_VOLUME)?.strip_prefix('-')?;
+        self.ordinal(shard).map(|_| shard)
     }
 
     /// The label selector for a component's pods, as comma-separated `key=value` pairs.

@@ -16,7 +16,7 @@ use crate::{rules, schemas};
 /// Settings for the storage pods.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct NodeSettings {
+pub struct StoragePodSettings {
     /// Size of each shard's cache for values read from disk, in bytes (an integer, not a quantity).
     /// Defaults to 32 MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -95,7 +95,7 @@ pub struct PodSettings {
     #[x_kube(validation = rules::SPREAD)]
     #[x_kube(validation = rules::SPREAD_MIN_DOMAINS)]
     #[x_kube(validation = rules::SPREAD_POLICIES)]
-    #[x_kube(validation = rules::SPREAD_ONCE)]
+    #[x_kube(validation = rules::SPREAD_UNIQUE)]
     pub topology_spread_constraints: Option<Vec<TopologySpreadConstraint>>,
     /// Tolerations for the pods (see `kubectl explain pod.spec.tolerations`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -117,14 +117,14 @@ pub struct PodSettings {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schemas::labels")]
     #[x_kube(validation = rules::KEYS)]
-    #[x_kube(validation = rules::KEYS_OF_OURS)]
+    #[x_kube(validation = rules::RESERVED_KEYS)]
     #[x_kube(validation = rules::LABEL_VALUES)]
     pub labels: BTreeMap<String, String>,
     /// Additional annotations for the pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schemas::annotations")]
     #[x_kube(validation = rules::KEYS)]
-    #[x_kube(validation = rules::KEYS_OF_OURS)]
+    #[x_kube(validation = rules::RESERVED_KEYS)]
     pub annotations: BTreeMap<String, String>,
     /// Pod security context (see `kubectl explain pod.spec.securityContext`). If unset, the user,
     /// group and fsGroup are 65532. Setting any value removes these three defaults, so {} lets
@@ -141,13 +141,13 @@ pub struct PodSettings {
     /// pod.spec.containers.env`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schemas::env")]
-    #[x_kube(validation = rules::ENV_OF_OURS)]
+    #[x_kube(validation = rules::RESERVED_ENV)]
     pub env: Vec<EnvVar>,
     /// Additional volumes (see `kubectl explain pod.spec.volumes`). The supported types are
     /// configMap, csi, downwardAPI, emptyDir, persistentVolumeClaim, projected and secret.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schemas::volumes")]
-    #[x_kube(validation = rules::VOLUMES_OF_OURS)]
+    #[x_kube(validation = rules::RESERVED_VOLUMES)]
     pub volumes: Vec<Volume>,
     /// Additional volume mounts (see `kubectl explain pod.spec.containers.volumeMounts`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -166,7 +166,7 @@ pub struct ServiceSettings {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schemas::annotations")]
     #[x_kube(validation = rules::KEYS)]
-    #[x_kube(validation = rules::KEYS_OF_OURS)]
+    #[x_kube(validation = rules::RESERVED_KEYS)]
     pub annotations: BTreeMap<String, String>,
 }
 

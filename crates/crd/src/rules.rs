@@ -14,12 +14,12 @@ pub(crate) const NAME: Rule = (
      letter or digit",
 );
 /// The headless Service of a cluster `x` would collide with the client Service of `x-nodes`.
-pub(crate) const NAME_OF_A_PART: Rule = (
+pub(crate) const RESERVED_NAME_SUFFIX: Rule = (
     "!self.metadata.name.matches('-(nodes|router)$')",
     "the suffixes -nodes and -router are reserved for objects that the operator creates: choose \
      another name",
 );
-pub(crate) const SECRET_OF_OURS: Rule = (
+pub(crate) const RESERVED_SECRET_NAME: Rule = (
     "!has(self.spec.auth) || !has(self.spec.auth.existingSecret) || \
      !(self.spec.auth.existingSecret in \
      [self.metadata.name + '-auth', self.metadata.name + '-internal'])",
@@ -27,34 +27,34 @@ pub(crate) const SECRET_OF_OURS: Rule = (
      another name, or omit existingSecret to have a password generated in <name>-auth",
 );
 
-pub(crate) const COPIES: Rule =
+pub(crate) const REPLICATION_FACTOR: Rule =
     ("self in [1, 3]", "copies must be 1 or 3: two replicas lose their quorum if either one fails");
-pub(crate) const COPIES_NEED_SERVERS: Rule = (
+pub(crate) const REPLICATION_NEEDS_PODS: Rule = (
     "!has(self.spec.copies) || self.spec.copies != 3 || self.spec.replicas >= 3",
     "a replication factor of 3 needs at least 3 storage pods: set replicas to 3 or more, or set \
      copies to 1",
 );
 /// Applies only when `replicas` changes, so it never rejects a status update.
-pub(crate) const KEPT_COPIES_NEED_SERVERS: Rule = (
+pub(crate) const KEPT_REPLICATION_NEEDS_PODS: Rule = (
     "has(self.spec.copies) || self.spec.replicas >= 3 || \
      self.spec.replicas == oldSelf.spec.replicas || \
      !has(self.status) || !has(self.status.copies) || !self.status.copies.endsWith('/3')",
     "the cluster keeps its replication factor of 3 while spec.copies is unset: set replicas to 3 \
      or more, or set copies to 1",
 );
-pub(crate) const COPIES_NEED_SPACE: Rule = (
+pub(crate) const REPLICATION_NEEDS_SPACE: Rule = (
     "!has(self.spec.copies) || self.spec.copies != 3 || !isQuantity(self.spec.storage.size) || \
      quantity(self.spec.storage.size).compareTo(quantity('1Gi')) >= 0",
     "with a replication factor of 3, each volume holds the data and reserved space of three \
      replicas: set storage.size to 1Gi or more",
 );
 
-pub(crate) const VIRTUAL_NODES_STAY: Rule = (
+pub(crate) const VIRTUAL_NODES_IMMUTABLE: Rule = (
     "self == oldSelf",
     "virtualNodes is immutable because it determines which shard owns each key: keep the old \
      value, or create a new KvCluster and copy the data",
 );
-pub(crate) const PLACEMENT_STAYS: Rule = (
+pub(crate) const PLACEMENT_IMMUTABLE: Rule = (
     "self == oldSelf",
     "placement is immutable because it determines which shard owns each key: keep the old value, \
      or create a new KvCluster and copy the data",
@@ -84,7 +84,7 @@ pub(crate) const CLASS_IS_A_NAME: Rule = (
     "self == '' || self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",
     "storage.class must be the name of a StorageClass, as listed by kubectl get storageclass",
 );
-pub(crate) const CLASS_STAYS: Rule = (
+pub(crate) const CLASS_IMMUTABLE: Rule = (
     "has(self.class) == has(oldSelf.class) && (!has(self.class) || self.class == oldSelf.class)",
     "storage.class cannot be changed, added or removed: keep the old value, or create a new \
      KvCluster and copy the data",
@@ -99,7 +99,7 @@ pub(crate) const PULL_SECRETS: Rule = (
     "self.all(secret, has(secret.name) && secret.name.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$'))",
     "each entry of imagePullSecrets must name a Secret in this namespace: `- name: my-registry`",
 );
-pub(crate) const PULL_SECRETS_ONCE: Rule = (
+pub(crate) const PULL_SECRETS_UNIQUE: Rule = (
     "self.all(secret, !has(secret.name) || \
      self.exists_one(one, has(one.name) && one.name == secret.name))",
     "imagePullSecrets lists a Secret twice: remove the duplicate",
@@ -110,7 +110,7 @@ pub(crate) const EXISTING_SECRET: Rule = (
      omit it to have a password generated",
 );
 
-pub(crate) const KEYS_OF_OURS: Rule = (
+pub(crate) const RESERVED_KEYS: Rule = (
     "self.all(key, !key.startsWith('ringkv.dev/') && !key.startsWith('app.kubernetes.io/') && \
      !key.startsWith('kubernetes.io/'))",
     "keys that start with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are reserved for the \
@@ -177,7 +177,7 @@ pub(crate) const SPREAD_POLICIES: Rule = (
      (!has(c.nodeTaintsPolicy) || c.nodeTaintsPolicy in ['Honor', 'Ignore']))",
     "nodeAffinityPolicy and nodeTaintsPolicy must be Honor or Ignore",
 );
-pub(crate) const SPREAD_ONCE: Rule = (
+pub(crate) const SPREAD_UNIQUE: Rule = (
     "self.all(c, self.exists_one(o, c.topologyKey == o.topologyKey && \
      c.whenUnsatisfiable == o.whenUnsatisfiable))",
     "two topology spread constraints have the same topologyKey and whenUnsatisfiable: remove one",
@@ -187,11 +187,11 @@ pub(crate) const PRIORITY_CLASS: Rule = (
     "priorityClassName must be the name of a PriorityClass, as listed by kubectl get \
      priorityclass; omit it to use the default",
 );
-pub(crate) const ENV_OF_OURS: Rule = (
+pub(crate) const RESERVED_ENV: Rule = (
     "self.all(variable, variable.name != 'POD_NAME')",
     "the operator sets the environment variable POD_NAME itself: remove it from env",
 );
-pub(crate) const VOLUMES_OF_OURS: Rule = (
+pub(crate) const RESERVED_VOLUMES: Rule = (
     "self.all(volume, !(volume.name in ['data', 'internal', 'auth']))",
     "the volume names data, internal and auth are reserved for the operator: choose another name",
 );

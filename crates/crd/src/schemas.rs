@@ -85,7 +85,7 @@ fn json((rule, message): Rule) -> Value {
 
 /// Not nullable, or the API server would list null among the supported values in its errors.
 pub(crate) fn pull_policy(generator: &mut SchemaGenerator) -> Schema {
-    terse::<ImagePullPolicy>(generator)
+    without_descriptions::<ImagePullPolicy>(generator)
 }
 
 pub(crate) fn pull_secrets(_: &mut SchemaGenerator) -> Schema {
@@ -101,17 +101,17 @@ pub(crate) fn pull_secrets(_: &mut SchemaGenerator) -> Schema {
 }
 
 pub(crate) fn optional<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
-    let mut schema = terse::<T>(generator);
+    let mut schema = without_descriptions::<T>(generator);
     schema.insert("nullable".to_owned(), true.into());
     schema
 }
 
 pub(crate) fn env(generator: &mut SchemaGenerator) -> Schema {
-    keyed_list(&terse::<EnvVar>(generator), "name")
+    keyed_list(&without_descriptions::<EnvVar>(generator), "name")
 }
 
 pub(crate) fn volumes(generator: &mut SchemaGenerator) -> Schema {
-    let mut volume = terse::<Volume>(generator);
+    let mut volume = without_descriptions::<Volume>(generator);
     if let Some(Value::Object(fields)) = volume.get_mut("properties") {
         fields.retain(|field, _| VOLUME_FIELDS.contains(&field.as_str()));
     }
@@ -119,7 +119,7 @@ pub(crate) fn volumes(generator: &mut SchemaGenerator) -> Schema {
 }
 
 pub(crate) fn volume_mounts(generator: &mut SchemaGenerator) -> Schema {
-    keyed_list(&terse::<VolumeMount>(generator), "mountPath")
+    keyed_list(&without_descriptions::<VolumeMount>(generator), "mountPath")
 }
 
 /// A list in which the API server rejects duplicate keys, as it does in a Pod.
@@ -137,12 +137,12 @@ pub(crate) fn tolerations(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",
         "maxItems": MAX_TOLERATIONS,
-        "items": terse::<Toleration>(generator),
+        "items": without_descriptions::<Toleration>(generator),
     })
 }
 
 pub(crate) fn topology_spread(generator: &mut SchemaGenerator) -> Schema {
-    let mut constraint = terse::<TopologySpreadConstraint>(generator);
+    let mut constraint = without_descriptions::<TopologySpreadConstraint>(generator);
     let properties =
         [("topologyKey", MAX_LABEL_KEY_LENGTH), ("whenUnsatisfiable", MAX_WORD_LENGTH)];
     for (property, length_max) in properties {
@@ -161,7 +161,7 @@ pub(crate) fn topology_spread(generator: &mut SchemaGenerator) -> Schema {
 
 /// The schema of `T` without Kubernetes' descriptions, which make up most of its size and are
 /// available from `kubectl explain pod.spec`.
-fn terse<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
+fn without_descriptions<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
     let mut schema = generator.subschema_for::<T>().to_value();
     drop_descriptions(&mut schema);
     Schema::try_from(schema).unwrap_or_default()

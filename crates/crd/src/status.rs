@@ -54,7 +54,7 @@ pub struct KvClusterStatus {
     pub rebalance: Option<RebalanceStatus>,
     /// The last observed state of each shard.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub servers: Vec<ServerState>,
+    pub servers: Vec<ShardSummary>,
     /// PVCs that the operator will delete unless the reason for replacing them goes away.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_replacements: Vec<VolumeReplacement>,
@@ -86,7 +86,7 @@ pub struct VolumeReplacement {
     /// The name of the PVC.
     pub claim: String,
     /// Why the volume is being replaced: `NodeGone`, `NodeUnreachable`, `AttachFailed`,
-    /// `VolumeLost` or `SharedMachine`.
+    /// `VolumeLost` or `SharedNode`.
     pub reason: String,
     /// The earliest time at which the PVC will be deleted.
     pub time: Time,
@@ -117,7 +117,7 @@ pub struct RebalanceStatus {
 /// The observed state of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct ServerState {
+pub struct ShardSummary {
     /// The name of the shard, which is also the name of its storage pod.
     pub name: String,
     /// The incarnation of the shard's data. It changes if the shard is recreated empty.
@@ -178,7 +178,7 @@ impl ConditionType {
     }
 }
 
-/// The reasons that conditions can carry. docs/bad-day.md explains each one.
+/// The reasons that conditions can carry. docs/troubleshooting.md explains each one.
 pub mod condition_reasons {
     /// Available: every shard is serving its ranges.
     pub const ALL_ARCS_SERVED: &str = "AllArcsServed";

@@ -2,7 +2,7 @@
 //! tests submit the same manifests to a real one.
 
 mod accessors;
-mod bounds;
+mod constraints;
 mod manifests;
 mod rules;
 mod types;

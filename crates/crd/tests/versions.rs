@@ -14,13 +14,13 @@ fn read(path: &str) -> String {
 #[test]
 fn every_place_names_the_same_versions_of_kubernetes() {
     let range = format!("Kubernetes {OLDEST} or newer");
-    for (file, says) in [
+    for (file, expected) in [
         ("Cargo.toml", format!("\"v{}\"", OLDEST.replace('.', "_"))),
         ("README.md", range.clone()),
         ("docs/getting-started.md", range.clone()),
         ("charts/ringkv/README.md", range),
         (".github/workflows/e2e.yml", format!("node: v{OLDEST}.")),
     ] {
-        assert!(read(file).contains(&says), "{file} does not contain {says:?}");
+        assert!(read(file).contains(&expected), "{file} does not contain {expected:?}");
     }
 }

@@ -11,17 +11,17 @@ use lsm_tree::AbstractTree as _;
 use lsm_tree::checksum::ChecksummedWriter;
 use lsm_tree::file::TABLES_FOLDER;
 
-use super::Table;
+use super::ColumnFamily;
 use super::table_list::Tree;
-use super::tree_files::{CURRENT_FILE, TreeFiles, require_tables};
+use super::tree_files::{CURRENT_FILE, TreeFiles, require_column_families};
 use crate::StoreError;
 use crate::durable_file::sync_dir;
 
-const PIECE_BYTES: u64 = 1 << 20;
+const CHUNK_BYTES: u64 = 1 << 20;
 
 /// A chunk of one file of a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct CheckpointChunk {
     /// The path of the file, relative to the engine's directory.
     pub path: String,
     /// The bytes that follow the file's previous chunk.
@@ -33,7 +33,7 @@ pub struct Checkpoint {
     /// The total size of its SSTs in bytes, including those already read.
     pub n_bytes: u64,
     /// Manifests and `current` files. They are read up front because they change on disk.
-    lists: Vec<Piece>,
+    manifests: Vec<CheckpointChunk>,
     tables: Vec<(String, lsm_tree::Table)>,
     /// The open file of the last entry in `tables`, and its running checksum.
     reading: Option<(File, ChecksummedWriter<io::Sink>)>,
@@ -41,39 +41,41 @@ pub struct Checkpoint {
 
 impl Checkpoint {
     /// The caller must ensure that no flush or compaction is running.
-    pub(crate) fn of<'a>(trees: impl Iterator<Item = (Table, &'a Tree)>) -> io::Result<Self> {
-        let (mut lists, mut tables) = (Vec::new(), Vec::new());
+    pub(crate) fn of<'a>(
+        trees: impl Iterator<Item = (ColumnFamily, &'a Tree)>,
+    ) -> io::Result<Self> {
+        let (mut manifests, mut tables) = (Vec::new(), Vec::new());
         for (table, tree) in trees {
             let (dir, list) = (table.dir(), tree.lsm.current_version());
             for name in [CURRENT_FILE.to_owned(), format!("v{}", list.id())] {
                 let bytes = fs::read(tree.path().join(&name))?.into();
-                lists.push(Piece { path: format!("{dir}/{name}"), bytes });
+                manifests.push(CheckpointChunk { path: format!("{dir}/{name}"), bytes });
             }
             let path = |table: &lsm_tree::Table| format!("{dir}/{TABLES_FOLDER}/{}", table.id());
             tables.extend(list.iter_tables().map(|table| (path(table), table.clone())));
         }
         let n_bytes = tables.iter().map(|(_, table)| table.metadata.file_size).sum();
-        Ok(Self { n_bytes, lists, tables, reading: None })
+        Ok(Self { n_bytes, manifests, tables, reading: None })
     }
 
     /// Returns the next chunk, or `None` at the end. Fails if an SST is unreadable or corrupt, so
     /// that corruption does not spread to other replicas.
-    pub fn next_piece(&mut self) -> Result<Option<Piece>, StoreError> {
+    pub fn next_chunk(&mut self) -> Result<Option<CheckpointChunk>, StoreError> {
         while let Some((path, table)) = self.tables.last() {
-            let bytes = read_on(table, &mut self.reading).map_err(|error| {
+            let bytes = read_chunk(table, &mut self.reading).map_err(|error| {
                 StoreError::Unreadable { path: table.path.to_path_buf(), detail: error.to_string() }
             })?;
             if !bytes.is_empty() {
-                return Ok(Some(Piece { path: path.clone(), bytes: bytes.into() }));
+                return Ok(Some(CheckpointChunk { path: path.clone(), bytes: bytes.into() }));
             }
             self.tables.pop();
         }
-        Ok(self.lists.pop())
+        Ok(self.manifests.pop())
     }
 }
 
 /// Reads the next chunk of an SST. At the end, verifies the checksum and returns no bytes.
-fn read_on(
+fn read_chunk(
     table: &lsm_tree::Table,
     reading: &mut Option<(File, ChecksummedWriter<io::Sink>)>,
 ) -> io::Result<Vec<u8>> {
@@ -81,8 +83,8 @@ fn read_on(
         Some(reading) => reading,
         None => (File::open(&*table.path)?, ChecksummedWriter::new(io::sink())),
     };
-    let mut bytes = Vec::with_capacity(PIECE_BYTES as usize);
-    if (&file).take(PIECE_BYTES).read_to_end(&mut bytes)? > 0 {
+    let mut bytes = Vec::with_capacity(CHUNK_BYTES as usize);
+    if (&file).take(CHUNK_BYTES).read_to_end(&mut bytes)? > 0 {
         sum.write_all(&bytes)?;
         *reading = Some((file, sum));
     } else if sum.checksum() != table.checksum() {
@@ -92,41 +94,41 @@ fn read_on(
 }
 
 /// A temporary directory that receives a checkpoint. Dropping it deletes the directory.
-pub struct Staging {
+pub struct CheckpointStaging {
     dir: PathBuf,
     writing: Option<(String, File)>,
 }
 
-impl Staging {
+impl CheckpointStaging {
     /// Prepares to receive a checkpoint in this directory.
     pub fn new(dir: PathBuf) -> io::Result<Self> {
-        for table in Table::ALL {
-            fs::create_dir_all(dir.join(table.dir()).join(TABLES_FOLDER))?;
+        for cf in ColumnFamily::ALL {
+            fs::create_dir_all(dir.join(cf.dir()).join(TABLES_FOLDER))?;
         }
         Ok(Self { dir, writing: None })
     }
 
     /// Appends a chunk to its file. Each file is synced before the next one is created, so the
     /// fsync of a commit on the same disk waits for at most one file.
-    pub fn add(&mut self, piece: Piece) -> io::Result<()> {
-        if let Some((_, file)) = self.writing.take_if(|(path, _)| *path != piece.path) {
+    pub fn add(&mut self, chunk: CheckpointChunk) -> io::Result<()> {
+        if let Some((_, file)) = self.writing.take_if(|(path, _)| *path != chunk.path) {
             file.sync_all()?;
         }
         let mut file = match self.writing.take() {
             Some((_, file)) => file,
-            None if is_of_a_tree(&piece.path) => File::create_new(self.dir.join(&piece.path))?,
+            None if is_tree_file(&chunk.path) => File::create_new(self.dir.join(&chunk.path))?,
             None => return Err(io::Error::other("unexpected file name in checkpoint")),
         };
-        file.write_all(&piece.bytes)?;
-        self.writing = Some((piece.path, file));
+        file.write_all(&chunk.bytes)?;
+        self.writing = Some((chunk.path, file));
         Ok(())
     }
 
     /// Checks that no file is missing or truncated, and syncs all files and directories.
     pub fn finish(&mut self) -> io::Result<()> {
         self.writing.take().map_or(Ok(()), |(_, file)| file.sync_all())?;
-        require_tables(&self.dir, &Table::ALL).map_err(io::Error::other)?;
-        for tree in Table::ALL.map(|table| self.dir.join(table.dir())) {
+        require_column_families(&self.dir, &ColumnFamily::ALL).map_err(io::Error::other)?;
+        for tree in ColumnFamily::ALL.map(|cf| self.dir.join(cf.dir())) {
             TreeFiles::check(&tree).map_err(io::Error::other)?;
             sync_dir(&tree.join(TABLES_FOLDER))?;
             sync_dir(&tree)?;
@@ -135,12 +137,12 @@ impl Staging {
     }
 
     /// Renames the directory to `path`, so that it is not deleted on drop.
-    pub fn keep_as(self, path: &Path) -> io::Result<()> {
+    pub fn persist(self, path: &Path) -> io::Result<()> {
         fs::rename(&self.dir, path)
     }
 }
 
-impl Drop for Staging {
+impl Drop for CheckpointStaging {
     fn drop(&mut self) {
         // Leftovers are deleted at the next startup.
         let _ = fs::remove_dir_all(&self.dir);
@@ -148,13 +150,13 @@ impl Drop for Staging {
 }
 
 /// Validates a path received from another process.
-fn is_of_a_tree(path: &str) -> bool {
+fn is_tree_file(path: &str) -> bool {
     let Some((tree, name)) = path.split_once('/') else { return false };
     let number = match name.split_once('/') {
         Some((folder, number)) => (folder == TABLES_FOLDER).then_some(number),
         None => name.strip_prefix('v'),
     };
-    Table::ALL.iter().any(|table| table.dir() == tree)
+    ColumnFamily::ALL.iter().any(|cf| cf.dir() == tree)
         && (name == CURRENT_FILE || number.is_some_and(|number| number.parse::<u64>().is_ok()))
 }
 
@@ -165,8 +167,9 @@ mod tests {
     #[test]
     fn staging_rejects_unexpected_paths_and_incomplete_trees() {
         let dir = tempfile::tempdir().unwrap();
-        let mut staging = Staging::new(dir.path().join("new")).unwrap();
-        let mut add = |path: &str| staging.add(Piece { path: path.into(), bytes: "x".into() });
+        let mut staging = CheckpointStaging::new(dir.path().join("new")).unwrap();
+        let mut add =
+            |path: &str| staging.add(CheckpointChunk { path: path.into(), bytes: "x".into() });
         for path in ["1/current", "4/v7", "2/tables/19", "2/tables/19"] {
             add(path).unwrap();
         }

@@ -21,7 +21,7 @@ pub struct StoreConfig {
     /// Size at which a memtable is flushed. Up to about five memtables exist under heavy load.
     pub memtable_bytes: u64,
     /// Approximate limit on the total size of the WAL files.
-    pub journal_bytes: u64,
+    pub wal_bytes: u64,
     /// Disk space reserved for operations that free space. Writes that grow the store are refused
     /// once the free space falls below this plus the headroom for flushes and compactions.
     pub disk_reserve_bytes: u64,
@@ -37,7 +37,7 @@ impl StoreConfig {
             durability,
             cache_bytes: 32 << 20,
             memtable_bytes: 16 << 20,
-            journal_bytes: 128 << 20,
+            wal_bytes: 128 << 20,
             disk_reserve_bytes: 64 << 20,
             garbage_interval: Duration::from_secs(10),
         }

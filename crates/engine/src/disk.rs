@@ -9,7 +9,7 @@
 
 mod collector;
 mod compaction;
-mod copied;
+mod replica;
 mod space;
 
 use std::collections::VecDeque;
@@ -26,7 +26,6 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use tokio::time::Instant;
 
 use super::frame::Position;
-use super::journal::{Log, numbers, path_of};
 use super::last_sync::LastSync;
 use super::memtable::{Key, Memtable, POSITION_KEY};
 use super::merge::{Source, merge};
@@ -34,13 +33,14 @@ use super::read_failures::ReadFailures;
 use super::recovery::{Recovered, recover};
 use super::reserve::Reserve;
 use super::tables::Tables;
-use super::{Change, Engine, Scan, Table};
+use super::wal::{Wal, numbers, path_of};
+use super::{Change, ColumnFamily, Engine, Scan};
 use crate::durable_file::sync_dir;
 use crate::{OnFailure, OpenError, StoreConfig, StoreError};
-pub use copied::Logged;
+pub use replica::RecoveredLog;
 
 /// Commits stall when this many full memtables are waiting to be flushed.
-const MAX_FULL: usize = 4;
+const MAX_IMMUTABLE: usize = 4;
 const LOCK_FILE: &str = "LOCK";
 
 /// The engine on disk: a write-ahead log, memtables, and sorted tables.
@@ -55,16 +55,16 @@ pub(super) struct Shared {
     dir: PathBuf,
     config: StoreConfig,
     /// Held for the duration of a commit.
-    log: Mutex<Log>,
+    wal: Mutex<Wal>,
     last_sync: Mutex<LastSync>,
     /// WAL files from this number on are retained even after they have been flushed.
-    kept_journals: AtomicU64,
+    first_retained_wal: AtomicU64,
     /// Serializes the deletion of WAL files.
     removing: Mutex<()>,
     memtables: RwLock<Memtables>,
     tables: Tables,
     reserve: Reserve,
-    work: Mutex<Work>,
+    work: Mutex<BackgroundState>,
     /// Wakes background threads and stalled commits after a state change.
     changed: Condvar,
     read_failures: ReadFailures,
@@ -73,23 +73,23 @@ pub(super) struct Shared {
 struct Memtables {
     active: Arc<Memtable>,
     /// Immutable memtables waiting to be flushed, newest first.
-    full: VecDeque<Arc<Memtable>>,
+    immutable: VecDeque<Arc<Memtable>>,
 }
 
 #[derive(Debug, Default)]
-struct Work {
+struct BackgroundState {
     /// Why the engine stopped. Once this is set, commits fail and background threads exit.
     stopped: Option<String>,
     /// SSTs have changed since the compactor last ran.
-    is_uncompacted: bool,
+    needs_compaction: bool,
     /// The volume is full, so the space of deleted and overwritten records must be reclaimed.
-    is_full: bool,
+    is_disk_full: bool,
     /// When deletions were last flushed early to reclaim space.
     flushed_at: Option<Instant>,
     /// When commits last filled a memtable.
     filled_at: Option<Instant>,
     /// A read error prevents even compaction within level 0.
-    is_unmerged: bool,
+    is_l0_stuck: bool,
 }
 
 impl DiskEngine {
@@ -106,8 +106,8 @@ impl DiskEngine {
     fn with_threads(mut self, on_failure: &OnFailure) -> Result<Self, OpenError> {
         let dir = self.shared.dir.clone();
         let io_error = |error| OpenError::from_io(&dir, error);
-        self.start("write-out", Shared::write_out, on_failure).map_err(io_error)?;
-        self.start("compactor", Shared::compact, on_failure).map_err(io_error)?;
+        self.start("write-out", Shared::run_flusher, on_failure).map_err(io_error)?;
+        self.start("compactor", Shared::run_compactor, on_failure).map_err(io_error)?;
         Ok(self)
     }
 
@@ -129,26 +129,29 @@ impl DiskEngine {
         let reserve = Reserve::open(dir, config.disk_reserve_bytes).map_err(io_error)?;
         let tables = Tables::open(dir, config)?;
         let last_sync = LastSync::open(dir).map_err(io_error)?;
-        let recovered = recover(dir, last_in_tables(dir, &tables)?, last_sync.last())?;
+        let recovered = recover(dir, read_flushed_position(dir, &tables)?, last_sync.last())?;
         let (next, before, last) = (recovered.next, recovered.before, recovered.last);
-        let log = sync_dir(dir).and_then(|()| Log::begin(dir, next, before, last));
-        let log = log.map_err(io_error)?;
+        let wal = sync_dir(dir).and_then(|()| Wal::create(dir, next, before, last));
+        let wal = wal.map_err(io_error)?;
         let memtables = Memtables {
             active: Arc::new(Memtable::new(recovered.next)),
-            full: recovered.memtables.into_iter().rev().map(Arc::new).collect(),
+            immutable: recovered.memtables.into_iter().rev().map(Arc::new).collect(),
         };
         let shared = Arc::new(Shared {
             dir: dir.to_owned(),
             config,
-            log: Mutex::new(log),
+            wal: Mutex::new(wal),
             last_sync: Mutex::new(last_sync),
-            kept_journals: AtomicU64::new(u64::MAX),
+            first_retained_wal: AtomicU64::new(u64::MAX),
             removing: Mutex::new(()),
             memtables: RwLock::new(memtables),
             tables,
             reserve,
             // An earlier process may have left many tables to compact.
-            work: Mutex::new(Work { is_uncompacted: true, ..Work::default() }),
+            work: Mutex::new(BackgroundState {
+                needs_compaction: true,
+                ..BackgroundState::default()
+            }),
             changed: Condvar::new(),
             read_failures: ReadFailures::default(),
         });
@@ -179,7 +182,7 @@ impl Drop for DiskEngine {
         if let Err(error) = self.sync() {
             tracing::warn!(%error, "cannot sync the store while closing it");
         }
-        self.shared.tell(|work| work.stopped = Some("the engine is closed".to_owned()));
+        self.shared.notify(|work| work.stopped = Some("the engine is closed".to_owned()));
         for thread in self.threads.drain(..) {
             // The panic hook has already reported any panic.
             let _ = thread.join();
@@ -188,66 +191,66 @@ impl Drop for DiskEngine {
 }
 
 impl Engine for DiskEngine {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+    fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let (shared, wanted) = (&self.shared, Key::new(key));
         let memtables = shared.memtables.read();
-        let newest = memtables.newest_first().find_map(|memtable| memtable.get(table, &wanted));
+        let newest = memtables.newest_first().find_map(|memtable| memtable.get(cf, &wanted));
         drop(memtables);
         newest
-            .map_or_else(|| shared.tables.get(table, key), Ok)
-            .inspect_err(|error| shared.read_failures.note(error))
+            .map_or_else(|| shared.tables.get(cf, key), Ok)
+            .inspect_err(|error| shared.read_failures.record(error))
     }
 
-    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
         // Memtables first, so that one flushed concurrently is seen twice instead of missed.
         let memtables: Vec<_> = self.shared.memtables.read().newest_first().cloned().collect();
-        let tables = self.shared.tables.scan(table, from, to);
+        let tables = self.shared.tables.scan(cf, from, to);
         let (from, to) = (from.map(Key::new), to.map(Key::new));
         let memtables = memtables.into_iter().map(move |memtable| {
-            Box::new(memtable.scan(table, from.clone(), to.clone()).map(Ok)) as Source
+            Box::new(memtable.scan(cf, from.clone(), to.clone()).map(Ok)) as Source
         });
         let read_failures = self.shared.read_failures.clone();
         Box::new(merge(memtables.chain(tables)).inspect(move |entry| {
             if let Err(error) = entry {
-                read_failures.note(error);
+                read_failures.record(error);
             }
         }))
     }
 
     fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
         let shared = &self.shared;
-        let mut log = shared.log.lock();
-        let memtable = shared.memtable_with_room(&mut log, MAX_FULL)?;
-        shared.reserve.write(|| log.append(changes, sync))?;
+        let mut wal = shared.wal.lock();
+        let memtable = shared.memtable_with_room(&mut wal, MAX_IMMUTABLE)?;
+        shared.reserve.write(|| wal.append(changes, sync))?;
         if sync {
-            log.sync_changes()?;
-            shared.note_sync(&log)?;
+            wal.sync_changes()?;
+            shared.record_sync(&wal)?;
         }
         memtable.apply(changes);
-        log.applied = log.last();
-        memtable.journal_bytes.store(log.n_bytes(), Ordering::Relaxed);
+        wal.applied = wal.last();
+        memtable.wal_bytes.store(wal.n_bytes(), Ordering::Relaxed);
         Ok(())
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        let point = self.shared.log.lock().sync_point();
+        let point = self.shared.wal.lock().sync_point();
         point.sync()?;
-        let mut log = self.shared.log.lock();
-        log.synced(&point);
-        self.shared.note_sync(&log)
+        let mut wal = self.shared.wal.lock();
+        wal.synced(&point);
+        self.shared.record_sync(&wal)
     }
 
-    fn is_calm(&self) -> bool {
+    fn can_commit_now(&self) -> bool {
         let memtables = self.shared.memtables.read();
-        memtables.full.len() < MAX_FULL || !self.shared.is_full(&memtables.active)
+        memtables.immutable.len() < MAX_IMMUTABLE || !self.shared.is_full(&memtables.active)
     }
 
     /// Allows for flushing all memtables and then compacting level 0, which rewrites its SSTs and
     /// about as many overlapping ones.
-    fn work_bytes(&self) -> u64 {
+    fn headroom_bytes(&self) -> u64 {
         let memtable_bytes = self.shared.config.memtable_bytes;
-        let n_memtables = MAX_FULL as u64 + 1;
-        let n_compacted = 2 * (self.shared.tables.n_unsorted() as u64 + n_memtables);
+        let n_memtables = MAX_IMMUTABLE as u64 + 1;
+        let n_compacted = 2 * (self.shared.tables.n_l0_runs() as u64 + n_memtables);
         let compacted_bytes = memtable_bytes.saturating_mul(n_compacted);
         self.shared.tables.n_bytes().min(compacted_bytes)
             + memtable_bytes.saturating_mul(n_memtables)
@@ -266,7 +269,7 @@ impl Engine for DiskEngine {
     }
 }
 
-impl Work {
+impl BackgroundState {
     fn check(&self) -> Result<(), StoreError> {
         self.stopped.clone().map_or(Ok(()), |why| Err(StoreError::Stopped(why)))
     }
@@ -274,28 +277,28 @@ impl Work {
 
 impl Memtables {
     fn newest_first(&self) -> impl Iterator<Item = &Arc<Memtable>> {
-        [&self.active].into_iter().chain(&self.full)
+        [&self.active].into_iter().chain(&self.immutable)
     }
 }
 
 impl Shared {
     /// Whether the memtable or its WAL file has reached its size limit.
     fn is_full(&self, memtable: &Memtable) -> bool {
-        let journal_bytes = memtable.journal_bytes.load(Ordering::Relaxed);
+        let wal_bytes = memtable.wal_bytes.load(Ordering::Relaxed);
         memtable.n_bytes() >= self.config.memtable_bytes
-            || journal_bytes >= self.config.journal_bytes / (MAX_FULL as u64 + 1)
+            || wal_bytes >= self.config.wal_bytes / (MAX_IMMUTABLE as u64 + 1)
     }
 
     /// Whether flushes are falling behind.
-    fn is_late(&self) -> bool {
-        self.memtables.read().full.len() > 1
+    fn is_flush_behind(&self) -> bool {
+        self.memtables.read().immutable.len() > 1
     }
 
     /// Returns the memtable for the next commit, rotating the memtable and WAL if either is full.
     /// Rotation stalls while `max_full` memtables are waiting to be flushed.
     fn memtable_with_room(
         &self,
-        log: &mut Log,
+        wal: &mut Wal,
         max_full: usize,
     ) -> Result<Arc<Memtable>, StoreError> {
         let active = Arc::clone(&self.memtables.read().active);
@@ -303,41 +306,41 @@ impl Shared {
         if !self.is_full(&active) {
             return Ok(active);
         }
-        let has_no_room = |work: &mut Work| {
-            work.stopped.is_none() && self.memtables.read().full.len() >= max_full
+        let is_stalled = |work: &mut BackgroundState| {
+            work.stopped.is_none() && self.memtables.read().immutable.len() >= max_full
         };
-        if has_no_room(&mut self.work.lock()) {
+        if is_stalled(&mut self.work.lock()) {
             // The stall may be long, and no other thread can sync the WAL until it ends.
-            log.sync_changes()?;
-            self.note_sync(log)?;
+            wal.sync_changes()?;
+            self.record_sync(wal)?;
         }
         let mut work = self.work.lock();
-        self.changed.wait_while(&mut work, has_no_room);
+        self.changed.wait_while(&mut work, is_stalled);
         work.check()?;
         work.filled_at = Some(Instant::now());
         drop(work);
-        self.begin_memtable(log)
+        self.rotate_memtable(wal)
     }
 
     /// Starts a new memtable and WAL file, and queues the previous memtable for flushing.
-    fn begin_memtable(&self, log: &mut Log) -> Result<Arc<Memtable>, StoreError> {
-        let next = Arc::new(Memtable::new(self.reserve.write(|| log.begin_next())?));
+    fn rotate_memtable(&self, wal: &mut Wal) -> Result<Arc<Memtable>, StoreError> {
+        let next = Arc::new(Memtable::new(self.reserve.write(|| wal.rotate())?));
         let mut memtables = self.memtables.write();
-        memtables.active.complete_up_to(log.applied);
+        memtables.active.seal(wal.applied);
         let full = std::mem::replace(&mut memtables.active, Arc::clone(&next));
-        memtables.full.push_front(full);
+        memtables.immutable.push_front(full);
         drop(memtables);
-        self.tell(|_| ());
+        self.notify(|_| ());
         Ok(next)
     }
 
     /// Records the WAL's synced position in the `SYNCED` file.
-    fn note_sync(&self, log: &Log) -> Result<(), StoreError> {
-        Ok(self.last_sync.lock().note(log.synced_up_to())?)
+    fn record_sync(&self, wal: &Wal) -> Result<(), StoreError> {
+        Ok(self.last_sync.lock().record(wal.synced_up_to())?)
     }
 
     /// Updates the background state and wakes all waiters.
-    fn tell(&self, change: impl FnOnce(&mut Work)) {
+    fn notify(&self, change: impl FnOnce(&mut BackgroundState)) {
         change(&mut self.work.lock());
         self.changed.notify_all();
     }
@@ -349,40 +352,40 @@ impl Shared {
             Err(_) => String::new(),
         };
         let text = format!("a background write failed: {error}{free}");
-        self.tell(|work| work.stopped = Some(text.clone()));
+        self.notify(|work| work.stopped = Some(text.clone()));
         StoreError::Stopped(text)
     }
 
-    fn write_out(&self) -> Result<(), StoreError> {
-        while let Some(oldest) = self.next_full() {
+    fn run_flusher(&self) -> Result<(), StoreError> {
+        while let Some(oldest) = self.next_to_flush() {
             // Without this sync, a power loss could leave the SSTs ahead of the WAL. The file is
             // opened directly because a commit that is waiting for this thread may hold the WAL
             // lock.
-            File::options().write(true).open(path_of(&self.dir, oldest.journal))?.sync_data()?;
-            let written = self.tables.write_out(&oldest, self.is_late());
+            File::options().write(true).open(path_of(&self.dir, oldest.wal_number))?.sync_data()?;
+            let written = self.tables.flush_memtable(&oldest, self.is_flush_behind());
             if self.unless_no_space(written)?.is_none() {
                 continue;
             }
-            let removed = self.remove_journals(oldest.journal + 1)?;
+            let removed = self.remove_wals(oldest.wal_number + 1)?;
             // Free the memtable on this thread and outside the lock, where it delays no request.
             let mut memtables = self.memtables.write();
-            let written = memtables.full.pop_back();
+            let written = memtables.immutable.pop_back();
             drop(memtables);
-            self.tell(|work| work.is_uncompacted = true);
+            self.notify(|work| work.needs_compaction = true);
             drop((oldest, written));
             // Truncate now, or the last thread to close the file, possibly a committer, would have
             // to wait for its blocks to be freed.
-            for journal in removed {
-                journal.set_len(0)?;
+            for wal in removed {
+                wal.set_len(0)?;
             }
         }
         Ok(())
     }
 
     /// Unlinks the WAL files before number `end`, except retained ones, and returns open handles.
-    fn remove_journals(&self, end: u64) -> io::Result<Vec<File>> {
+    fn remove_wals(&self, end: u64) -> io::Result<Vec<File>> {
         let _removing = self.removing.lock();
-        let end = self.kept_journals.load(Ordering::Relaxed).min(end);
+        let end = self.first_retained_wal.load(Ordering::Relaxed).min(end);
         let mut removed = Vec::new();
         for number in numbers(&self.dir)?.into_iter().take_while(|number| *number < end) {
             let path = path_of(&self.dir, number);
@@ -397,14 +400,14 @@ impl Shared {
     }
 
     /// Waits until a memtable can be flushed. Returns `None` once the engine has stopped.
-    fn next_full(&self) -> Option<Arc<Memtable>> {
+    fn next_to_flush(&self) -> Option<Arc<Memtable>> {
         let mut work = self.work.lock();
         loop {
             if work.stopped.is_some() {
                 return None;
             }
-            let oldest = self.memtables.read().full.back().cloned();
-            if oldest.is_some() && self.tables.n_unsorted() < work.max_unsorted() {
+            let oldest = self.memtables.read().immutable.back().cloned();
+            if oldest.is_some() && self.tables.n_l0_runs() < work.max_l0_runs() {
                 return oldest;
             }
             self.changed.wait(&mut work);
@@ -412,8 +415,8 @@ impl Shared {
     }
 }
 
-fn last_in_tables(dir: &Path, tables: &Tables) -> Result<Position, OpenError> {
-    let found = tables.get(Table::Meta, POSITION_KEY);
+fn read_flushed_position(dir: &Path, tables: &Tables) -> Result<Position, OpenError> {
+    let found = tables.get(ColumnFamily::Meta, POSITION_KEY);
     let found = found.map_err(|error| OpenError::damaged(dir, error.to_string()))?;
     let position = found.map(|found| found[..].try_into().map(Position::decode)).transpose();
     position

@@ -22,7 +22,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Converts the `NotFound` error of a file operation into `None`.
-pub fn if_there<T>(done: io::Result<T>) -> io::Result<Option<T>> {
+pub fn if_exists<T>(done: io::Result<T>) -> io::Result<Option<T>> {
     match done {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         done => done.map(Some),

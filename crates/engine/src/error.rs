@@ -41,7 +41,7 @@ pub enum OpenError {
         "{} belongs to a replicated shard and cannot run standalone; start it as a replica",
         .0.display()
     )]
-    Copied(PathBuf),
+    Replicated(PathBuf),
     /// The directory does not hold the expected replica.
     #[error(
         "{} holds {found}; nothing was changed in it; restore the correct directory, or move this \
@@ -154,7 +154,7 @@ impl StoreError {
 }
 
 /// Returns a failure callback that logs the store's directory and exits the process.
-pub fn ends_process(dir: &Path) -> OnFailure {
+pub fn exit_on_failure(dir: &Path) -> OnFailure {
     let dir = dir.to_owned();
     Arc::new(move |error| {
         tracing::error!(store = %dir.display(), "a store has failed");
@@ -169,7 +169,9 @@ pub fn ends_process(dir: &Path) -> OnFailure {
 /// can establish what was persisted.
 pub fn fatal(error: &StoreError) -> ! {
     let remedy = match error {
-        StoreError::Io(error) if is_for_want_of_files(error) => "allow more open files (ulimit -n)",
+        StoreError::Io(error) if is_out_of_descriptors(error) => {
+            "allow more open files (ulimit -n)"
+        }
         _ => "check disk and mount",
     };
     tracing::error!(%error, remedy, "exiting because storage failed");
@@ -181,7 +183,7 @@ pub fn is_no_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-fn is_for_want_of_files(error: &io::Error) -> bool {
+fn is_out_of_descriptors(error: &io::Error) -> bool {
     let errno = rustix::io::Errno::from_io_error(error);
     errno.is_some_and(|errno| [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE].contains(&errno))
 }

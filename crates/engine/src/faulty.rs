@@ -6,18 +6,18 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use crate::{Change, Engine, Lease, MemoryEngine, OnCommit, Scan, StoreError, Table};
+use crate::{Change, ColumnFamily, Engine, Lease, MemoryEngine, OnCommit, Scan, StoreError};
 
 /// An in-memory engine that fails, hangs or runs out of space on request.
 #[derive(Default)]
 pub struct FaultyEngine {
     engine: MemoryEngine,
     faults: Mutex<Faults>,
-    let_go: Condvar,
+    resume: Condvar,
     /// Set this to simulate the leader of a replicated shard.
     pub lease: OnceLock<Arc<Lease>>,
-    /// The commit that [`Engine::begin_commit`] left pending for [`FaultyEngine::agree`].
-    begun: Mutex<Option<(Vec<Change>, bool, OnCommit)>>,
+    /// The commit that [`Engine::begin_commit`] left pending for [`FaultyEngine::complete_commit`].
+    pending: Mutex<Option<(Vec<Change>, bool, OnCommit)>>,
     /// Called after a commit has become visible and before it returns.
     pub after_commit: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
@@ -29,20 +29,20 @@ pub struct Faults {
     pub fails: bool,
     /// Commits fail because the volume is full.
     pub is_full: bool,
-    /// [`Engine::is_calm`] returns false, as during a write stall.
+    /// [`Engine::can_commit_now`] returns false, as during a write stall.
     pub is_busy: bool,
     /// Overrides the result of [`Engine::free_bytes`].
     pub free_bytes: Option<u64>,
-    /// Each sync waits for [`FaultyEngine::let_go`].
+    /// Each sync waits for [`FaultyEngine::resume`].
     pub holds_syncs: bool,
-    /// Each commit waits for [`FaultyEngine::let_go`].
+    /// Each commit waits for [`FaultyEngine::resume`].
     holds_commits: bool,
-    /// Commits started with [`Engine::begin_commit`] stay pending until [`FaultyEngine::agree`].
-    pub has_slow_copies: bool,
+    /// Commits started with [`Engine::begin_commit`] stay pending until [`FaultyEngine::complete_commit`].
+    pub defers_commits: bool,
     /// The number of fsyncs so far.
     pub n_syncs: u64,
     /// Background failures that the store has reported.
-    pub told: Vec<String>,
+    pub reported_errors: Vec<String>,
 }
 
 impl Deref for FaultyEngine {
@@ -64,36 +64,36 @@ impl FaultyEngine {
         self.faults.lock()
     }
 
-    /// Blocks all further commits and syncs until [`FaultyEngine::let_go`] is called.
+    /// Blocks all further commits and syncs until [`FaultyEngine::resume`] is called.
     pub fn hold(&self) {
         let mut faults = self.faults();
         (faults.holds_commits, faults.holds_syncs) = (true, true);
     }
 
     /// Resumes the commits and syncs that are held.
-    pub fn let_go(&self) {
+    pub fn resume(&self) {
         let mut faults = self.faults();
         (faults.holds_commits, faults.holds_syncs) = (false, false);
         drop(faults);
-        self.let_go.notify_all();
+        self.resume.notify_all();
     }
 
     /// Completes the pending commit. Returns whether there was one and it succeeded.
-    pub fn agree(&self) -> bool {
-        let Some((changes, sync, done)) = self.begun.lock().take() else { return false };
+    pub fn complete_commit(&self) -> bool {
+        let Some((changes, sync, done)) = self.pending.lock().take() else { return false };
         self.commit(&changes, sync).map(|()| done()).is_ok()
     }
 
     /// Durably overwrites a record, bypassing the store, to simulate disk corruption.
     pub fn damage(&self, key: &Bytes, record: &'static [u8]) -> Result<(), StoreError> {
-        self.engine.commit(&[Change::Put(Table::Records, key.clone(), record.into())], true)
+        self.engine.commit(&[Change::Put(ColumnFamily::Records, key.clone(), record.into())], true)
     }
 
     /// Blocks while commits or syncs are held, and then injects a failure if one is configured.
-    fn when_let_go(&self, syncs: bool) -> Result<MutexGuard<'_, Faults>, StoreError> {
+    fn wait_until_resumed(&self, syncs: bool) -> Result<MutexGuard<'_, Faults>, StoreError> {
         let mut faults = self.faults();
         let waits = |faults: &mut Faults| faults.holds_commits || syncs && faults.holds_syncs;
-        self.let_go.wait_while(&mut faults, waits);
+        self.resume.wait_while(&mut faults, waits);
         if faults.fails {
             return Err(StoreError::Io(std::io::Error::other("injected failure")));
         }
@@ -103,17 +103,17 @@ impl FaultyEngine {
 }
 
 impl Engine for FaultyEngine {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.engine.get(table, key)
+    fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.engine.get(cf, key)
     }
 
-    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
-        self.engine.scan(table, from, to)
+    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+        self.engine.scan(cf, from, to)
     }
 
     fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
-        assert!(self.begun.lock().is_none(), "one commit at a time");
-        let faults = self.when_let_go(sync)?;
+        assert!(self.pending.lock().is_none(), "one commit at a time");
+        let faults = self.wait_until_resumed(sync)?;
         if faults.is_full {
             return Err(StoreError::Io(std::io::ErrorKind::StorageFull.into()));
         }
@@ -129,20 +129,20 @@ impl Engine for FaultyEngine {
         sync: bool,
         done: OnCommit,
     ) -> Result<(), StoreError> {
-        if !self.faults().has_slow_copies {
+        if !self.faults().defers_commits {
             return self.commit(changes, sync).map(|()| done());
         }
-        let earlier = self.begun.lock().replace((changes.to_vec(), sync, done));
+        let earlier = self.pending.lock().replace((changes.to_vec(), sync, done));
         assert!(earlier.is_none(), "one commit at a time");
         Ok(())
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        let _faults = self.when_let_go(true)?;
+        let _faults = self.wait_until_resumed(true)?;
         self.engine.sync()
     }
 
-    fn is_calm(&self) -> bool {
+    fn can_commit_now(&self) -> bool {
         !self.faults().is_busy
     }
 

@@ -6,43 +6,43 @@
 use std::fs;
 use std::path::Path;
 
-use super::Table;
-use super::durable_file::{if_there, replace};
+use super::ColumnFamily;
+use super::durable_file::{if_exists, replace};
 use super::error::OpenError;
 
 /// The current directory format of an unreplicated shard.
 const FORMAT_VERSION: u32 = 6;
 /// The current directory format of a replica, whose WAL may contain uncommitted entries. No single
 /// bit flip in the file turns one of the two current formats into the other.
-const COPIED: u32 = 8;
+const REPLICATED_FORMAT: u32 = 8;
 /// The format without hash values. This and later formats are upgraded without rewriting data.
 const WITHOUT_HASHES: u32 = 3;
-/// The format that also lacks [`Table::Heads`].
-const WITHOUT_HEADS: u32 = 2;
+/// The format that also lacks [`ColumnFamily::Headers`].
+const WITHOUT_HEADERS: u32 = 2;
 /// The name of the engine's subdirectory in a store's directory.
 pub const ENGINE_DIR: &str = "engine";
 
 const FORMAT_FILE: &str = "FORMAT";
 const CREATING_FILE: &str = "CREATING";
 /// Entries that file systems and desktops create, which are ignored along with dotfiles.
-const STRANGERS: [&str; 3] = ["lost+found", "Thumbs.db", "desktop.ini"];
-const FORMAT_HEAD: &str = "ringkv store ";
+const IGNORED_NAMES: [&str; 3] = ["lost+found", "Thumbs.db", "desktop.ini"];
+const FORMAT_PREFIX: &str = "ringkv store ";
 const MAX_FORMAT_BYTES: usize = 64;
 
 /// Whether a store belongs to an unreplicated or a replicated shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Use {
+pub enum StoreMode {
     /// The shard has a single replica.
-    Alone,
+    Unreplicated,
     /// The shard has several replicas. An existing unreplicated store becomes the first of them.
-    Copied,
+    Replicated,
 }
 
-impl Use {
+impl StoreMode {
     const fn format(self) -> u32 {
         match self {
-            Self::Alone => FORMAT_VERSION,
-            Self::Copied => COPIED,
+            Self::Unreplicated => FORMAT_VERSION,
+            Self::Replicated => REPLICATED_FORMAT,
         }
     }
 }
@@ -51,36 +51,36 @@ impl Use {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prepared {
     /// The column families that must already exist.
-    pub tables: &'static [Table],
+    pub column_families: &'static [ColumnFamily],
     /// Whether the format is current. If not, call [`finish_creation`] after opening the engine.
     pub is_newest: bool,
 }
 
-const EMPTY: Prepared = Prepared { tables: &[], is_newest: false };
+const EMPTY: Prepared = Prepared { column_families: &[], is_newest: false };
 
 /// Checks a store's directory, creating it if necessary. Fails if it holds unrelated files, a
 /// damaged store, or a store with an incompatible format.
-pub fn prepare(dir: &Path, use_as: Use) -> Result<Prepared, OpenError> {
+pub fn prepare(dir: &Path, mode: StoreMode) -> Result<Prepared, OpenError> {
     let io_error = |source| OpenError::from_io(dir, source);
     fs::create_dir_all(dir).map_err(io_error)?;
-    if let Some(format) = if_there(fs::read(dir.join(FORMAT_FILE))).map_err(io_error)? {
-        let prepared = check_format(dir, &format, use_as)?;
-        if_there(fs::remove_file(dir.join(CREATING_FILE))).map_err(io_error)?;
+    if let Some(format) = if_exists(fs::read(dir.join(FORMAT_FILE))).map_err(io_error)? {
+        let prepared = check_format(dir, &format, mode)?;
+        if_exists(fs::remove_file(dir.join(CREATING_FILE))).map_err(io_error)?;
         if !dir.join(ENGINE_DIR).try_exists().map_err(io_error)? {
             return Err(OpenError::damaged(dir, format!("directory {ENGINE_DIR} is missing")));
         }
         return Ok(prepared);
     }
     if dir.join(CREATING_FILE).try_exists().map_err(io_error)? {
-        if_there(fs::remove_dir_all(dir.join(ENGINE_DIR))).map_err(io_error)?;
+        if_exists(fs::remove_dir_all(dir.join(ENGINE_DIR))).map_err(io_error)?;
         return Ok(EMPTY);
     }
     for entry in fs::read_dir(dir).map_err(io_error)? {
         let name = entry.map_err(io_error)?.file_name();
         let text = name.to_string_lossy();
-        let is_stranger = text.starts_with('.') || STRANGERS.contains(&&*text);
+        let is_ignored = text.starts_with('.') || IGNORED_NAMES.contains(&&*text);
         // An interrupted creation may have left `CREATING.new` behind.
-        if !is_stranger && text.strip_suffix(".new") != Some(CREATING_FILE) {
+        if !is_ignored && text.strip_suffix(".new") != Some(CREATING_FILE) {
             let found = format!("it contains {} but no {FORMAT_FILE} file", name.display());
             return Err(OpenError::Foreign { path: dir.to_owned(), found });
         }
@@ -90,10 +90,10 @@ pub fn prepare(dir: &Path, use_as: Use) -> Result<Prepared, OpenError> {
 }
 
 /// Marks the directory as a complete store in the current format for the given mode.
-pub fn finish_creation(dir: &Path, use_as: Use) -> Result<(), OpenError> {
-    let text = format!("{FORMAT_HEAD}{}\n", use_as.format());
+pub fn finish_creation(dir: &Path, mode: StoreMode) -> Result<(), OpenError> {
+    let text = format!("{FORMAT_PREFIX}{}\n", mode.format());
     replace(&dir.join(FORMAT_FILE), text.as_bytes())
-        .and_then(|()| if_there(fs::remove_file(dir.join(CREATING_FILE))).map(drop))
+        .and_then(|()| if_exists(fs::remove_file(dir.join(CREATING_FILE))).map(drop))
         .map_err(|source| OpenError::from_io(dir, source))
 }
 
@@ -102,22 +102,26 @@ pub fn is_finished(dir: &Path) -> bool {
     dir.join(FORMAT_FILE).exists()
 }
 
-fn check_format(dir: &Path, bytes: &[u8], use_as: Use) -> Result<Prepared, OpenError> {
+fn check_format(dir: &Path, bytes: &[u8], mode: StoreMode) -> Result<Prepared, OpenError> {
     let path = dir.join(FORMAT_FILE);
     let text = String::from_utf8_lossy(bytes.get(..MAX_FORMAT_BYTES).unwrap_or(bytes));
     let text = text.trim_end();
-    match text.strip_prefix(FORMAT_HEAD).and_then(|version| version.parse().ok()) {
-        Some(found) if found == use_as.format() => {
-            Ok(Prepared { tables: &Table::ALL, is_newest: true })
+    match text.strip_prefix(FORMAT_PREFIX).and_then(|version| version.parse().ok()) {
+        Some(found) if found == mode.format() => {
+            Ok(Prepared { column_families: &ColumnFamily::ALL, is_newest: true })
         }
-        Some(COPIED) => Err(OpenError::Copied(dir.to_owned())),
+        Some(REPLICATED_FORMAT) => Err(OpenError::Replicated(dir.to_owned())),
         Some(WITHOUT_HASHES..=FORMAT_VERSION) => {
-            Ok(Prepared { tables: &Table::ALL, is_newest: false })
+            Ok(Prepared { column_families: &ColumnFamily::ALL, is_newest: false })
         }
-        Some(WITHOUT_HEADS) => Ok(Prepared { tables: &Table::OF_FORMAT_2, is_newest: false }),
-        Some(found) if found > COPIED => Err(OpenError::Newer { path, found, supported: COPIED }),
+        Some(WITHOUT_HEADERS) => {
+            Ok(Prepared { column_families: &ColumnFamily::OF_FORMAT_2, is_newest: false })
+        }
+        Some(found) if found > REPLICATED_FORMAT => {
+            Err(OpenError::Newer { path, found, supported: REPLICATED_FORMAT })
+        }
         _ if dir.join(ENGINE_DIR).is_dir() => {
-            let right = format!("{FORMAT_HEAD}{FORMAT_VERSION}");
+            let right = format!("{FORMAT_PREFIX}{FORMAT_VERSION}");
             Err(OpenError::damaged(path, format!("found {text:?}, expected {right:?}")))
         }
         _ => {

@@ -14,14 +14,14 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::{Change, Table};
+use super::{Change, ColumnFamily};
 
-pub(super) const HEAD_BYTES: usize = 41;
+pub(super) const HEADER_BYTES: usize = 41;
 
 const MAGIC: &[u8; 7] = b"rkv-jnl";
 pub(super) const FORMAT: u8 = 2;
 const WITHOUT_POSITIONS: u8 = 1;
-const MARK: [u8; 4] = *b"\xf7cmt";
+const MARKER: [u8; 4] = *b"\xf7cmt";
 const REMOVED: u8 = 0x80;
 const CHECKSUM_BYTES: usize = 4;
 
@@ -55,24 +55,24 @@ impl Position {
 
 /// What a WAL header records about the previous file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Before {
+pub(super) struct PreviousFile {
     pub(super) number: u64,
     pub(super) end: u64,
     /// Whether it was fully synced when the next file was created.
-    pub(super) is_on_disk: bool,
+    pub(super) is_synced: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct WalHeader {
     pub(super) format: u8,
     pub(super) number: u64,
-    pub(super) before: Before,
+    pub(super) before: PreviousFile,
     pub(super) salt: u32,
 }
 
 /// Why a WAL file has no valid header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum HeadError {
+pub(super) enum WalHeaderError {
     /// The header was never written, or was lost before it was synced.
     #[error("the WAL header is missing")]
     Missing,
@@ -82,43 +82,43 @@ pub(super) enum HeadError {
     Format(u8),
 }
 
-impl Head {
+impl WalHeader {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(HEAD_BYTES);
+        let mut bytes = Vec::with_capacity(HEADER_BYTES);
         bytes.put_slice(MAGIC);
         bytes.put_u8(self.format);
         bytes.put_u64_le(self.number);
         bytes.put_u64_le(self.before.number);
         bytes.put_u64_le(self.before.end);
-        bytes.put_u8(u8::from(self.before.is_on_disk));
+        bytes.put_u8(u8::from(self.before.is_synced));
         bytes.put_u32_le(self.salt);
         bytes.put_u32_le(crc32fast::hash(&bytes));
         bytes
     }
 
     /// Decodes the header at the start of a WAL file's contents.
-    pub(super) fn decode(journal: &[u8]) -> Result<Self, HeadError> {
+    pub(super) fn decode(wal: &[u8]) -> Result<Self, WalHeaderError> {
         let Some(bytes) =
-            journal.first_chunk::<HEAD_BYTES>().filter(|bytes| **bytes != [0; HEAD_BYTES])
+            wal.first_chunk::<HEADER_BYTES>().filter(|bytes| **bytes != [0; HEADER_BYTES])
         else {
-            return Err(HeadError::Missing);
+            return Err(WalHeaderError::Missing);
         };
-        let (mut head, mut checksum) = bytes.split_at(HEAD_BYTES - CHECKSUM_BYTES);
-        if crc32fast::hash(head) != checksum.get_u32_le() || !head.starts_with(MAGIC) {
-            return Err(HeadError::Damaged);
+        let (mut header, mut checksum) = bytes.split_at(HEADER_BYTES - CHECKSUM_BYTES);
+        if crc32fast::hash(header) != checksum.get_u32_le() || !header.starts_with(MAGIC) {
+            return Err(WalHeaderError::Damaged);
         }
-        head.advance(MAGIC.len());
-        let format = head.get_u8();
+        header.advance(MAGIC.len());
+        let format = header.get_u8();
         if !(WITHOUT_POSITIONS..=FORMAT).contains(&format) {
-            return Err(HeadError::Format(format));
+            return Err(WalHeaderError::Format(format));
         }
-        let number = head.get_u64_le();
-        let before = Before {
-            number: head.get_u64_le(),
-            end: head.get_u64_le(),
-            is_on_disk: head.get_u8() == 1,
+        let number = header.get_u64_le();
+        let before = PreviousFile {
+            number: header.get_u64_le(),
+            end: header.get_u64_le(),
+            is_synced: header.get_u8() == 1,
         };
-        Ok(Self { format, number, before, salt: head.get_u32_le() })
+        Ok(Self { format, number, before, salt: header.get_u32_le() })
     }
 }
 
@@ -132,25 +132,25 @@ pub(super) fn encode_frame(
     frame: &mut Vec<u8>,
 ) {
     frame.clear();
-    frame.put_bytes(0, frame_head_bytes(FORMAT));
+    frame.put_bytes(0, frame_header_bytes(FORMAT));
     put_body(frame);
-    let (head, body) = frame.split_at_mut(frame_head_bytes(FORMAT));
-    let (head, mut of_head) = head.split_at_mut(head.len() - CHECKSUM_BYTES);
-    let mut rest = &mut *head;
-    rest.put_slice(&MARK);
+    let (header, body) = frame.split_at_mut(frame_header_bytes(FORMAT));
+    let (header, mut header_crc) = header.split_at_mut(header.len() - CHECKSUM_BYTES);
+    let mut rest = &mut *header;
+    rest.put_slice(&MARKER);
     rest.put_u32_le(u32::try_from(body.len()).unwrap_or(u32::MAX));
     rest.put_u64_le(on_disk);
     rest.put_u64_le(position.term);
     rest.put_u64_le(position.index);
     rest.put_u32_le(crc32fast::hash(body));
-    of_head.put_u32_le(checksum(head, salt));
+    header_crc.put_u32_le(checksum(header, salt));
 }
 
 /// Appends the encoded changes to `bytes`. The inverse of [`decode_changes`].
 pub fn encode_changes(changes: &[Change], bytes: &mut Vec<u8>) {
     for change in changes {
-        let (table, key, value) = change.parts();
-        bytes.put_u8(table as u8 | if value.is_none() { REMOVED } else { 0 });
+        let (cf, key, value) = change.parts();
+        bytes.put_u8(cf as u8 | if value.is_none() { REMOVED } else { 0 });
         let value = value.map_or(&[][..], |value| value);
         bytes.put_u16_le(u16::try_from(key.len()).unwrap_or(u16::MAX));
         bytes.put_u32_le(u32::try_from(value.len()).unwrap_or(u32::MAX));
@@ -159,67 +159,67 @@ pub fn encode_changes(changes: &[Change], bytes: &mut Vec<u8>) {
     }
 }
 
-const fn frame_head_bytes(format: u8) -> usize {
+const fn frame_header_bytes(format: u8) -> usize {
     if format == WITHOUT_POSITIONS { 24 } else { 24 + Position::BYTES }
 }
 
 /// A WAL frame whose body has not been decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Frame<'a> {
-    head: &'a [u8],
+    header: &'a [u8],
     pub(super) body: &'a [u8],
     pub(super) position: Position,
     /// The file's synced length when this frame was written. If nonzero, all earlier files were
     /// synced too.
-    pub(super) on_disk: u64,
+    pub(super) synced_bytes: u64,
 }
 
 impl<'a> Frame<'a> {
     /// Reads the frame at the start of `bytes`. Returns `None` if it is truncated or corrupt.
-    pub(super) fn read(bytes: &'a [u8], journal: &Head) -> Option<Self> {
-        let frame = Self::parse(bytes, journal.format)?;
-        let (head, of_head) = frame.head.split_last_chunk::<CHECKSUM_BYTES>()?;
-        let (_, of_body) = head.split_last_chunk::<CHECKSUM_BYTES>()?;
-        let is_whole = checksum(head, journal.salt) == u32::from_le_bytes(*of_head)
-            && crc32fast::hash(frame.body) == u32::from_le_bytes(*of_body);
-        is_whole.then_some(frame)
+    pub(super) fn read(bytes: &'a [u8], wal: &WalHeader) -> Option<Self> {
+        let frame = Self::parse(bytes, wal.format)?;
+        let (header, header_crc) = frame.header.split_last_chunk::<CHECKSUM_BYTES>()?;
+        let (_, body_crc) = header.split_last_chunk::<CHECKSUM_BYTES>()?;
+        let is_valid = checksum(header, wal.salt) == u32::from_le_bytes(*header_crc)
+            && crc32fast::hash(frame.body) == u32::from_le_bytes(*body_crc);
+        is_valid.then_some(frame)
     }
 
     /// Parses a frame without verifying its checksums.
     fn parse(bytes: &'a [u8], format: u8) -> Option<Self> {
-        let (head, rest) = bytes.split_at_checked(frame_head_bytes(format))?;
-        let mut fields = head.strip_prefix(&MARK)?;
-        let (length, on_disk) = (fields.get_u32_le(), fields.get_u64_le());
+        let (header, rest) = bytes.split_at_checked(frame_header_bytes(format))?;
+        let mut fields = header.strip_prefix(&MARKER)?;
+        let (length, synced_bytes) = (fields.get_u32_le(), fields.get_u64_le());
         let position = match format {
             WITHOUT_POSITIONS => Position::default(),
             _ => Position { term: fields.get_u64_le(), index: fields.get_u64_le() },
         };
-        Some(Self { head, body: rest.get(..length as usize)?, position, on_disk })
+        Some(Self { header, body: rest.get(..length as usize)?, position, synced_bytes })
     }
 
     pub(super) const fn len(&self) -> usize {
-        self.head.len() + self.body.len()
+        self.header.len() + self.body.len()
     }
 }
 
 /// Returns the highest [`Frame::on_disk`] of any valid frame in `bytes`, at any offset.
-pub(super) fn most_on_disk(bytes: &[u8], journal: &Head) -> u64 {
-    let frames = anywhere(bytes).filter_map(|rest| Frame::read(rest, journal));
-    frames.map(|frame| frame.on_disk).max().unwrap_or(0)
+pub(super) fn max_synced_bytes(bytes: &[u8], wal: &WalHeader) -> u64 {
+    let frames = frame_candidates(bytes).filter_map(|rest| Frame::read(rest, wal));
+    frames.map(|frame| frame.synced_bytes).max().unwrap_or(0)
 }
 
 /// Whether a frame in a file with a missing header indicates that the header had been synced. This
 /// is a heuristic, because frames cannot be verified without the header's salt.
-pub(super) fn seems_synced(journal: &[u8]) -> bool {
-    let synced = HEAD_BYTES as u64..=journal.len() as u64;
-    let mut frames = anywhere(journal)
+pub(super) fn seems_synced(wal: &[u8]) -> bool {
+    let synced = HEADER_BYTES as u64..=wal.len() as u64;
+    let mut frames = frame_candidates(wal)
         .flat_map(|rest| (WITHOUT_POSITIONS..=FORMAT).filter_map(|it| Frame::parse(rest, it)));
-    frames.any(|frame| synced.contains(&frame.on_disk))
+    frames.any(|frame| synced.contains(&frame.synced_bytes))
 }
 
 /// Returns each suffix of `bytes` that starts with a frame marker.
-fn anywhere(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let marks = bytes.windows(MARK.len()).enumerate().filter(|(_, window)| *window == MARK);
+fn frame_candidates(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let marks = bytes.windows(MARKER.len()).enumerate().filter(|(_, window)| *window == MARKER);
     marks.filter_map(|(at, _)| bytes.get(at..))
 }
 
@@ -234,18 +234,18 @@ pub fn decode_changes(mut body: Bytes) -> Option<Vec<Change>> {
             return None;
         }
         let (key, value) = (body.split_to(key_bytes), body.split_to(value_bytes));
-        let table = *Table::ALL.get(usize::from(kind & !REMOVED))?;
+        let cf = *ColumnFamily::ALL.get(usize::from(kind & !REMOVED))?;
         changes.push(match kind & REMOVED {
-            0 => Change::Put(table, key, value),
-            _ => Change::Remove(table, key),
+            0 => Change::Put(cf, key, value),
+            _ => Change::Remove(cf, key),
         });
     }
     Some(changes)
 }
 
 /// Computes the salted checksum of a frame header, excluding the marker.
-fn checksum(head: &[u8], salt: u32) -> u32 {
+fn checksum(header: &[u8], salt: u32) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(salt);
-    hasher.update(head.get(MARK.len()..).unwrap_or_default());
+    hasher.update(header.get(MARKER.len()..).unwrap_or_default());
     hasher.finalize()
 }

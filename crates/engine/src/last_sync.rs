@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use super::frame::Position;
-use crate::durable_file::if_there;
+use crate::durable_file::if_exists;
 use crate::error::is_no_space;
 
 const FILE: &str = "SYNCED";
@@ -24,7 +24,7 @@ impl LastSync {
     /// Opens the file. If it is missing or corrupt, no commit is known to have been synced.
     pub(super) fn open(dir: &Path) -> io::Result<Self> {
         let path = dir.join(FILE);
-        let found = if_there(std::fs::read(&path))?.unwrap_or_default();
+        let found = if_exists(std::fs::read(&path))?.unwrap_or_default();
         let last = decode(&found);
         if last.is_none() && !found.is_empty() {
             tracing::warn!(path = %path.display(), "ignoring a corrupt sync marker");
@@ -39,7 +39,7 @@ impl LastSync {
 
     /// Durably lowers the position below index `first`, so that recovery does not report superseded
     /// entries as lost.
-    pub(super) fn forget_from(&mut self, first: u64) -> io::Result<()> {
+    pub(super) fn supersede_from(&mut self, first: u64) -> io::Result<()> {
         let before = Position { index: first.saturating_sub(1), term: 0 };
         if self.last.index >= first {
             self.write(before)?;
@@ -50,7 +50,7 @@ impl LastSync {
 
     /// Records that commits up to `synced` are durable. The file only helps to detect corruption,
     /// so it is not synced, and the update is skipped if the volume is full.
-    pub(super) fn note(&mut self, synced: Position) -> io::Result<()> {
+    pub(super) fn record(&mut self, synced: Position) -> io::Result<()> {
         if synced <= self.last {
             return Ok(());
         }

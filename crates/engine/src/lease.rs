@@ -16,7 +16,7 @@ pub struct Lease {
     until: AtomicU64,
     /// When the latest request that a quorum has acknowledged was sent.
     confirmed: watch::Sender<Duration>,
-    wanted: Notify,
+    confirmation_requested: Notify,
 }
 
 impl Lease {
@@ -49,13 +49,13 @@ impl Lease {
     /// Requests a leadership confirmation, and waits until commands received by `arrived` may run.
     pub async fn wait(&self, arrived: Duration) {
         let mut confirmed = self.confirmed.subscribe();
-        self.wanted.notify_one();
+        self.confirmation_requested.notify_one();
         // Cannot fail, because `self` owns the sender.
         let _ = confirmed.wait_for(|confirmed| arrived < *confirmed).await;
     }
 
     /// Completes when a command is waiting for a leadership confirmation.
-    pub async fn wanted(&self) {
-        self.wanted.notified().await;
+    pub async fn confirmation_requested(&self) {
+        self.confirmation_requested.notified().await;
     }
 }

@@ -14,7 +14,6 @@ mod faulty;
 pub mod format;
 mod frame;
 mod garbage;
-mod journal;
 mod last_sync;
 mod lease;
 mod lsm_error;
@@ -28,6 +27,7 @@ mod row_cache;
 mod table_list;
 mod tables;
 mod tree_files;
+mod wal;
 
 #[cfg(test)]
 mod tests;
@@ -37,21 +37,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use checkpoint::{Checkpoint, Piece, Staging};
+pub use checkpoint::{Checkpoint, CheckpointChunk, CheckpointStaging};
 pub use config::{Durability, StoreConfig};
-pub use disk::{DiskEngine, Logged};
-pub use error::{OnFailure, OpenError, StoreError, ends_process, fatal, is_no_space};
+pub use disk::{DiskEngine, RecoveredLog};
+pub use error::{OnFailure, OpenError, StoreError, exit_on_failure, fatal, is_no_space};
 pub use faulty::{Faults, FaultyEngine};
 pub use frame::{Position, decode_changes, encode_changes};
-pub use journal::Place;
 pub use lease::Lease;
 pub use memory::MemoryEngine;
 pub use read_failures::ReadFailures;
-pub use tree_files::require_tables;
+pub use tree_files::require_column_families;
+pub use wal::FrameLocation;
 
 /// A column family: a separate ordered key space, stored in its own LSM tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Table {
+pub enum ColumnFamily {
     /// Maps record keys to records.
     Records,
     /// The expiry index, keyed by expiry time and record key.
@@ -59,12 +59,12 @@ pub enum Table {
     /// Metadata of the store and its shard.
     Meta,
     /// Maps record keys to headers that were updated without rewriting the record's value.
-    Heads,
+    Headers,
 }
 
-impl Table {
+impl ColumnFamily {
     /// All column families, indexed by discriminant.
-    pub(crate) const ALL: [Self; 4] = [Self::Records, Self::Expiry, Self::Meta, Self::Heads];
+    pub(crate) const ALL: [Self; 4] = [Self::Records, Self::Expiry, Self::Meta, Self::Headers];
     /// The column families that exist in store format 2.
     pub const OF_FORMAT_2: [Self; 3] = [Self::Records, Self::Expiry, Self::Meta];
 
@@ -78,18 +78,18 @@ impl Table {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Sets a key.
-    Put(Table, Bytes, Bytes),
+    Put(ColumnFamily, Bytes, Bytes),
     /// Removes a key if it exists.
-    Remove(Table, Bytes),
+    Remove(ColumnFamily, Bytes),
 }
 
 impl Change {
     /// Returns the column family, the key, and the value, which is `None` for a removal.
     #[inline]
-    pub(crate) const fn parts(&self) -> (Table, &Bytes, Option<&Bytes>) {
+    pub(crate) const fn parts(&self) -> (ColumnFamily, &Bytes, Option<&Bytes>) {
         match self {
-            Self::Put(table, key, value) => (*table, key, Some(value)),
-            Self::Remove(table, key) => (*table, key, None),
+            Self::Put(cf, key, value) => (*cf, key, Some(value)),
+            Self::Remove(cf, key) => (*cf, key, None),
         }
     }
 
@@ -111,10 +111,10 @@ pub type OnCommit = Box<dyn FnOnce() + Send>;
 /// an unreplicated engine with no space limits or read failures.
 pub trait Engine: Send + Sync {
     /// Returns the value of a key.
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
+    fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
     /// Iterates over a key range. `from` must not be greater than `to`.
-    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan;
+    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan;
 
     /// Applies a batch in order. Batches are atomic across crashes, take effect in call order, and
     /// survive a process exit. With `sync`, the batch is durable before it becomes visible.
@@ -135,7 +135,7 @@ pub trait Engine: Send + Sync {
     fn sync(&self) -> Result<(), StoreError>;
 
     /// Whether [`Engine::begin_commit`] can run without a write stall.
-    fn is_calm(&self) -> bool {
+    fn can_commit_now(&self) -> bool {
         true
     }
 
@@ -145,7 +145,7 @@ pub trait Engine: Send + Sync {
     }
 
     /// Returns the additional disk space, in bytes, that flushes and compactions may briefly need.
-    fn work_bytes(&self) -> u64 {
+    fn headroom_bytes(&self) -> u64 {
         0
     }
 

@@ -6,10 +6,10 @@ use std::ops::Bound;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Change, Engine, Scan, Table};
+use super::{Change, ColumnFamily, Engine, Scan};
 use crate::StoreError;
 
-type Tables = [BTreeMap<Bytes, Bytes>; Table::ALL.len()];
+type Tables = [BTreeMap<Bytes, Bytes>; ColumnFamily::ALL.len()];
 
 /// An in-memory engine that tracks unsynced commits, so that it can simulate a power loss.
 #[derive(Debug, Default)]
@@ -43,13 +43,13 @@ impl MemoryEngine {
 }
 
 impl Engine for MemoryEngine {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.0.lock().visible[table as usize].get(key).cloned())
+    fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        Ok(self.0.lock().visible[cf as usize].get(key).cloned())
     }
 
-    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
         let state = self.0.lock();
-        let entries = state.visible[table as usize].range::<[u8], _>((from, to));
+        let entries = state.visible[cf as usize].range::<[u8], _>((from, to));
         let entries = entries.map(|(key, value)| Ok((key.clone(), value.clone())));
         Box::new(entries.collect::<Vec<_>>().into_iter())
     }
@@ -73,10 +73,10 @@ impl Engine for MemoryEngine {
 
 fn apply(tables: &mut Tables, changes: &[Change]) {
     for change in changes {
-        let (table, key, value) = change.parts();
+        let (cf, key, value) = change.parts();
         match value {
-            Some(value) => tables[table as usize].insert(key.clone(), value.clone()),
-            None => tables[table as usize].remove(key),
+            Some(value) => tables[cf as usize].insert(key.clone(), value.clone()),
+            None => tables[cf as usize].remove(key),
         };
     }
 }

@@ -10,15 +10,15 @@ use parking_lot::RwLock;
 
 use super::frame::Position;
 use super::merge::Entry;
-use super::{Change, Table};
+use super::{Change, ColumnFamily};
 
 /// Approximate memory overhead of an entry: its B-tree slot and two allocations.
 const ENTRY_BYTES: usize = 100;
 /// Maximum number of entries written or read per lock acquisition.
-const MAX_AT_ONCE: usize = 64;
+const MAX_ENTRIES_PER_LOCK: usize = 64;
 /// 128 KiB, which is eight bits per entry in a 16 MiB memtable of the smallest records.
 const FILTER_WORDS: usize = 16 << 10;
-/// The key in [`Table::Meta`] that holds the position up to which all commits are flushed.
+/// The key in [`ColumnFamily::Meta`] that holds the position up to which all commits are flushed.
 pub(super) const POSITION_KEY: &[u8] = b"position";
 
 /// Maps each key to its newest value, or to `None` for a tombstone.
@@ -28,7 +28,7 @@ pub(super) type Entries = BTreeMap<Key, Option<Box<[u8]>>>;
 /// comparisons are decided without following the pointer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
-    first: u64,
+    prefix: u64,
     pub(super) bytes: Box<[u8]>,
 }
 
@@ -38,18 +38,18 @@ impl Key {
         for (first, byte) in first.iter_mut().zip(bytes) {
             *first = *byte;
         }
-        Self { first: u64::from_be_bytes(first), bytes: bytes.into() }
+        Self { prefix: u64::from_be_bytes(first), bytes: bytes.into() }
     }
 
     /// Returns the key's word index and bit mask in [`Contents::filter`].
-    const fn in_filter(&self) -> (usize, u64) {
-        ((self.first / 64) as usize % FILTER_WORDS, 1 << (self.first % 64))
+    const fn filter_position(&self) -> (usize, u64) {
+        ((self.prefix / 64) as usize % FILTER_WORDS, 1 << (self.prefix % 64))
     }
 }
 
 #[derive(Debug)]
 struct Contents {
-    tables: [Entries; Table::ALL.len()],
+    tables: [Entries; ColumnFamily::ALL.len()],
     /// A Bloom filter with one bit per key, chosen by the key's prefix. Most lookups are for keys
     /// that are not in the memtable, and would cause a CPU cache miss at each B-tree level.
     filter: Box<[u64]>,
@@ -57,9 +57,9 @@ struct Contents {
 
 impl Contents {
     /// Returns the length of the previous value if the key already had an entry.
-    fn insert(&mut self, table: Table, key: Key, value: Option<&[u8]>) -> Option<usize> {
-        let (word, bit) = key.in_filter();
-        let earlier = match self.tables[table as usize].entry(key) {
+    fn insert(&mut self, cf: ColumnFamily, key: Key, value: Option<&[u8]>) -> Option<usize> {
+        let (word, bit) = key.filter_position();
+        let earlier = match self.tables[cf as usize].entry(key) {
             btree_map::Entry::Occupied(entry) => entry.into_mut(),
             btree_map::Entry::Vacant(entry) => {
                 entry.insert(value.map(Box::from));
@@ -79,27 +79,27 @@ impl Contents {
         Some(n_earlier_bytes)
     }
 
-    fn get(&self, table: Table, key: &Key) -> Option<&Option<Box<[u8]>>> {
-        let (word, bit) = key.in_filter();
-        if self.filter[word] & bit == 0 { None } else { self.tables[table as usize].get(key) }
+    fn get(&self, cf: ColumnFamily, key: &Key) -> Option<&Option<Box<[u8]>>> {
+        let (word, bit) = key.filter_position();
+        if self.filter[word] & bit == 0 { None } else { self.tables[cf as usize].get(key) }
     }
 }
 
 /// The changes of one WAL file.
 #[derive(Debug)]
 pub(super) struct Memtable {
-    pub(super) journal: u64,
+    pub(super) wal_number: u64,
     contents: RwLock<Contents>,
     n_bytes: AtomicU64,
-    pub(super) journal_bytes: AtomicU64,
+    pub(super) wal_bytes: AtomicU64,
 }
 
 impl Memtable {
-    pub(super) fn new(journal: u64) -> Self {
-        let (n_bytes, journal_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
+    pub(super) fn new(wal: u64) -> Self {
+        let (n_bytes, wal_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
         let contents =
             Contents { tables: Default::default(), filter: vec![0; FILTER_WORDS].into() };
-        Self { journal, contents: RwLock::new(contents), n_bytes, journal_bytes }
+        Self { wal_number: wal, contents: RwLock::new(contents), n_bytes, wal_bytes }
     }
 
     pub(super) fn n_bytes(&self) -> u64 {
@@ -108,13 +108,13 @@ impl Memtable {
 
     /// Applies changes in order. Concurrent readers may see a partially applied batch.
     pub(super) fn apply(&self, changes: &[Change]) {
-        for piece in changes.chunks(MAX_AT_ONCE) {
+        for chunk in changes.chunks(MAX_ENTRIES_PER_LOCK) {
             let mut contents = self.contents.write();
             let (mut more, mut less) = (0, 0);
-            for change in piece {
-                let (table, key, value) = change.parts();
+            for change in chunk {
+                let (cf, key, value) = change.parts();
                 more += value.map_or(0, Bytes::len);
-                match contents.insert(table, Key::new(key), value.map(|value| &value[..])) {
+                match contents.insert(cf, Key::new(key), value.map(|value| &value[..])) {
                     Some(n_earlier_bytes) => less += n_earlier_bytes,
                     None => more += key.len() + ENTRY_BYTES,
                 }
@@ -127,38 +127,35 @@ impl Memtable {
 
     /// Records the position of the memtable's last commit, so that it is flushed with the data. The
     /// memtable must not be modified afterwards.
-    pub(super) fn complete_up_to(&self, last: Position) {
+    pub(super) fn seal(&self, last: Position) {
         let position = Bytes::copy_from_slice(&last.encode());
-        self.apply(&[Change::Put(Table::Meta, POSITION_KEY.into(), position)]);
+        self.apply(&[Change::Put(ColumnFamily::Meta, POSITION_KEY.into(), position)]);
     }
 
     /// Returns `None` if the key has no entry, and `Some(None)` if it has a tombstone.
-    pub(super) fn get(&self, table: Table, key: &Key) -> Option<Option<Bytes>> {
-        self.contents
-            .read()
-            .get(table, key)
-            .map(|value| value.as_deref().map(Bytes::copy_from_slice))
+    pub(super) fn get(&self, cf: ColumnFamily, key: &Key) -> Option<Option<Bytes>> {
+        self.contents.read().get(cf, key).map(|value| value.as_deref().map(Bytes::copy_from_slice))
     }
 
-    pub(super) fn contains(&self, table: Table, key: &Key) -> bool {
-        self.contents.read().get(table, key).is_some()
+    pub(super) fn contains(&self, cf: ColumnFamily, key: &Key) -> bool {
+        self.contents.read().get(cf, key).is_some()
     }
 
-    /// Whether [`Table::Records`] contains a tombstone.
+    /// Whether [`ColumnFamily::Records`] contains a tombstone.
     pub(super) fn has_removals(&self) -> bool {
-        self.with_entries(Table::Records, |records| records.values().any(Option::is_none))
+        self.with_entries(ColumnFamily::Records, |records| records.values().any(Option::is_none))
     }
 
     /// Calls a function with the entries of a column family, while holding the read lock.
-    pub(super) fn with_entries<T>(&self, table: Table, see: impl FnOnce(&Entries) -> T) -> T {
-        see(&self.contents.read().tables[table as usize])
+    pub(super) fn with_entries<T>(&self, cf: ColumnFamily, visit: impl FnOnce(&Entries) -> T) -> T {
+        visit(&self.contents.read().tables[cf as usize])
     }
 
     /// Iterates over a key range; `from` must not be greater than `to`. The lock is released
     /// between chunks, so the scan may observe later changes.
     pub(super) fn scan(
         self: Arc<Self>,
-        table: Table,
+        cf: ColumnFamily,
         from: Bound<Key>,
         to: Bound<Key>,
     ) -> impl Iterator<Item = Entry> + Send {
@@ -168,13 +165,13 @@ impl Memtable {
                 && let Some(from) = next.take()
             {
                 let tables = &self.contents.read().tables;
-                let entries = tables[table as usize].range::<Key, _>((from.as_ref(), to.as_ref()));
-                let entries = entries.take(MAX_AT_ONCE).map(|(key, value)| {
+                let entries = tables[cf as usize].range::<Key, _>((from.as_ref(), to.as_ref()));
+                let entries = entries.take(MAX_ENTRIES_PER_LOCK).map(|(key, value)| {
                     let value = value.as_deref().map(Bytes::copy_from_slice);
                     (Bytes::copy_from_slice(&key.bytes), value)
                 });
                 let entries: Vec<Entry> = entries.collect();
-                let last = entries.last().filter(|_| entries.len() == MAX_AT_ONCE);
+                let last = entries.last().filter(|_| entries.len() == MAX_ENTRIES_PER_LOCK);
                 next = last.map(|(last, _)| Bound::Excluded(Key::new(last)));
                 read = entries.into_iter();
             }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use shell::seldom::Seldom;
+use shell::log_limiter::LogLimiter;
 
 use crate::StoreError;
 
 /// Minimum interval between log lines.
-const LOG_PAUSE: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const REMEDY: &str =
     "check the disk; data that stays unreadable can only be restored from a backup";
 
@@ -19,23 +19,23 @@ const REMEDY: &str =
 #[derive(Clone, Debug)]
 pub struct ReadFailures {
     count: Counter,
-    last: Arc<Mutex<(Option<String>, Seldom)>>,
+    last: Arc<Mutex<(Option<String>, LogLimiter)>>,
 }
 
 impl Default for ReadFailures {
     fn default() -> Self {
-        let last = Arc::new(Mutex::new((None, Seldom::new(LOG_PAUSE))));
+        let last = Arc::new(Mutex::new((None, LogLimiter::new(LOG_INTERVAL))));
         Self { count: Counter::default(), last }
     }
 }
 
 impl ReadFailures {
     /// Records a failed read.
-    pub fn note(&self, error: &StoreError) {
+    pub fn record(&self, error: &StoreError) {
         let n_failures = self.count.inc() + 1;
-        let (last, log) = &mut *self.last.lock();
+        let (last, limiter) = &mut *self.last.lock();
         *last = Some(error.to_string());
-        if log.tell().is_some() {
+        if limiter.record().is_some() {
             tracing::error!(%error, n_failures, remedy = REMEDY, "stored data cannot be read");
         }
     }

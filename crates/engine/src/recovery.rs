@@ -13,11 +13,11 @@ use bytes::Bytes;
 
 use super::Change;
 use super::frame::{
-    Before, Frame, HEAD_BYTES, Head, HeadError, Position, decode_changes, most_on_disk,
-    seems_synced,
+    Frame, HEADER_BYTES, Position, PreviousFile, WalHeader, WalHeaderError, decode_changes,
+    max_synced_bytes, seems_synced,
 };
-use super::journal::{Place, numbers, path_of};
 use super::memtable::Memtable;
+use super::wal::{FrameLocation, numbers, path_of};
 use crate::OpenError;
 use crate::durable_file::sync_dir;
 
@@ -26,22 +26,22 @@ pub(super) struct Recovered {
     /// One memtable per non-empty WAL file, oldest first.
     pub(super) memtables: Vec<Memtable>,
     /// The newest non-empty WAL file.
-    pub(super) before: Before,
+    pub(super) before: PreviousFile,
     pub(super) last: Position,
     pub(super) next: u64,
 }
 
 /// Replays the WAL into memtables, deletes unneeded files, and syncs the rest. Commits up to
-/// `in_tables` have been flushed, and commits up to `synced` are known to have been synced.
+/// `flushed_position` have been flushed, and commits up to `synced` are known to have been synced.
 pub(super) fn recover(
     dir: &Path,
-    in_tables: Position,
+    flushed_position: Position,
     synced: Position,
 ) -> Result<Recovered, OpenError> {
     let mut memtables: Vec<(Memtable, Position)> = Vec::new();
-    let recovered = recover_log(dir, in_tables, synced, |commit| {
-        let number = commit.place.journal;
-        if memtables.last().is_none_or(|(last, _)| last.journal != number) {
+    let recovered = recover_log(dir, flushed_position, synced, |commit| {
+        let number = commit.location.wal_number;
+        if memtables.last().is_none_or(|(last, _)| last.wal_number != number) {
             memtables.push((Memtable::new(number), Position::default()));
         }
         if let Some((memtable, last)) = memtables.last_mut() {
@@ -50,7 +50,7 @@ pub(super) fn recover(
         }
     })?;
     let memtables = memtables.into_iter().map(|(memtable, last)| {
-        memtable.complete_up_to(last);
+        memtable.seal(last);
         memtable
     });
     Ok(Recovered { memtables: memtables.collect(), ..recovered })
@@ -59,53 +59,53 @@ pub(super) fn recover(
 /// Like [`recover`], but passes each commit to a callback in write order instead of applying it.
 pub(super) fn recover_log(
     dir: &Path,
-    in_tables: Position,
+    flushed_position: Position,
     synced: Position,
-    mut give: impl FnMut(Commit),
+    mut on_commit: impl FnMut(Commit),
 ) -> Result<Recovered, OpenError> {
     let numbers = numbers(dir).map_err(|error| OpenError::from_io(dir, error))?;
     let next = numbers.last().map_or(0, |last| last + 1);
-    let mut recovered = Recovered { next, last: in_tables, ..Recovered::default() };
-    let (mut useless, mut before) = (Vec::new(), None);
+    let mut recovered = Recovered { next, last: flushed_position, ..Recovered::default() };
+    let (mut obsolete, mut before) = (Vec::new(), None);
     for (index, &number) in numbers.iter().enumerate() {
-        let Some(journal) = read(&path_of(dir, number), number, before, synced, &mut give)? else {
+        let Some(wal) = read(&path_of(dir, number), number, before, synced, &mut on_commit)? else {
             let later = numbers.get(index..).unwrap_or_default();
             check_loss(dir, later, before, synced)?;
-            useless.extend(later);
+            obsolete.extend(later);
             break;
         };
-        let Journal { end, last } = journal;
+        let RecoveredFile { end, last } = wal;
         recovered.last = last.unwrap_or(recovered.last);
-        let read = Before { number, end, is_on_disk: true };
-        if end > HEAD_BYTES as u64 {
+        let read = PreviousFile { number, end, is_synced: true };
+        if end > HEADER_BYTES as u64 {
             recovered.before = read;
             // Keep the preceding empty files, because this file's header refers to them.
-            useless.clear();
+            obsolete.clear();
         } else {
-            useless.push(number);
+            obsolete.push(number);
         }
         before = Some(read);
     }
     // The WAL may contain only old files that have already been flushed.
-    recovered.last = recovered.last.max(in_tables);
+    recovered.last = recovered.last.max(flushed_position);
     if recovered.last.index < synced.index {
         let (left, synced) = (recovered.last.index, synced.index);
         let detail = format!("the WAL ends at commit {left}, but commit {synced} was synced");
         let path = before.map_or(dir.to_owned(), |before| path_of(dir, before.number));
         return Err(OpenError::damaged(path, detail));
     }
-    remove(dir, &useless).map_err(|error| OpenError::from_io(dir, error))?;
+    remove(dir, &obsolete).map_err(|error| OpenError::from_io(dir, error))?;
     Ok(recovered)
 }
 
 pub(super) struct Commit {
     pub(super) position: Position,
-    pub(super) place: Place,
+    pub(super) location: FrameLocation,
     pub(super) changes: Vec<Change>,
 }
 
 /// The extent of a recovered WAL file.
-struct Journal {
+struct RecoveredFile {
     /// Offset at which its last commit ends.
     end: u64,
     /// Position of its last commit, if any.
@@ -116,42 +116,42 @@ struct Journal {
 fn read(
     path: &Path,
     number: u64,
-    before: Option<Before>,
+    before: Option<PreviousFile>,
     synced: Position,
-    give: &mut impl FnMut(Commit),
-) -> Result<Option<Journal>, OpenError> {
+    on_commit: &mut impl FnMut(Commit),
+) -> Result<Option<RecoveredFile>, OpenError> {
     let io_error = |error| OpenError::from_io(path, error);
     let damaged = |detail: String| Err(OpenError::damaged(path, detail));
-    let journal = Bytes::from(fs::read(path).map_err(io_error)?);
-    let mut reader = match Reader::new(journal.clone(), synced) {
+    let wal = Bytes::from(fs::read(path).map_err(io_error)?);
+    let mut reader = match WalReader::new(wal.clone(), synced) {
         Ok(reader) => reader,
-        Err(HeadError::Missing) if seems_synced(&journal) => {
+        Err(WalHeaderError::Missing) if seems_synced(&wal) => {
             return damaged("the WAL header was synced but is missing".to_owned());
         }
-        Err(HeadError::Missing) => {
-            return Ok(Some(Journal { end: 0, last: None }));
+        Err(WalHeaderError::Missing) => {
+            return Ok(Some(RecoveredFile { end: 0, last: None }));
         }
         Err(error) => return damaged(error.to_string()),
     };
-    let Head { number: own_number, before: wanted, .. } = reader.head;
+    let WalHeader { number: own_number, before: wanted, .. } = reader.header;
     if own_number != number {
         return damaged(format!("its header belongs to WAL file {own_number}"));
     }
-    let is_missing = |before: Before| {
+    let is_missing = |before: PreviousFile| {
         before.number < wanted.number
             || (before.number == wanted.number && before.end != wanted.end)
     };
     if before.is_some_and(is_missing) {
         return Ok(None);
     }
-    reader.by_ref().for_each(&mut *give);
+    reader.by_ref().for_each(&mut *on_commit);
     if reader.is_damaged() {
         let at = reader.at;
         return damaged(format!("the commit at byte {at} is corrupt, but later ones are valid"));
     }
-    reader.write_again(path).map_err(io_error)?;
+    reader.rewrite_unsynced(path).map_err(io_error)?;
     let last = Some(reader.last).filter(|last| *last > Position::default());
-    Ok(Some(Journal { end: reader.changes_end as u64, last }))
+    Ok(Some(RecoveredFile { end: reader.changes_end as u64, last }))
 }
 
 /// Checks that the WAL files after a gap can be discarded. Fails if one of them shows that the
@@ -159,15 +159,15 @@ fn read(
 fn check_loss(
     dir: &Path,
     later: &[u64],
-    before: Option<Before>,
+    before: Option<PreviousFile>,
     synced: Position,
 ) -> Result<(), OpenError> {
     for number in later {
         let path = path_of(dir, *number);
-        let journal = fs::read(&path).map_err(|error| OpenError::from_io(&path, error))?;
-        let Ok(mut reader) = Reader::new(journal.into(), synced) else { continue };
+        let wal = fs::read(&path).map_err(|error| OpenError::from_io(&path, error))?;
+        let Ok(mut reader) = WalReader::new(wal.into(), synced) else { continue };
         reader.by_ref().for_each(drop);
-        if reader.follows_what_was_on_disk() {
+        if reader.proves_earlier_files_synced() {
             let detail = format!("its tail is missing, but {} depends on it", path.display());
             let path = before.map_or(path, |before| path_of(dir, before.number));
             return Err(OpenError::damaged(path, detail));
@@ -186,75 +186,75 @@ fn remove(dir: &Path, numbers: &[u64]) -> io::Result<()> {
 }
 
 /// Iterates over the commits of a WAL file, up to the first invalid frame.
-pub(super) struct Reader {
-    pub(super) head: Head,
-    journal: Bytes,
+pub(super) struct WalReader {
+    pub(super) header: WalHeader,
+    wal: Bytes,
     /// Offset of the next frame.
     at: usize,
     /// Offset at which the last commit read ends.
     changes_end: usize,
     last: Position,
     /// The length of the file that is known to have been synced.
-    on_disk: u64,
+    synced_bytes: u64,
     /// Commits up to this position are known to have been synced.
     synced: Position,
 }
 
-impl Reader {
-    pub(super) fn new(journal: Bytes, synced: Position) -> Result<Self, HeadError> {
-        let (head, at) = (Head::decode(&journal)?, HEAD_BYTES);
+impl WalReader {
+    pub(super) fn new(wal: Bytes, synced: Position) -> Result<Self, WalHeaderError> {
+        let (header, at) = (WalHeader::decode(&wal)?, HEADER_BYTES);
         let last = Position::default();
-        Ok(Self { head, journal, at, changes_end: at, last, on_disk: 0, synced })
+        Ok(Self { header, wal, at, changes_end: at, last, synced_bytes: 0, synced })
     }
 
     /// Whether this file proves that all earlier files were synced.
-    pub(super) const fn follows_what_was_on_disk(&self) -> bool {
-        self.head.before.is_on_disk || self.on_disk > 0
+    pub(super) const fn proves_earlier_files_synced(&self) -> bool {
+        self.header.before.is_synced || self.synced_bytes > 0
     }
 
     /// Whether later frames prove that the invalid frame at the current offset had been synced.
     fn is_damaged(&self) -> bool {
-        let rest = self.journal.get(self.at..).unwrap_or_default();
-        most_on_disk(rest, &self.head) > self.at as u64
+        let rest = self.wal.get(self.at..).unwrap_or_default();
+        max_synced_bytes(rest, &self.header) > self.at as u64
     }
 
     /// Rewrites and syncs the commits that are not known to be durable. Syncing alone is not
     /// enough: after a failed fsync, pages may be marked clean without having reached the disk.
-    fn write_again(&self, path: &Path) -> io::Result<()> {
-        let on_disk = usize::try_from(self.on_disk).unwrap_or(usize::MAX);
-        match self.journal.get(on_disk..self.changes_end) {
+    fn rewrite_unsynced(&self, path: &Path) -> io::Result<()> {
+        let on_disk = usize::try_from(self.synced_bytes).unwrap_or(usize::MAX);
+        match self.wal.get(on_disk..self.changes_end) {
             None | Some([]) => Ok(()),
-            Some(unsure) => {
+            Some(unsynced) => {
                 let file = File::options().write(true).open(path)?;
-                file.write_all_at(unsure, self.on_disk)?;
+                file.write_all_at(unsynced, self.synced_bytes)?;
                 file.sync_data()
             }
         }
     }
 }
 
-impl Iterator for Reader {
+impl Iterator for WalReader {
     type Item = Commit;
 
     fn next(&mut self) -> Option<Commit> {
         loop {
-            let frame = Frame::read(self.journal.get(self.at..)?, &self.head)?;
-            let changes = decode_changes(self.journal.slice_ref(frame.body))?;
-            let (at, n_bytes, position) = (self.at as u64, frame.len() as u64, frame.position);
+            let frame = Frame::read(self.wal.get(self.at..)?, &self.header)?;
+            let changes = decode_changes(self.wal.slice_ref(frame.body))?;
+            let (offset, n_bytes, position) = (self.at as u64, frame.len() as u64, frame.position);
             self.at += frame.len();
-            self.on_disk = self.on_disk.max(frame.on_disk);
+            self.synced_bytes = self.synced_bytes.max(frame.synced_bytes);
             let has_position = position > Position::default();
             if has_position {
                 self.last = position;
             }
             if has_position && position.index <= self.synced.index {
-                self.on_disk = self.at as u64;
+                self.synced_bytes = self.at as u64;
             }
             // Skip the empty frames of format 1, which only record the synced length.
             if has_position || !changes.is_empty() {
                 self.changes_end = self.at;
-                let place = Place { journal: self.head.number, at, n_bytes };
-                return Some(Commit { position, place, changes });
+                let location = FrameLocation { wal_number: self.header.number, offset, n_bytes };
+                return Some(Commit { position, location, changes });
             }
         }
     }

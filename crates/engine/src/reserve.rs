@@ -33,7 +33,7 @@ impl Reserve {
         let was_held = path.try_exists()?;
         let reserve = Self { path, n_bytes, is_held: Mutex::new(false) };
         if was_held {
-            reserve.take();
+            reserve.acquire();
         }
         reserve.maintain()?;
         Ok(reserve)
@@ -59,9 +59,9 @@ impl Reserve {
         let available_bytes = self.available_bytes()?;
         let is_held = *self.is_held.lock();
         if is_held && available_bytes < self.n_bytes + MIN_AVAILABLE_BYTES {
-            self.give_up();
+            self.release();
         } else if !is_held && available_bytes >= self.n_bytes + 2 * MIN_AVAILABLE_BYTES {
-            self.take();
+            self.acquire();
         }
         Ok(())
     }
@@ -69,13 +69,13 @@ impl Reserve {
     /// Runs a write. If it runs out of space, releases the reserve and retries once.
     pub(super) fn write<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         match write() {
-            Err(error) if is_no_space(&error) && self.give_up() => write(),
+            Err(error) if is_no_space(&error) && self.release() => write(),
             written => written,
         }
     }
 
     /// Releases the reserve. Returns whether it was held.
-    pub(super) fn give_up(&self) -> bool {
+    pub(super) fn release(&self) -> bool {
         let was_held = std::mem::take(&mut *self.is_held.lock());
         if was_held {
             tracing::warn!(n_bytes = self.n_bytes, "the volume is full; its reserve is in use");
@@ -86,7 +86,7 @@ impl Reserve {
         was_held
     }
 
-    fn take(&self) {
+    fn acquire(&self) {
         let mut is_held = self.is_held.lock();
         match allocate(&self.path, self.n_bytes) {
             Ok(()) => *is_held = true,

@@ -13,45 +13,45 @@ use lsm_tree::table::filter::standard_bloom::Builder as Filter;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
-use super::Table;
+use super::ColumnFamily;
 
 /// Approximate memory overhead of a row: its slots in the cache and two allocations.
 const ROW_BYTES: u64 = 200;
 /// Longer values are not cached: they fill most of their block, and would evict many rows.
 const MAX_VALUE_BYTES: usize = 16 << 10;
 /// Typical row size, which determines how many evicted keys the cache remembers.
-const USUAL_BYTES: u64 = 1_024;
+const TYPICAL_ROW_BYTES: u64 = 1_024;
 /// A full cache admits one in this many new keys. Hot keys are still admitted quickly, while a
 /// working set much larger than the cache rarely pays for evictions.
-const ADMISSION: u64 = 16;
+const ADMISSION_INTERVAL: u64 = 16;
 
 /// A key to look up in a column family.
 #[derive(Clone, Copy)]
 pub(super) struct Lookup<'a> {
-    tree: Table,
+    cf: ColumnFamily,
     pub(super) key: &'a [u8],
     /// The key's hash for the Bloom filters of SSTs.
     pub(super) hash: u64,
 }
 
 impl<'a> Lookup<'a> {
-    pub(super) fn new(tree: Table, key: &'a [u8]) -> Self {
-        Self { tree, key, hash: Filter::get_hash(key) }
+    pub(super) fn new(cf: ColumnFamily, key: &'a [u8]) -> Self {
+        Self { cf, key, hash: Filter::get_hash(key) }
     }
 
-    const fn place(self) -> Place {
-        (self.tree as u8, self.hash)
+    const fn cache_key(self) -> CacheKey {
+        (self.cf as u8, self.hash)
     }
 }
 
 pub(super) struct RowCache {
-    rows: Cache<Place, Row, ByBytes, RandomState>,
+    rows: Cache<CacheKey, Row, ByBytes, RandomState>,
     /// Number of new keys offered while the cache was full.
     n_candidates: AtomicU64,
 }
 
 /// The column family and the key's hash.
-type Place = (u8, u64);
+type CacheKey = (u8, u64);
 
 #[derive(Clone)]
 struct Row {
@@ -64,8 +64,8 @@ struct Row {
 #[derive(Clone)]
 struct ByBytes;
 
-impl Weighter<Place, Row> for ByBytes {
-    fn weight(&self, _: &Place, row: &Row) -> u64 {
+impl Weighter<CacheKey, Row> for ByBytes {
+    fn weight(&self, _: &CacheKey, row: &Row) -> u64 {
         ROW_BYTES + row.bytes.len() as u64
     }
 }
@@ -74,7 +74,7 @@ impl RowCache {
     pub(super) fn new(max_bytes: u64) -> Self {
         let options = OptionsBuilder::new()
             .weight_capacity(max_bytes)
-            .estimated_items_capacity(usize::try_from(max_bytes / USUAL_BYTES).unwrap_or(0))
+            .estimated_items_capacity(usize::try_from(max_bytes / TYPICAL_ROW_BYTES).unwrap_or(0))
             // Nearly all reads come from the data thread.
             .shards(1)
             .build()
@@ -86,7 +86,7 @@ impl RowCache {
 
     /// Returns the cached value and the ID of the SST that it was read from.
     pub(super) fn get(&self, lookup: Lookup<'_>) -> Option<(TableId, Bytes)> {
-        let Row { source, n_key_bytes, mut bytes } = self.rows.get(&lookup.place())?;
+        let Row { source, n_key_bytes, mut bytes } = self.rows.get(&lookup.cache_key())?;
         (bytes.get(..n_key_bytes) == Some(lookup.key)).then(|| {
             bytes.advance(n_key_bytes);
             (source, bytes)
@@ -101,14 +101,14 @@ impl RowCache {
         }
         let bytes = Bytes::from([lookup.key, value].concat());
         let value = bytes.slice(n_key_bytes..);
-        self.rows.insert(lookup.place(), Row { source, n_key_bytes, bytes });
+        self.rows.insert(lookup.cache_key(), Row { source, n_key_bytes, bytes });
         value
     }
 
     fn admits(&self, lookup: Lookup<'_>, n_bytes: usize) -> bool {
         self.rows.weight() + ROW_BYTES + n_bytes as u64 <= self.rows.capacity()
-            || self.rows.contains_key(&lookup.place())
-            || self.n_candidates.fetch_add(1, Ordering::Relaxed).is_multiple_of(ADMISSION)
+            || self.rows.contains_key(&lookup.cache_key())
+            || self.n_candidates.fetch_add(1, Ordering::Relaxed).is_multiple_of(ADMISSION_INTERVAL)
     }
 }
 
@@ -119,7 +119,7 @@ mod tests {
     const MAX_BYTES: u64 = 64 << 10;
 
     fn record(key: &[u8]) -> Lookup<'_> {
-        Lookup::new(Table::Records, key)
+        Lookup::new(ColumnFamily::Records, key)
     }
 
     #[test]
@@ -127,7 +127,7 @@ mod tests {
         let (cache, key) = (RowCache::new(MAX_BYTES), record(b"key"));
         assert_eq!(cache.offer(key, 7, b"value"), "value");
         assert_eq!(cache.get(key), Some((7, "value".into())));
-        assert_eq!(cache.get(Lookup::new(Table::Heads, b"key")), None);
+        assert_eq!(cache.get(Lookup::new(ColumnFamily::Headers, b"key")), None);
         for same_hash in ["ke", "kez", "keyv"] {
             assert_eq!(cache.get(Lookup { key: same_hash.as_bytes(), ..key }), None, "{same_hash}");
         }
@@ -153,7 +153,7 @@ mod tests {
         let n_fitting = MAX_BYTES / (ROW_BYTES + 108);
         assert!((0..n_fitting).all(|key| keeps(key, 1)));
         assert!((0..n_fitting).all(|key| keeps(key, 2)));
-        let more = n_fitting..n_fitting + 100 * ADMISSION;
+        let more = n_fitting..n_fitting + 100 * ADMISSION_INTERVAL;
         assert_eq!(more.filter(|key| keeps(*key, 2)).count(), 100);
         assert!(cache.rows.weight() <= MAX_BYTES);
     }

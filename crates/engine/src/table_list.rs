@@ -20,9 +20,9 @@ use crate::StoreError;
 /// Reads see all entries, and lsm-tree need not retain old versions: scans pin their own SSTs.
 pub(super) const NEWEST: SeqNo = SeqNo::MAX;
 /// Poll interval while waiting for readers to release an old snapshot.
-const READ_WAIT: Duration = Duration::from_millis(1);
+const READER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// An LSM tree and the snapshot of its SSTs taken at the last [`Tree::renew`].
+/// An LSM tree and the snapshot of its SSTs taken at the last [`Tree::refresh`].
 pub(super) struct Tree {
     pub(super) lsm: AnyTree,
     tables: RwLock<Arc<TableList>>,
@@ -33,7 +33,7 @@ pub(super) struct TableList {
     number: u64,
     /// Sorted runs, newest first. The SSTs within a run do not overlap.
     runs: Vec<Vec<lsm_tree::Table>>,
-    pub(super) n_unsorted: usize,
+    pub(super) n_l0_runs: usize,
     pub(super) n_bytes: u64,
 }
 
@@ -43,7 +43,7 @@ impl Tree {
     }
 
     /// Updates the snapshot after the tree has changed. May be called concurrently.
-    pub(super) fn renew(&self) {
+    pub(super) fn refresh(&self) {
         let mut other = Arc::new(TableList::now(&self.lsm));
         let mut current = self.tables.write();
         if other.number > current.number {
@@ -53,7 +53,7 @@ impl Tree {
         // Dropping the last handle deletes obsolete SST files. That is slow, so make sure that it
         // happens on this thread and not in a reader.
         while Arc::strong_count(&other) > 1 {
-            sleep(READ_WAIT);
+            sleep(READER_POLL_INTERVAL);
         }
     }
 
@@ -76,7 +76,7 @@ impl TableList {
                 .flat_map(|level| level.iter())
                 .map(|run| run.to_vec())
                 .collect(),
-            n_unsorted: list.level(0).map_or(0, |level| level.run_count()),
+            n_l0_runs: list.level(0).map_or(0, |level| level.run_count()),
             n_bytes: list.iter_levels().map(|level| level.size()).sum(),
         }
     }
@@ -152,17 +152,18 @@ mod tests {
     use lsm_tree::{Config, InternalValue, SequenceNumberCounter, ValueType};
 
     use super::*;
-    use crate::Table;
+    use crate::ColumnFamily;
 
     fn add(tree: &Tree, number: u64, kind: ValueType) {
         let entry = InternalValue::from_components("key", number.to_string(), number, kind);
         let (tables, _) = tree.lsm.flush_to_tables([Ok(entry)].into_iter()).unwrap().unwrap();
         tree.lsm.register_tables(&tables, None, None, &[], NEWEST).unwrap();
-        tree.renew();
+        tree.refresh();
     }
 
     fn found(tree: &Tree) -> Option<Vec<u8>> {
-        let found = tree.tables().get(Lookup::new(Table::Records, b"key"), &RowCache::new(1 << 10));
+        let found =
+            tree.tables().get(Lookup::new(ColumnFamily::Records, b"key"), &RowCache::new(1 << 10));
         found.unwrap().map(Vec::from)
     }
 

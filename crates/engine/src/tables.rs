@@ -29,24 +29,24 @@ use lsm_tree::{
 use parking_lot::RwLock;
 use shell::open_files::{self, Purpose};
 
-use super::Table;
+use super::ColumnFamily;
 use super::checkpoint::Checkpoint;
 use super::memtable::{Entries, Key, Memtable};
 use super::merge::Source;
 use super::row_cache::{Lookup, RowCache};
 use super::table_list::{NEWEST, Tree};
-use super::tree_files::{TreeFiles, is_newest_list};
+use super::tree_files::{TreeFiles, is_current_manifest};
 use crate::{OpenError, StoreConfig, StoreError};
-pub(super) use rewrite::Pass;
-use rewrite::Rewritten;
+pub(super) use rewrite::ReclaimPass;
+use rewrite::RewriteOutcome;
 
 /// Limit on open SST files across all trees.
 const MAX_OPEN_TABLES: usize = 512;
 /// Number of level 0 SSTs that triggers a compaction. A higher value lowers write amplification,
 /// but reads must check more Bloom filters.
-const MIN_UNSORTED: u8 = 8;
+const L0_TRIGGER: u8 = 8;
 /// The level 0 trigger during parallel flushes, which write two SSTs per memtable.
-const MIN_UNSORTED_IN_HASTE: u8 = 16;
+const PARALLEL_L0_TRIGGER: u8 = 16;
 /// Multiplies the target SST size while reclaiming space. With the default memtable size, the
 /// result stays below the size at which lsm-tree splits an SST.
 const RECLAIMED_TABLE_FACTOR: u8 = 3;
@@ -54,11 +54,11 @@ const RECLAIMED_TABLE_FACTOR: u8 = 3;
 /// takes about as long as the largest regular compaction, which writes already tolerate.
 const MAX_MERGED_MEMTABLES: u64 = 32;
 /// Minimum number of entries for which a flush uses a second thread.
-const MIN_SHARED: usize = 1_000;
+const MIN_PARALLEL_ENTRIES: usize = 1_000;
 
 /// The SSTs of the engine, in one tree per [`Table`].
 pub(super) struct Tables {
-    trees: [Tree; Table::ALL.len()],
+    trees: [Tree; ColumnFamily::ALL.len()],
     rows: RowCache,
     /// Assigns a sequence number to each flush. For a given key, the highest number wins.
     numbers: SequenceNumberCounter,
@@ -76,8 +76,8 @@ impl Tables {
         let blocks = Arc::new(Cache::with_capacity_bytes(config.cache_bytes / 2));
         let max_open = open_files::at_most(MAX_OPEN_TABLES, Purpose::Tables);
         let descriptors = Arc::new(DescriptorTable::new(max_open));
-        let open = |table: Table| {
-            let dir = dir.join(table.dir());
+        let open = |cf: ColumnFamily| {
+            let dir = dir.join(cf.dir());
             let files = TreeFiles::check(&dir)?;
             // A read checks every filter in level 0, but only one filter in each deeper level.
             let filters = [
@@ -93,8 +93,12 @@ impl Tables {
                 .map(Tree::new)
                 .map_err(|error| files.blame(&dir, error))
         };
-        let trees =
-            [open(Table::Records)?, open(Table::Expiry)?, open(Table::Meta)?, open(Table::Heads)?];
+        let trees = [
+            open(ColumnFamily::Records)?,
+            open(ColumnFamily::Expiry)?,
+            open(ColumnFamily::Meta)?,
+            open(ColumnFamily::Headers)?,
+        ];
         let highest = trees.iter().filter_map(|tree| tree.lsm.get_highest_persisted_seqno()).max();
         numbers.fetch_max(highest.map_or(1, |highest| highest + 1));
         // Small SSTs keep each compaction short.
@@ -102,25 +106,39 @@ impl Tables {
         Ok(Self { trees, rows, numbers, table_bytes, writing, n_compactions: AtomicU64::new(0) })
     }
 
-    pub(super) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.trees[table as usize].tables().get(Lookup::new(table, key), &self.rows)
+    pub(super) fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.trees[cf as usize].tables().get(Lookup::new(cf, key), &self.rows)
     }
 
     /// Returns an iterator for each sorted run that overlaps the range, newest first.
-    pub(super) fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Vec<Source> {
-        self.trees[table as usize].tables().scan(from, to)
+    pub(super) fn scan(
+        &self,
+        cf: ColumnFamily,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> Vec<Source> {
+        self.trees[cf as usize].tables().scan(from, to)
     }
 
     /// Durably flushes an immutable memtable. In parallel mode two threads write half each, so that
     /// one can use the CPU while the other waits for the disk.
-    pub(super) fn write_out(&self, memtable: &Memtable, in_haste: bool) -> Result<(), StoreError> {
+    pub(super) fn flush_memtable(
+        &self,
+        memtable: &Memtable,
+        parallel: bool,
+    ) -> Result<(), StoreError> {
         self.write(|| {
             // Metadata goes last, because it records the position up to which all trees are
             // flushed.
-            for table in [Table::Records, Table::Expiry, Table::Heads, Table::Meta] {
-                let (tree, number) = (&self.trees[table as usize], self.numbers.next());
-                let tables = memtable.with_entries(table, |entries| {
-                    if in_haste && entries.len() >= MIN_SHARED {
+            for cf in [
+                ColumnFamily::Records,
+                ColumnFamily::Expiry,
+                ColumnFamily::Headers,
+                ColumnFamily::Meta,
+            ] {
+                let (tree, number) = (&self.trees[cf as usize], self.numbers.next());
+                let tables = memtable.with_entries(cf, |entries| {
+                    if parallel && entries.len() >= MIN_PARALLEL_ENTRIES {
                         write_halves(&tree.lsm, entries, number)
                     } else {
                         write_tables(&tree.lsm, entries, number)
@@ -128,7 +146,7 @@ impl Tables {
                 })?;
                 if !tables.is_empty() {
                     tree.lsm.register_tables(&tables, None, None, &[], NEWEST)?;
-                    tree.renew();
+                    tree.refresh();
                 }
             }
             Ok(())
@@ -136,36 +154,40 @@ impl Tables {
     }
 
     /// Runs one compaction in each tree that needs it. Returns whether any ran.
-    pub(super) fn compact(&self, in_haste: bool) -> Result<bool, StoreError> {
-        let min_unsorted = if in_haste { MIN_UNSORTED_IN_HASTE } else { MIN_UNSORTED };
+    pub(super) fn compact(&self, parallel: bool) -> Result<bool, StoreError> {
+        let l0_trigger = if parallel { PARALLEL_L0_TRIGGER } else { L0_TRIGGER };
         let strategy = Leveled::default().with_table_target_size(self.table_bytes);
-        self.compact_with(&strategy.with_l0_threshold(min_unsorted))
+        self.compact_with(&strategy.with_l0_threshold(l0_trigger))
     }
 
     /// Runs one step of reclaiming deleted and overwritten data. Returns `false` when done.
-    pub(super) fn reclaim(&self, pass: &mut Pass) -> Result<bool, StoreError> {
+    pub(super) fn reclaim(&self, pass: &mut ReclaimPass) -> Result<bool, StoreError> {
         // Compact level 0 first, even if it has a single SST. The larger target size makes the next
         // level score low in comparison; the ratio keeps the size of deeper levels unchanged.
-        let ratio = 10.0 * f32::from(MIN_UNSORTED) / f32::from(RECLAIMED_TABLE_FACTOR);
+        let ratio = 10.0 * f32::from(L0_TRIGGER) / f32::from(RECLAIMED_TABLE_FACTOR);
         let new_tables = Leveled::default()
             .with_table_target_size(u64::from(RECLAIMED_TABLE_FACTOR) * self.table_bytes)
             .with_l0_threshold(1)
             .with_level_ratio_policy(vec![ratio, 10.0]);
-        if self.compact_with(&new_tables)? || self.merge_unsorted()? {
+        if self.compact_with(&new_tables)? || self.compact_l0_down()? {
             return Ok(true);
         }
         let rewritten = self.rewrite_next(pass)?;
-        if rewritten == Rewritten::Mergeable {
+        if rewritten == RewriteOutcome::Mergeable {
             // With a threshold of 0, even the smallest level is merged into the next one.
             let all = Leveled::default().with_table_target_size(self.table_bytes);
             self.compact_with(&all.with_l0_threshold(0))?;
         }
-        Ok(rewritten != Rewritten::End)
+        Ok(rewritten != RewriteOutcome::End)
     }
 
     /// Runs one step of garbage collection, which writes at most `max_bytes` or as much as a
     /// regular compaction. Returns `false` when done.
-    pub(super) fn collect(&self, pass: &mut Pass, max_bytes: u64) -> Result<bool, StoreError> {
+    pub(super) fn collect(
+        &self,
+        pass: &mut ReclaimPass,
+        max_bytes: u64,
+    ) -> Result<bool, StoreError> {
         if self.n_bytes() <= max_bytes.min(MAX_MERGED_MEMTABLES * self.table_bytes) {
             self.compact_each(|tree| match tree.table_count() {
                 0 => Ok(()),
@@ -191,7 +213,7 @@ impl Tables {
     /// Compacts level 0 into the next non-empty level, and returns whether anything changed.
     /// Leveled compaction can starve level 0 by choosing a level in which it finds nothing to
     /// merge.
-    fn merge_unsorted(&self) -> Result<bool, StoreError> {
+    fn compact_l0_down(&self) -> Result<bool, StoreError> {
         self.compact_each(|tree| {
             let mut used = (0..u8::MAX)
                 .map_while(|level| Some((level, tree.level_table_count(level.into())?)))
@@ -225,27 +247,27 @@ impl Tables {
             let before = tree.lsm.current_version().id();
             let compacted = self.write(|| Ok(compact(&tree.lsm)?));
             compacted.map_err(|error| {
-                let _alone = self.writing.write();
+                let _exclusive = self.writing.write();
                 compaction_error(tree, error)
             })?;
             if tree.lsm.current_version().id() != before {
                 self.n_compactions.fetch_add(1, Ordering::Relaxed);
-                tree.renew();
+                tree.refresh();
                 has_changed = true;
             }
         }
         Ok(has_changed)
     }
 
-    /// Merges the level 0 runs of each tree that has at least `min_unsorted` of them. This leaves
+    /// Merges the level 0 runs of each tree that has at least `l0_trigger` of them. This leaves
     /// deeper levels alone, so it works even if one of their SSTs is unreadable. Returns whether
     /// any tree changed.
-    pub(super) fn merge_new(&self, min_unsorted: usize) -> Result<bool, StoreError> {
+    pub(super) fn compact_within_l0(&self, l0_trigger: usize) -> Result<bool, StoreError> {
         let mut has_changed = false;
         for tree in &self.trees {
             // Exclude flushes, whose output would be ordered as older than the merged run.
-            let is_merged = self.compact_alone(tree, || {
-                let has_many = tree.tables().n_unsorted >= min_unsorted;
+            let is_merged = self.compact_exclusively(tree, || {
+                let has_many = tree.tables().n_l0_runs >= l0_trigger;
                 if has_many {
                     tree.lsm.compact(Arc::new(PullDown(0, 0)), NEWEST)?;
                     self.n_compactions.fetch_add(1, Ordering::Relaxed);
@@ -253,7 +275,7 @@ impl Tables {
                 Ok(has_many)
             })?;
             if is_merged {
-                tree.renew();
+                tree.refresh();
                 has_changed = true;
             }
         }
@@ -270,49 +292,50 @@ impl Tables {
         let written = write();
         drop(shared);
         if let Err(error) = &written {
-            let _alone = self.writing.write();
-            self.require_lists(error)?;
+            let _exclusive = self.writing.write();
+            self.check_manifests(error)?;
             if self.n_compactions.load(Ordering::Relaxed) == n_compactions {
-                self.remove_unlisted(first);
+                self.remove_orphans(first);
             }
         }
         written
     }
 
     /// Runs a compaction while no other thread writes SSTs.
-    fn compact_alone<T>(
+    fn compact_exclusively<T>(
         &self,
         tree: &Tree,
         compact: impl FnOnce() -> lsm_tree::Result<T>,
     ) -> Result<T, StoreError> {
-        let _alone = self.writing.write();
+        let _exclusive = self.writing.write();
         let first = self.next_table_ids();
         let compacted = compact();
         if let Err(error) = &compacted {
-            self.require_lists(error)?;
+            self.check_manifests(error)?;
         }
-        self.remove_unlisted(first);
+        self.remove_orphans(first);
         compacted.map_err(|error| compaction_error(tree, error.into()))
     }
 
     /// Stops the store if a tree's manifest on disk differs from the one in memory. That happens if
     /// a new manifest is installed and its final sync fails; continuing would delete SSTs that it
     /// references. No other thread may be writing SSTs.
-    fn require_lists(&self, failure: &dyn Display) -> Result<(), StoreError> {
-        let is_on_disk = |tree: &Tree| is_newest_list(tree.path(), tree.lsm.current_version().id());
+    fn check_manifests(&self, failure: &dyn Display) -> Result<(), StoreError> {
+        let is_on_disk =
+            |tree: &Tree| is_current_manifest(tree.path(), tree.lsm.current_version().id());
         if self.trees.iter().all(is_on_disk) {
             return Ok(());
         }
         Err(StoreError::Stopped(format!("cannot sync a manifest: {failure}")))
     }
 
-    fn next_table_ids(&self) -> [TableId; Table::ALL.len()] {
+    fn next_table_ids(&self) -> [TableId; ColumnFamily::ALL.len()] {
         self.trees.each_ref().map(|tree| tree.lsm.next_table_id())
     }
 
     /// Deletes the SST files with IDs from `first` on that the current manifest does not reference.
     /// No other thread may be writing SSTs.
-    fn remove_unlisted(&self, first: [TableId; Table::ALL.len()]) {
+    fn remove_orphans(&self, first: [TableId; ColumnFamily::ALL.len()]) {
         for (tree, first) in self.trees.iter().zip(first) {
             let list = tree.lsm.current_version();
             let is_listed = |id| list.iter_tables().any(|table| table.id() == id);
@@ -324,13 +347,13 @@ impl Tables {
 
     /// Takes a checkpoint of all trees, after waiting for running flushes and compactions.
     pub(super) fn checkpoint(&self) -> std::io::Result<Checkpoint> {
-        let _alone = self.writing.write();
-        Checkpoint::of(Table::ALL.into_iter().zip(&self.trees))
+        let _exclusive = self.writing.write();
+        Checkpoint::of(ColumnFamily::ALL.into_iter().zip(&self.trees))
     }
 
     /// Returns the largest number of level 0 runs in any tree.
-    pub(super) fn n_unsorted(&self) -> usize {
-        self.trees.iter().map(|tree| tree.tables().n_unsorted).max().unwrap_or_default()
+    pub(super) fn n_l0_runs(&self) -> usize {
+        self.trees.iter().map(|tree| tree.tables().n_l0_runs).max().unwrap_or_default()
     }
 
     pub(super) fn n_bytes(&self) -> u64 {
@@ -397,8 +420,8 @@ fn write_halves(
 /// retried later, unless it had started a new manifest: then it is unknown which one is on disk. No
 /// other thread may be writing SSTs.
 fn compaction_error(tree: &Tree, error: StoreError) -> StoreError {
-    let next_list = format!("v{}", tree.lsm.current_version().id() + 1);
-    if error.is_no_space() || tree.path().join(next_list).exists() {
+    let next_manifest = format!("v{}", tree.lsm.current_version().id() + 1);
+    if error.is_no_space() || tree.path().join(next_manifest).exists() {
         return error;
     }
     let detail = format!("compaction failed: {error}");
@@ -415,13 +438,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let tables = Tables::open(dir.path(), StoreConfig::small(Durability::Always)).unwrap();
         let memtable = Memtable::new(0);
-        memtable.apply(&[Change::Put(Table::Records, "key".into(), "value".into())]);
-        tables.write_out(&memtable, false).unwrap();
+        memtable.apply(&[Change::Put(ColumnFamily::Records, "key".into(), "value".into())]);
+        tables.flush_memtable(&memtable, false).unwrap();
         let n_files = || std::fs::read_dir(dir.path().join("1/tables")).unwrap().count();
         let fail = |meanwhile: &dyn Fn()| {
             let tree = &tables.trees[0].lsm;
             let failed = tables.write(|| {
-                memtable.with_entries(Table::Records, |records| write_tables(tree, records, 9))?;
+                memtable.with_entries(ColumnFamily::Records, |records| {
+                    write_tables(tree, records, 9)
+                })?;
                 assert_eq!(n_files(), 2);
                 meanwhile();
                 Err::<(), _>(StoreError::Io(std::io::ErrorKind::StorageFull.into()))
@@ -430,7 +455,7 @@ mod tests {
         };
         assert!(fail(&|| ()).is_no_space());
         assert_eq!(n_files(), 1);
-        assert!(tables.get(Table::Records, b"key").unwrap().is_some());
+        assert!(tables.get(ColumnFamily::Records, b"key").unwrap().is_some());
         // Simulate a new manifest that was installed but whose final sync failed.
         let current = dir.path().join("1/current");
         let stopped = fail(&|| {

@@ -2,12 +2,12 @@
 
 mod failure;
 mod frame;
-mod journal;
 mod merge;
 mod model;
 mod recovery;
 mod space;
 mod unreadable;
+mod wal;
 
 use std::fs;
 use std::ops::Bound;
@@ -18,10 +18,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use super::journal::{numbers, path_of};
 use super::memtable::Memtable;
 use super::merge::merge;
 use super::tables::Tables;
+use super::wal::{numbers, path_of};
 use super::*;
 use crate::{Durability, OnFailure, OpenError, StoreConfig};
 
@@ -29,7 +29,7 @@ use crate::{Durability, OnFailure, OpenError, StoreConfig};
 const SMALL: StoreConfig = StoreConfig {
     cache_bytes: 1 << 20,
     memtable_bytes: 20_000,
-    journal_bytes: 1 << 20,
+    wal_bytes: 1 << 20,
     disk_reserve_bytes: 1 << 16,
     ..StoreConfig::small(Durability::Always)
 };
@@ -50,7 +50,7 @@ fn new_engine() -> (TempDir, DiskEngine) {
     (dir, engine)
 }
 
-fn refusal(dir: &Path) -> String {
+fn open_error_message(dir: &Path) -> String {
     match try_open(dir) {
         Ok(_) => panic!("the corrupt store was opened"),
         Err(error @ OpenError::Corrupt { .. }) => error.to_string(),
@@ -59,16 +59,16 @@ fn refusal(dir: &Path) -> String {
 }
 
 fn put(key: &str, value: &str) -> Change {
-    Change::Put(Table::Records, key.to_owned().into(), value.to_owned().into())
+    Change::Put(ColumnFamily::Records, key.to_owned().into(), value.to_owned().into())
 }
 
 fn remove(key: &str) -> Change {
-    Change::Remove(Table::Records, key.to_owned().into())
+    Change::Remove(ColumnFamily::Records, key.to_owned().into())
 }
 
 fn all(engine: &DiskEngine) -> Vec<(String, String)> {
     let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
-    let entries = engine.scan(Table::Records, Bound::Unbounded, Bound::Unbounded);
+    let entries = engine.scan(ColumnFamily::Records, Bound::Unbounded, Bound::Unbounded);
     entries.map(Result::unwrap).map(|(key, value)| (text(key), text(value))).collect()
 }
 
@@ -79,14 +79,15 @@ fn new_tables() -> (TempDir, Tables) {
 }
 
 /// Flushes the changes as one memtable.
-fn write_out(tables: &Tables, changes: &[Change]) {
+fn flush_memtable(tables: &Tables, changes: &[Change]) {
     let memtable = Memtable::new(0);
     memtable.apply(changes);
-    tables.write_out(&memtable, false).unwrap();
+    tables.flush_memtable(&memtable, false).unwrap();
 }
 
 fn all_of(tables: &Tables) -> impl Iterator<Item = (Bytes, Bytes)> + use<> {
-    merge(tables.scan(Table::Records, Bound::Unbounded, Bound::Unbounded)).map(Result::unwrap)
+    merge(tables.scan(ColumnFamily::Records, Bound::Unbounded, Bound::Unbounded))
+        .map(Result::unwrap)
 }
 
 /// Lists the SST files of the records tree, oldest first.
@@ -99,16 +100,16 @@ fn table_files(dir: &Path) -> Vec<PathBuf> {
 
 /// Returns the total size of the WAL files and record SSTs.
 fn disk_bytes(dir: &Path) -> u64 {
-    let journals = numbers(dir).unwrap().into_iter().map(|number| path_of(dir, number));
+    let wals = numbers(dir).unwrap().into_iter().map(|number| path_of(dir, number));
     // Skip files that were deleted concurrently.
-    let files = journals.chain(table_files(dir)).filter_map(|path| fs::metadata(path).ok());
+    let files = wals.chain(table_files(dir)).filter_map(|path| fs::metadata(path).ok());
     files.map(|file| file.len()).sum()
 }
 
 /// Polls a condition for up to ten seconds. Returns whether it became true.
-fn comes_true(mut is_so: impl FnMut() -> bool) -> bool {
+fn eventually(mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + Duration::from_secs(10);
-    while !is_so() {
+    while !condition() {
         if Instant::now() > deadline {
             return false;
         }

@@ -22,14 +22,14 @@ use lsm_tree::checksum::{Checksum, ChecksummedWriter};
 use lsm_tree::file::TABLES_FOLDER;
 use lsm_tree::{Cache, Table as SortedTable};
 
-use super::Table;
+use super::ColumnFamily;
 use super::lsm_error::describe;
 use crate::OpenError;
 
 /// The file that points to the current manifest.
 pub(super) const CURRENT_FILE: &str = "current";
 /// lsm-tree ignores files with this prefix.
-const PASSED_OVER: &str = "._";
+const IGNORED_PREFIX: &str = "._";
 const TRAILER_BYTES: usize = 38;
 /// Size of an SST's manifest entry, excluding its ID.
 const ENTRY_REST_BYTES: usize = 25;
@@ -39,9 +39,12 @@ pub(super) struct TreeFiles(Vec<PathBuf>);
 
 /// Fails if the tree of one of these column families is missing, since lsm-tree would silently
 /// recreate it empty.
-pub fn require_tables(dir: &Path, tables: &[Table]) -> Result<(), OpenError> {
-    for table in tables {
-        let path = dir.join(table.dir());
+pub fn require_column_families(
+    dir: &Path,
+    column_families: &[ColumnFamily],
+) -> Result<(), OpenError> {
+    for cf in column_families {
+        let path = dir.join(cf.dir());
         let current = path.join(CURRENT_FILE);
         if !exists(&current)? {
             return Err(OpenError::damaged(path, format!("file {CURRENT_FILE} is missing")));
@@ -61,26 +64,26 @@ impl TreeFiles {
         let (number, checksum) = parse_current(&pointer)
             .ok_or_else(|| OpenError::damaged(&current, "invalid manifest pointer"))?;
         let path = tree.join(format!("v{number}"));
-        let list = fs::read(&path).map_err(|error| match error.kind() {
+        let manifest = fs::read(&path).map_err(|error| match error.kind() {
             ErrorKind::NotFound => {
                 let detail = format!("the file is missing, but {} refers to it", current.display());
                 OpenError::damaged(&path, detail)
             }
             _ => OpenError::from_io(&path, error),
         })?;
-        if checksum_of(&list) != checksum {
+        if checksum_of(&manifest) != checksum {
             let detail = format!("its checksum differs from the one in {}", current.display());
             return Err(OpenError::damaged(path, detail));
         }
-        let numbers = section(&list, b"tables").and_then(parse_tables);
+        let numbers = section(&manifest, b"tables").and_then(parse_tables);
         let numbers =
             numbers.ok_or_else(|| OpenError::damaged(&path, "unknown manifest format"))?;
         let dir = tree.join(TABLES_FOLDER);
-        set_strangers_aside(&dir).map_err(|error| open_error(&dir, error))?;
+        rename_stray_files(&dir).map_err(|error| open_error(&dir, error))?;
         let tables: Vec<_> = numbers.iter().map(|number| dir.join(number.to_string())).collect();
         for table in &tables {
-            let is_whole = has_whole_directory(table).map_err(|error| open_error(table, error))?;
-            if !is_whole {
+            let is_valid = has_valid_toc(table).map_err(|error| open_error(table, error))?;
+            if !is_valid {
                 let detail = "its table of contents is corrupt";
                 return Err(OpenError::damaged(table, detail));
             }
@@ -104,33 +107,33 @@ impl TreeFiles {
 }
 
 /// Verifies the location and checksum of a file's TOC.
-fn has_whole_directory(path: &Path) -> io::Result<bool> {
+fn has_valid_toc(path: &Path) -> io::Result<bool> {
     let file = File::open(path)?;
     let trailer_at = file.metadata()?.len().saturating_sub(TRAILER_BYTES as u64);
     let mut trailer = [0; TRAILER_BYTES];
     file.read_exact_at(&mut trailer, trailer_at)?;
     let Some(trailer) = Trailer::parse(&trailer) else { return Ok(false) };
-    if trailer.begin.checked_add(trailer.length) != Some(trailer_at) {
+    if trailer.offset.checked_add(trailer.length) != Some(trailer_at) {
         return Ok(false);
     }
-    let mut directory = vec![0; usize::try_from(trailer.length).unwrap_or(usize::MAX)];
-    file.read_exact_at(&mut directory, trailer.begin)?;
-    Ok(checksum_of(&directory) == trailer.checksum)
+    let mut toc = vec![0; usize::try_from(trailer.length).unwrap_or(usize::MAX)];
+    file.read_exact_at(&mut toc, trailer.offset)?;
+    Ok(checksum_of(&toc) == trailer.checksum)
 }
 
 /// Renames stray files among the SSTs so that lsm-tree ignores them instead of rejecting the tree.
 /// Desktops, network file systems and users may leave such files.
-fn set_strangers_aside(tables: &Path) -> io::Result<()> {
+fn rename_stray_files(tables: &Path) -> io::Result<()> {
     for entry in fs::read_dir(tables)? {
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
         let is_table = name.parse::<u64>().is_ok_and(|number| number.to_string() == name)
             && !entry.file_type()?.is_dir();
-        if is_table || name.starts_with(PASSED_OVER) {
+        if is_table || name.starts_with(IGNORED_PREFIX) {
             continue;
         }
-        let aside = tables.join(format!("{PASSED_OVER}{name}"));
+        let aside = tables.join(format!("{IGNORED_PREFIX}{name}"));
         tracing::warn!(path = %entry.path().display(), now = %aside.display(),
             "renaming a stray file in the SST directory");
         fs::rename(entry.path(), aside)?;
@@ -140,7 +143,7 @@ fn set_strangers_aside(tables: &Path) -> io::Result<()> {
 
 struct Trailer {
     checksum: u128,
-    begin: u64,
+    offset: u64,
     length: u64,
 }
 
@@ -149,14 +152,14 @@ impl Trailer {
         let mut rest = bytes.strip_prefix(b"SFA!\x01\x00")?;
         Some(Self {
             checksum: rest.try_get_u128_le().ok()?,
-            begin: rest.try_get_u64_le().ok()?,
+            offset: rest.try_get_u64_le().ok()?,
             length: rest.try_get_u64_le().ok()?,
         })
     }
 }
 
 /// Whether the tree's `current` file points to manifest `number`.
-pub(super) fn is_newest_list(tree: &Path, number: u64) -> bool {
+pub(super) fn is_current_manifest(tree: &Path, number: u64) -> bool {
     let pointer = fs::read(tree.join(CURRENT_FILE)).unwrap_or_default();
     parse_current(&pointer).is_some_and(|(newest, _)| newest == number)
 }
@@ -170,16 +173,16 @@ fn parse_current(mut bytes: &[u8]) -> Option<(u64, u128)> {
 fn section<'a>(file: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     let at = file.len().checked_sub(TRAILER_BYTES)?;
     let trailer = Trailer::parse(file.get(at..)?)?;
-    let mut directory = file.get(usize::try_from(trailer.begin).ok()?..)?.strip_prefix(b"TOC!")?;
-    for _ in 0..directory.try_get_u32_le().ok()? {
-        let begin = usize::try_from(directory.try_get_u64_le().ok()?).ok()?;
-        let length = usize::try_from(directory.try_get_u64_le().ok()?).ok()?;
-        let name_bytes = usize::from(directory.try_get_u16_le().ok()?);
-        let (found, rest) = directory.split_at_checked(name_bytes)?;
+    let mut toc = file.get(usize::try_from(trailer.offset).ok()?..)?.strip_prefix(b"TOC!")?;
+    for _ in 0..toc.try_get_u32_le().ok()? {
+        let begin = usize::try_from(toc.try_get_u64_le().ok()?).ok()?;
+        let length = usize::try_from(toc.try_get_u64_le().ok()?).ok()?;
+        let name_bytes = usize::from(toc.try_get_u16_le().ok()?);
+        let (found, rest) = toc.split_at_checked(name_bytes)?;
         if found == name {
             return file.get(begin..)?.get(..length);
         }
-        directory = rest;
+        toc = rest;
     }
     None
 }

@@ -3,23 +3,23 @@
 use ring::{Phase, RingDocument};
 
 use crate::decisions::Decisions;
-use crate::{Epoch, Server};
+use crate::{Epoch, Shard};
 
 /// The reason that a shard may not serve.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "each variant is documented by its error message")]
 pub enum NotAdmitted {
     #[error("the ring document cannot be read: {reason}")]
-    Unread { reason: String },
-    #[error("the ring document is for cluster {asked}; this volume belongs to {own}")]
-    OtherCluster { asked: String, own: String },
+    RingUnreadable { reason: String },
+    #[error("the ring document is for cluster {requested}; this volume belongs to {own}")]
+    OtherCluster { requested: String, own: String },
     #[error("the cluster is bootstrapping: some shards have not recorded their initial ranges")]
     Bootstrapping,
     #[error(
         "this volume (incarnation {}) is declared dead and can never serve again",
-        .server.incarnation
+        .shard.incarnation
     )]
-    Dead { server: Server },
+    Dead { shard: Shard },
     #[error("ring epoch {committed} is committed, {recorded} is recorded on this volume")]
     Behind { committed: Epoch, recorded: Epoch },
     #[error("the ring lists {name} with a different volume, incarnation {listed}")]
@@ -35,10 +35,10 @@ impl Decisions {
     pub fn admit(&self, committed: &RingDocument) -> Result<(), NotAdmitted> {
         let own = self.cluster.to_string();
         if committed.cluster != own {
-            return Err(NotAdmitted::OtherCluster { asked: committed.cluster.clone(), own });
+            return Err(NotAdmitted::OtherCluster { requested: committed.cluster.clone(), own });
         }
-        if self.server.is_dead_in(committed) || self.knows_dead(&self.server) {
-            return Err(NotAdmitted::Dead { server: self.server.clone() });
+        if self.shard.is_dead_in(committed) || self.is_declared_dead(&self.shard) {
+            return Err(NotAdmitted::Dead { shard: self.shard.clone() });
         }
         if committed.phase != Phase::Bootstrapped {
             return Err(NotAdmitted::Bootstrapping);
@@ -47,8 +47,8 @@ impl Decisions {
         if recorded < committed.epoch {
             return Err(NotAdmitted::Behind { committed: committed.epoch, recorded });
         }
-        let incarnation = self.server.incarnation.to_string();
-        match committed.member(&self.server.name) {
+        let incarnation = self.shard.incarnation.to_string();
+        match committed.member(&self.shard.name) {
             Some(member) if member.incarnation != incarnation => {
                 Err(NotAdmitted::OtherIncarnation {
                     name: member.name.clone(),

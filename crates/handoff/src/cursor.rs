@@ -39,11 +39,11 @@ pub struct StreamStatus {
     /// Bytes that are captured but unsent, or sent but not yet acknowledged as durable.
     pub outstanding_bytes: u64,
     /// Milliseconds since the last message from the target.
-    pub heard_ms_ago: u64,
+    pub target_silent_ms: u64,
 }
 
 /// The source does not freeze if the target has been silent for this long, since it may be down.
-pub const FREEZE_HEARD_MS: u64 = 100;
+pub const FREEZE_SILENCE_MS: u64 = 100;
 /// The source does not freeze with a larger backlog than this, which keeps the pause short.
 pub const FREEZE_OUTSTANDING_BYTES: u64 = 128 * 1024;
 /// The backlog threshold doubles at this interval after the scan. The queue and the window limit
@@ -57,6 +57,6 @@ impl StreamStatus {
         let Some(done_ms) = self.scan_done_ms else { return false };
         let n_doublings = (done_ms / FREEZE_DOUBLING_MS).min(20);
         self.outstanding_bytes <= FREEZE_OUTSTANDING_BYTES << n_doublings
-            && self.heard_ms_ago < FREEZE_HEARD_MS
+            && self.target_silent_ms < FREEZE_SILENCE_MS
     }
 }

@@ -9,10 +9,10 @@ use planted::Bug;
 use ring::{RangeMap, RangeSet, RingDocument};
 use serde::{Deserialize, Serialize};
 
-use crate::record::{Given, Handoff, Moved, Side, Terms, Trim};
+use crate::record::{Given, Handoff, HandoffTerms, Moved, Side, Trim};
 use crate::source::SourceState;
 use crate::target::TargetState;
-use crate::{ClusterId, Epoch, HandoffId, Server, Version};
+use crate::{ClusterId, Epoch, HandoffId, Shard, Version};
 
 /// The number of finished handoffs to retain. Dropping one is safe: the epoch floor of its ranges
 /// rejects its epoch, so it cannot restart on this shard in either role.
@@ -22,7 +22,8 @@ pub const MAX_FINISHED_HANDOFFS: usize = 64;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Decisions {
     pub(crate) cluster: ClusterId,
-    pub(crate) server: Server,
+    #[serde(rename = "server")]
+    pub(crate) shard: Shard,
     pub(crate) term: u64,
     pub(crate) ring: Option<RingDocument>,
     pub(crate) owned: RangeMap<Epoch>,
@@ -47,10 +48,10 @@ pub struct Decisions {
 impl Decisions {
     /// Creates the state of a new volume.
     #[must_use]
-    pub fn new(cluster: ClusterId, server: Server) -> Self {
+    pub fn new(cluster: ClusterId, shard: Shard) -> Self {
         Self {
             cluster,
-            server,
+            shard,
             term: 0,
             ring: None,
             owned: RangeMap::default(),
@@ -73,7 +74,7 @@ impl Decisions {
         std::mem::take(&mut self.changed)
     }
 
-    pub(crate) const fn touch(&mut self) {
+    pub(crate) const fn mark_changed(&mut self) {
         self.changed = true;
     }
 
@@ -85,8 +86,8 @@ impl Decisions {
 
     /// This shard's name and incarnation.
     #[must_use]
-    pub const fn server(&self) -> &Server {
-        &self.server
+    pub const fn shard(&self) -> &Shard {
+        &self.shard
     }
 
     /// The highest coordinator term seen.
@@ -190,13 +191,13 @@ impl Decisions {
     /// Whether the recorded ring document lists this shard's incarnation as a member.
     #[must_use]
     pub fn is_listed(&self) -> bool {
-        self.ring.as_ref().is_some_and(|document| self.server.is_member_of(document))
+        self.ring.as_ref().is_some_and(|document| self.shard.is_member_of(document))
     }
 
     /// Whether the recorded ring document declares the given shard dead.
     #[must_use]
-    pub fn knows_dead(&self, server: &Server) -> bool {
-        self.ring.as_ref().is_some_and(|document| server.is_dead_in(document))
+    pub fn is_declared_dead(&self, shard: &Shard) -> bool {
+        self.ring.as_ref().is_some_and(|document| shard.is_dead_in(document))
     }
 
     fn ranges_of(&self, fits: impl Fn(Side) -> bool) -> RangeSet {
@@ -205,7 +206,7 @@ impl Decisions {
     }
 
     /// Returns an open handoff that overlaps `ranges`, if any.
-    pub(crate) fn open_over(&self, ranges: &RangeSet) -> Option<HandoffId> {
+    pub(crate) fn open_handoff_in(&self, ranges: &RangeSet) -> Option<HandoffId> {
         let binds = |handoff: &Handoff| match handoff.side {
             Side::Target(TargetState::Owned) => !planted::is(Bug::GiveOnBeforeSettled),
             side => side.is_open() && !planted::is(Bug::OverlappingHandoffs),
@@ -215,21 +216,21 @@ impl Decisions {
     }
 
     /// Takes ownership of `ranges` at `epoch`.
-    pub(crate) fn own(&mut self, ranges: &RangeSet, epoch: Epoch) {
+    pub(crate) fn take_ownership(&mut self, ranges: &RangeSet, epoch: Epoch) {
         raise(&mut self.floors, ranges, epoch);
         self.given.remove(ranges);
         self.owned.insert(ranges.clone(), epoch);
-        self.touch();
+        self.mark_changed();
     }
 
-    pub(crate) fn add_handoff(&mut self, id: HandoffId, side: Side, terms: &Terms) {
+    pub(crate) fn add_handoff(&mut self, id: HandoffId, side: Side, terms: &HandoffTerms) {
         raise(&mut self.floors, &terms.ranges, terms.epoch);
-        let (Terms { peer, ranges, epoch }, order) = (terms.clone(), self.next_order);
+        let (HandoffTerms { peer, ranges, epoch }, order) = (terms.clone(), self.next_order);
         let handoff = Handoff { side, peer, ranges, epoch, order, moved: Moved::default() };
         self.next_order += 1;
         self.handoffs.insert(id, handoff);
         self.forget_finished();
-        self.touch();
+        self.mark_changed();
     }
 
     /// Drops the oldest finished handoffs beyond the limit. Unfinished handoffs are never dropped.
@@ -250,7 +251,7 @@ impl Decisions {
             trim.ranges = trim.ranges.subtract(ranges);
         }
         self.trims.retain(|trim| !trim.ranges.is_empty());
-        self.touch();
+        self.mark_changed();
     }
 }
 

@@ -30,14 +30,14 @@ hexadecimal!("an identity", HandoffId, Incarnation, ClusterId);
 
 /// The identity of a shard: its name and the incarnation of its volume.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Server {
+pub struct Shard {
     /// The name in the ring, such as `kv-1`.
     pub name: String,
     /// The incarnation of the shard's volume.
     pub incarnation: Incarnation,
 }
 
-impl Server {
+impl Shard {
     /// Returns the identity of a ring member, or `None` if its incarnation is malformed.
     #[must_use]
     pub fn of(member: &Member) -> Option<Self> {

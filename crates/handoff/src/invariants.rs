@@ -48,13 +48,13 @@ pub struct Snapshot<'a> {
 
 impl Snapshot<'_> {
     fn name(&self) -> &str {
-        &self.decisions.server().name
+        &self.decisions.shard().name
     }
 
-    fn holds(&self, name: &(Point, Vec<u8>), wanted: Stored) -> bool {
+    fn holds(&self, name: &(Point, Vec<u8>), expected: Stored) -> bool {
         match self.records.get(name) {
-            Some(found) => found.version >= wanted.version,
-            None => !wanted.live,
+            Some(found) => found.version >= expected.version,
+            None => !expected.live,
         }
     }
 }
@@ -67,14 +67,14 @@ fn verdict(holds: bool, invariant: &'static str, detail: impl FnOnce() -> String
 ///
 /// # Errors
 /// Fails if two served ranges overlap.
-pub fn one_owner(nodes: &[Snapshot<'_>]) -> Verdict {
+pub fn one_owner(shards: &[Snapshot<'_>]) -> Verdict {
     let mut seen = RangeSet::default();
-    for node in nodes {
-        let twice = seen.intersection(&node.serving);
+    for shard in shards {
+        let twice = seen.intersection(&shard.serving);
         verdict(twice.is_empty(), "OneOwner", || {
-            format!("{} and another shard both serve {twice:?}", node.name())
+            format!("{} and another shard both serve {twice:?}", shard.name())
         })?;
-        seen = seen.union(&node.serving);
+        seen = seen.union(&shard.serving);
     }
     Ok(())
 }
@@ -83,10 +83,10 @@ pub fn one_owner(nodes: &[Snapshot<'_>]) -> Verdict {
 ///
 /// # Errors
 /// Fails if a point in `all` has no owner.
-pub fn no_orphan(nodes: &[Snapshot<'_>], all: &RangeSet) -> Verdict {
-    let owned = nodes
+pub fn no_orphan(shards: &[Snapshot<'_>], all: &RangeSet) -> Verdict {
+    let owned = shards
         .iter()
-        .fold(RangeSet::default(), |owned, node| owned.union(&node.decisions.owned().ranges()));
+        .fold(RangeSet::default(), |owned, shard| owned.union(&shard.decisions.owned().ranges()));
     let orphans = all.subtract(&owned);
     verdict(orphans.is_empty(), "NoOrphan", || format!("no shard owns {orphans:?}"))
 }
@@ -97,13 +97,13 @@ pub fn no_orphan(nodes: &[Snapshot<'_>], all: &RangeSet) -> Verdict {
 ///
 /// # Errors
 /// Fails if an acknowledged value is missing or a deleted value has reappeared.
-pub fn all_acknowledged(nodes: &[Snapshot<'_>], acknowledged: &Records) -> Verdict {
-    for (name, wanted) in acknowledged {
-        let invariant = if wanted.live { "NoLostAck" } else { "NoResurrection" };
-        for node in nodes.iter().filter(|node| node.serving.contains(name.0)) {
-            verdict(node.holds(name, *wanted), invariant, || {
-                let found = node.records.get(name);
-                format!("{} serves {name:?} as {found:?}, not {wanted:?}", node.name())
+pub fn all_acknowledged(shards: &[Snapshot<'_>], acknowledged: &Records) -> Verdict {
+    for (name, expected) in acknowledged {
+        let invariant = if expected.live { "NoLostAck" } else { "NoResurrection" };
+        for shard in shards.iter().filter(|shard| shard.serving.contains(name.0)) {
+            verdict(shard.holds(name, *expected), invariant, || {
+                let found = shard.records.get(name);
+                format!("{} serves {name:?} as {found:?}, not {expected:?}", shard.name())
             })?;
         }
     }
@@ -123,18 +123,18 @@ pub fn no_serve_before_data(
     for (id, handoff) in target.decisions.handoffs() {
         let was = target_before.handoffs().get(id).and_then(Handoff::target);
         let decided = handoff.target() == Some(TargetState::Owned) && was != handoff.target();
-        if !decided || handoff.peer != *source.decisions.server() {
+        if !decided || handoff.peer != *source.decisions.shard() {
             continue;
         }
         let given = source.decisions.handoffs().get(id).and_then(Handoff::source);
         verdict(given == Some(SourceState::Frozen), "NoServeBeforeData", || {
             format!("{} took ownership in {id} while its source is {given:?}", target.name())
         })?;
-        for (name, wanted) in
+        for (name, expected) in
             source.records.iter().filter(|(name, _)| handoff.ranges.contains(name.0))
         {
-            verdict(target.holds(name, *wanted), "NoServeBeforeData", || {
-                format!("{} took ownership in {id} without {name:?} {wanted:?}", target.name())
+            verdict(target.holds(name, *expected), "NoServeBeforeData", || {
+                format!("{} took ownership in {id} without {name:?} {expected:?}", target.name())
             })?;
         }
     }
@@ -166,7 +166,7 @@ pub fn no_denied_write(source: &Snapshot<'_>, target: &Snapshot<'_>) -> Verdict 
     for (id, handoff) in target.decisions.handoffs() {
         let given = source.decisions.handoffs().get(id).and_then(Handoff::source);
         let is_undecided = handoff.target() == Some(TargetState::Receiving)
-            && handoff.peer == *source.decisions.server()
+            && handoff.peer == *source.decisions.shard()
             && given.is_some_and(SourceState::is_open);
         if !is_undecided {
             continue;
@@ -208,7 +208,7 @@ pub fn epoch_monotone(before: &Decisions, after: &Decisions) -> Verdict {
 /// Fails if the term is lower in `after` than in `before`.
 pub fn term_monotone(before: &Decisions, after: &Decisions) -> Verdict {
     verdict(after.term() >= before.term(), "TermMonotone", || {
-        format!("{} went back to term {}", after.server().name, after.term())
+        format!("{} went back to term {}", after.shard().name, after.term())
     })
 }
 
@@ -237,25 +237,25 @@ pub fn one_handoff(decisions: &Decisions) -> Verdict {
 ///
 /// # Errors
 /// Fails if ownership differs from the ring, or a handoff, trim or stray record remains.
-pub fn eventually_done(nodes: &[Snapshot<'_>], ring: &RangeMap<String>) -> Verdict {
-    for node in nodes {
-        let wanted = ring.ranges_where(|owner| owner == node.name());
-        let owned = node.decisions.owned().ranges();
-        verdict(owned == wanted, "EventuallyDone", || {
-            format!("{} owns {owned:?}, not {wanted:?}", node.name())
+pub fn eventually_done(shards: &[Snapshot<'_>], ring: &RangeMap<String>) -> Verdict {
+    for shard in shards {
+        let expected = ring.ranges_where(|owner| owner == shard.name());
+        let owned = shard.decisions.owned().ranges();
+        verdict(owned == expected, "EventuallyDone", || {
+            format!("{} owns {owned:?}, not {expected:?}", shard.name())
         })?;
-        let mut handoffs = node.decisions.handoffs().iter();
+        let mut handoffs = shard.decisions.handoffs().iter();
         let open = handoffs.find(|(_, handoff)| !handoff.side.is_finished());
         verdict(open.is_none(), "EventuallyDone", || format!("{open:?} is not finished"))?;
-        verdict(node.decisions.trims().is_empty(), "EventuallyDone", || {
-            format!("{} still has records to delete", node.name())
+        verdict(shard.decisions.trims().is_empty(), "EventuallyDone", || {
+            format!("{} still has records to delete", shard.name())
         })?;
-        let stray = node
+        let stray = shard
             .records
             .iter()
             .find(|((point, _), stored)| !owned.contains(*point) || !stored.live);
         verdict(stray.is_none(), "EventuallyDone", || {
-            format!("{} holds the stray record {stray:?}", node.name())
+            format!("{} holds the stray record {stray:?}", shard.name())
         })?;
     }
     Ok(())
@@ -265,8 +265,9 @@ pub fn eventually_done(nodes: &[Snapshot<'_>], ring: &RangeMap<String>) -> Verdi
 ///
 /// # Errors
 /// Fails if no shard serves some point in `all`.
-pub fn all_served(nodes: &[Snapshot<'_>], all: &RangeSet) -> Verdict {
-    let served = nodes.iter().fold(RangeSet::default(), |served, node| served.union(&node.serving));
+pub fn all_served(shards: &[Snapshot<'_>], all: &RangeSet) -> Verdict {
+    let served =
+        shards.iter().fold(RangeSet::default(), |served, shard| served.union(&shard.serving));
     let rest = all.subtract(&served);
     verdict(rest.is_empty(), "EventuallyDone", || format!("no shard serves {rest:?}"))
 }
@@ -277,5 +278,5 @@ pub fn all_served(nodes: &[Snapshot<'_>], all: &RangeSet) -> Verdict {
 /// Fails if the shard has not retired or still owns a range.
 pub fn last_out(removed: &Decisions) -> Verdict {
     let out = removed.retired().is_some() && removed.owned().is_empty();
-    verdict(out, "LastOut", || format!("{} is not retired", removed.server().name))
+    verdict(out, "LastOut", || format!("{} is not retired", removed.shard().name))
 }

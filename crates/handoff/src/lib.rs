@@ -7,12 +7,12 @@
 mod admission;
 mod cursor;
 mod decisions;
-mod head;
+mod error;
+mod events;
+mod header;
 mod identity;
 pub mod invariants;
-mod outcome;
 mod record;
-mod refusal;
 mod requests;
 mod source;
 mod target;
@@ -22,14 +22,14 @@ mod tests;
 
 pub use admission::NotAdmitted;
 pub use cursor::{
-    Cursor, FREEZE_DOUBLING_MS, FREEZE_HEARD_MS, FREEZE_OUTSTANDING_BYTES, StreamStatus,
+    Cursor, FREEZE_DOUBLING_MS, FREEZE_OUTSTANDING_BYTES, FREEZE_SILENCE_MS, StreamStatus,
 };
 pub use decisions::{Decisions, MAX_FINISHED_HANDOFFS};
-pub use head::Head;
-pub use identity::{ClusterId, Epoch, HandoffId, Incarnation, MAX_TERM, Server, Version};
-pub use outcome::{SourceFacts, TargetFacts};
-pub use record::{Given, Handoff, Moved, Side, Terms, Trim, TrimKind};
-pub use refusal::{MAX_OPEN_HANDOFFS, Refusal};
+pub use error::{MAX_OPEN_HANDOFFS, OwnershipError};
+pub use events::{SourceEventData, TargetEventData};
+pub use header::RequestHeader;
+pub use identity::{ClusterId, Epoch, HandoffId, Incarnation, MAX_TERM, Shard, Version};
+pub use record::{Given, Handoff, HandoffTerms, Moved, Side, Trim, TrimKind};
 pub use requests::Acceptance;
 pub use source::{SourceEffect, SourceEvent, SourceState};
 pub use target::{TargetEffect, TargetEvent, TargetState};

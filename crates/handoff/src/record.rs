@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::source::SourceState;
 use crate::target::TargetState;
-use crate::{Epoch, HandoffId, Server, Version};
+use crate::{Epoch, HandoffId, Shard, Version};
 
 /// The destination of a range that was handed off.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -13,7 +13,7 @@ pub struct Given {
     /// The epoch at which the target owns the range.
     pub epoch: Epoch,
     /// The new owner.
-    pub target: Server,
+    pub target: Shard,
 }
 
 /// A shard's role in a handoff, and its state in that role.
@@ -52,7 +52,7 @@ pub struct Handoff {
     /// This shard's role and state.
     pub side: Side,
     /// The other shard.
-    pub peer: Server,
+    pub peer: Shard,
     /// The ranges being handed off.
     #[serde(rename = "arcs")]
     pub ranges: RangeSet,
@@ -101,9 +101,9 @@ pub struct Trim {
 /// The parameters of a handoff that both sides agree on. The source repeats them in its greeting,
 /// so that a target can permanently refuse a handoff that it has no record of.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Terms {
+pub struct HandoffTerms {
     /// The other shard.
-    pub peer: Server,
+    pub peer: Shard,
     /// The ranges being handed off.
     #[serde(rename = "arcs")]
     pub ranges: RangeSet,
@@ -114,11 +114,11 @@ pub struct Terms {
 impl Handoff {
     /// The parameters agreed with the peer.
     #[must_use]
-    pub fn terms(&self) -> Terms {
-        Terms { peer: self.peer.clone(), ranges: self.ranges.clone(), epoch: self.epoch }
+    pub fn terms(&self) -> HandoffTerms {
+        HandoffTerms { peer: self.peer.clone(), ranges: self.ranges.clone(), epoch: self.epoch }
     }
 
-    pub(crate) fn agrees(&self, terms: &Terms) -> bool {
+    pub(crate) fn has_terms(&self, terms: &HandoffTerms) -> bool {
         self.peer == terms.peer && self.ranges == terms.ranges && self.epoch == terms.epoch
     }
 

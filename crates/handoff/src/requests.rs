@@ -1,5 +1,5 @@
 //! Pure. The rules for accepting the coordinator's requests. Requests are idempotent, and a refused
-//! request changes nothing. The caller must call [`Decisions::take_head`] before each of them.
+//! request changes nothing. The caller must call [`Decisions::accept_header`] before each of them.
 
 use std::cmp::Ordering;
 
@@ -7,9 +7,9 @@ use planted::Bug;
 use ring::{Phase, RangeSet, RingDocument};
 
 use crate::decisions::{Decisions, highest_in, raise};
-use crate::head::check_possible;
-use crate::record::{Side, Terms};
-use crate::refusal::{MAX_OPEN_HANDOFFS, Refusal};
+use crate::error::{MAX_OPEN_HANDOFFS, OwnershipError};
+use crate::header::check_epoch_limit;
+use crate::record::{HandoffTerms, Side};
 use crate::source::SourceState;
 use crate::target::TargetState;
 use crate::{Epoch, HandoffId};
@@ -24,7 +24,7 @@ pub enum Acceptance {
 }
 
 /// Accepts a duplicate of a recorded request, and refuses one that conflicts with it.
-fn repeat(is_same: bool, otherwise: Refusal) -> Result<Acceptance, Refusal> {
+fn repeat(is_same: bool, otherwise: OwnershipError) -> Result<Acceptance, OwnershipError> {
     if is_same { Ok(Acceptance::Repeat) } else { Err(otherwise) }
 }
 
@@ -34,37 +34,42 @@ impl Decisions {
     /// # Errors
     /// Fails if the document is for another cluster, is older than the recorded one, has different
     /// members at the same epoch, or omits a dead incarnation.
-    pub fn record_ring(&mut self, document: RingDocument) -> Result<Acceptance, Refusal> {
+    pub fn record_ring(&mut self, document: RingDocument) -> Result<Acceptance, OwnershipError> {
         let own = self.cluster.to_string();
         if document.cluster != own {
-            return Err(Refusal::OtherCluster { asked: document.cluster, own });
+            return Err(OwnershipError::OtherCluster { requested: document.cluster, own });
         }
         if let Some(recorded) = &self.ring {
             if document == *recorded {
                 return Ok(Acceptance::Repeat);
             }
             if document.epoch < recorded.epoch {
-                return Err(Refusal::OldRing { asked: document.epoch, recorded: recorded.epoch });
+                return Err(OwnershipError::StaleRing {
+                    requested: document.epoch,
+                    recorded: recorded.epoch,
+                });
             }
             if document.epoch == recorded.epoch && document.members != recorded.members {
-                return Err(Refusal::OtherRing { epoch: recorded.epoch });
+                return Err(OwnershipError::OtherRing { epoch: recorded.epoch });
             }
             let mut dead = recorded.dead.iter();
             if let Some(dead) = dead.find(|dead| !document.is_dead(&dead.name, &dead.incarnation)) {
-                return Err(Refusal::DeadForgotten { incarnation: dead.incarnation.clone() });
+                return Err(OwnershipError::DeadForgotten {
+                    incarnation: dead.incarnation.clone(),
+                });
             }
         }
         self.ring = Some(document);
-        self.touch();
+        self.mark_changed();
         Ok(Acceptance::New)
     }
 
     /// Brings this shard out of retirement if a newer committed ring document lists it again.
     pub fn observe_committed(&mut self, committed: &RingDocument) {
         let relisted = self.retired.is_some_and(|retired| committed.epoch > retired);
-        if relisted && self.server.is_member_of(committed) {
+        if relisted && self.shard.is_member_of(committed) {
             self.retired = None;
-            self.touch();
+            self.mark_changed();
         }
     }
 
@@ -74,11 +79,15 @@ impl Decisions {
     /// # Errors
     /// Fails if the terms are invalid or conflict with another handoff, the epoch is too low, or
     /// this shard is retired, already owns some of the ranges or has too many open handoffs.
-    pub fn check_receive(&self, id: HandoffId, terms: &Terms) -> Result<Acceptance, Refusal> {
-        check_possible(terms.epoch)?;
+    pub fn check_receive(
+        &self,
+        id: HandoffId,
+        terms: &HandoffTerms,
+    ) -> Result<Acceptance, OwnershipError> {
+        check_epoch_limit(terms.epoch)?;
         if let Some(known) = self.handoffs.get(&id) {
-            let is_same = known.target().is_some() && known.agrees(terms);
-            return repeat(is_same, Refusal::OtherHandoff { id });
+            let is_same = known.target().is_some() && known.has_terms(terms);
+            return repeat(is_same, OwnershipError::OtherHandoff { id });
         }
         self.check_terms(terms)?;
         self.check_not_retired()?;
@@ -86,7 +95,7 @@ impl Decisions {
         self.check_epoch(&terms.ranges, terms.epoch)?;
         let fence = highest_in(&self.fences, &terms.ranges);
         if terms.epoch < fence {
-            return Err(Refusal::Fenced { asked: terms.epoch, fence });
+            return Err(OwnershipError::Fenced { requested: terms.epoch, fence });
         }
         Ok(Acceptance::New)
     }
@@ -95,7 +104,11 @@ impl Decisions {
     ///
     /// # Errors
     /// Fails in the same cases as [`Self::check_receive`].
-    pub fn accept_receive(&mut self, id: HandoffId, terms: &Terms) -> Result<Acceptance, Refusal> {
+    pub fn accept_receive(
+        &mut self,
+        id: HandoffId,
+        terms: &HandoffTerms,
+    ) -> Result<Acceptance, OwnershipError> {
         let acceptance = self.check_receive(id, terms)?;
         if acceptance == Acceptance::New {
             // A pending trim must not delete the incoming records.
@@ -110,15 +123,19 @@ impl Decisions {
     /// # Errors
     /// Fails if the terms are invalid or conflict with another handoff, the epoch is too low, or
     /// this shard does not own all of the ranges or has too many open handoffs.
-    pub fn accept_give(&mut self, id: HandoffId, terms: &Terms) -> Result<Acceptance, Refusal> {
-        check_possible(terms.epoch)?;
+    pub fn accept_give(
+        &mut self,
+        id: HandoffId,
+        terms: &HandoffTerms,
+    ) -> Result<Acceptance, OwnershipError> {
+        check_epoch_limit(terms.epoch)?;
         if let Some(known) = self.handoffs.get(&id) {
-            let is_same = known.source().is_some() && known.agrees(terms);
-            return repeat(is_same, Refusal::OtherHandoff { id });
+            let is_same = known.source().is_some() && known.has_terms(terms);
+            return repeat(is_same, OwnershipError::OtherHandoff { id });
         }
         self.check_terms(terms)?;
         if let Some(range) = terms.ranges.subtract(&self.owned.ranges()).iter().next() {
-            return Err(Refusal::OwnsNot { range });
+            return Err(OwnershipError::NotOwned { range });
         }
         self.check_epoch(&terms.ranges, terms.epoch)?;
         self.add_handoff(id, Side::Source(SourceState::Copying), terms);
@@ -136,10 +153,10 @@ impl Decisions {
         ranges: &RangeSet,
         epoch: Epoch,
         ring_epoch: Epoch,
-    ) -> Result<Acceptance, Refusal> {
-        check_possible(epoch.max(ring_epoch))?;
+    ) -> Result<Acceptance, OwnershipError> {
+        check_epoch_limit(epoch.max(ring_epoch))?;
         if ranges.is_empty() {
-            return Err(Refusal::NoRanges);
+            return Err(OwnershipError::NoRanges);
         }
         let acceptance = if epoch <= 1 {
             self.check_bootstrap(ranges)
@@ -150,9 +167,14 @@ impl Decisions {
         if acceptance == Acceptance::New && !planted::is(Bug::GrantOfOtherRing) {
             let recorded = self.ring_epoch();
             match ring_epoch.cmp(&recorded) {
-                Ordering::Less => return Err(Refusal::OldRing { asked: ring_epoch, recorded }),
+                Ordering::Less => {
+                    return Err(OwnershipError::StaleRing { requested: ring_epoch, recorded });
+                }
                 Ordering::Greater => {
-                    return Err(Refusal::RingNotRecorded { asked: ring_epoch, recorded });
+                    return Err(OwnershipError::RingNotRecorded {
+                        requested: ring_epoch,
+                        recorded,
+                    });
                 }
                 Ordering::Equal => {}
             }
@@ -169,14 +191,14 @@ impl Decisions {
         ranges: &RangeSet,
         epoch: Epoch,
         ring_epoch: Epoch,
-    ) -> Result<Acceptance, Refusal> {
+    ) -> Result<Acceptance, OwnershipError> {
         let acceptance = self.check_grant(ranges, epoch, ring_epoch)?;
         if acceptance == Acceptance::New {
             if epoch <= 1 {
                 self.granted = Some(ranges.clone());
             }
             self.shorten_trims(ranges, |_| true);
-            self.own(ranges, epoch);
+            self.take_ownership(ranges, epoch);
         }
         Ok(acceptance)
     }
@@ -185,10 +207,10 @@ impl Decisions {
     ///
     /// # Errors
     /// Fails if this shard owns some of the ranges, or an open handoff overlaps them.
-    pub fn fence(&mut self, ranges: &RangeSet, epoch: Epoch) -> Result<Acceptance, Refusal> {
-        check_possible(epoch)?;
+    pub fn fence(&mut self, ranges: &RangeSet, epoch: Epoch) -> Result<Acceptance, OwnershipError> {
+        check_epoch_limit(epoch)?;
         if ranges.is_empty() {
-            return Err(Refusal::NoRanges);
+            return Err(OwnershipError::NoRanges);
         }
         // Check for a duplicate first: the grant that followed this fence may already be recorded.
         let fenced = self.fences.ranges_where(|fence| *fence >= epoch);
@@ -197,7 +219,7 @@ impl Decisions {
         }
         self.check_owns_none(ranges)?;
         raise(&mut self.fences, ranges, epoch);
-        self.touch();
+        self.mark_changed();
         Ok(Acceptance::New)
     }
 
@@ -207,27 +229,27 @@ impl Decisions {
     /// # Errors
     /// Fails if this shard owns a range, has an unfinished handoff, is listed in its recorded ring
     /// document, or has not yet recorded `ring_epoch`.
-    pub fn retire(&mut self, ring_epoch: Epoch) -> Result<Acceptance, Refusal> {
-        check_possible(ring_epoch)?;
+    pub fn retire(&mut self, ring_epoch: Epoch) -> Result<Acceptance, OwnershipError> {
+        check_epoch_limit(ring_epoch)?;
         if self.retired.is_some_and(|retired| retired >= ring_epoch) {
             return Ok(Acceptance::Repeat);
         }
         if self.ring_epoch() < ring_epoch {
             let recorded = self.ring_epoch();
-            return Err(Refusal::RingNotRecorded { asked: ring_epoch, recorded });
+            return Err(OwnershipError::RingNotRecorded { requested: ring_epoch, recorded });
         }
         if self.is_listed() {
-            return Err(Refusal::StillListed { epoch: self.ring_epoch() });
+            return Err(OwnershipError::StillListed { epoch: self.ring_epoch() });
         }
         if let Some(range) = self.owned.ranges().iter().next() {
-            return Err(Refusal::Owns { range });
+            return Err(OwnershipError::AlreadyOwned { range });
         }
         let mut handoffs = self.handoffs.iter();
         if let Some((id, _)) = handoffs.find(|(_, handoff)| !handoff.side.is_finished()) {
-            return Err(Refusal::UnfinishedHandoff { id: *id });
+            return Err(OwnershipError::UnfinishedHandoff { id: *id });
         }
         self.retired = Some(ring_epoch);
-        self.touch();
+        self.mark_changed();
         Ok(Acceptance::New)
     }
 
@@ -236,73 +258,73 @@ impl Decisions {
     ///
     /// # Errors
     /// Fails if the handoff is unknown or the target already owns the ranges.
-    pub fn check_cancel(&self, id: HandoffId) -> Result<(), Refusal> {
-        let handoff = self.handoffs.get(&id).ok_or(Refusal::UnknownHandoff { id })?;
+    pub fn check_cancel(&self, id: HandoffId) -> Result<(), OwnershipError> {
+        let handoff = self.handoffs.get(&id).ok_or(OwnershipError::UnknownHandoff { id })?;
         match handoff.side {
             Side::Source(SourceState::Given | SourceState::GivenSettled)
             | Side::Target(TargetState::Owned | TargetState::OwnedSettled) => {
-                Err(Refusal::Decided { id })
+                Err(OwnershipError::Decided { id })
             }
             Side::Source(_) | Side::Target(_) => Ok(()),
         }
     }
 
-    fn check_terms(&self, terms: &Terms) -> Result<(), Refusal> {
+    fn check_terms(&self, terms: &HandoffTerms) -> Result<(), OwnershipError> {
         if terms.ranges.is_empty() {
-            return Err(Refusal::NoRanges);
+            return Err(OwnershipError::NoRanges);
         }
-        if terms.peer.name == self.server.name {
-            return Err(Refusal::OwnPeer);
+        if terms.peer.name == self.shard.name {
+            return Err(OwnershipError::PeerIsSelf);
         }
-        if self.knows_dead(&terms.peer) {
-            return Err(Refusal::PeerDead { server: terms.peer.clone() });
+        if self.is_declared_dead(&terms.peer) {
+            return Err(OwnershipError::PeerDead { shard: terms.peer.clone() });
         }
-        if let Some(id) = self.open_over(&terms.ranges) {
-            return Err(Refusal::OpenHandoff { id });
+        if let Some(id) = self.open_handoff_in(&terms.ranges) {
+            return Err(OwnershipError::OpenHandoff { id });
         }
         let open = self.handoffs.values().filter(|handoff| handoff.side.is_open());
         if open.count() >= MAX_OPEN_HANDOFFS {
-            return Err(Refusal::TooManyHandoffs);
+            return Err(OwnershipError::TooManyHandoffs);
         }
         Ok(())
     }
 
     /// Requires an epoch above the floor, so that a stale request cannot override a later owner.
-    fn check_epoch(&self, ranges: &RangeSet, asked: Epoch) -> Result<(), Refusal> {
+    fn check_epoch(&self, ranges: &RangeSet, requested: Epoch) -> Result<(), OwnershipError> {
         let highest = highest_in(&self.floors, ranges);
-        let is_later = asked > highest || planted::is(Bug::SkipEpochCheckOnNode);
-        if is_later { Ok(()) } else { Err(Refusal::EpochTooLow { asked, highest }) }
+        let is_later = requested > highest || planted::is(Bug::SkipEpochCheckOnNode);
+        if is_later { Ok(()) } else { Err(OwnershipError::EpochTooLow { requested, highest }) }
     }
 
-    fn check_not_retired(&self) -> Result<(), Refusal> {
+    fn check_not_retired(&self) -> Result<(), OwnershipError> {
         let retired = self.retired.filter(|_| !planted::is(Bug::RetiredDiskRejoins));
-        retired.map_or(Ok(()), |epoch| Err(Refusal::Retired { epoch }))
+        retired.map_or(Ok(()), |epoch| Err(OwnershipError::Retired { epoch }))
     }
 
-    fn check_owns_none(&self, ranges: &RangeSet) -> Result<(), Refusal> {
+    fn check_owns_none(&self, ranges: &RangeSet) -> Result<(), OwnershipError> {
         if let Some(range) = self.owned.ranges().intersection(ranges).iter().next() {
-            return Err(Refusal::Owns { range });
+            return Err(OwnershipError::AlreadyOwned { range });
         }
-        self.open_over(ranges).map_or(Ok(()), |id| Err(Refusal::OpenHandoff { id }))
+        self.open_handoff_in(ranges).map_or(Ok(()), |id| Err(OwnershipError::OpenHandoff { id }))
     }
 
-    fn check_bootstrap(&self, ranges: &RangeSet) -> Result<Acceptance, Refusal> {
+    fn check_bootstrap(&self, ranges: &RangeSet) -> Result<Acceptance, OwnershipError> {
         if let Some(granted) = &self.granted {
-            return repeat(granted == ranges, Refusal::AlreadyGranted);
+            return repeat(granted == ranges, OwnershipError::AlreadyGranted);
         }
         self.check_not_retired()?;
         let bootstrapping =
             self.ring.as_ref().is_some_and(|document| document.phase == Phase::Bootstrapping);
         if !bootstrapping || !self.is_listed() {
-            return Err(Refusal::NotListed { incarnation: self.server.incarnation });
+            return Err(OwnershipError::NotListed { incarnation: self.shard.incarnation });
         }
         if self.highest_epoch() > 0 {
-            return Err(Refusal::AlreadyGranted);
+            return Err(OwnershipError::AlreadyGranted);
         }
         Ok(Acceptance::New)
     }
 
-    fn check_regrant(&self, ranges: &RangeSet, epoch: Epoch) -> Result<Acceptance, Refusal> {
+    fn check_regrant(&self, ranges: &RangeSet, epoch: Epoch) -> Result<Acceptance, OwnershipError> {
         if self.owned.ranges_where(|at| *at == epoch).covers(ranges) {
             return Ok(Acceptance::Repeat);
         }
@@ -310,7 +332,7 @@ impl Decisions {
         self.check_owns_none(ranges)?;
         let is_fenced = self.fences.ranges_where(|fence| *fence == epoch).covers(ranges);
         if !is_fenced {
-            return Err(Refusal::NotFenced { asked: epoch });
+            return Err(OwnershipError::NotFenced { requested: epoch });
         }
         self.check_epoch(ranges, epoch)?;
         Ok(Acceptance::New)

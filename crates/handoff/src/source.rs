@@ -83,13 +83,13 @@ impl SourceEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceEffect {
     /// Request an immediate decision from the target.
-    AskDecide,
+    RequestDecision,
     /// Stop capturing writes.
     CloseCapture,
     /// Send GIVEN to the target until it acknowledges.
-    TellGiven,
+    SendGiven,
     /// Send DROPPED to the target until it acknowledges.
-    TellDropped,
+    SendDropped,
 }
 
 /// The source's transition function. Returns `None` if the event is impossible in this state, which
@@ -104,17 +104,17 @@ pub(crate) fn step(
     use SourceState as In;
     let step: (SourceState, &[SourceEffect]) = match (state, event) {
         (In::Copying, On::CaughtUp) => (In::Frozen, &[]),
-        (In::Copying, On::Cancel) => (In::Dropped, &[Do::CloseCapture, Do::TellDropped]),
+        (In::Copying, On::Cancel) => (In::Dropped, &[Do::CloseCapture, Do::SendDropped]),
         (In::Copying, On::No | On::TargetDead) => (In::DroppedSettled, &[Do::CloseCapture]),
 
-        (In::Frozen, On::Cancel | On::PauseLimit) => (state, &[Do::AskDecide]),
-        (In::Frozen, On::Yes) => (In::Given, &[Do::CloseCapture, Do::TellGiven]),
+        (In::Frozen, On::Cancel | On::PauseLimit) => (state, &[Do::RequestDecision]),
+        (In::Frozen, On::Yes) => (In::Given, &[Do::CloseCapture, Do::SendGiven]),
         (In::Frozen, On::No | On::Release) => (In::DroppedSettled, &[Do::CloseCapture]),
 
-        (In::Given, On::Resume | On::Yes) => (state, &[Do::TellGiven]),
+        (In::Given, On::Resume | On::Yes) => (state, &[Do::SendGiven]),
         (In::Given, On::Settled | On::TargetDead) => (In::GivenSettled, &[]),
 
-        (In::Dropped, On::Resume | On::NotYet) => (state, &[Do::TellDropped]),
+        (In::Dropped, On::Resume | On::NotYet) => (state, &[Do::SendDropped]),
         (In::Dropped, On::No | On::Settled | On::TargetDead) => (In::DroppedSettled, &[]),
 
         (In::Copying, On::Yes | On::Settled | On::Release)

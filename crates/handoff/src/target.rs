@@ -74,13 +74,13 @@ impl TargetEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetEffect {
     /// Reply YES: the target has taken ownership.
-    AnswerYes,
+    ReplyYes,
     /// Reply NO: the target has refused the handoff.
-    AnswerNo,
+    ReplyNo,
     /// Reply NOT_YET, with the durable cursor.
-    AnswerNotYet,
+    ReplyNotYet,
     /// Reply SETTLED: the target has recorded the source's final state.
-    AnswerSettled,
+    ReplySettled,
 }
 
 /// The target's transition function. Returns `None` if the event is impossible in this state, which
@@ -93,28 +93,28 @@ pub(crate) fn step(
     use TargetEvent as On;
     use TargetState as In;
     let step: (TargetState, &[TargetEffect]) = match (state, event) {
-        (In::Unknown, On::Hello | On::Decide | On::DecideNow) => (In::Refused, &[Do::AnswerNo]),
-        (In::Unknown, On::Dropped) => (In::Refused, &[Do::AnswerSettled]),
+        (In::Unknown, On::Hello | On::Decide | On::DecideNow) => (In::Refused, &[Do::ReplyNo]),
+        (In::Unknown, On::Dropped) => (In::Refused, &[Do::ReplySettled]),
         // Only finished handoffs are forgotten, so this one has already been settled.
-        (In::Unknown, On::Given) => (state, &[Do::AnswerSettled]),
+        (In::Unknown, On::Given) => (state, &[Do::ReplySettled]),
 
-        (In::Receiving, On::Hello | On::Decide) => (state, &[Do::AnswerNotYet]),
-        (In::Receiving, On::Reached) => (In::Owned, &[Do::AnswerYes]),
+        (In::Receiving, On::Hello | On::Decide) => (state, &[Do::ReplyNotYet]),
+        (In::Receiving, On::Reached) => (In::Owned, &[Do::ReplyYes]),
         (In::Receiving, On::DecideNow | On::Cancel | On::SourceDead) => {
-            (In::Refused, &[Do::AnswerNo])
+            (In::Refused, &[Do::ReplyNo])
         }
-        (In::Receiving, On::Dropped) => (In::Refused, &[Do::AnswerSettled]),
+        (In::Receiving, On::Dropped) => (In::Refused, &[Do::ReplySettled]),
 
         (In::Owned | In::OwnedSettled, On::Hello | On::Reached | On::Decide | On::DecideNow) => {
-            (state, &[Do::AnswerYes])
+            (state, &[Do::ReplyYes])
         }
-        (In::Owned | In::OwnedSettled, On::Given) => (In::OwnedSettled, &[Do::AnswerSettled]),
+        (In::Owned | In::OwnedSettled, On::Given) => (In::OwnedSettled, &[Do::ReplySettled]),
         (In::Owned, On::SourceDead) => (In::OwnedSettled, &[]),
 
         (In::Refused, On::Hello | On::Reached | On::Decide | On::DecideNow) => {
-            (state, &[Do::AnswerNo])
+            (state, &[Do::ReplyNo])
         }
-        (In::Refused, On::Dropped) => (state, &[Do::AnswerSettled]),
+        (In::Refused, On::Dropped) => (state, &[Do::ReplySettled]),
 
         (In::Owned | In::OwnedSettled | In::Refused, On::Cancel)
         | (In::OwnedSettled | In::Refused, On::SourceDead) => (state, &[]),

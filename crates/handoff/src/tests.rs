@@ -1,35 +1,35 @@
 //! Fixtures for the tests of the request rules and the state machines.
 
 mod cursor;
-mod head;
+mod header;
 mod requests;
 mod tables;
 
 use ring::{DOCUMENT_FORMAT, Member, Phase, Placement, Point, RangeSet, RingDocument, RingRange};
 
-use crate::{ClusterId, Decisions, HandoffId, Head, Incarnation, Server, Terms};
+use crate::{ClusterId, Decisions, HandoffId, HandoffTerms, Incarnation, RequestHeader, Shard};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 
-pub(crate) fn server(number: u128) -> Server {
-    Server { name: format!("kv-{number}"), incarnation: Incarnation(0x100 + number) }
+pub(crate) fn shard(number: u128) -> Shard {
+    Shard { name: format!("kv-{number}"), incarnation: Incarnation(0x100 + number) }
 }
 
 /// A request header with the given term, for the first volume of shard `number`.
-pub(crate) fn head(number: u128, term: u64) -> Head {
-    Head { term, incarnation: server(number).incarnation }
+pub(crate) fn header(number: u128, term: u64) -> RequestHeader {
+    RequestHeader { term, incarnation: shard(number).incarnation }
 }
 
-pub(crate) fn node(number: u128) -> Decisions {
-    Decisions::new(CLUSTER, server(number))
+pub(crate) fn empty_shard(number: u128) -> Decisions {
+    Decisions::new(CLUSTER, shard(number))
 }
 
 pub(crate) fn ranges(start: u128, last: u128) -> RangeSet {
     RingRange::new(Point(start), Point(last)).into_iter().collect()
 }
 
-pub(crate) fn terms(peer: u128, ranges: &RangeSet, epoch: u64) -> Terms {
-    Terms { peer: server(peer), ranges: ranges.clone(), epoch }
+pub(crate) fn terms(peer: u128, ranges: &RangeSet, epoch: u64) -> HandoffTerms {
+    HandoffTerms { peer: shard(peer), ranges: ranges.clone(), epoch }
 }
 
 pub(crate) fn id(number: u128) -> HandoffId {
@@ -38,8 +38,8 @@ pub(crate) fn id(number: u128) -> HandoffId {
 
 pub(crate) fn document(epoch: u64, members: &[u128]) -> RingDocument {
     let member = |number: &u128| Member {
-        name: server(*number).name,
-        incarnation: server(*number).incarnation.to_string(),
+        name: shard(*number).name,
+        incarnation: shard(*number).incarnation.to_string(),
         salts: Vec::new(),
     };
     RingDocument {
@@ -59,7 +59,7 @@ pub(crate) fn document(epoch: u64, members: &[u128]) -> RingDocument {
 
 /// A shard that owns `ranges` through its bootstrap grant.
 pub(crate) fn owner(number: u128, ranges: &RangeSet) -> Decisions {
-    let mut decisions = node(number);
+    let mut decisions = empty_shard(number);
     decisions.record_ring(document(1, &[0, 1, 2])).unwrap();
     decisions.accept_grant(ranges, 1, 1).unwrap();
     decisions

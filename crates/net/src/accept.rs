@@ -8,33 +8,33 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use shell::seldom::Seldom;
+use shell::log_limiter::LogLimiter;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 /// Backoff after an error that affects the whole listener, such as running out of file descriptors.
-const PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// The most connections that are still accepted when a listener closes.
 const MAX_BACKLOG: usize = 1_024;
 /// Limit on concurrent rejection replies, each of which holds a file descriptor.
-const MAX_REFUSED: usize = 32;
+const MAX_REJECTIONS: usize = 32;
 /// How long the peer may take to read the final bytes and close its side.
-const CLOSE_WAIT: Duration = Duration::from_millis(200);
-const REST_BYTES: usize = 4 << 10;
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
+const DISCARD_BUFFER_BYTES: usize = 4 << 10;
 
 /// Accepts connections from a listener, retrying after errors.
 #[derive(Debug)]
 pub struct Acceptor<L> {
     listener: L,
-    failures: Seldom,
+    failures: LogLimiter,
 }
 
 impl<L: Accept> Acceptor<L> {
     /// Wraps a listener.
     pub fn new(listener: L) -> Self {
-        Self { listener, failures: Seldom::default() }
+        Self { listener, failures: LogLimiter::default() }
     }
 
     /// Returns the next connection and the peer's address. Cancel safe.
@@ -42,7 +42,7 @@ impl<L: Accept> Acceptor<L> {
         loop {
             match self.listener.next().await {
                 Ok(accepted) => return accepted,
-                Err(error) => pause_after(error, &mut self.failures).await,
+                Err(error) => back_off(error, &mut self.failures).await,
             }
         }
     }
@@ -61,17 +61,17 @@ impl<L: Accept> Acceptor<L> {
 }
 
 /// Avoids a busy loop on a failure that is not limited to one connection.
-async fn pause_after(error: io::Error, failures: &mut Seldom) {
-    if !is_of_one_connection(&error) {
-        if let Some(times) = failures.tell() {
+async fn back_off(error: io::Error, failures: &mut LogLimiter) {
+    if !is_connection_error(&error) {
+        if let Some(times) = failures.record() {
             tracing::warn!(%error, times, "cannot accept connections");
         }
-        sleep(PAUSE).await;
+        sleep(ACCEPT_BACKOFF).await;
     }
 }
 
 /// Whether the peer disconnected before its connection was accepted.
-fn is_of_one_connection(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset)
 }
 
@@ -107,14 +107,14 @@ pub struct BoundedListener<L> {
     max_connections: usize,
     slots: Arc<Semaphore>,
     acceptor: Acceptor<L>,
-    refusals: Seldom,
+    refusals: LogLimiter,
 }
 
 impl<L: Accept> BoundedListener<L> {
     /// Wraps a listener. `kind` describes its connections in log messages.
     pub fn new(listener: L, kind: &'static str, max_connections: usize) -> Self {
         let slots = Arc::new(Semaphore::new(max_connections));
-        let (acceptor, refusals) = (Acceptor::new(listener), Seldom::default());
+        let (acceptor, refusals) = (Acceptor::new(listener), LogLimiter::default());
         Self { kind, max_connections, slots, acceptor, refusals }
     }
 
@@ -125,7 +125,7 @@ impl<L: Accept> BoundedListener<L> {
             if let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
                 return (stream, slot);
             }
-            if let Some(times) = self.refusals.tell() {
+            if let Some(times) = self.refusals.record() {
                 let (kind, max_connections) = (self.kind, self.max_connections);
                 tracing::warn!(
                     max_connections,
@@ -140,32 +140,32 @@ impl<L: Accept> BoundedListener<L> {
 /// Rejects clients beyond a connection limit. Each gets an error reply, unless too many rejections
 /// are already in progress.
 #[derive(Debug)]
-pub struct Refusals {
+pub struct ClientRejector {
     slots: Arc<Semaphore>,
-    seldom: Seldom,
+    log_limiter: LogLimiter,
 }
 
-impl Default for Refusals {
+impl Default for ClientRejector {
     fn default() -> Self {
-        Self { slots: Arc::new(Semaphore::new(MAX_REFUSED)), seldom: Seldom::default() }
+        Self { slots: Arc::new(Semaphore::new(MAX_REJECTIONS)), log_limiter: LogLimiter::default() }
     }
 }
 
-impl Refusals {
+impl ClientRejector {
     /// Sends the reply and closes the connection. `limit` is only logged. Must be called in a
     /// context that can spawn local tasks.
-    pub fn refuse(
+    pub fn reject(
         &mut self,
         stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
         limit: usize,
-        last_words: &'static [u8],
+        final_bytes: &'static [u8],
     ) {
-        if let Some(times) = self.seldom.tell() {
+        if let Some(times) = self.log_limiter.record() {
             tracing::warn!(limit, times, "too many clients; rejecting new connections");
         }
         if let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
             spawn_local(async move {
-                close(stream, last_words).await;
+                close(stream, final_bytes).await;
                 drop(slot);
             });
         }
@@ -174,18 +174,18 @@ impl Refusals {
 
 /// Sends the final bytes and closes the connection gracefully. It discards any remaining input,
 /// because closing with unread input causes a reset, which can destroy output that is in flight.
-pub async fn close(mut stream: impl AsyncRead + AsyncWrite + Unpin, last_words: &[u8]) {
+pub async fn close(mut stream: impl AsyncRead + AsyncWrite + Unpin, final_bytes: &[u8]) {
     let end = async {
-        stream.write_all(last_words).await?;
+        stream.write_all(final_bytes).await?;
         stream.shutdown().await?;
-        let mut rest = BytesMut::with_capacity(REST_BYTES);
+        let mut rest = BytesMut::with_capacity(DISCARD_BUFFER_BYTES);
         while stream.read_buf(&mut rest).await? > 0 {
             rest.clear();
         }
         io::Result::Ok(())
     };
     // Nothing more can be done for a peer that fails or does not close its side.
-    let _ = timeout(CLOSE_WAIT, end).await;
+    let _ = timeout(CLOSE_TIMEOUT, end).await;
 }
 
 #[cfg(test)]
@@ -196,11 +196,11 @@ mod tests {
 
     #[tokio::test]
     async fn only_listener_errors_cause_a_backoff() {
-        let (mut failures, began) = (Seldom::default(), Instant::now());
-        let gone = pause_after(ErrorKind::ConnectionAborted.into(), &mut failures);
+        let (mut failures, started) = (LogLimiter::default(), Instant::now());
+        let gone = back_off(ErrorKind::ConnectionAborted.into(), &mut failures);
         assert!(pin!(gone).poll(&mut Context::from_waker(Waker::noop())).is_ready());
-        pause_after(io::Error::from_raw_os_error(24), &mut failures).await;
-        assert!(began.elapsed() >= PAUSE);
+        back_off(io::Error::from_raw_os_error(24), &mut failures).await;
+        assert!(started.elapsed() >= ACCEPT_BACKOFF);
     }
 
     #[tokio::test]

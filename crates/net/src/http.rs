@@ -5,6 +5,6 @@ mod connector;
 mod server;
 mod url;
 
-pub use client::{HttpClient, HttpError, MAX_ANSWER_BYTES};
+pub use client::{HttpClient, HttpError, MAX_RESPONSE_BYTES};
 pub use server::{serve, serve_writes};
 pub use url::{address_of, base_url, url_of, without_scheme};

@@ -14,7 +14,7 @@ use crate::{Stream, TcpStream};
 
 /// The size of the length prefix.
 pub const LENGTH_BYTES: usize = 4;
-/// The longest frame after [`Link::expect_records`]. A chunk of a handoff holds at least one
+/// The longest frame after [`Link::allow_long_frames`]. A chunk of a handoff holds at least one
 /// record, however long, and a message between replicas holds one whole commit.
 pub const MAX_FRAME_BYTES: usize = 640 << 20;
 /// The longest frame before the handshake, which limits an unauthenticated peer's memory use.
@@ -27,7 +27,7 @@ const READ_BYTES: usize = 1 << 20;
 pub enum LinkError {
     /// The peer closed the connection.
     #[error("the connection was closed")]
-    Ended,
+    Closed,
     /// Reading failed.
     #[error("the connection failed: {0}")]
     Io(#[from] io::Error),
@@ -39,13 +39,13 @@ pub enum LinkError {
 /// A frame announces more bytes than the receiver accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a frame of {length} bytes is over the limit of {limit}")]
-pub struct TooLong {
+pub struct FrameTooLong {
     length: usize,
     limit: usize,
 }
 
-impl From<TooLong> for LinkError {
-    fn from(error: TooLong) -> Self {
+impl From<FrameTooLong> for LinkError {
+    fn from(error: FrameTooLong) -> Self {
         Self::Protocol(error.into())
     }
 }
@@ -55,10 +55,10 @@ impl From<TooLong> for LinkError {
 ///
 /// # Errors
 /// The length exceeds `limit`.
-pub fn frame_len(buffer: &[u8], limit: usize) -> Result<Option<usize>, TooLong> {
+pub fn frame_len(buffer: &[u8], limit: usize) -> Result<Option<usize>, FrameTooLong> {
     let Some(prefix) = buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
     let length = usize::try_from(u32::from_be_bytes(*prefix)).unwrap_or(usize::MAX);
-    if length > limit { Err(TooLong { length, limit }) } else { Ok(Some(length)) }
+    if length > limit { Err(FrameTooLong { length, limit }) } else { Ok(Some(length)) }
 }
 
 /// Fills in the prefix of a frame whose first [`LENGTH_BYTES`] were reserved for it.
@@ -70,48 +70,48 @@ pub fn set_frame_len(frame: &mut [u8]) {
 
 /// A bidirectional, framed connection.
 pub struct Link {
-    from: Box<dyn AsyncRead + Send + Sync + Unpin>,
+    reader: Box<dyn AsyncRead + Send + Sync + Unpin>,
     buffer: BytesMut,
     max_frame_bytes: usize,
-    to: mpsc::UnboundedSender<Bytes>,
+    sender: mpsc::UnboundedSender<Bytes>,
 }
 
 impl Link {
     /// A link over TCP. It must be created inside a runtime.
     pub fn new(stream: TcpStream) -> Self {
-        Self::of_halves(stream.into_split())
+        Self::from_halves(stream.into_split())
     }
 
     /// A link over any [`Stream`]. It must be created inside a runtime.
-    pub fn near(stream: Stream) -> Self {
-        Self::of_halves(tokio::io::split(stream))
+    pub fn from_stream(stream: Stream) -> Self {
+        Self::from_halves(tokio::io::split(stream))
     }
 
-    fn of_halves<R, W>((from, into): (R, W)) -> Self
+    fn from_halves<R, W>((from, writer): (R, W)) -> Self
     where
         R: AsyncRead + Send + Sync + Unpin + 'static,
         W: AsyncWrite + Send + Unpin + 'static,
     {
-        let from = Box::new(from);
-        let (to, frames) = mpsc::unbounded_channel();
-        tokio::spawn(write(into, frames));
-        Self { from, buffer: BytesMut::new(), max_frame_bytes: MAX_SHORT_FRAME_BYTES, to }
+        let reader = Box::new(from);
+        let (sender, frames) = mpsc::unbounded_channel();
+        tokio::spawn(write(writer, frames));
+        Self { reader, buffer: BytesMut::new(), max_frame_bytes: MAX_SHORT_FRAME_BYTES, sender }
     }
 
     /// Raises the frame size limit to [`MAX_FRAME_BYTES`]. Call it once the handshake has
     /// succeeded.
-    pub const fn expect_records(&mut self) {
+    pub const fn allow_long_frames(&mut self) {
         self.max_frame_bytes = MAX_FRAME_BYTES;
     }
 
     /// Queues a frame, which must include its length prefix. Failures surface on the next read.
     pub fn send(&self, frame: Bytes) {
-        let _ = self.to.send(frame);
+        let _ = self.sender.send(frame);
     }
 
     /// Returns a handle with which other tasks can queue frames.
     pub fn sender(&self) -> mpsc::UnboundedSender<Bytes> {
-        self.to.clone()
+        self.sender.clone()
     }
 
     /// Returns the next frame without its length prefix. Cancel safe.
@@ -131,8 +131,8 @@ impl Link {
         let end = LENGTH_BYTES + frame.map_or(0, |length| length + LENGTH_BYTES);
         let n_bytes = end.saturating_sub(self.buffer.len()).min(READ_BYTES);
         self.buffer.reserve(n_bytes);
-        match self.from.read_buf(&mut (&mut self.buffer).limit(n_bytes)).await? {
-            0 => Err(LinkError::Ended),
+        match self.reader.read_buf(&mut (&mut self.buffer).limit(n_bytes)).await? {
+            0 => Err(LinkError::Closed),
             _ => Ok(()),
         }
     }
@@ -148,9 +148,9 @@ impl Link {
 }
 
 /// Writes frames until all senders are dropped and the queue is empty, or until a write fails.
-async fn write(mut into: impl AsyncWrite + Unpin, mut frames: mpsc::UnboundedReceiver<Bytes>) {
+async fn write(mut writer: impl AsyncWrite + Unpin, mut frames: mpsc::UnboundedReceiver<Bytes>) {
     while let Some(frame) = frames.recv().await {
-        if let Err(error) = into.write_all(&frame).await {
+        if let Err(error) = writer.write_all(&frame).await {
             tracing::debug!(%error, "cannot write to a peer");
             return;
         }
@@ -163,12 +163,12 @@ mod tests {
     use crate::TcpListener;
 
     /// Sends a first frame that announces this length, and returns the length received.
-    async fn receive(announced: usize, from_a_source: bool) -> Result<usize, LinkError> {
+    async fn receive(announced: usize, allows_long_frames: bool) -> Result<usize, LinkError> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let peer = TcpStream::connect(listener.local_addr()?).await?;
         let mut link = Link::new(listener.accept().await?.0);
-        if from_a_source {
-            link.expect_records();
+        if allows_long_frames {
+            link.allow_long_frames();
         }
         let length = u32::try_from(announced).expect("a length");
         let peer = Link::new(peer);
@@ -182,7 +182,7 @@ mod tests {
         let head = |length: usize| u32::try_from(length).unwrap().to_be_bytes();
         for limit in [MAX_SHORT_FRAME_BYTES, MAX_FRAME_BYTES] {
             assert_eq!(frame_len(&head(limit), limit), Ok(Some(limit)));
-            let too_long = TooLong { length: limit + 1, limit };
+            let too_long = FrameTooLong { length: limit + 1, limit };
             assert_eq!(frame_len(&head(limit + 1), limit), Err(too_long));
         }
         assert_eq!(frame_len(&head(5)[..3], MAX_FRAME_BYTES), Ok(None));
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(receive(limit, false).await.expect("accepted"), limit);
         let refused = receive(limit + 1, false).await;
         assert!(
-            matches!(refused, Err(LinkError::Protocol(ref error)) if error.is::<TooLong>()),
+            matches!(refused, Err(LinkError::Protocol(ref error)) if error.is::<FrameTooLong>()),
             "{refused:?}"
         );
         assert_eq!(receive(limit + 1, true).await.expect("accepted"), limit + 1);

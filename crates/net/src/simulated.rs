@@ -11,17 +11,17 @@ use super::Sharing;
 
 /// An address at which a simulated host is about to listen.
 #[derive(Debug)]
-pub struct Listening(SocketAddr);
+pub struct StdListener(SocketAddr);
 
 /// Records the address, which [`TcpListener::from_std`] binds later.
 ///
 /// # Errors
 /// Never fails.
-pub fn listen(address: SocketAddr, _sharing: Sharing) -> io::Result<Listening> {
-    Ok(Listening(address))
+pub fn listen(address: SocketAddr, _sharing: Sharing) -> io::Result<StdListener> {
+    Ok(StdListener(address))
 }
 
-impl Listening {
+impl StdListener {
     /// The address to listen on.
     ///
     /// # Errors
@@ -47,7 +47,7 @@ impl TcpListener {
     ///
     /// # Errors
     /// The address is in use on this host.
-    pub fn from_std(listening: Listening) -> io::Result<Self> {
+    pub fn from_std(listening: StdListener) -> io::Result<Self> {
         match poll_once(turmoil::net::TcpListener::bind(listening.0)) {
             Poll::Ready(bound) => bound.map(Self),
             Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),

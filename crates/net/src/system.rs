@@ -12,17 +12,17 @@ pub use tokio::net::{TcpListener, TcpStream};
 use super::Sharing;
 
 /// A bound listener that is not yet registered with a runtime. See [`TcpListener::from_std`].
-pub type Listening = std::net::TcpListener;
+pub type StdListener = std::net::TcpListener;
 
 /// How many connections may wait to be accepted.
 const BACKLOG: i32 = 1_024;
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
+const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 /// Interval between probes. The connection fails after several unanswered ones (nine on Linux).
-const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Enables keepalive to detect dead peers, and disables Nagle's algorithm.
-fn prepare(socket: &SockRef<'_>) -> io::Result<()> {
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_EVERY);
+fn set_options(socket: &SockRef<'_>) -> io::Result<()> {
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_INTERVAL);
     socket.set_tcp_keepalive(&keepalive)?;
     socket.set_tcp_nodelay(true)
 }
@@ -33,7 +33,7 @@ fn prepare(socket: &SockRef<'_>) -> io::Result<()> {
 /// The name does not resolve, or no address accepts the connection.
 pub async fn connect(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
-    prepare(&SockRef::from(&stream))?;
+    set_options(&SockRef::from(&stream))?;
     Ok(stream)
 }
 
@@ -43,7 +43,7 @@ pub async fn connect(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
 ///
 /// # Errors
 /// The address cannot be bound.
-pub fn listen(address: SocketAddr, sharing: Sharing) -> io::Result<Listening> {
+pub fn listen(address: SocketAddr, sharing: Sharing) -> io::Result<StdListener> {
     bind(address, sharing)
         .or_else(|error| bind(without_ipv6(address, &error).ok_or(error)?, sharing))
 }
@@ -52,23 +52,23 @@ pub fn listen(address: SocketAddr, sharing: Sharing) -> io::Result<Listening> {
 fn without_ipv6(address: SocketAddr, error: &io::Error) -> Option<SocketAddr> {
     let is_absent =
         matches!(Errno::from_io_error(error), Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL));
-    (is_absent && is_everywhere(address)).then(|| (Ipv4Addr::UNSPECIFIED, address.port()).into())
+    (is_absent && is_ipv6_wildcard(address)).then(|| (Ipv4Addr::UNSPECIFIED, address.port()).into())
 }
 
-fn is_everywhere(address: SocketAddr) -> bool {
+fn is_ipv6_wildcard(address: SocketAddr) -> bool {
     address.is_ipv6() && address.ip().is_unspecified()
 }
 
-fn bind(address: SocketAddr, sharing: Sharing) -> io::Result<Listening> {
+fn bind(address: SocketAddr, sharing: Sharing) -> io::Result<StdListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    if is_everywhere(address) {
+    if is_ipv6_wildcard(address) {
         socket.set_only_v6(false)?;
     }
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(sharing == Sharing::Shared)?;
     socket.set_nonblocking(true)?;
     // Accepted connections inherit these options.
-    prepare(&SockRef::from(&socket))?;
+    set_options(&SockRef::from(&socket))?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
@@ -82,7 +82,8 @@ mod tests {
 
     #[tokio::test]
     async fn both_ends_use_keepalive_and_nodelay() {
-        let listening = listen(([127, 0, 0, 1], 0).into(), Sharing::Alone).expect("a free port");
+        let listening =
+            listen(([127, 0, 0, 1], 0).into(), Sharing::Exclusive).expect("a free port");
         let address = listening.local_addr().expect("bound").to_string();
         let listener = TcpListener::from_std(listening).expect("a listener");
         let (connected, accepted) = tokio::join!(connect(&address), listener.accept());
@@ -91,7 +92,7 @@ mod tests {
             assert!(socket.keepalive().expect("an option"));
             assert!(socket.tcp_nodelay().expect("an option"));
             let after = rustix::net::sockopt::tcp_keepidle(&stream).expect("an option");
-            assert_eq!(after, KEEPALIVE_AFTER);
+            assert_eq!(after, KEEPALIVE_TIME);
         }
     }
 

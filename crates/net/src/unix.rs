@@ -19,7 +19,7 @@ use tokio::net::{UnixListener, UnixStream};
 #[derive(Debug)]
 pub struct Socket {
     pub(super) input: Receiver,
-    full: Option<Sender>,
+    blocked_writer: Option<Sender>,
 }
 
 fn name(address: SocketAddr) -> Option<String> {
@@ -42,7 +42,7 @@ impl Socket {
     pub(super) fn new(stream: UnixStream) -> io::Result<Self> {
         Ok(Self {
             input: Receiver::from_owned_fd_unchecked(stream.into_std()?.into())?,
-            full: None,
+            blocked_writer: None,
         })
     }
 
@@ -51,18 +51,18 @@ impl Socket {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let full = match &mut self.full {
+        let full = match &mut self.blocked_writer {
             Some(full) => full,
             None => match writev(&self.input, slices) {
                 Err(Errno::WOULDBLOCK) => {
                     let same = self.input.as_fd().try_clone_to_owned()?;
-                    self.full.insert(Sender::from_owned_fd_unchecked(same)?)
+                    self.blocked_writer.insert(Sender::from_owned_fd_unchecked(same)?)
                 }
                 written => return Poll::Ready(Ok(written?)),
             },
         };
         let written = ready!(Pin::new(full).poll_write_vectored(cx, slices));
-        self.full = None;
+        self.blocked_writer = None;
         Poll::Ready(written)
     }
 

@@ -4,10 +4,10 @@
 //! The operator and `ringkv local` both drive [`Groups`]. They pass in what the hosts report, send
 //! the resulting commands to the hosts, and give the leaders' addresses to the coordinator.
 
-mod copy_group;
 mod groups;
+mod replica_group;
 mod view;
 
-pub use copy_group::{CopyGroup, CopyPolicy, CopyStep, Site};
-pub use groups::{GroupFacts, Groups};
+pub use groups::{Groups, ObservedGroup};
+pub use replica_group::{PlacementPolicy, PlacementStep, ReplicaGroup, Site};
 pub use view::{Desired, Infrastructure, View};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rebalance::{ServerStatus, Status};
+use rebalance::{ShardStatus, Status};
 use ring::RingDocument;
-use shard_api::ServerAddresses;
+use shard_api::ShardAddresses;
 
 /// The desired state of a cluster.
 #[derive(Clone, Debug, Default)]
@@ -28,7 +28,7 @@ pub struct Infrastructure {
     /// All hosts, including those that have no address yet.
     pub hosts: BTreeSet<String>,
     /// The addresses at which each host serves its own shard while that shard is unreplicated.
-    pub addresses: BTreeMap<String, ServerAddresses>,
+    pub addresses: BTreeMap<String, ShardAddresses>,
     /// The volumes that may hold data.
     pub volumes: BTreeSet<String>,
     /// The volumes that were retained after a scale-in, and that no host will mount.
@@ -55,7 +55,7 @@ pub struct View<'a> {
 }
 
 impl Desired {
-    pub(crate) fn wants(&self, shard: &str) -> bool {
+    pub(crate) fn is_desired(&self, shard: &str) -> bool {
         self.shards.iter().any(|it| it == shard)
     }
 }
@@ -65,7 +65,7 @@ impl View<'_> {
         self.document.is_some_and(|document| document.lists(shard))
     }
 
-    pub(crate) fn shard(&self, name: &str) -> Option<&ServerStatus> {
-        self.ring.servers.iter().find(|shard| shard.name == name)
+    pub(crate) fn shard(&self, name: &str) -> Option<&ShardStatus> {
+        self.ring.shards.iter().find(|shard| shard.name == name)
     }
 }

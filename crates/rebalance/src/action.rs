@@ -1,10 +1,10 @@
 //! Pure. The planner's output: a plan and its actions.
 
-use handoff::{Epoch, HandoffId, Server, Terms};
+use handoff::{Epoch, HandoffId, HandoffTerms, Shard};
 use ring::{RangeSet, RingDocument};
 use shard_api::{Change, HandoffStatus, Role};
 
-use crate::status::{ClusterState, Lost};
+use crate::status::{ClusterState, LostVolume};
 
 /// The result of one planning round.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -22,7 +22,7 @@ pub struct Plan {
     /// Messages for users about what is pending or blocked.
     pub reasons: Vec<String>,
     /// Volumes that have been lost.
-    pub lost: Vec<Lost>,
+    pub lost: Vec<LostVolume>,
     /// Required moves for which no handoff has started yet.
     pub waiting: Waiting,
 }
@@ -33,7 +33,7 @@ pub struct Waiting {
     /// The number of handoffs they require.
     pub handoffs: usize,
     /// The fraction of the ring that they will move, in `0.0..=1.0`.
-    pub arc_share: f64,
+    pub ring_share: f64,
 }
 
 /// A handoff as the coordinator requests it.
@@ -42,9 +42,9 @@ pub struct Handoff {
     /// The handoff's unique ID.
     pub id: HandoffId,
     /// The shard that currently owns the ranges.
-    pub source: Server,
+    pub source: Shard,
     /// The shard that receives the ranges.
-    pub target: Server,
+    pub target: Shard,
     /// The ranges to move.
     pub ranges: RangeSet,
     /// The epoch at which the target will own the ranges.
@@ -53,10 +53,10 @@ pub struct Handoff {
 
 impl Handoff {
     /// Reconstructs a handoff from the status that one of its two shards reports.
-    pub(crate) fn told_by(server: &Server, status: &HandoffStatus) -> Self {
+    pub(crate) fn reported_by(shard: &Shard, status: &HandoffStatus) -> Self {
         let (source, target) = match status.role {
-            Role::Source => (server, &status.peer),
-            Role::Target => (&status.peer, server),
+            Role::Source => (shard, &status.peer),
+            Role::Target => (&status.peer, shard),
         };
         let (source, target) = (source.clone(), target.clone());
         Self { id: status.id, source, target, ranges: status.ranges.clone(), epoch: status.epoch }
@@ -64,20 +64,20 @@ impl Handoff {
 
     /// Returns the target and the RECEIVE request for it.
     #[must_use]
-    pub fn receive(&self) -> (Server, Change) {
+    pub fn receive(&self) -> (Shard, Change) {
         let terms = self.terms(&self.source);
         (self.target.clone(), Change::Receive { id: self.id, terms })
     }
 
     /// Returns the source and the GIVE request for it, to be sent after the target has accepted.
     #[must_use]
-    pub fn give(&self) -> (Server, Change) {
+    pub fn give(&self) -> (Shard, Change) {
         let terms = self.terms(&self.target);
         (self.source.clone(), Change::Give { id: self.id, terms })
     }
 
-    fn terms(&self, peer: &Server) -> Terms {
-        Terms { peer: peer.clone(), ranges: self.ranges.clone(), epoch: self.epoch }
+    fn terms(&self, peer: &Shard) -> HandoffTerms {
+        HandoffTerms { peer: peer.clone(), ranges: self.ranges.clone(), epoch: self.epoch }
     }
 }
 
@@ -86,7 +86,7 @@ impl Handoff {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Sends one request to one shard.
-    Ask(Server, Change),
+    Send(Shard, Change),
     /// Starts a handoff: sends RECEIVE to the target and, if that is accepted, GIVE to the source.
     Start(Handoff),
     /// Sends GIVE to the source of a handoff that the target has already accepted.
@@ -96,9 +96,9 @@ pub enum Action {
 impl Action {
     /// Returns the action's first request and its recipient.
     #[must_use]
-    pub fn request(&self) -> (Server, Change) {
+    pub fn request(&self) -> (Shard, Change) {
         match self {
-            Self::Ask(server, change) => (server.clone(), change.clone()),
+            Self::Send(shard, change) => (shard.clone(), change.clone()),
             Self::Start(handoff) => handoff.receive(),
             Self::Give(handoff) => handoff.give(),
         }

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use handoff::{Incarnation, Server};
+use handoff::{Incarnation, Shard};
 use ring::{
     DOCUMENT_FORMAT, DocumentError, FIRST_FORMAT, HashTags, Move, NEWEST_FORMAT, Ring, RingDocument,
 };
-use shard_api::{Count, NodeState};
+use shard_api::{Count, ShardState};
 
 use crate::action::Plan;
 use crate::config::CoordinatorConfig;
+use crate::desired::DesiredState;
 use crate::status::ClusterState;
-use crate::view::{Observed, View, gone_back};
-use crate::wish::Wish;
+use crate::view::{Observed, View, rollback_error};
 
 /// The free space that a target needs, as a percentage of the bytes it will receive.
 const FREE_SPACE_PERCENT: u64 = 120;
@@ -26,44 +26,44 @@ const FREE_SPACE_PERCENT: u64 = 120;
 pub fn next_document(
     document: &RingDocument,
     plan: &Plan,
-    wish: &Wish,
+    desired: &DesiredState,
     observed: &Observed,
 ) -> Result<Option<RingDocument>, Vec<String>> {
     match &plan.commit {
-        Some(next) => with_accepted_losses(next, wish, observed)
+        Some(next) => with_accepted_losses(next, desired, observed)
             .map(Some)
             .map_err(|error| vec![error.to_string()]),
         None if plan.state == ClusterState::Bootstrapping => Ok(None),
-        None => wished_document(document, wish, observed),
+        None => desired_document(document, desired, observed),
     }
 }
 
 /// Applies the desired state to the committed document. Returns `None` if nothing changes, or an
 /// error with the reasons why the change must wait.
-pub(crate) fn wished_document(
+pub(crate) fn desired_document(
     document: &RingDocument,
-    wish: &Wish,
+    desired: &DesiredState,
     observed: &Observed,
 ) -> Result<Option<RingDocument>, Vec<String>> {
     let failed = |error: DocumentError| vec![error.to_string()];
-    let next = with_accepted_losses(document, wish, observed).map_err(failed)?;
+    let next = with_accepted_losses(document, desired, observed).map_err(failed)?;
     if document.hash_tags().moving().is_some() {
         // Membership changes wait until the current part of the hash tag migration has finished.
         return Ok((next != *document).then_some(next));
     }
-    let joining = wish.members.iter().filter(|name| next.member(name).is_none());
+    let joining = desired.members.iter().filter(|name| next.member(name).is_none());
     let absent = joining.filter(|name| !observed.states.contains_key(*name));
     let waiting: Vec<String> = absent
-        .map(|name| match observed.silent.get(name) {
-            Some(why) => format!("{name} cannot join until it is reachable: {why}"),
+        .map(|name| match observed.unreachable.get(name) {
+            Some(reason) => format!("{name} cannot join until it is reachable: {reason}"),
             None => format!("waiting for {name} to start so that it can join"),
         })
         .collect();
     if !waiting.is_empty() {
         return Err(waiting);
     }
-    let next = with_members(next, &wish.members, observed).map_err(failed)?;
-    if next != *document || !wish.hash_tags || document.hash_tags() != HashTags::Off {
+    let next = with_members(next, &desired.members, observed).map_err(failed)?;
+    if next != *document || !desired.hash_tags || document.hash_tags() != HashTags::Off {
         return Ok((next != *document).then_some(next));
     }
     let old = observed.states.values().filter(|state| state.ring_format < NEWEST_FORMAT);
@@ -71,7 +71,7 @@ pub(crate) fn wished_document(
         .map(|state| {
             format!(
                 "{} runs a version that does not support hash tags; upgrade it",
-                state.server.name
+                state.shard.name
             )
         })
         .collect();
@@ -88,7 +88,7 @@ pub(crate) fn with_members(
     let joining = members.iter().filter(|name| next.member(name).is_none());
     let joiners: Vec<(&String, String)> = joining
         .map(|name| {
-            let incarnation = observed.states.get(name).map(|state| state.server.incarnation);
+            let incarnation = observed.states.get(name).map(|state| state.shard.incarnation);
             (name, incarnation.unwrap_or(Incarnation(0)).to_string())
         })
         .collect();
@@ -107,19 +107,19 @@ pub(crate) fn with_members(
 /// shard's name, it becomes the member.
 fn with_accepted_losses(
     document: &RingDocument,
-    wish: &Wish,
+    desired: &DesiredState,
     observed: &Observed,
 ) -> Result<RingDocument, DocumentError> {
     let mut next = document.clone();
-    for server in &wish.accepted {
-        if server.is_dead_in(&next) {
+    for shard in &desired.accepted {
+        if shard.is_dead_in(&next) {
             continue;
         }
-        let replacement = observed.states.get(&server.name);
-        let replacement = replacement.filter(|state| state.server != *server);
-        let replacement = replacement.map(|state| state.server.incarnation.to_string());
-        let lost = server.incarnation.to_string();
-        next = next.with_dead(&server.name, &lost, replacement.as_deref())?;
+        let replacement = observed.states.get(&shard.name);
+        let replacement = replacement.filter(|state| state.shard != *shard);
+        let replacement = replacement.map(|state| state.shard.incarnation.to_string());
+        let lost = shard.incarnation.to_string();
+        next = next.with_dead(&shard.name, &lost, replacement.as_deref())?;
     }
     Ok(next)
 }
@@ -135,10 +135,7 @@ pub(crate) fn moves_to(
 }
 
 /// Returns a message for each target that lacks the disk space for its incoming data.
-pub(crate) fn receivers_without_space(
-    counted: &[(Move, Count)],
-    observed: &Observed,
-) -> Vec<String> {
+pub(crate) fn targets_without_space(counted: &[(Move, Count)], observed: &Observed) -> Vec<String> {
     let mut incoming: BTreeMap<&str, u64> = BTreeMap::new();
     for (one, count) in counted {
         *incoming.entry(&one.target).or_default() += count.bytes;
@@ -170,7 +167,7 @@ pub(crate) fn first_document(
     let mut waiting = Vec::new();
     for name in members {
         match observed.states.get(name) {
-            Some(state) => found.push((name, state.server.incarnation.to_string())),
+            Some(state) => found.push((name, state.shard.incarnation.to_string())),
             None => waiting.push(format!("waiting for {name} before creating the ring")),
         }
     }
@@ -179,8 +176,8 @@ pub(crate) fn first_document(
     }
     let members = found.iter().map(|(name, incarnation)| (*name, &**incarnation));
     let formats = observed.states.values().map(|state| state.ring_format);
-    let wanted = if config.hash_tags { DOCUMENT_FORMAT } else { FIRST_FORMAT };
-    let format = formats.min().unwrap_or(wanted).min(wanted);
+    let desired = if config.hash_tags { DOCUMENT_FORMAT } else { FIRST_FORMAT };
+    let format = formats.min().unwrap_or(desired).min(desired);
     let (cluster, placement) = (config.cluster.to_string(), config.placement);
     RingDocument::bootstrap_in(format, &cluster, placement, config.virtual_nodes, members)
         .map_err(|error| vec![error.to_string()])
@@ -196,14 +193,14 @@ pub(crate) fn latest_committable(
         observed
             .states
             .values()
-            .all(|state| state.ring_epoch >= document.epoch || !state.server.is_member_of(document))
+            .all(|state| state.ring_epoch >= document.epoch || !state.shard.is_member_of(document))
     };
     let bootstrapped = |one: &RingDocument| one.phase == ring::Phase::Bootstrapped;
     let committable = recorded.into_iter().filter(|one| !bootstrapped(one) || may_be(one));
     committable.max_by_key(|document| (document.epoch, document.term))
 }
 
-pub(crate) fn has_a_past(state: &NodeState) -> bool {
+pub(crate) fn has_ring_history(state: &ShardState) -> bool {
     state.granted || state.ring_epoch > 0 || !state.owned.is_empty()
 }
 
@@ -218,42 +215,42 @@ pub fn propose(
     next: RingDocument,
     term: u64,
     observed: &Observed,
-) -> Result<(RingDocument, Vec<Server>), Vec<String>> {
+) -> Result<(RingDocument, Vec<Shard>), Vec<String>> {
     let recorded = observed.states.values().map(|state| state.ring_epoch).max().unwrap_or(0);
     let before = committed.map_or(0, |document| document.epoch);
     let next = RingDocument { epoch: recorded.max(before).saturating_add(1), term, ..next };
     let recorders = must_record(committed, &next);
-    let problems = recorders.iter().filter_map(|one| cannot_record(committed, one, observed));
-    let problems: Vec<String> = problems.collect();
-    if problems.is_empty() { Ok((next, recorders)) } else { Err(problems) }
+    let errors = recorders.iter().filter_map(|one| cannot_record(committed, one, observed));
+    let errors: Vec<String> = errors.collect();
+    if errors.is_empty() { Ok((next, recorders)) } else { Err(errors) }
 }
 
 /// Returns the members of either document that are not marked dead.
-fn must_record(current: Option<&RingDocument>, next: &RingDocument) -> Vec<Server> {
+fn must_record(current: Option<&RingDocument>, next: &RingDocument) -> Vec<Shard> {
     let before = current.iter().flat_map(|document| &document.members);
-    let listed = next.members.iter().chain(before).filter_map(Server::of);
-    let mut servers: Vec<Server> = listed.filter(|server| !server.is_dead_in(next)).collect();
-    servers.sort_unstable();
-    servers.dedup();
-    servers
+    let listed = next.members.iter().chain(before).filter_map(Shard::of);
+    let mut shards: Vec<Shard> = listed.filter(|shard| !shard.is_dead_in(next)).collect();
+    shards.sort_unstable();
+    shards.dedup();
+    shards
 }
 
 /// Returns the reason why this shard cannot record the next ring document, if there is one.
 fn cannot_record(
     committed: Option<&RingDocument>,
-    server: &Server,
+    shard: &Shard,
     observed: &Observed,
 ) -> Option<String> {
-    let name = &server.name;
+    let name = &shard.name;
     let Some(state) = observed.states.get(name) else {
         return Some(format!("the ring cannot change while {name} is unreachable"));
     };
-    if state.server != *server {
+    if state.shard != *shard {
         return Some(format!(
             "the ring cannot change because {name} is running on a different volume; restore its \
              original volume, or accept the loss of volume {}",
-            server.incarnation
+            shard.incarnation
         ));
     }
-    gone_back(committed?, state)
+    rollback_error(committed?, state)
 }

@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use handoff::Server;
-use shard_api::{Membership, NodeClient};
+use handoff::Shard;
+use shard_api::{RingMembership, ShardClient};
 use shell::clock::SystemClock;
 use tokio::sync::{Mutex, watch};
 
 use crate::config::CoordinatorConfig;
+use crate::desired::DesiredState;
 use crate::driver::Driver;
 use crate::shared::{Directory, Shared};
-use crate::status::{Change, ChangeError, Preview, Status};
+use crate::status::{ChangeError, MemberChange, Preview, Status};
 use crate::store::{RingStore, RingStoreError};
-use crate::wish::Wish;
 
 /// A handle to a running coordinator, which stops when the last clone is dropped.
 #[derive(Clone)]
@@ -43,24 +43,24 @@ impl Coordinator {
             None => config.initial_members.clone(),
         };
         let leavers = document.iter().flat_map(|document| &document.leaving);
-        let wish = Wish {
+        let desired = DesiredState {
             members,
             leavers: leavers.map(|one| one.name.clone()).collect(),
-            ..Wish::default()
+            ..DesiredState::default()
         };
         let membership = document.as_ref().map(|document| {
-            let (document, servers) = (document.clone(), directory.borrow().clone());
-            Arc::new(Membership { generation: 1, document, servers })
+            let (document, shards) = (document.clone(), directory.borrow().clone());
+            Arc::new(RingMembership { generation: 1, document, shards })
         });
         let shared = Arc::new(Shared {
-            client: NodeClient::new(config.request_timeout).with_token(config.token.as_ref()),
+            client: ShardClient::new(config.request_timeout).with_token(config.token.as_ref()),
             config,
-            wanted: watch::Sender::new(wish.servers()),
-            wish: watch::Sender::new(wish),
+            desired_shards: watch::Sender::new(desired.shards()),
+            desired: watch::Sender::new(desired),
             status: watch::Sender::new(Arc::default()),
             membership: watch::Sender::new(membership),
             removable: watch::Sender::new(BTreeSet::new()),
-            facts: watch::Sender::default(),
+            observation: watch::Sender::default(),
             counts: watch::Sender::default(),
             counting: Mutex::default(),
             planning: Mutex::default(),
@@ -74,35 +74,35 @@ impl Coordinator {
 
     /// Requests one more shard. Without a name, it takes back the most recently removed shard if
     /// that still exists, and otherwise adds a new one.
-    pub fn add_server(&self, name: Option<&str>) -> Result<Change, ChangeError> {
-        self.change(|wish| wish.add(name, &self.shared.config.name_prefix))
+    pub fn add_shard(&self, name: Option<&str>) -> Result<MemberChange, ChangeError> {
+        self.change(|desired| desired.add(name, &self.shared.config.name_prefix))
     }
 
     /// Requests the removal of the named shard, or of the newest one if no name is given.
-    pub fn remove_server(&self, name: Option<&str>) -> Result<Change, ChangeError> {
-        self.change(|wish| wish.remove(name))
+    pub fn remove_shard(&self, name: Option<&str>) -> Result<MemberChange, ChangeError> {
+        self.change(|desired| desired.remove(name))
     }
 
     /// Requests this number of shards. Scaling down removes the newest shards first.
-    pub fn set_replicas(&self, replicas: usize) -> Result<Change, ChangeError> {
-        self.change(|wish| wish.scale(replicas, &self.shared.config.name_prefix))
+    pub fn set_shard_count(&self, shard_count: usize) -> Result<MemberChange, ChangeError> {
+        self.change(|desired| desired.scale(shard_count, &self.shared.config.name_prefix))
     }
 
     /// Requests exactly these shards, of which there must be at least one. A shard whose volume is
     /// being deleted cannot rejoin until the deletion has finished.
-    pub fn set_members(&self, members: &[String]) -> Result<Change, ChangeError> {
-        self.change(|wish| wish.set(members))
+    pub fn set_members(&self, members: &[String]) -> Result<MemberChange, ChangeError> {
+        self.change(|desired| desired.set(members))
     }
 
     /// Accepts the permanent loss of a volume and its data. Fails unless it is reported as lost.
-    pub fn accept_data_loss(&self, server: Server) -> Result<(), ChangeError> {
-        let reported = self.status().lost.iter().any(|lost| lost.server == server);
+    pub fn accept_data_loss(&self, shard: Shard) -> Result<(), ChangeError> {
+        let reported = self.status().lost.iter().any(|lost| lost.shard == shard);
         if !reported {
-            let incarnation = server.incarnation.to_string();
-            return Err(ChangeError::NotLost { name: server.name, incarnation });
+            let incarnation = shard.incarnation.to_string();
+            return Err(ChangeError::NotLost { name: shard.name, incarnation });
         }
-        self.shared.request(|wish| {
-            wish.accepted.insert(server);
+        self.shared.request(|desired| {
+            desired.accepted.insert(shard);
         });
         Ok(())
     }
@@ -110,13 +110,13 @@ impl Coordinator {
     /// Enables hash tags on a ring that was created without them, which migrates tagged keys to
     /// their tags' slots. Does nothing if hash tags are already enabled.
     pub fn add_hash_tags(&self) {
-        self.shared.request(|wish| wish.hash_tags = true);
+        self.shared.request(|desired| desired.hash_tags = true);
     }
 
     /// Reports what scaling to this number of shards would move, and what would block it. This
     /// counts keys on the shards, so it can be slow.
-    pub async fn preview(&self, replicas: usize) -> Result<Preview, ChangeError> {
-        crate::count::preview(&self.shared, replicas).await
+    pub async fn preview(&self, shard_count: usize) -> Result<Preview, ChangeError> {
+        crate::count::preview(&self.shared, shard_count).await
     }
 
     /// Returns the current status. Key and byte counts are from the most recent count.
@@ -127,7 +127,7 @@ impl Coordinator {
 
     /// Returns the current status, first recounting keys and bytes if the counts are too old.
     pub async fn status_counted(&self, max_age: Duration) -> Arc<Status> {
-        crate::count::count_servers(&self.shared, max_age).await;
+        crate::count::count_shards(&self.shared, max_age).await;
         self.status()
     }
 
@@ -139,15 +139,15 @@ impl Coordinator {
 
     /// Subscribes to the ring document and shard addresses; `None` until a ring document exists.
     #[must_use]
-    pub fn watch_membership(&self) -> watch::Receiver<Option<Arc<Membership>>> {
+    pub fn watch_membership(&self) -> watch::Receiver<Option<Arc<RingMembership>>> {
         self.shared.membership.subscribe()
     }
 
     /// Subscribes to the set of shards that should exist, including leaving shards that may still
     /// own ranges. The caller must start each one that is missing from the directory.
     #[must_use]
-    pub fn watch_wanted(&self) -> watch::Receiver<BTreeSet<String>> {
-        self.shared.wanted.subscribe()
+    pub fn watch_desired_shards(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.shared.desired_shards.subscribe()
     }
 
     /// Subscribes to the set of retired shards that are not in the committed ring. Their process
@@ -163,32 +163,32 @@ impl Coordinator {
     #[must_use]
     pub fn claim_removal(&self, name: &str) -> bool {
         let mut claimed = false;
-        self.shared.wish.send_modify(|wish| {
+        self.shared.desired.send_modify(|desired| {
             let removable = self.shared.removable.borrow().contains(name);
-            let wanted = wish.members.iter().any(|member| member == name);
-            claimed = removable && !wanted && !wish.departing.contains(name);
+            let is_desired = desired.members.iter().any(|member| member == name);
+            claimed = removable && !is_desired && !desired.departing.contains(name);
             if claimed {
-                wish.leavers.retain(|leaver| leaver != name);
-                wish.departing.insert(name.to_owned());
+                desired.leavers.retain(|leaver| leaver != name);
+                desired.departing.insert(name.to_owned());
             }
         });
-        self.shared.publish_wanted();
+        self.shared.publish_desired_shards();
         claimed
     }
 
     fn change(
         &self,
-        change: impl FnOnce(&mut Wish) -> Result<Change, ChangeError>,
-    ) -> Result<Change, ChangeError> {
+        change: impl FnOnce(&mut DesiredState) -> Result<MemberChange, ChangeError>,
+    ) -> Result<MemberChange, ChangeError> {
         let mut result = Err(ChangeError::Starting);
-        self.shared.request(|wish| {
-            let mut next = wish.clone();
+        self.shared.request(|desired| {
+            let mut next = desired.clone();
             result = change(&mut next);
             if result.is_ok() {
-                *wish = next;
+                *desired = next;
             }
         });
-        self.shared.publish_wanted();
+        self.shared.publish_desired_shards();
         result
     }
 }

@@ -6,36 +6,36 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use ring::Move;
-use shard_api::{Count, NodeClient, ServerAddresses};
+use shard_api::{Count, ShardAddresses, ShardClient};
 use shell::clock::Clock;
 
-use crate::change::{moves_to, receivers_without_space, with_members};
-use crate::shared::{Counts, Facts, Shared};
-use crate::status::{Change, ChangeError, Preview, PreviewMove};
+use crate::change::{moves_to, targets_without_space, with_members};
+use crate::shared::{Counts, Observation, Shared};
+use crate::status::{ChangeError, MemberChange, Preview, PreviewMove};
 
 /// Recounts each shard's keys and bytes, unless the last count is more recent than `max_age`.
-pub(crate) async fn count_servers(shared: &Shared, max_age: Duration) {
-    let _one_at_a_time = shared.counting.lock().await;
+pub(crate) async fn count_shards(shared: &Shared, max_age: Duration) {
+    let _guard = shared.counting.lock().await;
     let now = shared.clock.monotonic();
     let last = shared.counts.borrow().counted_at;
     if last.is_some_and(|last| now.saturating_sub(last) < max_age) {
         return;
     }
-    let facts = shared.facts.borrow().clone();
-    let counted = join_all(facts.observed.states.iter().map(|(name, state)| async {
-        let address = &facts.addresses.get(name)?.http;
+    let observation = shared.observation.borrow().clone();
+    let counted = join_all(observation.observed.states.iter().map(|(name, state)| async {
+        let address = &observation.addresses.get(name)?.http;
         let count = shared.client.count(address, state.owned.ranges()).await.ok()?;
         Some((name.clone(), count))
     }));
-    let by_server: BTreeMap<String, Count> = counted.await.into_iter().flatten().collect();
+    let by_shard: BTreeMap<String, Count> = counted.await.into_iter().flatten().collect();
     shared.status.send_modify(|status| {
-        for server in &mut Arc::make_mut(status).servers {
-            if let Some(count) = by_server.get(&server.name) {
-                (server.keys, server.bytes) = (count.keys, count.bytes);
+        for shard in &mut Arc::make_mut(status).shards {
+            if let Some(count) = by_shard.get(&shard.name) {
+                (shard.keys, shard.bytes) = (count.keys, count.bytes);
             }
         }
     });
-    shared.counts.send_replace(Counts { counted_at: Some(now), by_server });
+    shared.counts.send_replace(Counts { counted_at: Some(now), by_shard });
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,8 +48,8 @@ pub(crate) enum Precision {
 
 /// Counts the data of each move at its source.
 pub(crate) async fn count_moves(
-    client: &NodeClient,
-    addresses: &BTreeMap<String, ServerAddresses>,
+    client: &ShardClient,
+    addresses: &BTreeMap<String, ShardAddresses>,
     moves: Vec<Move>,
     precision: Precision,
 ) -> Result<Vec<(Move, Count)>, String> {
@@ -71,44 +71,46 @@ pub(crate) async fn count_moves(
 /// large rings, so it runs on a blocking thread, one request at a time.
 async fn moves_of(
     shared: &Shared,
-    facts: &Arc<Facts>,
+    observation: &Arc<Observation>,
     members: &[String],
 ) -> Result<Vec<Move>, ChangeError> {
-    let _one_at_a_time = shared.planning.lock().await;
-    let (facts, members) = (Arc::clone(facts), members.to_vec());
+    let _guard = shared.planning.lock().await;
+    let (observation, members) = (Arc::clone(observation), members.to_vec());
     let computed = shell::blocking::run(move || {
-        let document = facts.document.clone().ok_or(ChangeError::Starting)?;
-        let next = with_members(document, &members, &facts.observed)?;
-        Ok(moves_to(&next, &facts.observed)?)
+        let document = observation.document.clone().ok_or(ChangeError::Starting)?;
+        let next = with_members(document, &members, &observation.observed)?;
+        Ok(moves_to(&next, &observation.observed)?)
     });
     computed.await.unwrap_or(Err(ChangeError::Starting))
 }
 
 /// Reports what scaling would move, and what would block it.
-pub(crate) async fn preview(shared: &Shared, replicas: usize) -> Result<Preview, ChangeError> {
-    let facts = shared.facts.borrow().clone();
-    let document = facts.document.as_ref().ok_or(ChangeError::Starting)?;
-    let mut wish = shared.wish.borrow().clone();
-    wish.scale(replicas, &shared.config.name_prefix)?;
-    let moves = moves_of(shared, &facts, &wish.members).await?;
+pub(crate) async fn preview(shared: &Shared, shard_count: usize) -> Result<Preview, ChangeError> {
+    let observation = shared.observation.borrow().clone();
+    let document = observation.document.as_ref().ok_or(ChangeError::Starting)?;
+    let mut desired = shared.desired.borrow().clone();
+    desired.scale(shard_count, &shared.config.name_prefix)?;
+    let moves = moves_of(shared, &observation, &desired.members).await?;
     let members = document.members.iter().map(|one| one.name.clone()).collect();
-    let change = Change::between(members, wish.members);
-    let silent = facts.observed.silent.iter();
+    let change = MemberChange::between(members, desired.members);
+    let unreachable = observation.observed.unreachable.iter();
     let mut preview = Preview {
         from: change.from.len(),
         to: change.to.len(),
         joining: change.joining,
         leaving: change.leaving,
-        refused: silent.map(|(name, why)| format!("{name} is unreachable: {why}")).collect(),
+        refused: unreachable
+            .map(|(name, reason)| format!("{name} is unreachable: {reason}"))
+            .collect(),
         ..Preview::default()
     };
-    match count_moves(&shared.client, &facts.addresses, moves, Precision::Exact).await {
+    match count_moves(&shared.client, &observation.addresses, moves, Precision::Exact).await {
         Ok(counted) => {
-            preview.refused.extend(receivers_without_space(&counted, &facts.observed));
+            preview.refused.extend(targets_without_space(&counted, &observation.observed));
             preview.keys = counted.iter().map(|(_, count)| count.keys).sum();
             preview.bytes = counted.iter().map(|(_, count)| count.bytes).sum();
             let moves = counted.into_iter().map(|(one, count)| PreviewMove {
-                arc_share: one.ranges.share(),
+                ring_share: one.ranges.share(),
                 source: one.source,
                 target: one.target,
                 keys: count.keys,

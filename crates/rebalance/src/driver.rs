@@ -7,27 +7,27 @@ use std::time::Duration;
 
 use handoff::HandoffId;
 use ring::{RangeMap, Ring, RingDocument};
-use shard_api::{Change, Membership, Peers, ServerAddresses};
+use shard_api::{Change, Peers, RingMembership, ShardAddresses};
 use shell::clock::Clock;
 use shell::rng::{OsRng, Rng};
 use tokio::sync::watch;
 
 use crate::action::{Action, Plan};
-use crate::change::{first_document, has_a_past, latest_committable};
+use crate::change::{first_document, has_ring_history, latest_committable};
+use crate::desired::DesiredState;
 use crate::observe::observe;
 use crate::plan::{PlanInput, plan};
 use crate::progress::Progress;
-use crate::report::Seen;
-use crate::request::Asker;
-use crate::shared::{Directory, Facts, Shared, replace_if_other};
+use crate::report::StatusInput;
+use crate::request::Requester;
+use crate::shared::{Directory, Observation, Shared, send_if_changed};
 use crate::status::{ClusterState, Status};
 use crate::store::{RingStore, RingStoreError};
 use crate::term::term_above;
-use crate::wish::Wish;
 
 /// When the next round starts.
-enum Next {
-    AtOnce,
+enum NextRound {
+    Immediately,
     After(Duration),
     Never,
 }
@@ -40,17 +40,17 @@ pub(crate) struct Driver<S> {
     pub(crate) assignment: RangeMap<String>,
     /// 0 until the coordinator has acquired a term.
     pub(crate) term: u64,
-    pub(crate) wish: Wish,
-    pub(crate) facts: Arc<Facts>,
+    pub(crate) desired: DesiredState,
+    pub(crate) observation: Arc<Observation>,
     progress: Progress,
     last_actions: Vec<Action>,
     /// Errors from the previous round's actions.
-    problems: Vec<String>,
+    errors: Vec<String>,
     /// The last failed free-space check: the proposed members, the time, and the messages.
-    pub(crate) refused: Option<(Vec<String>, Duration, Vec<String>)>,
+    pub(crate) failed_space_check: Option<(Vec<String>, Duration, Vec<String>)>,
     /// Set when the stored ring document differs from the cached one. Either another coordinator
     /// replaced it, or one of our own writes succeeded but its response was lost.
-    pub(crate) is_outrun: bool,
+    pub(crate) has_conflict: bool,
 }
 
 impl<S: RingStore> Driver<S> {
@@ -67,21 +67,21 @@ impl<S: RingStore> Driver<S> {
             assignment: assignment_of(document.as_ref()),
             document,
             term: 0,
-            wish: Wish::default(),
-            facts: Arc::default(),
+            desired: DesiredState::default(),
+            observation: Arc::default(),
             progress: Progress::default(),
             last_actions: Vec::new(),
-            problems: Vec::new(),
-            refused: None,
-            is_outrun: false,
+            errors: Vec::new(),
+            failed_space_check: None,
+            has_conflict: false,
         }
     }
 
     /// Runs until the last coordinator handle is dropped.
     pub(crate) async fn run(mut self, mut alive: watch::Receiver<()>) {
-        let mut wishes = self.shared.wish.subscribe();
+        let mut desired_changes = self.shared.desired.subscribe();
         loop {
-            wishes.mark_unchanged();
+            desired_changes.mark_unchanged();
             let relaying = relay_addresses(self.directory.clone(), Arc::clone(&self.shared));
             let next = tokio::select! {
                 never = relaying => match never {},
@@ -89,18 +89,18 @@ impl<S: RingStore> Driver<S> {
                 gone = alive.changed() => if gone.is_err() { return } else { continue },
                 next = self.round() => next,
             };
-            let next = if self.is_outrun { self.give_up() } else { next };
+            let next = if self.has_conflict { self.step_down() } else { next };
             let wait = match next {
-                Next::AtOnce => Duration::ZERO,
-                Next::After(wait) => wait,
-                Next::Never => {
+                NextRound::Immediately => Duration::ZERO,
+                NextRound::After(wait) => wait,
+                NextRound::Never => {
                     while alive.changed().await.is_ok() {}
                     return;
                 }
             };
             tokio::select! {
                 gone = alive.changed() => if gone.is_err() { return },
-                _ = wishes.changed() => {}
+                _ = desired_changes.changed() => {}
                 changed = self.directory.changed() => if changed.is_err() {
                     tokio::time::sleep(wait).await;
                 },
@@ -109,28 +109,28 @@ impl<S: RingStore> Driver<S> {
         }
     }
 
-    async fn round(&mut self) -> Next {
-        self.look().await;
+    async fn round(&mut self) -> NextRound {
+        self.poll().await;
         let (poll_moving, poll_idle) =
             (self.shared.config.poll_moving, self.shared.config.poll_idle);
-        if let Err(reasons) = self.prepare().await {
+        if let Err(reasons) = self.acquire_term().await {
             self.report(None, reasons);
-            return Next::After(poll_moving);
+            return NextRound::After(poll_moving);
         }
         let plan = self.plan();
         if plan.state == ClusterState::Superseded {
-            return match self.superseded(plan.seen_term).await {
-                Ok(true) => Next::AtOnce,
+            return match self.handle_higher_term(plan.seen_term).await {
+                Ok(true) => NextRound::Immediately,
                 Ok(false) => {
                     tracing::warn!(term = plan.seen_term, "another coordinator has taken over");
                     let term = plan.seen_term;
-                    let why = format!("another coordinator has taken over with term {term}");
-                    self.report(Some(&plan), vec![why]);
-                    Next::Never
+                    let reason = format!("another coordinator has taken over with term {term}");
+                    self.report(Some(&plan), vec![reason]);
+                    NextRound::Never
                 }
                 Err(problem) => {
                     self.report(Some(&plan), vec![problem]);
-                    Next::After(poll_idle)
+                    NextRound::After(poll_idle)
                 }
             };
         }
@@ -142,39 +142,39 @@ impl<S: RingStore> Driver<S> {
             None => self.commit_next(&plan).await,
         };
         let waiting = match committed {
-            Ok(true) => return Next::AtOnce,
+            Ok(true) => return NextRound::Immediately,
             Ok(false) => Vec::new(),
             Err(waiting) => waiting,
         };
         let is_idle = plan.state == ClusterState::Converged && waiting.is_empty();
         self.report(Some(&plan), waiting);
-        if self.carry_out(plan.actions).await {
-            return Next::AtOnce;
+        if self.execute(plan.actions).await {
+            return NextRound::Immediately;
         }
-        Next::After(if is_idle { poll_idle } else { poll_moving })
+        NextRound::After(if is_idle { poll_idle } else { poll_moving })
     }
 
     /// Refreshes the desired and observed state for this round.
-    pub(crate) async fn look(&mut self) {
+    pub(crate) async fn poll(&mut self) {
         let mut directory = self.directory.clone();
         directory.mark_unchanged();
         loop {
             tokio::select! {
-                () = self.look_once() => return,
+                () = self.poll_once() => return,
                 // Start over if an address changes, because the old one may never respond.
                 Ok(()) = directory.changed() => {}
             }
         }
     }
 
-    async fn look_once(&mut self) {
+    async fn poll_once(&mut self) {
         let addresses = self.directory.borrow_and_update().clone();
-        self.shared.wish.send_if_modified(|wish| {
-            let before = wish.departing.len();
-            wish.departing.retain(|name| addresses.contains_key(name));
-            wish.departing.len() != before
+        self.shared.desired.send_if_modified(|desired| {
+            let before = desired.departing.len();
+            desired.departing.retain(|name| addresses.contains_key(name));
+            desired.departing.len() != before
         });
-        self.wish = self.shared.wish.borrow().clone();
+        self.desired = self.shared.desired.borrow().clone();
         if let Some(document) = &self.document {
             publish(&self.shared, document, &addresses);
         }
@@ -183,22 +183,23 @@ impl<S: RingStore> Driver<S> {
         let names: BTreeSet<String> = listed.chain(addresses.keys().cloned()).collect();
         let (client, cluster) = (&self.shared.client, self.shared.config.cluster);
         let observed = observe(client, cluster, names, &addresses).await;
-        self.facts = Arc::new(Facts { document: self.document.clone(), addresses, observed });
-        self.shared.facts.send_replace(Arc::clone(&self.facts));
+        self.observation =
+            Arc::new(Observation { document: self.document.clone(), addresses, observed });
+        self.shared.observation.send_replace(Arc::clone(&self.observation));
     }
 
     /// Acquires a term, creating or rebuilding the ring document if necessary. Runs only once.
-    async fn prepare(&mut self) -> Result<(), Vec<String>> {
+    async fn acquire_term(&mut self) -> Result<(), Vec<String>> {
         if self.term > 0 {
             return Ok(());
         }
-        let states = &self.facts.observed.states;
+        let states = &self.observation.observed.states;
         let mut next = match &self.document {
             Some(document) => document.clone(),
-            None if states.values().any(has_a_past) => self.rebuild().await?,
+            None if states.values().any(has_ring_history) => self.rebuild().await?,
             None => {
-                let members = self.shared.wish.borrow().members.clone();
-                first_document(&self.shared.config, &members, &self.facts.observed)?
+                let members = self.shared.desired.borrow().members.clone();
+                first_document(&self.shared.config, &members, &self.observation.observed)?
             }
         };
         let seen = states.values().map(|state| state.term).max().unwrap_or(0);
@@ -209,14 +210,14 @@ impl<S: RingStore> Driver<S> {
         self.swap(next).await.map_err(|error| vec![error.to_string()])?;
         self.term = term;
         if is_first {
-            self.shared.wish.send_modify(|wish| {
+            self.shared.desired.send_modify(|desired| {
                 // Keep the shards that were requested in the meantime.
                 let initial = &self.shared.config.initial_members;
-                wish.members.retain(|name| !initial.contains(name) && !members.contains(name));
-                wish.members.splice(0..0, members);
+                desired.members.retain(|name| !initial.contains(name) && !members.contains(name));
+                desired.members.splice(0..0, members);
             });
-            self.wish = self.shared.wish.borrow().clone();
-            self.shared.publish_wanted();
+            self.desired = self.shared.desired.borrow().clone();
+            self.shared.publish_desired_shards();
         }
         tracing::info!(
             term,
@@ -229,8 +230,8 @@ impl<S: RingStore> Driver<S> {
     /// Recovers a missing ring document from the documents that the shards have recorded.
     async fn rebuild(&self) -> Result<RingDocument, Vec<String>> {
         let mut recorded = Vec::new();
-        for (name, at) in &self.facts.addresses {
-            let state = self.facts.observed.states.get(name).ok_or_else(|| {
+        for (name, at) in &self.observation.addresses {
+            let state = self.observation.observed.states.get(name).ok_or_else(|| {
                 vec![format!("cannot rebuild the missing ring document: {name} is unreachable")]
             })?;
             if state.ring_epoch > 0 {
@@ -241,13 +242,13 @@ impl<S: RingStore> Driver<S> {
             }
         }
         tracing::warn!("the ring document is missing; rebuilding it from the shards' records");
-        latest_committable(recorded, &self.facts.observed)
+        latest_committable(recorded, &self.observation.observed)
             .ok_or_else(|| vec!["the ring document is missing and no shard recorded it".to_owned()])
     }
 
     fn plan(&self) -> Plan {
         let Some(document) = &self.document else { return Plan::default() };
-        let addresses = self.facts.addresses.iter();
+        let addresses = self.observation.addresses.iter();
         let peers = Peers {
             addresses: addresses.map(|(name, at)| (name.clone(), at.peer.clone())).collect(),
             max_bytes_per_second: self.shared.config.max_bytes_per_second,
@@ -256,8 +257,8 @@ impl<S: RingStore> Driver<S> {
             document,
             assignment: &self.assignment,
             term: self.term,
-            observed: &self.facts.observed,
-            wish: &self.wish,
+            observed: &self.observation.observed,
+            desired: &self.desired,
             peers: &peers,
             parallel_handoffs: self.shared.config.parallel_handoffs,
         };
@@ -267,7 +268,7 @@ impl<S: RingStore> Driver<S> {
     /// Handles a shard that has seen a higher term, and returns whether to continue. If the stored
     /// document still has our term, the higher one was never committed, so we acquire a term above
     /// it. Otherwise another coordinator has taken over.
-    async fn superseded(&mut self, seen: u64) -> Result<bool, String> {
+    async fn handle_higher_term(&mut self, seen: u64) -> Result<bool, String> {
         let document = self.store.load().await.map_err(|error| error.to_string())?;
         let Some(document) = document.filter(|document| document.term == self.term) else {
             return Ok(false);
@@ -279,17 +280,21 @@ impl<S: RingStore> Driver<S> {
         Ok(true)
     }
 
-    pub(crate) fn asker(&self) -> Asker<'_> {
-        Asker { client: &self.shared.client, term: self.term, addresses: &self.facts.addresses }
+    pub(crate) fn requester(&self) -> Requester<'_> {
+        Requester {
+            client: &self.shared.client,
+            term: self.term,
+            addresses: &self.observation.addresses,
+        }
     }
 
     /// Executes the actions. Returns whether to start the next round immediately, which requires
     /// that they succeeded, differ from the previous round's, and started no handoff.
-    async fn carry_out(&mut self, actions: Vec<Action>) -> bool {
-        let problems = self.asker().act(&actions).await;
+    async fn execute(&mut self, actions: Vec<Action>) -> bool {
+        let errors = self.requester().execute_all(&actions).await;
         // RETIRE is expected to fail until the shard has deleted the data it handed off.
-        let retires = |action: &Action| matches!(action, Action::Ask(_, Change::Retire { .. }));
-        for problem in problems.iter().filter(|problem| !self.problems.contains(problem)) {
+        let retires = |action: &Action| matches!(action, Action::Send(_, Change::Retire { .. }));
+        for problem in errors.iter().filter(|problem| !self.errors.contains(problem)) {
             match actions.iter().all(retires) {
                 true => tracing::debug!("{problem}"),
                 false => tracing::warn!("{problem}"),
@@ -297,32 +302,33 @@ impl<S: RingStore> Driver<S> {
         }
         let starts = actions.iter().any(|action| matches!(action, Action::Start(_)));
         let is_new = !actions.is_empty() && actions != self.last_actions;
-        let is_done = problems.is_empty() && !starts;
-        (self.problems, self.last_actions) = (problems, actions);
+        let is_done = errors.is_empty() && !starts;
+        (self.errors, self.last_actions) = (errors, actions);
         is_new && is_done
     }
 
     /// Stops this coordinator. Its owner should start a new one, which reloads the document.
-    fn give_up(&self) -> Next {
+    fn step_down(&self) -> NextRound {
         tracing::warn!("the ring document has been replaced by another coordinator");
         self.shared.status.send_modify(|status| {
             let status = Arc::make_mut(status);
             status.state = ClusterState::Superseded;
             status.reasons = vec![RingStoreError::Conflict.to_string()];
         });
-        Next::Never
+        NextRound::Never
     }
 
     /// Publishes the status at the end of a round.
     fn report(&mut self, plan: Option<&Plan>, waiting: Vec<String>) {
         let now_ms = u64::try_from(self.shared.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
         if let (Some(plan), Some(document)) = (plan, &self.document) {
-            let states = &self.facts.observed.states;
+            let states = &self.observation.observed.states;
             self.progress.observe(now_ms, document, states, plan);
         }
-        let (facts, counts) = (&*self.facts, self.shared.counts.borrow());
+        let (observation, counts) = (&*self.observation, self.shared.counts.borrow());
         let document = self.document.as_ref();
-        let seen = Seen { document, wish: &self.wish, facts, counts: &counts.by_server };
+        let seen =
+            StatusInput { document, desired: &self.desired, observation, counts: &counts.by_shard };
         let state = match plan.map(|plan| plan.state) {
             // A pending change means that the cluster has not converged.
             Some(ClusterState::Converged) if !waiting.is_empty() => ClusterState::Blocked,
@@ -330,21 +336,21 @@ impl<S: RingStore> Driver<S> {
         };
         let mut reasons = waiting;
         reasons.extend(plan.iter().flat_map(|plan| plan.reasons.clone()));
-        reasons.extend(self.problems.iter().cloned());
+        reasons.extend(self.errors.iter().cloned());
         reasons.dedup();
         let status = Status {
             epoch: self.document.as_ref().map_or(0, |document| document.epoch),
             state,
             reasons,
-            servers: seen.servers(),
+            shards: seen.shards(),
             rebalance: self.progress.current(now_ms),
             last_rebalance: self.progress.last().cloned(),
             lost: plan.map(|plan| plan.lost.clone()).unwrap_or_default(),
             hash_tags: document.map_or(0.0, |document| document.hash_tags().share()),
-            wished: self.wish.members.clone(),
+            desired_members: self.desired.members.clone(),
         };
-        replace_if_other(&self.shared.removable, seen.removable());
-        self.shared.publish_status(status, &self.wish);
+        send_if_changed(&self.shared.removable, seen.removable());
+        self.shared.publish_status(status, &self.desired);
     }
 }
 
@@ -364,15 +370,14 @@ async fn relay_addresses(mut directory: Directory, shared: Arc<Shared>) -> Infal
     std::future::pending().await
 }
 
-fn publish(shared: &Shared, document: &RingDocument, servers: &BTreeMap<String, ServerAddresses>) {
+fn publish(shared: &Shared, document: &RingDocument, shards: &BTreeMap<String, ShardAddresses>) {
     shared.membership.send_if_modified(|membership| {
         let before = membership.as_ref();
         let generation = 1 + before.map_or(0, |one| one.generation);
-        let is_same =
-            before.is_some_and(|one| one.document == *document && one.servers == *servers);
+        let is_same = before.is_some_and(|one| one.document == *document && one.shards == *shards);
         if !is_same {
-            let (document, servers) = (document.clone(), servers.clone());
-            *membership = Some(Arc::new(Membership { generation, document, servers }));
+            let (document, shards) = (document.clone(), shards.clone());
+            *membership = Some(Arc::new(RingMembership { generation, document, shards }));
         }
         !is_same
     });

@@ -10,6 +10,7 @@ mod commit;
 mod config;
 mod coordinator;
 mod count;
+mod desired;
 mod driver;
 mod loss;
 mod observe;
@@ -23,7 +24,6 @@ mod store;
 mod tag_migration;
 mod term;
 mod view;
-mod wish;
 
 #[cfg(test)]
 mod tests;
@@ -32,12 +32,13 @@ pub use action::{Action, Handoff, Plan, Waiting};
 pub use change::{next_document, propose};
 pub use config::{CoordinatorConfig, DEFAULT_PARALLEL_HANDOFFS, DEFAULT_VIRTUAL_NODES};
 pub use coordinator::Coordinator;
+pub use desired::DesiredState;
 pub use plan::{PlanInput, plan};
 pub use shared::Directory;
 pub use status::{
-    Change, ChangeError, ClusterState, Copies, HandoffProgress, HandoffState, LastCopy, Lost,
-    PairProgress, Preview, PreviewMove, Rebalance, ServerRole, ServerStatus, Status,
+    ChangeError, ClusterState, HandoffProgress, HandoffState, LostVolume, MemberChange,
+    PairProgress, Preview, PreviewMove, Rebalance, ReplicationStatus, ShardRole, ShardStatus,
+    Status, SurvivingReplica,
 };
 pub use store::{FileRingStore, RingStore, RingStoreError};
 pub use view::Observed;
-pub use wish::Wish;

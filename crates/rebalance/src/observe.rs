@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use handoff::ClusterId;
-use shard_api::{NodeClient, NodeState, ServerAddresses};
+use shard_api::{ShardAddresses, ShardClient, ShardState};
 
 use crate::view::Observed;
 
 /// Polls each named shard once.
 pub(crate) async fn observe(
-    client: &NodeClient,
+    client: &ShardClient,
     cluster: ClusterId,
     names: BTreeSet<String>,
-    addresses: &BTreeMap<String, ServerAddresses>,
+    addresses: &BTreeMap<String, ShardAddresses>,
 ) -> Observed {
-    let looks = names.into_iter().map(|name| async move {
+    let polls = names.into_iter().map(|name| async move {
         let state = match addresses.get(&name) {
             Some(at) => client.state(&at.http).await.map_err(|error| error.to_string()),
             None => Err("it is not running".to_owned()),
@@ -24,26 +24,26 @@ pub(crate) async fn observe(
         (name, state)
     });
     let mut observed = Observed::default();
-    for (name, state) in join_all(looks).await {
+    for (name, state) in join_all(polls).await {
         match state {
             Ok(state) => drop(observed.states.insert(name, state)),
-            Err(why) => drop(observed.silent.insert(name, why)),
+            Err(reason) => drop(observed.unreachable.insert(name, reason)),
         }
     }
     observed
 }
 
-fn check(cluster: ClusterId, name: &str, state: NodeState) -> Result<NodeState, String> {
+fn check(cluster: ClusterId, name: &str, state: ShardState) -> Result<ShardState, String> {
     if state.cluster != cluster {
         return Err(format!(
             "its volume belongs to cluster {}; start it with its volume from cluster {}",
             state.cluster, cluster
         ));
     }
-    if state.server.name != name {
+    if state.shard.name != name {
         return Err(format!(
             "a different shard, {}, is listening at its address",
-            state.server.name
+            state.shard.name
         ));
     }
     Ok(state)

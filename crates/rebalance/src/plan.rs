@@ -6,16 +6,16 @@
 
 use std::collections::BTreeSet;
 
-use handoff::{HandoffId, Server};
+use handoff::{HandoffId, Shard};
 use planted::Bug;
 use ring::{MIGRATED_PARTS, Move, Phase, RangeMap, RingDocument, TagMigration};
-use shard_api::{Change, NodeState, Peers, Phase as Step};
+use shard_api::{Change, Peers, Phase as Step, ShardState};
 
 use crate::action::{Action, Handoff, Plan, Waiting};
+use crate::desired::DesiredState;
 use crate::loss::{self, Losses};
 use crate::status::ClusterState;
-use crate::view::{Observed, OpenHandoff, Presence, View, gone_back};
-use crate::wish::Wish;
+use crate::view::{Observed, OpenHandoff, Presence, View, rollback_error};
 
 /// The input to one planning round.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +29,7 @@ pub struct PlanInput<'a> {
     /// The observed state of each shard.
     pub observed: &'a Observed,
     /// The desired state. A desired member is not retired while it waits to join the ring.
-    pub wish: &'a Wish,
+    pub desired: &'a DesiredState,
     /// The peer addresses and rate limit that every shard should have.
     pub peers: &'a Peers,
     /// The maximum number of concurrent handoffs.
@@ -37,15 +37,15 @@ pub struct PlanInput<'a> {
 }
 
 /// Plans one round. The callback must return a new, unique handoff ID on each call.
-pub fn plan(input: &PlanInput<'_>, draw: &mut dyn FnMut() -> HandoffId) -> Plan {
+pub fn plan(input: &PlanInput<'_>, new_id: &mut dyn FnMut() -> HandoffId) -> Plan {
     let view = View::new(input.document, input.observed);
-    let seen_term = view.nodes.iter().map(|state| state.term).max().unwrap_or(0);
+    let seen_term = view.shards.iter().map(|state| state.term).max().unwrap_or(0);
     let plan = Plan { seen_term, ..Plan::default() };
     let mut planner = Planner { input, view, plan, unready: BTreeSet::new() };
     if seen_term > input.term {
         planner.plan.state = ClusterState::Superseded;
     } else {
-        planner.make(draw);
+        planner.run(new_id);
     }
     planner.plan
 }
@@ -59,24 +59,24 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    fn make(&mut self, draw: &mut dyn FnMut() -> HandoffId) {
+    fn run(&mut self, new_id: &mut dyn FnMut() -> HandoffId) {
         let document = self.input.document;
         for name in document.listed().map(|member| &member.name) {
-            if let Some(why) = self.input.observed.silent.get(name) {
-                self.plan.reasons.push(format!("{name} is unreachable: {why}"));
+            if let Some(reason) = self.input.observed.unreachable.get(name) {
+                self.plan.reasons.push(format!("{name} is unreachable: {reason}"));
             } else if !self.input.observed.states.contains_key(name) {
                 self.plan.reasons.push(format!("{name} is not running"));
             }
         }
-        self.prepare_nodes();
+        self.prepare_shards();
         if document.phase == Phase::Bootstrapping {
             self.plan.state = ClusterState::Bootstrapping;
             return self.bootstrap();
         }
         let losses = loss::find(&self.view, self.input.assignment);
         self.settle_losses(&losses);
-        self.steer_open_handoffs();
-        self.start_handoffs(draw);
+        self.reconcile_open_handoffs();
+        self.start_handoffs(new_id);
         self.retire_leavers();
         self.plan.state = self.state(&losses);
         if self.plan.state == ClusterState::Converged {
@@ -87,38 +87,38 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans a request, unless the shard must record something else first.
-    fn ask(&mut self, server: &Server, change: Change) {
-        if !self.unready.contains(&*server.name) {
-            self.plan.actions.push(Action::Ask(server.clone(), change));
+    fn send(&mut self, shard: &Shard, change: Change) {
+        if !self.unready.contains(&*shard.name) {
+            self.plan.actions.push(Action::Send(shard.clone(), change));
         }
     }
 
     /// Sends the current term, ring document and peer addresses to every shard that lacks them.
-    fn prepare_nodes(&mut self) {
+    fn prepare_shards(&mut self) {
         let (input, document) = (self.input, self.input.document);
-        for state in self.view.nodes.clone() {
-            let mut wanting = Vec::new();
-            let (name, is_retired) = (&state.server.name, state.retired.is_some());
+        for state in self.view.shards.clone() {
+            let mut missing = Vec::new();
+            let (name, is_retired) = (&state.shard.name, state.retired.is_some());
             // A retired shard that has rejoined must be sent the ring so that it rereads it.
-            let is_relisted = is_retired && state.server.is_member_of(document);
+            let is_relisted = is_retired && state.shard.is_member_of(document);
             // A retired shard that is no longer in the ring is about to be stopped.
-            if is_retired && !self.is_listed(state) && !input.wish.members.contains(name) {
+            if is_retired && !self.is_listed(state) && !input.desired.members.contains(name) {
                 continue;
             }
-            if let Some(problem) = gone_back(document, state) {
+            if let Some(problem) = rollback_error(document, state) {
                 self.plan.reasons.push(problem);
                 self.unready.insert(name);
                 continue;
             }
             if state.ring_epoch < document.epoch || is_relisted {
-                wanting.push(Change::Ring(document.clone()));
+                missing.push(Change::Ring(document.clone()));
             } else if state.term < input.term {
-                wanting.push(Change::Term);
+                missing.push(Change::Term);
             }
             if state.peers != input.peers.addresses
                 || state.max_bytes_per_second != input.peers.max_bytes_per_second
             {
-                wanting.push(Change::Peers(input.peers.clone()));
+                missing.push(Change::Peers(input.peers.clone()));
             }
             if state.ring_epoch > document.epoch {
                 // The shard recorded a document that was never committed, so supersede it.
@@ -126,13 +126,13 @@ impl<'a> Planner<'a> {
                 let epoch = epoch.max(state.ring_epoch.saturating_add(1));
                 self.plan.commit = Some(RingDocument { epoch, ..document.clone() });
             }
-            if !wanting.is_empty() || state.ring_epoch > document.epoch {
-                wanting.into_iter().for_each(|change| self.ask(&state.server, change));
+            if !missing.is_empty() || state.ring_epoch > document.epoch {
+                missing.into_iter().for_each(|change| self.send(&state.shard, change));
                 self.unready.insert(name);
             }
             if !state.admitted && document.phase == Phase::Bootstrapped && self.is_listed(state) {
-                let why = state.admission_error.as_deref().unwrap_or("admission is in progress");
-                self.plan.reasons.push(format!("{name} is not serving yet: {why}"));
+                let reason = state.admission_error.as_deref().unwrap_or("admission is in progress");
+                self.plan.reasons.push(format!("{name} is not serving yet: {reason}"));
             }
         }
     }
@@ -142,8 +142,8 @@ impl<'a> Planner<'a> {
         let document = self.input.document;
         let mut recorded = 0;
         for member in &document.members {
-            let Some(state) = self.view.node(&member.name) else { continue };
-            if !state.server.is_member_of(document) {
+            let Some(state) = self.view.shard(&member.name) else { continue };
+            if !state.shard.is_member_of(document) {
                 self.plan.reasons.push(format!(
                     "the volume of {} was replaced during bootstrap; restore the original volume, \
                      or delete the ring document and all volumes to start over",
@@ -154,7 +154,7 @@ impl<'a> Planner<'a> {
             } else {
                 let ranges = self.input.assignment.ranges_where(|owner| *owner == member.name);
                 let grant = Change::Grant { ranges, epoch: 1, ring_epoch: document.epoch };
-                self.ask(&state.server, grant);
+                self.send(&state.shard, grant);
             }
         }
         if recorded == document.members.len() && self.plan.commit.is_none() {
@@ -175,14 +175,14 @@ impl<'a> Planner<'a> {
         let ring_epoch = self.input.document.epoch;
         let mut all_fenced = true;
         let n_fenced = if planted::is(Bug::FenceOnlyFirstNode) { 1 } else { usize::MAX };
-        for state in self.view.nodes.clone().into_iter().take(n_fenced) {
+        for state in self.view.shards.clone().into_iter().take(n_fenced) {
             let fenced = state.fences.ranges_where(|fence| *fence >= epoch);
             // A shard with a different ring epoch could still accept a delayed grant for that
             // epoch.
             all_fenced &= state.retired.is_some() || state.ring_epoch == ring_epoch;
             if !fenced.covers(&losses.accepted) {
                 all_fenced = false;
-                self.ask(&state.server, Change::Fence { ranges: losses.accepted.clone(), epoch });
+                self.send(&state.shard, Change::Fence { ranges: losses.accepted.clone(), epoch });
             }
         }
         if !all_fenced {
@@ -191,33 +191,33 @@ impl<'a> Planner<'a> {
         for member in &self.input.document.members {
             let ranges = self.input.assignment.ranges_where(|owner| *owner == member.name);
             let ranges = ranges.intersection(&losses.accepted);
-            let node = self.view.node(&member.name).filter(|_| self.is_ready(&member.name));
-            if let Some(state) = node.filter(|_| !ranges.is_empty()) {
-                self.ask(&state.server, Change::Grant { ranges, epoch, ring_epoch });
+            let shard = self.view.shard(&member.name).filter(|_| self.is_ready(&member.name));
+            if let Some(state) = shard.filter(|_| !ranges.is_empty()) {
+                self.send(&state.shard, Change::Grant { ranges, epoch, ring_epoch });
             }
         }
     }
 
     /// Cancels open handoffs that are no longer needed, and resumes the others.
-    fn steer_open_handoffs(&mut self) {
+    fn reconcile_open_handoffs(&mut self) {
         let mut actions = Vec::new();
         for one in self.view.open.values().filter(|one| !one.is_decided()) {
             let handoff = &one.handoff;
             let source = self.view.presence(&handoff.source);
-            let is_wanted = self.is_wanted(handoff);
+            let is_needed = self.is_needed(handoff);
             let cancel =
-                |server: &Server| Action::Ask(server.clone(), Change::Cancel { id: handoff.id });
+                |shard: &Shard| Action::Send(shard.clone(), Change::Cancel { id: handoff.id });
             match (one.at_source, one.at_target) {
                 (Some(Step::Copying | Step::Frozen), target) if source == Presence::Present => {
                     let is_forgotten = target.is_none()
                         && self.view.presence(&handoff.target) == Presence::Present;
-                    if (!is_wanted || is_forgotten) && self.may_cancel(one) {
+                    if (!is_needed || is_forgotten) && self.may_cancel(one) {
                         actions.push(cancel(&handoff.source));
                     }
                 }
                 // A handoff that is still needed waits while its source is unreachable.
-                (None, Some(Step::Receiving)) if !is_wanted || source == Presence::Present => {
-                    let may_give = is_wanted && self.view.may_give(handoff);
+                (None, Some(Step::Receiving)) if !is_needed || source == Presence::Present => {
+                    let may_give = is_needed && self.view.may_give(handoff);
                     let give = may_give.then(|| Action::Give(handoff.clone()));
                     actions.push(give.unwrap_or_else(|| cancel(&handoff.target)));
                 }
@@ -228,7 +228,7 @@ impl<'a> Planner<'a> {
             }
         }
         actions.retain(|action| match action {
-            Action::Ask(server, _) => !self.unready.contains(&*server.name),
+            Action::Send(shard, _) => !self.unready.contains(&*shard.name),
             Action::Start(handoff) | Action::Give(handoff) => self.is_ready(&handoff.source.name),
         });
         self.plan.actions.extend(actions);
@@ -238,28 +238,28 @@ impl<'a> Planner<'a> {
     /// first, because the target may have acknowledged writes.
     fn may_cancel(&self, one: &OpenHandoff) -> bool {
         one.at_source != Some(Step::Frozen)
-            || self.view.presence(&one.handoff.target) != Presence::Gone
+            || self.view.presence(&one.handoff.target) != Presence::Replaced
             || one.handoff.target.is_dead_in(self.input.document)
     }
 
     /// Whether all of the handoff's ranges still need to move from its source to its target.
-    fn is_wanted(&self, handoff: &Handoff) -> bool {
+    fn is_needed(&self, handoff: &Handoff) -> bool {
         let Handoff { source, target, ranges, .. } = handoff;
         let planned = self.input.assignment.restrict(ranges);
         let presence = self.view.presence(source);
         target.is_member_of(self.input.document)
-            && presence != Presence::Gone
+            && presence != Presence::Replaced
             && !source.is_dead_in(self.input.document)
             && planned.iter().all(|(_, owner)| *owner == target.name)
-            && (presence == Presence::Away || self.view.owned_by(source).covers(ranges))
+            && (presence == Presence::Unreachable || self.view.owned_by(source).covers(ranges))
     }
 
     /// Starts handoffs for misplaced ranges that are not already moving, on the least busy shards.
-    fn start_handoffs(&mut self, draw: &mut dyn FnMut() -> HandoffId) {
+    fn start_handoffs(&mut self, new_id: &mut dyn FnMut() -> HandoffId) {
         let epoch = self.view.next_epoch();
         let running = self.view.open.values().filter(|one| !one.is_decided());
         let sides = running.flat_map(|one| [&one.handoff.source, &one.handoff.target]);
-        let mut busy: Vec<String> = sides.map(|server| server.name.clone()).collect();
+        let mut busy: Vec<String> = sides.map(|shard| shard.name.clone()).collect();
         let idle = self.view.busy().complement();
         let ownership = self.view.ownership().restrict(&idle);
         let moves = ring::diff(&ownership, self.input.assignment);
@@ -272,27 +272,27 @@ impl<'a> Planner<'a> {
             };
             let lightest = (0..moves.len()).min_by_key(|index| load(&moves[*index]));
             let Move { source, target, ranges } = moves.remove(lightest.unwrap_or(0));
-            let nodes = self.view.node(&source).zip(self.view.node(&target));
+            let shards = self.view.shard(&source).zip(self.view.shard(&target));
             busy.extend([source, target]);
-            if let Some((source, target)) = nodes {
-                let (source, target) = (source.server.clone(), target.server.clone());
-                let handoff = Handoff { id: draw(), source, target, ranges, epoch };
+            if let Some((source, target)) = shards {
+                let (source, target) = (source.shard.clone(), target.shard.clone());
+                let handoff = Handoff { id: new_id(), source, target, ranges, epoch };
                 self.plan.actions.push(Action::Start(handoff));
             }
         }
         waiting.extend(moves);
-        let arc_share = waiting.iter().map(|one| one.ranges.share()).sum();
-        self.plan.waiting = Waiting { handoffs: waiting.len(), arc_share };
+        let ring_share = waiting.iter().map(|one| one.ranges.share()).sum();
+        self.plan.waiting = Waiting { handoffs: waiting.len(), ring_share };
     }
 
     /// Retires former members once they own nothing, then removes them from the document.
     fn retire_leavers(&mut self) {
-        for state in self.view.nodes.clone() {
-            let (name, incarnation) = (&state.server.name, state.server.incarnation.to_string());
+        for state in self.view.shards.clone() {
+            let (name, incarnation) = (&state.shard.name, state.shard.incarnation.to_string());
             let document = self.input.document;
             let is_leaving = document.leaving.iter().any(|left| left.is(name, &incarnation));
-            if state.server.is_member_of(document)
-                || (!is_leaving && self.input.wish.members.contains(name))
+            if state.shard.is_member_of(document)
+                || (!is_leaving && self.input.desired.members.contains(name))
                 || self.unready.contains(&**name)
             {
                 continue;
@@ -304,10 +304,10 @@ impl<'a> Planner<'a> {
                 continue;
             }
             let mut open = self.view.open.values().map(|one| &one.handoff);
-            let takes_part =
-                open.any(|one| one.source == state.server || one.target == state.server);
-            if state.owned.is_empty() && !takes_part {
-                self.ask(&state.server, Change::Retire { ring_epoch: document.epoch });
+            let is_in_handoff =
+                open.any(|one| one.source == state.shard || one.target == state.shard);
+            if state.owned.is_empty() && !is_in_handoff {
+                self.send(&state.shard, Change::Retire { ring_epoch: document.epoch });
             }
         }
     }
@@ -315,14 +315,14 @@ impl<'a> Planner<'a> {
     /// Advances the hash tag migration in a converged cluster. A part that has started is always
     /// finished, but the next one starts only if no membership change is pending.
     fn migrate_tags(&mut self) {
-        let (document, wished) = (self.input.document, &self.input.wish.members);
+        let (document, desired) = (self.input.document, &self.input.desired.members);
         let Some(TagMigration { done, moving }) = document.tag_migration else { return };
-        let is_wished = document.members.len() == wished.len()
-            && document.members.iter().all(|member| wished.contains(&member.name));
-        if !moving && !is_wished {
+        let has_desired_members = document.members.len() == desired.len()
+            && document.members.iter().all(|member| desired.contains(&member.name));
+        if !moving && !has_desired_members {
             return;
         }
-        let next = document.with_tags_migrated(is_wished).ok();
+        let next = document.with_tags_migrated(has_desired_members).ok();
         if moving {
             self.plan.after_tags = next;
         } else {
@@ -350,23 +350,23 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether the document lists the shard as a member or as leaving.
-    fn is_listed(&self, state: &NodeState) -> bool {
-        let mut listed = self.input.document.listed().filter_map(Server::of);
-        listed.any(|server| server == state.server)
+    fn is_listed(&self, state: &ShardState) -> bool {
+        let mut listed = self.input.document.listed().filter_map(Shard::of);
+        listed.any(|shard| shard == state.shard)
     }
 
     /// Whether the named shard can take part in a handoff.
     fn is_ready(&self, name: &str) -> bool {
-        let node = self.view.node(name);
+        let shard = self.view.shard(name);
         !self.unready.contains(name)
-            && node.is_some_and(|state| state.admitted && self.is_listed(state))
+            && shard.is_some_and(|state| state.admitted && self.is_listed(state))
     }
 
     /// Whether the named shard can be the target of a handoff.
     fn is_ready_member(&self, name: &str) -> bool {
-        let node = self.view.node(name).filter(|_| self.is_ready(name));
-        node.is_some_and(|state| {
-            state.retired.is_none() && state.server.is_member_of(self.input.document)
+        let shard = self.view.shard(name).filter(|_| self.is_ready(name));
+        shard.is_some_and(|state| {
+            state.retired.is_none() && state.shard.is_member_of(self.input.document)
         })
     }
 }

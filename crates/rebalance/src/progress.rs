@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use handoff::{HandoffId, Server};
+use handoff::{HandoffId, Shard};
 use ring::RingDocument;
-use shard_api::{HandoffStatus, NodeState, Phase, Role};
+use shard_api::{HandoffStatus, Phase, Role, ShardState};
 
 use crate::action::{Action, Handoff, Plan, Waiting};
 use crate::status::{ClusterState, HandoffProgress, HandoffState, PairProgress, Rebalance};
@@ -40,29 +40,30 @@ impl Progress {
         &mut self,
         now_ms: u64,
         document: &RingDocument,
-        states: &BTreeMap<String, NodeState>,
+        states: &BTreeMap<String, ShardState>,
         plan: &Plan,
     ) {
         let (members, epoch) = (document.members.len(), document.epoch);
         let statuses = || {
             states
                 .values()
-                .flat_map(|state| state.handoffs.iter().map(|status| (&state.server, status)))
+                .flat_map(|state| state.handoffs.iter().map(|status| (&state.shard, status)))
         };
         let started = plan.actions.iter().filter_map(|action| match action {
             Action::Start(handoff) | Action::Give(handoff) => Some(handoff),
             _ => None,
         });
-        let works = started.clone().next().is_some() || statuses().any(|(_, one)| !one.finished);
-        if self.current.is_none() && works {
+        let is_active =
+            started.clone().next().is_some() || statuses().any(|(_, one)| !one.finished);
+        if self.current.is_none() && is_active {
             let from = self.settled_members.unwrap_or(members);
             self.current = Some(Running { since_ms: now_ms, from, ..Running::default() });
         }
         if let Some(running) = &mut self.current {
             (running.to, running.epoch, running.waiting) = (members, epoch, plan.waiting);
             running.forget_refused(states);
-            started.for_each(|handoff| running.begin(handoff));
-            statuses().for_each(|(server, status)| running.update(server, status));
+            started.for_each(|handoff| running.track(handoff));
+            statuses().for_each(|(shard, status)| running.update(shard, status));
         }
         // The hash tag migration uses no handoffs, so it does not count as a rebalance.
         if plan.state == ClusterState::Converged || plan.after_tags.is_some() {
@@ -85,15 +86,15 @@ impl Progress {
 }
 
 impl Running {
-    fn begin(&mut self, handoff: &Handoff) {
+    fn track(&mut self, handoff: &Handoff) {
         self.handoffs.entry(handoff.id).or_insert_with(|| {
             self.next += 1;
-            (self.next, unseen(handoff))
+            (self.next, initial_progress(handoff))
         });
     }
 
     /// Drops handoffs that their target did not accept. The planner retries them under new IDs.
-    fn forget_refused(&mut self, states: &BTreeMap<String, NodeState>) {
+    fn forget_refused(&mut self, states: &BTreeMap<String, ShardState>) {
         self.handoffs.retain(|id, (_, one)| {
             one.state != HandoffState::Starting
                 || states
@@ -103,9 +104,9 @@ impl Running {
     }
 
     /// Applies one side's status. Ignores handoffs that finished before this rebalance started.
-    fn update(&mut self, server: &Server, status: &HandoffStatus) {
+    fn update(&mut self, shard: &Shard, status: &HandoffStatus) {
         if !status.finished && !self.handoffs.contains_key(&status.id) {
-            self.begin(&Handoff::told_by(server, status));
+            self.track(&Handoff::reported_by(shard, status));
         }
         let Some((_, progress)) = self.handoffs.get_mut(&status.id) else { return };
         progress.state = progress.state.max(state_of(status.phase));
@@ -140,7 +141,7 @@ impl Running {
             handoffs_waiting: self.waiting.handoffs,
             ..Rebalance::default()
         };
-        let (mut counted_share, mut uncounted_share) = (0.0, self.waiting.arc_share);
+        let (mut counted_share, mut uncounted_share) = (0.0, self.waiting.ring_share);
         let mut pairs: BTreeMap<(&str, &str), PairProgress> = BTreeMap::new();
         for one in handoffs.iter().filter(|one| one.state != HandoffState::Cancelled) {
             let pair = pairs.entry((&one.source, &one.target)).or_insert_with(|| {
@@ -154,14 +155,14 @@ impl Running {
             summary.keys_total += one.keys_total;
             summary.bytes_moved += one.bytes_moved;
             summary.bytes_total += one.bytes_total;
-            let is_counted = one.keys_total > 0 || one.state.is_over();
-            *if is_counted { &mut counted_share } else { &mut uncounted_share } += one.arc_share;
+            let is_counted = one.keys_total > 0 || one.state.is_finished();
+            *if is_counted { &mut counted_share } else { &mut uncounted_share } += one.ring_share;
         }
         // Keys are distributed uniformly, so extrapolate to the ranges that are not counted yet.
         if counted_share > 0.0 {
             let all = 1.0 + uncounted_share / counted_share;
-            summary.keys_total = times(summary.keys_total, all);
-            summary.bytes_total = times(summary.bytes_total, all);
+            summary.keys_total = scale(summary.keys_total, all);
+            summary.bytes_total = scale(summary.bytes_total, all);
         }
         summary.pairs = pairs.into_values().collect();
         let first = handoffs.len().saturating_sub(MAX_LISTED_HANDOFFS);
@@ -176,17 +177,17 @@ impl Running {
     clippy::cast_sign_loss,
     reason = "the result is a non-negative estimate"
 )]
-fn times(number: u64, factor: f64) -> u64 {
+fn scale(number: u64, factor: f64) -> u64 {
     (number as f64 * factor).round() as u64
 }
 
-fn unseen(handoff: &Handoff) -> HandoffProgress {
+fn initial_progress(handoff: &Handoff) -> HandoffProgress {
     HandoffProgress {
         id: handoff.id,
         source: handoff.source.name.clone(),
         target: handoff.target.name.clone(),
         state: HandoffState::Starting,
-        arc_share: handoff.ranges.share(),
+        ring_share: handoff.ranges.share(),
         keys_moved: 0,
         keys_total: 0,
         bytes_moved: 0,

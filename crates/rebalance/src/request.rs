@@ -3,44 +3,44 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use handoff::Server;
-use shard_api::{Change, NodeClient, Request, ServerAddresses};
+use handoff::Shard;
+use shard_api::{Change, Request, ShardAddresses, ShardClient};
 
 use crate::action::Action;
 
 /// Sends change requests to shards in the coordinator's term.
 #[derive(Clone, Copy)]
-pub(crate) struct Asker<'a> {
-    pub(crate) client: &'a NodeClient,
+pub(crate) struct Requester<'a> {
+    pub(crate) client: &'a ShardClient,
     pub(crate) term: u64,
-    pub(crate) addresses: &'a BTreeMap<String, ServerAddresses>,
+    pub(crate) addresses: &'a BTreeMap<String, ShardAddresses>,
 }
 
-impl Asker<'_> {
+impl Requester<'_> {
     /// Executes all actions and returns their error messages, sorted.
-    pub(crate) async fn act(self, actions: &[Action]) -> Vec<String> {
-        let outcomes = join_all(actions.iter().map(|action| self.carry_out(action))).await;
-        let mut problems: Vec<String> = outcomes.into_iter().filter_map(Result::err).collect();
-        problems.sort_unstable();
-        problems
+    pub(crate) async fn execute_all(self, actions: &[Action]) -> Vec<String> {
+        let outcomes = join_all(actions.iter().map(|action| self.execute(action))).await;
+        let mut errors: Vec<String> = outcomes.into_iter().filter_map(Result::err).collect();
+        errors.sort_unstable();
+        errors
     }
 
-    async fn carry_out(self, action: &Action) -> Result<(), String> {
-        self.ask(action.request()).await?;
+    async fn execute(self, action: &Action) -> Result<(), String> {
+        self.send(action.request()).await?;
         // A source may start a handoff only after the target has accepted it.
         match action {
-            Action::Start(handoff) => self.ask(handoff.give()).await,
-            Action::Ask(..) | Action::Give(_) => Ok(()),
+            Action::Start(handoff) => self.send(handoff.give()).await,
+            Action::Send(..) | Action::Give(_) => Ok(()),
         }
     }
 
     /// Sends one request. The error is a message for users.
-    pub(crate) async fn ask(self, (server, change): (Server, Change)) -> Result<(), String> {
-        let address = self.addresses.get(&server.name).map_or("", |addresses| &addresses.http);
+    pub(crate) async fn send(self, (shard, change): (Shard, Change)) -> Result<(), String> {
+        let address = self.addresses.get(&shard.name).map_or("", |addresses| &addresses.http);
         let what = describe(&change);
-        let request = Request { term: self.term, incarnation: server.incarnation, change };
-        let answer = self.client.change(address, &request).await;
-        answer.map_err(|error| format!("{}: cannot {what}: {error}", server.name))
+        let request = Request { term: self.term, incarnation: shard.incarnation, change };
+        let response = self.client.change(address, &request).await;
+        response.map_err(|error| format!("{}: cannot {what}: {error}", shard.name))
     }
 }
 

@@ -5,28 +5,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ring::RingDocument;
-use shard_api::{Count, Membership, NodeClient, ServerAddresses};
+use shard_api::{Count, RingMembership, ShardAddresses, ShardClient};
 use shell::clock::SystemClock;
 use tokio::sync::{Mutex, watch};
 
 use crate::config::CoordinatorConfig;
+use crate::desired::DesiredState;
 use crate::status::Status;
 use crate::view::Observed;
-use crate::wish::Wish;
 
 /// The current addresses of every shard that has a process. The component that starts and stops
 /// shards owns the sender, and updates it whenever an address changes.
-pub type Directory = watch::Receiver<BTreeMap<String, ServerAddresses>>;
+pub type Directory = watch::Receiver<BTreeMap<String, ShardAddresses>>;
 
 pub(crate) struct Shared {
     pub(crate) config: CoordinatorConfig,
-    pub(crate) client: NodeClient,
-    pub(crate) wish: watch::Sender<Wish>,
+    pub(crate) client: ShardClient,
+    pub(crate) desired: watch::Sender<DesiredState>,
     pub(crate) status: watch::Sender<Arc<Status>>,
-    pub(crate) membership: watch::Sender<Option<Arc<Membership>>>,
-    pub(crate) wanted: watch::Sender<BTreeSet<String>>,
+    pub(crate) membership: watch::Sender<Option<Arc<RingMembership>>>,
+    pub(crate) desired_shards: watch::Sender<BTreeSet<String>>,
     pub(crate) removable: watch::Sender<BTreeSet<String>>,
-    pub(crate) facts: watch::Sender<Arc<Facts>>,
+    pub(crate) observation: watch::Sender<Arc<Observation>>,
     pub(crate) counts: watch::Sender<Counts>,
     /// Serializes key counts.
     pub(crate) counting: Mutex<()>,
@@ -37,9 +37,9 @@ pub(crate) struct Shared {
 
 /// The state observed in the latest round.
 #[derive(Debug, Default)]
-pub(crate) struct Facts {
+pub(crate) struct Observation {
     pub(crate) document: Option<RingDocument>,
-    pub(crate) addresses: BTreeMap<String, ServerAddresses>,
+    pub(crate) addresses: BTreeMap<String, ShardAddresses>,
     pub(crate) observed: Observed,
 }
 
@@ -48,40 +48,40 @@ pub(crate) struct Facts {
 pub(crate) struct Counts {
     /// Monotonic time of the count; `None` before the first.
     pub(crate) counted_at: Option<Duration>,
-    pub(crate) by_server: BTreeMap<String, Count>,
+    pub(crate) by_shard: BTreeMap<String, Count>,
 }
 
 impl Shared {
     /// Changes the desired state. A status computed for the previous one will no longer be reported
     /// as `converged`.
-    pub(crate) fn request(&self, change: impl FnOnce(&mut Wish)) {
-        self.wish.send_if_modified(|wish| {
-            let before = wish.clone();
-            change(wish);
-            if !wish.asks_the_same(&before) {
+    pub(crate) fn request(&self, change: impl FnOnce(&mut DesiredState)) {
+        self.desired.send_if_modified(|desired| {
+            let before = desired.clone();
+            change(desired);
+            if !desired.has_same_goal(&before) {
                 self.status.send_modify(|status| Arc::make_mut(status).mark_outdated());
             }
-            *wish != before
+            *desired != before
         });
     }
 
     /// Publishes the status of a round that worked towards `planned`.
-    pub(crate) fn publish_status(&self, mut status: Status, planned: &Wish) {
+    pub(crate) fn publish_status(&self, mut status: Status, planned: &DesiredState) {
         // Hold the lock until the status is published, so that no request can slip in between.
-        let wish = self.wish.borrow();
-        if !wish.asks_the_same(planned) {
+        let desired = self.desired.borrow();
+        if !desired.has_same_goal(planned) {
             status.mark_outdated();
         }
-        replace_if_other(&self.status, Arc::new(status));
+        send_if_changed(&self.status, Arc::new(status));
     }
 
-    pub(crate) fn publish_wanted(&self) {
-        replace_if_other(&self.wanted, self.wish.borrow().servers());
+    pub(crate) fn publish_desired_shards(&self) {
+        send_if_changed(&self.desired_shards, self.desired.borrow().shards());
     }
 }
 
 /// Stores `value`, and notifies receivers only if it differs from the old one.
-pub(crate) fn replace_if_other<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
+pub(crate) fn send_if_changed<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
     channel.send_if_modified(|old| {
         let changed = *old != value;
         *old = value;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use handoff::{HandoffId, Server};
+use handoff::{HandoffId, Shard};
 use ring::RangeSet;
 use serde::{Deserialize, Serialize};
-use shard_api::Standing;
+use shard_api::SyncState;
 
 /// The response to `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -17,14 +17,15 @@ pub struct Status {
     /// Messages that explain what is pending or blocked, and how to resolve it.
     pub reasons: Vec<String>,
     /// Every shard that exists or should exist: the members in join order, then the others.
-    pub servers: Vec<ServerStatus>,
+    #[serde(rename = "servers")]
+    pub shards: Vec<ShardStatus>,
     /// The rebalance in progress.
     pub rebalance: Option<Rebalance>,
     /// The most recently completed rebalance since the coordinator started.
     pub last_rebalance: Option<Rebalance>,
     /// Lost volumes. Their ranges are not reassigned until the user accepts the loss by shard name
     /// and incarnation.
-    pub lost: Vec<Lost>,
+    pub lost: Vec<LostVolume>,
     /// The fraction of the ring in which hash tags apply, in `0.0..=1.0`. It is below 1 only if the
     /// cluster was created without hash tags and has not been fully migrated.
     #[serde(default)]
@@ -32,7 +33,7 @@ pub struct Status {
     /// The desired members in the round that produced this status. No document with other members
     /// is in the process of being committed.
     #[serde(skip)]
-    pub wished: Vec<String>,
+    pub desired_members: Vec<String>,
 }
 
 impl Status {
@@ -75,7 +76,7 @@ pub enum ClusterState {
 
 /// The status of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct ServerStatus {
+pub struct ShardStatus {
     /// The shard's name.
     pub name: String,
     /// The incarnation of its volume, if known.
@@ -85,40 +86,44 @@ pub struct ServerStatus {
     /// Whether it is reachable and serving its ranges.
     pub ready: bool,
     /// Its role in the ring.
-    pub role: ServerRole,
+    pub role: ShardRole,
     /// The number of keys it owned at the last count.
     pub keys: u64,
     /// The size of those keys and their values, in bytes.
     pub bytes: u64,
     /// The fraction of the ring that it currently owns, in `0.0..=1.0`.
-    pub arc_share: f64,
+    #[serde(rename = "arc_share")]
+    pub ring_share: f64,
     /// Its current error, if any.
     pub error: Option<String>,
     /// The status of its replicas, if it is replicated.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub copies: Option<Copies>,
+    #[serde(rename = "copies", default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<ReplicationStatus>,
 }
 
 /// The status of a shard's replica group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Copies {
+pub struct ReplicationStatus {
     /// The desired number of replicas.
-    pub wanted: usize,
+    #[serde(rename = "wanted")]
+    pub desired: usize,
     /// The number of desired replicas that are voters and in sync.
-    pub complete: usize,
+    #[serde(rename = "complete")]
+    pub in_sync: usize,
     /// The leader's host, if there is a leader.
     pub leader: Option<String>,
     /// The state of each existing replica, by host.
-    pub hosts: BTreeMap<String, Standing>,
+    pub hosts: BTreeMap<String, SyncState>,
     /// Whether all desired replicas are in sync on the right hosts and no others remain.
     pub settled: bool,
     /// The replica to recover from if the quorum is permanently lost.
-    pub last: Option<LastCopy>,
+    #[serde(rename = "last")]
+    pub survivor: Option<SurvivingReplica>,
 }
 
 /// The surviving replica from which a shard can be recovered after it has lost its quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastCopy {
+pub struct SurvivingReplica {
     /// The replica's host.
     pub host: String,
     /// Whether the replica has data. If not, all of the shard's keys are lost.
@@ -130,7 +135,7 @@ pub struct LastCopy {
 /// A shard's role in the ring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum ServerRole {
+pub enum ShardRole {
     /// Desired, but not yet in the committed ring document.
     #[default]
     Joining,
@@ -182,7 +187,8 @@ pub struct HandoffProgress {
     /// The handoff's current stage.
     pub state: HandoffState,
     /// The fraction of the ring that it moves.
-    pub arc_share: f64,
+    #[serde(rename = "arc_share")]
+    pub ring_share: f64,
     /// Keys moved so far.
     pub keys_moved: u64,
     /// Keys to move; an estimate until it is done.
@@ -214,7 +220,7 @@ pub enum HandoffState {
 impl HandoffState {
     /// Whether the handoff has completed or been cancelled.
     #[must_use]
-    pub const fn is_over(self) -> bool {
+    pub const fn is_finished(self) -> bool {
         matches!(self, Self::Done | Self::Cancelled)
     }
 }
@@ -236,9 +242,10 @@ pub struct PairProgress {
 
 /// A lost volume and the ranges that were lost with it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Lost {
+pub struct LostVolume {
     /// The shard's name and the lost volume's incarnation.
-    pub server: Server,
+    #[serde(rename = "server")]
+    pub shard: Shard,
     /// The fraction of the ring that is lost, in `0.0..=1.0`.
     pub share: f64,
     /// The lost ranges.
@@ -275,7 +282,8 @@ pub struct PreviewMove {
     /// The name of the target shard.
     pub target: String,
     /// The fraction of the ring that would move.
-    pub arc_share: f64,
+    #[serde(rename = "arc_share")]
+    pub ring_share: f64,
     /// The number of keys.
     pub keys: u64,
     /// The size of those keys and their values, in bytes.
@@ -284,7 +292,7 @@ pub struct PreviewMove {
 
 /// The response to an accepted `POST /add-server`, `POST /remove-server` or `POST /scale`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
+pub struct MemberChange {
     /// The previous members, in join order.
     pub from: Vec<String>,
     /// The desired members.
@@ -295,7 +303,7 @@ pub struct Change {
     pub leaving: Vec<String>,
 }
 
-impl Change {
+impl MemberChange {
     pub(crate) fn between(from: Vec<String>, to: Vec<String>) -> Self {
         let without = |all: &[String], others: &[String]| {
             all.iter().filter(|name| !others.contains(name)).cloned().collect()
@@ -308,12 +316,12 @@ impl Change {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// The ring has no shard with this name.
-    #[error("shard {name} is not in the ring; the shards are {}", servers.join(", "))]
-    UnknownServer {
+    #[error("shard {name} is not in the ring; the shards are {}", shards.join(", "))]
+    UnknownShard {
         /// The requested name.
         name: String,
         /// The current members.
-        servers: Vec<String>,
+        shards: Vec<String>,
     },
     /// The shard is already a member.
     #[error("shard {0} is already in the ring")]
@@ -323,10 +331,10 @@ pub enum ChangeError {
     BeingRemoved(String),
     /// The change would leave the ring empty.
     #[error("cannot remove the last shard, because it holds all the data")]
-    LastServer,
+    LastShard,
     /// The requested number of shards is out of range.
     #[error("a ring must have 1 to {max} shards, not {0}", max = ring::MAX_MEMBERS)]
-    Replicas(usize),
+    InvalidShardCount(usize),
     /// The change would make the ring document invalid, for example because of a bad shard name.
     #[error(transparent)]
     Document(#[from] ring::DocumentError),

@@ -40,22 +40,22 @@ pub enum RingStoreError {
     },
     /// The stored data is not a valid ring document.
     #[error(
-        "{place}: {error}; restore it from a backup, or move it aside to have it rebuilt from the \
+        "{location}: {error}; restore it from a backup, or move it aside to have it rebuilt from the \
          shards' records"
     )]
     Invalid {
         /// The document's location.
-        place: String,
+        location: String,
         /// The parsing or validation error.
         error: DocumentError,
     },
     /// The storage cannot be read or written.
-    #[error("cannot {action} the ring document {place}: {error}")]
+    #[error("cannot {action} the ring document {location}: {error}")]
     Io {
         /// The operation that failed, as a verb.
         action: &'static str,
         /// The document's location.
-        place: String,
+        location: String,
         /// The underlying error.
         error: String,
     },
@@ -77,11 +77,11 @@ impl FileRingStore {
 
     fn read(&self) -> Result<Option<RingDocument>, RingStoreError> {
         let invalid = |error| {
-            let place = self.path.display().to_string();
-            RingStoreError::Invalid { place, error }
+            let location = self.path.display().to_string();
+            RingStoreError::Invalid { location, error }
         };
         match fs::read(&self.path).map(|bytes| shell::text::decode(&bytes).into_bytes()) {
-            Ok(json) if !ring::is_whole(&json) => {
+            Ok(json) if !ring::has_valid_checksum(&json) => {
                 Err(invalid(DocumentError::Unreadable("checksum mismatch".to_owned())))
             }
             Ok(json) => RingDocument::from_json(&json).map(Some).map_err(invalid),
@@ -103,8 +103,8 @@ impl FileRingStore {
     }
 
     fn failed(&self, action: &'static str, error: &io::Error) -> RingStoreError {
-        let place = self.path.display().to_string();
-        RingStoreError::Io { action, place, error: error.to_string() }
+        let location = self.path.display().to_string();
+        RingStoreError::Io { action, location, error: error.to_string() }
     }
 }
 
@@ -128,7 +128,7 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RingStoreError> + Send + 'static,
 ) -> Result<T, RingStoreError> {
     shell::blocking::run(work).await.unwrap_or_else(|error| {
-        Err(RingStoreError::Io { action: "use", place: String::new(), error: error.to_string() })
+        Err(RingStoreError::Io { action: "use", location: String::new(), error: error.to_string() })
     })
 }
 

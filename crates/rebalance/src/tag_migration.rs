@@ -4,16 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{join_all, try_join_all};
-use handoff::{Epoch, Server};
+use handoff::{Epoch, Shard};
 use ring::{Point, RangeMap, RingDocument};
-use shard_api::{TagAnswer, TagRequest, TagStep, TaggedRecord};
+use shard_api::{TagRequest, TagResponse, TagStep, TaggedRecord};
 
 use crate::driver::Driver;
 use crate::store::RingStore;
 use crate::view::View;
 
 /// The owner of each range, and the epoch at which it became the owner.
-type Owners = RangeMap<(Epoch, Server)>;
+type Owners = RangeMap<(Epoch, Shard)>;
 
 impl<S: RingStore> Driver<S> {
     /// Migrates all keys in the current part, then commits `next`, which makes them available
@@ -23,12 +23,12 @@ impl<S: RingStore> Driver<S> {
         let sources: BTreeSet<&str> = owners.iter().map(|(_, (_, owner))| &*owner.name).collect();
         let sources = sources.into_iter();
         let moved = join_all(sources.map(|source| self.move_from(source, &owners))).await;
-        let problems: Vec<String> = moved.into_iter().filter_map(Result::err).collect();
-        if !problems.is_empty() {
-            return Err(problems);
+        let errors: Vec<String> = moved.into_iter().filter_map(Result::err).collect();
+        if !errors.is_empty() {
+            return Err(errors);
         }
         // A concurrent handoff could have moved keys to a shard that was already scanned.
-        self.look().await;
+        self.poll().await;
         if self.owners() != owners {
             return Err(vec![
                 "range ownership changed during the hash tag migration; retrying".to_owned(),
@@ -40,7 +40,7 @@ impl<S: RingStore> Driver<S> {
     /// Returns an empty map while any handoff is in progress.
     fn owners(&self) -> Owners {
         let Some(document) = &self.document else { return Owners::default() };
-        let view = View::new(document, &self.facts.observed);
+        let view = View::new(document, &self.observation.observed);
         if !view.open.is_empty() {
             return Owners::default();
         }
@@ -51,7 +51,7 @@ impl<S: RingStore> Driver<S> {
     async fn move_from(&self, source: &str, owners: &Owners) -> Result<(), String> {
         let mut from = Some(Point::MIN);
         while let Some(start) = from {
-            let taken = self.ask_for_tags(source, TagStep::Take { from: start }).await?;
+            let taken = self.send_tag_step(source, TagStep::Take { from: start }).await?;
             from = taken.next;
             if taken.records.is_empty() {
                 continue;
@@ -63,22 +63,22 @@ impl<S: RingStore> Driver<S> {
             }
             let puts = by_target.into_iter();
             let puts =
-                puts.map(|(target, records)| self.ask_for_tags(target, TagStep::Put(records)));
+                puts.map(|(target, records)| self.send_tag_step(target, TagStep::Put(records)));
             try_join_all(puts).await?;
             let bare = |record| TaggedRecord { content: Default::default(), ..record };
             let removed = taken.records.into_iter().map(bare).collect();
-            self.ask_for_tags(source, TagStep::Remove(removed)).await?;
+            self.send_tag_step(source, TagStep::Remove(removed)).await?;
         }
         Ok(())
     }
 
-    async fn ask_for_tags(&self, server: &str, step: TagStep) -> Result<TagAnswer, String> {
-        let address = self.facts.addresses.get(server).map_or("", |addresses| &addresses.http);
+    async fn send_tag_step(&self, shard: &str, step: TagStep) -> Result<TagResponse, String> {
+        let address = self.observation.addresses.get(shard).map_or("", |addresses| &addresses.http);
         let ring_epoch = self.document.as_ref().map_or(0, |document| document.epoch);
-        let answer =
+        let response =
             self.shared.client.migrate_tags(address, &TagRequest { ring_epoch, step }).await;
-        answer.map_err(|error| {
-            format!("{server}: cannot migrate keys to their hash tag slots: {error}")
+        response.map_err(|error| {
+            format!("{shard}: cannot migrate keys to their hash tag slots: {error}")
         })
     }
 }

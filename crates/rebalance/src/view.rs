@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use handoff::{Epoch, HandoffId, Server};
+use handoff::{Epoch, HandoffId, Shard};
 use ring::{RangeMap, RangeSet, RingDocument};
-use shard_api::{NodeState, Phase, Role};
+use shard_api::{Phase, Role, ShardState};
 
 use crate::action::Handoff;
 
@@ -17,9 +17,9 @@ use crate::action::Handoff;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Observed {
     /// The state of each shard that responded.
-    pub states: BTreeMap<String, NodeState>,
+    pub states: BTreeMap<String, ShardState>,
     /// The error for each shard that did not.
-    pub silent: BTreeMap<String, String>,
+    pub unreachable: BTreeMap<String, String>,
 }
 
 /// Whether a particular volume is available.
@@ -28,9 +28,9 @@ pub(crate) enum Presence {
     /// Its shard responds.
     Present,
     /// Its shard is unreachable, so the volume may still own any range.
-    Away,
+    Unreachable,
     /// Its shard responds with a different volume.
-    Gone,
+    Replaced,
 }
 
 /// A handoff that at least one side has not finished, with the phase that each side reports.
@@ -54,35 +54,35 @@ impl OpenHandoff {
 pub(crate) struct View<'a> {
     pub(crate) document: &'a RingDocument,
     /// Reachable shards that are not marked dead, sorted by name.
-    pub(crate) nodes: Vec<&'a NodeState>,
+    pub(crate) shards: Vec<&'a ShardState>,
     /// The epoch and owner of each range. If two shards claim a range, the higher epoch wins.
-    pub(crate) claims: RangeMap<(Epoch, &'a Server)>,
+    pub(crate) claims: RangeMap<(Epoch, &'a Shard)>,
     /// Handoffs that at least one side has not finished.
     pub(crate) open: BTreeMap<HandoffId, OpenHandoff>,
 }
 
 impl<'a> View<'a> {
     pub(crate) fn new(document: &'a RingDocument, observed: &'a Observed) -> Self {
-        let alive = observed.states.values().filter(|state| !state.server.is_dead_in(document));
-        let nodes: Vec<&NodeState> = alive.collect();
-        let claims = nodes.iter().flat_map(|state| {
-            state.owned.iter().map(|(range, epoch)| (range, (*epoch, &state.server)))
+        let alive = observed.states.values().filter(|state| !state.shard.is_dead_in(document));
+        let shards: Vec<&ShardState> = alive.collect();
+        let claims = shards.iter().flat_map(|state| {
+            state.owned.iter().map(|(range, epoch)| (range, (*epoch, &state.shard)))
         });
         let claims = RangeMap::of_greatest(claims.collect());
-        let open = open_handoffs(&nodes);
-        Self { document, nodes, claims, open }
+        let open = open_handoffs(&shards);
+        Self { document, shards, claims, open }
     }
 
     /// Looks up a shard by name, regardless of its incarnation.
-    pub(crate) fn node(&self, name: &str) -> Option<&'a NodeState> {
-        self.nodes.iter().copied().find(|state| state.server.name == name)
+    pub(crate) fn shard(&self, name: &str) -> Option<&'a ShardState> {
+        self.shards.iter().copied().find(|state| state.shard.name == name)
     }
 
-    pub(crate) fn presence(&self, server: &Server) -> Presence {
-        match self.node(&server.name) {
-            None => Presence::Away,
-            Some(state) if state.server == *server => Presence::Present,
-            Some(_) => Presence::Gone,
+    pub(crate) fn presence(&self, shard: &Shard) -> Presence {
+        match self.shard(&shard.name) {
+            None => Presence::Unreachable,
+            Some(state) if state.shard == *shard => Presence::Present,
+            Some(_) => Presence::Replaced,
         }
     }
 
@@ -96,14 +96,14 @@ impl<'a> View<'a> {
         self.claims.iter().map(|(range, (_, owner))| (range, owner.name.clone())).collect()
     }
 
-    pub(crate) fn owned_by(&self, server: &Server) -> RangeSet {
-        self.claims.ranges_where(|(_, owner)| *owner == server)
+    pub(crate) fn owned_by(&self, shard: &Shard) -> RangeSet {
+        self.claims.ranges_where(|(_, owner)| *owner == shard)
     }
 
     /// Whether the source would still accept a GIVE for this handoff. A delayed RECEIVE may carry
     /// an epoch that the source has since used for another handoff of the same ranges.
     pub(crate) fn may_give(&self, handoff: &Handoff) -> bool {
-        let Some(source) = self.node(&handoff.source.name) else { return false };
+        let Some(source) = self.shard(&handoff.source.name) else { return false };
         let mut later = source.handoffs.iter().filter(|one| one.epoch >= handoff.epoch);
         source.owned.greatest_in(&handoff.ranges).is_none_or(|epoch| epoch < handoff.epoch)
             && later.all(|one| !one.ranges.overlaps(&handoff.ranges))
@@ -121,25 +121,25 @@ impl<'a> View<'a> {
 
     /// The ranges that no reachable shard owns or is receiving.
     pub(crate) fn unowned(&self) -> RangeSet {
-        let on_their_way = self.open.values().filter(|one| {
-            self.presence(&one.handoff.source) != Presence::Gone
+        let in_transit = self.open.values().filter(|one| {
+            self.presence(&one.handoff.source) != Presence::Replaced
                 && self.presence(&one.handoff.target) == Presence::Present
                 && one.at_target.is_some()
         });
-        let covered = on_their_way.flat_map(|one| one.handoff.ranges.iter()).collect();
+        let covered = in_transit.flat_map(|one| one.handoff.ranges.iter()).collect();
         self.claims.ranges().union(&covered).complement()
     }
 
     /// The latest epoch and target of each of these ranges, according to the sources' records.
-    pub(crate) fn last_given(&self, ranges: &RangeSet) -> RangeMap<(Epoch, &'a Server)> {
-        let given = self.nodes.iter().flat_map(|state| state.given.iter());
+    pub(crate) fn last_given(&self, ranges: &RangeSet) -> RangeMap<(Epoch, &'a Shard)> {
+        let given = self.shards.iter().flat_map(|state| state.given.iter());
         let given = given.map(|(range, given)| (range, (given.epoch, &given.target)));
         RangeMap::of_greatest(given.collect()).restrict(ranges)
     }
 
     /// An epoch above all reported ones. On overflow it saturates, and shards reject it.
     pub(crate) fn next_epoch(&self) -> Epoch {
-        let highest = self.nodes.iter().map(|state| state.highest_epoch).max().unwrap_or(0);
+        let highest = self.shards.iter().map(|state| state.highest_epoch).max().unwrap_or(0);
         highest.max(self.document.epoch).saturating_add(1)
     }
 }
@@ -147,29 +147,29 @@ impl<'a> View<'a> {
 /// Returns an error message if a member's volume has been rolled back. Members record every ring
 /// document before it is committed, so an older epoch proves a rollback. The volume's ranges may
 /// have moved since, so it must not be sent the current document and appear up to date.
-pub(crate) fn gone_back(document: &RingDocument, state: &NodeState) -> Option<String> {
-    let has_gone_back = document.phase == ring::Phase::Bootstrapped
+pub(crate) fn rollback_error(document: &RingDocument, state: &ShardState) -> Option<String> {
+    let is_rolled_back = document.phase == ring::Phase::Bootstrapped
         && state.ring_epoch < document.epoch
-        && state.server.is_member_of(document);
-    has_gone_back.then(|| {
+        && state.shard.is_member_of(document);
+    is_rolled_back.then(|| {
         format!(
             "the volume of {} has been rolled back to before ring epoch {}; restore its latest \
              state, or start {} with an empty volume and accept the loss of volume {}",
-            state.server.name, document.epoch, state.server.name, state.server.incarnation
+            state.shard.name, document.epoch, state.shard.name, state.shard.incarnation
         )
     })
 }
 
-fn open_handoffs(nodes: &[&NodeState]) -> BTreeMap<HandoffId, OpenHandoff> {
-    let told = || {
-        nodes.iter().flat_map(|state| state.handoffs.iter().map(move |one| (&state.server, one)))
+fn open_handoffs(shards: &[&ShardState]) -> BTreeMap<HandoffId, OpenHandoff> {
+    let reported = || {
+        shards.iter().flat_map(|state| state.handoffs.iter().map(move |one| (&state.shard, one)))
     };
-    let unfinished = told().filter(|(_, status)| !status.finished).map(|(server, status)| {
-        let handoff = Handoff::told_by(server, status);
+    let unfinished = reported().filter(|(_, status)| !status.finished).map(|(shard, status)| {
+        let handoff = Handoff::reported_by(shard, status);
         (status.id, OpenHandoff { handoff, at_source: None, at_target: None })
     });
     let mut open: BTreeMap<HandoffId, OpenHandoff> = unfinished.collect();
-    for (_, status) in told() {
+    for (_, status) in reported() {
         let Some(one) = open.get_mut(&status.id) else { continue };
         match status.role {
             Role::Source => one.at_source = Some(status.phase),

@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use planted::Bug;
 
-use crate::{Answer, Rename, Request, Step};
+use crate::{Rename, Request, Step, StepReply};
 
 /// The failure of a step, with the text of the error reply.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Failure {
+pub enum StepError {
     /// The step was not applied, and never will be.
     Refused(Bytes),
     /// The step may have been applied, or may still be.
@@ -17,7 +17,7 @@ pub enum Failure {
 
 /// The result of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Outcome {
+pub enum RenameOutcome {
     /// The key was renamed.
     Renamed,
     /// The source does not exist; nothing changed.
@@ -25,7 +25,7 @@ pub enum Outcome {
     /// Nothing changed, and another attempt may succeed.
     Aborted,
     /// A step failed. After a refusal nothing changed; otherwise the key has one of its two names.
-    Failed(Failure),
+    Failed(StepError),
 }
 
 /// One attempt to rename a key, or to recover another router's attempt.
@@ -43,16 +43,16 @@ enum State {
     Locking,
     Committing(Bytes),
     /// The attempt may have committed. Holds the outcome to report if that stays unknown.
-    Resolving(Outcome),
+    Resolving(RenameOutcome),
     /// The target has no commit record: either the attempt was aborted, or another router completed
     /// it and dropped the record. If the source is still locked, it was aborted.
-    UnlockingInDoubt(Outcome),
+    UnlockingInDoubt(RenameOutcome),
     Deleting,
     /// The attempt can no longer commit, because its only COMMIT was refused or will never be sent.
-    Unlocking(Outcome),
+    Unlocking(RenameOutcome),
     /// The outcome is final, and this step removes the remaining intent at the target.
-    CleaningUp(Outcome, Step),
-    Done(Outcome),
+    CleaningUp(RenameOutcome, Step),
+    Done(RenameOutcome),
 }
 
 impl Attempt {
@@ -63,7 +63,7 @@ impl Attempt {
 
     /// Recovers an abandoned rename: completes it if it has committed, and aborts it otherwise.
     pub const fn recover(rename: Rename) -> Self {
-        let unknown = Outcome::Failed(Failure::Unknown(Bytes::new()));
+        let unknown = RenameOutcome::Failed(StepError::Unknown(Bytes::new()));
         Self { rename, state: State::Resolving(unknown) }
     }
 
@@ -84,7 +84,7 @@ impl Attempt {
     }
 
     /// The outcome, as soon as it can be reported to the client. One cleanup request may remain.
-    pub const fn outcome(&self) -> Option<&Outcome> {
+    pub const fn outcome(&self) -> Option<&RenameOutcome> {
         match &self.state {
             State::CleaningUp(outcome, _) | State::Done(outcome) => Some(outcome),
             _ => None,
@@ -94,32 +94,32 @@ impl Attempt {
     /// Advances the attempt with the result of [`Self::request`]. Intents that a failed step leaves
     /// behind are detected by their age and cleaned up by [`Self::recover`].
     #[must_use]
-    pub fn advance(self, result: Result<Answer, Failure>) -> Self {
-        use Failure::{Refused, Unknown};
-        use Outcome::{Aborted, Failed, NoSuchKey, Renamed};
+    pub fn advance(self, result: Result<StepReply, StepError>) -> Self {
+        use RenameOutcome::{Aborted, Failed, NoSuchKey, Renamed};
+        use StepError::{Refused, Unknown};
         let close = |outcome| State::CleaningUp(outcome, Step::Resolve);
         let state = match (self.state, result) {
-            (State::Trying, Ok(Answer::Yes)) => State::Done(Renamed),
-            (State::Trying, Ok(Answer::Missing)) => State::Done(NoSuchKey),
+            (State::Trying, Ok(StepReply::Yes)) => State::Done(Renamed),
+            (State::Trying, Ok(StepReply::Missing)) => State::Done(NoSuchKey),
             (State::Trying, Ok(_)) => State::Opening,
             (State::Trying, Err(failure)) => State::Done(Failed(failure)),
 
-            (State::Opening, Ok(Answer::Yes)) => State::Locking,
+            (State::Opening, Ok(StepReply::Yes)) => State::Locking,
             (State::Opening, Err(failure @ Refused(_))) => State::Done(Failed(failure)),
             (State::Opening, _) => close(Aborted),
 
-            (State::Locking, Ok(Answer::Locked(record))) => State::Committing(record),
-            (State::Locking, Ok(Answer::Missing)) => close(NoSuchKey),
+            (State::Locking, Ok(StepReply::Locked(record))) => State::Committing(record),
+            (State::Locking, Ok(StepReply::Missing)) => close(NoSuchKey),
             (State::Locking, Err(failure @ Refused(_))) => close(Failed(failure)),
             (State::Locking, _) => State::Unlocking(Aborted),
 
-            (State::Committing(_) | State::Resolving(_), Ok(Answer::Yes)) => State::Deleting,
+            (State::Committing(_) | State::Resolving(_), Ok(StepReply::Yes)) => State::Deleting,
             (State::Committing(_), Ok(_)) => State::Unlocking(Aborted),
             (State::Committing(_), Err(failure @ Refused(_))) => State::Unlocking(Failed(failure)),
             (State::Committing(_), Err(failure @ Unknown(_))) => State::Resolving(Failed(failure)),
 
             (State::Resolving(unknown), Ok(_)) => State::UnlockingInDoubt(unknown),
-            (State::UnlockingInDoubt(_), Ok(Answer::Yes)) => State::Done(Aborted),
+            (State::UnlockingInDoubt(_), Ok(StepReply::Yes)) => State::Done(Aborted),
             (State::Resolving(unknown) | State::UnlockingInDoubt(unknown), _) => {
                 State::Done(unknown)
             }

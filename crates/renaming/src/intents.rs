@@ -6,7 +6,7 @@ use planted::Bug;
 use resp::Command;
 
 use crate::request::number;
-use crate::{Answer, Rename, Request, Step};
+use crate::{Rename, Request, Step, StepReply};
 
 /// The maximum number of intents per key name, plus one lock per database. Further renames wait.
 pub const MAX_INTENTS: usize = 32;
@@ -15,7 +15,7 @@ pub const MAX_INTENTS: usize = 32;
 pub const ABANDONED_AFTER_MS: u64 = 3_000;
 
 /// The fields per stored intent: state, id, database, time, version, source and target.
-const WORDS: usize = 7;
+const FIELDS_PER_INTENT: usize = 7;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum State {
@@ -43,13 +43,13 @@ struct Intent {
     state: State,
     /// When the intent was recorded, in Unix milliseconds.
     since_ms: u64,
-    /// For a lock, the [`Current::version`] of the key when it was locked.
+    /// For a lock, the [`CurrentRecord::version`] of the key when it was locked.
     version: u64,
 }
 
 /// The current state of the key. Only [`Step::Lock`] and [`Step::Delete`] use it.
 #[derive(Clone, Debug, Default)]
-pub struct Current {
+pub struct CurrentRecord {
     /// The record; `None` if the key is missing.
     pub record: Option<Bytes>,
     /// The record's version, or 0 if versions can change without a write. During an upgrade, a
@@ -67,7 +67,7 @@ pub enum Effect {
     /// Refuse the step until another rename has finished.
     Wait,
     /// Leave the key unchanged and send this reply.
-    Answer(Answer),
+    Reply(StepReply),
     /// Write this record under the key, and reply [`Answer::Yes`].
     Write(Bytes),
     /// Delete the key, and reply [`Answer::Yes`].
@@ -76,46 +76,46 @@ pub enum Effect {
 
 impl Intents {
     /// Applies a step. [`Step::Try`] needs no intent, and always gets [`Answer::No`].
-    pub fn apply(&mut self, request: &Request, current: Current, now_ms: u64) -> Effect {
+    pub fn apply(&mut self, request: &Request, current: CurrentRecord, now_ms: u64) -> Effect {
         let Request { rename, step } = request;
-        let Current { record, version } = current;
+        let CurrentRecord { record, version } = current;
         let is_locked = self.locked_databases().any(|database| database == rename.database);
         let is_full = self.0.len() >= MAX_INTENTS;
         let intent = |state| Intent { rename: rename.clone(), state, since_ms: now_ms, version };
-        let answer = |is_done| Effect::Answer(if is_done { Answer::Yes } else { Answer::No });
+        let reply = |is_done| Effect::Reply(if is_done { StepReply::Yes } else { StepReply::No });
         match step {
-            Step::Try => answer(false),
+            Step::Try => reply(false),
             // The limit does not apply to locks, or renames in opposite directions could deadlock.
             Step::Open if is_full => Effect::Wait,
             Step::Lock if is_locked => Effect::Wait,
             Step::Open => {
                 self.0.push(intent(State::Open));
-                answer(true)
+                reply(true)
             }
-            Step::Lock => Effect::Answer(record.map_or(Answer::Missing, |record| {
+            Step::Lock => Effect::Reply(record.map_or(StepReply::Missing, |record| {
                 self.0.push(intent(State::Locked));
-                Answer::Locked(record)
+                StepReply::Locked(record)
             })),
             Step::Commit(record) => {
                 let is_open =
                     self.take(rename, State::Open).is_some() || planted::is(Bug::CommitAfterAbort);
                 // Waiting for a locked target could deadlock: its rename may need our source.
                 if !is_open || is_locked {
-                    return answer(false);
+                    return reply(false);
                 }
                 self.0.push(intent(State::Committed));
                 Effect::Write(record.clone())
             }
             Step::Resolve => {
                 self.take(rename, State::Open);
-                answer(self.position(rename, State::Committed).is_some())
+                reply(self.position(rename, State::Committed).is_some())
             }
             Step::Delete => match self.take(rename, State::Locked) {
                 Some(lock) if lock.version == 0 || lock.version == version => Effect::Delete,
-                lock => answer(lock.is_some()),
+                lock => reply(lock.is_some()),
             },
-            Step::Unlock => answer(self.take(rename, State::Locked).is_some()),
-            Step::Forget => answer(self.take(rename, State::Committed).is_some()),
+            Step::Unlock => reply(self.take(rename, State::Locked).is_some()),
+            Step::Forget => reply(self.take(rename, State::Committed).is_some()),
         }
     }
 
@@ -162,7 +162,7 @@ impl Intents {
     pub fn decode(stored: &[u8]) -> Option<Self> {
         let command = Command::parse(stored)?;
         let words: Vec<&[u8]> = command.args().collect();
-        let intents = words.chunks(WORDS).map(|words| {
+        let intents = words.chunks(FIELDS_PER_INTENT).map(|words| {
             let [state, id, database, since_ms, version, source, target] = *words else {
                 return None;
             };

@@ -11,6 +11,6 @@ mod request;
 #[cfg(test)]
 mod tests;
 
-pub use attempt::{Attempt, Failure, Outcome};
-pub use intents::{ABANDONED_AFTER_MS, Current, Effect, Intents, MAX_INTENTS};
-pub use request::{Answer, Rename, Request, Step};
+pub use attempt::{Attempt, RenameOutcome, StepError};
+pub use intents::{ABANDONED_AFTER_MS, CurrentRecord, Effect, Intents, MAX_INTENTS};
+pub use request::{Rename, Request, Step, StepReply};

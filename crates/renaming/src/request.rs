@@ -46,7 +46,7 @@ impl Step {
     }
 
     /// Whether the step adds data, and so is refused on a full disk. The others only clean up.
-    pub const fn grows(&self) -> bool {
+    pub const fn adds_data(&self) -> bool {
         matches!(self, Self::Try | Self::Open | Self::Lock | Self::Commit(_))
     }
 
@@ -116,7 +116,7 @@ impl Request {
 
 /// A shard's reply to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Answer {
+pub enum StepReply {
     /// The step was applied. For [`Step::Resolve`], the attempt has committed.
     Yes,
     /// Not applied: the target is on another shard, or the attempt is aborted or holds no lock.
@@ -127,7 +127,7 @@ pub enum Answer {
     Locked(Bytes),
 }
 
-impl Answer {
+impl StepReply {
     /// Converts this to a RESP reply.
     pub fn into_reply(self) -> Reply {
         match self {

@@ -10,8 +10,8 @@ fn request(id: u64, step: Step) -> Request {
     Request { rename: Rename { id, database: 3, source, target }, step }
 }
 
-fn holding(version: u64) -> Current {
-    Current { record: Some(Bytes::new()), version }
+fn holding(version: u64) -> CurrentRecord {
+    CurrentRecord { record: Some(Bytes::new()), version }
 }
 
 #[test]
@@ -22,10 +22,11 @@ fn requests_and_replies_round_trip() {
         assert_eq!(request.command().arg(1), Some(request.keys()[0]));
         assert_eq!(Request::parse(&request.command(), 3), Some(request));
     }
-    for answer in [Answer::Yes, Answer::No, Answer::Missing, Answer::Locked("1".into())] {
+    for reply in [StepReply::Yes, StepReply::No, StepReply::Missing, StepReply::Locked("1".into())]
+    {
         let mut frame = BytesMut::new();
-        answer.clone().into_reply().encode(&mut frame, Protocol::Resp2);
-        assert_eq!(Answer::parse(&Value::parse(&frame.freeze()).unwrap()), Some(answer));
+        reply.clone().into_reply().encode(&mut frame, Protocol::Resp2);
+        assert_eq!(StepReply::parse(&Value::parse(&frame.freeze()).unwrap()), Some(reply));
     }
     for line in ["R a b 1", "R a b x OPEN", "R a b 1 WHAT", "R a b 1 COMMIT", "R a b 1 OPEN v"] {
         let command = Command::new(&line.split(' ').collect::<Vec<_>>());
@@ -51,24 +52,24 @@ fn a_key_has_a_bounded_number_of_intents() {
     let mut intents = Intents::default();
     for id in 0..MAX_INTENTS as u64 {
         assert_eq!(
-            intents.apply(&request(id, Step::Open), Current::default(), 0),
-            Effect::Answer(Answer::Yes)
+            intents.apply(&request(id, Step::Open), CurrentRecord::default(), 0),
+            Effect::Reply(StepReply::Yes)
         );
     }
-    assert_eq!(intents.apply(&request(99, Step::Open), Current::default(), 0), Effect::Wait);
-    let locked = Effect::Answer(Answer::Locked(Bytes::new()));
+    assert_eq!(intents.apply(&request(99, Step::Open), CurrentRecord::default(), 0), Effect::Wait);
+    let locked = Effect::Reply(StepReply::Locked(Bytes::new()));
     assert_eq!(intents.clone().apply(&request(98, Step::Lock), holding(1), 0), locked);
-    intents.apply(&request(0, Step::Resolve), Current::default(), 0);
+    intents.apply(&request(0, Step::Resolve), CurrentRecord::default(), 0);
     assert_eq!(
-        intents.apply(&request(99, Step::Open), Current::default(), 0),
-        Effect::Answer(Answer::Yes)
+        intents.apply(&request(99, Step::Open), CurrentRecord::default(), 0),
+        Effect::Reply(StepReply::Yes)
     );
 }
 
 #[test]
 fn an_intent_is_abandoned_by_its_age_even_if_the_clock_went_back() {
     let mut intents = Intents::default();
-    intents.apply(&request(1, Step::Open), Current::default(), 10_000);
+    intents.apply(&request(1, Step::Open), CurrentRecord::default(), 10_000);
     let count = |now_ms| intents.abandoned(now_ms).count();
     assert_eq!(count(10_000 + ABANDONED_AFTER_MS - 1), 0);
     assert_eq!((count(10_000 + ABANDONED_AFTER_MS), count(0)), (1, 1));
@@ -76,7 +77,7 @@ fn an_intent_is_abandoned_by_its_age_even_if_the_clock_went_back() {
 
 #[test]
 fn a_source_written_despite_its_lock_is_not_deleted() {
-    let kept = Effect::Answer(Answer::Yes);
+    let kept = Effect::Reply(StepReply::Yes);
     for (locked, found, effect) in [(5, 5, Effect::Delete), (5, 6, kept), (0, 6, Effect::Delete)] {
         let mut intents = Intents::default();
         intents.apply(&request(1, Step::Lock), holding(locked), 0);

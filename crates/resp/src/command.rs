@@ -58,7 +58,7 @@ impl Command {
     }
 
     /// Builds the frame of a command that consists of `words` followed by the arguments in `frame`.
-    pub fn frame_behind(words: &[&[u8]], frame: &Bytes) -> Bytes {
+    pub fn prefixed_frame(words: &[&[u8]], frame: &Bytes) -> Bytes {
         let end = frame.iter().position(|byte| *byte == b'\r').unwrap_or(frame.len());
         let count = frame.get(1..end).and_then(parse_integer);
         let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
@@ -71,7 +71,7 @@ impl Command {
 
     /// Returns a range of the arguments as a command, or `None` if the range is out of bounds.
     /// [`Command::raw`] on the result still returns the whole original frame.
-    pub fn part(&self, args: Range<usize>) -> Option<Self> {
+    pub fn slice(&self, args: Range<usize>) -> Option<Self> {
         let mut spans = Spans::default();
         self.spans.as_slice().get(args)?.iter().for_each(|span| spans.push(*span));
         Some(Self { frame: self.frame.clone(), spans })
@@ -177,13 +177,13 @@ impl Span {
 /// The spans of a command, stored inline up to [`INLINE_SPANS`] and on the heap beyond that.
 #[derive(Debug, Clone)]
 pub(crate) enum Spans {
-    Few { count: u8, spans: [Span; INLINE_SPANS] },
-    Many(Vec<Span>),
+    Inline { count: u8, spans: [Span; INLINE_SPANS] },
+    Heap(Vec<Span>),
 }
 
 impl Default for Spans {
     fn default() -> Self {
-        Self::Few { count: 0, spans: [Span::default(); INLINE_SPANS] }
+        Self::Inline { count: 0, spans: [Span::default(); INLINE_SPANS] }
     }
 }
 
@@ -191,7 +191,7 @@ impl Spans {
     #[inline]
     pub(crate) fn push(&mut self, span: Span) {
         match self {
-            Self::Few { count, spans } => match spans.get_mut(usize::from(*count)) {
+            Self::Inline { count, spans } => match spans.get_mut(usize::from(*count)) {
                 Some(slot) => {
                     *slot = span;
                     *count += 1;
@@ -200,10 +200,10 @@ impl Spans {
                     let mut many = Vec::with_capacity(INLINE_SPANS * 4);
                     many.extend_from_slice(spans);
                     many.push(span);
-                    *self = Self::Many(many);
+                    *self = Self::Heap(many);
                 }
             },
-            Self::Many(spans) => spans.push(span),
+            Self::Heap(spans) => spans.push(span),
         }
     }
 
@@ -216,8 +216,8 @@ impl Spans {
     #[inline]
     fn as_slice(&self) -> &[Span] {
         match self {
-            Self::Few { count, spans } => spans.get(..usize::from(*count)).unwrap_or_default(),
-            Self::Many(spans) => spans,
+            Self::Inline { count, spans } => spans.get(..usize::from(*count)).unwrap_or_default(),
+            Self::Heap(spans) => spans,
         }
     }
 }

@@ -60,7 +60,7 @@ pub enum Kind {
     /// Operates on the whole keyspace, one range at a time.
     Range,
     /// Internal to routers and shards. Routers do not accept these commands from clients.
-    Node,
+    Internal,
 }
 
 /// How a command is split across shards, and how their replies are merged.
@@ -105,13 +105,13 @@ impl CommandSpec {
     /// # Errors
     /// Returns the text of the error reply if a key is too long.
     pub fn check_keys(&self, command: &Command) -> Result<(), String> {
-        let mut keys = self.key_places(command).filter_map(|place| command.arg(place));
+        let mut keys = self.key_positions(command).filter_map(|position| command.arg(position));
         keys.try_for_each(check_key_length)
     }
 
     /// Whether `words` arguments, including the name, satisfy the arity and form complete key-value
     /// pairs if the command requires them.
-    pub fn takes(&self, words: usize) -> bool {
+    pub fn accepts_arg_count(&self, words: usize) -> bool {
         let in_pairs = self.keys.step != 2 || words % 2 == 1;
         in_pairs && self.has_arity(words)
     }
@@ -133,7 +133,7 @@ impl CommandSpec {
     }
 
     /// Iterates over the positions of the keys in `command`.
-    pub fn key_places(&self, command: &Command) -> impl Iterator<Item = usize> + use<> {
+    pub fn key_positions(&self, command: &Command) -> impl Iterator<Item = usize> + use<> {
         let Keys { first, last, step } = self.keys;
         let words = command.len();
         let end = match usize::try_from(last) {
@@ -170,18 +170,18 @@ pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
 /// The table index of the first command for each initial letter, followed by the table's end.
 #[expect(clippy::indexing_slicing, reason = "evaluated at compile time")]
 const BY_LETTER: [usize; 27] = {
-    let (mut places, mut letter) = ([0; 27], 0);
-    while letter < places.len() {
+    let (mut positions, mut letter) = ([0; 27], 0);
+    while letter < positions.len() {
         let mut n_before = 0;
         while n_before < COMMANDS.len()
             && COMMANDS[n_before].name.as_bytes()[0] < b'a' + letter as u8
         {
             n_before += 1;
         }
-        places[letter] = n_before;
+        positions[letter] = n_before;
         letter += 1;
     }
-    places
+    positions
 };
 
 /// The error text for a wrong number of arguments. `name` has the form `get` or `client|id`.

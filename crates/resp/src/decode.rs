@@ -5,7 +5,7 @@ use std::mem;
 use bytes::{Buf, BytesMut};
 
 use crate::command::{Command, Span, Spans};
-use crate::error::{ProtocolError, Refusal};
+use crate::error::{LimitExceeded, ProtocolError};
 use crate::inline;
 use crate::limits::{Limits, MAX_BULK_BYTES};
 use crate::number::{self, NumberLine};
@@ -19,8 +19,8 @@ const TLS_HANDSHAKE: u8 = 0x16;
 pub enum Decoded {
     /// A command to run.
     Command(Command),
-    /// A command that exceeded a limit. [`Refusal::encode`] writes the error reply.
-    Refused(Refusal),
+    /// A command that exceeded a limit. [`LimitExceeded::encode`] writes the error reply.
+    Rejected(LimitExceeded),
 }
 
 /// Incrementally decodes the commands of one connection.
@@ -60,7 +60,7 @@ struct Frame {
 /// A rejected frame. The bytes received so far have been removed from the buffer.
 #[derive(Debug)]
 struct Skip {
-    refusal: Refusal,
+    rejection: LimitExceeded,
     args_left: usize,
     /// Remaining bytes of the argument being discarded, excluding its CRLF.
     bulk_left: Option<usize>,
@@ -88,7 +88,7 @@ impl CommandDecoder {
 
     /// Returns how many more bytes the current argument needs, or 0 if unknown. This is only a hint
     /// for sizing the next read: the peer controls the value, so do not allocate it all up front.
-    pub fn missing(&self, buffer: &BytesMut) -> usize {
+    pub fn missing_bytes(&self, buffer: &BytesMut) -> usize {
         let State::Frame = self.state else { return 0 };
         let frame = &self.frame;
         match read_header(buffer.get(frame.position..).unwrap_or_default()) {
@@ -129,20 +129,20 @@ impl CommandDecoder {
                         self.state = State::Start;
                         return Ok(Some(Decoded::Command(self.frame.take(buffer))));
                     }
-                    Progress::Refused(refusal) => {
+                    Progress::Rejected(rejection) => {
                         let args_left = self.frame.args_left;
                         buffer.advance(self.frame.position);
                         self.frame = Frame::default();
-                        self.state = State::Skip(Skip { refusal, args_left, bulk_left: None });
+                        self.state = State::Skip(Skip { rejection, args_left, bulk_left: None });
                     }
                 },
                 State::Skip(skip) => {
                     if !skip.advance(buffer)? {
                         return Ok(None);
                     }
-                    let refusal = skip.refusal;
+                    let rejection = skip.rejection;
                     self.state = State::Start;
-                    return Ok(Some(Decoded::Refused(refusal)));
+                    return Ok(Some(Decoded::Rejected(rejection)));
                 }
                 State::Inline { scanned } => {
                     let Some(line) = take_line(buffer, scanned, self.limits.max_inline_bytes)?
@@ -176,9 +176,9 @@ impl CommandDecoder {
         };
         self.state = if args_left > self.limits.max_args {
             buffer.advance(header_size);
-            let refusal =
-                Refusal::TooManyArguments { count: args_left, limit: self.limits.max_args };
-            State::Skip(Skip { refusal, args_left, bulk_left: None })
+            let rejection =
+                LimitExceeded::TooManyArguments { count: args_left, limit: self.limits.max_args };
+            State::Skip(Skip { rejection, args_left, bulk_left: None })
         } else {
             self.frame.args_left = args_left;
             self.frame.position = header_size;
@@ -194,32 +194,32 @@ impl CommandDecoder {
             return Ok(None);
         }
         let longest = args.iter().map(Vec::len).max().unwrap_or(0);
-        let refusal = if args.len() > max_args {
-            Refusal::TooManyArguments { count: args.len(), limit: max_args }
+        let rejection = if args.len() > max_args {
+            LimitExceeded::TooManyArguments { count: args.len(), limit: max_args }
         } else if longest > max_bulk_bytes {
-            Refusal::ArgumentTooLarge { bytes: longest, limit: max_bulk_bytes }
+            LimitExceeded::ArgumentTooLarge { bytes: longest, limit: max_bulk_bytes }
         } else {
             let command = Command::new(&args);
             if command.raw().len() <= max_command_bytes {
                 return Ok(Some(Decoded::Command(command)));
             }
-            Refusal::CommandTooLarge { limit: max_command_bytes }
+            LimitExceeded::CommandTooLarge { limit: max_command_bytes }
         };
-        Ok(Some(Decoded::Refused(refusal)))
+        Ok(Some(Decoded::Rejected(rejection)))
     }
 }
 
 enum Progress {
     Partial,
     Done,
-    Refused(Refusal),
+    Rejected(LimitExceeded),
 }
 
 impl Frame {
     /// Whether an oversized argument is allowed because it may be a serialized value that is itself
     /// within the limit. RINGKV.IN and RINGKV.EXEC wrap commands that a router has already checked.
     #[cold]
-    fn takes_payload(&self, buffer: &[u8], bytes: usize, limits: &Limits) -> bool {
+    fn allows_oversized_payload(&self, buffer: &[u8], bytes: usize, limits: &Limits) -> bool {
         let name = self.spans.first_in(buffer).unwrap_or_default();
         let carriers = ["RESTORE", "RINGKV.RENAME", "RINGKV.IN", "RINGKV.EXEC"];
         bytes - limits.max_bulk_bytes <= crate::MAX_PAYLOAD_OVERHEAD_BYTES
@@ -232,16 +232,18 @@ impl Frame {
         while self.args_left > 0 {
             let rest = buffer.get(self.position..).unwrap_or_default();
             let Some((size, bytes)) = read_header(rest)? else { return Ok(Progress::Partial) };
-            if bytes > limits.max_bulk_bytes && !self.takes_payload(buffer, bytes, limits) {
+            if bytes > limits.max_bulk_bytes
+                && !self.allows_oversized_payload(buffer, bytes, limits)
+            {
                 let limit = limits.max_bulk_bytes;
-                return Ok(Progress::Refused(Refusal::ArgumentTooLarge { bytes, limit }));
+                return Ok(Progress::Rejected(LimitExceeded::ArgumentTooLarge { bytes, limit }));
             }
             let start = self.position + size;
             let end = start + bytes;
             let Some(span) = Span::new(start, end).filter(|_| end + 2 <= limits.max_command_bytes)
             else {
                 let limit = limits.max_command_bytes;
-                return Ok(Progress::Refused(Refusal::CommandTooLarge { limit }));
+                return Ok(Progress::Rejected(LimitExceeded::CommandTooLarge { limit }));
             };
             match buffer.get(end..).unwrap_or_default() {
                 [b'\r', b'\n', ..] => {}

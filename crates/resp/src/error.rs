@@ -53,7 +53,7 @@ impl ProtocolError {
 /// A well-formed command exceeded a limit. The decoder discarded it, and the connection remains
 /// usable after the error reply is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum LimitExceeded {
     /// More arguments than [`crate::Limits::max_args`].
     #[error("command of {count} arguments is over the limit of {limit}; send several commands")]
     TooManyArguments {
@@ -78,7 +78,7 @@ pub enum Refusal {
     },
 }
 
-impl Refusal {
+impl LimitExceeded {
     /// Writes the error reply: `-ERR ...`.
     pub fn encode(&self, out: &mut BytesMut) {
         encode::error(out, &format!("ERR {self}"));

@@ -5,12 +5,11 @@
 //! parsed input, copy payloads, or allocate based on a length that the peer declares. Memory grows
 //! only with the bytes received, up to [`Limits`].
 //!
-//! [`ProtocolError`] and [`Refusal`] display as the bare message. Their `encode` methods write the
+//! [`ProtocolError`] and [`LimitExceeded`] display as the bare message. Their `encode` methods write the
 //! full error reply, including its code.
 
 #![warn(clippy::indexing_slicing)]
 
-mod ahead;
 mod command;
 pub mod commands;
 mod decode;
@@ -19,6 +18,7 @@ mod error;
 mod inline;
 mod limits;
 mod number;
+mod read_ahead;
 pub mod redis;
 mod reply;
 mod value;
@@ -26,11 +26,11 @@ mod value;
 #[cfg(test)]
 mod tests;
 
-pub use ahead::ReadAhead;
 pub use command::{Command, is_keyword};
 pub use decode::{CommandDecoder, Decoded};
 pub use encode::Protocol;
-pub use error::{ProtocolError, Refusal};
+pub use error::{LimitExceeded, ProtocolError};
 pub use limits::{Limits, MAX_BULK_BYTES, MAX_PAYLOAD_OVERHEAD_BYTES};
+pub use read_ahead::ReadAhead;
 pub use reply::ReplyDecoder;
 pub use value::Value;

@@ -32,11 +32,13 @@ impl Limits {
     #[must_use]
     pub fn for_values(max_value_bytes: usize) -> Self {
         const REST_OF_COMMAND_BYTES: usize = 1024 * 1024;
-        let usual = Self::default();
+        let defaults = Self::default();
         Self {
             max_bulk_bytes: max_value_bytes,
-            max_command_bytes: usual.max_command_bytes.max(max_value_bytes + REST_OF_COMMAND_BYTES),
-            ..usual
+            max_command_bytes: defaults
+                .max_command_bytes
+                .max(max_value_bytes + REST_OF_COMMAND_BYTES),
+            ..defaults
         }
     }
 }

@@ -4,13 +4,13 @@
 mod arguments;
 mod connection;
 mod cursor;
-mod facts;
 mod glob;
 mod info;
 mod reply;
 mod scan;
-mod script_texts;
+mod script_cache;
 mod server;
+mod server_info;
 mod slow_log;
 mod transaction;
 mod unlisted;
@@ -22,21 +22,21 @@ use std::borrow::Cow;
 
 pub use crate::number::parse_integer;
 pub use connection::{
-    DATABASES, NO_PASSWORD, PasswordCheck, Session, limits_before_password, parse_database,
+    DATABASES, NO_PASSWORD, PasswordCheck, Session, limits_before_auth, parse_database,
 };
 pub use cursor::{cursor_at, parse_cursor};
-pub use facts::{Facts, Lines, ProcessUsage, Sampler};
 pub use glob::Glob;
 pub use reply::Reply;
 pub use scan::{ScanOptions, parse_count};
-pub use script_texts::{ScriptTexts, script_name};
-pub use server::answer_about_server;
-pub use slow_log::{MAX_SLOW_COMMANDS, SLOW, SlowCommand, SlowLog};
-pub use transaction::{Transaction, Watched, may_be_queued};
+pub use script_cache::{ScriptCache, script_sha};
+pub use server::execute_server_command;
+pub use server_info::{InfoFields, ProcessUsage, Sampler, ServerInfo};
+pub use slow_log::{MAX_SLOW_COMMANDS, SLOW_THRESHOLD, SlowCommand, SlowLog};
+pub use transaction::{Transaction, WatchedKey, may_be_queued};
 pub use unlisted::Unlisted;
 
 /// A reply, or the text of an error reply starting with its code.
-pub type Outcome = Result<Reply, Cow<'static, str>>;
+pub type CommandResult = Result<Reply, Cow<'static, str>>;
 
 /// The error for an argument that is not a valid integer.
 pub const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
@@ -46,7 +46,7 @@ pub const SYNTAX_ERROR: &str = "ERR syntax error";
 /// The error for a command whose keys may be on different shards. Clients match on its prefix.
 #[must_use]
 pub fn crossslot(hash_tags: bool) -> String {
-    let remedy = how_to_join_keys(hash_tags);
+    let remedy = colocation_advice(hash_tags);
     format!(
         "CROSSSLOT Keys in request don't hash to the same slot, so they may live on different \
          shards; {remedy}"
@@ -55,7 +55,7 @@ pub fn crossslot(hash_tags: bool) -> String {
 
 /// Advice on how to place keys on the same shard, depending on whether hash tags are enabled.
 #[must_use]
-pub const fn how_to_join_keys(hash_tags: bool) -> &'static str {
+pub const fn colocation_advice(hash_tags: bool) -> &'static str {
     if hash_tags {
         "give the keys one hash tag, as in {user7}:name and {user7}:mail"
     } else {

@@ -1,7 +1,7 @@
 //! Tests for the decoders and encoders.
 
+mod chunked;
 mod command;
 mod number;
-mod pieces;
 mod reply;
 mod value;

@@ -20,7 +20,9 @@ pub struct Move {
 #[must_use]
 pub fn diff(from: &RangeMap<String>, to: &RangeMap<String>) -> Vec<Move> {
     let mut moves: BTreeMap<(&str, &str), Vec<RingRange>> = BTreeMap::new();
-    for (range, source, target) in from.meet(to).filter(|(_, source, target)| source != target) {
+    for (range, source, target) in
+        from.intersect_with(to).filter(|(_, source, target)| source != target)
+    {
         moves.entry((source, target)).or_default().push(range);
     }
     moves

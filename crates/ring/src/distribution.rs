@@ -8,7 +8,8 @@ use crate::{Point, Ring};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Distribution {
     /// The shards, in the order in which they joined.
-    pub servers: Vec<ServerShare>,
+    #[serde(rename = "servers")]
+    pub shards: Vec<ShardShare>,
     /// The largest share of the ring divided by the mean share.
     pub max_over_mean: f64,
     /// The largest key count divided by the mean key count, or 0 if there are no keys.
@@ -17,11 +18,12 @@ pub struct Distribution {
 
 /// One shard's entry in a [`Distribution`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ServerShare {
+pub struct ShardShare {
     /// The shard's name.
     pub name: String,
     /// The fraction of the ring that the shard owns, in `0.0 ..= 1.0`.
-    pub arc_share: f64,
+    #[serde(rename = "arc_share")]
+    pub ring_share: f64,
     /// The number of keys that the shard owns.
     pub keys: u64,
 }
@@ -31,21 +33,21 @@ impl Distribution {
     #[must_use]
     pub fn of(ring: &Ring, keys: u64) -> Self {
         let members = ring.members().iter().cloned().zip(ring.shares());
-        let mut servers: Vec<ServerShare> =
-            members.map(|(name, arc_share)| ServerShare { name, arc_share, keys: 0 }).collect();
+        let mut shards: Vec<ShardShare> =
+            members.map(|(name, ring_share)| ShardShare { name, ring_share, keys: 0 }).collect();
         for number in 0..keys {
-            servers[ring.owner_index(Point::of(format!("key-{number}").as_bytes()))].keys += 1;
+            shards[ring.owner_index(Point::of(format!("key-{number}").as_bytes()))].keys += 1;
         }
-        Self::new(servers)
+        Self::new(shards)
     }
 
     /// Computes the imbalance ratios from the given shares.
     #[must_use]
-    pub fn new(servers: Vec<ServerShare>) -> Self {
+    pub fn new(shards: Vec<ShardShare>) -> Self {
         Self {
-            max_over_mean: max_over_mean(servers.iter().map(|server| server.arc_share)),
-            keys_max_over_mean: max_over_mean(servers.iter().map(|server| server.keys as f64)),
-            servers,
+            max_over_mean: max_over_mean(shards.iter().map(|shard| shard.ring_share)),
+            keys_max_over_mean: max_over_mean(shards.iter().map(|shard| shard.keys as f64)),
+            shards,
         }
     }
 }

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::placement::{CANDIDATES, Landscape, token};
+use crate::placement::{CANDIDATES, TokenLayout, token};
 use crate::{HashTags, Point, TagMigration};
-pub use member::{DeadServer, Member};
+pub use member::{DeadShard, Member};
 
 /// The JSON format version used for new rings.
 pub const DOCUMENT_FORMAT: u32 = 2;
@@ -51,7 +51,7 @@ pub struct RingDocument {
     pub leaving: Vec<Member>,
     /// Incarnations that must never serve again. Entries are never removed.
     #[serde(default)]
-    pub dead: Vec<DeadServer>,
+    pub dead: Vec<DeadShard>,
     /// Progress of the migration to hash tags. Present only in format 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tag_migration: Option<TagMigration>,
@@ -92,7 +92,7 @@ pub enum DocumentError {
     #[error(
         "the {what} of a ring document must be 32 lower-case hexadecimal digits, not `{value}`"
     )]
-    NotAnIdentity { what: &'static str, value: String },
+    InvalidId { what: &'static str, value: String },
     #[error(
         "the {what} {value} is out of range: the maximum is {MAX_EPOCH}, and epochs start at 1"
     )]
@@ -185,12 +185,12 @@ impl RingDocument {
         &self,
         joiners: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, DocumentError> {
-        self.changed(|next| next.add_members(joiners))
+        self.next_with(|next| next.add_members(joiners))
     }
 
     /// Returns the next document with the named shard moved from `members` to `leaving`.
     pub fn with_member_removed(&self, name: &str) -> Result<Self, DocumentError> {
-        self.changed(|next| {
+        self.next_with(|next| {
             let left = next.members.extract_if(.., |member| member.name == name).next();
             next.leaving.push(left.ok_or_else(|| DocumentError::NotAMember(name.to_owned()))?);
             Ok(())
@@ -203,7 +203,7 @@ impl RingDocument {
         name: &str,
         incarnation: &str,
     ) -> Result<Self, DocumentError> {
-        self.changed(|next| {
+        self.next_with(|next| {
             let retired = next.leaving.extract_if(.., |left| left.is(name, incarnation)).next();
             retired.map(drop).ok_or_else(|| DocumentError::NotAMember(name.to_owned()))
         })
@@ -217,10 +217,10 @@ impl RingDocument {
         incarnation: &str,
         replacement: Option<&str>,
     ) -> Result<Self, DocumentError> {
-        self.changed(|next| {
+        self.next_with(|next| {
             if !next.is_dead(name, incarnation) {
                 let (name, incarnation) = (name.to_owned(), incarnation.to_owned());
-                next.dead.push(DeadServer { name, incarnation, settled: false });
+                next.dead.push(DeadShard { name, incarnation, settled: false });
             }
             next.leaving.retain(|left| !left.is(name, incarnation));
             if let Some(new) = replacement {
@@ -234,7 +234,7 @@ impl RingDocument {
 
     /// Returns the next document, which records that all ranges of dead shards have new owners.
     pub fn with_dead_settled(&self) -> Result<Self, DocumentError> {
-        self.changed(|next| {
+        self.next_with(|next| {
             next.dead.iter_mut().for_each(|dead| dead.settled = true);
             Ok(())
         })
@@ -246,17 +246,17 @@ impl RingDocument {
         if self.format != FIRST_FORMAT {
             return Ok(self.clone());
         }
-        self.changed(|next| {
+        self.next_with(|next| {
             (next.format, next.tag_migration) = (NEWEST_FORMAT, Some(TagMigration::default()));
             Ok(())
         })
     }
 
     /// Returns the next document in the migration to hash tags, marking the part in flight as done.
-    /// The next part starts only if `may_begin` is true.
-    pub fn with_tags_migrated(&self, may_begin: bool) -> Result<Self, DocumentError> {
-        self.changed(|next| {
-            next.tag_migration = next.tag_migration.and_then(|done| done.next(may_begin));
+    /// The next part starts only if `may_start` is true.
+    pub fn with_tags_migrated(&self, may_start: bool) -> Result<Self, DocumentError> {
+        self.next_with(|next| {
+            next.tag_migration = next.tag_migration.and_then(|done| done.next(may_start));
             if next.tag_migration.is_none() {
                 next.format = DOCUMENT_FORMAT;
             }
@@ -323,7 +323,7 @@ impl RingDocument {
         if !found.map_or(!is_migrating, |found| is_migrating && found.is_valid()) {
             return Err(DocumentError::TagMigration { format, found });
         }
-        check_identity("cluster", &self.cluster)?;
+        check_id("cluster", &self.cluster)?;
         self.check_virtual_nodes()?;
         if !(1..=MAX_EPOCH).contains(&self.epoch) {
             return Err(DocumentError::Number { what: "epoch", value: self.epoch });
@@ -343,8 +343,8 @@ impl RingDocument {
             return Err(DocumentError::LeaverCount(self.leaving.len()));
         }
         let (mut names, mut volumes) = (BTreeSet::new(), BTreeSet::new());
-        let twice = self.members.iter().find(|member| !names.insert(&member.name));
-        if let Some(member) = twice {
+        let duplicate = self.members.iter().find(|member| !names.insert(&member.name));
+        if let Some(member) = duplicate {
             return Err(DocumentError::AlreadyMember(member.name.clone()));
         }
         for member in self.listed() {
@@ -386,7 +386,7 @@ impl RingDocument {
     }
 
     /// Applies `change` to a clone with the next epoch, and validates the result.
-    fn changed(
+    fn next_with(
         &self,
         change: impl FnOnce(&mut Self) -> Result<(), DocumentError>,
     ) -> Result<Self, DocumentError> {
@@ -407,9 +407,9 @@ impl RingDocument {
         &mut self,
         joiners: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<(), DocumentError> {
-        let mut landscape = Landscape::default();
+        let mut layout = TokenLayout::default();
         for member in &self.members {
-            landscape.add(self.tokens(member));
+            layout.add(self.tokens(member));
         }
         for (name, incarnation) in joiners {
             if self.member(name).is_some() {
@@ -419,15 +419,15 @@ impl RingDocument {
                 return Err(DocumentError::MemberCount(self.members.len() + 1));
             }
             let left = self.leaving.extract_if(.., |left| left.is(name, incarnation)).next();
-            if let Some(left) = left.filter(|left| landscape.stays_even_with(self.tokens(left))) {
-                landscape.add(self.tokens(&left));
+            if let Some(left) = left.filter(|left| layout.stays_balanced_with(self.tokens(left))) {
+                layout.add(self.tokens(&left));
                 self.members.push(left);
                 continue;
             }
             let salts = match self.placement {
                 Placement::Classic => Vec::new(),
                 Placement::Balanced => {
-                    landscape.add_balanced(self.virtual_nodes, self.tokens_of(name))
+                    layout.add_balanced(self.virtual_nodes, self.tokens_of(name))
                 }
             };
             let (name, incarnation) = (name.to_owned(), incarnation.to_owned());
@@ -445,10 +445,10 @@ impl RingDocument {
     }
 
     fn check_member(&self, member: &Member) -> Result<(), DocumentError> {
-        if !is_name(&member.name) {
+        if !is_valid_name(&member.name) {
             return Err(DocumentError::InvalidName(member.name.clone()));
         }
-        check_identity("incarnation", &member.incarnation)?;
+        check_id("incarnation", &member.incarnation)?;
         let expected = match self.placement {
             Placement::Classic => 0,
             Placement::Balanced => usize::from(self.virtual_nodes),
@@ -466,7 +466,7 @@ impl RingDocument {
 
 /// Whether `name` is a valid shard name.
 #[must_use]
-pub fn is_name(name: &str) -> bool {
+pub fn is_valid_name(name: &str) -> bool {
     (1..=MAX_NAME_BYTES).contains(&name.len())
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
         && name.bytes().next().is_some_and(|b| b.is_ascii_alphanumeric())
@@ -479,12 +479,12 @@ fn check_format(format: u32) -> Result<(), DocumentError> {
     }
 }
 
-fn check_identity(what: &'static str, value: &str) -> Result<(), DocumentError> {
+fn check_id(what: &'static str, value: &str) -> Result<(), DocumentError> {
     if value.len() == 32 && value.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
     {
         Ok(())
     } else {
-        Err(DocumentError::NotAnIdentity { what, value: value.chars().take(64).collect() })
+        Err(DocumentError::InvalidId { what, value: value.chars().take(64).collect() })
     }
 }
 

@@ -32,10 +32,10 @@ pub struct TagMigration {
 
 impl HashTags {
     /// Whether hash tags apply to a key with the given untagged point.
-    pub(crate) fn count_at(self, own: Point) -> bool {
+    pub(crate) fn applies_at(self, untagged: Point) -> bool {
         match self {
             Self::Off => false,
-            Self::Migrating(migration) => part_of(own) < migration.done,
+            Self::Migrating(migration) => part_of(untagged) < migration.done,
             Self::On => true,
         }
     }
@@ -54,19 +54,19 @@ impl HashTags {
     #[must_use]
     pub fn moving(self) -> Option<RingRange> {
         let Self::Migrating(TagMigration { done, moving: true }) = self else { return None };
-        let start = u128::from(done).checked_mul(PART)?;
-        RingRange::new(Point(start), Point(start.checked_add(PART - 1)?))
+        let start = u128::from(done).checked_mul(PART_WIDTH)?;
+        RingRange::new(Point(start), Point(start.checked_add(PART_WIDTH - 1)?))
     }
 }
 
 impl TagMigration {
-    /// Returns the next step, or `None` after the last. A new part starts only if `may_begin`.
-    pub(crate) const fn next(self, may_begin: bool) -> Option<Self> {
+    /// Returns the next step, or `None` after the last. A new part starts only if `may_start`.
+    pub(crate) const fn next(self, may_start: bool) -> Option<Self> {
         let done = self.done + self.moving as u16;
         if done == MIGRATED_PARTS && !self.moving {
             return None;
         }
-        Some(Self { done, moving: may_begin && done < MIGRATED_PARTS })
+        Some(Self { done, moving: may_start && done < MIGRATED_PARTS })
     }
 
     pub(crate) const fn is_valid(self) -> bool {
@@ -75,10 +75,10 @@ impl TagMigration {
 }
 
 /// Number of points in one part.
-const PART: u128 = 1 << (u128::BITS - MIGRATED_PARTS.ilog2());
+const PART_WIDTH: u128 = 1 << (u128::BITS - MIGRATED_PARTS.ilog2());
 
 const fn part_of(point: Point) -> u16 {
-    (point.0 / PART) as u16
+    (point.0 / PART_WIDTH) as u16
 }
 
 #[cfg(test)]

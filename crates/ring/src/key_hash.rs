@@ -7,9 +7,9 @@ use crate::{HashTags, Point, RingRange};
 /// Number of high bits of a point that form its slot. With hash tags, a slot has a single owner.
 const SLOT_BITS: u32 = 24;
 /// Mask for a point's offset within its slot.
-const INSIDE_SLOT: u128 = u128::MAX >> SLOT_BITS;
+const SLOT_OFFSET_MASK: u128 = u128::MAX >> SLOT_BITS;
 /// Mask for the bits of a point that encode the database. The other bits identify the key.
-const DATABASE: u128 = 0b1_1111;
+const DATABASE_MASK: u128 = 0b1_1111;
 
 /// Maps the keys of one database to points.
 ///
@@ -26,44 +26,45 @@ impl KeyHash {
     /// Returns the point at which `key` is stored.
     #[must_use]
     pub fn point(self, key: &[u8]) -> Point {
-        let own = self.own_point(key);
-        let tag = if self.hash_tags.count_at(own) { hash_tag(key) } else { None };
-        tag.map_or(own, |tag| in_slot_of(tag, own))
+        let untagged = self.untagged_point(key);
+        let tag = if self.hash_tags.applies_at(untagged) { hash_tag(key) } else { None };
+        tag.map_or(untagged, |tag| in_slot_of(tag, untagged))
     }
 
     /// Returns the point that `key` has if hash tags are ignored.
-    fn own_point(self, key: &[u8]) -> Point {
-        Point(Point::of(key).0 ^ u128::from(self.database) & DATABASE)
+    fn untagged_point(self, key: &[u8]) -> Point {
+        Point(Point::of(key).0 ^ u128::from(self.database) & DATABASE_MASK)
     }
 
     /// Returns the new point of `key` if the hash tag migration is currently moving it.
     #[must_use]
     pub fn destination(self, key: &[u8]) -> Option<Point> {
         let part = self.hash_tags.moving()?;
-        let own = self.own_point(key);
-        let tag = hash_tag(key).filter(|_| part.contains(own))?;
-        Some(in_slot_of(tag, own))
+        let untagged = self.untagged_point(key);
+        let tag = hash_tag(key).filter(|_| part.contains(untagged))?;
+        Some(in_slot_of(tag, untagged))
     }
 
     /// Whether keys at these points always share a shard, regardless of the ring's membership.
     #[must_use]
-    pub fn joins(self, one: Point, other: Point) -> bool {
-        one.0 ^ other.0 <= if self.hash_tags == HashTags::On { INSIDE_SLOT } else { DATABASE }
+    pub fn are_colocated(self, one: Point, other: Point) -> bool {
+        one.0 ^ other.0
+            <= if self.hash_tags == HashTags::On { SLOT_OFFSET_MASK } else { DATABASE_MASK }
     }
 }
 
-fn in_slot_of(tag: &[u8], own: Point) -> Point {
-    Point(Point::of(tag).slot_start().0 | own.0 & INSIDE_SLOT)
+fn in_slot_of(tag: &[u8], untagged: Point) -> Point {
+    Point(Point::of(tag).slot_start().0 | untagged.0 & SLOT_OFFSET_MASK)
 }
 
 /// Returns the database of `key` given its point, or `None` if no [`KeyHash`] maps it there.
 #[must_use]
 pub fn database_of(key: &[u8], point: Point) -> Option<u8> {
-    let apart = Point::of(key).0 ^ point.0;
-    let is_in_slot = |tag| Point::of(tag).0 ^ point.0 <= INSIDE_SLOT;
-    let is_right = apart <= DATABASE
-        || apart & INSIDE_SLOT <= DATABASE && hash_tag(key).is_some_and(is_in_slot);
-    u8::try_from(apart & DATABASE).ok().filter(|_| is_right)
+    let difference = Point::of(key).0 ^ point.0;
+    let is_in_slot = |tag| Point::of(tag).0 ^ point.0 <= SLOT_OFFSET_MASK;
+    let is_valid = difference <= DATABASE_MASK
+        || difference & SLOT_OFFSET_MASK <= DATABASE_MASK && hash_tag(key).is_some_and(is_in_slot);
+    u8::try_from(difference & DATABASE_MASK).ok().filter(|_| is_valid)
 }
 
 /// Extracts the hash tag as Redis Cluster does: the bytes between the first `{` and the next `}`.
@@ -78,13 +79,14 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 impl Point {
     /// The first point of this point's slot.
     pub(crate) const fn slot_start(self) -> Self {
-        Self(self.0 & !INSIDE_SLOT)
+        Self(self.0 & !SLOT_OFFSET_MASK)
     }
 
     /// The range covered by this point's slot.
     #[must_use]
     pub fn slot(self) -> RingRange {
-        RingRange::new(self.slot_start(), Self(self.0 | INSIDE_SLOT)).unwrap_or(RingRange::FULL)
+        RingRange::new(self.slot_start(), Self(self.0 | SLOT_OFFSET_MASK))
+            .unwrap_or(RingRange::FULL)
     }
 }
 
@@ -115,14 +117,14 @@ mod tests {
     #[test]
     fn keys_with_the_same_tag_share_a_slot_but_not_a_point() {
         let [one, other] = [b"{a}1", b"{a}2"].map(|key| TAGGED.point(key));
-        assert!(one != other && TAGGED.joins(one, other));
+        assert!(one != other && TAGGED.are_colocated(one, other));
         assert!(
-            TAGGED.joins(one, TAGGED.point(b"a")),
+            TAGGED.are_colocated(one, TAGGED.point(b"a")),
             "a key equal to the tag is in the same slot"
         );
-        assert!(!TAGGED.joins(one, TAGGED.point(b"{b}1")));
+        assert!(!TAGGED.are_colocated(one, TAGGED.point(b"{b}1")));
         let [one, other] = [b"{a}1", b"{a}2"].map(|key| PLAIN.point(key));
-        assert!(!PLAIN.joins(one, other) && PLAIN.joins(one, one));
+        assert!(!PLAIN.are_colocated(one, other) && PLAIN.are_colocated(one, one));
     }
 
     #[test]
@@ -133,7 +135,7 @@ mod tests {
                     let hash = KeyHash { hash_tags, database };
                     let point = hash.point(key);
                     assert_eq!(database_of(key, point), Some(database), "{hash:?}");
-                    assert!(hash.joins(point, KeyHash { database: 0, ..hash }.point(key)));
+                    assert!(hash.are_colocated(point, KeyHash { database: 0, ..hash }.point(key)));
                     assert_eq!(database_of(b"another", point), None);
                 }
             }

@@ -17,9 +17,9 @@ use crate::{Placement, Point};
 /// Number of salts that balanced placement tries for each token.
 pub const CANDIDATES: u8 = 8;
 /// Maximum number of refinement passes over a new member's tokens.
-const REFINEMENTS: usize = 8;
+const MAX_REFINEMENT_PASSES: usize = 8;
 /// Highest ratio of largest to mean share at which a rejoining shard gets its old tokens back.
-const EVEN_ENOUGH: f64 = 1.03;
+const MAX_REJOIN_IMBALANCE: f64 = 1.03;
 
 /// Computes token number `index` of the named member. Classic placement ignores `salt`.
 #[must_use]
@@ -38,17 +38,17 @@ fn share_between(previous: Point, token: Point) -> f64 {
 
 /// The tokens and shares of the existing members, used to choose the tokens of the next one.
 #[derive(Clone, Default)]
-pub(crate) struct Landscape {
+pub(crate) struct TokenLayout {
     /// Maps each token to its member's index in join order.
     tokens: BTreeMap<Point, usize>,
     /// The fraction of the ring that each member owns.
     shares: Vec<f64>,
 }
 
-impl Landscape {
+impl TokenLayout {
     /// Adds a member whose tokens are known.
     pub(crate) fn add(&mut self, tokens: impl IntoIterator<Item = Point>) {
-        let member = self.begin();
+        let member = self.push_member();
         for point in tokens {
             self.insert(point, member);
         }
@@ -60,12 +60,12 @@ impl Landscape {
         virtual_nodes: u16,
         token: impl Fn(u16, u8) -> Point,
     ) -> Vec<u8> {
-        let member = self.begin();
+        let member = self.push_member();
         let candidates: Vec<Vec<Point>> = (0..virtual_nodes)
             .map(|index| (0..CANDIDATES).map(|salt| token(index, salt)).collect())
             .collect();
-        let mut chosen = self.pace(member, &candidates);
-        for _ in 0..REFINEMENTS {
+        let mut chosen = self.choose_greedily(member, &candidates);
+        for _ in 0..MAX_REFINEMENT_PASSES {
             if !self.refine(member, &candidates, &mut chosen) {
                 break;
             }
@@ -74,25 +74,27 @@ impl Landscape {
     }
 
     /// Whether the ring would stay balanced after adding a member with these tokens.
-    pub(crate) fn stays_even_with(&self, tokens: impl IntoIterator<Item = Point>) -> bool {
+    pub(crate) fn stays_balanced_with(&self, tokens: impl IntoIterator<Item = Point>) -> bool {
         let mut next = self.clone();
         next.add(tokens);
-        let most = next.shares.iter().copied().fold(0.0, f64::max);
-        most * next.shares.len() as f64 <= EVEN_ENOUGH
+        let largest = next.shares.iter().copied().fold(0.0, f64::max);
+        largest * next.shares.len() as f64 <= MAX_REJOIN_IMBALANCE
     }
 
-    fn begin(&mut self) -> usize {
+    fn push_member(&mut self) -> usize {
         self.shares.push(0.0);
         self.shares.len() - 1
     }
 
     /// The greedy pass: picks the candidate for each token that is closest to the desired width.
-    fn pace(&mut self, member: usize, candidates: &[Vec<Point>]) -> Vec<(u8, Point)> {
+    fn choose_greedily(&mut self, member: usize, candidates: &[Vec<Point>]) -> Vec<(u8, Point)> {
         let target = 1.0 / self.shares.len() as f64;
         let mut chosen = Vec::with_capacity(candidates.len());
         for (index, points) in candidates.iter().enumerate() {
-            let pace = (target - self.shares[member]) / (candidates.len() - index) as f64;
-            let best = best_of(points, |point| self.distance(point, member, target, pace));
+            let desired_width = (target - self.shares[member]) / (candidates.len() - index) as f64;
+            let best = cheapest_candidate(points, |point| {
+                self.distance(point, member, target, desired_width)
+            });
             self.insert(best.1, member);
             chosen.push(best);
         }
@@ -109,8 +111,8 @@ impl Landscape {
         let mut changed = false;
         for (points, chosen) in candidates.iter().zip(chosen) {
             self.remove(chosen.1, member);
-            let best = best_of(points, |point| self.unevenness(point, member));
-            if self.unevenness(best.1, member) < self.unevenness(chosen.1, member) {
+            let best = cheapest_candidate(points, |point| self.imbalance_increase(point, member));
+            if self.imbalance_increase(best.1, member) < self.imbalance_increase(chosen.1, member) {
                 *chosen = best;
                 changed = true;
             }
@@ -121,19 +123,21 @@ impl Landscape {
 
     /// Scores a candidate by how far its width is from the desired width; lower is better.
     /// Candidates that take nothing, or take from a member at or below `target`, rank last.
-    fn distance(&self, point: Point, member: usize, target: f64, pace: f64) -> f64 {
-        match self.would_take(point) {
+    fn distance(&self, point: Point, member: usize, target: f64, desired_width: f64) -> f64 {
+        match self.share_taken_by(point) {
             None => 0.0,
             Some((_, 0.0)) => 4.0,
             Some((donor, _)) if donor == member => 3.0,
-            Some((donor, width)) if self.shares[donor] <= target => 2.0 + (width - pace).abs(),
-            Some((_, width)) => (width - pace).abs(),
+            Some((donor, width)) if self.shares[donor] <= target => {
+                2.0 + (width - desired_width).abs()
+            }
+            Some((_, width)) => (width - desired_width).abs(),
         }
     }
 
     /// Half the increase in the sum of squared shares if `member` gained a token at `point`.
-    fn unevenness(&self, point: Point, member: usize) -> f64 {
-        match self.would_take(point) {
+    fn imbalance_increase(&self, point: Point, member: usize) -> f64 {
+        match self.share_taken_by(point) {
             Some((donor, width)) if donor != member => {
                 width * (width + self.shares[member] - self.shares[donor])
             }
@@ -143,7 +147,7 @@ impl Landscape {
 
     /// Returns the member that would lose a share to a token at `point`, and the size of that
     /// share. Returns `None` if the ring is empty.
-    fn would_take(&self, point: Point) -> Option<(usize, f64)> {
+    fn share_taken_by(&self, point: Point) -> Option<(usize, f64)> {
         if let Some(holder) = self.tokens.get(&point) {
             return Some((*holder, 0.0));
         }
@@ -155,7 +159,7 @@ impl Landscape {
     }
 
     fn insert(&mut self, point: Point, member: usize) {
-        match self.would_take(point) {
+        match self.share_taken_by(point) {
             None => self.shares[member] += 1.0,
             // If two members have the same token, the one that joined first keeps it.
             Some((_, 0.0)) => return,
@@ -172,10 +176,10 @@ impl Landscape {
             return;
         }
         self.tokens.remove(&point);
-        match self.would_take(point) {
+        match self.share_taken_by(point) {
             None => self.shares[member] -= 1.0,
-            Some((heir, width)) => {
-                self.shares[heir] += width;
+            Some((successor, width)) => {
+                self.shares[successor] += width;
                 self.shares[member] -= width;
             }
         }
@@ -183,7 +187,7 @@ impl Landscape {
 }
 
 /// Returns the salt and point of the cheapest candidate. Ties go to the lowest salt.
-fn best_of(points: &[Point], cost: impl Fn(Point) -> f64) -> (u8, Point) {
+fn cheapest_candidate(points: &[Point], cost: impl Fn(Point) -> f64) -> (u8, Point) {
     let mut best = (f64::INFINITY, (0, Point::MIN));
     for (salt, point) in (0..CANDIDATES).zip(points.iter().copied()) {
         let cost = cost(point);

@@ -12,22 +12,22 @@ use crate::Point;
 
 /// The points `start ..= last`. `start <= last` always holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "RangeText")]
+#[serde(try_from = "UncheckedRange")]
 pub struct RingRange {
     start: Point,
     last: Point,
 }
 
 #[derive(Deserialize)]
-struct RangeText {
+struct UncheckedRange {
     start: Point,
     last: Point,
 }
 
-impl TryFrom<RangeText> for RingRange {
+impl TryFrom<UncheckedRange> for RingRange {
     type Error = &'static str;
 
-    fn try_from(text: RangeText) -> Result<Self, Self::Error> {
+    fn try_from(text: UncheckedRange) -> Result<Self, Self::Error> {
         Self::new(text.start, text.last).ok_or("a range must not start after its last point")
     }
 }
@@ -218,7 +218,7 @@ impl<V: Clone + PartialEq> RangeMap<V> {
     }
 
     /// Iterates in point order over the ranges present in both maps, yielding both values.
-    pub(crate) fn meet<'a, W: Clone + PartialEq>(
+    pub(crate) fn intersect_with<'a, W: Clone + PartialEq>(
         &'a self,
         other: &'a RangeMap<W>,
     ) -> impl Iterator<Item = (RingRange, &'a V, &'a W)> {
@@ -242,7 +242,8 @@ impl<V: Clone + PartialEq> RangeMap<V> {
     #[must_use]
     pub fn restrict(&self, ranges: &RangeSet) -> Self {
         let mut result = Self::default();
-        self.meet(&ranges.0).for_each(|(range, value, ())| result.push(range, value.clone()));
+        self.intersect_with(&ranges.0)
+            .for_each(|(range, value, ())| result.push(range, value.clone()));
         result
     }
 
@@ -262,8 +263,8 @@ impl<V: Clone + PartialEq> RangeMap<V> {
     }
 
     /// The points whose value satisfies the predicate.
-    pub fn ranges_where(&self, mut fits: impl FnMut(&V) -> bool) -> RangeSet {
-        self.iter().filter(|(_, value)| fits(value)).map(|(range, _)| range).collect()
+    pub fn ranges_where(&self, mut predicate: impl FnMut(&V) -> bool) -> RangeSet {
+        self.iter().filter(|(_, value)| predicate(value)).map(|(range, _)| range).collect()
     }
 
     /// Appends a range that lies after all others.

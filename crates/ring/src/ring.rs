@@ -75,7 +75,7 @@ impl Ring {
     /// The owner of every point.
     #[must_use]
     pub fn assignment(&self) -> RangeMap<String> {
-        self.pieces().map(|(range, owner)| (range, self.members[owner].clone())).collect()
+        self.owned_ranges().map(|(range, owner)| (range, self.members[owner].clone())).collect()
     }
 
     /// The ranges that the named shard owns. Empty if it is not a member.
@@ -89,7 +89,7 @@ impl Ring {
     #[must_use]
     pub fn shares(&self) -> Vec<f64> {
         let mut shares = vec![0.0; self.members.len()];
-        for (range, owner) in self.pieces() {
+        for (range, owner) in self.owned_ranges() {
             shares[owner] += range.share();
         }
         shares
@@ -104,7 +104,7 @@ impl Ring {
     }
 
     /// Covers the ring in point order: the range before each token, then the range after the last.
-    fn pieces(&self) -> impl Iterator<Item = (RingRange, usize)> {
+    fn owned_ranges(&self) -> impl Iterator<Item = (RingRange, usize)> {
         let starts = std::iter::once(Point::MIN).chain(self.tokens.iter().copied());
         let lasts = self.tokens.iter().map(|token| token.previous()).chain([Some(Point::MAX)]);
         let owners = self.owners.iter().chain(self.owners.first());

@@ -3,27 +3,30 @@
 use crate::Point;
 
 /// The text that precedes the checksum value.
-const MEMBER: &str = ",\n  \"checksum\": \"";
+const CHECKSUM_PREFIX: &str = ",\n  \"checksum\": \"";
 
 /// Appends a checksum field to a non-empty JSON object.
 #[must_use]
 pub fn seal(json: &str) -> String {
     let json = json.trim_end();
     let members = json.strip_suffix('}').unwrap_or(json).trim_end();
-    format!("{members}{}", end_of(members.as_bytes()))
+    format!("{members}{}", checksum_suffix(members.as_bytes()))
 }
 
 /// Whether `json` is unchanged since [`seal`]. A file without a checksum passes, because older
 /// releases wrote none. Trailing whitespace is ignored, because editors add and remove it.
 #[must_use]
-pub fn is_whole(json: &[u8]) -> bool {
-    let at = json.windows(MEMBER.len()).rposition(|window| window == MEMBER.as_bytes());
-    at.and_then(|at| json.split_at_checked(at))
-        .is_none_or(|(members, end)| end.trim_ascii_end() == end_of(members).trim_end().as_bytes())
+pub fn has_valid_checksum(json: &[u8]) -> bool {
+    let at = json
+        .windows(CHECKSUM_PREFIX.len())
+        .rposition(|window| window == CHECKSUM_PREFIX.as_bytes());
+    at.and_then(|at| json.split_at_checked(at)).is_none_or(|(members, end)| {
+        end.trim_ascii_end() == checksum_suffix(members).trim_end().as_bytes()
+    })
 }
 
-fn end_of(members: &[u8]) -> String {
-    format!("{MEMBER}{}\"\n}}\n", Point::of(members))
+fn checksum_suffix(members: &[u8]) -> String {
+    format!("{CHECKSUM_PREFIX}{}\"\n}}\n", Point::of(members))
 }
 
 #[cfg(test)]
@@ -35,14 +38,17 @@ mod tests {
     fn a_flipped_bit_is_detected_or_harmless() {
         let id = "00000000000000000000000000000007";
         let document = RingDocument::bootstrap(id, Placement::Balanced, 4, [("kv-0", id)]).unwrap();
-        assert!(is_whole(document.to_json().as_bytes()), "a file without a checksum is accepted");
+        assert!(
+            has_valid_checksum(document.to_json().as_bytes()),
+            "a file without a checksum is accepted"
+        );
         let sealed = seal(&document.to_json());
-        assert!(is_whole(sealed.as_bytes()));
+        assert!(has_valid_checksum(sealed.as_bytes()));
         assert_eq!(RingDocument::from_json(sealed.as_bytes()), Ok(document.clone()));
         for bit in 0..sealed.len() * 8 {
             let mut damaged = sealed.clone().into_bytes();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            if is_whole(&damaged) {
+            if has_valid_checksum(&damaged) {
                 let found = RingDocument::from_json(&damaged);
                 assert!(found.is_err() || found == Ok(document.clone()), "bit {bit}: {found:?}");
             }

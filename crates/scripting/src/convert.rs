@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
-use resp::redis::{Reply, script_name};
+use resp::redis::{Reply, script_sha};
 
-use crate::bounds::Bounds;
 use crate::failure::Abort;
 use crate::limits::{MAX_MEMORY_BYTES, MAX_REPLY_DEPTH};
+use crate::meter::Meter;
 use crate::number::{EXACT_DIGITS, LUA_DIGITS, as_number, number_text, to_i64};
 
 /// The metatable field that marks the prelude's read-only tables.
@@ -20,10 +20,10 @@ pub(crate) fn c_string(bytes: &[u8]) -> &[u8] {
 /// Iterates over the entries of a table in the order of Lua's `next`.
 pub(crate) fn entries<'a>(
     table: &'a Table,
-    bounds: &'a Bounds,
+    meter: &'a Meter,
 ) -> Result<mlua::TablePairs<'a, Value, Value>, Abort> {
     // Traversal time depends on the table's peak size, even if the table is empty now.
-    bounds.check_time()?;
+    meter.check_time()?;
     if let Some(metatable) = table.metatable()
         && metatable.raw_get::<bool>(READ_ONLY_MARK)?
     {
@@ -37,13 +37,13 @@ pub(crate) fn entries<'a>(
 /// Tables grow entry by entry as they do in Redis, because the order of `pairs` depends on that.
 pub(crate) fn to_lua(
     lua: &Lua,
-    bounds: &Bounds,
+    meter: &Meter,
     reply: &Reply,
     is_resp3: bool,
 ) -> Result<Value, Abort> {
-    let convert = |reply: &Reply| to_lua(lua, bounds, reply, is_resp3);
+    let convert = |reply: &Reply| to_lua(lua, meter, reply, is_resp3);
     let string = |text: &[u8]| -> Result<Value, Abort> {
-        bounds.charge(text.len())?;
+        meter.charge(text.len())?;
         Ok(Value::String(lua.create_string(text)?))
     };
     let typed = |name: &str, value: Value| -> Result<Table, Abort> {
@@ -58,7 +58,7 @@ pub(crate) fn to_lua(
         }
         Ok(table)
     };
-    bounds.charge(0)?;
+    meter.charge(0)?;
     Ok(Value::Table(match reply {
         Reply::Integer(number) => return Ok(Value::Number(*number as f64)),
         Reply::Bulk(value) => return string(value),
@@ -94,15 +94,15 @@ pub(crate) fn to_lua(
 /// Converts a script's result to a reply, enforcing the size and depth limits.
 #[derive(Debug)]
 pub(crate) struct ReplyBuilder<'a> {
-    bounds: &'a Bounds,
+    meter: &'a Meter,
     n_bytes_left: usize,
     /// Whether `redis.setresp(3)` was in effect when the script finished.
     is_resp3: bool,
 }
 
 impl<'a> ReplyBuilder<'a> {
-    pub(crate) fn new(bounds: &'a Bounds, max_bytes: usize, is_resp3: bool) -> Self {
-        Self { bounds, n_bytes_left: max_bytes.min(MAX_MEMORY_BYTES), is_resp3 }
+    pub(crate) fn new(meter: &'a Meter, max_bytes: usize, is_resp3: bool) -> Self {
+        Self { meter, n_bytes_left: max_bytes.min(MAX_MEMORY_BYTES), is_resp3 }
     }
 
     /// Converts a value that is nested in `depth` tables.
@@ -155,14 +155,14 @@ impl<'a> ReplyBuilder<'a> {
 
     fn aggregate(&mut self, table: &Table, depth: usize) -> Result<Reply, Abort> {
         if let Value::Table(map) = table.raw_get("map")? {
-            let pairs = entries(&map, self.bounds)?.map(|pair| {
+            let pairs = entries(&map, self.meter)?.map(|pair| {
                 let (name, value) = pair?;
                 Ok((self.reply(&name, depth)?, self.reply(&value, depth)?))
             });
             return pairs.collect::<Result<_, _>>().map(Reply::Map);
         }
         if let Value::Table(set) = table.raw_get("set")? {
-            let members = entries(&set, self.bounds)?.map(|pair| self.reply(&pair?.0, depth));
+            let members = entries(&set, self.meter)?.map(|pair| self.reply(&pair?.0, depth));
             return members.collect::<Result<_, _>>().map(Reply::Set);
         }
         let values = table.sequence_values().map(|value| self.reply(&value?, depth));
@@ -181,7 +181,7 @@ impl<'a> ReplyBuilder<'a> {
             value => format!("ERR {}", self.display(&value)?),
         };
         let location = self.display(&error.raw_get("location")?)?;
-        Ok(Reply::Error(format!("{message} script: {}, on {location}.", script_name(text)).into()))
+        Ok(Reply::Error(format!("{message} script: {}, on {location}.", script_sha(text)).into()))
     }
 
     fn display(&mut self, value: &Value) -> Result<String, Abort> {
@@ -215,6 +215,6 @@ impl<'a> ReplyBuilder<'a> {
 
     fn take(&mut self, n_bytes: usize) -> Result<(), Abort> {
         self.n_bytes_left = self.n_bytes_left.checked_sub(n_bytes).ok_or(Abort::ReplySize)?;
-        self.bounds.charge(n_bytes)
+        self.meter.charge(n_bytes)
     }
 }

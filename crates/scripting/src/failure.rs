@@ -72,13 +72,13 @@ impl From<mlua::Error> for Abort {
 
 /// The failure of a library function.
 #[derive(Debug)]
-pub(crate) enum Failure {
+pub(crate) enum LibraryError {
     /// A catchable error that Redis also raises. The message excludes the source position.
     Error(Vec<u8>),
     Abort(Box<Abort>),
 }
 
-impl Failure {
+impl LibraryError {
     pub(crate) fn error(message: impl Into<Vec<u8>>) -> Self {
         Self::Error(message.into())
     }
@@ -91,13 +91,13 @@ impl Failure {
     }
 }
 
-impl From<Abort> for Failure {
+impl From<Abort> for LibraryError {
     fn from(abort: Abort) -> Self {
         Self::Abort(Box::new(abort))
     }
 }
 
-impl From<mlua::Error> for Failure {
+impl From<mlua::Error> for LibraryError {
     fn from(error: mlua::Error) -> Self {
         Abort::from(error).into()
     }

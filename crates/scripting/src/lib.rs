@@ -5,14 +5,14 @@
 //! Redis 7.0, including errors, or is *aborted* because it exceeded a limit or used an unsupported
 //! feature. A script cannot catch an abort, and the caller discards its writes.
 
-mod bounds;
 mod convert;
 mod failure;
+mod interpreter;
 mod library;
 mod limits;
+mod meter;
 mod number;
 mod pattern;
-mod scripts;
 mod source;
 
 #[cfg(test)]
@@ -21,8 +21,8 @@ mod tests;
 use resp::Command;
 use resp::redis::Reply;
 
+pub use interpreter::{Interpreter, Script};
 pub use limits::MAX_MEMORY_BYTES;
-pub use scripts::{Script, Scripts};
 pub use source::{check, is_read_only};
 
 /// Executes the commands that a script issues.

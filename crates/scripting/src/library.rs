@@ -22,10 +22,10 @@ use mlua::{Function, IntoLuaMulti, Lua, MultiValue, Table};
 pub(crate) use json::reset_settings;
 pub(crate) use redis::call_host;
 
-use crate::bounds::Bounds;
 use crate::convert::READ_ONLY_MARK;
-use crate::failure::{Abort, Failure};
+use crate::failure::{Abort, LibraryError};
 use crate::limits::{MAX_MEMORY_BYTES, MAX_TEXT_BYTES, MAX_VALUES};
+use crate::meter::Meter;
 use call::Call;
 
 /// Lua's limit on the stack size of a C function.
@@ -49,12 +49,12 @@ impl Drop for Sandbox {
 }
 
 /// Replaces the interpreter's globals with the sandboxed environment.
-pub(crate) fn install(lua: &Lua, bounds: &Arc<Bounds>) -> mlua::Result<Sandbox> {
+pub(crate) fn install(lua: &Lua, meter: &Arc<Meter>) -> mlua::Result<Sandbox> {
     let libraries = lua.create_table()?;
     let library = |name: &str| -> mlua::Result<Library<'_>> {
         let table = lua.create_table()?;
         libraries.set(name, &table)?;
-        Ok(Library { lua, bounds, table })
+        Ok(Library { lua, meter, table })
     };
     bits::install(&library("bit")?)?;
     json::install(&library("cjson")?)?;
@@ -62,7 +62,7 @@ pub(crate) fn install(lua: &Lua, bounds: &Arc<Bounds>) -> mlua::Result<Sandbox> 
     random::install(&library("math")?)?;
     structs::install(&library("struct")?)?;
 
-    let internal = Library { lua, bounds, table: lua.create_table()? };
+    let internal = Library { lua, meter, table: lua.create_table()? };
     strings::install(&library("string")?, &internal)?;
     redis::install(&internal)?;
     install_support(&internal)?;
@@ -79,7 +79,7 @@ pub(crate) fn install(lua: &Lua, bounds: &Arc<Bounds>) -> mlua::Result<Sandbox> 
 
 /// Registers what the prelude needs to enforce limits and report errors.
 fn install_support(internal: &Library<'_>) -> mlua::Result<()> {
-    let Library { lua, bounds, table } = internal;
+    let Library { lua, meter, table } = internal;
     table.set("max_values", MAX_VALUES)?;
     table.set("max_c_values", MAX_C_VALUES)?;
     table.set("max_text_bytes", MAX_TEXT_BYTES)?;
@@ -96,19 +96,19 @@ fn install_support(internal: &Library<'_>) -> mlua::Result<()> {
     let unsupported = |_: &Lua, what: String| Err::<(), _>(Abort::Unsupported(what).into());
     table.set("unsupported", lua.create_function(unsupported)?)?;
     table.set("record_error", lua.create_function(errors::record)?)?;
-    internal.add("check_time", |call| Ok(call.bounds.check_time()?))?;
+    internal.add("check_time", |call| Ok(call.meter.check_time()?))?;
     internal.add("refund_instructions", |call| {
-        call.bounds.refund_instructions(call.number(1)? as usize);
+        call.meter.refund_instructions(call.number(1)? as usize);
         Ok(())
     })?;
-    let bounds = Arc::clone(bounds);
-    table.set("after_collection", lua.create_function(move |lua, ()| bounds.after_collection(lua))?)
+    let meter = Arc::clone(meter);
+    table.set("after_collection", lua.create_function(move |lua, ()| meter.after_collection(lua))?)
 }
 
 /// A Lua table of functions implemented in Rust.
 struct Library<'a> {
     lua: &'a Lua,
-    bounds: &'a Arc<Bounds>,
+    meter: &'a Arc<Meter>,
     table: Table,
 }
 
@@ -116,18 +116,18 @@ impl Library<'_> {
     fn add<R: IntoLuaMulti>(
         &self,
         name: &str,
-        function: impl Fn(&Call<'_>) -> Result<R, Failure> + Send + 'static,
+        function: impl Fn(&Call<'_>) -> Result<R, LibraryError> + Send + 'static,
     ) -> mlua::Result<()> {
-        let bounds = Arc::clone(self.bounds);
+        let meter = Arc::clone(self.meter);
         let function = self.lua.create_function(move |lua, arguments: MultiValue| {
-            let results = match function(&Call { lua, bounds: &bounds, arguments }) {
+            let results = match function(&Call { lua, meter: &meter, arguments }) {
                 Ok(results) => (true, results).into_lua_multi(lua)?,
-                Err(Failure::Error(text)) => {
+                Err(LibraryError::Error(text)) => {
                     (false, lua.create_string(text)?).into_lua_multi(lua)?
                 }
-                Err(Failure::Abort(abort)) => return Err((*abort).into()),
+                Err(LibraryError::Abort(abort)) => return Err((*abort).into()),
             };
-            bounds.adjust_hook(lua)?;
+            meter.adjust_hook(lua)?;
             Ok(results)
         })?;
         self.table.set(name, function)

@@ -1,9 +1,9 @@
 //! Pure. Lua pattern matching with a time limit. The results match Lua's built-in matcher, which a
 //! short pattern can keep busy for years.
 
-use crate::bounds::Bounds;
 use crate::convert::c_string;
-use crate::failure::{Abort, Failure};
+use crate::failure::{Abort, LibraryError};
+use crate::meter::Meter;
 
 const MAX_CAPTURES: usize = 32;
 /// Maximum recursion depth of the matcher.
@@ -28,11 +28,11 @@ pub(crate) struct Matcher<'a> {
     is_anchored: bool,
     pub(crate) captures: Vec<Capture>,
     depth: usize,
-    bounds: &'a Bounds,
+    meter: &'a Meter,
 }
 
 impl<'a> Matcher<'a> {
-    pub(crate) fn new(text: &'a [u8], pattern: &'a [u8], bounds: &'a Bounds) -> Self {
+    pub(crate) fn new(text: &'a [u8], pattern: &'a [u8], meter: &'a Meter) -> Self {
         let pattern = c_string(pattern);
         let rest = pattern.strip_prefix(b"^");
         Self {
@@ -41,12 +41,12 @@ impl<'a> Matcher<'a> {
             is_anchored: rest.is_some(),
             captures: Vec::new(),
             depth: 0,
-            bounds,
+            meter,
         }
     }
 
     /// Returns the start and end of the first match at or after `from`.
-    pub(crate) fn find(&mut self, from: usize) -> Result<Option<(usize, usize)>, Failure> {
+    pub(crate) fn find(&mut self, from: usize) -> Result<Option<(usize, usize)>, LibraryError> {
         for start in from..=self.text.len() {
             if let Some(end) = self.find_here(start)? {
                 return Ok(Some((start, end)));
@@ -59,17 +59,17 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns the end of the match that begins at `start`, if there is one.
-    fn find_here(&mut self, start: usize) -> Result<Option<usize>, Failure> {
+    fn find_here(&mut self, start: usize) -> Result<Option<usize>, LibraryError> {
         self.captures.clear();
         self.match_at(start, 0)
     }
 
-    fn at(&self, place: usize) -> Option<u8> {
-        self.pattern.get(place).copied()
+    fn at(&self, position: usize) -> Option<u8> {
+        self.pattern.get(position).copied()
     }
 
     /// Matches the pattern from `p` against the text from `s`, and returns the end of the match.
-    fn match_at(&mut self, s: usize, p: usize) -> Result<Option<usize>, Failure> {
+    fn match_at(&mut self, s: usize, p: usize) -> Result<Option<usize>, LibraryError> {
         if self.depth == MAX_DEPTH {
             return Err(Abort::Nesting.into());
         }
@@ -79,9 +79,9 @@ impl<'a> Matcher<'a> {
         end
     }
 
-    fn match_here(&mut self, mut s: usize, mut p: usize) -> Result<Option<usize>, Failure> {
+    fn match_here(&mut self, mut s: usize, mut p: usize) -> Result<Option<usize>, LibraryError> {
         loop {
-            self.bounds.charge(0)?;
+            self.meter.charge(0)?;
             match (self.at(p), self.at(p + 1)) {
                 (None, _) => return Ok(Some(s)),
                 (Some(b'('), Some(b')')) => {
@@ -97,9 +97,9 @@ impl<'a> Matcher<'a> {
                 (Some(b'%'), Some(b'f')) => {
                     let set = p + 2;
                     if self.at(set) != Some(b'[') {
-                        return Err(Failure::error("missing '[' after '%f' in pattern"));
+                        return Err(LibraryError::error("missing '[' after '%f' in pattern"));
                     }
-                    let end = self.end_of_class(set)?;
+                    let end = self.class_end(set)?;
                     let before = s.checked_sub(1).and_then(|s| self.text.get(s));
                     let (before, here) = (before.copied(), self.text.get(s).copied());
                     if self.is_in_set(before.unwrap_or(0), set, end - 1)?
@@ -114,23 +114,23 @@ impl<'a> Matcher<'a> {
                     None => return Ok(None),
                 },
                 _ => {
-                    let end = self.end_of_class(p)?;
+                    let end = self.class_end(p)?;
                     match self.at(end) {
                         Some(b'?') => {
-                            if self.is_single(s, p, end)?
+                            if self.matches_single(s, p, end)?
                                 && let Some(end) = self.match_at(s + 1, end + 1)?
                             {
                                 return Ok(Some(end));
                             }
                             p = end + 1;
                         }
-                        Some(b'*') => return self.match_most(s, s, p, end),
-                        Some(b'+') if self.is_single(s, p, end)? => {
-                            return self.match_most(s + 1, s + 1, p, end);
+                        Some(b'*') => return self.match_greedy(s, s, p, end),
+                        Some(b'+') if self.matches_single(s, p, end)? => {
+                            return self.match_greedy(s + 1, s + 1, p, end);
                         }
-                        Some(b'-') => return self.match_least(s, p, end),
+                        Some(b'-') => return self.match_lazy(s, p, end),
                         Some(b'+') => return Ok(None),
-                        _ if self.is_single(s, p, end)? => (s, p) = (s + 1, end),
+                        _ if self.matches_single(s, p, end)? => (s, p) = (s + 1, end),
                         _ => return Ok(None),
                     }
                 }
@@ -139,14 +139,14 @@ impl<'a> Matcher<'a> {
     }
 
     /// Greedily matches the class at `p`, and backtracks until the rest of the pattern matches.
-    fn match_most(
+    fn match_greedy(
         &mut self,
         least: usize,
         mut s: usize,
         p: usize,
         end: usize,
-    ) -> Result<Option<usize>, Failure> {
-        while self.is_single(s, p, end)? {
+    ) -> Result<Option<usize>, LibraryError> {
+        while self.matches_single(s, p, end)? {
             s += 1;
         }
         loop {
@@ -160,26 +160,31 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    fn match_least(
+    fn match_lazy(
         &mut self,
         mut s: usize,
         p: usize,
         end: usize,
-    ) -> Result<Option<usize>, Failure> {
+    ) -> Result<Option<usize>, LibraryError> {
         loop {
             if let Some(end) = self.match_at(s, end + 1)? {
                 return Ok(Some(end));
             }
-            if !self.is_single(s, p, end)? {
+            if !self.matches_single(s, p, end)? {
                 return Ok(None);
             }
             s += 1;
         }
     }
 
-    fn capture(&mut self, capture: Capture, s: usize, p: usize) -> Result<Option<usize>, Failure> {
+    fn capture(
+        &mut self,
+        capture: Capture,
+        s: usize,
+        p: usize,
+    ) -> Result<Option<usize>, LibraryError> {
         if self.captures.len() == MAX_CAPTURES {
-            return Err(Failure::error("too many captures"));
+            return Err(LibraryError::error("too many captures"));
         }
         let n_captures = self.captures.len();
         self.captures.push(capture);
@@ -190,17 +195,17 @@ impl<'a> Matcher<'a> {
         Ok(end)
     }
 
-    fn close_capture(&mut self, s: usize, p: usize) -> Result<Option<usize>, Failure> {
+    fn close_capture(&mut self, s: usize, p: usize) -> Result<Option<usize>, LibraryError> {
         let is_open = |capture: &Capture| matches!(capture, Capture::Open(_));
-        let place = self.captures.iter().rposition(is_open);
-        let open = place.and_then(|place| self.captures.get_mut(place));
+        let position = self.captures.iter().rposition(is_open);
+        let open = position.and_then(|position| self.captures.get_mut(position));
         let Some(capture @ &mut Capture::Open(start)) = open else {
-            return Err(Failure::error("invalid pattern capture"));
+            return Err(LibraryError::error("invalid pattern capture"));
         };
         *capture = Capture::Text(start, s);
         let end = self.match_at(s, p)?;
         if end.is_none()
-            && let Some(capture) = place.and_then(|place| self.captures.get_mut(place))
+            && let Some(capture) = position.and_then(|position| self.captures.get_mut(position))
         {
             *capture = Capture::Open(start);
         }
@@ -208,36 +213,36 @@ impl<'a> Matcher<'a> {
     }
 
     /// Matches a back-reference such as `%1`.
-    fn match_capture(&self, s: usize, digit: u8) -> Result<Option<usize>, Failure> {
-        let place = usize::from(digit).checked_sub(usize::from(b'1'));
-        let (start, end) = match place.and_then(|place| self.captures.get(place)) {
+    fn match_capture(&self, s: usize, digit: u8) -> Result<Option<usize>, LibraryError> {
+        let position = usize::from(digit).checked_sub(usize::from(b'1'));
+        let (start, end) = match position.and_then(|position| self.captures.get(position)) {
             Some(Capture::Text(start, end)) => (start, end),
             Some(Capture::Position(_)) => return Ok(None),
-            _ => return Err(Failure::error("invalid capture index")),
+            _ => return Err(LibraryError::error("invalid capture index")),
         };
-        let caught = self.text.get(*start..*end).unwrap_or_default();
+        let captured = self.text.get(*start..*end).unwrap_or_default();
         let rest = self.text.get(s..).unwrap_or_default();
-        let found = rest.starts_with(caught).then_some(s + caught.len());
-        self.bounds.charge(caught.len())?;
+        let found = rest.starts_with(captured).then_some(s + captured.len());
+        self.meter.charge(captured.len())?;
         Ok(found)
     }
 
     /// Matches `%bxy`: an opening byte and everything up to the closing byte that balances it.
-    fn match_balance(&self, s: usize, p: usize) -> Result<Option<usize>, Failure> {
+    fn match_balance(&self, s: usize, p: usize) -> Result<Option<usize>, LibraryError> {
         let Some((open, close)) = self.at(p).zip(self.at(p + 1)) else {
-            return Err(Failure::error("unbalanced pattern"));
+            return Err(LibraryError::error("unbalanced pattern"));
         };
         if self.text.get(s) != Some(&open) {
             return Ok(None);
         }
         let mut n_open = 1;
-        for place in s + 1..self.text.len() {
-            self.bounds.charge(0)?;
-            match self.text.get(place) {
+        for position in s + 1..self.text.len() {
+            self.meter.charge(0)?;
+            match self.text.get(position) {
                 Some(byte) if *byte == close => {
                     n_open -= 1;
                     if n_open == 0 {
-                        return Ok(Some(place + 1));
+                        return Ok(Some(position + 1));
                     }
                 }
                 Some(byte) if *byte == open => n_open += 1,
@@ -248,19 +253,19 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns the end of the character class that starts at `p`.
-    fn end_of_class(&self, p: usize) -> Result<usize, Failure> {
+    fn class_end(&self, p: usize) -> Result<usize, LibraryError> {
         match self.at(p) {
             Some(b'%') if self.at(p + 1).is_none() => {
-                Err(Failure::error("malformed pattern (ends with '%')"))
+                Err(LibraryError::error("malformed pattern (ends with '%')"))
             }
             Some(b'%') => Ok(p + 2),
             Some(b'[') => {
                 let mut p = if self.at(p + 1) == Some(b'^') { p + 2 } else { p + 1 };
                 // A `]` in the first position is a member of the set.
                 loop {
-                    self.bounds.charge(0)?;
+                    self.meter.charge(0)?;
                     match self.at(p) {
-                        None => return Err(Failure::error("malformed pattern (missing ']')")),
+                        None => return Err(LibraryError::error("malformed pattern (missing ']')")),
                         Some(b'%') => p += 2,
                         Some(_) => p += 1,
                     }
@@ -274,26 +279,26 @@ impl<'a> Matcher<'a> {
     }
 
     /// Whether the byte at `s` is in the class that spans `p..end`.
-    fn is_single(&self, s: usize, p: usize, end: usize) -> Result<bool, Failure> {
-        self.bounds.charge(0)?;
+    fn matches_single(&self, s: usize, p: usize, end: usize) -> Result<bool, LibraryError> {
+        self.meter.charge(0)?;
         let Some(&byte) = self.text.get(s) else { return Ok(false) };
         match (self.at(p), self.at(p + 1)) {
             (Some(b'.'), _) => Ok(true),
-            (Some(b'%'), Some(class)) => Ok(is_of_class(byte, class)),
+            (Some(b'%'), Some(class)) => Ok(matches_class(byte, class)),
             (Some(b'['), _) => self.is_in_set(byte, p, end - 1),
             (one, _) => Ok(one == Some(byte)),
         }
     }
 
     /// Whether `byte` is in the set that starts at `p` and has its closing bracket at `last`.
-    fn is_in_set(&self, byte: u8, mut p: usize, last: usize) -> Result<bool, Failure> {
+    fn is_in_set(&self, byte: u8, mut p: usize, last: usize) -> Result<bool, LibraryError> {
         let is_negated = self.at(p + 1) == Some(b'^');
         p += if is_negated { 2 } else { 1 };
         while p < last {
-            self.bounds.charge(0)?;
+            self.meter.charge(0)?;
             let (one, next) = (self.at(p).unwrap_or(0), self.at(p + 1).unwrap_or(0));
             if one == b'%' {
-                if is_of_class(byte, next) {
+                if matches_class(byte, next) {
                     return Ok(!is_negated);
                 }
                 p += 2;
@@ -314,8 +319,8 @@ impl<'a> Matcher<'a> {
 }
 
 /// Whether `byte` is in a class such as `%a`. An upper-case letter selects the complement.
-fn is_of_class(byte: u8, class: u8) -> bool {
-    let is_of = match class.to_ascii_lowercase() {
+fn matches_class(byte: u8, class: u8) -> bool {
+    let is_member = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
         b'c' => byte.is_ascii_control(),
         b'd' => byte.is_ascii_digit(),
@@ -328,5 +333,5 @@ fn is_of_class(byte: u8, class: u8) -> bool {
         b'z' => byte == 0,
         _ => return class == byte,
     };
-    is_of != class.is_ascii_uppercase()
+    is_member != class.is_ascii_uppercase()
 }

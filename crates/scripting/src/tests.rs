@@ -6,13 +6,13 @@ use bytes::Bytes;
 use resp::Command;
 use resp::redis::Reply;
 
-use crate::{Host, Script, Scripts};
+use crate::{Host, Interpreter, Script};
 
 /// A host that returns canned replies and records every command.
 #[derive(Debug, Default)]
-struct Asked(Vec<String>);
+struct RecordingHost(Vec<String>);
 
-impl Host for Asked {
+impl Host for RecordingHost {
     fn call(&mut self, command: Command) -> Result<Reply, String> {
         let shown = |word: &[u8]| word[..word.len().min(100)].escape_ascii().to_string();
         let words: Vec<_> = command.args().map(shown).collect();
@@ -29,18 +29,18 @@ impl Host for Asked {
     }
 }
 
-fn scripts() -> Scripts {
-    Scripts::new().expect("an interpreter")
+fn scripts() -> Interpreter {
+    Interpreter::new().expect("an interpreter")
 }
 
 /// Runs a script with the keys `k1` and `k2` and the arguments `a1` and 7. Formats the result.
-fn run_in(scripts: &mut Scripts, text: &str) -> String {
+fn run_in(scripts: &mut Interpreter, text: &str) -> String {
     let text = Bytes::copy_from_slice(text.as_bytes());
     let script = Script { text: &text, keys: vec![b"k1", b"k2"], arguments: vec![b"a1", b"7"] };
-    let mut asked = Asked::default();
-    match scripts.run(&script, 1_000, &mut asked) {
-        Ok(reply) if asked.0.is_empty() => show(&reply),
-        Ok(reply) => format!("{} after {}", show(&reply), asked.0.join(", ")),
+    let mut host = RecordingHost::default();
+    match scripts.run(&script, 1_000, &mut host) {
+        Ok(reply) if host.0.is_empty() => show(&reply),
+        Ok(reply) => format!("{} after {}", show(&reply), host.0.join(", ")),
         Err(error) => format!("aborted: {error}"),
     }
 }
@@ -54,12 +54,12 @@ fn check(cases: &[(&str, &str)]) {
     let mut scripts = scripts();
     let mut wrong = Vec::new();
     for (text, expected) in cases {
-        let answer = run_in(&mut scripts, text);
-        let is_right = expected
+        let reply = run_in(&mut scripts, text);
+        let is_match = expected
             .strip_suffix("...")
-            .map_or(answer == *expected, |beginning| answer.starts_with(beginning));
-        if !is_right {
-            wrong.push(format!("{text}: {answer} instead of {expected}"));
+            .map_or(reply == *expected, |beginning| reply.starts_with(beginning));
+        if !is_match {
+            wrong.push(format!("{text}: {reply} instead of {expected}"));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -143,7 +143,7 @@ fn resp3_and_typed_tables() {
 
 #[test]
 fn errors_name_the_call_in_the_script() {
-    let caught = |call: &str| format!("return select(2, pcall(function()\n{call} end))");
+    let with_pcall = |call: &str| format!("return select(2, pcall(function()\n{call} end))");
     for (call, expected) in [
         ("bit.band(1, {})", "bad argument #2 to 'band' (number expected, got table)"),
         ("local f = bit.bnot f()", "bad argument #1 to 'f' (number expected, got no value)"),
@@ -155,7 +155,7 @@ fn errors_name_the_call_in_the_script() {
         ("cjson.decode('[1')", "Expected comma or array end but found T_END at character 3"),
     ] {
         let expected = format!("user_script:2: {expected}");
-        assert_eq!(run(&caught(call)), expected.as_bytes().escape_ascii().to_string());
+        assert_eq!(run(&with_pcall(call)), expected.as_bytes().escape_ascii().to_string());
     }
     for (text, end) in [
         ("local x = 1\nreturn redis.call('FAIL')", "on @user_script:2. after FAIL"),
@@ -196,7 +196,7 @@ fn only_the_flag_makes_a_script_read_only() {
 
 #[test]
 fn an_uncaught_error_ends_the_script() {
-    let sha = resp::redis::script_name(b"redis.call('FAIL') return 1");
+    let sha = resp::redis::script_sha(b"redis.call('FAIL') return 1");
     check(&[
         ("return redis.pcall('FAIL')", "-WRONG by purpose after FAIL"),
         ("return redis.pcall('FAIL').err", "WRONG by purpose after FAIL"),

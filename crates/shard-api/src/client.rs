@@ -11,13 +11,13 @@ use serde::de::DeserializeOwned;
 
 use crate::Secret;
 use crate::types::{
-    Accepted, CopyPorts, CopyState, Count, CountRequest, Counted, HostAddresses, HostOrder,
-    HostState, Membership, NodeState, PortRequest, Problem, Request, Roster, SAMPLED_RECORDS,
-    TagAnswer, TagRequest,
+    Accepted, Count, CountRequest, CountResponse, HostAddresses, HostCommand, HostState,
+    Membership, PortRequest, Problem, ReplicaPorts, ReplicaState, Request, RingMembership,
+    SAMPLED_RECORDS, ShardState, TagRequest, TagResponse,
 };
 
 /// The number of records counted per request, small enough to finish well within any timeout.
-const COUNTED_RECORDS: u64 = 50_000;
+const COUNT_BATCH_RECORDS: u64 = 50_000;
 
 /// The minimum timeout for requests that transfer keys and values, which can be large.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(20);
@@ -48,12 +48,12 @@ pub enum ClientError {
 
 /// An admin API client. One instance can be used for any number of shards and hosts.
 #[derive(Clone, Debug)]
-pub struct NodeClient {
+pub struct ShardClient {
     http: HttpClient,
     timeout: Duration,
 }
 
-impl NodeClient {
+impl ShardClient {
     /// Creates a client with the given request timeout.
     pub fn new(timeout: Duration) -> Self {
         Self { http: HttpClient::new(timeout), timeout }
@@ -67,19 +67,19 @@ impl NodeClient {
     }
 
     /// Fetches a shard's state (`GET /state`).
-    pub async fn state(&self, address: &str) -> Result<NodeState, ClientError> {
-        self.ask(address, Method::GET, "admin/v1/state", Bytes::new()).await
+    pub async fn state(&self, address: &str) -> Result<ShardState, ClientError> {
+        self.send(address, Method::GET, "admin/v1/state", Bytes::new()).await
     }
 
     /// Fetches the ring document that a shard has recorded (`GET /ring`).
     pub async fn ring(&self, address: &str) -> Result<RingDocument, ClientError> {
-        self.ask(address, Method::GET, "admin/v1/ring", Bytes::new()).await
+        self.send(address, Method::GET, "admin/v1/ring", Bytes::new()).await
     }
 
     /// Applies a change (`POST /change`). The change is durable when this returns successfully.
     pub async fn change(&self, address: &str, request: &Request) -> Result<(), ClientError> {
         let body = encode(address, request)?;
-        let Accepted {} = self.ask(address, Method::POST, "admin/v1/change", body).await?;
+        let Accepted {} = self.send(address, Method::POST, "admin/v1/change", body).await?;
         Ok(())
     }
 
@@ -87,7 +87,7 @@ impl NodeClient {
     pub async fn count(&self, address: &str, ranges: RangeSet) -> Result<Count, ClientError> {
         let (mut total, mut rest) = (Count::default(), ranges);
         while !rest.is_empty() {
-            let request = CountRequest { ranges: rest, records_max: Some(COUNTED_RECORDS) };
+            let request = CountRequest { ranges: rest, records_max: Some(COUNT_BATCH_RECORDS) };
             let counted = self.count_some(address, &request).await?;
             // Without this check, a shard that makes no progress would be polled forever.
             if counted.rest == request.ranges || !request.ranges.covers(&counted.rest) {
@@ -109,9 +109,9 @@ impl NodeClient {
         &self,
         address: &str,
         request: &CountRequest,
-    ) -> Result<Counted, ClientError> {
+    ) -> Result<CountResponse, ClientError> {
         let body = encode(address, request)?;
-        self.ask(address, Method::POST, "admin/v1/count", body).await
+        self.send(address, Method::POST, "admin/v1/count", body).await
     }
 
     /// Runs one migration step (`POST /migrate-tags`), which is durable when this returns.
@@ -119,36 +119,40 @@ impl NodeClient {
         &self,
         address: &str,
         request: &TagRequest,
-    ) -> Result<TagAnswer, ClientError> {
+    ) -> Result<TagResponse, ClientError> {
         let body = encode(address, request)?;
-        let patient = Self { timeout: self.timeout.max(KEYS_TIMEOUT), ..self.clone() };
-        patient.ask(address, Method::POST, "admin/v1/migrate-tags", body).await
+        let client = Self { timeout: self.timeout.max(KEYS_TIMEOUT), ..self.clone() };
+        client.send(address, Method::POST, "admin/v1/migrate-tags", body).await
     }
 
     /// Sends a replica its membership and returns its state (`POST /copy`). Long-polls for about a
     /// second while the state still has the given generation.
-    pub async fn copy(
+    pub async fn sync_replica(
         &self,
         address: &str,
-        roster: &Roster,
+        membership: &Membership,
         known: Option<u64>,
-    ) -> Result<CopyState, ClientError> {
+    ) -> Result<ReplicaState, ClientError> {
         let query = after(known);
-        let body = encode(address, roster)?;
-        self.ask(address, Method::POST, &format!("admin/v1/copy{query}"), body).await
+        let body = encode(address, membership)?;
+        self.send(address, Method::POST, &format!("admin/v1/copy{query}"), body).await
     }
 
     /// Fetches a host's state (`GET /host`). Long-polls for about a second while the state still
     /// has the given generation.
     pub async fn host(&self, address: &str, known: Option<u64>) -> Result<HostState, ClientError> {
         let path = format!("admin/v1/host{}", after(known));
-        self.ask(address, Method::GET, &path, Bytes::new()).await
+        self.send(address, Method::GET, &path, Bytes::new()).await
     }
 
     /// Sends a command to a host (`POST /host`).
-    pub async fn order(&self, address: &str, order: &HostOrder) -> Result<(), ClientError> {
-        let body = encode(address, order)?;
-        let Accepted {} = self.ask(address, Method::POST, "admin/v1/host", body).await?;
+    pub async fn send_command(
+        &self,
+        address: &str,
+        command: &HostCommand,
+    ) -> Result<(), ClientError> {
+        let body = encode(address, command)?;
+        let Accepted {} = self.send(address, Method::POST, "admin/v1/host", body).await?;
         Ok(())
     }
 
@@ -158,9 +162,9 @@ impl NodeClient {
         &self,
         coordinator: &str,
         known: Option<u64>,
-    ) -> Result<Membership, ClientError> {
+    ) -> Result<RingMembership, ClientError> {
         let query = after(known);
-        self.ask(coordinator, Method::GET, &format!("membership{query}"), Bytes::new()).await
+        self.send(coordinator, Method::GET, &format!("membership{query}"), Bytes::new()).await
     }
 
     /// `POST /hosts` of `ringkv local`: the addresses of all hosts. While they equal `known`, the
@@ -170,7 +174,7 @@ impl NodeClient {
         supervisor: &str,
         known: &HostAddresses,
     ) -> Result<HostAddresses, ClientError> {
-        self.ask(supervisor, Method::POST, "hosts", encode(supervisor, known)?).await
+        self.send(supervisor, Method::POST, "hosts", encode(supervisor, known)?).await
     }
 
     /// `POST /replica-ports` of `ringkv local`: free ports for a replica that is about to start.
@@ -178,11 +182,11 @@ impl NodeClient {
         &self,
         supervisor: &str,
         request: &PortRequest,
-    ) -> Result<CopyPorts, ClientError> {
-        self.ask(supervisor, Method::POST, "replica-ports", encode(supervisor, request)?).await
+    ) -> Result<ReplicaPorts, ClientError> {
+        self.send(supervisor, Method::POST, "replica-ports", encode(supervisor, request)?).await
     }
 
-    async fn ask<A: DeserializeOwned>(
+    async fn send<A: DeserializeOwned>(
         &self,
         address: &str,
         method: Method,
@@ -190,10 +194,10 @@ impl NodeClient {
         body: Bytes,
     ) -> Result<A, ClientError> {
         let url = url_of(format_args!("{address}/{path}"));
-        let answer = self.http.send(method, &url, body, self.timeout).await;
+        let response = self.http.send(method, &url, body, self.timeout).await;
         let unreachable = |cause| ClientError::Unreachable { address: address.to_owned(), cause };
-        let answer = answer.map_err(unreachable)?;
-        decode(address, answer.status(), answer.body())
+        let response = response.map_err(unreachable)?;
+        decode(address, response.status(), response.body())
     }
 }
 

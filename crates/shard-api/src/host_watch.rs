@@ -11,17 +11,17 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Secret;
-use crate::client::NodeClient;
+use crate::client::ShardClient;
 use crate::hosts::{Host, Hosts};
 
 /// The timeout of a long poll. A host responds after a second even if nothing has changed.
-const MAX_SILENCE: Duration = Duration::from_secs(3);
+const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The initial and maximum delay before polling an unreachable host again.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 
 /// Tracks the state of a set of hosts in background tasks, which stop when it is dropped.
 pub struct HostWatch {
-    client: NodeClient,
+    client: ShardClient,
     cluster: ClusterId,
     followed: BTreeMap<String, (SocketAddr, AbortOnDropHandle<()>)>,
     known: watch::Sender<Hosts>,
@@ -31,7 +31,7 @@ impl HostWatch {
     /// Creates a watch that polls no hosts yet.
     #[must_use]
     pub fn new(cluster: ClusterId, token: Option<&Secret>) -> Self {
-        let client = NodeClient::new(MAX_SILENCE).with_token(token);
+        let client = ShardClient::new(POLL_TIMEOUT).with_token(token);
         Self { client, cluster, followed: BTreeMap::new(), known: watch::Sender::default() }
     }
 
@@ -51,31 +51,32 @@ impl HostWatch {
         });
         for (name, address) in hosts {
             if !self.followed.contains_key(name) {
-                let asking = AbortOnDropHandle::new(tokio::spawn(self.ask(name.clone(), *address)));
-                self.followed.insert(name.clone(), (*address, asking));
+                let task = AbortOnDropHandle::new(tokio::spawn(self.poll(name.clone(), *address)));
+                self.followed.insert(name.clone(), (*address, task));
             }
         }
     }
 
-    fn ask(&self, name: String, address: SocketAddr) -> impl Future<Output = ()> + use<> {
+    fn poll(&self, name: String, address: SocketAddr) -> impl Future<Output = ()> + use<> {
         let (client, cluster, known) = (self.client.clone(), self.cluster, self.known.clone());
-        let mut host = Host { address, answers: false, copies: BTreeMap::new() };
-        let (mut generation, mut pause) = (None, BACKOFF.0);
+        let mut host = Host { address, is_reachable: false, replicas: BTreeMap::new() };
+        let (mut generation, mut backoff) = (None, BACKOFF.0);
         async move {
             loop {
-                let said = client.host(&address.to_string(), generation).await.ok();
-                let said = said.filter(|said| said.cluster == cluster && said.name == name);
-                generation = said.as_ref().map(|said| said.generation);
-                host.answers = said.is_some();
-                if let Some(said) = said {
-                    (host.copies, pause) = (said.copies, BACKOFF.0);
+                let reported = client.host(&address.to_string(), generation).await.ok();
+                let reported = reported
+                    .filter(|reported| reported.cluster == cluster && reported.name == name);
+                generation = reported.as_ref().map(|reported| reported.generation);
+                host.is_reachable = reported.is_some();
+                if let Some(reported) = reported {
+                    (host.replicas, backoff) = (reported.replicas, BACKOFF.0);
                 }
                 known.send_if_modified(|Hosts(known)| {
                     known.insert(name.clone(), host.clone()).as_ref() != Some(&host)
                 });
-                if !host.answers {
-                    sleep(pause).await;
-                    pause = (pause * 2).min(BACKOFF.1);
+                if !host.is_reachable {
+                    sleep(backoff).await;
+                    backoff = (backoff * 2).min(BACKOFF.1);
                 }
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use crate::types::{CopyPorts, HostedCopy, ServerAddresses};
+use crate::types::{HostedReplica, ReplicaPorts, ShardAddresses};
 
 /// The hosts that have been polled, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,55 +15,59 @@ pub struct Host {
     /// The address of its admin API.
     pub address: SocketAddr,
     /// Whether the most recent poll succeeded.
-    pub answers: bool,
+    pub is_reachable: bool,
     /// The replicas in its last response, by shard name.
-    pub copies: BTreeMap<String, HostedCopy>,
+    pub replicas: BTreeMap<String, HostedReplica>,
 }
 
 impl Host {
     /// Formats the host's IP address with this port, as `address:port`.
     #[must_use]
-    pub fn at(&self, port: u16) -> String {
+    pub fn address_of(&self, port: u16) -> String {
         SocketAddr::new(self.address.ip(), port).to_string()
     }
 
     /// Returns the addresses at which a replica on this host serves its shard while it leads.
     #[must_use]
-    pub fn addresses(&self, copy: &HostedCopy) -> ServerAddresses {
-        let CopyPorts { resp, http, peer, .. } = copy.ports;
-        ServerAddresses { resp: self.at(resp), http: self.at(http), peer: self.at(peer) }
+    pub fn addresses(&self, replica: &HostedReplica) -> ShardAddresses {
+        let ReplicaPorts { resp, http, peer, .. } = replica.ports;
+        ShardAddresses {
+            resp: self.address_of(resp),
+            http: self.address_of(http),
+            peer: self.address_of(peer),
+        }
     }
 }
 
 impl Hosts {
     /// Returns the named host if it is reachable.
     #[must_use]
-    pub fn answering(&self, name: &str) -> Option<&Host> {
-        self.0.get(name).filter(|host| host.answers)
+    pub fn reachable(&self, name: &str) -> Option<&Host> {
+        self.0.get(name).filter(|host| host.is_reachable)
     }
 
     /// Returns each replica of a shard as (host name, host, replica).
-    pub fn copies_of<'a>(
+    pub fn replicas_of<'a>(
         &'a self,
-        server: &'a str,
-    ) -> impl Iterator<Item = (&'a String, &'a Host, &'a HostedCopy)> {
-        self.0.iter().filter_map(move |(name, host)| Some((name, host, host.copies.get(server)?)))
+        shard: &'a str,
+    ) -> impl Iterator<Item = (&'a String, &'a Host, &'a HostedReplica)> {
+        self.0.iter().filter_map(move |(name, host)| Some((name, host, host.replicas.get(shard)?)))
     }
 
     /// Returns each shard's leader among the reachable replicas that pass the filter. A partitioned
     /// leader may not know that it has been deposed, so the latest group and term win.
     pub fn leaders(
         &self,
-        counts: impl Fn(&str, &HostedCopy) -> bool,
-    ) -> BTreeMap<&String, (&Host, &HostedCopy)> {
-        let hosts = self.0.values().filter(|host| host.answers);
-        let copies =
-            hosts.flat_map(|host| host.copies.iter().map(move |(of, it)| (of, (host, it))));
-        let mut acting: Vec<_> =
-            copies.filter(|(of, (_, it))| it.acts() && counts(of, it)).collect();
-        acting.sort_by_key(|(_, (_, it))| it.reign());
+        is_eligible: impl Fn(&str, &HostedReplica) -> bool,
+    ) -> BTreeMap<&String, (&Host, &HostedReplica)> {
+        let hosts = self.0.values().filter(|host| host.is_reachable);
+        let replicas =
+            hosts.flat_map(|host| host.replicas.iter().map(move |(shard, it)| (shard, (host, it))));
+        let mut candidates: Vec<_> =
+            replicas.filter(|(shard, (_, it))| it.is_leader() && is_eligible(shard, it)).collect();
+        candidates.sort_by_key(|(_, (_, it))| it.group_and_term());
         let mut leaders = BTreeMap::new();
-        leaders.extend(acting);
+        leaders.extend(candidates);
         leaders
     }
 }
@@ -73,16 +77,17 @@ mod tests {
     use handoff::Incarnation;
 
     use super::*;
-    use crate::types::CopyState;
+    use crate::types::ReplicaState;
 
     /// Returns the 1-based index of the leader among hosts given as (group, term, claims to lead).
-    fn leader(said: &[(Option<u64>, u64, bool)], silent: u16) -> Option<u16> {
-        let hosts = said.iter().zip(1..).map(|(&(group, term, leads), number)| {
-            let state = group.map(|_| CopyState { term, leads, ..CopyState::default() });
-            let (incarnation, (ports, wish)) = (Incarnation(1), Default::default());
-            let copies = [("kv".into(), HostedCopy { incarnation, group, ports, wish, state })];
-            let (address, answers) = (([10, 0, 0, 1], number).into(), number != silent);
-            (number.to_string(), Host { address, answers, copies: copies.into() })
+    fn leader(reported: &[(Option<u64>, u64, bool)], unreachable: u16) -> Option<u16> {
+        let hosts = reported.iter().zip(1..).map(|(&(group, term, is_leader), number)| {
+            let state = group.map(|_| ReplicaState { term, is_leader, ..ReplicaState::default() });
+            let (incarnation, (ports, desired)) = (Incarnation(1), Default::default());
+            let replicas =
+                [("kv".into(), HostedReplica { incarnation, group, ports, desired, state })];
+            let (address, is_reachable) = (([10, 0, 0, 1], number).into(), number != unreachable);
+            (number.to_string(), Host { address, is_reachable, replicas: replicas.into() })
         });
         let hosts = Hosts(hosts.collect());
         assert!(hosts.leaders(|_, it| it.incarnation == Incarnation(2)).is_empty());

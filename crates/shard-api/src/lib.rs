@@ -13,11 +13,11 @@ mod types;
 mod usage;
 mod watchdog;
 
-pub use client::{ClientError, NodeClient};
+pub use client::{ClientError, ShardClient};
 pub use host_watch::HostWatch;
 pub use hosts::{Host, Hosts};
 pub use origin::check_origin;
-pub use router_protocol::{Claim, NodeView};
+pub use router_protocol::{Claim, ShardView};
 pub use secret::{Access, MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};
 pub use server::{serve, serve_writes};
 pub use types::*;

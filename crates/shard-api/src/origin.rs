@@ -21,29 +21,31 @@ const DETAIL: &str = "a web page may only make changes if it was served from thi
 /// # Errors
 /// Returns a problem with status 403.
 pub fn check_origin(method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<(), Problem> {
-    let only_reads = [Method::GET, Method::HEAD, Method::OPTIONS].contains(method);
+    let is_read_only = [Method::GET, Method::HEAD, Method::OPTIONS].contains(method);
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
     let host = host.or_else(|| uri.authority().map(|authority| authority.as_str()));
     let mut origins = headers.get_all(ORIGIN).iter().peekable();
-    let is_own = if origins.peek().is_some() {
-        host.is_some_and(|host| is_bare(host) && origins.all(|origin| is_of(origin, host)))
+    let is_same_origin = if origins.peek().is_some() {
+        host.is_some_and(|host| {
+            is_ip_or_localhost(host) && origins.all(|origin| origin_matches(origin, host))
+        })
     } else {
         let site = headers.get("sec-fetch-site");
         site.is_none_or(|site| site == "same-origin" || site == "none")
     };
-    if only_reads || is_own {
+    if is_read_only || is_same_origin {
         return Ok(());
     }
     Err(Problem::new(403, "foreign origin", DETAIL))
 }
 
-fn is_of(origin: &HeaderValue, host: &str) -> bool {
+fn origin_matches(origin: &HeaderValue, host: &str) -> bool {
     let authority = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
     authority.is_some_and(|(_, authority)| authority.eq_ignore_ascii_case(host))
 }
 
 /// Whether `host`, which may include a port, is an IP address or `localhost`.
-fn is_bare(host: &str) -> bool {
+fn is_ip_or_localhost(host: &str) -> bool {
     let Ok(authority) = host.parse::<axum::http::uri::Authority>() else { return false };
     let name = authority.host();
     let number = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);

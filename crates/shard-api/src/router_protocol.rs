@@ -1,10 +1,10 @@
 //! Pure. The internal RESP commands and replies between routers and shards.
 //!
 //! A router opens every connection with [`Hello`]. From then on, if the shard cannot currently
-//! serve a key's range, it replies with a [`Refusal`] instead of holding the command, and keeps
+//! serve a key's range, it replies with a [`RangeRefusal`] instead of holding the command, and keeps
 //! refusing that range on this connection until the router sends [`resume`]. Commands that span the
-//! keyspace traverse the ring in chunks ([`piece`]). On a dedicated connection, the router
-//! long-polls with [`watch`] for the ranges that the shard claims ([`NodeView`]).
+//! keyspace traverse the ring in chunks ([`chunk`]). On a dedicated connection, the router
+//! long-polls with [`watch`] for the ranges that the shard claims ([`ShardView`]).
 //!
 //! To add a message, add an internal command to the table in `resp::commands`, define its arguments
 //! and reply here, and implement it in `kvnode::executor`.
@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
 use bytes::Bytes;
-use handoff::{Epoch, Server};
+use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::commands::{Id, lookup};
-use resp::redis::{Reply, Transaction, Watched, parse_count, parse_integer};
+use resp::redis::{Reply, Transaction, WatchedKey, parse_count, parse_integer};
 use resp::{Command, Value};
 use ring::{Point, RangeMap, RingRange};
 use serde::{Deserialize, Serialize};
@@ -48,14 +48,14 @@ pub struct Hello<'a> {
 impl<'a> Hello<'a> {
     /// Builds the command.
     pub fn command(&self) -> Command {
-        let words = [b"RINGKV.HELLO", &b"1"[..], b"ROUTER", self.cluster, self.incarnation];
-        let mut words = words.to_vec();
+        let args = [b"RINGKV.HELLO", &b"1"[..], b"ROUTER", self.cluster, self.incarnation];
+        let mut args = args.to_vec();
         if self.reads_resp3 {
-            words.extend([self.token.unwrap_or_default(), b"RESP3"]);
+            args.extend([self.token.unwrap_or_default(), b"RESP3"]);
         } else {
-            words.extend(self.token);
+            args.extend(self.token);
         }
-        Command::new(&words)
+        Command::new(&args)
     }
 
     /// Parses the command. Returns `None` unless it is a version 1 handshake from a router.
@@ -72,7 +72,7 @@ impl<'a> Hello<'a> {
 pub struct Welcome {
     /// Whether writes are acknowledged only after their fsync. If so, the router should avoid
     /// queueing reads behind them.
-    pub answers_after_fsync: bool,
+    pub replies_after_fsync: bool,
 }
 
 impl Welcome {
@@ -80,19 +80,19 @@ impl Welcome {
 
     /// Builds the reply.
     pub const fn reply(self) -> Reply {
-        if self.answers_after_fsync { Reply::Simple(Self::AFTER_FSYNC) } else { Reply::Ok }
+        if self.replies_after_fsync { Reply::Simple(Self::AFTER_FSYNC) } else { Reply::Ok }
     }
 
     /// Parses the reply. Any simple string means that the handshake succeeded.
     pub fn parse(reply: &[u8]) -> Option<Self> {
         let text = reply.strip_prefix(b"+")?.strip_suffix(b"\r\n")?;
-        Some(Self { answers_after_fsync: text == Self::AFTER_FSYNC.as_bytes() })
+        Some(Self { replies_after_fsync: text == Self::AFTER_FSYNC.as_bytes() })
     }
 }
 
 /// Why a shard cannot currently serve a command's key. No part of the command was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum RangeRefusal {
     /// The shard is not serving yet, for the given reason.
     Loading(String),
     /// The range is frozen until a handoff is decided or its writes resume.
@@ -108,7 +108,7 @@ pub enum Refusal {
     },
 }
 
-impl Refusal {
+impl RangeRefusal {
     /// Returns the range that the shard now refuses on this connection, so that no later command
     /// overtakes the refused one. A shard that is not serving refuses the whole ring.
     pub const fn range(&self) -> RingRange {
@@ -121,7 +121,7 @@ impl Refusal {
     /// Returns the error text for a router, which parses it to decide how to retry.
     pub fn text_for_router(&self) -> Cow<'static, str> {
         match self {
-            Self::Loading(why) => format!("LOADING {why}").into(),
+            Self::Loading(reason) => format!("LOADING {reason}").into(),
             Self::Frozen(range) => format!("FROZEN {} {}", range.start(), range.last()).into(),
             Self::Moved { range, epoch, owner } => {
                 let owner = owner.as_deref().unwrap_or("?");
@@ -134,7 +134,7 @@ impl Refusal {
     /// text for that case describes a timeout.
     pub fn text_for_client(&self) -> Cow<'static, str> {
         match self {
-            Self::Loading(why) => format!("LOADING {why}").into(),
+            Self::Loading(reason) => format!("LOADING {reason}").into(),
             Self::Frozen(_) => {
                 "TRYAGAIN the key's range is being handed off, or the key is being renamed; the \
                  command was not applied"
@@ -150,7 +150,7 @@ impl Refusal {
     }
 
     /// Whether a router would parse an error reply with this text as a refusal.
-    pub fn is_one(text: &str) -> bool {
+    pub fn matches_text(text: &str) -> bool {
         // An error is sent as one line.
         Self::parse(format!("-{}\r\n", text.replace(['\r', '\n'], " ")).as_bytes()).is_some()
     }
@@ -159,15 +159,15 @@ impl Refusal {
     pub fn parse(reply: &[u8]) -> Option<Self> {
         let line = reply.strip_prefix(b"-")?.strip_suffix(b"\r\n")?;
         let (code, rest) = std::str::from_utf8(line).ok()?.split_once(' ')?;
-        let mut words = rest.split(' ');
-        let mut range = || RingRange::new(words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let mut args = rest.split(' ');
+        let mut range = || RingRange::new(args.next()?.parse().ok()?, args.next()?.parse().ok()?);
         Some(match code {
             "LOADING" => Self::Loading(rest.to_owned()),
             "FROZEN" => Self::Frozen(range()?),
             "MOVED" => {
                 let range = range()?;
-                let epoch = words.next()?.parse().ok()?;
-                let owner = words.next().filter(|owner| *owner != "?").map(str::to_owned);
+                let epoch = args.next()?.parse().ok()?;
+                let owner = args.next().filter(|owner| *owner != "?").map(str::to_owned);
                 Self::Moved { range, epoch, owner }
             }
             _ => return None,
@@ -184,7 +184,7 @@ pub fn resume(range: RingRange) -> Command {
 
 /// Parses the command's first two arguments as a range. An error is the text of the reply.
 pub fn parse_range(command: &Command) -> Result<RingRange, &'static str> {
-    let point = |place| command.arg(place).and_then(parse_point);
+    let point = |index| command.arg(index).and_then(parse_point);
     let range = point(1).zip(point(2)).and_then(|(start, last)| RingRange::new(start, last));
     range.ok_or("ERR a range must be two points of 32 hexadecimal digits, in ascending order")
 }
@@ -193,33 +193,33 @@ fn parse_point(text: &[u8]) -> Option<Point> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// The index of the first option in a [`piece`] command.
-pub const PIECE_OPTIONS: usize = 4;
+/// The index of the first option in a [`chunk`] command.
+pub const CHUNK_OPTIONS: usize = 4;
 /// The option that makes a flush apply to all databases.
 pub const ALL_DATABASES: &str = "ALL";
 
 /// Builds `<name> <start> <last> <limit> [options]`, which processes about `limit` records of a
 /// range. The name is RINGKV.COUNT, RINGKV.SCAN or RINGKV.FLUSH. The options are those of SCAN, or
 /// [`ALL_DATABASES`] for a flush.
-pub fn piece(name: &str, range: RingRange, limit: usize, options: &[Bytes]) -> Command {
-    let words = [range.start().to_string(), range.last().to_string(), limit.to_string()];
-    let words = [name].into_iter().chain(words.iter().map(String::as_str)).map(str::as_bytes);
-    Command::new(&words.chain(options.iter().map(|word| &word[..])).collect::<Vec<_>>())
+pub fn chunk(name: &str, range: RingRange, limit: usize, options: &[Bytes]) -> Command {
+    let args = [range.start().to_string(), range.last().to_string(), limit.to_string()];
+    let args = [name].into_iter().chain(args.iter().map(String::as_str)).map(str::as_bytes);
+    Command::new(&args.chain(options.iter().map(|word| &word[..])).collect::<Vec<_>>())
 }
 
-/// Parses the range and the limit of a [`piece`] command. An error is the text of the reply.
-pub fn parse_piece(command: &Command) -> Result<(RingRange, usize), &'static str> {
+/// Parses the range and the limit of a [`chunk`] command. An error is the text of the reply.
+pub fn parse_chunk(command: &Command) -> Result<(RingRange, usize), &'static str> {
     Ok((parse_range(command)?, parse_count(command.arg(3).unwrap_or_default())?))
 }
 
-/// Builds the first element of the reply to a [`piece`]: the point to continue from, or null at the
+/// Builds the first element of the reply to a [`chunk`]: the point to continue from, or null at the
 /// end of the range. The second element holds the keys found, or the number counted or removed.
 pub fn next_reply(next: Option<Point>) -> Reply {
     next.map_or(Reply::Null, |point| Reply::text(point.to_string()))
 }
 
-/// Parses the reply to a [`piece`]. Returns `None` if it is malformed.
-pub fn parse_piece_reply(reply: Value) -> Option<(Option<Point>, Value)> {
+/// Parses the reply to a [`chunk`]. Returns `None` if it is malformed.
+pub fn parse_chunk_reply(reply: Value) -> Option<(Option<Point>, Value)> {
     let Value::Array(Some(values)) = reply else { return None };
     let [next, found] = <[Value; 2]>::try_from(values).ok()?;
     let next = if next.is_null() { None } else { Some(parse_point(next.as_bytes()?)?) };
@@ -234,17 +234,17 @@ pub fn exec(transaction: &Transaction) -> Command {
     let n_watched = watched.len().to_string();
     let versions: Vec<String> = watched.iter().map(|key| key.version.to_string()).collect();
     let lengths: Vec<String> = commands.iter().map(|command| command.len().to_string()).collect();
-    let n_words = commands.iter().map(|command| 1 + command.len()).sum::<usize>();
-    let mut words = Vec::with_capacity(2 + 2 * watched.len() + n_words);
-    words.extend([&b"RINGKV.EXEC"[..], n_watched.as_bytes()]);
-    for (Watched { key, .. }, version) in watched.iter().zip(&versions) {
-        words.extend([&key[..], version.as_bytes()]);
+    let n_args = commands.iter().map(|command| 1 + command.len()).sum::<usize>();
+    let mut args = Vec::with_capacity(2 + 2 * watched.len() + n_args);
+    args.extend([&b"RINGKV.EXEC"[..], n_watched.as_bytes()]);
+    for (WatchedKey { key, .. }, version) in watched.iter().zip(&versions) {
+        args.extend([&key[..], version.as_bytes()]);
     }
     for (command, length) in commands.iter().zip(&lengths) {
-        words.push(length.as_bytes());
-        words.extend(command.args());
+        args.push(length.as_bytes());
+        args.extend(command.args());
     }
-    Command::new(&words)
+    Command::new(&args)
 }
 
 /// Returns the key that the router used to choose the shard for this frame.
@@ -263,42 +263,42 @@ pub fn routing_key(frame: &[u8]) -> Option<Bytes> {
 /// its first argument, which always selects the same one.
 pub fn first_key(command: &Command) -> Option<Bytes> {
     let spec = lookup(command.name())?;
-    let is_first_word = spec.is_script() || spec.id == Id::RingkvRename;
-    let place = spec.key_places(command).next().or_else(|| is_first_word.then_some(1))?;
-    command.arg_bytes(place)
+    let is_first_arg = spec.is_script() || spec.id == Id::RingkvRename;
+    let index = spec.key_positions(command).next().or_else(|| is_first_arg.then_some(1))?;
+    command.arg_bytes(index)
 }
 
 /// Parses a command built by [`exec`]. Returns `None` if it is malformed.
 pub fn parse_exec(command: &Command) -> Option<Transaction> {
-    let number = |place| usize::try_from(parse_integer(command.arg(place)?)?).ok();
+    let number = |index| usize::try_from(parse_integer(command.arg(index)?)?).ok();
     let (mut watched, mut commands) = (Vec::new(), Vec::new());
-    let mut place = 2;
+    let mut index = 2;
     for _ in 0..number(1)? {
-        let key = command.arg_bytes(place)?;
-        watched.push(Watched { key, version: parse_integer(command.arg(place + 1)?)? });
-        place += 2;
+        let key = command.arg_bytes(index)?;
+        watched.push(WatchedKey { key, version: parse_integer(command.arg(index + 1)?)? });
+        index += 2;
     }
-    while place < command.len() {
-        let (first, end) = (place + 1, number(place)?.checked_add(place + 1)?);
-        commands.push(command.part(first..end).filter(|part| part.len() > 0)?);
-        place = end;
+    while index < command.len() {
+        let (first, end) = (index + 1, number(index)?.checked_add(index + 1)?);
+        commands.push(command.slice(first..end).filter(|part| part.len() > 0)?);
+        index = end;
     }
     Some(Transaction::new(watched, commands))
 }
 
 /// Wraps a frame in `RINGKV.IN <database> <arguments>...`, to run it in a database other than 0.
 pub fn in_database(frame: &Bytes, database: u8) -> Bytes {
-    Command::frame_behind(&[b"RINGKV.IN", database.to_string().as_bytes()], frame)
+    Command::prefixed_frame(&[b"RINGKV.IN", database.to_string().as_bytes()], frame)
 }
 
 /// Unwraps a command built by [`in_database`]. Returns `None` for any other command.
 pub fn parse_in(command: &Command) -> Option<(u8, Command)> {
     let database = command.arg(1).filter(|_| command.name_is("RINGKV.IN"))?;
     let database = u8::try_from(parse_integer(database)?).ok()?;
-    Some((database, command.part(2..command.len())?))
+    Some((database, command.slice(2..command.len())?))
 }
 
-/// Builds the long poll `RINGKV.WATCH <view>`. The shard replies with its [`NodeView`] as JSON in a
+/// Builds the long poll `RINGKV.WATCH <view>`. The shard replies with its [`ShardView`] as JSON in a
 /// bulk string as soon as its view number differs from `view`, or after at most a second.
 pub fn watch(view: u64) -> Command {
     Command::new(&["RINGKV.WATCH", &view.to_string()])
@@ -311,9 +311,10 @@ pub fn parse_watch(command: &Command) -> Option<u64> {
 
 /// The state that a shard reports to routers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeView {
+pub struct ShardView {
     /// The shard's name and incarnation.
-    pub server: Server,
+    #[serde(rename = "server")]
+    pub shard: Shard,
     /// The view number, which increases with each change and resets when the process restarts.
     pub view: u64,
     /// The epoch of the recorded ring document.
@@ -324,8 +325,8 @@ pub struct NodeView {
     #[serde(rename = "arcs")]
     pub ranges: RangeMap<Claim>,
     /// Whether the shard supports databases other than 0. Older releases do not.
-    #[serde(default)]
-    pub takes_databases: bool,
+    #[serde(rename = "takes_databases", default)]
+    pub supports_databases: bool,
     /// The amount of data stored.
     #[serde(default)]
     pub stored: Stored,

@@ -35,11 +35,11 @@ impl SecretFile {
     /// Checks a client's password against the file's current contents.
     pub fn check(&self, given: &[u8]) -> PasswordCheck {
         match Secret::read(&self.0) {
-            Ok(secret) if secret.is(given) => PasswordCheck::Right,
-            Ok(_) => PasswordCheck::Wrong,
+            Ok(secret) if secret.matches(given) => PasswordCheck::Correct,
+            Ok(_) => PasswordCheck::Incorrect,
             Err(error) => {
                 tracing::warn!(%error, "cannot authenticate clients");
-                PasswordCheck::Unknown
+                PasswordCheck::Unavailable
             }
         }
     }
@@ -57,12 +57,12 @@ pub struct Access {
 impl Access {
     /// Whether `given` matches the token, or no token is required.
     pub fn admits(&self, given: Option<&[u8]>) -> bool {
-        self.token.as_ref().is_none_or(|token| given.is_some_and(|given| token.is(given)))
+        self.token.as_ref().is_none_or(|token| given.is_some_and(|given| token.matches(given)))
     }
 
     /// Checks a client's password. Any password is accepted if none is configured.
     pub fn check_password(&self, given: &[u8]) -> PasswordCheck {
-        self.password.as_ref().map_or(PasswordCheck::Right, |password| password.check(given))
+        self.password.as_ref().map_or(PasswordCheck::Correct, |password| password.check(given))
     }
 }
 
@@ -109,8 +109,8 @@ impl Secret {
             return Err(too_long());
         }
         if bytes.iter().any(u8::is_ascii_control) {
-            let why = "it contains a control character, such as a line break";
-            return Err(SecretError(why.to_owned()));
+            let reason = "it contains a control character, such as a line break";
+            return Err(SecretError(reason.to_owned()));
         }
         Ok(Self(bytes.into()))
     }
@@ -145,12 +145,12 @@ impl Secret {
                 return Err(SecretError(format!("cannot read the secret in {shown}: {error}")));
             }
         };
-        secret.map_err(|why| SecretError(format!("the secret in {shown} is invalid: {why}")))
+        secret.map_err(|reason| SecretError(format!("the secret in {shown} is invalid: {reason}")))
     }
 
     /// Compares `given` with the secret in constant time, which leaks only the lengths. A byte
     /// order mark is ignored on both sides, because some clients send their file verbatim.
-    pub fn is(&self, given: &[u8]) -> bool {
+    pub fn matches(&self, given: &[u8]) -> bool {
         without_bom(&self.0).ct_eq(without_bom(given)).into()
     }
 
@@ -170,7 +170,7 @@ impl Secret {
 
 impl PartialEq for Secret {
     fn eq(&self, other: &Self) -> bool {
-        self.is(other.reveal())
+        self.matches(other.reveal())
     }
 }
 
@@ -194,14 +194,14 @@ mod tests {
             assert_eq!(Secret::new(text).expect("a secret").reveal(), expected);
         }
         assert!(Secret::new(&longest).is_ok());
-        for (text, why) in [
+        for (text, reason) in [
             (&b" \r\n"[..], "empty"),
             (b"a\nb", "control"),
             (b"a\x7f", "control"),
             (&[&longest[..], b"x"].concat(), "longer than"),
         ] {
             let error = Secret::new(text).expect_err("refused").to_string();
-            assert!(error.contains(why), "{error}");
+            assert!(error.contains(reason), "{error}");
         }
     }
 
@@ -218,9 +218,10 @@ mod tests {
     #[test]
     fn a_secret_is_compared_and_not_shown() {
         let secret = Secret::new(b"abc").expect("a secret");
-        for (given, is_it) in [(&b"abc"[..], true), (b"", false), (b"abd", false), (b"abcd", false)]
+        for (given, expected) in
+            [(&b"abc"[..], true), (b"", false), (b"abd", false), (b"abcd", false)]
         {
-            assert_eq!(secret.is(given), is_it, "{given:?}");
+            assert_eq!(secret.matches(given), expected, "{given:?}");
         }
         assert_eq!(format!("{secret:?} {:?}", secret.bearer()), "Secret Sensitive");
         assert_eq!(secret.bearer().as_bytes(), b"Bearer abc");
@@ -236,11 +237,11 @@ mod tests {
             std::fs::write(&path, content).expect("written");
             Secret::read(&path)
         };
-        assert!(read(b"abc\n").is_ok_and(|secret| secret.is(b"abc")));
+        assert!(read(b"abc\n").is_ok_and(|secret| secret.matches(b"abc")));
         let error = read(b"\n").expect_err("an empty secret");
         assert!(error.to_string().contains("it is empty"), "{error}");
         let padded = |n: usize| [b"x".to_vec(), vec![b'\n'; n]].concat();
-        assert!(read(&padded(MAX_FILE_BYTES - 1)).is_ok_and(|secret| secret.is(b"x")));
+        assert!(read(&padded(MAX_FILE_BYTES - 1)).is_ok_and(|secret| secret.matches(b"x")));
         let error = read(&padded(MAX_FILE_BYTES)).expect_err("too long");
         assert!(error.to_string().contains("longer than"), "{error}");
     }
@@ -270,10 +271,10 @@ mod tests {
     fn the_raw_bytes_of_a_file_still_work() {
         for raw in [&b"\xef\xbb\xbfsecret"[..], b"caf\xe9", b"\xff\xfeab"] {
             let file = file_with(raw);
-            assert!(Secret::read(file.path()).expect("a password").is(raw), "{raw:?}");
+            assert!(Secret::read(file.path()).expect("a password").matches(raw), "{raw:?}");
             assert_eq!(Secret::read_token(file.path()).expect("a token").reveal(), raw);
         }
-        assert!(!Secret::new(b"secret").expect("a secret").is(BOM.as_bytes()));
+        assert!(!Secret::new(b"secret").expect("a secret").matches(BOM.as_bytes()));
     }
 
     #[test]
@@ -283,11 +284,11 @@ mod tests {
         assert!(SecretFile::new(path.clone()).is_err());
         std::fs::write(&path, "old\n").expect("written");
         let file = SecretFile::new(path.clone()).expect("a secret");
-        assert_eq!(file.check(b"old"), PasswordCheck::Right);
+        assert_eq!(file.check(b"old"), PasswordCheck::Correct);
         std::fs::write(&path, "new\n").expect("written");
-        assert_eq!(file.check(b"old"), PasswordCheck::Wrong);
-        assert_eq!(file.check(b"new"), PasswordCheck::Right);
+        assert_eq!(file.check(b"old"), PasswordCheck::Incorrect);
+        assert_eq!(file.check(b"new"), PasswordCheck::Correct);
         std::fs::remove_file(&path).expect("removed");
-        assert_eq!(file.check(b"new"), PasswordCheck::Unknown);
+        assert_eq!(file.check(b"new"), PasswordCheck::Unavailable);
     }
 }

@@ -12,16 +12,16 @@ use crate::{Problem, check_origin};
 
 /// Runs [`net::http::serve`] behind [`check_origin`] until the drain starts.
 pub async fn serve(listener: TcpListener, routes: Router, drain: DrainToken) {
-    net::http::serve(listener, routes.layer(from_fn(refuse_foreign_pages)), drain.signaled()).await;
+    net::http::serve(listener, routes.layer(from_fn(reject_cross_origin)), drain.signaled()).await;
 }
 
 /// Runs [`net::http::serve_writes`] behind [`check_origin`] until the drain starts.
 pub async fn serve_writes(listener: TcpListener, routes: Router, drain: DrainToken) {
-    let routes = routes.layer(from_fn(refuse_foreign_pages));
+    let routes = routes.layer(from_fn(reject_cross_origin));
     net::http::serve_writes(listener, routes, drain.signaled()).await;
 }
 
-async fn refuse_foreign_pages(request: Request, next: Next) -> Result<Response, Problem> {
+async fn reject_cross_origin(request: Request, next: Next) -> Result<Response, Problem> {
     check_origin(request.method(), request.uri(), request.headers())?;
     Ok(next.run(request).await)
 }
@@ -34,8 +34,8 @@ impl IntoResponse for Problem {
         let mut body = serde_json::to_vec(&self).unwrap_or_default();
         body.push(b'\n');
         let content_type = [(header::CONTENT_TYPE, "application/problem+json")];
-        let is_passing = status == StatusCode::SERVICE_UNAVAILABLE;
-        let retry_after = is_passing.then_some([(header::RETRY_AFTER, "1")]);
+        let is_transient = status == StatusCode::SERVICE_UNAVAILABLE;
+        let retry_after = is_transient.then_some([(header::RETRY_AFTER, "1")]);
         (status, content_type, retry_after, body).into_response()
     }
 }

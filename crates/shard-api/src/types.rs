@@ -3,33 +3,35 @@
 //! Every change is wrapped in a [`Request`], which carries the coordinator's term and the
 //! incarnation of the volume that it is meant for.
 
-mod copy;
 mod host;
+mod replica;
 mod tag_migration;
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
-pub use copy::{CopyState, Roster, Standing};
 pub use handoff::Given;
 use handoff::{
-    ClusterId, Decisions, Epoch, Handoff, HandoffId, Head, Incarnation, Server, Side, SourceState,
-    TargetState, Terms,
+    ClusterId, Decisions, Epoch, Handoff, HandoffId, HandoffTerms, Incarnation, RequestHeader,
+    Shard, Side, SourceState, TargetState,
 };
 pub use host::{
-    CopyPorts, CopyWish, HostAddresses, HostOrder, HostState, HostTask, HostedCopy, PortRequest,
+    DesiredMembership, HostAddresses, HostCommand, HostOperation, HostState, HostedReplica,
+    PortRequest, ReplicaPorts,
 };
+pub use replica::{Membership, ReplicaState, SyncState};
 use ring::{NEWEST_FORMAT, RangeMap, RangeSet, RingDocument};
 use serde::{Deserialize, Serialize};
-pub use tag_migration::{TagAnswer, TagRequest, TagStep, TaggedRecord};
+pub use tag_migration::{TagRequest, TagResponse, TagStep, TaggedRecord};
 
 /// The response to `GET /state`: everything that the planner needs to know about a shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct NodeState {
+pub struct ShardState {
     /// The cluster that the volume belongs to.
     pub cluster: ClusterId,
     /// The shard's name and incarnation.
-    pub server: Server,
+    #[serde(rename = "server")]
+    pub shard: Shard,
     /// The highest coordinator term seen.
     pub term: u64,
     /// The epoch of the persisted ring document; 0 if there is none yet.
@@ -72,7 +74,7 @@ const fn first_ring_format() -> u32 {
     1
 }
 
-impl NodeState {
+impl ShardState {
     /// Builds the state from persisted decisions. Live progress, peers and disk space are left
     /// empty.
     pub fn of(decisions: &Decisions, admitted: bool) -> Self {
@@ -80,7 +82,7 @@ impl NodeState {
         handoffs.sort_by_key(|(_, handoff)| handoff.order);
         Self {
             cluster: decisions.cluster(),
-            server: decisions.server().clone(),
+            shard: decisions.shard().clone(),
             term: decisions.term(),
             ring_epoch: decisions.ring_epoch(),
             ring_format: NEWEST_FORMAT,
@@ -109,7 +111,7 @@ pub struct HandoffStatus {
     /// Which side the reporting shard is on.
     pub role: Role,
     /// The shard on the other side.
-    pub peer: Server,
+    pub peer: Shard,
     /// The ranges being moved.
     #[serde(rename = "arcs")]
     pub ranges: RangeSet,
@@ -211,8 +213,8 @@ pub struct Request {
 
 impl Request {
     /// Returns the fields that determine whether the shard accepts the request.
-    pub const fn head(&self) -> Head {
-        Head { term: self.term, incarnation: self.incarnation }
+    pub const fn header(&self) -> RequestHeader {
+        RequestHeader { term: self.term, incarnation: self.incarnation }
     }
 }
 
@@ -249,14 +251,14 @@ pub enum Change {
         /// The handoff's ID.
         id: HandoffId,
         /// The source, the ranges, and the epoch at which this shard will own them.
-        terms: Terms,
+        terms: HandoffTerms,
     },
     /// Become the source of a handoff that the target has accepted (step 2).
     Give {
         /// The handoff's ID.
         id: HandoffId,
         /// The target, the ranges, and the epoch at which the target will own them.
-        terms: Terms,
+        terms: HandoffTerms,
     },
     /// Cancel a handoff. A source drops it if that is still possible, and otherwise asks the target
     /// to decide; if the target is marked dead, the source keeps the ranges. A target refuses the
@@ -317,7 +319,7 @@ pub struct CountRequest {
 
 /// The response to `POST /count`, which may cover only part of the requested ranges.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Counted {
+pub struct CountResponse {
     /// The totals for the part that was counted.
     #[serde(flatten)]
     pub count: Count,
@@ -326,7 +328,7 @@ pub struct Counted {
     pub rest: RangeSet,
 }
 
-impl Counted {
+impl CountResponse {
     /// Extrapolates a partial count to all of `ranges`, assuming uniformly distributed keys.
     pub fn extrapolated(&self, ranges: &RangeSet) -> Count {
         let seen_share = ranges.subtract(&self.rest).share();
@@ -384,7 +386,7 @@ impl Problem {
 
 /// The addresses of one shard, each as `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServerAddresses {
+pub struct ShardAddresses {
     /// The RESP address, for data commands.
     pub resp: String,
     /// The HTTP address, for health checks, metrics and the admin API.
@@ -395,13 +397,14 @@ pub struct ServerAddresses {
 
 /// The committed ring document and the shards' addresses, which routers need for routing.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Membership {
+pub struct RingMembership {
     /// Increases with each change, and resets when the publisher restarts.
     pub generation: u64,
     /// The committed ring document.
     pub document: RingDocument,
     /// Addresses by shard name, for members and for leaving shards that still own ranges.
-    pub servers: BTreeMap<String, ServerAddresses>,
+    #[serde(rename = "servers")]
+    pub shards: BTreeMap<String, ShardAddresses>,
 }
 
 #[cfg(test)]

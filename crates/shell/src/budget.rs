@@ -18,7 +18,7 @@ pub const FREE_BYTES: usize = 64 << 10;
 
 /// A connection's memory usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct MemoryUsage {
     /// The total size of its pending commands and buffered replies.
     pub bytes: usize,
     /// The size of the replies that are ready for the client to read.
@@ -29,21 +29,21 @@ pub struct Kept {
 
 /// Why a connection is evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Excess {
+pub enum EvictionReason {
     /// The shared memory budget is exhausted.
-    Spent,
+    OverBudget,
     /// The client has not read anything for too long.
-    Unread,
+    ReadTimeout,
 }
 
-impl fmt::Display for Excess {
+impl fmt::Display for EvictionReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Spent => {
+            Self::OverBudget => {
                 "total client memory exceeds --max-clients-bytes, and this client has the most \
                  unread replies"
             }
-            Self::Unread => "the client keeps sending commands without reading the replies",
+            Self::ReadTimeout => "the client keeps sending commands without reading the replies",
         })
     }
 }
@@ -51,34 +51,34 @@ impl fmt::Display for Excess {
 /// The memory budget shared by all client connections of a process.
 #[derive(Debug)]
 pub struct Budget {
-    bytes_max: usize,
-    unread_wait: Duration,
+    max_bytes: usize,
+    unread_timeout: Duration,
     holders: Mutex<Holders>,
 }
 
 #[derive(Debug, Default)]
 struct Holders {
     bytes: usize,
-    n_ever: u64,
-    by_number: BTreeMap<u64, Holder>,
+    last_id: u64,
+    by_id: BTreeMap<u64, Holder>,
 }
 
 #[derive(Debug)]
 struct Holder {
-    kept: Kept,
+    usage: MemoryUsage,
     waker: Waker,
 }
 
 impl Budget {
     /// Creates a budget with a limit in bytes, which excludes connections within [`FREE_BYTES`],
     /// and a timeout for stalled clients.
-    pub fn new(bytes_max: usize, unread_wait: Duration) -> Arc<Self> {
-        Arc::new(Self { bytes_max, unread_wait, holders: Mutex::default() })
+    pub fn new(max_bytes: usize, unread_timeout: Duration) -> Arc<Self> {
+        Arc::new(Self { max_bytes, unread_timeout, holders: Mutex::default() })
     }
 
     /// Creates the share of a new connection, which uses no memory yet.
     pub fn share(self: &Arc<Self>) -> Share {
-        Share { budget: Arc::clone(self), number: None, unread: None }
+        Share { budget: Arc::clone(self), id: None, unread: None }
     }
 
     /// The bytes currently counted against the budget.
@@ -92,17 +92,17 @@ impl Budget {
 }
 
 impl Holders {
-    fn remove(&mut self, number: u64) -> Option<Waker> {
-        let Holder { kept, waker } = self.by_number.remove(&number)?;
-        self.bytes -= kept.bytes;
+    fn remove(&mut self, id: u64) -> Option<Waker> {
+        let Holder { usage, waker } = self.by_id.remove(&id)?;
+        self.bytes -= usage.bytes;
         Some(waker)
     }
 
     /// The connection to evict. Clients that read their replies are evicted last.
-    fn greatest(&self) -> Option<u64> {
-        let size = |holder: &Holder| (holder.kept.unread_bytes > 0, holder.kept.bytes);
-        let greatest = self.by_number.iter().max_by_key(|(_, holder)| size(holder));
-        greatest.map(|(number, _)| *number)
+    fn largest(&self) -> Option<u64> {
+        let size = |holder: &Holder| (holder.usage.unread_bytes > 0, holder.usage.bytes);
+        let largest = self.by_id.iter().max_by_key(|(_, holder)| size(holder));
+        largest.map(|(id, _)| *id)
     }
 }
 
@@ -111,7 +111,7 @@ impl Holders {
 pub struct Share {
     budget: Arc<Budget>,
     /// The connection's key in the budget, assigned while its usage is counted.
-    number: Option<u64>,
+    id: Option<u64>,
     /// For a stalled connection, the unread bytes and the time when that number last changed.
     unread: Option<(usize, Instant)>,
 }
@@ -122,49 +122,49 @@ impl Share {
     ///
     /// # Errors
     /// The connection has been evicted and must be closed.
-    pub fn keep(
+    pub fn update(
         &mut self,
-        kept: Kept,
+        usage: MemoryUsage,
         now: impl FnOnce() -> Instant,
         waker: &Waker,
-    ) -> Result<Option<Instant>, Excess> {
-        self.count(kept, waker)?;
-        if !kept.must_read {
+    ) -> Result<Option<Instant>, EvictionReason> {
+        self.count(usage, waker)?;
+        if !usage.must_read {
             self.unread = None;
             return Ok(None);
         }
         let now = now();
         let since = match self.unread {
-            Some((bytes, since)) if bytes == kept.unread_bytes => since,
+            Some((bytes, since)) if bytes == usage.unread_bytes => since,
             _ => now,
         };
-        self.unread = Some((kept.unread_bytes, since));
-        let limit = since + self.budget.unread_wait;
-        if limit <= now { Err(Excess::Unread) } else { Ok(Some(limit)) }
+        self.unread = Some((usage.unread_bytes, since));
+        let limit = since + self.budget.unread_timeout;
+        if limit <= now { Err(EvictionReason::ReadTimeout) } else { Ok(Some(limit)) }
     }
 
-    fn count(&mut self, kept: Kept, waker: &Waker) -> Result<(), Excess> {
-        if kept.bytes <= FREE_BYTES {
+    fn count(&mut self, usage: MemoryUsage, waker: &Waker) -> Result<(), EvictionReason> {
+        if usage.bytes <= FREE_BYTES {
             self.release();
             return Ok(());
         }
         let mut holders = self.budget.holders();
-        let number = match self.number {
-            Some(number) => holders.remove(number).map(|_| number).ok_or(Excess::Spent)?,
+        let id = match self.id {
+            Some(id) => holders.remove(id).map(|_| id).ok_or(EvictionReason::OverBudget)?,
             None => {
-                holders.n_ever += 1;
-                holders.n_ever
+                holders.last_id += 1;
+                holders.last_id
             }
         };
-        self.number = Some(number);
-        holders.bytes += kept.bytes;
-        holders.by_number.insert(number, Holder { kept, waker: waker.clone() });
-        while holders.bytes > self.budget.bytes_max
-            && let Some(greatest) = holders.greatest()
+        self.id = Some(id);
+        holders.bytes += usage.bytes;
+        holders.by_id.insert(id, Holder { usage, waker: waker.clone() });
+        while holders.bytes > self.budget.max_bytes
+            && let Some(largest) = holders.largest()
         {
-            let chosen = holders.remove(greatest);
-            if greatest == number {
-                return Err(Excess::Spent);
+            let chosen = holders.remove(largest);
+            if largest == id {
+                return Err(EvictionReason::OverBudget);
             }
             chosen.iter().for_each(Waker::wake_by_ref);
         }
@@ -173,21 +173,21 @@ impl Share {
 
     /// Whether the last recorded usage was large enough to count against the budget.
     pub const fn is_counted(&self) -> bool {
-        self.number.is_some()
+        self.id.is_some()
     }
 
-    /// Completes when the connection is evicted. Only for the task that calls [`Share::keep`].
-    pub async fn spent(&self) {
-        poll_fn(|_| if self.is_spent() { Poll::Ready(()) } else { Poll::Pending }).await;
+    /// Completes when the connection is evicted. Only for the task that calls [`Share::update`].
+    pub async fn evicted(&self) {
+        poll_fn(|_| if self.is_evicted() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
-    fn is_spent(&self) -> bool {
-        self.number.is_some_and(|number| !self.budget.holders().by_number.contains_key(&number))
+    fn is_evicted(&self) -> bool {
+        self.id.is_some_and(|id| !self.budget.holders().by_id.contains_key(&id))
     }
 
     fn release(&mut self) {
-        if let Some(number) = self.number.take() {
-            self.budget.holders().remove(number);
+        if let Some(id) = self.id.take() {
+            self.budget.holders().remove(id);
         }
     }
 }
@@ -205,51 +205,51 @@ mod tests {
     const MAX: usize = 10 * FREE_BYTES;
     const WAIT: Duration = Duration::from_secs(1);
 
-    fn kept(bytes: usize) -> Kept {
-        Kept { bytes, ..Kept::default() }
+    fn usage(bytes: usize) -> MemoryUsage {
+        MemoryUsage { bytes, ..MemoryUsage::default() }
     }
 
-    fn unread(bytes: usize) -> Kept {
-        Kept { bytes, unread_bytes: 1, must_read: false }
+    fn unread(bytes: usize) -> MemoryUsage {
+        MemoryUsage { bytes, unread_bytes: 1, must_read: false }
     }
 
-    fn keep(share: &mut Share, kept: Kept) -> bool {
-        let kept = share.keep(kept, Instant::now, Waker::noop());
-        assert!(matches!(kept, Ok(None) | Err(Excess::Spent)), "{kept:?}");
-        kept.is_ok()
+    fn update(share: &mut Share, usage: MemoryUsage) -> bool {
+        let usage = share.update(usage, Instant::now, Waker::noop());
+        assert!(matches!(usage, Ok(None) | Err(EvictionReason::OverBudget)), "{usage:?}");
+        usage.is_ok()
     }
 
     #[test]
     fn small_connections_are_not_counted() {
         let budget = Budget::new(0, WAIT);
         let mut share = budget.share();
-        assert!(keep(&mut share, unread(FREE_BYTES)));
-        assert!(!keep(&mut share, unread(FREE_BYTES + 1)));
+        assert!(update(&mut share, unread(FREE_BYTES)));
+        assert!(!update(&mut share, unread(FREE_BYTES + 1)));
         assert_eq!(budget.bytes(), 0);
     }
 
     #[test]
     fn the_largest_connection_with_unread_replies_is_evicted() {
         let budget = Budget::new(MAX, WAIT);
-        let [mut reader, mut small, mut great] = [(); 3].map(|()| budget.share());
-        assert!(keep(&mut reader, kept(MAX / 2)));
-        assert!(keep(&mut small, unread(MAX / 5)));
-        assert!(keep(&mut great, unread(MAX / 5 + 1)));
-        assert!(keep(&mut reader, kept(MAX * 3 / 5)));
-        assert!(great.is_spent() && !small.is_spent() && !reader.is_spent());
-        assert!(!keep(&mut great, unread(MAX / 5 + 1)));
-        assert!(keep(&mut small, unread(MAX / 5)));
-        assert!(!keep(&mut reader, kept(MAX + 1)), "exceeds the budget on its own");
+        let [mut reader, mut small, mut large] = [(); 3].map(|()| budget.share());
+        assert!(update(&mut reader, usage(MAX / 2)));
+        assert!(update(&mut small, unread(MAX / 5)));
+        assert!(update(&mut large, unread(MAX / 5 + 1)));
+        assert!(update(&mut reader, usage(MAX * 3 / 5)));
+        assert!(large.is_evicted() && !small.is_evicted() && !reader.is_evicted());
+        assert!(!update(&mut large, unread(MAX / 5 + 1)));
+        assert!(update(&mut small, unread(MAX / 5)));
+        assert!(!update(&mut reader, usage(MAX + 1)), "exceeds the budget on its own");
     }
 
     #[test]
     fn dropping_a_share_releases_its_memory() {
         let budget = Budget::new(MAX, WAIT);
         let [mut first, mut second] = [(); 2].map(|()| budget.share());
-        assert!(keep(&mut first, kept(MAX)));
+        assert!(update(&mut first, usage(MAX)));
         drop(first);
-        assert!(keep(&mut second, kept(MAX)));
-        assert!(keep(&mut second, kept(0)));
+        assert!(update(&mut second, usage(MAX)));
+        assert!(update(&mut second, usage(0)));
         assert_eq!(budget.bytes(), 0);
     }
 
@@ -257,14 +257,18 @@ mod tests {
     fn a_stalled_client_may_read_slowly_but_must_make_progress() {
         let budget = Budget::new(MAX, WAIT);
         let (mut share, start) = (budget.share(), Instant::now());
-        let mut keep = |unread_bytes, must_read, at| {
-            share.keep(Kept { bytes: 0, unread_bytes, must_read }, || start + at, Waker::noop())
+        let mut update = |unread_bytes, must_read, at| {
+            share.update(
+                MemoryUsage { bytes: 0, unread_bytes, must_read },
+                || start + at,
+                Waker::noop(),
+            )
         };
-        assert_eq!(keep(9, true, Duration::ZERO), Ok(Some(start + WAIT)));
-        assert_eq!(keep(8, true, WAIT), Ok(Some(start + WAIT * 2)));
-        assert_eq!(keep(8, true, WAIT * 3 / 2), Ok(Some(start + WAIT * 2)));
-        assert_eq!(keep(8, false, WAIT * 2), Ok(None));
-        assert_eq!(keep(8, true, WAIT * 3), Ok(Some(start + WAIT * 4)));
-        assert_eq!(keep(8, true, WAIT * 4), Err(Excess::Unread));
+        assert_eq!(update(9, true, Duration::ZERO), Ok(Some(start + WAIT)));
+        assert_eq!(update(8, true, WAIT), Ok(Some(start + WAIT * 2)));
+        assert_eq!(update(8, true, WAIT * 3 / 2), Ok(Some(start + WAIT * 2)));
+        assert_eq!(update(8, false, WAIT * 2), Ok(None));
+        assert_eq!(update(8, true, WAIT * 3), Ok(Some(start + WAIT * 4)));
+        assert_eq!(update(8, true, WAIT * 4), Err(EvictionReason::ReadTimeout));
     }
 }

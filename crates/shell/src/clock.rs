@@ -18,35 +18,35 @@ pub trait Clock: Send + Sync {
 /// A clock for tests, which advances only on request. Its wall clock can be skewed.
 #[derive(Debug, Default)]
 pub struct TestClock {
-    passed_ms: AtomicU64,
-    ahead_ms: AtomicU64,
+    elapsed_ms: AtomicU64,
+    skew_ms: AtomicU64,
 }
 
 impl TestClock {
     /// Advances both clocks, in milliseconds.
-    pub fn pass(&self, ms: u64) {
-        self.passed_ms.fetch_add(ms, Ordering::SeqCst);
+    pub fn advance(&self, ms: u64) {
+        self.elapsed_ms.fetch_add(ms, Ordering::SeqCst);
     }
 
     /// Sets the skew of the wall clock in milliseconds. A negative skew wraps around.
-    pub fn set_ahead(&self, ms: u64) {
-        self.ahead_ms.store(ms, Ordering::SeqCst);
+    pub fn set_skew(&self, ms: u64) {
+        self.skew_ms.store(ms, Ordering::SeqCst);
     }
 
     /// Advances by a minute and sets the wall clock, in Unix milliseconds.
     pub fn set(&self, unix_ms: u64) {
-        self.pass(60_000);
-        self.set_ahead(unix_ms.wrapping_sub(self.passed_ms.load(Ordering::SeqCst)));
+        self.advance(60_000);
+        self.set_skew(unix_ms.wrapping_sub(self.elapsed_ms.load(Ordering::SeqCst)));
     }
 }
 
 impl Clock for TestClock {
     fn unix_ms(&self) -> u64 {
-        self.passed_ms.load(Ordering::SeqCst).wrapping_add(self.ahead_ms.load(Ordering::SeqCst))
+        self.elapsed_ms.load(Ordering::SeqCst).wrapping_add(self.skew_ms.load(Ordering::SeqCst))
     }
 
     fn monotonic(&self) -> Duration {
-        Duration::from_millis(self.passed_ms.load(Ordering::SeqCst))
+        Duration::from_millis(self.elapsed_ms.load(Ordering::SeqCst))
     }
 }
 

@@ -7,11 +7,11 @@ pub mod budget;
 pub mod clock;
 pub mod drain;
 pub mod exit;
+pub mod log_limiter;
 pub mod open_files;
 pub mod panic;
 pub mod program;
 pub mod rng;
-pub mod seldom;
 pub mod signal;
 #[cfg(feature = "simulation")]
 pub mod simulation;

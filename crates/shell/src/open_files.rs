@@ -19,7 +19,7 @@ pub enum Purpose {
 
 impl Purpose {
     /// The quota is the process's limit divided by this number.
-    const fn part(self) -> u64 {
+    const fn divisor(self) -> u64 {
         match self {
             Self::Clients => 2,
             Self::Tables => 4,
@@ -30,12 +30,12 @@ impl Purpose {
 }
 
 /// Returns the requested number of file descriptors, capped at the quota for this purpose.
-pub fn at_most(wanted: usize, purpose: Purpose) -> usize {
+pub fn at_most(requested: usize, purpose: Purpose) -> usize {
     let limit = raise();
-    let allowed = part(wanted, purpose, limit);
-    if allowed < wanted && purpose == Purpose::Clients {
+    let allowed = quota(requested, purpose, limit);
+    if allowed < requested && purpose == Purpose::Clients {
         tracing::warn!(
-            wanted,
+            requested,
             allowed,
             "lowering the client limit: the open file limit (ulimit -Hn) is too low"
         );
@@ -57,9 +57,9 @@ pub fn raise() -> Option<u64> {
     }
 }
 
-fn part(wanted: usize, purpose: Purpose, limit: Option<u64>) -> usize {
-    let part = limit.and_then(|limit| usize::try_from(limit / purpose.part()).ok());
-    part.map_or(wanted, |part| wanted.min(part))
+fn quota(requested: usize, purpose: Purpose, limit: Option<u64>) -> usize {
+    let quota = limit.and_then(|limit| usize::try_from(limit / purpose.divisor()).ok());
+    quota.map_or(requested, |quota| requested.min(quota))
 }
 
 #[cfg(test)]
@@ -68,17 +68,17 @@ mod tests {
 
     #[test]
     fn clients_get_at_most_half_of_the_limit() {
-        assert_eq!(part(10_000, Purpose::Clients, None), 10_000);
-        assert_eq!(part(10_000, Purpose::Clients, Some(20_000)), 10_000);
-        assert_eq!(part(10_000, Purpose::Clients, Some(19_998)), 9_999);
-        assert_eq!(part(100, Purpose::Clients, Some(1_024)), 100);
+        assert_eq!(quota(10_000, Purpose::Clients, None), 10_000);
+        assert_eq!(quota(10_000, Purpose::Clients, Some(20_000)), 10_000);
+        assert_eq!(quota(10_000, Purpose::Clients, Some(19_998)), 9_999);
+        assert_eq!(quota(100, Purpose::Clients, Some(1_024)), 100);
     }
 
     #[test]
     fn all_quotas_fit_within_the_limit() {
         use Purpose::{Clients, Handoffs, Requests, Tables};
         let parts = [Clients, Tables, Requests, Handoffs];
-        let all: usize = parts.map(|purpose| part(usize::MAX, purpose, Some(1_024))).iter().sum();
+        let all: usize = parts.map(|purpose| quota(usize::MAX, purpose, Some(1_024))).iter().sum();
         assert_eq!(all, 960);
     }
 

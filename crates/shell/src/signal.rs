@@ -21,8 +21,8 @@ pub enum Reason {
 ///
 /// # Errors
 /// The signal handlers cannot be installed.
-pub async fn shutdown(stdin_too: bool) -> io::Result<Reason> {
-    Ok(Shutdown::listen(stdin_too)?.asked().await)
+pub async fn shutdown(exit_with_stdin: bool) -> io::Result<Reason> {
+    Ok(Shutdown::listen(exit_with_stdin)?.recv().await)
 }
 
 /// A listener that can receive repeated shutdown requests.
@@ -39,9 +39,9 @@ impl Shutdown {
     ///
     /// # Errors
     /// The signal handlers cannot be installed.
-    pub fn listen(stdin_too: bool) -> io::Result<Self> {
+    pub fn listen(exit_with_stdin: bool) -> io::Result<Self> {
         let (ended, end) = oneshot::channel();
-        if stdin_too {
+        if exit_with_stdin {
             // Use a dedicated thread: a read of standard input can be neither polled nor cancelled.
             std::thread::Builder::new().name("stdin".into()).spawn(move || {
                 read_to_end(io::stdin().lock());
@@ -51,12 +51,12 @@ impl Shutdown {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
-            stdin_ended: stdin_too.then_some(end),
+            stdin_ended: exit_with_stdin.then_some(end),
         })
     }
 
     /// Waits for the next shutdown request.
-    pub async fn asked(&mut self) -> Reason {
+    pub async fn recv(&mut self) -> Reason {
         let stdin_ended = self.stdin_ended.as_mut();
         let parent_gone = async {
             match stdin_ended {

@@ -6,11 +6,11 @@ use std::ops::Bound;
 use std::thread;
 
 use bytes::Bytes;
-use engine::{Change, Table};
+use engine::{Change, ColumnFamily};
 use planted::Bug;
 
 use super::meta::note_key;
-use super::record::RecordHead;
+use super::record::RecordHeader;
 use super::records::Records;
 use super::{Op, RecordKey, Store, StoreError};
 
@@ -20,7 +20,7 @@ const MAX_CHANGED: usize = 64;
 
 /// Statistics of applying handoff records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Applied {
+pub struct ApplyStats {
     /// Net change in the number of keys that have a value.
     pub n_new_keys: i64,
     /// Total key and value bytes of the records that were newer than the stored ones.
@@ -35,22 +35,22 @@ impl Store {
     ///
     /// Before each commit, `note` is called with the statistics so far and whether this is the last
     /// commit. It may return the name and value of a note to store atomically with the records.
-    pub fn apply_noting(
+    pub fn apply_with_note(
         &self,
         records: &[(RecordKey, Bytes)],
-        mut note: impl FnMut(&Applied, bool) -> Option<(Bytes, Bytes)>,
-    ) -> Result<Applied, StoreError> {
-        let mut applied = Applied::default();
+        mut note: impl FnMut(&ApplyStats, bool) -> Option<(Bytes, Bytes)>,
+    ) -> Result<ApplyStats, StoreError> {
+        let mut applied = ApplyStats::default();
         for (_, record) in records {
-            applied.max_version = applied.max_version.max(RecordHead::decode(record)?.version);
+            applied.max_version = applied.max_version.max(RecordHeader::decode(record)?.version);
         }
         let mut rest = records;
         loop {
-            let (piece, later) = rest.split_at(rest.len().min(MAX_CHANGED));
-            self.change(|there| {
-                let mut changes = newer(there, piece, &mut applied)?;
+            let (chunk, later) = rest.split_at(rest.len().min(MAX_CHANGED));
+            self.change(|stored| {
+                let mut changes = newer(stored, chunk, &mut applied)?;
                 if let Some((name, text)) = note(&applied, later.is_empty()) {
-                    changes.push(Change::Put(Table::Meta, note_key(&name), text));
+                    changes.push(Change::Put(ColumnFamily::Meta, note_key(&name), text));
                 }
                 Ok(changes)
             })?;
@@ -65,61 +65,61 @@ impl Store {
 
 /// Returns the changes that write the records that are newer than the stored ones.
 fn newer(
-    there: &Records,
+    stored: &Records,
     records: &[(RecordKey, Bytes)],
-    applied: &mut Applied,
+    applied: &mut ApplyStats,
 ) -> Result<Vec<Change>, StoreError> {
-    let mut newest = heads(there, records)?;
+    let mut newest = headers(stored, records)?;
     let mut puts = Vec::with_capacity(records.len());
     for (key, record) in records {
-        let head = RecordHead::decode(record)?;
+        let header = RecordHeader::decode(record)?;
         let earlier = newest.get(key);
-        let keeps = earlier.is_some_and(|earlier| earlier.version >= head.version);
+        let keeps = earlier.is_some_and(|earlier| earlier.version >= header.version);
         if keeps && !planted::is(Bug::DeltaNewestByArrival) {
             continue;
         }
         let had_value = earlier.is_some_and(|earlier| !earlier.is_tombstone);
-        applied.n_new_keys += i64::from(!head.is_tombstone) - i64::from(had_value);
-        if !head.is_tombstone {
-            applied.n_newer_bytes += (key.key().len() + record.len() - head.len()) as u64;
+        applied.n_new_keys += i64::from(!header.is_tombstone) - i64::from(had_value);
+        if !header.is_tombstone {
+            applied.n_newer_bytes += (key.key().len() + record.len() - header.len()) as u64;
         }
-        newest.insert(key.clone(), head);
+        newest.insert(key.clone(), header);
         puts.push(Op::Put(key.clone(), record.clone()));
     }
-    Ok(there.changes(&puts))
+    Ok(stored.changes(&puts))
 }
 
 /// Reads the stored headers for the keys of `records`. If the keys are sorted, as in a scan, it
 /// first tries a single range scan, which is nearly free in a range that this shard is receiving.
-fn heads(
-    there: &Records,
+fn headers(
+    stored: &Records,
     records: &[(RecordKey, Bytes)],
-) -> Result<BTreeMap<RecordKey, RecordHead>, StoreError> {
+) -> Result<BTreeMap<RecordKey, RecordHeader>, StoreError> {
     if let [(first, _), .., (last, _)] = records
         && records.is_sorted_by_key(|(key, _)| key)
     {
         let ends = [first, last].map(|key| Bound::Included(&key.as_bytes()[..]));
-        let found = there.scan(ends[0], ends[1]).take(records.len() + 1).map(|entry| {
+        let found = stored.scan(ends[0], ends[1]).take(records.len() + 1).map(|entry| {
             let (key, record) = entry?;
             let key = RecordKey::from_raw(key);
-            Ok(key.and_then(|key| head(&key, &record).map(|head| (key, head))))
+            Ok(key.and_then(|key| header(&key, &record).map(|header| (key, header))))
         });
         let found = found.collect::<Result<Vec<_>, StoreError>>()?;
         if found.len() <= records.len() {
             return Ok(found.into_iter().flatten().collect());
         }
     }
-    let mut heads = BTreeMap::new();
+    let mut headers = BTreeMap::new();
     for (key, _) in records {
-        let found = there.get(key.as_bytes())?.and_then(|record| head(key, &record));
-        heads.extend(found.map(|head| (key.clone(), head)));
+        let found = stored.get(key.as_bytes())?.and_then(|record| header(key, &record));
+        headers.extend(found.map(|header| (key.clone(), header)));
     }
-    Ok(heads)
+    Ok(headers)
 }
 
 /// Decodes a stored header, treating a corrupt record as absent.
-fn head(key: &RecordKey, record: &[u8]) -> Option<RecordHead> {
-    RecordHead::decode(record)
+fn header(key: &RecordKey, record: &[u8]) -> Option<RecordHeader> {
+    RecordHeader::decode(record)
         .inspect_err(|error| tracing::warn!(?key, %error, "replacing a corrupt record"))
         .ok()
 }

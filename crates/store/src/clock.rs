@@ -13,17 +13,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use engine::durable_file::if_there;
+use engine::durable_file::if_exists;
 use engine::{OpenError, StoreError, fatal};
 use parking_lot::Mutex;
 use shell::clock::Clock;
 
 use super::wall_time::{STEP_MS, WallTime};
-use super::{Fact, Store};
+use super::{MetaKey, Store};
 
 /// The file that held the version limit up to store format 5.
-const FORMER_FILE: &str = "clock";
-const FORMER_FORMAT: u8 = 1;
+const LEGACY_FILE: &str = "clock";
+const LEGACY_FORMAT: u8 = 1;
 /// Width of the counter that orders versions within a millisecond.
 const COUNTER_BITS: u32 = 16;
 /// How far ahead versions are reserved: ten seconds.
@@ -31,7 +31,7 @@ const RESERVED: u64 = 10_000 << COUNTER_BITS;
 /// Later than any plausible clock reading (the year 6429), yet far from overflowing.
 const MAX_UNIX_MS: u64 = 1 << 47;
 /// Replaces the last clock reading while a step is unconfirmed. No real time is close to it.
-const IN_DOUBT: u64 = 1 << 63;
+const STEP_PENDING: u64 = 1 << 63;
 
 /// Returns the approximate time at which a version was issued, in Unix milliseconds.
 pub const fn unix_ms_of(version: u64) -> u64 {
@@ -52,8 +52,8 @@ struct Inner {
     /// Serializes updates of the limit.
     reserving: Mutex<()>,
     time: Mutex<WallTime>,
-    /// The wall clock reading last passed to `time`, in Unix milliseconds, or [`IN_DOUBT`].
-    asked_ms: AtomicU64,
+    /// The wall clock reading last passed to `time`, in Unix milliseconds, or [`STEP_PENDING`].
+    last_reading_ms: AtomicU64,
 }
 
 impl HybridClock {
@@ -64,18 +64,18 @@ impl HybridClock {
             StoreError::Io(error) => OpenError::from_io(dir, error),
             error => OpenError::damaged(dir, error.to_string()),
         };
-        let former = dir.join(FORMER_FILE);
-        let limit = match store.fact(Fact::VersionLimit).map_err(failed)? {
+        let legacy = dir.join(LEGACY_FILE);
+        let limit = match store.get_meta(MetaKey::VersionLimit).map_err(failed)? {
             Some(limit) => limit[..]
                 .try_into()
                 .map(u64::from_be_bytes)
                 .map_err(|_| OpenError::damaged(dir, "the version limit has an invalid length"))?,
-            None => match read_former(&former).map_err(|error| failed(error.into()))? {
+            None => match read_legacy(&legacy).map_err(|error| failed(error.into()))? {
                 Some(limit) => limit,
                 None => store.max_version().map_err(failed)?,
             },
         };
-        let time = WallTime::new(wall.unix_ms(), running_ms(&*wall));
+        let time = WallTime::new(wall.unix_ms(), monotonic_ms(&*wall));
         let opened = Self(Arc::new(Inner {
             store: store.clone(),
             wall,
@@ -83,10 +83,10 @@ impl HybridClock {
             reserved: AtomicU64::new(limit),
             reserving: Mutex::default(),
             time: Mutex::new(time),
-            asked_ms: AtomicU64::new(0),
+            last_reading_ms: AtomicU64::new(0),
         }));
         opened.reserve(1).map_err(failed)?;
-        if_there(std::fs::remove_file(&former)).map_err(|error| failed(error.into()))?;
+        if_exists(std::fs::remove_file(&legacy)).map_err(|error| failed(error.into()))?;
         Ok(opened)
     }
 
@@ -134,14 +134,14 @@ impl HybridClock {
         let clock = &*self.0;
         let unix_ms = clock.wall.unix_ms();
         // A reading this close to the previous one is not a step, so skip the monotonic clock.
-        if unix_ms.wrapping_sub(clock.asked_ms.load(Ordering::Relaxed)) < STEP_MS {
+        if unix_ms.wrapping_sub(clock.last_reading_ms.load(Ordering::Relaxed)) < STEP_MS {
             return unix_ms;
         }
         let mut time = clock.time.lock();
         let stepped_ms = time.stepped_ms();
-        let now_ms = time.now_ms(unix_ms, running_ms(&*clock.wall));
-        let asked_ms = if time.is_in_doubt() { IN_DOUBT } else { unix_ms };
-        clock.asked_ms.store(asked_ms, Ordering::Relaxed);
+        let now_ms = time.now_ms(unix_ms, monotonic_ms(&*clock.wall));
+        let last_reading_ms = if time.has_pending_step() { STEP_PENDING } else { unix_ms };
+        clock.last_reading_ms.store(last_reading_ms, Ordering::Relaxed);
         if time.stepped_ms() != stepped_ms {
             tracing::warn!(now_ms, "the wall clock was stepped; expiry now uses the new time");
         }
@@ -150,8 +150,8 @@ impl HybridClock {
 
     /// Whether the wall clock has made a step that has not been accepted yet.
     #[inline]
-    pub fn is_in_doubt(&self) -> bool {
-        self.0.asked_ms.load(Ordering::Relaxed) == IN_DOUBT
+    pub fn has_pending_step(&self) -> bool {
+        self.0.last_reading_ms.load(Ordering::Relaxed) == STEP_PENDING
     }
 
     /// Returns the wrapping sum of all accepted clock steps, in milliseconds.
@@ -182,19 +182,19 @@ impl HybridClock {
         }
         let limit = last.max(self.wall_version()).saturating_add(RESERVED);
         let bytes = Bytes::copy_from_slice(&limit.to_be_bytes());
-        self.0.store.record(Fact::VersionLimit, bytes)?;
+        self.0.store.put_meta(MetaKey::VersionLimit, bytes)?;
         self.0.reserved.store(limit, Ordering::Release);
         Ok(())
     }
 }
 
-fn running_ms(clock: &dyn Clock) -> u64 {
+fn monotonic_ms(clock: &dyn Clock) -> u64 {
     u64::try_from(clock.monotonic().as_millis()).unwrap_or(u64::MAX)
 }
 
-fn read_former(path: &Path) -> io::Result<Option<u64>> {
-    let Some(bytes) = if_there(std::fs::read(path))? else { return Ok(None) };
-    let found = parse_former(&bytes);
+fn read_legacy(path: &Path) -> io::Result<Option<u64>> {
+    let Some(bytes) = if_exists(std::fs::read(path))? else { return Ok(None) };
+    let found = parse_legacy(&bytes);
     if found.is_none() {
         tracing::warn!(path = %path.display(), "ignoring a corrupt clock file");
     }
@@ -203,12 +203,12 @@ fn read_former(path: &Path) -> io::Result<Option<u64>> {
 
 /// Parses the legacy clock file: format version (1 byte), limit (8), unused (8), and a CRC-32 of
 /// the preceding bytes. Integers are big-endian.
-fn parse_former(bytes: &[u8]) -> Option<u64> {
+fn parse_legacy(bytes: &[u8]) -> Option<u64> {
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     if crc32fast::hash(body) != u32::from_be_bytes(*crc) {
         return None;
     }
-    let (&FORMER_FORMAT, numbers) = body.split_first()? else { return None };
+    let (&LEGACY_FORMAT, numbers) = body.split_first()? else { return None };
     let (limit, _) = numbers.split_first_chunk::<8>()?;
     Some(u64::from_be_bytes(*limit))
 }

@@ -28,7 +28,7 @@ pub(super) struct Commit {
     pub(super) n_writers: usize,
     /// Number of sync requests that syncing this commit satisfies. `None` if batches remain queued.
     pub(super) n_covered: Option<u64>,
-    began: Instant,
+    started: Instant,
 }
 
 #[derive(Default)]
@@ -42,9 +42,9 @@ pub(super) struct Queue {
     /// A sync is in progress. Only one runs at a time.
     pub(super) is_syncing: bool,
     /// Running totals of requested and completed syncs.
-    pub(super) n_wanted: u64,
+    pub(super) n_requested: u64,
     pub(super) n_done: u64,
-    pub(super) stops: bool,
+    pub(super) is_stopping: bool,
     pub(super) failed: Option<String>,
 }
 
@@ -60,8 +60,8 @@ impl Queue {
 
     /// Returns how much longer the next commit should wait for more writes, if at all.
     pub(super) fn waits_for_group(&self, now: Instant) -> Option<Duration> {
-        let is_urgent = self.stops || self.n_wanted > self.n_done;
-        self.group.filter(|_| !is_urgent)?.rest(n_writes(&self.batches), now)
+        let is_urgent = self.is_stopping || self.n_requested > self.n_done;
+        self.group.filter(|_| !is_urgent)?.remaining(n_writes(&self.batches), now)
     }
 
     /// Returns the time until work is due, or `None` if nothing is scheduled.
@@ -71,15 +71,15 @@ impl Queue {
             return rest;
         }
         let may_commit = !self.batches.is_empty() && !self.is_committing;
-        if may_commit || !self.is_syncing && self.n_wanted > self.n_done {
+        if may_commit || !self.is_syncing && self.n_requested > self.n_done {
             return Some(Duration::ZERO);
         }
         let sync_at = self.sync_at.filter(|_| !self.is_syncing)?;
-        Some(if self.stops { Duration::ZERO } else { sync_at.saturating_duration_since(now) })
+        Some(if self.is_stopping { Duration::ZERO } else { sync_at.saturating_duration_since(now) })
     }
 
     /// Dequeues the batches for the next commit, if there are any.
-    pub(super) fn take_batches(&mut self, began: Instant) -> Option<(Commit, Vec<Sealed>)> {
+    pub(super) fn take_batches(&mut self, started: Instant) -> Option<(Commit, Vec<Sealed>)> {
         self.group = None;
         let (mut taken, mut n_bytes) = (Vec::new(), 0);
         while let Some(batch) = self.batches.front() {
@@ -91,17 +91,17 @@ impl Queue {
         }
         let last = taken.last()?.no;
         self.is_committing = true;
-        let n_covered = self.batches.is_empty().then_some(self.n_wanted);
-        Some((Commit { last, n_writers: n_writes(&taken), n_covered, began }, taken))
+        let n_covered = self.batches.is_empty().then_some(self.n_requested);
+        Some((Commit { last, n_writers: n_writes(&taken), n_covered, started }, taken))
     }
 
     /// Starts a group commit window for the clients whose writes `commit` has just made durable.
-    pub(super) fn gather_after(&mut self, commit: Commit, has_copies: bool, now: Instant) {
+    pub(super) fn start_group_window(&mut self, commit: Commit, is_replicated: bool, now: Instant) {
         let n_writes = commit.n_writers + n_writes(&self.batches);
         // If batches did not fit into this commit, the next one is already large enough.
         self.group = commit
             .n_covered
-            .and_then(|_| GroupCommit::after(n_writes, now - commit.began, has_copies, now));
+            .and_then(|_| GroupCommit::after(n_writes, now - commit.started, is_replicated, now));
     }
 }
 

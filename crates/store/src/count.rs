@@ -1,22 +1,22 @@
 //! Shell. Counts the records in ranges of the ring.
 
 use ring::{Point, RangeSet, RingRange};
-use shard_api::{Count, Counted};
+use shard_api::{Count, CountResponse};
 
-use super::record::RecordHead;
+use super::record::RecordHeader;
 use super::{RecordKey, Store, StoreError};
 
 impl Store {
     /// Counts committed records in `ranges`, and passes each live one to the callback. Stops after
     /// `records_max` records, but always finishes the current point, and returns the remaining
     /// ranges.
-    pub fn count_some(
+    pub fn count_chunk(
         &self,
         ranges: &RangeSet,
         now_ms: u64,
         records_max: u64,
-        mut see: impl FnMut(&RecordKey, &RecordHead),
-    ) -> Result<Counted, StoreError> {
+        mut visit: impl FnMut(&RecordKey, &RecordHeader),
+    ) -> Result<CountResponse, StoreError> {
         let mut count = Count::default();
         let mut last = None;
         for entry in ranges.iter().flat_map(|range| self.scan(range, None)) {
@@ -24,27 +24,27 @@ impl Store {
             let point = key.point();
             if count.records >= records_max && last.is_some_and(|last| last != point) {
                 let rest = RingRange::new(point, Point::MAX).into_iter().collect();
-                return Ok(Counted { count, rest: ranges.intersection(&rest) });
+                return Ok(CountResponse { count, rest: ranges.intersection(&rest) });
             }
             last = Some(point);
             count.records += 1;
-            match RecordHead::decode(&record) {
-                Ok(head) if head.is_live(now_ms) => {
+            match RecordHeader::decode(&record) {
+                Ok(header) if header.is_live(now_ms) => {
                     count.keys += 1;
-                    see(&key, &head);
-                    count.bytes += (key.key().len() + record.len() - head.len()) as u64;
+                    visit(&key, &header);
+                    count.bytes += (key.key().len() + record.len() - header.len()) as u64;
                 }
                 Ok(_) => {}
                 Err(error) => tracing::warn!(?key, %error, "found a corrupt record"),
             }
         }
-        Ok(Counted { count, rest: RangeSet::default() })
+        Ok(CountResponse { count, rest: RangeSet::default() })
     }
 
     /// Returns the highest version of any record. Scans the entire store.
     pub fn max_version(&self) -> Result<u64, StoreError> {
         self.scan(RingRange::FULL, None).try_fold(0, |highest, entry| {
-            let version = RecordHead::decode(&entry?.1).map_or(0, |head| head.version);
+            let version = RecordHeader::decode(&entry?.1).map_or(0, |header| header.version);
             Ok(highest.max(version))
         })
     }

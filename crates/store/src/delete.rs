@@ -3,23 +3,23 @@
 
 use std::thread;
 
-use engine::{Change, Table};
+use engine::{Change, ColumnFamily};
 use handoff::TrimKind;
 use ring::{RangeSet, RingRange};
 
-use super::record::RecordHead;
+use super::record::RecordHeader;
 use super::sweep::index_entry;
 use super::{Op, RecordKey, Store, StoreError};
 
 /// Maximum number of entries scanned per commit, whether or not they are deleted.
-const MAX_SEEN: usize = 256;
+const MAX_SCANNED: usize = 256;
 /// Maximum number of deletions per commit, which limits how long other writers wait. The thread
 /// yields after each commit.
 const MAX_DELETED: u64 = 64;
 
 /// The progress of a range deletion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Trimmed {
+pub struct TrimProgress {
     /// The number of records deleted.
     pub n_records: u64,
     /// Whether nothing is left to delete.
@@ -35,25 +35,25 @@ impl Store {
         ranges: &RangeSet,
         max_version: u64,
         kind: TrimKind,
-        mut goes_on: impl FnMut(&Trimmed) -> bool,
-    ) -> Result<Trimmed, StoreError> {
+        mut should_continue: impl FnMut(&TrimProgress) -> bool,
+    ) -> Result<TrimProgress, StoreError> {
         // A corrupt record is unreadable anyway, so it is deleted with the rest of its range.
-        let is_deletable = |key: &RecordKey, record: &[u8]| match RecordHead::decode(record) {
-            Ok(head) => {
-                head.version <= max_version && (kind == TrimKind::Records || head.is_tombstone)
+        let is_deletable = |key: &RecordKey, record: &[u8]| match RecordHeader::decode(record) {
+            Ok(header) => {
+                header.version <= max_version && (kind == TrimKind::Records || header.is_tombstone)
             }
             Err(error) => {
                 tracing::warn!(?key, %error, "found a corrupt record");
                 kind == TrimKind::Records
             }
         };
-        let mut trimmed = Trimmed::default();
+        let mut trimmed = TrimProgress::default();
         for range in ranges.iter() {
             let mut after = None;
             loop {
                 trimmed.n_records += self.delete_next(range, &mut after, is_deletable)?;
                 thread::yield_now();
-                if !goes_on(&trimmed) {
+                if !should_continue(&trimmed) {
                     return Ok(trimmed);
                 }
                 if after.is_none() {
@@ -79,14 +79,17 @@ impl Store {
             for (n_seen, entry) in self.scan(range, after.take().as_ref()).enumerate() {
                 let (key, record) = entry?;
                 if is_deletable(&key, &record) {
-                    let head = RecordHead::decode(&record).ok();
-                    if let Some(expiry_ms) = head.and_then(|head| head.expiry_ms) {
-                        changes.push(Change::Remove(Table::Expiry, index_entry(expiry_ms, &key).0));
+                    let header = RecordHeader::decode(&record).ok();
+                    if let Some(expiry_ms) = header.and_then(|header| header.expiry_ms) {
+                        changes.push(Change::Remove(
+                            ColumnFamily::Expiry,
+                            index_entry(expiry_ms, &key).0,
+                        ));
                     }
                     changes.extend(records.changes([&Op::Remove(key.clone())]));
                     n_deleted += 1;
                 }
-                if n_deleted == MAX_DELETED || n_seen + 1 == MAX_SEEN {
+                if n_deleted == MAX_DELETED || n_seen + 1 == MAX_SCANNED {
                     *after = Some(key);
                     break;
                 }

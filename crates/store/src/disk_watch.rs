@@ -10,44 +10,44 @@ use tokio::time::Instant;
 use super::StoreError;
 
 /// Maximum age of the cached result.
-const MAX_LOOK_AGE: Duration = Duration::from_millis(250);
+const MAX_CHECK_AGE: Duration = Duration::from_millis(250);
 /// Free space is checked again after writing more than the reserve divided by this.
-const UNSEEN_SHARE: u64 = 8;
+const RECHECK_DIVISOR: u64 = 8;
 
 /// A cached check of the volume's free space.
 pub(super) struct DiskWatch {
     reserve_bytes: u64,
     /// Bytes written since the last check.
-    unseen_bytes: AtomicU64,
-    last_look: Mutex<Option<(Instant, bool)>>,
+    unchecked_bytes: AtomicU64,
+    last_check: Mutex<Option<(Instant, bool)>>,
 }
 
 impl DiskWatch {
     pub(super) const fn new(reserve_bytes: u64) -> Self {
-        let unseen_bytes = AtomicU64::new(0);
-        Self { reserve_bytes, unseen_bytes, last_look: Mutex::new(None) }
+        let unchecked_bytes = AtomicU64::new(0);
+        Self { reserve_bytes, unchecked_bytes, last_check: Mutex::new(None) }
     }
 
-    pub(super) fn writes(&self, n_bytes: usize) {
-        self.unseen_bytes.fetch_add(n_bytes as u64, Ordering::Relaxed);
+    pub(super) fn record_write(&self, n_bytes: usize) {
+        self.unchecked_bytes.fetch_add(n_bytes as u64, Ordering::Relaxed);
     }
 
     /// Returns the free space minus the reserve and the engine's headroom, or `None` if negative.
     pub(super) fn left_bytes(&self, engine: &dyn Engine) -> Result<Option<u64>, StoreError> {
-        Ok(engine.free_bytes()?.checked_sub(self.reserve_bytes + engine.work_bytes()))
+        Ok(engine.free_bytes()?.checked_sub(self.reserve_bytes + engine.headroom_bytes()))
     }
 
     #[inline]
     pub(super) fn is_full(&self, engine: &dyn Engine) -> bool {
         // Release the lock before the system call, so that the data thread does not block on it.
-        let last_look = *self.last_look.lock();
-        let (now, was_full) = (Instant::now(), last_look.is_some_and(|(_, is_full)| is_full));
-        let is_recent = last_look.is_some_and(|(at, _)| now < at + MAX_LOOK_AGE);
-        let unseen_bytes = self.unseen_bytes.load(Ordering::Relaxed);
-        if is_recent && unseen_bytes <= self.reserve_bytes / UNSEEN_SHARE {
+        let last_check = *self.last_check.lock();
+        let (now, was_full) = (Instant::now(), last_check.is_some_and(|(_, is_full)| is_full));
+        let is_recent = last_check.is_some_and(|(at, _)| now < at + MAX_CHECK_AGE);
+        let unchecked_bytes = self.unchecked_bytes.load(Ordering::Relaxed);
+        if is_recent && unchecked_bytes <= self.reserve_bytes / RECHECK_DIVISOR {
             return was_full;
         }
-        self.unseen_bytes.store(0, Ordering::Relaxed);
+        self.unchecked_bytes.store(0, Ordering::Relaxed);
         let is_full = match self.left_bytes(engine) {
             Ok(left_bytes) => left_bytes.is_none(),
             Err(error) => {
@@ -55,9 +55,9 @@ impl DiskWatch {
                 false
             }
         };
-        *self.last_look.lock() = Some((now, is_full));
+        *self.last_check.lock() = Some((now, is_full));
         if is_full && !was_full {
-            let reserve_bytes = self.reserve_bytes + engine.work_bytes();
+            let reserve_bytes = self.reserve_bytes + engine.headroom_bytes();
             tracing::warn!(
                 reserve_bytes,
                 "the volume is full except for its reserve; refusing writes that grow the store"

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 const MAX_WAIT: Duration = Duration::from_millis(1);
 /// Multiplies the wait in a replicated shard, where each commit costs a network round trip and an
 /// fsync on every replica.
-const COPIES_FACTOR: u32 = 4;
+const REPLICATED_FACTOR: u32 = 4;
 
 /// The next commit waits until `n_writes` writes are queued or the deadline passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,15 +28,15 @@ impl GroupCommit {
     pub(super) fn after(
         n_writes: usize,
         took: Duration,
-        has_copies: bool,
+        is_replicated: bool,
         now: Instant,
     ) -> Option<Self> {
-        let wait = (took / 2).min(MAX_WAIT) * if has_copies { COPIES_FACTOR } else { 1 };
+        let wait = (took / 2).min(MAX_WAIT) * if is_replicated { REPLICATED_FACTOR } else { 1 };
         (n_writes > 1).then(|| Self { n_writes, until: now + wait })
     }
 
     /// Returns the remaining wait, or `None` if the commit should start now.
-    pub(super) fn rest(&self, n_queued: usize, now: Instant) -> Option<Duration> {
+    pub(super) fn remaining(&self, n_queued: usize, now: Instant) -> Option<Duration> {
         let rest = self.until.saturating_duration_since(now);
         (n_queued < self.n_writes && !rest.is_zero()).then_some(rest)
     }

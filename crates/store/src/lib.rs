@@ -32,20 +32,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use engine::format::{self, Use};
-use engine::{DiskEngine, Engine, OnFailure, ends_process, fatal};
+use engine::format::{self, StoreMode};
+use engine::{DiskEngine, Engine, OnFailure, exit_on_failure, fatal};
 use ring::RingRange;
 
 pub use engine::{Durability, OpenError, StoreConfig, StoreError};
-pub use record::{Kind, MAX_KEY_BYTES, Record, RecordError, RecordHead, RecordKey};
+pub use record::{Kind, MAX_KEY_BYTES, Record, RecordError, RecordHeader, RecordKey};
 
-pub use apply::Applied;
+pub use apply::ApplyStats;
 pub use clock::{HybridClock, unix_ms_of};
-pub use delete::Trimmed;
-pub use meta::Fact;
+pub use delete::TrimProgress;
+pub use meta::MetaKey;
 pub use op::Op;
-pub use pipeline::{Patience, Pipeline};
-pub use sweep::{Due, Sweeper};
+pub use pipeline::{BlockingLimit, Pipeline};
+pub use sweep::{ExpiredKeys, Sweeper};
 pub use writer::{Writer, WriterScan};
 
 use record::key_range;
@@ -67,13 +67,13 @@ struct Inner {
 impl Store {
     /// Opens or creates an unreplicated store in `dir`. A background failure exits the process.
     pub fn open(dir: &Path, config: StoreConfig) -> Result<Self, OpenError> {
-        let prepared = format::prepare(dir, Use::Alone)?;
+        let prepared = format::prepare(dir, StoreMode::Unreplicated)?;
         let engine_dir = dir.join(format::ENGINE_DIR);
-        engine::require_tables(&engine_dir, prepared.tables)?;
-        let on_failure = ends_process(dir);
+        engine::require_column_families(&engine_dir, prepared.column_families)?;
+        let on_failure = exit_on_failure(dir);
         let engine = DiskEngine::open(&engine_dir, config, &on_failure)?;
         if !prepared.is_newest {
-            format::finish_creation(dir, Use::Alone)?;
+            format::finish_creation(dir, StoreMode::Unreplicated)?;
         }
         Self::with_engine(Arc::new(engine), config, on_failure)
             .map_err(|source| OpenError::from_io(dir, source))
@@ -115,7 +115,7 @@ impl Store {
     pub fn get(&self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
         let record = self.records.get(key.as_bytes())?;
         let decoded = record.map(|record| decode(key, record)).transpose();
-        decoded.inspect_err(|error| self.engine.read_failures().note(error))
+        decoded.inspect_err(|error| self.engine.read_failures().record(error))
     }
 
     /// Iterates over the encoded, committed records of `range` after the key `after`, in point

@@ -1,7 +1,7 @@
 //! Shell. Metadata stored alongside the records: the shard's state and the notes of handoffs.
 
 use bytes::Bytes;
-use engine::{Change, Table};
+use engine::{Change, ColumnFamily};
 
 use super::{Store, StoreError};
 
@@ -10,7 +10,7 @@ const NOTE_PREFIX: &[u8] = b"note/";
 
 /// Identifies an item of shard metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fact {
+pub enum MetaKey {
     /// The shard's decisions about range ownership.
     Decisions,
     /// The limit up to which versions may have been issued.
@@ -19,7 +19,7 @@ pub enum Fact {
     Stamp,
 }
 
-impl Fact {
+impl MetaKey {
     const fn key(self) -> &'static [u8] {
         match self {
             Self::Decisions => b"decisions",
@@ -31,24 +31,24 @@ impl Fact {
 
 impl Store {
     /// Reads an item of metadata.
-    pub fn fact(&self, fact: Fact) -> Result<Option<Bytes>, StoreError> {
-        self.engine.get(Table::Meta, fact.key())
+    pub fn get_meta(&self, meta_key: MetaKey) -> Result<Option<Bytes>, StoreError> {
+        self.engine.get(ColumnFamily::Meta, meta_key.key())
     }
 
     /// Writes an item of metadata, and blocks until it and all earlier commits are durable.
-    pub fn record(&self, fact: Fact, value: Bytes) -> Result<(), StoreError> {
-        self.change(|_| Ok(vec![Change::Put(Table::Meta, fact.key().into(), value)]))?;
+    pub fn put_meta(&self, meta_key: MetaKey, value: Bytes) -> Result<(), StoreError> {
+        self.change(|_| Ok(vec![Change::Put(ColumnFamily::Meta, meta_key.key().into(), value)]))?;
         self.sync()
     }
 
     /// Reads the handoff note with this name.
     pub fn note(&self, name: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.engine.get(Table::Meta, &note_key(name))
+        self.engine.get(ColumnFamily::Meta, &note_key(name))
     }
 
     /// Removes the handoff note with this name, if it exists.
     pub fn remove_note(&self, name: &[u8]) -> Result<(), StoreError> {
-        self.change(|_| Ok(vec![Change::Remove(Table::Meta, note_key(name))]))
+        self.change(|_| Ok(vec![Change::Remove(ColumnFamily::Meta, note_key(name))]))
     }
 }
 

@@ -14,7 +14,7 @@ pub enum Op {
     Put(RecordKey, Bytes),
     /// Writes an encoded record that differs from the stored one only in its header, so a large
     /// value need not be rewritten. The last field is the previous expiry.
-    PutHead(RecordKey, Bytes, Option<u64>),
+    PutHeader(RecordKey, Bytes, Option<u64>),
     /// Removes the record.
     Remove(RecordKey),
 }
@@ -24,7 +24,7 @@ impl Op {
     #[inline]
     pub const fn key(&self) -> &RecordKey {
         match self {
-            Self::Put(key, _) | Self::PutHead(key, ..) | Self::Remove(key) => key,
+            Self::Put(key, _) | Self::PutHeader(key, ..) | Self::Remove(key) => key,
         }
     }
 
@@ -32,7 +32,7 @@ impl Op {
     #[inline]
     pub const fn record(&self) -> Option<&Bytes> {
         match self {
-            Self::Put(_, record) | Self::PutHead(_, record, _) => Some(record),
+            Self::Put(_, record) | Self::PutHeader(_, record, _) => Some(record),
             Self::Remove(_) => None,
         }
     }
@@ -48,9 +48,9 @@ impl Op {
     pub fn followed_by(&self, next: Self) -> Self {
         match (self, next) {
             // The value has not been written yet.
-            (Self::Put(..), Self::PutHead(key, record, _)) => Self::Put(key, record),
-            (Self::PutHead(_, _, former_ms), Self::PutHead(key, record, _)) => {
-                Self::PutHead(key, record, *former_ms)
+            (Self::Put(..), Self::PutHeader(key, record, _)) => Self::Put(key, record),
+            (Self::PutHeader(_, _, previous_expiry_ms), Self::PutHeader(key, record, _)) => {
+                Self::PutHeader(key, record, *previous_expiry_ms)
             }
             (_, next) => next,
         }

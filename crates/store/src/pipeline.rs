@@ -2,7 +2,7 @@
 //!
 //! The data thread commits a batch inline if that cannot block: with `EverySec` durability, or if
 //! the replication thread completes the commit. Committer threads handle all other batches, and
-//! every fsync that the data thread's [`Patience`] does not allow.
+//! every fsync that the data thread's [`BlockingLimit`] does not allow.
 //!
 //! With `Always`, one committer merges the queued batches into one commit with one fsync.
 //! `EverySec` uses two, so that one can commit while the other is in a periodic or requested sync.
@@ -31,7 +31,7 @@ const NO_SPACE_RETRY: Duration = Duration::from_millis(200);
 
 /// How long the data thread may block when it seals a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum BlockingLimit {
     /// Only for a write to the page cache.
     None,
     /// Also for one fsync, because the thread has no other work.
@@ -142,23 +142,23 @@ impl Pipeline {
     }
 
     /// Commits a sealed batch inline if possible, and otherwise queues it for a committer thread.
-    pub(super) fn submit(self: &Arc<Self>, batch: Sealed, patience: Patience) {
-        self.disk.writes(batch.n_bytes);
+    pub(super) fn submit(self: &Arc<Self>, batch: Sealed, blocking: BlockingLimit) {
+        self.disk.record_write(batch.n_bytes);
         let mut queue = self.queue.lock();
         queue.batches.push_back(batch);
         let waits_for_disk = self.durability == Durability::Always && self.lease.is_none();
-        let is_alone = waits_for_disk && patience == Patience::OneFsync;
-        if queue.is_committing || !is_alone && queue.waits_for_group(Instant::now()).is_some() {
+        let syncs_inline = waits_for_disk && blocking == BlockingLimit::OneFsync;
+        if queue.is_committing || !syncs_inline && queue.waits_for_group(Instant::now()).is_some() {
             return;
         }
         if queue.batches.len() == 1
-            && (is_alone || !waits_for_disk)
-            && self.engine.is_calm()
+            && (syncs_inline || !waits_for_disk)
+            && self.engine.can_commit_now()
             && let Some(_commits) = self.commits.try_lock()
             && let Some((mut commit, batches)) = self.take_batches(&mut queue)
         {
             drop(queue);
-            if is_alone {
+            if syncs_inline {
                 commit.n_writers = 1;
             }
             self.begin_commit(commit, batches);
@@ -196,11 +196,11 @@ impl Pipeline {
 
     /// Commits, retrying for as long as the volume is full.
     fn commit_changes(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
-        let mut is_told = false;
+        let mut has_logged = false;
         loop {
             match self.engine.commit(changes, sync) {
-                Err(error) if error.is_no_space() && !self.queue.lock().stops => {
-                    if !std::mem::replace(&mut is_told, true) {
+                Err(error) if error.is_no_space() && !self.queue.lock().is_stopping => {
+                    if !std::mem::replace(&mut has_logged, true) {
                         tracing::warn!(%error, "no space to commit; stalling writes");
                     }
                     std::thread::sleep(NO_SPACE_RETRY);
@@ -221,7 +221,7 @@ impl Pipeline {
         if changes.is_empty() {
             return Ok(());
         }
-        self.disk.writes(changes.iter().map(Change::n_bytes).sum());
+        self.disk.record_write(changes.iter().map(Change::n_bytes).sum());
         self.mark_unsynced(&mut self.queue.lock());
         let committed = self.commit_changes(&changes, false);
         // Otherwise a caller that commits in a loop would retake the lock before waiters wake up.
@@ -235,10 +235,10 @@ impl Pipeline {
         if queue.is_clean() && queue.failed.is_none() {
             return Ok(());
         }
-        queue.n_wanted += 1;
-        let ticket = queue.n_wanted;
+        queue.n_requested += 1;
+        let ticket = queue.n_requested;
         while !self.has_threads && queue.n_done < ticket {
-            MutexGuard::unlocked(&mut queue, || self.work_off())?;
+            MutexGuard::unlocked(&mut queue, || self.run_once())?;
         }
         self.work.notify_one();
         let waits = |queue: &mut Queue| queue.failed.is_none() && queue.n_done < ticket;
@@ -250,14 +250,14 @@ impl Pipeline {
     pub fn request_sync(&self) {
         let mut queue = self.queue.lock();
         if !queue.is_clean() {
-            queue.n_wanted += 1;
+            queue.n_requested += 1;
             self.work.notify_one();
         }
     }
 
     /// Signals the committer threads to exit once everything is durable.
     pub(super) fn stop(&self) {
-        self.queue.lock().stops = true;
+        self.queue.lock().is_stopping = true;
         self.work.notify_all();
     }
 
@@ -273,14 +273,14 @@ impl Pipeline {
         let mut queue = self.queue.lock();
         while queue.failed.is_none() {
             match queue.next_work_in(Instant::now()) {
-                Some(rest) if rest.is_zero() => {
+                Some(delay) if delay.is_zero() => {
                     // Any failure has been recorded in the queue.
-                    let _ = MutexGuard::unlocked(&mut queue, || self.work_off());
+                    let _ = MutexGuard::unlocked(&mut queue, || self.run_once());
                 }
-                Some(rest) => {
-                    self.work.wait_for(&mut queue, rest);
+                Some(delay) => {
+                    self.work.wait_for(&mut queue, delay);
                 }
-                None if queue.stops && queue.is_clean() => return,
+                None if queue.is_stopping && queue.is_clean() => return,
                 None => self.work.wait(&mut queue),
             }
         }
@@ -289,33 +289,33 @@ impl Pipeline {
     /// Runs the commit and sync that are due, if any. For stores without committer threads.
     pub fn step(&self) {
         let queue = self.queue.lock();
-        let rest = queue.next_work_in(Instant::now()).filter(|_| queue.failed.is_none());
+        let delay = queue.next_work_in(Instant::now()).filter(|_| queue.failed.is_none());
         drop(queue);
-        if rest == Some(Duration::ZERO) {
+        if delay == Some(Duration::ZERO) {
             // Any failure has been recorded in the queue.
-            let _ = self.work_off();
+            let _ = self.run_once();
         }
     }
 
     /// Commits the queued batches, syncs if a sync is due, and records any failure.
-    fn work_off(&self) -> Result<(), StoreError> {
+    fn run_once(&self) -> Result<(), StoreError> {
         self.commit_and_sync().inspect_err(|error| self.fail(error))
     }
 
     fn commit_and_sync(&self) -> Result<(), StoreError> {
         let commits = self.lock_commits()?;
         let mut queue = self.queue.lock();
-        let mut n_covered = Some(queue.n_wanted);
+        let mut n_covered = Some(queue.n_requested);
         if let Some((commit, batches)) = self.take_batches(&mut queue) {
             MutexGuard::unlocked(&mut queue, || {
-                let made = self.commit_changes(&self.changes(&batches), self.syncs());
-                made.map(|()| self.committed(commit))
+                let result = self.commit_changes(&self.changes(&batches), self.syncs());
+                result.map(|()| self.committed(commit))
             })?;
             n_covered = commit.n_covered;
         }
-        let is_late = queue.sync_at.is_some_and(|at| queue.stops || at <= Instant::now());
-        let is_wanted = n_covered.is_some_and(|n_covered| n_covered > queue.n_done);
-        if queue.is_syncing || !is_late && !is_wanted {
+        let is_late = queue.sync_at.is_some_and(|at| queue.is_stopping || at <= Instant::now());
+        let is_requested = n_covered.is_some_and(|n_covered| n_covered > queue.n_done);
+        if queue.is_syncing || !is_late && !is_requested {
             return Ok(());
         }
         queue.sync_at = None;
@@ -347,7 +347,7 @@ impl Pipeline {
     fn committed(&self, commit: Commit) {
         let mut queue = self.queue.lock();
         if self.syncs() {
-            queue.gather_after(commit, self.lease.is_some(), Instant::now());
+            queue.start_group_window(commit, self.lease.is_some(), Instant::now());
             queue.sync_at = None;
             self.synced(&mut queue, commit.last, commit.n_covered);
         }
@@ -356,7 +356,7 @@ impl Pipeline {
         queue.is_committing = false;
         self.done.notify_all();
         // A needless wakeup would take CPU time from the data thread when it serves one writer.
-        if queue.stops || queue.group.is_some() || !queue.batches.is_empty() {
+        if queue.is_stopping || queue.group.is_some() || !queue.batches.is_empty() {
             self.work.notify_all();
         }
     }

@@ -22,7 +22,7 @@ const FORMAT: u8 = 1;
 const TOMBSTONE: u8 = 0b01;
 const EXPIRY: u8 = 0b10;
 const HASH: u8 = 0b100;
-const HEAD_BYTES: usize = 10;
+const HEADER_BYTES: usize = 10;
 const EXPIRY_BYTES: usize = 8;
 
 /// The storage key of a record: its point followed by the client's key. Sorts by point.
@@ -60,8 +60,8 @@ impl RecordKey {
     /// Returns the key's point on the ring.
     #[inline]
     pub fn point(&self) -> Point {
-        let head = self.0.first_chunk::<POINT_BYTES>().copied().unwrap_or_default();
-        Point(u128::from_be_bytes(head))
+        let header = self.0.first_chunk::<POINT_BYTES>().copied().unwrap_or_default();
+        Point(u128::from_be_bytes(header))
     }
 
     /// Returns the client's key.
@@ -161,7 +161,7 @@ impl From<RecordError> for StoreError {
 
 /// The header that precedes a record's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RecordHead {
+pub struct RecordHeader {
     /// The version of the record.
     pub version: u64,
     /// When it expires, in Unix milliseconds.
@@ -171,7 +171,7 @@ pub struct RecordHead {
     pub(crate) is_tombstone: bool,
 }
 
-impl RecordHead {
+impl RecordHeader {
     /// Decodes the header of an encoded record.
     #[inline]
     pub fn decode(mut bytes: &[u8]) -> Result<Self, RecordError> {
@@ -201,7 +201,7 @@ impl RecordHead {
     /// Returns the encoded size of the header.
     #[inline]
     pub(crate) const fn len(self) -> usize {
-        HEAD_BYTES + if self.expiry_ms.is_some() { EXPIRY_BYTES } else { 0 }
+        HEADER_BYTES + if self.expiry_ms.is_some() { EXPIRY_BYTES } else { 0 }
     }
 }
 
@@ -212,7 +212,7 @@ impl Record {
     pub fn encode(&self) -> Bytes {
         let expiry = self.expiry_ms.filter(|_| self.value.is_some());
         let value = self.value.as_deref().unwrap_or_default();
-        let mut bytes = BytesMut::with_capacity(HEAD_BYTES + EXPIRY_BYTES + value.len());
+        let mut bytes = BytesMut::with_capacity(HEADER_BYTES + EXPIRY_BYTES + value.len());
         bytes.put_u8(FORMAT);
         let kind = if self.kind == Kind::Hash { HASH } else { 0 };
         bytes.put_u8(match (&self.value, expiry) {
@@ -231,9 +231,9 @@ impl Record {
     /// Decodes a record without copying its value.
     #[inline]
     pub fn decode(mut bytes: Bytes) -> Result<Self, RecordError> {
-        let head = RecordHead::decode(&bytes)?;
-        let value = (!head.is_tombstone).then(|| bytes.split_off(head.len()));
-        let RecordHead { version, expiry_ms, kind, .. } = head;
+        let header = RecordHeader::decode(&bytes)?;
+        let value = (!header.is_tombstone).then(|| bytes.split_off(header.len()));
+        let RecordHeader { version, expiry_ms, kind, .. } = header;
         Ok(Self { version, expiry_ms, kind, value })
     }
 }

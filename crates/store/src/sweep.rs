@@ -9,10 +9,10 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use engine::{Change, Table};
+use engine::{Change, ColumnFamily};
 use tokio::time::Instant;
 
-use super::record::RecordHead;
+use super::record::RecordHeader;
 use super::{RecordKey, Store, StoreError};
 
 /// The longest key that the engine accepts.
@@ -35,8 +35,8 @@ pub(super) fn index_entry(expiry_ms: u64, key: &RecordKey) -> (Bytes, Bytes) {
 }
 
 pub(super) fn decode_entry(key: &[u8], rest: &[u8]) -> Option<(u64, RecordKey)> {
-    let (expiry, head) = key.split_first_chunk::<EXPIRY_BYTES>()?;
-    let record_key = RecordKey::from_raw([head, rest].concat().into())?;
+    let (expiry, prefix) = key.split_first_chunk::<EXPIRY_BYTES>()?;
+    let record_key = RecordKey::from_raw([prefix, rest].concat().into())?;
     Some((u64::from_be_bytes(*expiry), record_key))
 }
 
@@ -47,7 +47,8 @@ impl Store {
         expiry_ms: u64,
     ) -> impl Iterator<Item = Result<RecordKey, StoreError>> + use<> {
         let start = expiry_ms.to_be_bytes();
-        let entries = self.engine.scan(Table::Expiry, Bound::Included(&start), Bound::Unbounded);
+        let entries =
+            self.engine.scan(ColumnFamily::Expiry, Bound::Included(&start), Bound::Unbounded);
         let key_of = |(key, rest): (Bytes, Bytes)| decode_entry(&key, &rest).map(|(_, key)| key);
         entries.filter_map(move |entry| entry.map(key_of).transpose())
     }
@@ -63,7 +64,7 @@ impl Store {
 
 /// The result of one step of a sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Due {
+pub struct ExpiredKeys {
     /// Keys whose committed record has expired. The executor must check each again, because it may
     /// have overwritten the key since or may not be allowed to remove it.
     pub keys: Vec<RecordKey>,
@@ -85,18 +86,18 @@ impl Sweeper {
     }
 
     /// Checks up to `limit` due entries, dropping stale ones and returning the expired keys.
-    pub fn next(&mut self, now_ms: u64, limit: usize) -> Result<Due, StoreError> {
+    pub fn next(&mut self, now_ms: u64, limit: usize) -> Result<ExpiredKeys, StoreError> {
         let end = now_ms.saturating_add(1).to_be_bytes();
         // The clock may have moved backwards since the last call.
         let after = self.after.as_deref().filter(|after| **after < end[..]);
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let entries = self.store.engine.scan(Table::Expiry, from, Bound::Excluded(&end));
+        let entries = self.store.engine.scan(ColumnFamily::Expiry, from, Bound::Excluded(&end));
         let (mut keys, mut stale, mut n_seen, mut last) = (Vec::new(), Vec::new(), 0, None);
         for entry in entries.take(limit) {
             let (entry_key, rest) = entry?;
             match decode_entry(&entry_key, &rest) {
                 Some((expiry_ms, key)) if self.is_current(expiry_ms, &key)? => keys.push(key),
-                _ => stale.push(Change::Remove(Table::Expiry, entry_key.clone())),
+                _ => stale.push(Change::Remove(ColumnFamily::Expiry, entry_key.clone())),
             }
             n_seen += 1;
             last = Some(entry_key);
@@ -106,13 +107,14 @@ impl Sweeper {
         if !stale.is_empty() {
             self.store.change(|_| Ok(stale))?;
         }
-        Ok(Due { keys, has_more })
+        Ok(ExpiredKeys { keys, has_more })
     }
 
     /// Whether most entries are stale, given the number of live records that have an expiry.
     pub fn is_mostly_stale(&self, n_expiring: u64) -> bool {
         let enough = n_expiring.saturating_add(n_expiring.max(MIN_STALE_ENTRIES));
-        let entries = self.store.engine.scan(Table::Expiry, Bound::Unbounded, Bound::Unbounded);
+        let entries =
+            self.store.engine.scan(ColumnFamily::Expiry, Bound::Unbounded, Bound::Unbounded);
         entries.map_while(Result::ok).nth(usize::try_from(enough).unwrap_or(usize::MAX)).is_some()
     }
 
@@ -120,19 +122,19 @@ impl Sweeper {
     pub fn prune(&mut self, limit: usize) -> Result<bool, StoreError> {
         let after = self.after.take();
         let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let entries = self.store.engine.scan(Table::Expiry, from, Bound::Unbounded);
+        let entries = self.store.engine.scan(ColumnFamily::Expiry, from, Bound::Unbounded);
         let entries = entries.take(limit).collect::<Result<Vec<_>, _>>()?;
         let mut last =
             entries.last().filter(|_| entries.len() == limit).map(|(key, _)| key.clone());
         // Check under the commit lock, because a commit could give a key the same expiry again.
         self.store.change(|_| {
-            let (mut stale, began) = (Vec::new(), Instant::now());
+            let (mut stale, started) = (Vec::new(), Instant::now());
             for (entry_key, rest) in entries {
                 match decode_entry(&entry_key, &rest) {
                     Some((expiry_ms, key)) if self.is_current(expiry_ms, &key)? => {}
-                    _ => stale.push(Change::Remove(Table::Expiry, entry_key.clone())),
+                    _ => stale.push(Change::Remove(ColumnFamily::Expiry, entry_key.clone())),
                 }
-                if began.elapsed() > MAX_PRUNE_TIME {
+                if started.elapsed() > MAX_PRUNE_TIME {
                     last = Some(entry_key);
                     break;
                 }
@@ -151,8 +153,8 @@ impl Sweeper {
             Err(error) if !error.is_fatal() => return Ok(true),
             Err(error) => return Err(error),
         };
-        match RecordHead::decode(&record) {
-            Ok(head) => Ok(head.expiry_ms == Some(expiry_ms)),
+        match RecordHeader::decode(&record) {
+            Ok(prefix) => Ok(prefix.expiry_ms == Some(expiry_ms)),
             Err(error) => {
                 tracing::warn!(?key, %error, "cannot expire a corrupt record");
                 Ok(false)

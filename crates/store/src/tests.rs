@@ -2,8 +2,8 @@
 
 mod clock;
 mod crash;
-mod former_formats;
-mod heads;
+mod headers;
+mod legacy_formats;
 mod model;
 mod opening;
 mod pipeline;
@@ -14,12 +14,12 @@ mod sweep;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use engine::{Change, FaultyEngine, Table};
+use engine::{Change, ColumnFamily, FaultyEngine};
 use handoff::TrimKind;
 use ring::{Point, RangeSet};
 use tokio::sync::watch;
 
-use super::sweep::Due;
+use super::sweep::ExpiredKeys;
 use super::*;
 
 type Model = BTreeMap<RecordKey, Record>;
@@ -40,8 +40,9 @@ const fn tombstone(version: u64) -> Record {
 
 /// Creates a store that records background failures in the engine's [`engine::Faults`].
 fn memory_store(engine: &Arc<FaultyEngine>, durability: Durability) -> Store {
-    let (engine, told) = (Arc::clone(engine), Arc::clone(engine));
-    let on_failure: OnFailure = Arc::new(move |error| told.faults().told.push(error.to_string()));
+    let (engine, observer) = (Arc::clone(engine), Arc::clone(engine));
+    let on_failure: OnFailure =
+        Arc::new(move |error| observer.faults().reported_errors.push(error.to_string()));
     Store::with_engine(engine, StoreConfig::small(durability), on_failure).unwrap()
 }
 
@@ -60,16 +61,16 @@ fn all(store: &Store) -> Model {
     store.scan(RingRange::FULL, None).map(decoded).collect()
 }
 
-fn n_entries(store: &Store, table: Table) -> usize {
+fn n_entries(store: &Store, table: ColumnFamily) -> usize {
     store.engine.scan(table, Bound::Unbounded, Bound::Unbounded).count()
 }
 
-fn apply(store: &Store, records: &[(RecordKey, Bytes)]) -> Result<Applied, StoreError> {
-    store.apply_noting(records, |_, _| None)
+fn apply(store: &Store, records: &[(RecordKey, Bytes)]) -> Result<ApplyStats, StoreError> {
+    store.apply_with_note(records, |_, _| None)
 }
 
 /// Runs the first step of a sweep.
-fn due(store: &Store, now_ms: u64, limit: usize) -> Due {
+fn due(store: &Store, now_ms: u64, limit: usize) -> ExpiredKeys {
     Sweeper::new(store.clone()).next(now_ms, limit).unwrap()
 }
 

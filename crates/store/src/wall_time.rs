@@ -24,9 +24,9 @@ pub(super) struct WallTime {
 }
 
 impl WallTime {
-    pub(super) const fn new(unix_ms: u64, running_ms: u64) -> Self {
+    pub(super) const fn new(unix_ms: u64, monotonic_ms: u64) -> Self {
         Self {
-            offset_ms: unix_ms.wrapping_sub(running_ms),
+            offset_ms: unix_ms.wrapping_sub(monotonic_ms),
             before_ms: None,
             stepped_ms: 0,
             step: None,
@@ -34,16 +34,16 @@ impl WallTime {
     }
 
     /// Returns the filtered Unix time, given readings of the wall clock and the monotonic clock.
-    pub(super) fn now_ms(&mut self, unix_ms: u64, running_ms: u64) -> u64 {
-        let offset_ms = unix_ms.wrapping_sub(running_ms);
+    pub(super) fn now_ms(&mut self, unix_ms: u64, monotonic_ms: u64) -> u64 {
+        let offset_ms = unix_ms.wrapping_sub(monotonic_ms);
         if is_same(offset_ms, self.offset_ms) {
             *self = Self { offset_ms, step: None, ..*self };
             return unix_ms;
         }
         let returns = self.before_ms.is_some_and(|before_ms| is_same(offset_ms, before_ms));
         let step = self.step.filter(|(seen_ms, _)| is_same(offset_ms, *seen_ms));
-        let step = step.unwrap_or((offset_ms, running_ms));
-        if returns || running_ms.saturating_sub(step.1) >= STEPOUT_MS {
+        let step = step.unwrap_or((offset_ms, monotonic_ms));
+        if returns || monotonic_ms.saturating_sub(step.1) >= STEPOUT_MS {
             let before_ms = (!returns).then_some(self.offset_ms);
             let step_ms = offset_ms.wrapping_sub(self.offset_ms);
             let stepped_ms = self.stepped_ms.wrapping_add(step_ms);
@@ -51,7 +51,7 @@ impl WallTime {
             return unix_ms;
         }
         self.step = Some(step);
-        running_ms.wrapping_add(self.offset_ms)
+        monotonic_ms.wrapping_add(self.offset_ms)
     }
 
     /// Returns the wrapping sum of all accepted steps.
@@ -60,7 +60,7 @@ impl WallTime {
     }
 
     /// Whether the wall clock has made a step that has not been accepted yet.
-    pub(super) const fn is_in_doubt(&self) -> bool {
+    pub(super) const fn has_pending_step(&self) -> bool {
         self.step.is_some()
     }
 }
@@ -78,16 +78,17 @@ mod tests {
     /// Reads the time every 100 ms through phases of (duration, wall clock error). Returns the
     /// error of the filtered time at the end of each phase, and whether a step is pending.
     fn run(begins_ahead_ms: i64, phases: &[(u64, i64)]) -> Vec<(i64, bool)> {
-        let unix_ms = |running_ms: u64, ahead_ms| 10 * HOUR_MS + running_ms as i64 + ahead_ms;
-        let (mut time, mut running_ms) = (WallTime::new(unix_ms(0, begins_ahead_ms) as u64, 0), 0);
+        let unix_ms = |monotonic_ms: u64, ahead_ms| 10 * HOUR_MS + monotonic_ms as i64 + ahead_ms;
+        let (mut time, mut monotonic_ms) =
+            (WallTime::new(unix_ms(0, begins_ahead_ms) as u64, 0), 0);
         let ends = phases.iter().map(|(for_ms, ahead_ms)| {
             let mut off_ms = 0;
             for _ in (0..*for_ms).step_by(100) {
-                let now_ms = time.now_ms(unix_ms(running_ms, *ahead_ms) as u64, running_ms);
-                off_ms = now_ms as i64 - unix_ms(running_ms, 0);
-                running_ms += 100;
+                let now_ms = time.now_ms(unix_ms(monotonic_ms, *ahead_ms) as u64, monotonic_ms);
+                off_ms = now_ms as i64 - unix_ms(monotonic_ms, 0);
+                monotonic_ms += 100;
             }
-            (off_ms, time.is_in_doubt())
+            (off_ms, time.has_pending_step())
         });
         ends.collect()
     }

@@ -10,7 +10,7 @@ use ring::RingRange;
 
 use super::commit_queue::Sealed;
 use super::record::key_range;
-use super::{BatchNo, Op, Patience, Record, RecordKey, Store, StoreError, decode};
+use super::{BatchNo, BlockingLimit, Op, Record, RecordKey, Store, StoreError, decode};
 
 /// Collects writes into batches. Each store has one writer, which the data thread owns.
 ///
@@ -98,7 +98,7 @@ impl Writer {
 
     /// Submits the open batch and returns its number, or `None` if it is empty. Called at the end
     /// of each tick. If the batch can be committed inline, it is released before this returns.
-    pub fn seal(&mut self, patience: Patience) -> Option<BatchNo> {
+    pub fn seal(&mut self, blocking: BlockingLimit) -> Option<BatchNo> {
         if self.ops.is_empty() {
             return None;
         }
@@ -108,7 +108,7 @@ impl Writer {
         let batch = Sealed { no, ops, n_bytes };
         self.open += 1;
         self.sealed.push_back(batch.clone());
-        self.store.0.pipeline.submit(batch, patience);
+        self.store.0.pipeline.submit(batch, blocking);
         self.forget_released();
         Some(no)
     }

@@ -11,21 +11,21 @@ const WAIT: Duration = Duration::from_secs(1);
 
 /// The query string of a long poll.
 #[derive(Deserialize)]
-pub(crate) struct Known {
+pub(crate) struct LongPollQuery {
     /// The last generation that the client has seen.
     after: Option<u64>,
 }
 
-impl Known {
+impl LongPollQuery {
     /// Returns the state as soon as its generation differs from the client's, or after [`WAIT`].
-    pub(crate) async fn news<T: Clone>(
+    pub(crate) async fn wait_for_change<T: Clone>(
         &self,
         state: &watch::Sender<T>,
         generation: impl Fn(&T) -> u64,
     ) -> T {
         let mut changes = state.subscribe();
-        let news = changes.wait_for(|state| Some(generation(state)) != self.after);
-        let _ = timeout(WAIT, news).await.is_ok();
+        let changed = changes.wait_for(|state| Some(generation(state)) != self.after);
+        let _ = timeout(WAIT, changed).await.is_ok();
         state.borrow().clone()
     }
 }

@@ -12,7 +12,7 @@ const JSON: &str = "content-type: application/json";
 const TERM: &str = r#""term""#;
 
 /// Starts a shard that has received no requests.
-fn new_node() -> Cluster {
+fn new_shard() -> Cluster {
     let mut cluster = Cluster::new(Durability::Always);
     cluster.start("a");
     cluster
@@ -20,42 +20,45 @@ fn new_node() -> Cluster {
 
 /// Builds the JSON body of a change request.
 fn body(cluster: &Cluster, term: &str, change: &str) -> String {
-    let incarnation = cluster.server("a").incarnation;
+    let incarnation = cluster.shard("a").incarnation;
     format!(r#"{{"term":{term},"incarnation":"{incarnation}","change":{change}}}"#)
 }
 
-fn check_problem(cluster: &Cluster, head: &str, body: &[u8], status: u16, says: &str) {
-    let (answered, body) = cluster.http("a", head, body);
-    assert!(answered.starts_with(&format!("HTTP/1.1 {status} ")), "{head}: {answered}");
-    assert!(answered.contains("content-type: application/problem+json"), "{head}: {answered}");
+fn check_problem(cluster: &Cluster, head: &str, body: &[u8], status: u16, expected: &str) {
+    let (response_head, body) = cluster.http("a", head, body);
+    assert!(response_head.starts_with(&format!("HTTP/1.1 {status} ")), "{head}: {response_head}");
+    assert!(
+        response_head.contains("content-type: application/problem+json"),
+        "{head}: {response_head}"
+    );
     let problem: Problem = serde_json::from_str(&body).unwrap();
     assert_eq!(problem.status, status);
-    assert!(problem.detail.contains(says), "{head} does not contain {says:?}: {problem}");
+    assert!(problem.detail.contains(expected), "{head} does not contain {expected:?}: {problem}");
 }
 
-fn check_text(cluster: &Cluster, path: &str, status: u16, says: &str) {
-    let (answered, body) = cluster.http("a", &format!("GET {path} HTTP/1.1"), b"");
-    assert!(answered.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {answered}");
-    assert!(body.ends_with(says), "{path}: {body}");
+fn check_text(cluster: &Cluster, path: &str, status: u16, expected: &str) {
+    let (response_head, body) = cluster.http("a", &format!("GET {path} HTTP/1.1"), b"");
+    assert!(response_head.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {response_head}");
+    assert!(body.ends_with(expected), "{path}: {body}");
 }
 
 #[test]
 fn health_readiness_and_metrics_are_text() {
-    let cluster = new_node();
+    let cluster = new_shard();
     let missing = |why: &String| why.starts_with("the ring document cannot be read: ");
     let state = cluster.wait_for("a", |state| state.admission_error.as_ref().is_some_and(missing));
     check_text(&cluster, "/healthz", 200, "ok\n");
     check_text(&cluster, "/readyz", 503, &format!("{}\n", state.admission_error.unwrap()));
     check_text(&cluster, "/metrics", 200, "# EOF\n");
     check_problem(&cluster, "GET /admin/v1/ring HTTP/1.1", b"", 404, "coordinator sends");
-    let reply = cluster.client().ask_node("a", &["GET", "k"]).unwrap();
+    let reply = cluster.client().execute_on("a", &["GET", "k"]).unwrap();
     assert!(format!("{reply:?}").contains("LOADING "), "{reply:?}");
     check_text(&Cluster::of(&["a"], Durability::Always), "/readyz", 200, "ready\n");
 }
 
 #[test]
 fn cross_origin_requests_are_rejected() {
-    let cluster = new_node();
+    let cluster = new_shard();
     for path in ["/admin/v1/change", "/admin/v1/count", "/nowhere"] {
         let head = format!("POST {path} HTTP/1.1\r\norigin: http://example.org");
         check_problem(&cluster, &head, b"{}", 403, "web page");
@@ -64,16 +67,16 @@ fn cross_origin_requests_are_rejected() {
 
 #[test]
 fn ownership_errors_reach_the_client_unchanged() {
-    let cluster = new_node();
-    let incarnation = cluster.server("a").incarnation;
+    let cluster = new_shard();
+    let incarnation = cluster.shard("a").incarnation;
     let ask = |term, incarnation, change| {
         let request = Request { term, incarnation, change };
-        cluster.ask("a", async |client, at| client.change(at, &request).await)
+        cluster.request("a", async |client, at| client.change(at, &request).await)
     };
     ask(5, incarnation, Change::Term).unwrap();
     let (id, before) = (HandoffId(7), cluster.state("a"));
     let retire = Change::Retire { ring_epoch: MAX_EPOCH + 1 };
-    for (term, incarnation, change, status, title, says) in [
+    for (term, incarnation, change, status, title, expected) in [
         (4, incarnation, Change::Term, 409, "old term", "term 5 has taken over"),
         (6, Incarnation(1), Change::Term, 409, "other incarnation", &incarnation.to_string()),
         (MAX_TERM + 1, incarnation, Change::Term, 400, "impossible request", ""),
@@ -84,15 +87,15 @@ fn ownership_errors_reach_the_client_unchanged() {
         let refused = ask(term, incarnation, change);
         let Err(ClientError::Refused(problem)) = refused else { panic!("{refused:?}") };
         assert_eq!((problem.status, problem.title.as_str()), (status, title));
-        assert!(problem.detail.contains(says), "{problem}");
+        assert!(problem.detail.contains(expected), "{problem}");
         assert_eq!(cluster.state("a").term, before.term, "{problem}");
     }
 }
 
 #[test]
 fn invalid_requests_get_a_problem_with_a_remedy() {
-    let cluster = new_node();
-    for (request, status, says) in [
+    let cluster = new_shard();
+    for (request, status, expected) in [
         ("GET /none", 404, "/admin/v1/state"),
         ("GET /admin/v1/none", 404, "/admin/v1/state"),
         ("GET /admin/v2/state", 404, "/admin/v1/state"),
@@ -101,17 +104,17 @@ fn invalid_requests_get_a_problem_with_a_remedy() {
         ("POST /admin/v1/state", 405, "GET"),
         ("DELETE /healthz", 405, "GET"),
     ] {
-        check_problem(&cluster, &format!("{request} HTTP/1.1"), b"", status, says);
+        check_problem(&cluster, &format!("{request} HTTP/1.1"), b"", status, expected);
     }
     let change = "POST /admin/v1/change HTTP/1.1";
-    let sound = body(&cluster, "1", TERM);
-    check_problem(&cluster, change, sound.as_bytes(), 415, "content-type");
+    let valid = body(&cluster, "1", TERM);
+    check_problem(&cluster, change, valid.as_bytes(), 415, "content-type");
     let as_text = format!("{change}\r\ncontent-type: text/plain");
-    check_problem(&cluster, &as_text, sound.as_bytes(), 415, "application/json");
+    check_problem(&cluster, &as_text, valid.as_bytes(), 415, "application/json");
     let change = format!("{change}\r\n{JSON}; charset=utf-8");
     let negative = body(&cluster, "-1", TERM);
     let unknown = body(&cluster, "1", r#""none""#);
-    let twice = format!("{sound} {{}}");
+    let twice = format!("{valid} {{}}");
     for body in ["", "{", "[]", "{}", r#"{"term":1}"#, &negative, &unknown, &twice, "\u{0}"] {
         check_problem(&cluster, &change, body.as_bytes(), 400, "for POST /admin/v1/change");
     }
@@ -125,7 +128,7 @@ fn invalid_requests_get_a_problem_with_a_remedy() {
 #[test]
 fn admin_api_requires_the_token() {
     let token = Secret::new(b"t0ken").unwrap();
-    let cluster = Cluster::guarded(&["a"], Durability::Always, Some(token));
+    let cluster = Cluster::with_token(&["a"], Durability::Always, Some(token));
     let body = body(&cluster, "9", TERM);
     for header in ["", "\r\nauthorization: Bearer other", "\r\nauthorization: Basic t0ken"] {
         let state = format!("GET /admin/v1/state HTTP/1.1{header}");
@@ -135,18 +138,19 @@ fn admin_api_requires_the_token() {
     }
     assert_eq!(cluster.state("a").term, 1);
     check_problem(&cluster, "GET /admin/v1/none HTTP/1.1", b"", 404, "/admin/v1/state");
-    for (path, says) in [("/healthz", "ok\n"), ("/readyz", "ready\n"), ("/metrics", "# EOF\n")] {
-        check_text(&cluster, path, 200, says);
+    for (path, expected) in [("/healthz", "ok\n"), ("/readyz", "ready\n"), ("/metrics", "# EOF\n")]
+    {
+        check_text(&cluster, path, 200, expected);
     }
 }
 
 #[test]
 fn bodies_are_bounded() {
-    let cluster = new_node();
-    for (path, bound) in [("count", MAX_BODY_BYTES), ("change", MAX_CHANGE_BODY_BYTES)] {
+    let cluster = new_shard();
+    for (path, limit) in [("count", MAX_BODY_BYTES), ("change", MAX_CHANGE_BODY_BYTES)] {
         let head = format!("POST /admin/v1/{path} HTTP/1.1\r\n{JSON}");
-        check_problem(&cluster, &head, &vec![b' '; bound], 400, "invalid body");
-        check_problem(&cluster, &head, &vec![b' '; bound + 1], 413, "exceeds the limit");
+        check_problem(&cluster, &head, &vec![b' '; limit], 400, "invalid body");
+        check_problem(&cluster, &head, &vec![b' '; limit + 1], 413, "exceeds the limit");
     }
 }
 

@@ -10,13 +10,13 @@ use crate::tests::client::Client;
 use crate::tests::cluster::Cluster;
 use crate::unreplicated::run;
 
-fn ask(client: &mut Client, line: &str) -> Value {
+fn send(client: &mut Client, line: &str) -> Value {
     let words: Vec<&str> = line.split(' ').collect();
-    client.ask_node("a", &words).unwrap().expect("the shard is running")
+    client.execute_on("a", &words).unwrap().expect("the shard is running")
 }
 
 fn version_of_k(client: &mut Client) -> i64 {
-    ask(client, "RINGKV.GET k").as_slice().unwrap()[1].as_integer().unwrap()
+    send(client, "RINGKV.GET k").as_slice().unwrap()[1].as_integer().unwrap()
 }
 
 #[test]
@@ -24,16 +24,16 @@ fn a_shard_keeps_its_data_across_a_restart() {
     let mut cluster = Cluster::of(&["a"], Durability::Always);
     let mut client = cluster.client();
     client.set("k", "v");
-    assert_eq!(ask(&mut client, "INCR n"), Value::Integer(1));
-    assert_eq!(ask(&mut client, "SET gone v PX 1"), Value::Simple("OK".into()));
-    let (server, version) = (cluster.server("a"), version_of_k(&mut client));
+    assert_eq!(send(&mut client, "INCR n"), Value::Integer(1));
+    assert_eq!(send(&mut client, "SET gone v PX 1"), Value::Simple("OK".into()));
+    let (shard, version) = (cluster.shard("a"), version_of_k(&mut client));
     cluster.stop("a");
     cluster.start("a");
     cluster.wait_for("a", |state| state.admitted);
-    assert_eq!(cluster.server("a"), server);
+    assert_eq!(cluster.shard("a"), shard);
     let mut client = cluster.client();
     assert_eq!(client.get("k").as_deref(), Some("v"));
-    assert_eq!(ask(&mut client, "INCR n"), Value::Integer(2));
+    assert_eq!(send(&mut client, "INCR n"), Value::Integer(2));
     assert_eq!(client.get("gone"), None);
     client.set("k", "w");
     assert!(version_of_k(&mut client) > version);
@@ -44,7 +44,7 @@ fn expired_records_are_deleted_from_disk() {
     let cluster = Cluster::of(&["a"], Durability::Always);
     let mut client = cluster.client();
     for n in 0..50 {
-        ask(&mut client, &format!("SET k{n} v PX 1"));
+        send(&mut client, &format!("SET k{n} v PX 1"));
     }
     client.set("stays", "v");
     while cluster.count("a", &RangeSet::full()).records > 1 {
@@ -61,7 +61,7 @@ fn startup_errors_name_the_cause_and_the_remedy() {
     config.name = "b".to_owned();
     let error = run(&config).unwrap_err();
     assert_eq!(error.exit_code(), exit::STORAGE);
-    assert!(error.to_string().contains("belongs to the server a, not to b"), "{error}");
+    assert!(error.to_string().contains("belongs to shard a, not to b"), "{error}");
 
     let taken = TcpListener::bind(config.addresses.resp).unwrap();
     config.addresses.resp = taken.local_addr().unwrap();

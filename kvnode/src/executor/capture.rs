@@ -13,7 +13,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// A captured write: the complete new record, which may be a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Captured {
+pub(crate) struct CapturedWrite {
     /// The batch that contains the write. The write may be streamed once this batch is durable.
     pub(crate) batch: BatchNo,
     pub(crate) version: Version,
@@ -37,7 +37,7 @@ pub(crate) struct CaptureQueue {
 
 #[derive(Debug, Default)]
 struct Inner {
-    entries: VecDeque<Captured>,
+    entries: VecDeque<CapturedWrite>,
     bytes: usize,
 }
 
@@ -48,9 +48,9 @@ impl CaptureQueue {
 
     /// Appends a write. Batch numbers must not decrease. Consecutive writes to one key in one batch
     /// are collapsed into the last.
-    pub(crate) fn push(&self, entry: Captured) {
+    pub(crate) fn push(&self, entry: CapturedWrite) {
         let mut inner = self.inner.lock();
-        let is_same = |last: &Captured| last.batch == entry.batch && last.key == entry.key;
+        let is_same = |last: &CapturedWrite| last.batch == entry.batch && last.key == entry.key;
         if inner.entries.back().is_some_and(is_same)
             && let Some(replaced) = inner.entries.pop_back()
         {
@@ -64,7 +64,7 @@ impl CaptureQueue {
 
     /// Removes writes of batches up to `durable`, in order, until about `max_bytes` are reached.
     /// Returns at least one write if any is durable.
-    pub(crate) fn drain_durable(&self, durable: BatchNo, max_bytes: usize) -> Vec<Captured> {
+    pub(crate) fn drain_durable(&self, durable: BatchNo, max_bytes: usize) -> Vec<CapturedWrite> {
         let mut inner = self.inner.lock();
         let was_over = inner.bytes >= self.limit_bytes;
         let (mut taken, mut bytes) = (Vec::new(), 0);
@@ -106,6 +106,6 @@ impl CaptureQueue {
     }
 }
 
-fn cost(entry: &Captured) -> usize {
+fn cost(entry: &CapturedWrite) -> usize {
     entry.key.as_bytes().len() + entry.record.len() + ENTRY_OVERHEAD_BYTES
 }

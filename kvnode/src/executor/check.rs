@@ -1,22 +1,25 @@
 //! Pure. Decides whether this shard may serve a command on a given point.
 
 use ring::{Point, RangeSet, RingRange};
-use shard_api::router_protocol::Refusal;
+use shard_api::router_protocol::RangeRefusal;
 
-use super::segments::{Admission, Segments};
+use super::range_table::{Admission, RangeTable};
 
 /// Returns the served range that contains `point`, or the reason why the point is not served.
-pub(super) fn check_point(segments: &Segments, point: Point) -> Result<RingRange, Refusal> {
-    if let Admission::Waiting(why) = &segments.admission {
-        return Err(Refusal::Loading(why.clone()));
+pub(super) fn check_point(
+    range_table: &RangeTable,
+    point: Point,
+) -> Result<RingRange, RangeRefusal> {
+    if let Admission::Waiting(reason) = &range_table.admission {
+        return Err(RangeRefusal::Loading(reason.clone()));
     }
-    match segments.ranges.entry(point) {
-        Some((range, claim)) if claim.frozen => Err(Refusal::Frozen(range)),
+    match range_table.ranges.entry(point) {
+        Some((range, claim)) if claim.frozen => Err(RangeRefusal::Frozen(range)),
         Some((range, _)) => Ok(range),
         None => {
-            let given = segments.given.get(point);
-            Err(Refusal::Moved {
-                range: segments.gap(point),
+            let given = range_table.given.get(point);
+            Err(RangeRefusal::Moved {
+                range: range_table.gap(point),
                 epoch: given.map_or(0, |given| given.epoch),
                 owner: given.map(|given| given.target.name.clone()),
             })
@@ -27,14 +30,14 @@ pub(super) fn check_point(segments: &Segments, point: Point) -> Result<RingRange
 /// Like [`check_point`], but also rejects ranges that are blocked on the connection. They stay
 /// blocked until the router resumes them, even if they are served again, so that no command
 /// overtakes an earlier, rejected one.
-pub(super) fn check_marked(
-    segments: &Segments,
-    marks: &RangeSet,
+pub(super) fn check_unblocked(
+    range_table: &RangeTable,
+    blocked_ranges: &RangeSet,
     point: Point,
-) -> Result<RingRange, Refusal> {
-    let range = check_point(segments, point)?;
-    match marks.range_of(point) {
-        Some(mark) => Err(Refusal::Frozen(mark)),
+) -> Result<RingRange, RangeRefusal> {
+    let range = check_point(range_table, point)?;
+    match blocked_ranges.range_of(point) {
+        Some(blocked_range) => Err(RangeRefusal::Frozen(blocked_range)),
         None => Ok(range),
     }
 }

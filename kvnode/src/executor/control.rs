@@ -1,21 +1,21 @@
 //! Shell. Handles the control thread's requests on the data thread.
 
-use shard_api::NodeView;
+use shard_api::ShardView;
 use shell::clock::since_boot;
 use store::RecordKey;
 
 use super::check::check_point;
 use super::keys::check_captures;
-use super::segments::Stats;
+use super::range_table::Stats;
 use super::transaction::Capture;
-use super::{ControlRequest, Executor, OpenedCapture, PublishedView, Segments};
+use super::{ControlRequest, Executor, OpenedCapture, PublishedView, RangeTable};
 
 impl Executor {
     /// Handles a request from the control thread. Returns whether held commands should be retried.
     pub(crate) fn control(&mut self, request: ControlRequest) -> bool {
         match request {
-            ControlRequest::Publish { segments, applied } => {
-                self.publish(segments);
+            ControlRequest::Publish { range_table, applied } => {
+                self.publish(range_table);
                 let _ = applied.send(self.data.writer.last_batch());
                 return true;
             }
@@ -33,13 +33,13 @@ impl Executor {
             }
             ControlRequest::Stored(stored) => {
                 self.data.stats.stored = stored;
-                self.tell_view();
+                self.publish_view();
             }
             ControlRequest::Sample(replication) => {
                 let Stats { sampler, stored, .. } = &mut self.data.stats;
                 sampler.record(since_boot(), self.metrics.total_commands(), stored.bytes);
                 self.data.stats.replication = replication;
-                self.tell_view();
+                self.publish_view();
             }
             ControlRequest::Expire { keys, removed } => {
                 let now_ms = self.now_ms();
@@ -56,24 +56,24 @@ impl Executor {
         false
     }
 
-    fn publish(&mut self, segments: Segments) {
-        let former = std::mem::replace(&mut self.segments, segments);
-        let Segments { ranges, hash_tags, .. } = &self.segments;
-        if (former.ranges.ranges(), former.hash_tags) != (ranges.ranges(), *hash_tags) {
+    fn publish(&mut self, range_table: RangeTable) {
+        let previous = std::mem::replace(&mut self.range_table, range_table);
+        let RangeTable { ranges, hash_tags, .. } = &self.range_table;
+        if (previous.ranges.ranges(), previous.hash_tags) != (ranges.ranges(), *hash_tags) {
             self.data.missing.retain(|point| ranges.get(point).is_some());
             self.load_renames();
         }
-        self.tell_view();
+        self.publish_view();
     }
 
     /// Publishes a new view to routers if its content has changed.
-    pub(super) fn tell_view(&mut self) {
-        let server = &self.identity.server;
+    pub(super) fn publish_view(&mut self) {
+        let shard = &self.identity.shard;
         self.view.send_if_modified(|known| {
-            let view = self.segments.view(server, known.number, &self.data.stats);
+            let view = self.range_table.view(shard, known.number, &self.data.stats);
             let has_changed = PublishedView::new(&view) != *known;
             if has_changed {
-                *known = PublishedView::new(&NodeView { view: known.number + 1, ..view });
+                *known = PublishedView::new(&ShardView { view: known.number + 1, ..view });
             }
             has_changed
         });
@@ -83,7 +83,7 @@ impl Executor {
     fn expire(&mut self, key: &RecordKey, now_ms: u64) {
         let point = key.point();
         let is_held = check_captures(&self.captures, |ranges| ranges.range_of(point)).is_err();
-        if is_held || check_point(&self.segments, point).is_err() {
+        if is_held || check_point(&self.range_table, point).is_err() {
             return;
         }
         // Loading an expired record removes it.

@@ -1,15 +1,15 @@
 //! Shell. WATCH and EXEC. A transaction's commands run without interleaving and commit in one
 //! batch, unless a watched key has changed.
 
-use commands::{Failure, Keyspace as _, Session};
+use commands::{CommandError, Keyspace as _, Session};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Kind, lookup};
-use resp::redis::{PasswordCheck, Reply, Transaction, Watched, may_be_queued};
+use resp::redis::{PasswordCheck, Reply, Transaction, WatchedKey, may_be_queued};
 use shard_api::router_protocol::parse_exec;
 use store::RecordKey;
 
-use super::{Blocked, Executor, ExecutorLimits, Verdict, collect_keys, run_one};
+use super::{Blocked, CommandOutcome, Executor, ExecutorLimits, collect_keys, run_one};
 
 const MALFORMED: &str = "ERR RINGKV.EXEC takes keys and versions, then commands on keys";
 
@@ -23,14 +23,16 @@ impl Executor {
         session: &mut Session,
         command: &Command,
         spec: &CommandSpec,
-    ) -> Result<Verdict, Blocked> {
-        let verdict = self.run_keyed(session, command, spec)?;
-        let Verdict::Answer(Reply::Array(versions), batch) = verdict else { return Ok(verdict) };
-        let watched = (1..).zip(versions).filter_map(|(place, version)| {
+    ) -> Result<CommandOutcome, Blocked> {
+        let outcome = self.run_keyed(session, command, spec)?;
+        let CommandOutcome::Reply(Reply::Array(versions), batch) = outcome else {
+            return Ok(outcome);
+        };
+        let watched = (1..).zip(versions).filter_map(|(index, version)| {
             let Reply::Integer(version) = version else { return None };
-            Some(Watched { key: command.arg_bytes(place)?, version })
+            Some(WatchedKey { key: command.arg_bytes(index)?, version })
         });
-        Ok(Verdict::Answer(session.client.watch(watched), batch))
+        Ok(CommandOutcome::Reply(session.client.watch(watched), batch))
     }
 
     /// Runs RINGKV.EXEC. If any of its commands is blocked, none is applied.
@@ -38,10 +40,10 @@ impl Executor {
         &mut self,
         session: &mut Session,
         command: &Command,
-    ) -> Result<Verdict, Blocked> {
+    ) -> Result<CommandOutcome, Blocked> {
         let Transaction { watched, mut commands, .. } = parse_exec(command).ok_or(MALFORMED)?;
         if !session.is_router {
-            self.script_texts.resolve_all(&mut commands)?;
+            self.script_cache.resolve_all(&mut commands)?;
         }
         self.check_admission(session)?;
         let hash = self.key_hash();
@@ -53,7 +55,7 @@ impl Executor {
         }
         let (mut parts, mut grows) = (Vec::with_capacity(commands.len()), false);
         for command in &commands {
-            let spec = lookup(command.name()).filter(|spec| spec.takes(command.len()));
+            let spec = lookup(command.name()).filter(|spec| spec.accepts_arg_count(command.len()));
             let spec = spec.filter(|spec| may_be_queued(spec)).ok_or(MALFORMED)?;
             let mut keys = Vec::new();
             collect_keys(command, spec, hash, &mut keys)?;
@@ -66,7 +68,7 @@ impl Executor {
             grows |= is_write && commands::grows(spec.id);
             parts.push((command, spec, keys));
         }
-        self.check_room(grows)?;
+        self.check_capacity(grows)?;
         self.run_queued(session, &versions, &parts)
     }
 
@@ -75,12 +77,12 @@ impl Executor {
         session: &mut Session,
         watched: &[(RecordKey, i64)],
         queued: &[Queued<'_>],
-    ) -> Result<Verdict, Blocked> {
-        let (limits, marks) = (self.limits, session.marks().clone());
-        let (mut space, guards, scripts) = self.begin(&marks);
+    ) -> Result<CommandOutcome, Blocked> {
+        let (limits, blocked_ranges) = (self.limits, session.blocked_ranges().clone());
+        let (mut space, guards, scripts) = self.begin_transaction(&blocked_ranges);
         for (key, version) in watched {
             if space.watch(key)? != *version && !planted::is(Bug::ExecIgnoresWatch) {
-                return Ok(Verdict::Answer(Reply::NullArray, space.depends_on()));
+                return Ok(CommandOutcome::Reply(Reply::NullArray, space.depends_on()));
             }
         }
         space.stage(limits.max_atomic_bytes);
@@ -91,18 +93,20 @@ impl Executor {
             let outcome = if spec.is_script() {
                 scripts.run(command, spec, keys, &mut space, guards, remaining)
             } else if keys.is_empty() {
-                let check = |_: &[u8]| PasswordCheck::Unknown;
-                session.answer(spec.id, command, space.now_ms(), check).map_err(Into::into)
+                let check = |_: &[u8]| PasswordCheck::Unavailable;
+                session.execute(spec.id, command, space.now_ms(), check).map_err(Into::into)
             } else {
                 run_one(command, spec, keys, &mut space, remaining).map_err(Blocked::Failed)
             };
             let reply = match outcome {
-                Err(Blocked::Failed(Failure::Refused(text))) => Reply::Error(text),
+                Err(Blocked::Failed(CommandError::Redis(text))) => Reply::Error(text),
                 outcome => outcome?,
             };
             reply_bytes_left = reply_bytes_left.checked_sub(reply.n_bytes()).ok_or_else(|| {
                 let limit = limits.max_reply_bytes;
-                Failure::limit(format!("ERR reply is over the limit of {limit} bytes; read less"))
+                CommandError::limit(format!(
+                    "ERR reply is over the limit of {limit} bytes; read less"
+                ))
             })?;
             space.check_limits()?;
             Ok(reply)
@@ -112,10 +116,10 @@ impl Executor {
                 space.commit();
                 Reply::Array(replies)
             }
-            Err(Blocked::Failed(failure)) => Reply::Error(aborted(&failure.into_text()).into()),
+            Err(Blocked::Failed(error)) => Reply::Error(aborted(&error.into_text()).into()),
             Err(blocked) => return Err(blocked),
         };
-        Ok(Verdict::Answer(reply, space.depends_on()))
+        Ok(CommandOutcome::Reply(reply, space.depends_on()))
     }
 }
 

@@ -1,36 +1,36 @@
 //! Shell. Adds the executor's state and statistics to INFO.
 
-use handoff::Server;
-use resp::redis::Facts;
+use handoff::Shard;
+use resp::redis::ServerInfo;
 
-use super::segments::Stats;
+use super::range_table::Stats;
 use super::{Admission, Executor};
 
 impl Executor {
-    pub(super) fn with_own_facts(&self, mut facts: Facts) -> Facts {
-        let Server { name, incarnation } = &self.identity.server;
-        let ranges = &self.segments.ranges;
+    pub(super) fn add_shard_info(&self, mut server_info: ServerInfo) -> ServerInfo {
+        let Shard { name, incarnation } = &self.identity.shard;
+        let ranges = &self.range_table.ranges;
         let server = vec![("server_name", name.clone()), ("run_id", incarnation.to_string())];
         let cluster = vec![
             ("ringkv_arcs", ranges.len().to_string()),
             ("ringkv_ring_share", format!("{:.6}", ranges.ranges().share())),
         ];
-        facts.unix_micros = self.data.clock.expiry_now().saturating_mul(1_000);
+        server_info.unix_micros = self.data.clock.expiry_now().saturating_mul(1_000);
         let Stats { stored, lookups, replication, sampler, .. } = &self.data.stats;
-        facts.keyspace = stored.databases.clone();
-        facts.stored_bytes = stored.bytes;
-        facts.keyspace_hits = lookups.hits;
-        facts.keyspace_misses = lookups.misses;
-        facts.expired_keys = lookups.expired;
-        facts.followers = replication.followers;
-        facts.quorum_followers = replication.quorum_followers;
-        facts.sampler = *sampler;
-        facts.rejected_connections = self.metrics.refused_connections.get();
-        facts.evicted_clients = self.metrics.disconnected.get();
-        facts.process_usage = Some(shard_api::process_usage);
-        facts.is_loading = self.segments.admission != Admission::Admitted;
+        server_info.keyspace = stored.databases.clone();
+        server_info.stored_bytes = stored.bytes;
+        server_info.keyspace_hits = lookups.hits;
+        server_info.keyspace_misses = lookups.misses;
+        server_info.expired_keys = lookups.expired;
+        server_info.followers = replication.followers;
+        server_info.quorum_followers = replication.quorum_followers;
+        server_info.sampler = *sampler;
+        server_info.rejected_connections = self.metrics.refused_connections.get();
+        server_info.evicted_clients = self.metrics.disconnected.get();
+        server_info.process_usage = Some(shard_api::process_usage);
+        server_info.is_loading = self.range_table.admission != Admission::Admitted;
         let stats = vec![("total_error_replies", self.metrics.errors.get().to_string())];
-        facts.own = vec![("server", server), ("stats", stats), ("cluster", cluster)];
-        facts
+        server_info.extra_fields = vec![("server", server), ("stats", stats), ("cluster", cluster)];
+        server_info
     }
 }

@@ -2,30 +2,30 @@
 
 use std::sync::Arc;
 
-use commands::{Failure, Session};
+use commands::{CommandError, Session};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Spread, check_key_length};
 use resp::redis::crossslot;
 use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
-use shard_api::router_protocol::Refusal;
+use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
 
-use super::check::{check_marked, check_point};
+use super::check::{check_point, check_unblocked};
 use super::rename_index::Renames;
 use super::transaction::Capture;
-use super::{Admission, Blocked, Executor, Segments};
+use super::{Admission, Blocked, Executor, RangeTable};
 
 /// The state that can block access to a key. It does not borrow the records, so that a running
 /// script can check additional keys.
 #[derive(Clone, Copy)]
 pub(super) struct Guards<'a> {
     pub(super) hash: KeyHash,
-    pub(super) segments: &'a Segments,
+    pub(super) range_table: &'a RangeTable,
     pub(super) captures: &'a [Capture],
     pub(super) renames: &'a Renames,
     /// The ranges blocked on the command's connection, or `None` if it may overtake other commands.
-    pub(super) marks: Option<&'a RangeSet>,
+    pub(super) blocked_ranges: Option<&'a RangeSet>,
 }
 
 impl Guards<'_> {
@@ -33,27 +33,29 @@ impl Guards<'_> {
     #[inline]
     pub(super) fn check(&self, key: &RecordKey, is_write: bool) -> Result<(), Blocked> {
         self.check_served(key, is_write)?;
-        if self.renames.is_locked(key) { Err(self.locked(key.point())) } else { Ok(()) }
+        if self.renames.is_locked(key) { Err(self.lock_refusal(key.point())) } else { Ok(()) }
     }
 
     /// Checks only that the key is served. The steps of a rename use this to access locked keys.
     #[inline]
     pub(super) fn check_served(&self, key: &RecordKey, is_write: bool) -> Result<(), Blocked> {
         let point = key.point();
-        let segment = match self.marks {
-            Some(marks) => check_marked(self.segments, marks, point),
-            None => check_point(self.segments, point),
+        let served_range = match self.blocked_ranges {
+            Some(blocked_ranges) => check_unblocked(self.range_table, blocked_ranges, point),
+            None => check_point(self.range_table, point),
         };
-        let segment = segment.map_err(Blocked::Refused)?;
+        let served_range = served_range.map_err(Blocked::Refused)?;
         if self.hash.hash_tags != HashTags::On
             && self.hash.destination(key.key()).is_some()
             && !planted::is(Bug::ServeMovingTags)
         {
-            let alone = RingRange::new(point, point).unwrap_or(segment);
-            return Err(Blocked::Refused(Refusal::Frozen(alone)));
+            let key_range = RingRange::new(point, point).unwrap_or(served_range);
+            return Err(Blocked::Refused(RangeRefusal::Frozen(key_range)));
         }
         if is_write {
-            check_captures(self.captures, |ranges| ranges.range_of(point)?.intersection(&segment))?;
+            check_captures(self.captures, |ranges| {
+                ranges.range_of(point)?.intersection(&served_range)
+            })?;
         }
         Ok(())
     }
@@ -61,10 +63,10 @@ impl Guards<'_> {
     /// Builds the refusal for a key that is being renamed. It covers the key's whole slot, because
     /// the rejected command may have other keys there, on which no later command may overtake it.
     #[cold]
-    pub(super) fn locked(&self, point: Point) -> Blocked {
-        let (slot, segment) = (point.slot(), check_point(self.segments, point).ok());
-        let range = segment.and_then(|segment| segment.intersection(&slot));
-        Blocked::Refused(Refusal::Frozen(range.unwrap_or(slot)))
+    pub(super) fn lock_refusal(&self, point: Point) -> Blocked {
+        let (slot, served_range) = (point.slot(), check_point(self.range_table, point).ok());
+        let range = served_range.and_then(|served_range| served_range.intersection(&slot));
+        Blocked::Refused(RangeRefusal::Frozen(range.unwrap_or(slot)))
     }
 }
 
@@ -78,7 +80,7 @@ pub(super) fn check_captures(
         if let Some(range) = part(&capture.ranges)
             && capture.queue.over_limit()
         {
-            return Err(Blocked::Captured(range, Arc::clone(&capture.queue)));
+            return Err(Blocked::CaptureFull(range, Arc::clone(&capture.queue)));
         }
     }
     Ok(())
@@ -87,12 +89,18 @@ pub(super) fn check_captures(
 impl Executor {
     /// The hash function for the keys of the current command.
     pub(super) fn key_hash(&self) -> KeyHash {
-        KeyHash { hash_tags: self.segments.hash_tags, database: self.database }
+        KeyHash { hash_tags: self.range_table.hash_tags, database: self.database }
     }
 
     pub(super) fn guards<'a>(&'a self, session: &'a Session) -> Guards<'a> {
-        let Self { segments, captures, renames, .. } = self;
-        Guards { hash: self.key_hash(), segments, captures, renames, marks: Some(session.marks()) }
+        let Self { range_table, captures, renames, .. } = self;
+        Guards {
+            hash: self.key_hash(),
+            range_table,
+            captures,
+            renames,
+            blocked_ranges: Some(session.blocked_ranges()),
+        }
     }
 
     /// Blocks commands until the shard is admitted, because key placement is unknown before that,
@@ -102,11 +110,13 @@ impl Executor {
             && let Err(arrived) = lease.check(&session.arrived)
             && !planted::is(Bug::ServeWithoutLease)
         {
-            return Err(Blocked::Unconfirmed(Arc::clone(lease), arrived));
+            return Err(Blocked::NoLease(Arc::clone(lease), arrived));
         }
-        match &self.segments.admission {
+        match &self.range_table.admission {
             Admission::Admitted => Ok(()),
-            Admission::Waiting(why) => Err(Blocked::Refused(Refusal::Loading(why.clone()))),
+            Admission::Waiting(reason) => {
+                Err(Blocked::Refused(RangeRefusal::Loading(reason.clone())))
+            }
         }
     }
 }
@@ -117,24 +127,24 @@ pub(super) fn collect_keys(
     spec: &CommandSpec,
     hash: KeyHash,
     keys: &mut Vec<RecordKey>,
-) -> Result<(), Failure> {
-    for place in spec.key_places(command) {
-        let key = command.arg(place).unwrap_or_default();
-        check_key_length(key).map_err(Failure::limit)?;
+) -> Result<(), CommandError> {
+    for index in spec.key_positions(command) {
+        let key = command.arg(index).unwrap_or_default();
+        check_key_length(key).map_err(CommandError::limit)?;
         keys.push(RecordKey::of(hash, key));
     }
     if matches!(spec.id, Id::Move | Id::Copy)
-        && let Some((place, database)) = commands::target(spec.id, command)?
+        && let Some((index, database)) = commands::target(spec.id, command)?
     {
         keys.truncate(1);
-        let key = command.arg(place).unwrap_or_default();
+        let key = command.arg(index).unwrap_or_default();
         keys.push(RecordKey::of(KeyHash { database, ..hash }, key));
     }
     if spec.spread == Spread::Together
         && let Some((first, others)) = keys.split_first()
-        && !others.iter().all(|key| hash.joins(first.point(), key.point()))
+        && !others.iter().all(|key| hash.are_colocated(first.point(), key.point()))
     {
-        return Err(Failure::limit(crossslot(hash.hash_tags == HashTags::On)));
+        return Err(CommandError::limit(crossslot(hash.hash_tags == HashTags::On)));
     }
     Ok(())
 }

@@ -4,8 +4,8 @@
 //! in the key's slot, so it is replicated, handed off and migrated together with the key. Its
 //! reserved expiry time lets the expiry index find all intents when a range is received.
 
-use commands::{Entry, Failure, Keyspace as _, Session, Value};
-use renaming::{Answer, Current, Effect, Intents, Request, Step};
+use commands::{CommandError, Entry, Keyspace as _, Session, Value};
+use renaming::{CurrentRecord, Effect, Intents, Request, Step, StepReply};
 use resp::Command;
 use resp::commands::check_key_length;
 use ring::{HashTags, KeyHash};
@@ -13,7 +13,7 @@ use store::{Record, RecordKey, StoreError};
 
 use super::keys::Guards;
 use super::rename_index::DATABASE;
-use super::{Blocked, Executor, Transaction, Verdict};
+use super::{Blocked, CommandOutcome, Executor, Transaction};
 
 /// The expiry time of intent records. It is never reached, and no client can set it.
 pub(crate) const INTENTS_EXPIRY_MS: u64 = u64::MAX;
@@ -25,21 +25,21 @@ impl Executor {
         &mut self,
         session: &Session,
         command: &Command,
-    ) -> Result<Verdict, Blocked> {
+    ) -> Result<CommandOutcome, Blocked> {
         let request = Request::parse(command, self.database).ok_or(MALFORMED)?;
         self.check_admission(session)?;
-        request.keys().into_iter().try_for_each(check_key_length).map_err(Failure::limit)?;
+        request.keys().into_iter().try_for_each(check_key_length).map_err(CommandError::limit)?;
         let ([name, other], hash) = (request.keys(), self.key_hash());
         let key = RecordKey::of(hash, name);
         if request.step == Step::Try {
-            return self.rename_here(session, &key, &RecordKey::of(hash, other));
+            return self.rename_locally(session, &key, &RecordKey::of(hash, other));
         }
         let record_key = RecordKey::of(KeyHash { database: DATABASE, ..hash }, name);
         // A step must overtake the commands that were rejected because of the lock it releases.
-        let guards = Guards { marks: None, ..self.guards(session) };
+        let guards = Guards { blocked_ranges: None, ..self.guards(session) };
         guards.check_served(&key, true)?;
         guards.check_served(&record_key, true)?;
-        self.check_room(request.step.grows())?;
+        self.check_capacity(request.step.adds_data())?;
 
         let now_ms = self.now_ms();
         let mut space = self.transaction(now_ms);
@@ -51,18 +51,18 @@ impl Executor {
         let is_stable = hash.hash_tags == HashTags::On;
         let version = entry.as_ref().filter(|_| is_stable).map_or(0, |entry| entry.version);
         let record = entry.filter(|_| request.step == Step::Lock).map(encode);
-        let answer = match intents.apply(&request, Current { record, version }, now_ms) {
-            Effect::Wait => return Err(self.guards(session).locked(key.point())),
-            Effect::Answer(answer) => answer,
+        let reply = match intents.apply(&request, CurrentRecord { record, version }, now_ms) {
+            Effect::Wait => return Err(self.guards(session).lock_refusal(key.point())),
+            Effect::Reply(reply) => reply,
             Effect::Write(record) => {
                 let record = Record::decode(record).map_err(|_| MALFORMED)?;
                 let value = Value { kind: record.kind, bytes: record.value.ok_or(MALFORMED)? };
                 space.put(&key, value, record.expiry_ms);
-                Answer::Yes
+                StepReply::Yes
             }
             Effect::Delete => {
                 space.remove(&key);
-                Answer::Yes
+                StepReply::Yes
             }
         };
         if intents != before {
@@ -73,34 +73,34 @@ impl Executor {
             }
             self.renames.set(&record_key, intents);
         }
-        Ok(Verdict::AnswerWhenDurable(answer.into_reply(), self.data.writer.last_batch()))
+        Ok(CommandOutcome::ReplyWhenDurable(reply.into_reply(), self.data.writer.last_batch()))
     }
 
     /// Renames in one step if both keys are on this shard.
-    fn rename_here(
+    fn rename_locally(
         &mut self,
         session: &Session,
         source: &RecordKey,
         target: &RecordKey,
-    ) -> Result<Verdict, Blocked> {
-        let is_here = self.segments.ranges.get(target.point()).is_some();
+    ) -> Result<CommandOutcome, Blocked> {
+        let is_local = self.range_table.ranges.get(target.point()).is_some();
         self.guards(session).check(source, true)?;
-        if is_here {
+        if is_local {
             self.guards(session).check(target, true)?;
         }
-        self.check_room(true)?;
+        self.check_capacity(true)?;
         let now_ms = self.now_ms();
         let mut space = self.transaction(now_ms);
-        let answer = match space.load(source)? {
-            None => Answer::Missing,
-            Some(_) if !is_here => Answer::No,
+        let reply = match space.load(source)? {
+            None => StepReply::Missing,
+            Some(_) if !is_local => StepReply::No,
             Some(Entry { kind, value: bytes, expiry_ms, .. }) => {
                 space.remove(source);
                 space.put(target, Value { kind, bytes }, expiry_ms);
-                Answer::Yes
+                StepReply::Yes
             }
         };
-        Ok(Verdict::Answer(answer.into_reply(), space.depends_on()))
+        Ok(CommandOutcome::Reply(reply.into_reply(), space.depends_on()))
     }
 
     /// Rebuilds the intent index after the owned ranges or the key placement have changed.
@@ -120,7 +120,7 @@ impl Executor {
     }
 
     fn load_rename(&mut self, record_key: &RecordKey) -> Result<(), StoreError> {
-        if self.segments.ranges.get(record_key.point()).is_some() {
+        if self.range_table.ranges.get(record_key.point()).is_some() {
             let intents = load_intents(&mut self.transaction(0), record_key)?;
             self.renames.set(record_key, intents);
         }
@@ -134,7 +134,7 @@ impl Executor {
         let reported = self.renames.next_report(now_ms);
         if reported != self.data.stats.abandoned_renames {
             self.data.stats.abandoned_renames = reported;
-            self.tell_view();
+            self.publish_view();
         }
         std::mem::take(&mut self.renames.has_removed)
     }

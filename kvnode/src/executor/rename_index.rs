@@ -70,7 +70,7 @@ impl Renames {
 
 #[cfg(test)]
 mod tests {
-    use renaming::{Current, Request, Step};
+    use renaming::{CurrentRecord, Request, Step};
 
     use super::*;
 
@@ -81,7 +81,7 @@ mod tests {
             let (source, target) = (vec![id; MAX_REPORTED_BYTES / 5], vec![id]);
             let rename = Rename { id: id.into(), database: 0, source, target };
             let mut intents = Intents::default();
-            intents.apply(&Request { rename, step: Step::Open }, Current::default(), 0);
+            intents.apply(&Request { rename, step: Step::Open }, CurrentRecord::default(), 0);
             renames.set(&RecordKey::with_point(Point(id.into()), &[id]), intents);
         }
         let mut ids = || Vec::from_iter(renames.next_report(u64::MAX).iter().map(|it| it.id));

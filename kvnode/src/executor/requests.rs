@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use commands::Failure;
+use commands::CommandError;
 use handoff::{HandoffId, Version};
 use ring::RangeSet;
 use shard_api::router_protocol::{Replication, Stored};
-use shard_api::{TagAnswer, TagRequest};
+use shard_api::{TagRequest, TagResponse};
 use store::{BatchNo, RecordKey};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{CaptureQueue, Segments};
+use super::{CaptureQueue, RangeTable};
 
 /// The control thread's handle for sending requests to the data thread.
 pub(crate) type ControlSender = mpsc::UnboundedSender<ControlRequest>;
@@ -31,7 +31,7 @@ pub(crate) struct OpenedCapture {
 pub(crate) enum ControlRequest {
     /// Replaces the range table.
     Publish {
-        segments: Segments,
+        range_table: RangeTable,
         /// Receives the newest batch with an earlier write, once the new table is in effect. By
         /// then, no command that was checked against the old table is still running.
         applied: oneshot::Sender<BatchNo>,
@@ -66,6 +66,6 @@ pub(crate) enum ControlRequest {
     MigrateTags {
         request: TagRequest,
         /// Receives the response, and the batch that must be durable before it is sent.
-        done: oneshot::Sender<Result<(TagAnswer, BatchNo), Failure>>,
+        done: oneshot::Sender<Result<(TagResponse, BatchNo), CommandError>>,
     },
 }

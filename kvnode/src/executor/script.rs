@@ -1,12 +1,12 @@
 //! Shell. Runs scripts in a transaction whose writes are staged.
 
-use commands::{Failure, Keyspace as _};
+use commands::{CommandError, Keyspace as _};
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup, missing_feature};
 use resp::redis::{NOT_AN_INTEGER, Reply, parse_integer};
 use ring::Point;
-use scripting::{Host, Script, Scripts};
-use shard_api::router_protocol::Refusal;
+use scripting::{Host, Interpreter, Script};
+use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
 
 use super::keys::Guards;
@@ -20,7 +20,7 @@ const OTHER_SLOT: &str = "ERR a script may only use its KEYS and keys with the h
 
 /// Runs scripts, creating the interpreter on first use.
 #[derive(Debug, Default)]
-pub(super) struct ScriptRunner(Option<Scripts>);
+pub(super) struct ScriptRunner(Option<Interpreter>);
 
 /// The state of one script invocation.
 struct Run<'a, 'data> {
@@ -29,20 +29,20 @@ struct Run<'a, 'data> {
     /// The script's first key, which determines the slot of all other keys.
     first_key: Option<&'a RecordKey>,
     limits: ExecutorLimits,
-    reads_only: bool,
+    read_only: bool,
     /// Why the script was aborted, if the cause lies outside the interpreter.
     aborted: Option<Blocked>,
 }
 
 impl ScriptRunner {
-    fn scripts(&mut self) -> Result<&mut Scripts, String> {
+    fn scripts(&mut self) -> Result<&mut Interpreter, String> {
         match &mut self.0 {
             Some(scripts) => Ok(scripts),
-            none => Ok(none.insert(Scripts::new()?)),
+            none => Ok(none.insert(Interpreter::new()?)),
         }
     }
 
-    /// Runs an EVAL. After any error but [`Failure::Refused`], staged writes must be dropped.
+    /// Runs an EVAL. After any error but [`CommandError::Redis`], staged writes must be dropped.
     pub(super) fn run(
         &mut self,
         command: &Command,
@@ -57,8 +57,8 @@ impl ScriptRunner {
         }
         let n_keys = parse_integer(command.arg(2).unwrap_or_default()).ok_or(NOT_AN_INTEGER)?;
         let n_keys = usize::try_from(n_keys).map_err(|_| "ERR Number of keys can't be negative")?;
-        let mut words = command.args().skip(3);
-        if n_keys > words.len() {
+        let mut args = command.args().skip(3);
+        if n_keys > args.len() {
             return Err("ERR Number of keys can't be greater than number of args".into());
         }
         let text = command.arg_bytes(1).unwrap_or_default();
@@ -68,8 +68,8 @@ impl ScriptRunner {
         }
         let script = Script {
             text: &text,
-            keys: words.by_ref().take(n_keys).collect(),
-            arguments: words.collect(),
+            keys: args.by_ref().take(n_keys).collect(),
+            arguments: args.collect(),
         };
         let mut run = Run {
             space,
@@ -77,17 +77,17 @@ impl ScriptRunner {
             first_key: keys.first(),
             // Replies to calls become Lua values, so the script's memory limit applies.
             limits: ExecutorLimits { max_reply_bytes: scripting::MAX_MEMORY_BYTES, ..limits },
-            reads_only: spec.kind == Kind::Read || declares_read_only,
+            read_only: spec.kind == Kind::Read || declares_read_only,
             aborted: None,
         };
-        let scripts = self.scripts().map_err(Failure::limit)?;
+        let scripts = self.scripts().map_err(CommandError::limit)?;
         match scripts.run(&script, limits.max_reply_bytes, &mut run) {
             // Otherwise a router would mistake it for a refusal and send the script again.
-            Ok(Reply::Error(text)) if Refusal::is_one(&text) => {
+            Ok(Reply::Error(text)) if RangeRefusal::matches_text(&text) => {
                 Ok(Reply::Error(format!("ERR {text}").into()))
             }
             Ok(reply) => Ok(reply),
-            Err(text) => Err(run.aborted.unwrap_or_else(|| Failure::limit(text).into())),
+            Err(text) => Err(run.aborted.unwrap_or_else(|| CommandError::limit(text).into())),
         }
     }
 }
@@ -96,7 +96,7 @@ impl Host for Run<'_, '_> {
     fn call(&mut self, command: Command) -> Result<Reply, String> {
         match self.try_call(&command) {
             Ok(reply) => Ok(reply),
-            Err(Blocked::Failed(Failure::Refused(text))) => Ok(Reply::Error(text)),
+            Err(Blocked::Failed(CommandError::Redis(text))) => Ok(Reply::Error(text)),
             Err(blocked) => {
                 // The caller reports the reason, which may cause the script to be retried.
                 self.aborted = Some(blocked);
@@ -109,7 +109,7 @@ impl Host for Run<'_, '_> {
 impl Run<'_, '_> {
     fn try_call(&mut self, command: &Command) -> Result<Reply, Blocked> {
         let spec = lookup(command.name()).ok_or_else(|| unknown(command))?;
-        if !spec.takes(command.len()) {
+        if !spec.accepts_arg_count(command.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
         match spec.id {
@@ -119,11 +119,11 @@ impl Run<'_, '_> {
             _ => check_allowed(spec)?,
         }
         let is_write = spec.kind == Kind::Write;
-        if self.reads_only && is_write {
+        if self.read_only && is_write {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
         if is_write && commands::grows(spec.id) && self.space.is_disk_full() {
-            return Err(Failure::limit(DISK_FULL).into());
+            return Err(CommandError::limit(DISK_FULL).into());
         }
         let keys = self.keys_of(command, spec)?;
         for key in &keys {
@@ -136,7 +136,11 @@ impl Run<'_, '_> {
         Ok(reply?)
     }
 
-    fn keys_of(&self, command: &Command, spec: &CommandSpec) -> Result<Vec<RecordKey>, Failure> {
+    fn keys_of(
+        &self,
+        command: &Command,
+        spec: &CommandSpec,
+    ) -> Result<Vec<RecordKey>, CommandError> {
         // Most calls use the first key, which does not need to be hashed again.
         let is_named = |key: &&RecordKey| spec.has_one_key() && command.arg(1) == Some(key.key());
         let mut keys = Vec::from_iter(self.first_key.filter(is_named).cloned());
@@ -146,30 +150,36 @@ impl Run<'_, '_> {
         Ok(keys)
     }
 
-    fn check_slot(&self, point: Point) -> Result<(), Failure> {
-        let is_near = |first: &RecordKey| self.guards.hash.joins(first.point(), point);
-        if self.first_key.is_some_and(is_near) { Ok(()) } else { Err(Failure::limit(OTHER_SLOT)) }
+    fn check_slot(&self, point: Point) -> Result<(), CommandError> {
+        let is_colocated = |first: &RecordKey| self.guards.hash.are_colocated(first.point(), point);
+        if self.first_key.is_some_and(is_colocated) {
+            Ok(())
+        } else {
+            Err(CommandError::limit(OTHER_SLOT))
+        }
     }
 }
 
 /// An unsupported Redis command aborts the script, because it would have succeeded in Redis.
-fn unknown(command: &Command) -> Failure {
+fn unknown(command: &Command) -> CommandError {
     match missing_feature(command.name()) {
-        Some(feature) => Failure::limit(format!("{UNKNOWN}: ringkv does not support {feature}")),
+        Some(feature) => {
+            CommandError::limit(format!("{UNKNOWN}: ringkv does not support {feature}"))
+        }
         None => UNKNOWN.into(),
     }
 }
 
 /// Scripts may only call key commands. The error is catchable if Redis rejects the call too.
-fn check_allowed(spec: &CommandSpec) -> Result<(), Failure> {
+fn check_allowed(spec: &CommandSpec) -> Result<(), CommandError> {
     let is_refused_by_redis = spec.is_script()
         || spec.kind == Kind::Connection && spec.id != Id::Select
         || matches!(spec.id, Id::Watch | Id::Script | Id::Config | Id::Acl | Id::Module);
-    let is_of_versions = matches!(spec.id, Id::RingkvGet | Id::RingkvPut | Id::RingkvRemove);
+    let is_versioned = matches!(spec.id, Id::RingkvGet | Id::RingkvPut | Id::RingkvRemove);
     match spec.kind {
         _ if is_refused_by_redis => Err(NOT_ALLOWED.into()),
-        Kind::Read | Kind::Write if !is_of_versions => Ok(()),
-        _ => Err(Failure::limit(NOT_ALLOWED)),
+        Kind::Read | Kind::Write if !is_versioned => Ok(()),
+        _ => Err(CommandError::limit(NOT_ALLOWED)),
     }
 }
 

@@ -1,31 +1,31 @@
 //! Shell. Runs the steps that migrate keys to the slots of their hash tags. Each step runs between
 //! two commands. Commands on migrating keys are blocked, so their values do not change.
 
-use commands::{Failure, Keyspace as _, Value};
+use commands::{CommandError, Keyspace as _, Value};
 use resp::commands::MAX_KEY_BYTES;
 use ring::{KeyHash, Point, RingRange, database_of};
-use shard_api::{TagAnswer, TagRequest, TagStep, TaggedRecord};
-use store::{BatchNo, Record, RecordHead, RecordKey, StoreError};
+use shard_api::{TagRequest, TagResponse, TagStep, TaggedRecord};
+use store::{BatchNo, Record, RecordHeader, RecordKey, StoreError};
 
 use super::check::check_point;
-use super::range::MAX_PIECE_RECORDS;
+use super::range::MAX_CHUNK_RECORDS;
 use super::{DISK_FULL, Executor};
 
 /// A step stops collecting records once it has this many bytes.
-const ENOUGH_BYTES: usize = 1 << 20;
+const MAX_STEP_BYTES: usize = 1 << 20;
 
-const OTHER_RING: &str = "the shard has a different ring epoch; retry with the current ring";
-const NOT_MOVING: &str = "a key is not migrating to this shard";
+const RING_MISMATCH: &str = "the shard has a different ring epoch; retry with the current ring";
+const NOT_MIGRATING: &str = "a key is not migrating to this shard";
 
 impl Executor {
     /// Runs one step. Returns the response, and the batch that must be durable before it is sent.
     pub(super) fn migrate_tags(
         &mut self,
         request: TagRequest,
-    ) -> Result<(TagAnswer, BatchNo), Failure> {
-        let part = self.segments.hash_tags.moving();
-        let part = part.filter(|_| self.segments.ring_epoch == request.ring_epoch);
-        let part = part.ok_or(OTHER_RING)?;
+    ) -> Result<(TagResponse, BatchNo), CommandError> {
+        let part = self.range_table.hash_tags.moving();
+        let part = part.filter(|_| self.range_table.ring_epoch == request.ring_epoch);
+        let part = part.ok_or(RING_MISMATCH)?;
         match request.step {
             TagStep::Take { from } => Ok((self.take_tagged(part, from)?, 0)),
             TagStep::Put(records) => self.put_tagged(records),
@@ -33,36 +33,39 @@ impl Executor {
         }
     }
 
-    fn take_tagged(&mut self, part: RingRange, from: Point) -> Result<TagAnswer, StoreError> {
+    fn take_tagged(&mut self, part: RingRange, from: Point) -> Result<TagResponse, StoreError> {
         let now_ms = self.now_ms();
         let rest = RingRange::new(from.max(part.start()), part.last());
-        let rest = self.segments.ranges.ranges().intersection(&rest.into_iter().collect());
-        let (mut answer, mut n_seen, mut n_bytes) = (TagAnswer::default(), 0, 0);
+        let rest = self.range_table.ranges.ranges().intersection(&rest.into_iter().collect());
+        let (mut response, mut n_seen, mut n_bytes) = (TagResponse::default(), 0, 0);
         for range in rest.iter() {
             for entry in self.data.writer.scan_from(range, None) {
                 let (key, content) = entry?;
-                if n_seen >= MAX_PIECE_RECORDS || n_bytes >= ENOUGH_BYTES {
-                    answer.next = Some(key.point());
-                    return Ok(answer);
+                if n_seen >= MAX_CHUNK_RECORDS || n_bytes >= MAX_STEP_BYTES {
+                    response.next = Some(key.point());
+                    return Ok(response);
                 }
                 n_seen += 1;
                 let Some(database) = key.database() else { continue };
-                let hash = KeyHash { hash_tags: self.segments.hash_tags, database };
+                let hash = KeyHash { hash_tags: self.range_table.hash_tags, database };
                 // Skip records that are already at their destination.
                 let point = hash.destination(key.key()).filter(|point| *point != key.point());
                 if let Some(point) = point
-                    && RecordHead::decode(&content)?.is_live(now_ms)
+                    && RecordHeader::decode(&content)?.is_live(now_ms)
                 {
                     n_bytes += content.len();
                     let key = key.as_bytes().slice(key.as_bytes().len() - key.key().len()..);
-                    answer.records.push(TaggedRecord { point, key, content });
+                    response.records.push(TaggedRecord { point, key, content });
                 }
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    fn put_tagged(&mut self, records: Vec<TaggedRecord>) -> Result<(TagAnswer, BatchNo), Failure> {
+    fn put_tagged(
+        &mut self,
+        records: Vec<TaggedRecord>,
+    ) -> Result<(TagResponse, BatchNo), CommandError> {
         if self.data.writer.store().is_disk_full() {
             return Err(DISK_FULL.into());
         }
@@ -72,8 +75,8 @@ impl Executor {
             let Record { expiry_ms, kind, value, .. } =
                 Record::decode(record.content).map_err(|error| error.to_string())?;
             let value = value.filter(|_| hash.destination(&record.key) == Some(record.point));
-            let is_here = check_point(&self.segments, record.point).is_ok();
-            let bytes = value.filter(|_| is_here).ok_or(NOT_MOVING)?;
+            let is_local = check_point(&self.range_table, record.point).is_ok();
+            let bytes = value.filter(|_| is_local).ok_or(NOT_MIGRATING)?;
             let key = RecordKey::with_point(record.point, &record.key);
             found.push((key, Value { kind, bytes }, expiry_ms));
         }
@@ -82,15 +85,18 @@ impl Executor {
         for (key, value, expiry_ms) in found {
             transaction.put(&key, value, expiry_ms);
         }
-        Ok((TagAnswer::default(), transaction.depends_on()))
+        Ok((TagResponse::default(), transaction.depends_on()))
     }
 
-    fn remove_tagged(&mut self, records: &[TaggedRecord]) -> Result<(TagAnswer, BatchNo), Failure> {
+    fn remove_tagged(
+        &mut self,
+        records: &[TaggedRecord],
+    ) -> Result<(TagResponse, BatchNo), CommandError> {
         let now_ms = self.now_ms();
         let mut last = 0;
         for record in records {
             let hash = self.hash_of(record)?;
-            hash.destination(&record.key).ok_or(NOT_MOVING)?;
+            hash.destination(&record.key).ok_or(NOT_MIGRATING)?;
             let key = RecordKey::of(hash, &record.key);
             let mut transaction = self.transaction(now_ms);
             // Loading an expired record already removes it.
@@ -99,12 +105,13 @@ impl Executor {
             }
             last = last.max(transaction.depends_on());
         }
-        Ok((TagAnswer::default(), last))
+        Ok((TagResponse::default(), last))
     }
 
-    fn hash_of(&self, record: &TaggedRecord) -> Result<KeyHash, Failure> {
+    fn hash_of(&self, record: &TaggedRecord) -> Result<KeyHash, CommandError> {
         let database = database_of(&record.key, record.point);
-        let database = database.filter(|_| record.key.len() <= MAX_KEY_BYTES).ok_or(NOT_MOVING)?;
-        Ok(KeyHash { hash_tags: self.segments.hash_tags, database })
+        let database =
+            database.filter(|_| record.key.len() <= MAX_KEY_BYTES).ok_or(NOT_MIGRATING)?;
+        Ok(KeyHash { hash_tags: self.range_table.hash_tags, database })
     }
 }

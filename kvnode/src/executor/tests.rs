@@ -14,11 +14,11 @@ mod tag_migration;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::handoff::{ClusterId, HandoffId, Incarnation, Server};
+use ::handoff::{ClusterId, HandoffId, Incarnation, Shard};
 use engine::{FaultyEngine, Lease};
 use prometheus_client::registry::Registry;
 use resp::Command;
-use resp::redis::Facts;
+use resp::redis::ServerInfo;
 use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
 use shard_api::Claim;
 use shard_api::router_protocol::exec;
@@ -40,7 +40,7 @@ const LIMITS: ExecutorLimits = ExecutorLimits {
 };
 
 /// An executor over an in-memory store, with one router session and one client session.
-struct Bench {
+struct Fixture {
     executor: Executor,
     store: Store,
     engine: Arc<FaultyEngine>,
@@ -54,7 +54,7 @@ fn session() -> Session {
     Session::new(resp::redis::Session::new(1, "client:1".into(), "node:1".into(), 0))
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         Self::at(START_MS)
     }
@@ -70,19 +70,19 @@ impl Bench {
         let store = Store::with_engine(Arc::clone(&engine) as Arc<_>, config, on_failure);
         let store = store.expect("a store");
         let (dir, time) = (TempDir::new().expect("a directory"), Arc::new(TestClock::default()));
-        time.pass(unix_ms);
+        time.advance(unix_ms);
         let wall = Arc::clone(&time) as Arc<_>;
         let clock = HybridClock::open(dir.path(), &store, wall).expect("a clock");
-        let server = Server { name: "kv-0".into(), incarnation: Incarnation(7) };
-        let identity = Identity { cluster: ClusterId(9), server };
+        let shard = Shard { name: "kv-0".into(), incarnation: Incarnation(7) };
+        let identity = Identity { cluster: ClusterId(9), shard };
         let metrics = Arc::new(Metrics::register(&mut Registry::default()));
         let writer = store.writer().expect("the writer");
         let executor = Executor::new(writer, clock, identity, LIMITS, metrics);
         let (client, mut router) = (session(), session());
         router.is_router = true;
-        let mut bench = Self { executor, store, engine, client, router, time, _dir: dir };
-        bench.publish(&serving());
-        bench
+        let mut fixture = Self { executor, store, engine, client, router, time, _dir: dir };
+        fixture.publish(&serving());
+        fixture
     }
 
     fn limits(&mut self) -> &mut ExecutorLimits {
@@ -91,14 +91,14 @@ impl Bench {
 
     /// Sends a control request and returns its response.
     fn control<T>(&mut self, request: impl FnOnce(oneshot::Sender<T>) -> ControlRequest) -> T {
-        let (sender, mut answer) = oneshot::channel();
+        let (sender, mut response) = oneshot::channel();
         self.executor.control(request(sender));
-        answer.try_recv().expect("an immediate response")
+        response.try_recv().expect("an immediate response")
     }
 
-    fn publish(&mut self, segments: &Segments) -> BatchNo {
-        let segments = segments.clone();
-        self.control(|applied| ControlRequest::Publish { segments, applied })
+    fn publish(&mut self, range_table: &RangeTable) -> BatchNo {
+        let range_table = range_table.clone();
+        self.control(|applied| ControlRequest::Publish { range_table, applied })
     }
 
     fn open_capture(&mut self, ranges: RangeSet, limit_bytes: usize) -> Arc<CaptureQueue> {
@@ -108,15 +108,15 @@ impl Bench {
         queue
     }
 
-    fn run(&mut self, line: &str) -> Verdict {
+    fn run(&mut self, line: &str) -> CommandOutcome {
         let command = command(line);
         let transaction = self.client.client.end_transaction(&command);
         let command = transaction.map_or(command, |transaction| exec(&transaction));
-        self.executor.execute(&mut self.client, &command, Facts::default)
+        self.executor.execute(&mut self.client, &command, ServerInfo::default)
     }
 
-    fn run_as_router(&mut self, line: &str) -> Verdict {
-        self.executor.execute(&mut self.router, &command(line), Facts::default)
+    fn run_as_router(&mut self, line: &str) -> CommandOutcome {
+        self.executor.execute(&mut self.router, &command(line), ServerInfo::default)
     }
 
     /// Overwrites a stored record with raw bytes; see [`FaultyEngine::damage`].
@@ -125,30 +125,30 @@ impl Bench {
     }
 
     fn reply(&mut self, line: &str) -> Reply {
-        answer_of(self.run(line)).0
+        reply_of(self.run(line)).0
     }
 
     /// Runs a command and formats its reply with [`show`].
-    fn ask(&mut self, line: &str) -> String {
+    fn call(&mut self, line: &str) -> String {
         show(&self.reply(line))
     }
 
-    fn ask_command(&mut self, command: &Command) -> String {
-        show(&answer_of(self.executor.execute(&mut self.client, command, Facts::default)).0)
+    fn call_command(&mut self, command: &Command) -> String {
+        show(&reply_of(self.executor.execute(&mut self.client, command, ServerInfo::default)).0)
     }
 
-    fn ask_as_router(&mut self, line: &str) -> String {
-        show(&answer_of(self.run_as_router(line)).0)
+    fn call_as_router(&mut self, line: &str) -> String {
+        show(&reply_of(self.run_as_router(line)).0)
     }
 
     /// Runs a command and returns the batch that its reply depends on.
     fn batch_of(&mut self, line: &str) -> BatchNo {
-        answer_of(self.run(line)).1
+        reply_of(self.run(line)).1
     }
 
     /// Seals the open batch and waits until it is released.
-    fn settle(&mut self) {
-        let batch = self.executor.seal(Patience::None);
+    fn sync(&mut self) {
+        let batch = self.executor.seal(BlockingLimit::None);
         self.store.sync().expect("synced");
         while batch.is_some_and(|batch| batch > self.executor.released()) {
             std::thread::yield_now();
@@ -162,22 +162,24 @@ impl Bench {
 
 /// Splits a line at spaces; `''` is an empty argument.
 fn command(line: &str) -> Command {
-    let words: Vec<_> = line.split(' ').map(|word| word.trim_matches('\'')).collect();
-    Command::new(&words)
+    let args: Vec<_> = line.split(' ').map(|arg| arg.trim_matches('\'')).collect();
+    Command::new(&args)
 }
 
-fn answer_of(verdict: Verdict) -> (Reply, BatchNo) {
-    match verdict {
-        Verdict::Answer(reply, batch) | Verdict::AnswerWhenDurable(reply, batch) => (reply, batch),
+fn reply_of(outcome: CommandOutcome) -> (Reply, BatchNo) {
+    match outcome {
+        CommandOutcome::Reply(reply, batch) | CommandOutcome::ReplyWhenDurable(reply, batch) => {
+            (reply, batch)
+        }
         other => panic!("not a reply: {other:?}"),
     }
 }
 
-fn serving() -> Segments {
-    let mut segments = Segments::waiting("");
-    (segments.admission, segments.hash_tags) = (Admission::Admitted, HashTags::On);
-    segments.ranges.insert(RingRange::FULL, Claim { epoch: 1, frozen: false });
-    segments
+fn serving() -> RangeTable {
+    let mut range_table = RangeTable::waiting("");
+    (range_table.admission, range_table.hash_tags) = (Admission::Admitted, HashTags::On);
+    range_table.ranges.insert(RingRange::FULL, Claim { epoch: 1, frozen: false });
+    range_table
 }
 
 /// The range that contains only the key's point.
@@ -187,17 +189,17 @@ fn range_of(key: &str) -> RingRange {
 }
 
 /// Serves the whole ring, except that the key's point is frozen.
-fn frozen(key: &str) -> Segments {
-    let mut segments = serving();
-    segments.ranges.insert(range_of(key), Claim { epoch: 1, frozen: true });
-    segments
+fn frozen(key: &str) -> RangeTable {
+    let mut range_table = serving();
+    range_table.ranges.insert(range_of(key), Claim { epoch: 1, frozen: true });
+    range_table
 }
 
 /// Serves the whole ring, except that the key's point is not owned.
-fn without(key: &str) -> Segments {
-    let mut segments = serving();
-    segments.ranges.remove(&range_of(key).into());
-    segments
+fn without(key: &str) -> RangeTable {
+    let mut range_table = serving();
+    range_table.ranges.remove(&range_of(key).into());
+    range_table
 }
 
 fn range_text(range: RingRange) -> String {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use commands::Failure;
+use commands::CommandError;
 use shell::clock::thread_time;
 use tokio::time::Instant;
 
@@ -37,13 +37,15 @@ impl TimeLimit {
     }
 
     /// Fails if the time is up.
-    pub(super) fn check(&mut self) -> Result<(), Failure> {
+    pub(super) fn check(&mut self) -> Result<(), CommandError> {
         let used = match self.state {
             State::NotStarted => {
                 self.start();
                 return Ok(());
             }
-            State::InGrace(began) if began.elapsed() < GRACE.min(self.max_time) => return Ok(()),
+            State::InGrace(started) if started.elapsed() < GRACE.min(self.max_time) => {
+                return Ok(());
+            }
             State::InGrace(_) => {
                 self.state = State::Counting(thread_time());
                 Duration::ZERO
@@ -54,7 +56,7 @@ impl TimeLimit {
             return Ok(());
         }
         let limit = self.max_time.as_millis();
-        Err(Failure::limit(format!(
+        Err(CommandError::limit(format!(
             "ERR the command ran for too long (over {limit} ms of CPU time); split it"
         )))
     }
@@ -74,8 +76,8 @@ mod tests {
 
     #[test]
     fn cpu_time_counts() {
-        let (mut limit, began) = (TimeLimit::new(Duration::from_millis(5)), thread_time());
+        let (mut limit, started) = (TimeLimit::new(Duration::from_millis(5)), thread_time());
         while limit.check().is_ok() {}
-        assert!(thread_time() - began >= Duration::from_millis(5));
+        assert!(thread_time() - started >= Duration::from_millis(5));
     }
 }

@@ -9,18 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::{Entry, Failure, Keyspace, Value};
+use commands::{CommandError, Entry, Keyspace, Value};
 use handoff::{HandoffId, Version};
 use planted::Bug;
 use ring::RangeSet;
 use shard_api::router_protocol::Lookups;
-use store::{BatchNo, HybridClock, Op, Patience, Record, RecordKey, StoreError, Writer};
+use store::{BatchNo, BlockingLimit, HybridClock, Op, Record, RecordKey, StoreError, Writer};
 
-use super::doubt::InDoubt;
+use super::clock_step::ProvisionalTtls;
 use super::missing_keys::MissingKeys;
-use super::segments::Stats;
+use super::range_table::Stats;
 use super::time_limit::TimeLimit;
-use super::{CaptureQueue, Captured};
+use super::{CaptureQueue, CapturedWrite};
 
 /// The time limit is checked each time about this many bytes have been loaded.
 const BYTES_PER_TIME_CHECK: usize = 64 << 10;
@@ -36,24 +36,24 @@ pub(super) struct Capture {
 }
 
 /// A shard's records, and the state that is updated along with them.
-pub(super) struct Data {
+pub(super) struct ShardData {
     pub(super) writer: Writer,
     pub(super) clock: HybridClock,
-    pub(super) in_doubt: InDoubt,
+    pub(super) provisional_ttls: ProvisionalTtls,
     pub(super) missing: MissingKeys,
     pub(super) stats: Stats,
 }
 
 /// One command's reads and writes.
 pub(super) struct Transaction<'a> {
-    data: &'a mut Data,
+    data: &'a mut ShardData,
     captures: &'a [Capture],
     /// Whether lookups count as keyspace hits and misses. As in Redis, lookups by writes do not.
     pub(super) counts_hits: bool,
     now_ms: u64,
     depends_on: BatchNo,
     /// Whether the command sets a TTL relative to the current time.
-    gives_life: bool,
+    sets_relative_ttl: bool,
     time: TimeLimit,
     n_unchecked_bytes: usize,
     staged: Option<Staged>,
@@ -69,7 +69,7 @@ struct Staged {
 impl<'a> Transaction<'a> {
     /// Creates a transaction that writes directly and may use `max_time` of CPU time.
     pub(super) const fn new(
-        data: &'a mut Data,
+        data: &'a mut ShardData,
         captures: &'a [Capture],
         now_ms: u64,
         max_time: Duration,
@@ -80,7 +80,7 @@ impl<'a> Transaction<'a> {
             counts_hits: false,
             now_ms,
             depends_on: 0,
-            gives_life: false,
+            sets_relative_ttl: false,
             time: TimeLimit::new(max_time),
             n_unchecked_bytes: 0,
             staged: None,
@@ -96,11 +96,11 @@ impl<'a> Transaction<'a> {
     }
 
     /// Fails if the transaction has staged too much, or has run for too long.
-    pub(super) fn check_limits(&mut self) -> Result<(), Failure> {
+    pub(super) fn check_limits(&mut self) -> Result<(), CommandError> {
         if let Some(Staged { n_bytes, max_bytes, .. }) = self.staged
             && n_bytes > max_bytes
         {
-            return Err(Failure::limit(format!(
+            return Err(CommandError::limit(format!(
                 "ERR a script or transaction may write at most {max_bytes} bytes; split it"
             )));
         }
@@ -168,8 +168,8 @@ impl<'a> Transaction<'a> {
         let value = value.map(|value| value.bytes);
         let record = Record { version, expiry_ms, kind, value }.encode();
         self.stage_or_apply(version, op(key.clone(), record));
-        if let Some(expiry_ms) = expiry_ms.filter(|_| self.gives_life) {
-            self.data.in_doubt.note(key, expiry_ms, &self.data.clock);
+        if let Some(expiry_ms) = expiry_ms.filter(|_| self.sets_relative_ttl) {
+            self.data.provisional_ttls.record(key, expiry_ms, &self.data.clock);
         }
         version
     }
@@ -188,13 +188,13 @@ impl<'a> Transaction<'a> {
     fn apply(&mut self, version: Version, op: Op) {
         let writer = &mut self.data.writer;
         if planted::is(Bug::WritesApart) {
-            writer.seal(Patience::None);
+            writer.seal(BlockingLimit::None);
         }
         let (batch, key) = (writer.open_batch(), op.key());
         for capture in self.captures.iter().filter(|capture| capture.ranges.contains(key.point())) {
             if let Some(record) = op.record().filter(|_| !planted::is(Bug::DropWritesDuringCopy)) {
                 let (key, record) = (key.clone(), record.clone());
-                capture.queue.push(Captured { batch, version, key, record });
+                capture.queue.push(CapturedWrite { batch, version, key, record });
             }
         }
         writer.write(op);
@@ -203,7 +203,7 @@ impl<'a> Transaction<'a> {
 }
 
 impl Keyspace for Transaction<'_> {
-    fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, Failure> {
+    fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, CommandError> {
         let entry = self.load(key)?;
         let Lookups { hits, misses, .. } = &mut self.data.stats.lookups;
         *(if entry.is_some() { hits } else { misses }) += u64::from(self.counts_hits);
@@ -215,7 +215,7 @@ impl Keyspace for Transaction<'_> {
         Ok(entry)
     }
 
-    fn watch(&mut self, key: &RecordKey) -> Result<i64, Failure> {
+    fn watch(&mut self, key: &RecordKey) -> Result<i64, CommandError> {
         Ok(match self.get(key)? {
             Some(entry) => i64::try_from(entry.version).unwrap_or(i64::MAX),
             None => self.data.missing.token(key.point()),
@@ -234,7 +234,7 @@ impl Keyspace for Transaction<'_> {
         );
         let value = Some(Value { kind: entry.kind, bytes: entry.value.clone() });
         let former_ms = entry.expiry_ms;
-        self.write(key, value, expiry_ms, |key, record| Op::PutHead(key, record, former_ms));
+        self.write(key, value, expiry_ms, |key, record| Op::PutHeader(key, record, former_ms));
     }
 
     fn remove(&mut self, key: &RecordKey) {
@@ -252,8 +252,8 @@ impl Keyspace for Transaction<'_> {
         self.now_ms
     }
 
-    fn life_from_ms(&mut self) -> u64 {
-        self.gives_life = true;
+    fn ttl_base_ms(&mut self) -> u64 {
+        self.sets_relative_ttl = true;
         self.now_ms
     }
 }

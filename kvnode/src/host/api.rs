@@ -5,81 +5,82 @@ use std::collections::BTreeMap;
 use axum::extract::{Query, State};
 use axum::routing::get;
 use axum::{Json, Router};
-use shard_api::{Accepted, HostOrder, HostState, HostedCopy};
+use shard_api::{Accepted, HostCommand, HostState, HostedReplica};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::admin::long_poll::Known;
-use crate::admin::{Body, Refused};
+use crate::admin::long_poll::LongPollQuery;
+use crate::admin::{ApiError, Body};
 use crate::config::Config;
 
 /// The capacity of the command queue. Further commands are rejected.
-const MAX_WAITING: usize = 16;
+const MAX_QUEUED_COMMANDS: usize = 16;
 
-type Done = oneshot::Sender<Result<(), Refused>>;
+type Done = oneshot::Sender<Result<(), ApiError>>;
 
 /// The state that the HTTP handlers share with the host.
 #[derive(Clone)]
 pub(super) struct HostApi {
     pub(super) state: watch::Sender<HostState>,
-    orders: mpsc::Sender<(HostOrder, Done)>,
+    commands: mpsc::Sender<(HostCommand, Done)>,
 }
 
 /// The receiving end of the command queue.
-pub(super) struct Orders {
+pub(super) struct CommandQueue {
     api: HostApi,
-    waiting: mpsc::Receiver<(HostOrder, Done)>,
+    receiver: mpsc::Receiver<(HostCommand, Done)>,
 }
 
 impl HostApi {
     /// Creates the API of a host that has no replicas yet.
-    pub(super) fn new(config: &Config) -> (Self, Orders) {
+    pub(super) fn new(config: &Config) -> (Self, CommandQueue) {
         // Start at a random generation, so that it differs from any that was seen before a restart.
         let (generation, name) = (OsRng.next_u64() >> 16, config.name.clone());
         let state =
-            HostState { generation, cluster: config.cluster, name, copies: BTreeMap::new() };
-        let (orders, waiting) = mpsc::channel(MAX_WAITING);
-        let api = Self { state: watch::Sender::new(state), orders };
-        (api.clone(), Orders { api, waiting })
+            HostState { generation, cluster: config.cluster, name, replicas: BTreeMap::new() };
+        let (commands, receiver) = mpsc::channel(MAX_QUEUED_COMMANDS);
+        let api = Self { state: watch::Sender::new(state), commands };
+        (api.clone(), CommandQueue { api, receiver })
     }
 
     pub(super) fn routes(&self) -> Router {
-        Router::new().route("/admin/v1/host", get(state).post(order)).with_state(self.clone())
+        Router::new().route("/admin/v1/host", get(state).post(command)).with_state(self.clone())
     }
 
     /// The published state of the shard's replica.
-    pub(super) fn copy(&self, server: &str) -> Option<HostedCopy> {
-        self.state.borrow().copies.get(server).cloned()
+    pub(super) fn replica(&self, shard: &str) -> Option<HostedReplica> {
+        self.state.borrow().replicas.get(shard).cloned()
     }
 
     /// Edits the published replicas, and wakes long polls if anything has changed.
-    pub(super) fn edit(&self, edit: impl FnOnce(&mut BTreeMap<String, HostedCopy>)) {
+    pub(super) fn edit(&self, edit: impl FnOnce(&mut BTreeMap<String, HostedReplica>)) {
         self.state.send_if_modified(|state| {
-            let before = state.copies.clone();
-            edit(&mut state.copies);
-            let is_new = state.copies != before;
-            state.generation += u64::from(is_new);
-            is_new
+            let before = state.replicas.clone();
+            edit(&mut state.replicas);
+            let has_changed = state.replicas != before;
+            state.generation += u64::from(has_changed);
+            has_changed
         });
     }
 
-    fn enqueue(&self, order: HostOrder) -> oneshot::Receiver<Result<(), Refused>> {
+    fn enqueue(&self, command: HostCommand) -> oneshot::Receiver<Result<(), ApiError>> {
         let (done, outcome) = oneshot::channel();
         // If the queue is full, `done` is dropped, which the handler reports as "busy".
-        let _ = self.orders.try_send((order, done));
+        let _ = self.commands.try_send((command, done));
         outcome
     }
 }
 
-impl Orders {
+impl CommandQueue {
     /// Returns the next command whose sender is still waiting and that was planned for this host
     /// and its current replica. Other commands are rejected.
-    pub(super) async fn next(&mut self) -> (HostOrder, Done) {
-        while let Some((order, done)) = self.waiting.recv().await {
-            let held = self.api.copy(&order.server).map(|copy| copy.identity());
-            let fits = order.host == self.api.state.borrow().name && order.seen == held;
-            if fits && !done.is_closed() {
-                return (order, done);
+    pub(super) async fn next(&mut self) -> (HostCommand, Done) {
+        while let Some((command, done)) = self.receiver.recv().await {
+            let current = self.api.replica(&command.shard).map(|replica| replica.identity());
+            let is_current =
+                command.host == self.api.state.borrow().name && command.expected == current;
+            if is_current && !done.is_closed() {
+                return (command, done);
             }
             let _ = done.send(Err(outdated()));
         }
@@ -88,43 +89,44 @@ impl Orders {
 }
 
 /// The error for a command that was planned from an outdated state.
-pub(super) fn outdated() -> Refused {
-    Refused::new(409, "outdated command", "see GET /admin/v1/host, and plan again")
+pub(super) fn outdated() -> ApiError {
+    ApiError::new(409, "outdated command", "see GET /admin/v1/host, and plan again")
 }
 
-async fn state(State(api): State<HostApi>, Query(known): Query<Known>) -> Json<HostState> {
-    Json(known.news(&api.state, |state| state.generation).await)
+async fn state(State(api): State<HostApi>, Query(known): Query<LongPollQuery>) -> Json<HostState> {
+    Json(known.wait_for_change(&api.state, |state| state.generation).await)
 }
 
-async fn order(
+async fn command(
     State(api): State<HostApi>,
-    Body(order): Body<HostOrder>,
-) -> Result<Json<Accepted>, Refused> {
-    let busy = |_| Refused::new(429, "busy", "the host is busy or shutting down; retry");
-    api.enqueue(order).await.map_err(busy)?.map(|()| Json(Accepted {}))
+    Body(command): Body<HostCommand>,
+) -> Result<Json<Accepted>, ApiError> {
+    let busy = |_| ApiError::new(429, "busy", "the host is busy or shutting down; retry");
+    api.enqueue(command).await.map_err(busy)?.map(|()| Json(Accepted {}))
 }
 
 #[cfg(test)]
 mod tests {
     use handoff::{ClusterId, Incarnation};
-    use shard_api::HostTask;
+    use shard_api::HostOperation;
 
     use super::*;
 
     #[tokio::test]
     async fn outdated_commands_and_commands_beyond_the_queue_limit_are_rejected() {
-        let (api, mut orders) =
+        let (api, mut commands) =
             HostApi::new(&Config::for_directory("kv-0".into(), ClusterId(1), "".into()));
-        let order = |host: &str, seen, group| {
-            let (host, server, task) = (host.into(), "kv-1".into(), HostTask::Found(group));
-            api.enqueue(HostOrder { host, server, seen, task })
+        let command = |host: &str, expected, group| {
+            let (host, shard, operation) =
+                (host.into(), "kv-1".into(), HostOperation::Bootstrap(group));
+            api.enqueue(HostCommand { host, shard, expected, operation })
         };
-        let unfit = [order("kv-9", None, 1), order("kv-0", Some((Incarnation(1), None)), 2)];
-        drop(order("kv-0", None, 3));
-        let _waiting: Vec<_> = (3..MAX_WAITING).map(|_| order("kv-0", None, 4)).collect();
-        order("kv-0", None, 5).await.expect_err("the queue is full");
-        assert_eq!(orders.next().await.0.task, HostTask::Found(4));
-        for outcome in unfit {
+        let stale = [command("kv-9", None, 1), command("kv-0", Some((Incarnation(1), None)), 2)];
+        drop(command("kv-0", None, 3));
+        let _queued: Vec<_> = (3..MAX_QUEUED_COMMANDS).map(|_| command("kv-0", None, 4)).collect();
+        command("kv-0", None, 5).await.expect_err("the queue is full");
+        assert_eq!(commands.next().await.0.operation, HostOperation::Bootstrap(4));
+        for outcome in stale {
             assert_eq!(outcome.await.unwrap().unwrap_err().0.status, 409);
         }
     }

@@ -6,20 +6,20 @@ use std::collections::BTreeMap;
 pub(super) fn merge(texts: &[(String, String)]) -> String {
     // OpenMetrics requires a family's lines to be contiguous, and its metadata to appear once.
     let mut families: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (server, text) in texts {
+    for (shard, text) in texts {
         let mut family = "";
         for line in text.lines().filter(|line| *line != "# EOF") {
-            let is_description = line.starts_with('#');
-            if is_description {
+            let is_metadata = line.starts_with('#');
+            if is_metadata {
                 family = line.split(' ').nth(2).unwrap_or_default();
             }
             let lines = families.entry(family).or_default();
             let line = match line.split_once('{') {
-                _ if is_description => format!("{line}\n"),
-                Some((name, rest)) => format!("{name}{{server=\"{server}\",{rest}\n"),
-                None => line.replacen(' ', &format!("{{server=\"{server}\"}} "), 1) + "\n",
+                _ if is_metadata => format!("{line}\n"),
+                Some((name, rest)) => format!("{name}{{server=\"{shard}\",{rest}\n"),
+                None => line.replacen(' ', &format!("{{server=\"{shard}\"}} "), 1) + "\n",
             };
-            if !is_description || !lines.contains(&line) {
+            if !is_metadata || !lines.contains(&line) {
                 lines.push(line);
             }
         }
@@ -36,7 +36,7 @@ mod tests {
             ("y", "# TYPE a gauge\na 0\n# EOF\n"),
         ];
         assert_eq!(
-            super::merge(&texts.map(|(server, text)| (server.into(), text.into()))),
+            super::merge(&texts.map(|(shard, text)| (shard.into(), text.into()))),
             "# TYPE a gauge\na{server=\"x\"} 1\na{server=\"y\"} 0\n\
              # TYPE b counter\nb_total{server=\"x\",c=\"d e\"} 2\n# EOF\n"
         );

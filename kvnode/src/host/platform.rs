@@ -4,7 +4,7 @@
 use std::io;
 use std::time::Duration;
 
-use shard_api::{CopyPorts, HostAddresses, HostWatch, NodeClient, PortRequest};
+use shard_api::{HostAddresses, HostWatch, PortRequest, ReplicaPorts, ShardClient};
 use tokio::time::sleep;
 
 use crate::config::Config;
@@ -20,7 +20,8 @@ pub(super) async fn discover(config: &Config, mut hosts: HostWatch) -> Result<()
     match &config.addresses.ring_source {
         #[cfg(feature = "kubernetes")]
         RingSource::Kubernetes(cluster) => {
-            let followed = super::neighbours::follow(cluster, config.data_dir.clone(), hosts).await;
+            let followed =
+                super::discovery::watch_endpoints(cluster, config.data_dir.clone(), hosts).await;
             followed.map_err(|error| RunError::ended("watch of the other pods", &error))
         }
         RingSource::Coordinator(url) => {
@@ -37,21 +38,22 @@ pub(super) async fn discover(config: &Config, mut hosts: HostWatch) -> Result<()
 }
 
 /// The ports of a replica before its first start; `None` if no shard can have this name.
-pub(super) fn initial_ports(config: &Config, shard: &str) -> Option<CopyPorts> {
+pub(super) fn initial_ports(config: &Config, shard: &str) -> Option<ReplicaPorts> {
     match &config.addresses.ring_source {
         #[cfg(feature = "kubernetes")]
         RingSource::Kubernetes(cluster) => {
             let ordinal = u16::try_from(crd::names::Names(&cluster.name).ordinal(shard)?).ok()?;
-            let [resp, http, peer, copy] = crd::names::COPY_PORTS.map(|first| first + ordinal);
-            Some(CopyPorts { resp, http, peer, copy })
+            let [resp, http, peer, replica] =
+                crd::names::REPLICA_BASE_PORTS.map(|first| first + ordinal);
+            Some(ReplicaPorts { resp, http, peer, raft: replica })
         }
-        RingSource::Coordinator(_) => ring::is_name(shard).then(CopyPorts::default),
+        RingSource::Coordinator(_) => ring::is_valid_name(shard).then(ReplicaPorts::default),
     }
 }
 
 /// The ports for a replica that has none yet, or that could not listen on its current ones. A pod
 /// has an IP address of its own, so its ports are fixed. Local hosts share one address.
-pub(super) async fn allocate_ports(config: &Config, shard: &str) -> io::Result<CopyPorts> {
+pub(super) async fn allocate_ports(config: &Config, shard: &str) -> io::Result<ReplicaPorts> {
     match &config.addresses.ring_source {
         #[cfg(feature = "kubernetes")]
         RingSource::Kubernetes(_) => {
@@ -64,8 +66,8 @@ pub(super) async fn allocate_ports(config: &Config, shard: &str) -> io::Result<C
     }
 }
 
-fn client(config: &Config) -> NodeClient {
-    NodeClient::new(MAX_RESPONSE_TIME).with_token(config.access.token.as_ref())
+fn client(config: &Config) -> ShardClient {
+    ShardClient::new(MAX_RESPONSE_TIME).with_token(config.access.token.as_ref())
 }
 
 fn authority(url: &str) -> &str {

@@ -9,7 +9,8 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use shard_api::{
-    CopyPorts, CopyState, HostedCopy, Hosts, MAX_UNRESPONSIVE, NodeClient, Roster, Watchdog,
+    HostedReplica, Hosts, MAX_UNRESPONSIVE, Membership, ReplicaPorts, ReplicaState, ShardClient,
+    Watchdog,
 };
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
@@ -18,22 +19,22 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::api::HostApi;
+use super::membership::membership;
 use super::platform;
-use super::roster::roster;
 use super::volume::replica_dir;
 use crate::config::Config;
 
 /// How long a replica may take to respond. A long poll takes about a second.
-pub(super) const MAX_SILENCE: Duration = Duration::from_secs(2);
+pub(super) const MAX_RESPONSE_TIME: Duration = Duration::from_secs(2);
 /// The initial and maximum restart delay. A run that lasts the maximum resets the delay.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 /// Delay before polling an unreachable replica again.
-const ASK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 pub(super) struct Process {
     /// The configuration of the host.
     pub(super) config: Config,
-    pub(super) server: String,
+    pub(super) shard: String,
     pub(super) group: u64,
     pub(super) api: HostApi,
     pub(super) hosts: watch::Receiver<Hosts>,
@@ -43,33 +44,38 @@ pub(super) struct Process {
 
 impl Process {
     /// Keeps the process running until `stop` is cancelled. Dropping the future kills the process.
-    pub(super) async fn keep(self) {
-        let (mut pause, mut ports) = (Duration::ZERO, None);
+    pub(super) async fn supervise(self) {
+        let (mut backoff, mut ports) = (Duration::ZERO, None);
         while !self.stop.is_cancelled() {
-            let began = Instant::now();
-            let end = self.run_once(&mut ports).await;
-            let end = end.map_or_else(|it| it.to_string(), |it| it.to_string());
-            self.learn(None);
-            let doubled = if began.elapsed() < BACKOFF.1 { pause * 2 } else { Duration::ZERO };
-            pause = doubled.clamp(BACKOFF.0, BACKOFF.1);
+            let started = Instant::now();
+            let reason = self.run_once(&mut ports).await;
+            let reason = reason.map_or_else(|it| it.to_string(), |it| it.to_string());
+            self.set_state(None);
+            let doubled = if started.elapsed() < BACKOFF.1 { backoff * 2 } else { Duration::ZERO };
+            backoff = doubled.clamp(BACKOFF.0, BACKOFF.1);
             if !self.stop.is_cancelled() {
-                tracing::warn!(shard = self.server, end, ?pause, "replica is down; restarting it");
-                self.stop.run_until_cancelled(sleep(pause)).await;
+                tracing::warn!(
+                    shard = self.shard,
+                    reason,
+                    ?backoff,
+                    "replica is down; restarting it"
+                );
+                self.stop.run_until_cancelled(sleep(backoff)).await;
             }
         }
     }
 
     /// Allocates `ports` if there are none, and clears them if the replica could not listen.
-    async fn run_once(&self, ports: &mut Option<CopyPorts>) -> io::Result<ExitStatus> {
+    async fn run_once(&self, ports: &mut Option<ReplicaPorts>) -> io::Result<ExitStatus> {
         let current = match *ports {
             Some(current) => current,
-            None => *ports.insert(platform::allocate_ports(&self.config, &self.server).await?),
+            None => *ports.insert(platform::allocate_ports(&self.config, &self.shard).await?),
         };
-        self.edit(|copy| copy.ports = current);
+        self.edit(|replica| replica.ports = current);
         let hangs = Notify::new();
         let status = tokio::select! {
             status = self.run(current, &hangs) => status?,
-            never = self.ask(current.http, &hangs) => match never {},
+            never = self.poll(current.http, &hangs) => match never {},
         };
         if status.code() == Some(shell::exit::UNAVAILABLE.into()) {
             *ports = None;
@@ -78,8 +84,8 @@ impl Process {
     }
 
     /// The command line of the host, followed by the options that differ.
-    fn command(&self, ports: CopyPorts) -> io::Result<Command> {
-        let (config, shard) = (&self.config, &self.server);
+    fn command(&self, ports: ReplicaPorts) -> io::Result<Command> {
+        let (config, shard) = (&self.config, &self.shard);
         let at = |port| SocketAddr::new(config.addresses.http.ip(), port).to_string().into();
         let options: [(&str, OsString); 8] = [
             ("--name", shard.into()),
@@ -89,7 +95,7 @@ impl Process {
             ("--resp", at(ports.resp)),
             ("--http", at(ports.http)),
             ("--peer", at(ports.peer)),
-            ("--copy", at(ports.copy)),
+            ("--copy", at(ports.raft)),
         ];
         let mut command = Command::from(shell::program::command()?);
         command
@@ -112,17 +118,17 @@ impl Process {
 
     /// Returns only once the process has exited, so that a second one never starts on its store.
     /// Even a killed process does not exit while it is in uninterruptible disk sleep.
-    async fn run(&self, ports: CopyPorts, hangs: &Notify) -> io::Result<ExitStatus> {
+    async fn run(&self, ports: ReplicaPorts, hangs: &Notify) -> io::Result<ExitStatus> {
         let mut child = self.command(ports)?.spawn()?;
-        let (mut stdin, shard) = (child.stdin.take(), &self.server);
+        let (mut stdin, shard) = (child.stdin.take(), &self.shard);
         let mut log = child.stderr.take().map(|pipe| BufReader::new(pipe).lines());
         loop {
             tokio::select! {
                 // Stop the replica by closing stdin: a signal could be lost while it re-executes.
                 () = self.stop.cancelled(), if stdin.is_some() => stdin = None,
                 () = hangs.notified() => {
-                    let (server, silence) = (&self.server, MAX_UNRESPONSIVE);
-                    tracing::error!(server, ?silence, "replica is unresponsive; killing it");
+                    let (server, timeout) = (&self.shard, MAX_UNRESPONSIVE);
+                    tracing::error!(server, ?timeout, "replica is unresponsive; killing it");
                     child.start_kill()?;
                 }
                 line = async { log.as_mut()?.next_line().await.transpose() }, if log.is_some() => {
@@ -136,50 +142,51 @@ impl Process {
         }
     }
 
-    async fn ask(&self, port: u16, hangs: &Notify) -> Infallible {
+    async fn poll(&self, port: u16, hangs: &Notify) -> Infallible {
         let address = SocketAddr::new(own_address(&self.config), port).to_string();
-        let client = NodeClient::new(MAX_SILENCE).with_token(self.config.access.token.as_ref());
+        let client =
+            ShardClient::new(MAX_RESPONSE_TIME).with_token(self.config.access.token.as_ref());
         let (mut own, mut hosts) = (self.api.state.subscribe(), self.hosts.clone());
         let (mut known, mut watchdog) = (None, Watchdog::default());
         loop {
-            let told = self.roster();
+            let sent = self.membership();
             let outdated = async {
-                while self.roster() == told {
+                while self.membership() == sent {
                     tokio::select! {
                         _ = own.changed() => {}
                         Ok(()) = hosts.changed() => {}
                     }
                 }
             };
-            let said = tokio::select! {
-                said = client.copy(&address, &told, known) => said,
+            let state = tokio::select! {
+                state = client.sync_replica(&address, &sent, known) => state,
                 () = outdated => continue,
             };
-            if watchdog.observe(said.as_ref().err()) {
+            if watchdog.observe(state.as_ref().err()) {
                 hangs.notify_one();
             }
-            let said = said.ok();
-            known = said.as_ref().map(|said| said.generation);
-            self.learn(said);
+            let state = state.ok();
+            known = state.as_ref().map(|state| state.generation);
+            self.set_state(state);
             if known.is_none() {
-                sleep(ASK_AGAIN).await;
+                sleep(POLL_RETRY_DELAY).await;
             }
         }
     }
 
-    fn roster(&self) -> Roster {
-        let own = self.api.copy(&self.server);
-        own.map(|own| roster(&self.server, &own, &self.hosts.borrow())).unwrap_or_default()
+    fn membership(&self) -> Membership {
+        let own = self.api.replica(&self.shard);
+        own.map(|own| membership(&self.shard, &own, &self.hosts.borrow())).unwrap_or_default()
     }
 
-    fn learn(&self, said: Option<CopyState>) {
-        self.edit(|copy| copy.state = said);
+    fn set_state(&self, state: Option<ReplicaState>) {
+        self.edit(|replica| replica.state = state);
     }
 
-    fn edit(&self, edit: impl FnOnce(&mut HostedCopy)) {
-        self.api.edit(|copies| {
-            if let Some(copy) = copies.get_mut(&self.server) {
-                edit(copy);
+    fn edit(&self, edit: impl FnOnce(&mut HostedReplica)) {
+        self.api.edit(|replicas| {
+            if let Some(replica) = replicas.get_mut(&self.shard) {
+                edit(replica);
             }
         });
     }

@@ -9,17 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use handoff::{Decisions, HandoffId, Refusal, SourceState, TargetEvent, TargetState, invariants};
+use handoff::{
+    Decisions, HandoffId, OwnershipError, SourceState, TargetEvent, TargetState, invariants,
+};
 use parking_lot::Mutex;
 use ring::RingDocument;
-use shard_api::{NodeState, Peers};
+use shard_api::{Peers, ShardState};
 use store::{BatchNo, HybridClock, Store};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::messages::{ChangeError, Message, Outcome, Reply};
-use super::{DriverCommand, Drivers, Mailbox, Ownership, Progress, RingReader, recorded, views};
-use crate::executor::{Admission, ControlRequest, ControlSender, Segments};
+use super::messages::{ChangeError, EventOutcome, Message, Reply};
+use super::{DriverCommand, Drivers, Mailbox, Ownership, Progress, RingReader, persistence, views};
+use crate::executor::{Admission, ControlRequest, ControlSender, RangeTable};
 use changes::Preparation;
 use trimming::Trims;
 
@@ -46,16 +48,16 @@ struct Actor {
     decisions: Decisions,
     admission: Admission,
     /// Publishes `admission` to the handles.
-    seen: watch::Sender<Admission>,
+    admission_tx: watch::Sender<Admission>,
     /// Set if a peer or the disk contradicts a recorded decision. The shard then serves nothing.
     contradiction: Option<String>,
-    published: Segments,
+    published: RangeTable,
     progress: BTreeMap<HandoffId, Arc<Mutex<Progress>>>,
     preparations: Vec<Preparation>,
     /// Handoffs whose writes are captured.
     captures: BTreeSet<HandoffId>,
     trims: Trims,
-    after: Vec<Action>,
+    deferred: Vec<Action>,
 }
 
 /// Work deferred until the decisions are durable and in effect. The batch number covers every write
@@ -68,20 +70,20 @@ pub(crate) async fn start(
     decisions: Decisions,
     mailbox: Mailbox,
 ) -> tokio::task::JoinHandle<()> {
-    let Mailbox { messages, admission: seen } = mailbox;
-    let admission = seen.borrow().clone();
+    let Mailbox { messages, admission: admission_tx } = mailbox;
+    let admission = admission_tx.borrow().clone();
     let mut actor = Actor {
         env,
         decisions,
         admission,
-        seen,
+        admission_tx,
         contradiction: None,
-        published: Segments::waiting(""),
+        published: RangeTable::waiting(""),
         progress: BTreeMap::new(),
         preparations: Vec::new(),
         captures: BTreeSet::new(),
         trims: Trims::default(),
-        after: Vec::new(),
+        deferred: Vec::new(),
     };
     actor.resume().await;
     tokio::spawn(actor.run(messages))
@@ -98,9 +100,9 @@ impl Actor {
         for id in open {
             self.start_driver(id);
         }
-        self.tell_dead();
+        self.notify_dead_peers();
         // An elected leader has everything its shard ever recorded, so it need not wait for the
-        // ring source, which may be unreachable (docs/adr/0019-hosts-on-kubernetes.md).
+        // ring source, which may be unreachable (docs/adr/0019-hosts-on-production.md).
         let is_elected = self.env.store.lease().is_some();
         if is_elected && self.decisions.ring().is_some_and(|it| self.decisions.admit(it).is_ok()) {
             self.admission = Admission::Admitted;
@@ -126,7 +128,7 @@ impl Actor {
                 stops |= matches!(next, Message::Stop(_));
                 self.handle(next).await;
             }
-            self.settle().await;
+            self.commit_batch().await;
             if stops {
                 return;
             }
@@ -136,28 +138,28 @@ impl Actor {
     async fn handle(&mut self, message: Message) {
         match message {
             // Deferred, because earlier decisions in this batch are not durable yet.
-            Message::State(reply) => self.then(move |actor, _| {
+            Message::State(reply) => self.defer(move |actor, _| {
                 let _ = reply.send(Ok(actor.state()));
             }),
-            Message::Ring(reply) => self.then(move |actor, _| {
+            Message::Ring(reply) => self.defer(move |actor, _| {
                 let _ = reply.send(Ok(actor.decisions.ring().cloned()));
             }),
             Message::Change(request, reply) => self.change(request, reply).await,
             Message::Prepared { ranges, emptied } => self.prepared(&ranges, emptied),
-            Message::Source { id, event, facts, reply } => {
-                let outcome = self.decisions.source_event(id, event, &facts);
-                self.answer_event(id, reply, outcome);
+            Message::Source { id, event, data, reply } => {
+                let outcome = self.decisions.source_event(id, event, &data);
+                self.defer_event_reply(id, reply, outcome);
             }
             Message::Target { id, is_driver: false, reply, .. } if self.is_receiving(id) => {
                 let why = "the handoff is being accepted".to_owned();
-                self.answer(reply, Err(ChangeError::Failed(why)));
+                self.defer_reply(reply, Err(ChangeError::Failed(why)));
             }
-            Message::Target { id, terms, event, facts, reply, .. } => {
+            Message::Target { id, terms, event, data, reply, .. } => {
                 if event == TargetEvent::Reached {
-                    self.raise_clock(facts.version_clock);
+                    self.raise_clock(data.version_clock);
                 }
-                let outcome = self.decisions.target_event(id, &terms, event, &facts);
-                self.answer_event(id, reply, outcome);
+                let outcome = self.decisions.target_event(id, &terms, event, &data);
+                self.defer_event_reply(id, reply, outcome);
             }
             Message::RingRead(read) => self.ring_read(read),
             Message::CaptureClosed(id) => {
@@ -169,12 +171,12 @@ impl Actor {
                     self.decisions.trimmed(id, kind, &done);
                 }
             }
-            Message::Stop(reply) => self.answer(reply, Ok(())),
+            Message::Stop(reply) => self.defer_reply(reply, Ok(())),
         }
     }
 
     /// Persists and publishes the decisions, then runs the deferred replies and actions.
-    async fn settle(&mut self) {
+    async fn commit_batch(&mut self) {
         if self.decisions.take_changed() {
             self.persist().await;
         }
@@ -185,7 +187,7 @@ impl Actor {
             // Without the lease, another replica may have decided differently by now.
             lease.wait(arrived).await;
         }
-        for action in std::mem::take(&mut self.after) {
+        for action in std::mem::take(&mut self.deferred) {
             action(self, batch);
         }
         let handoffs = self.decisions.handoffs();
@@ -193,32 +195,32 @@ impl Actor {
         self.trim();
     }
 
-    fn then(&mut self, action: impl FnOnce(&mut Self, BatchNo) + Send + 'static) {
-        self.after.push(Box::new(action));
+    fn defer(&mut self, action: impl FnOnce(&mut Self, BatchNo) + Send + 'static) {
+        self.deferred.push(Box::new(action));
     }
 
-    fn answer<T: Send + 'static>(&mut self, reply: Reply<T>, result: Result<T, ChangeError>) {
-        self.then(|_, _| {
+    fn defer_reply<T: Send + 'static>(&mut self, reply: Reply<T>, result: Result<T, ChangeError>) {
+        self.defer(|_, _| {
             let _ = reply.send(result);
         });
     }
 
-    fn answer_event<S: Send + 'static, E: Sync>(
+    fn defer_event_reply<S: Send + 'static, E: Sync>(
         &mut self,
         id: HandoffId,
-        reply: Reply<Outcome<S, E>>,
-        outcome: Result<(S, &'static [E]), Refusal>,
+        reply: Reply<EventOutcome<S, E>>,
+        outcome: Result<(S, &'static [E]), OwnershipError>,
     ) {
-        let outcome = outcome.map_err(|refusal| self.check(id, refusal));
-        self.then(move |_, batch| {
-            let outcome = outcome.map(|(state, effects)| Outcome { state, effects, batch });
+        let outcome = outcome.map_err(|refusal| self.check_contradiction(id, refusal));
+        self.defer(move |_, batch| {
+            let outcome = outcome.map(|(state, effects)| EventOutcome { state, effects, batch });
             let _ = reply.send(outcome);
         });
     }
 
     /// Converts the error. A contradiction also stops serving: another shard may own these ranges.
-    fn check(&mut self, id: HandoffId, refusal: Refusal) -> ChangeError {
-        if let Refusal::Contradiction { contradiction, .. } = &refusal {
+    fn check_contradiction(&mut self, id: HandoffId, refusal: OwnershipError) -> ChangeError {
+        if let OwnershipError::Contradiction { contradiction, .. } = &refusal {
             tracing::error!(%id, contradiction, "a handoff contradicts its record");
             self.contradiction.get_or_insert_with(|| {
                 format!("handoff {id} contradicts its record: {contradiction}")
@@ -234,7 +236,7 @@ impl Actor {
             std::process::exit(i32::from(shell::exit::FAILURE));
         }
         let (store, decisions) = (self.env.store.clone(), self.decisions.clone());
-        let written = shell::blocking::run(move || recorded::write(&store, &decisions)).await;
+        let written = shell::blocking::run(move || persistence::write(&store, &decisions)).await;
         let error = match written {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
@@ -250,18 +252,18 @@ impl Actor {
         if let Some(contradiction) = &self.contradiction {
             self.admission = Admission::Waiting(contradiction.clone());
         }
-        let segments = views::segments(&self.decisions, &self.admission);
-        self.seen.send_if_modified(|seen| {
+        let range_table = views::segments(&self.decisions, &self.admission);
+        self.admission_tx.send_if_modified(|seen| {
             let is_new = *seen != self.admission;
             seen.clone_from(&self.admission);
             is_new
         });
-        if segments == self.published {
+        if range_table == self.published {
             return 0;
         }
         let (applied, is_applied) = oneshot::channel();
-        self.published = segments.clone();
-        let _ = self.env.control.send(ControlRequest::Publish { segments, applied });
+        self.published = range_table.clone();
+        let _ = self.env.control.send(ControlRequest::Publish { range_table, applied });
         is_applied.await.unwrap_or(0)
     }
 
@@ -277,7 +279,7 @@ impl Actor {
                 self.decisions.observe_committed(&committed);
                 self.decisions.admit(&committed)
             }
-            Err(reason) => Err(handoff::NotAdmitted::Unread { reason }),
+            Err(reason) => Err(handoff::NotAdmitted::RingUnreadable { reason }),
         };
         let is_admitted = self.admission == Admission::Admitted;
         match verdict {
@@ -287,8 +289,9 @@ impl Actor {
                 self.admission = Admission::Admitted;
             }
             // Admission is revoked only by proof that this volume must not serve.
-            Err(handoff::NotAdmitted::Unread { .. } | handoff::NotAdmitted::Bootstrapping)
-                if is_admitted => {}
+            Err(
+                handoff::NotAdmitted::RingUnreadable { .. } | handoff::NotAdmitted::Bootstrapping,
+            ) if is_admitted => {}
             Err(error) => {
                 let why = error.to_string();
                 if self.admission != Admission::Waiting(why.clone()) {
@@ -299,9 +302,9 @@ impl Actor {
         }
     }
 
-    fn state(&self) -> NodeState {
+    fn state(&self) -> ShardState {
         let peers = self.env.peers.borrow();
-        NodeState {
+        ShardState {
             disk_free_bytes: self.env.store.free_bytes().unwrap_or(0),
             read_error: self.env.store.read_failures().last(),
             ..views::state(&self.decisions, &self.admission, &self.progress, &peers)
@@ -324,9 +327,9 @@ impl Actor {
         Arc::clone(&self.env.drivers).start(id, handoff, progress);
     }
 
-    fn tell_dead(&self) {
+    fn notify_dead_peers(&self) {
         for id in self.decisions.with_dead_peer() {
-            self.env.drivers.tell(id, DriverCommand::PeerDead);
+            self.env.drivers.send_command(id, DriverCommand::PeerDead);
         }
     }
 }

@@ -30,18 +30,18 @@ pub(crate) async fn run(
         };
         // An elected leader is admitted before its first read, but still needs the document.
         let is_read = read.is_ok();
-        ownership.tell(Message::RingRead(read)).await;
+        ownership.notify(Message::RingRead(read)).await;
         let is_done = *admission.borrow_and_update() == Admission::Admitted && is_read;
         tokio::select! {
             () = again.notified() => pause = MIN_PAUSE,
             () = drain.signaled() => return,
-            () = tokio::time::sleep(pause), if !is_done => pause = longer(pause),
+            () = tokio::time::sleep(pause), if !is_done => pause = next_backoff(pause),
             changed = admission.changed(), if is_done => if changed.is_err() { return },
         }
     }
 }
 
-fn longer(pause: Duration) -> Duration {
+fn next_backoff(pause: Duration) -> Duration {
     (pause * 2).min(MAX_PAUSE)
 }
 
@@ -58,14 +58,14 @@ mod tests {
         let (_drain, token) = shell::drain::channel();
         tokio::spawn(run(ownership, nowhere, Arc::default(), token));
         for _ in 0..2 {
-            let told = tokio::time::timeout(10 * MAX_PAUSE, mailbox.messages.recv()).await;
-            assert!(matches!(told, Ok(Some(Message::RingRead(Err(_))))));
+            let message = tokio::time::timeout(10 * MAX_PAUSE, mailbox.messages.recv()).await;
+            assert!(matches!(message, Ok(Some(Message::RingRead(Err(_))))));
         }
     }
 
     #[test]
     fn backoff_is_capped() {
-        let pauses = std::iter::successors(Some(MIN_PAUSE), |pause| Some(longer(*pause)));
+        let pauses = std::iter::successors(Some(MIN_PAUSE), |pause| Some(next_backoff(*pause)));
         let pauses: Vec<u128> = pauses.take(8).map(|pause| pause.as_millis()).collect();
         assert_eq!(pauses, [50, 100, 200, 400, 800, 1_600, 2_000, 2_000]);
     }

@@ -36,7 +36,7 @@ pub(crate) trait Drivers: Send + Sync {
     fn start(self: Arc<Self>, id: HandoffId, handoff: &Handoff, progress: Arc<Mutex<Progress>>);
 
     /// Sends a command to the handoff's driver, if it is running.
-    fn tell(&self, id: HandoffId, command: DriverCommand);
+    fn send_command(&self, id: HandoffId, command: DriverCommand);
 
     /// Starts a trim job, which notifies the actor when it finishes.
     fn trim(self: Arc<Self>, job: TrimJob);

@@ -13,7 +13,7 @@ pub(super) async fn read(
 ) -> Result<RingDocument, String> {
     let object = get(cluster, client).await.map_err(|error| {
         let names = crd::names::Names(&cluster.name);
-        let role = names.account(crd::names::Component::Node);
+        let role = names.account(crd::names::Component::Storage);
         explain(&error, &Request { cluster, verbs: "get", resource: "kvclusters", role })
     })?;
     committed_ring(cluster, &object).map_err(|error| error.to_string())

@@ -1,11 +1,11 @@
 //! Pure. The messages, replies and errors of the ownership actor.
 
 use handoff::{
-    HandoffId, Refusal, SourceEffect, SourceEvent, SourceFacts, SourceState, TargetEffect,
-    TargetEvent, TargetFacts, TargetState, Terms, TrimKind,
+    HandoffId, HandoffTerms, OwnershipError, SourceEffect, SourceEvent, SourceEventData,
+    SourceState, TargetEffect, TargetEvent, TargetEventData, TargetState, TrimKind,
 };
 use ring::{RangeSet, RingDocument};
-use shard_api::{NodeState, Request};
+use shard_api::{Request, ShardState};
 use store::BatchNo;
 use tokio::sync::oneshot;
 
@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 pub(crate) enum ChangeError {
     /// The ownership rules forbid the request. Nothing was changed.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] OwnershipError),
     /// The request could not be completed.
     #[error("{0}")]
     Failed(String),
@@ -25,15 +25,15 @@ pub(crate) enum ChangeError {
 
 /// The result of a handoff event. The new state is durable and in effect.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Outcome<S, E: 'static> {
+pub(crate) struct EventOutcome<S, E: 'static> {
     pub(crate) state: S,
     pub(crate) effects: &'static [E],
     /// The newest batch that may hold a write made before the state took effect.
     pub(crate) batch: BatchNo,
 }
 
-pub(crate) type SourceOutcome = Outcome<SourceState, SourceEffect>;
-pub(crate) type TargetOutcome = Outcome<TargetState, TargetEffect>;
+pub(crate) type SourceOutcome = EventOutcome<SourceState, SourceEffect>;
+pub(crate) type TargetOutcome = EventOutcome<TargetState, TargetEffect>;
 
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, ChangeError>>;
 
@@ -41,7 +41,7 @@ pub(crate) type Reply<T> = oneshot::Sender<Result<T, ChangeError>>;
 #[derive(Debug)]
 pub(crate) enum Message {
     /// Requests the state from which the coordinator plans.
-    State(Reply<NodeState>),
+    State(Reply<ShardState>),
     /// Requests the recorded ring document.
     Ring(Reply<Option<RingDocument>>),
     /// A change requested by the coordinator.
@@ -54,14 +54,14 @@ pub(crate) enum Message {
     Source {
         id: HandoffId,
         event: SourceEvent,
-        facts: SourceFacts,
+        data: SourceEventData,
         reply: Reply<SourceOutcome>,
     },
     Target {
         id: HandoffId,
-        terms: Terms,
+        terms: HandoffTerms,
         event: TargetEvent,
-        facts: TargetFacts,
+        data: TargetEventData,
         /// Events from anyone but the driver are rejected while the handoff is undecided.
         is_driver: bool,
         reply: Reply<TargetOutcome>,

@@ -6,7 +6,7 @@ use handoff::Moved;
 use tokio::time::Instant;
 
 /// Minimum interval before the same error is logged again.
-const LOG_AGAIN_AFTER: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of distinct errors logged per interval.
 const MAX_LOGGED: usize = 8;
 
@@ -27,13 +27,13 @@ impl Progress {
     /// second.
     pub(crate) fn fail(&mut self, error: String, now: Instant) -> bool {
         self.error = Some(error.clone());
-        self.logged.retain(|(_, since)| now.duration_since(*since) < LOG_AGAIN_AFTER);
+        self.logged.retain(|(_, since)| now.duration_since(*since) < LOG_INTERVAL);
         let is_known = self.logged.iter().any(|(logged, _)| *logged == error);
-        let is_to_be_logged = !is_known && self.logged.len() < MAX_LOGGED;
-        if is_to_be_logged {
+        let should_log = !is_known && self.logged.len() < MAX_LOGGED;
+        if should_log {
             self.logged.push((error, now));
         }
-        is_to_be_logged
+        should_log
     }
 }
 
@@ -49,7 +49,7 @@ mod tests {
         assert!(!logs("no space", now));
         assert!(logs("no connection", now));
         assert!(!logs("no space", now), "alternating errors are suppressed too");
-        let later = now + LOG_AGAIN_AFTER;
+        let later = now + LOG_INTERVAL;
         assert!(!logs("no connection", later - Duration::from_secs(1)));
         assert!(logs("no connection", later));
         assert_eq!(progress.error.as_deref(), Some("no connection"));
@@ -61,6 +61,6 @@ mod tests {
         let mut logs = |n: usize, now| progress.fail(n.to_string(), now);
         assert!((0..MAX_LOGGED).all(|n| logs(n, now)));
         assert!(!logs(MAX_LOGGED, now));
-        assert!(logs(MAX_LOGGED, now + LOG_AGAIN_AFTER));
+        assert!(logs(MAX_LOGGED, now + LOG_INTERVAL));
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ring::RingDocument;
-use shard_api::{NodeClient, Secret};
+use shard_api::{Secret, ShardClient};
 
 #[cfg(feature = "kubernetes")]
 use super::kubernetes_ring;
@@ -31,7 +31,7 @@ impl From<crd::api::ClusterName> for RingSource {
 /// A reusable client for a [`RingSource`].
 pub(crate) struct RingReader {
     source: RingSource,
-    coordinator: NodeClient,
+    coordinator: ShardClient,
     #[cfg(feature = "kubernetes")]
     kubernetes: crd::api::LazyClient,
 }
@@ -40,7 +40,7 @@ impl RingReader {
     pub(crate) fn new(source: RingSource, token: Option<&Secret>) -> Self {
         Self {
             source,
-            coordinator: NodeClient::new(TIMEOUT).with_token(token),
+            coordinator: ShardClient::new(TIMEOUT).with_token(token),
             #[cfg(feature = "kubernetes")]
             kubernetes: crd::api::LazyClient::default(),
         }
@@ -58,7 +58,7 @@ impl RingReader {
     }
 }
 
-async fn read_coordinator(client: &NodeClient, url: &str) -> Result<RingDocument, String> {
+async fn read_coordinator(client: &ShardClient, url: &str) -> Result<RingDocument, String> {
     let address = net::http::without_scheme(url);
     let membership = client.membership(address, None).await;
     let document = membership.map_err(|error| error.to_string())?.document;

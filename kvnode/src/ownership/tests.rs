@@ -2,18 +2,18 @@
 
 use std::fs;
 
-use handoff::{ClusterId, Decisions, Head};
+use handoff::{ClusterId, Decisions, RequestHeader};
 use shell::rng::OsRng;
-use store::{Durability, Fact, Store, StoreConfig};
+use store::{Durability, MetaKey, Store, StoreConfig};
 use tempfile::TempDir;
 
 use super::volume::VolumeError;
-use super::{open_decisions, recorded};
+use super::{open_decisions, persistence};
 
 /// A decisions file of store format 5 or earlier, with stamp 9.
-const FORMER: &[u8] = include_bytes!("fixtures/decisions-v1.bin");
-const FORMER_HEAD_BYTES: usize = 9;
-const FORMER_STAMP: u64 = 9;
+const LEGACY: &[u8] = include_bytes!("fixtures/decisions-v1.bin");
+const LEGACY_HEAD_BYTES: usize = 9;
+const LEGACY_STAMP: u64 = 9;
 const FILES: [&str; 2] = ["decisions.a", "decisions.b"];
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
@@ -32,9 +32,9 @@ impl Volume {
     }
 
     /// Creates a volume with these legacy files, whose store has the stamp `known`.
-    fn former(known: u64, files: [&[u8]; 2]) -> Self {
+    fn legacy(known: u64, files: [&[u8]; 2]) -> Self {
         let volume = Self::new();
-        volume.store.record(Fact::Stamp, known.to_be_bytes().to_vec().into()).unwrap();
+        volume.store.put_meta(MetaKey::Stamp, known.to_be_bytes().to_vec().into()).unwrap();
         for (name, bytes) in FILES.iter().zip(files) {
             fs::write(volume.dir.path().join(name), bytes).unwrap();
         }
@@ -49,9 +49,9 @@ impl Volume {
         self.open_as(CLUSTER, "kv-0")
     }
 
-    fn check_refused(&self, says: &[&str]) {
+    fn check_refused(&self, expected: &[&str]) {
         let error = self.open().unwrap_err().to_string();
-        for part in says {
+        for part in expected {
             assert!(error.contains(part), "{error:?} does not contain {part:?}");
         }
     }
@@ -59,7 +59,7 @@ impl Volume {
 
 /// Encodes a legacy file with this stamp and term.
 fn file(stamp: u64, term: u64, together: bool) -> Vec<u8> {
-    let mut written = former_json();
+    let mut written = legacy_json();
     written["stamp"] = stamp.into();
     written["together"] = together.into();
     written["decisions"]["term"] = term.into();
@@ -68,8 +68,8 @@ fn file(stamp: u64, term: u64, together: bool) -> Vec<u8> {
     [&[1][..], &length.to_be_bytes(), &crc32fast::hash(&json).to_be_bytes(), &json].concat()
 }
 
-fn former_json() -> serde_json::Value {
-    serde_json::Deserializer::from_slice(&FORMER[FORMER_HEAD_BYTES..])
+fn legacy_json() -> serde_json::Value {
+    serde_json::Deserializer::from_slice(&LEGACY[LEGACY_HEAD_BYTES..])
         .into_iter()
         .next()
         .unwrap()
@@ -80,18 +80,18 @@ fn former_json() -> serde_json::Value {
 fn incarnation_and_decisions_survive_reopening() {
     let volume = Volume::new();
     let mut decisions = volume.open().unwrap();
-    let incarnation = decisions.server().incarnation;
-    decisions.take_head(Head { term: 7, incarnation }).unwrap();
-    recorded::write(&volume.store, &decisions).unwrap();
+    let incarnation = decisions.shard().incarnation;
+    decisions.accept_header(RequestHeader { term: 7, incarnation }).unwrap();
+    persistence::write(&volume.store, &decisions).unwrap();
     assert_eq!(volume.open().unwrap().term(), 7);
-    assert_eq!(volume.open().unwrap().server().incarnation, incarnation);
-    assert_ne!(Volume::new().open().unwrap().server().incarnation, incarnation);
+    assert_eq!(volume.open().unwrap().shard().incarnation, incarnation);
+    assert_ne!(Volume::new().open().unwrap().shard().incarnation, incarnation);
 }
 
 #[test]
 fn another_cluster_or_shard_is_refused() {
-    for volume in [Volume::new(), Volume::former(FORMER_STAMP, [FORMER; 2])] {
-        let name = volume.open().unwrap().server().name.clone();
+    for volume in [Volume::new(), Volume::legacy(LEGACY_STAMP, [LEGACY; 2])] {
+        let name = volume.open().unwrap().shard().name.clone();
         let error = volume.open_as(ClusterId(2), &name).unwrap_err();
         assert!(matches!(error, VolumeError::OtherCluster { .. }), "{error}");
         let error = volume.open_as(CLUSTER, "kv-1").unwrap_err();
@@ -102,17 +102,17 @@ fn another_cluster_or_shard_is_refused() {
 #[test]
 fn unreadable_decisions_are_refused() {
     let volume = Volume::new();
-    volume.store.record(Fact::Decisions, "{}".into()).unwrap();
+    volume.store.put_meta(MetaKey::Decisions, "{}".into()).unwrap();
     volume.check_refused(&["is damaged", "the decisions", "restore"]);
 }
 
 #[test]
 fn legacy_files_are_migrated_completely() {
-    let mut expected = former_json()["decisions"].take();
+    let mut expected = legacy_json()["decisions"].take();
     // This field is obsolete and is ignored on load.
     expected["expiry_floor_ms"] = 0.into();
-    for files in [[FORMER, FORMER], [FORMER, b""], [&FORMER[..30], FORMER]] {
-        let volume = Volume::former(FORMER_STAMP, files);
+    for files in [[LEGACY, LEGACY], [LEGACY, b""], [&LEGACY[..30], LEGACY]] {
+        let volume = Volume::legacy(LEGACY_STAMP, files);
         for _start in 0..2 {
             assert_eq!(serde_json::to_value(volume.open().unwrap()).unwrap(), expected);
             assert!(FILES.iter().all(|name| !volume.dir.path().join(name).exists()));
@@ -133,7 +133,7 @@ fn newest_committed_legacy_file_wins() {
         // The process crashed before it wrote the next file.
         (6, [&before, &after], 50),
     ] {
-        let volume = Volume::former(known, files.map(|bytes| &bytes[..]));
+        let volume = Volume::legacy(known, files.map(|bytes| &bytes[..]));
         assert_eq!(volume.open().unwrap().term(), term, "{known}");
     }
 }
@@ -143,7 +143,7 @@ fn legacy_files_inconsistent_with_the_store_are_refused() {
     let (before, after) = (file(4, 40, false), file(5, 50, false));
     let beside = file(5, 50, true);
     let newer = [&[2][..], &after[1..]].concat();
-    for (known, files, says) in [
+    for (known, files, expected) in [
         (3, [&before, &after], ["has lost data", "up to 3", "5 were made"]),
         (3, [&before, &beside], ["has lost data", "up to 3", "5 were made"]),
         (4, [&beside, &after], ["has lost data", "up to 4", "5 were made"]),
@@ -151,12 +151,12 @@ fn legacy_files_inconsistent_with_the_store_are_refused() {
         (7, [&vec![], &vec![]], ["is damaged", "no intact file", "restore"]),
         (5, [&newer, &before], ["has format 2", "start the version", ""]),
     ] {
-        Volume::former(known, files.map(|bytes| &bytes[..])).check_refused(&says);
+        Volume::legacy(known, files.map(|bytes| &bytes[..])).check_refused(&expected);
     }
 }
 
 #[test]
 fn torn_first_legacy_write_counts_as_a_new_volume() {
-    let volume = Volume::former(1, [&[1, 0], b""]);
+    let volume = Volume::legacy(1, [&[1, 0], b""]);
     assert_eq!(volume.open().unwrap(), volume.open().unwrap());
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use handoff::{Decisions, HandoffId};
 use parking_lot::Mutex;
 use ring::RingDocument;
-use shard_api::{Claim, NodeState, Peers};
+use shard_api::{Claim, Peers, ShardState};
 
 use super::Progress;
-use crate::executor::{Admission, Segments};
+use crate::executor::{Admission, RangeTable};
 
 /// Builds the range table against which the data thread checks commands.
-pub(crate) fn segments(decisions: &Decisions, admission: &Admission) -> Segments {
+pub(crate) fn segments(decisions: &Decisions, admission: &Admission) -> RangeTable {
     let frozen = decisions.frozen();
     let mut claims = Vec::new();
     for (part, frozen) in [(&frozen.complement(), false), (&frozen, true)] {
@@ -20,7 +20,7 @@ pub(crate) fn segments(decisions: &Decisions, admission: &Admission) -> Segments
         claims.extend(owned.iter().map(|(range, epoch)| (range, Claim { epoch: *epoch, frozen })));
     }
     claims.sort_unstable_by_key(|(range, _)| *range);
-    Segments {
+    RangeTable {
         admission: admission.clone(),
         ring_epoch: decisions.ring_epoch(),
         hash_tags: decisions.ring().map(RingDocument::hash_tags).unwrap_or_default(),
@@ -35,8 +35,8 @@ pub(crate) fn state(
     admission: &Admission,
     progress: &BTreeMap<HandoffId, Arc<Mutex<Progress>>>,
     peers: &Peers,
-) -> NodeState {
-    let mut state = NodeState::of(decisions, *admission == Admission::Admitted);
+) -> ShardState {
+    let mut state = ShardState::of(decisions, *admission == Admission::Admitted);
     if let Admission::Waiting(why) = admission {
         state.admission_error = Some(why.clone());
     }
@@ -53,5 +53,5 @@ pub(crate) fn state(
         status.error.clone_from(&progress.error);
     }
     let Peers { addresses, max_bytes_per_second } = peers.clone();
-    NodeState { peers: addresses, max_bytes_per_second, ..state }
+    ShardState { peers: addresses, max_bytes_per_second, ..state }
 }

@@ -25,17 +25,17 @@ pub(crate) enum VolumeError {
     )]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{} belongs to cluster {found}, not to {asked}; choose the right directory, or an empty \
+        "{} belongs to cluster {found}, not to {expected}; choose the right directory, or an empty \
          one",
         .path.display()
     )]
-    OtherCluster { path: PathBuf, found: String, asked: String },
+    OtherCluster { path: PathBuf, found: String, expected: String },
     #[error(
-        "{} belongs to shard {found}, not to {asked}; choose the right directory, or an \
+        "{} belongs to shard {found}, not to {expected}; choose the right directory, or an \
          empty one",
         .path.display()
     )]
-    OtherServer { path: PathBuf, found: String, asked: String },
+    OtherShard { path: PathBuf, found: String, expected: String },
     #[error(
         "{} is damaged: {detail}; restore the whole data directory from a backup, or declare this \
          shard's data lost and start it with an empty directory",
@@ -67,8 +67,8 @@ pub(crate) struct VolumeLock {
 impl VolumeLock {
     /// Acquires the lock, creating the directory if needed. Blocks for up to [`LOCK_WAIT`] while
     /// another process holds it.
-    pub(crate) fn take(dir: &Path) -> Result<Self, VolumeError> {
-        Self::take_within(dir, LOCK_WAIT)
+    pub(crate) fn acquire(dir: &Path) -> Result<Self, VolumeError> {
+        Self::acquire_with_timeout(dir, LOCK_WAIT)
     }
 
     /// Removes the lock file of an emptied directory. A failure only leaves an empty file behind.
@@ -76,17 +76,17 @@ impl VolumeLock {
         let _ = fs::remove_file(&self.path);
     }
 
-    fn take_within(dir: &Path, wait: Duration) -> Result<Self, VolumeError> {
+    fn acquire_with_timeout(dir: &Path, wait: Duration) -> Result<Self, VolumeError> {
         let path = dir.join(LOCK_FILE);
         let failed = |source| VolumeError::Io { path: path.clone(), source };
         fs::create_dir_all(dir).map_err(failed)?;
         let file =
             File::options().create(true).truncate(false).write(true).open(&path).map_err(failed)?;
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             match file.try_lock() {
                 Ok(()) => return Ok(Self { _file: file, path }),
-                Err(TryLockError::WouldBlock) if begun.elapsed() < wait => {
+                Err(TryLockError::WouldBlock) if started.elapsed() < wait => {
                     thread::sleep(LOCK_RETRY);
                 }
                 Err(TryLockError::WouldBlock) => {
@@ -105,10 +105,11 @@ mod tests {
     #[test]
     fn lock_is_exclusive() {
         let dir = tempfile::TempDir::new().unwrap();
-        let lock = VolumeLock::take(dir.path()).unwrap();
-        let error = VolumeLock::take_within(dir.path(), Duration::from_millis(1)).unwrap_err();
+        let lock = VolumeLock::acquire(dir.path()).unwrap();
+        let error =
+            VolumeLock::acquire_with_timeout(dir.path(), Duration::from_millis(1)).unwrap_err();
         assert!(error.to_string().contains("in use by another process"), "{error}");
         drop(lock);
-        VolumeLock::take(dir.path()).unwrap();
+        VolumeLock::acquire(dir.path()).unwrap();
     }
 }

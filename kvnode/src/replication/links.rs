@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{CopyId, Message, MessageType};
-use engine::Staging;
+use consensus::{Message, MessageType, ReplicaId};
+use engine::CheckpointStaging;
 use net::link::{Link, LinkError};
-use net::{BoundedListener, StreamListener, connect_near};
+use net::{BoundedListener, StreamListener, connect_stream};
 use parking_lot::Mutex;
 use shard_api::{Access, Secret};
 use shell::blocking::{self, Interrupted};
@@ -17,34 +17,34 @@ use store::StoreError;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
-use super::storage::{CopyDisk, CopyFiles};
-use super::wire::{Frame, Malformed, Report};
-use crate::config::{Config, CopiesConfig, Seat};
+use super::storage::{ReplicaStorage, SnapshotFiles};
+use super::wire::{Frame, MalformedFrame, Report};
+use crate::config::{Config, ReplicaAssignment, ReplicaConfig};
 
 /// Limit on inbound connections, well above what a group needs.
 const MAX_CONNECTIONS: usize = 64;
 /// Timeout for a welcome or a report, which detects half-open connections.
-const MAX_SILENCE: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout during a snapshot transfer, in which both sides wait for their disks.
-pub(super) const MAX_FILL_SILENCE: Duration = Duration::from_secs(60);
+pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The initial and the maximum delay between connection attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
 
 /// An input to the Raft loop.
 pub(super) enum Event {
     /// A Raft message from a peer.
-    Said(Message),
+    Raft(Message),
     /// A `MsgSnapshot` whose files have all arrived.
-    Staged(Message, Staging),
+    SnapshotReceived(Message, CheckpointStaging),
     /// Connected to a host's replica, which receives the frames sent on this channel.
-    Met(String, CopyId, mpsc::UnboundedSender<Bytes>),
+    Connected(String, ReplicaId, mpsc::UnboundedSender<Bytes>),
     Reported(String, Report),
     /// The connection to this host was lost.
-    Left(String),
+    Disconnected(String),
     /// Progress of the snapshot transfer to a replica, in percent.
-    Filling(CopyId, u8),
+    SnapshotProgress(ReplicaId, u8),
     /// The snapshot transfer to a replica has ended; `true` if it succeeded.
-    Filled(CopyId, bool),
+    SnapshotFinished(ReplicaId, bool),
     /// The process should exit.
     Stop,
     /// The shard has replied to its last command.
@@ -53,29 +53,29 @@ pub(super) enum Event {
 
 /// State shared by all connections of a replica.
 pub(super) struct Links {
-    id: CopyId,
-    pub(super) seat: Seat,
+    id: ReplicaId,
+    pub(super) assignment: ReplicaAssignment,
     access: Access,
-    pub(super) files: CopyFiles,
+    pub(super) files: SnapshotFiles,
     /// This replica's latest report. Each update is sent on all inbound connections.
     pub(super) report: watch::Sender<Report>,
     /// Why the latest snapshot offer was refused, if it was.
-    pub(super) no_room: Mutex<Option<String>>,
+    pub(super) snapshot_error: Mutex<Option<String>>,
     /// Notified on each inbound connection, so that a returning peer is redialled at once.
-    greeted: Notify,
+    peer_connected: Notify,
     events: mpsc::UnboundedSender<Event>,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Broken {
+pub(super) enum PeerError {
     #[error(transparent)]
     Link(#[from] LinkError),
     #[error(transparent)]
-    Malformed(#[from] Malformed),
+    MalformedFrame(#[from] MalformedFrame),
     #[error("refused: {0}")]
     Refused(String),
     #[error("timed out")]
-    Silent,
+    Timeout,
     #[error(transparent)]
     Read(#[from] StoreError),
     #[error(transparent)]
@@ -87,63 +87,70 @@ pub(super) enum Broken {
 impl Links {
     pub(super) fn new(
         config: &Config,
-        copies: &CopiesConfig,
-        disk: &CopyDisk,
+        replicas: &ReplicaConfig,
+        disk: &ReplicaStorage,
         events: mpsc::UnboundedSender<Event>,
     ) -> Self {
-        let (seat, access) = (copies.seat.clone(), config.access.clone());
+        let (assignment, access) = (replicas.assignment.clone(), config.access.clone());
         Self {
             id: disk.id(),
-            seat,
+            assignment,
             access,
             files: disk.files(),
             report: watch::Sender::default(),
-            no_room: Mutex::default(),
-            greeted: Notify::new(),
+            snapshot_error: Mutex::default(),
+            peer_connected: Notify::new(),
             events,
         }
     }
 
-    pub(super) fn tell(&self, event: Event) {
+    pub(super) fn notify(&self, event: Event) {
         // The receiver lives as long as the process.
         let _ = self.events.send(event);
     }
 
     /// Connects to a host's replica and performs the handshake.
-    pub(super) async fn greet(&self, host: &str, address: &str) -> Result<(Link, CopyId), Broken> {
+    pub(super) async fn connect(
+        &self,
+        host: &str,
+        address: &str,
+    ) -> Result<(Link, ReplicaId), PeerError> {
         let stream =
-            timeout(MAX_SILENCE, connect_near(address)).await.map_err(|_| Broken::Silent)?;
-        let mut link = Link::near(stream.map_err(LinkError::from)?);
-        let meant = Seat { group: self.seat.group, host: host.to_owned() };
-        link.send(Frame::Greeting(meant, self.access.token.clone()).encode());
-        match next(&mut link, MAX_SILENCE).await? {
-            Frame::Welcome(copy) => Ok((link, copy)),
-            _ => Err(Malformed.into()),
+            timeout(PEER_TIMEOUT, connect_stream(address)).await.map_err(|_| PeerError::Timeout)?;
+        let mut link = Link::from_stream(stream.map_err(LinkError::from)?);
+        let addressee = ReplicaAssignment { group: self.assignment.group, host: host.to_owned() };
+        link.send(Frame::Greeting(addressee, self.access.token.clone()).encode());
+        match next_frame(&mut link, PEER_TIMEOUT).await? {
+            Frame::Welcome(replica) => Ok((link, replica)),
+            _ => Err(MalformedFrame.into()),
         }
     }
 
     /// Maintains the outbound connection to a host's replica, reconnecting with backoff.
-    pub(super) async fn keep(self: Arc<Self>, host: String, address: String) {
-        let (mut pause, mut is_told) = (BACKOFF.0, false);
+    pub(super) async fn maintain_connection(self: Arc<Self>, host: String, address: String) {
+        let (mut backoff, mut is_logged) = (BACKOFF.0, false);
         loop {
-            match self.greet(&host, &address).await {
-                Ok((mut link, copy)) => {
-                    (pause, is_told) = (BACKOFF.0, false);
-                    self.tell(Event::Met(host.clone(), copy, link.sender()));
-                    while let Ok(Frame::Report(report)) = next(&mut link, MAX_SILENCE).await {
-                        self.tell(Event::Reported(host.clone(), report));
+            match self.connect(&host, &address).await {
+                Ok((mut link, replica)) => {
+                    (backoff, is_logged) = (BACKOFF.0, false);
+                    self.notify(Event::Connected(host.clone(), replica, link.sender()));
+                    while let Ok(Frame::Report(report)) = next_frame(&mut link, PEER_TIMEOUT).await
+                    {
+                        self.notify(Event::Reported(host.clone(), report));
                     }
-                    self.tell(Event::Left(host.clone()));
+                    self.notify(Event::Disconnected(host.clone()));
                 }
-                Err(error @ (Broken::Refused(_) | Broken::Malformed(_))) if !is_told => {
-                    is_told = true;
+                Err(error @ (PeerError::Refused(_) | PeerError::MalformedFrame(_)))
+                    if !is_logged =>
+                {
+                    is_logged = true;
                     tracing::warn!(host, address, %error, "handshake with a peer failed");
                 }
                 // A briefly unreachable replica is not worth logging.
                 Err(_) => {}
             }
-            let _ = timeout(pause, self.greeted.notified()).await;
-            pause = (pause * 2).min(BACKOFF.1);
+            let _ = timeout(backoff, self.peer_connected.notified()).await;
+            backoff = (backoff * 2).min(BACKOFF.1);
         }
     }
 
@@ -152,9 +159,9 @@ impl Links {
         let mut listener = BoundedListener::new(listener, "replication", MAX_CONNECTIONS);
         loop {
             let (stream, slot) = listener.accept().await;
-            let (links, mut link) = (Arc::clone(&self), Link::near(stream));
+            let (links, mut link) = (Arc::clone(&self), Link::from_stream(stream));
             tokio::spawn(async move {
-                if let Err(error) = links.hear(&mut link).await {
+                if let Err(error) = links.serve(&mut link).await {
                     tracing::debug!(%error, "inbound connection from a peer closed");
                     link.send(Frame::Refused(error.to_string()).encode());
                 }
@@ -163,14 +170,16 @@ impl Links {
         }
     }
 
-    async fn hear(&self, link: &mut Link) -> Result<(), Broken> {
-        if let Err(why) = admit(&next(link, MAX_SILENCE).await?, &self.seat, &self.access) {
-            link.send(Frame::Refused(why.to_owned()).encode());
+    async fn serve(&self, link: &mut Link) -> Result<(), PeerError> {
+        if let Err(reason) =
+            admit(&next_frame(link, PEER_TIMEOUT).await?, &self.assignment, &self.access)
+        {
+            link.send(Frame::Refused(reason.to_owned()).encode());
             return Ok(());
         }
         link.send(Frame::Welcome(self.id).encode());
-        link.expect_records();
-        self.greeted.notify_waiters();
+        link.allow_long_frames();
+        self.peer_connected.notify_waiters();
         let mut report = self.report.subscribe();
         report.mark_changed();
         loop {
@@ -182,51 +191,55 @@ impl Links {
                 }
             };
             match frame {
-                Frame::Said(message) if message.msg_type != MessageType::MsgSnapshot => {
-                    self.tell(Event::Said(message));
+                Frame::Raft(message) if message.msg_type != MessageType::MsgSnapshot => {
+                    self.notify(Event::Raft(message));
                 }
-                Frame::Offer(n_bytes) => return self.take_files(link, n_bytes).await,
-                _ => return Err(Malformed.into()),
+                Frame::Offer(n_bytes) => return self.receive_snapshot(link, n_bytes).await,
+                _ => return Err(MalformedFrame.into()),
             }
         }
     }
 
-    async fn take_files(&self, link: &mut Link, n_bytes: u64) -> Result<(), Broken> {
+    async fn receive_snapshot(&self, link: &mut Link, n_bytes: u64) -> Result<(), PeerError> {
         let files = self.files.clone();
         let staging = blocking::run(move || files.stage(n_bytes)).await?;
-        *self.no_room.lock() = staging.as_ref().err().map(ToString::to_string);
+        *self.snapshot_error.lock() = staging.as_ref().err().map(ToString::to_string);
         let mut staging = staging?;
         let message = loop {
-            link.send(Frame::Taken.encode());
-            match next(link, MAX_FILL_SILENCE).await? {
-                Frame::Piece(piece) => {
-                    staging = blocking::run(move || staging.add(piece).map(|()| staging)).await??;
+            link.send(Frame::Ack.encode());
+            match next_frame(link, SNAPSHOT_TIMEOUT).await? {
+                Frame::Chunk(chunk) => {
+                    staging = blocking::run(move || staging.add(chunk).map(|()| staging)).await??;
                 }
-                Frame::Said(message) => break message,
-                _ => return Err(Malformed.into()),
+                Frame::Raft(message) => break message,
+                _ => return Err(MalformedFrame.into()),
             }
         };
         let staging = blocking::run(move || staging.finish().map(|()| staging)).await??;
-        self.tell(Event::Staged(message, staging));
+        self.notify(Event::SnapshotReceived(message, staging));
         Ok(())
     }
 }
 
 /// Reads the next frame. A timeout or a refusal is an error.
-pub(super) async fn next(link: &mut Link, within: Duration) -> Result<Frame, Broken> {
-    match Frame::decode(timeout(within, link.next()).await.map_err(|_| Broken::Silent)??)? {
-        Frame::Refused(why) => Err(Broken::Refused(why)),
+pub(super) async fn next_frame(link: &mut Link, limit: Duration) -> Result<Frame, PeerError> {
+    match Frame::decode(timeout(limit, link.next()).await.map_err(|_| PeerError::Timeout)??)? {
+        Frame::Refused(reason) => Err(PeerError::Refused(reason)),
         frame => Ok(frame),
     }
 }
 
 /// Checks that a connection's first frame is an authorized greeting addressed to this replica.
-fn admit(first: &Frame, seat: &Seat, access: &Access) -> Result<(), &'static str> {
+fn admit(
+    first: &Frame,
+    assignment: &ReplicaAssignment,
+    access: &Access,
+) -> Result<(), &'static str> {
     match first {
         Frame::Greeting(_, token) if !access.admits(token.as_ref().map(Secret::reveal)) => {
             Err("wrong token; start all replicas with the same --token-file")
         }
-        Frame::Greeting(meant, _) if meant == seat => Ok(()),
+        Frame::Greeting(addressee, _) if addressee == assignment => Ok(()),
         Frame::Greeting(..) => Err("this address belongs to another shard or host"),
         _ => Err("the first frame must be a greeting"),
     }
@@ -240,18 +253,18 @@ mod tests {
     fn invalid_greetings_are_refused_with_a_reason() {
         let token = |text: &str| Some(Secret::new(text.as_bytes()).expect("a token"));
         let access = Access { token: token("t0ken"), ..Access::default() };
-        let seat = |group, host: &str| Seat { group, host: host.to_owned() };
-        let admit = |frame| admit(&frame, &seat(5, "kv-0"), &access);
-        assert_eq!(admit(Frame::Greeting(seat(5, "kv-0"), token("t0ken"))), Ok(()));
-        for (frame, why) in [
-            (Frame::Greeting(seat(5, "kv-0"), token("other")), "--token-file"),
-            (Frame::Greeting(seat(5, "kv-0"), None), "--token-file"),
-            (Frame::Greeting(seat(6, "kv-0"), token("t0ken")), "another shard or host"),
-            (Frame::Greeting(seat(5, "kv-1"), token("t0ken")), "another shard or host"),
-            (Frame::Taken, "a greeting"),
+        let assignment = |group, host: &str| ReplicaAssignment { group, host: host.to_owned() };
+        let admit = |frame| admit(&frame, &assignment(5, "kv-0"), &access);
+        assert_eq!(admit(Frame::Greeting(assignment(5, "kv-0"), token("t0ken"))), Ok(()));
+        for (frame, reason) in [
+            (Frame::Greeting(assignment(5, "kv-0"), token("other")), "--token-file"),
+            (Frame::Greeting(assignment(5, "kv-0"), None), "--token-file"),
+            (Frame::Greeting(assignment(6, "kv-0"), token("t0ken")), "another shard or host"),
+            (Frame::Greeting(assignment(5, "kv-1"), token("t0ken")), "another shard or host"),
+            (Frame::Ack, "a greeting"),
         ] {
-            let refused = admit(frame).expect_err(why);
-            assert!(refused.contains(why), "{refused}");
+            let refused = admit(frame).expect_err(reason);
+            assert!(refused.contains(reason), "{refused}");
         }
     }
 }

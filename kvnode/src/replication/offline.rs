@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use engine::ends_process;
+use engine::exit_on_failure;
 use shell::clock::SystemClock;
 use store::{OpenError, Store};
 
-use super::storage::{CopyDisk, Holds, holds};
-use super::{alone, storage};
-use crate::config::{Config, Seat};
+use super::storage::{DirectoryKind, ReplicaStorage, inspect};
+use super::{convert, storage};
+use crate::config::{Config, ReplicaAssignment};
 use crate::control;
 use crate::control::STORE_DIR;
 use crate::run_error::RunError;
@@ -19,27 +19,29 @@ use crate::run_error::RunError;
 ///
 /// # Errors
 /// The directory belongs to another shard, or cannot be opened or written.
-pub fn found_group(config: &Config, seat: Seat) -> Result<(), RunError> {
+pub fn bootstrap_group(config: &Config, assignment: ReplicaAssignment) -> Result<(), RunError> {
     let (lock, dir) = (control::lock(config)?, config.data_dir.join(STORE_DIR));
-    match holds(&dir)? {
-        Holds::Copy(found) if found == seat => return Ok(()),
-        Holds::Copy(_) => alone::end_group(&dir, config.store, true)?,
-        Holds::EmptyCopy => drop(discard(dir.clone(), seat.group)?),
-        Holds::Alone | Holds::Nothing => {}
+    match inspect(&dir)? {
+        DirectoryKind::Replica(found) if found == assignment => return Ok(()),
+        DirectoryKind::Replica(_) => convert::dissolve_group(&dir, config.store, true)?,
+        DirectoryKind::EmptyReplica => drop(discard(dir.clone(), assignment.group)?),
+        DirectoryKind::Unreplicated | DirectoryKind::Nothing => {}
     }
     // Opening the shard moves all of its state into the store, in the newest format.
     let wall = Arc::new(SystemClock::new());
     control::open_parts(config, Arc::clone(&lock), wall, |dir| Store::open(dir, config.store))?;
-    Ok(CopyDisk::found(&dir, seat, config.store, &ends_process(&dir))?)
+    Ok(ReplicaStorage::bootstrap(&dir, assignment, config.store, &exit_on_failure(&dir))?)
 }
 
 /// If this data directory, which is locked, holds the last replica of a group, converts it to an
 /// unreplicated store.
 pub(crate) fn convert_to_unreplicated(config: &Config) -> Result<(), RunError> {
     let dir = config.data_dir.join(STORE_DIR);
-    match holds(&dir)? {
-        Holds::Copy(_) => alone::end_group(&dir, config.store, false),
-        Holds::EmptyCopy | Holds::Alone | Holds::Nothing => Ok(()),
+    match inspect(&dir)? {
+        DirectoryKind::Replica(_) => convert::dissolve_group(&dir, config.store, false),
+        DirectoryKind::EmptyReplica | DirectoryKind::Unreplicated | DirectoryKind::Nothing => {
+            Ok(())
+        }
     }
 }
 
@@ -48,7 +50,7 @@ pub(crate) fn convert_to_unreplicated(config: &Config) -> Result<(), RunError> {
 ///
 /// # Errors
 /// The directory is in use, or an I/O operation fails.
-pub fn discard_copy(config: &Config, group: u64) -> Result<Option<PathBuf>, RunError> {
+pub fn discard_replica(config: &Config, group: u64) -> Result<Option<PathBuf>, RunError> {
     let lock = control::lock(config)?;
     let aside = discard(config.data_dir.join(STORE_DIR), group)?;
     lock.remove_file();
@@ -56,5 +58,5 @@ pub fn discard_copy(config: &Config, group: u64) -> Result<Option<PathBuf>, RunE
 }
 
 fn discard(path: PathBuf, group: u64) -> Result<Option<PathBuf>, OpenError> {
-    storage::discard_copy(&path, group).map_err(|source| OpenError::Io { path, source })
+    storage::discard_replica(&path, group).map_err(|source| OpenError::Io { path, source })
 }

@@ -9,14 +9,14 @@ mod disk;
 mod entries;
 mod files;
 mod leader;
-mod power_cut;
+mod metadata;
+mod power_loss;
 mod read_watch;
-mod remembered;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use audit::Digest;
-pub(crate) use directory::{Holds, discard as discard_copy, holds};
-pub(crate) use disk::CopyDisk;
-pub(crate) use files::CopyFiles;
-pub(crate) use leader::{CopiedEngine, Proposal};
+pub(crate) use directory::{DirectoryKind, discard as discard_replica, inspect};
+pub(crate) use disk::ReplicaStorage;
+pub(crate) use files::SnapshotFiles;
+pub(crate) use leader::{Proposal, ReplicatedEngine};

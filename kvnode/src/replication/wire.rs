@@ -8,32 +8,33 @@
 //! the path, a CRC-32 of the data (4) and the data.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use consensus::{CopyId, LastEntry, Message, Trouble};
-use engine::Piece;
+use consensus::{HealthIssue, LastEntry, Message, ReplicaId};
+use engine::CheckpointChunk;
 use serde::{Deserialize, Serialize};
 use shard_api::Secret;
 
 use super::storage::Digest;
-use crate::config::Seat;
+use crate::config::ReplicaAssignment;
 
 const GREETING: u8 = 1;
-const SAID: u8 = 2;
-const PIECE: u8 = 3;
+const RAFT: u8 = 2;
+const CHUNK: u8 = 3;
 const OFFER: u8 = 4;
 const WELCOME: u8 = 65;
 const REFUSED: u8 = 66;
-const TAKEN: u8 = 67;
+const ACK: u8 = 67;
 const REPORT: u8 = 68;
 
 /// A frame is invalid or unexpected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("protocol violation by another replica; run the same release everywhere")]
-pub(super) struct Malformed;
+pub(super) struct MalformedFrame;
 
 /// A replica's periodic report of its health and its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Report {
-    pub(super) trouble: Option<Trouble>,
+    #[serde(rename = "trouble")]
+    pub(super) health_issue: Option<HealthIssue>,
     pub(super) free_bytes: u64,
     /// The result of the latest audit.
     pub(super) digest: Option<Digest>,
@@ -45,18 +46,18 @@ pub(super) struct Report {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Frame {
     /// Identifies the intended receiver, and carries the cluster's token if there is one.
-    Greeting(Seat, Option<Secret>),
-    Said(Message),
+    Greeting(ReplicaAssignment, Option<Secret>),
+    Raft(Message),
     /// Announces a snapshot of about this many bytes. Its chunks follow, and then `MsgSnapshot`.
     Offer(u64),
-    Piece(Piece),
+    Chunk(CheckpointChunk),
     Report(Report),
     /// Accepts a greeting, with the ID of the accepting replica.
-    Welcome(CopyId),
+    Welcome(ReplicaId),
     /// Ends the connection, with the reason.
     Refused(String),
     /// Acknowledges an offer or a chunk.
-    Taken,
+    Ack,
 }
 
 impl Frame {
@@ -71,70 +72,71 @@ impl Frame {
                 bytes.put_slice(token);
                 bytes.put_slice(&serde_json::to_vec(greeting).unwrap_or_default());
             }
-            Self::Said(message) => {
-                bytes.put_u8(SAID);
+            Self::Raft(message) => {
+                bytes.put_u8(RAFT);
                 bytes.put_slice(&consensus::encode_message(message));
             }
             Self::Offer(n_bytes) => {
                 bytes.put_u8(OFFER);
                 bytes.put_u64(*n_bytes);
             }
-            Self::Piece(piece) => {
-                bytes.put_u8(PIECE);
-                bytes.put_u8(u8::try_from(piece.path.len()).unwrap_or(u8::MAX));
-                bytes.put_slice(piece.path.as_bytes());
-                bytes.put_u32(crc32fast::hash(&piece.bytes));
-                bytes.put_slice(&piece.bytes);
+            Self::Chunk(chunk) => {
+                bytes.put_u8(CHUNK);
+                bytes.put_u8(u8::try_from(chunk.path.len()).unwrap_or(u8::MAX));
+                bytes.put_slice(chunk.path.as_bytes());
+                bytes.put_u32(crc32fast::hash(&chunk.bytes));
+                bytes.put_slice(&chunk.bytes);
             }
             Self::Report(report) => {
                 bytes.put_u8(REPORT);
                 bytes.put_slice(&serde_json::to_vec(report).unwrap_or_default());
             }
-            Self::Welcome(copy) => {
+            Self::Welcome(replica) => {
                 bytes.put_u8(WELCOME);
-                bytes.put_u64(*copy);
+                bytes.put_u64(*replica);
             }
-            Self::Refused(why) => {
+            Self::Refused(reason) => {
                 bytes.put_u8(REFUSED);
-                bytes.put_slice(why.as_bytes());
+                bytes.put_slice(reason.as_bytes());
             }
-            Self::Taken => bytes.put_u8(TAKEN),
+            Self::Ack => bytes.put_u8(ACK),
         }
         net::link::set_frame_len(&mut bytes);
         bytes.into()
     }
 
     /// Decodes a frame whose length prefix has been removed.
-    pub(super) fn decode(mut frame: Bytes) -> Result<Self, Malformed> {
-        let kind = frame.try_get_u8().map_err(|_| Malformed)?;
+    pub(super) fn decode(mut frame: Bytes) -> Result<Self, MalformedFrame> {
+        let kind = frame.try_get_u8().map_err(|_| MalformedFrame)?;
         Ok(match kind {
             GREETING => {
-                let n_token_bytes = usize::from(frame.try_get_u16().map_err(|_| Malformed)?);
+                let n_token_bytes = usize::from(frame.try_get_u16().map_err(|_| MalformedFrame)?);
                 if n_token_bytes > frame.len() {
-                    return Err(Malformed);
+                    return Err(MalformedFrame);
                 }
                 let token = frame.split_to(n_token_bytes);
                 let token = (!token.is_empty()).then(|| Secret::new(&token)).transpose();
-                let greeting = serde_json::from_slice(&frame).map_err(|_| Malformed)?;
-                Self::Greeting(greeting, token.map_err(|_| Malformed)?)
+                let greeting = serde_json::from_slice(&frame).map_err(|_| MalformedFrame)?;
+                Self::Greeting(greeting, token.map_err(|_| MalformedFrame)?)
             }
-            SAID => Self::Said(consensus::decode_message(frame).map_err(|_| Malformed)?),
-            OFFER => Self::Offer(frame.try_get_u64().map_err(|_| Malformed)?),
-            PIECE => Self::Piece(decode_piece(frame).ok_or(Malformed)?),
-            REPORT => Self::Report(serde_json::from_slice(&frame).map_err(|_| Malformed)?),
-            WELCOME => Self::Welcome(frame.try_get_u64().map_err(|_| Malformed)?),
+            RAFT => Self::Raft(consensus::decode_message(frame).map_err(|_| MalformedFrame)?),
+            OFFER => Self::Offer(frame.try_get_u64().map_err(|_| MalformedFrame)?),
+            CHUNK => Self::Chunk(decode_chunk(frame).ok_or(MalformedFrame)?),
+            REPORT => Self::Report(serde_json::from_slice(&frame).map_err(|_| MalformedFrame)?),
+            WELCOME => Self::Welcome(frame.try_get_u64().map_err(|_| MalformedFrame)?),
             REFUSED => Self::Refused(String::from_utf8_lossy(&frame).into_owned()),
-            TAKEN => Self::Taken,
-            _ => return Err(Malformed),
+            ACK => Self::Ack,
+            _ => return Err(MalformedFrame),
         })
     }
 }
 
-fn decode_piece(mut bytes: Bytes) -> Option<Piece> {
+fn decode_chunk(mut bytes: Bytes) -> Option<CheckpointChunk> {
     let n_path_bytes = usize::from(bytes.try_get_u8().ok()?);
     let path = str::from_utf8(bytes.get(..n_path_bytes)?).ok()?.to_owned();
     bytes.advance(n_path_bytes);
-    (bytes.try_get_u32().ok()? == crc32fast::hash(&bytes)).then_some(Piece { path, bytes })
+    (bytes.try_get_u32().ok()? == crc32fast::hash(&bytes))
+        .then_some(CheckpointChunk { path, bytes })
 }
 
 /// Checks that any frame that decodes survives a round trip. Used by [`crate::fuzzing`].
@@ -152,7 +154,7 @@ mod tests {
 
     #[test]
     fn frames_round_trip() {
-        let greeting = Seat { group: 7, host: "kv-0".to_owned() };
+        let greeting = ReplicaAssignment { group: 7, host: "kv-0".to_owned() };
         let digest = Some(Digest { index: 9, checksum: 1 });
         let token = Secret::new(b"t0ken").expect("a token");
         let mut message = Message { to: 2, from: 1, term: 3, ..Message::default() };
@@ -160,25 +162,28 @@ mod tests {
         for frame in [
             Frame::Greeting(greeting.clone(), Some(token)),
             Frame::Greeting(greeting, None),
-            Frame::Said(message),
+            Frame::Raft(message),
             Frame::Offer(7),
-            Frame::Piece(Piece { path: "1/v3".into(), bytes: "list".into() }),
+            Frame::Chunk(CheckpointChunk { path: "1/v3".into(), bytes: "list".into() }),
             Frame::Report(Report {
-                trouble: Some(Trouble::DiskFull),
+                health_issue: Some(HealthIssue::DiskFull),
                 free_bytes: 3,
                 digest,
                 last: (1, 2),
             }),
             Frame::Welcome(u64::MAX),
             Frame::Refused("why".to_owned()),
-            Frame::Taken,
+            Frame::Ack,
         ] {
             let bytes = frame.encode();
             assert_eq!(bytes[..4], u32::try_from(bytes.len() - 4).expect("short").to_be_bytes());
             assert_eq!(Frame::decode(bytes.slice(4..)), Ok(frame));
         }
-        assert_eq!(Frame::decode(Bytes::from_static(&[PIECE, 0, 0, 0, 0, 0, 1])), Err(Malformed));
-        assert_eq!(Frame::decode(Bytes::new()), Err(Malformed));
-        assert_eq!(Frame::decode(Bytes::from_static(&[GREETING, 0, 9])), Err(Malformed));
+        assert_eq!(
+            Frame::decode(Bytes::from_static(&[CHUNK, 0, 0, 0, 0, 0, 1])),
+            Err(MalformedFrame)
+        );
+        assert_eq!(Frame::decode(Bytes::new()), Err(MalformedFrame));
+        assert_eq!(Frame::decode(Bytes::from_static(&[GREETING, 0, 9])), Err(MalformedFrame));
     }
 }

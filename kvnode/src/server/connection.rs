@@ -14,7 +14,7 @@ use planted::Bug;
 use resp::redis::Reply;
 use resp::{Command, CommandDecoder, Decoded, ReadAhead};
 use shard_api::router_protocol::{BYE, LEAVING, exec};
-use shell::budget::{Excess, Kept, Share};
+use shell::budget::{EvictionReason, MemoryUsage, Share};
 use store::BatchNo;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::sync::watch;
@@ -23,18 +23,18 @@ use tokio::time::{Instant, sleep_until};
 use super::data_thread::DataThread;
 use super::output::Output;
 use super::walk::walk;
-use crate::executor::{Hold, PublishedView, Verdict};
+use crate::executor::{CommandOutcome, Hold, PublishedView};
 
 /// Minimum buffer space reserved for a read.
 const READ_BYTES: usize = 16 << 10;
 /// Maximum buffer space reserved at once for a large value.
 const MAX_READ_BYTES: usize = 1 << 20;
 /// Maximum number of commands that a connection runs before it yields.
-const COMMANDS_A_TURN: usize = 1_024;
-/// Maximum time that a connection runs before it yields. Checked every `COMMANDS_A_LOOK` commands,
+const MAX_COMMANDS_PER_TURN: usize = 1_024;
+/// Maximum time that a connection runs before it yields. Checked every `COMMANDS_PER_TIME_CHECK` commands,
 /// and after each command that can be slow.
-const TURN: Duration = Duration::from_millis(10);
-const COMMANDS_A_LOOK: usize = 16;
+const MAX_TURN_TIME: Duration = Duration::from_millis(10);
+const COMMANDS_PER_TIME_CHECK: usize = 16;
 /// How long RINGKV.WATCH waits for a change.
 const WATCH_HEARTBEAT: Duration = Duration::from_secs(1);
 const STOPPING: &str = "TRYAGAIN the shard is shutting down; the command was not applied";
@@ -102,14 +102,14 @@ impl Connection {
 
     /// Serves the client until either side closes. Returns the limit that the client exceeded, if
     /// it was disconnected for that reason.
-    pub(super) async fn run(mut self) -> io::Result<Option<Excess>> {
+    pub(super) async fn run(mut self) -> io::Result<Option<EvictionReason>> {
         let token = self.thread.drain.clone();
         let draining = token.signaled();
         tokio::pin!(draining);
         let mut last_read = Instant::now();
         loop {
             if !self.is_draining && self.thread.drain.is_draining() {
-                self.begin_drain();
+                self.start_drain();
                 last_read = Instant::now() + self.thread.config.last_commands_wait();
             }
             let turn = self.run_commands().await;
@@ -136,14 +136,14 @@ impl Connection {
             let released = self.released();
             let has_ready = !self.output.ready(released).is_empty();
             let wants_input = self.wants_input(has_ready);
-            let read_by = match self.look_after_memory(has_ready).await {
+            let read_by = match self.report_memory(has_ready).await {
                 Ok(read_by) => read_by,
                 Err(excess) => return Ok(Some(excess)),
             };
             let input = match self.has_room() {
                 _ if !wants_input => &mut self.input,
-                true => make_room(&self.decoder, &mut self.input),
-                false => self.ahead.room(),
+                true => reserve_input(&self.decoder, &mut self.input),
+                false => self.ahead.write_buffer(),
             };
             tokio::select! {
                 biased;
@@ -153,14 +153,14 @@ impl Connection {
                 n_read = exchange(&mut self.stream, input, wants_input, &mut self.output, released),
                     if wants_input || has_ready => {
                     match n_read {
-                        Ok(n_read) => n_read.into_iter().for_each(|n_bytes| self.has_read(n_bytes)),
-                        Err(error) => self.survive(error)?,
+                        Ok(n_read) => n_read.into_iter().for_each(|n_bytes| self.on_read(n_bytes)),
+                        Err(error) => self.handle_write_error(error)?,
                     }
                 }
                 () = wait_held(&self.thread, self.held.as_ref(), &mut self.changed),
                     if self.held.is_some() => self.retry_held().await,
                 () = &mut draining, if !self.is_draining => {}
-                () = self.memory.spent() => {}
+                () = self.memory.evicted() => {}
                 () = reached(read_by) => {}
                 () = async { sleep_until(last_read).await },
                     if self.is_draining && !self.is_closing => {
@@ -172,10 +172,10 @@ impl Connection {
 
     /// Starts draining. A client's connection closes as soon as it has no pending commands. A
     /// router is notified, and is expected to close the connection itself.
-    fn begin_drain(&mut self) {
+    fn start_drain(&mut self) {
         self.is_draining = true;
-        if self.held.take_if(|held| ends_with_drain(&held.hold)).is_some() {
-            self.turn_away();
+        if self.held.take_if(|held| is_cancelled_by_drain(&held.hold)).is_some() {
+            self.reject_for_shutdown();
         }
         if self.session.is_router {
             self.output.push(0, 0, |out| out.extend_from_slice(LEAVING));
@@ -184,12 +184,12 @@ impl Connection {
 
     /// Rejects a held command during shutdown. A router is notified that neither this command nor
     /// any later one was executed, and resends them to whichever process serves next.
-    fn turn_away(&mut self) {
+    fn reject_for_shutdown(&mut self) {
         if self.session.is_router {
             self.is_closing = true;
-            self.forget_input();
+            self.discard_input();
         } else {
-            self.answer(&Reply::Error(STOPPING.into()), 0);
+            self.push_reply(&Reply::Error(STOPPING.into()), 0);
         }
     }
 
@@ -202,7 +202,7 @@ impl Connection {
             && self.decoder.is_between_commands(&self.input)
     }
 
-    async fn close(self) -> io::Result<Option<Excess>> {
+    async fn close(self) -> io::Result<Option<EvictionReason>> {
         close(self.stream, if self.session.is_router { BYE } else { b"" }).await;
         Ok(None)
     }
@@ -223,29 +223,29 @@ impl Connection {
 
     /// Reports the connection's memory usage to the shared budget. Returns the deadline by which
     /// the client must read some replies, if there is one.
-    async fn look_after_memory(&mut self, is_unread: bool) -> Result<Option<Instant>, Excess> {
+    async fn report_memory(&mut self, is_unread: bool) -> Result<Option<Instant>, EvictionReason> {
         let held_bytes = self.held.as_ref().map_or(0, |held| held.command.raw().len());
         let command_bytes =
             self.input.len() + self.ahead.len() + held_bytes + self.session.client.queued_bytes();
-        let kept = Kept {
+        let usage = MemoryUsage {
             bytes: command_bytes + self.output.len(),
             unread_bytes: if is_unread { self.output.len() } else { 0 },
             must_read: is_unread && !self.has_room() && !self.has_room_ahead(),
         };
         let memory = &mut self.memory;
-        poll_fn(|cx| Poll::Ready(memory.keep(kept, Instant::now, cx.waker()))).await
+        poll_fn(|cx| Poll::Ready(memory.update(usage, Instant::now, cx.waker()))).await
     }
 
     /// Reads the available input without waiting.
     async fn read(&mut self) -> io::Result<()> {
-        let mut read = pin!(self.stream.read_buf(make_room(&self.decoder, &mut self.input)));
+        let mut read = pin!(self.stream.read_buf(reserve_input(&self.decoder, &mut self.input)));
         if let Poll::Ready(n_read) = poll_fn(|cx| Poll::Ready(read.as_mut().poll(cx))).await {
-            self.has_read(n_read?);
+            self.on_read(n_read?);
         }
         Ok(())
     }
 
-    fn has_read(&mut self, n_bytes: usize) {
+    fn on_read(&mut self, n_bytes: usize) {
         self.is_closing |= n_bytes == 0;
         self.session.arrived.set(None);
     }
@@ -273,14 +273,14 @@ impl Connection {
             }
             Poll::Ready(Ok(()))
         });
-        written.await.or_else(|error| self.survive(error))
+        written.await.or_else(|error| self.handle_write_error(error))
     }
 
     /// Drops the replies that a broken connection cannot deliver, so that commands already received
     /// still run. A router's commands are dropped instead: it has reported the failure to its
     /// clients, and a late write could overwrite what they send next.
     #[cold]
-    fn survive(&mut self, error: io::Error) -> io::Result<()> {
+    fn handle_write_error(&mut self, error: io::Error) -> io::Result<()> {
         if self.session.is_router || planted::is(Bug::CloseDropsCommands) {
             return Err(error);
         }
@@ -290,8 +290,8 @@ impl Connection {
 
     /// Runs the complete commands in the input buffer while the output buffer has room.
     async fn run_commands(&mut self) -> Turn {
-        let began = Instant::now();
-        for place in 1..=COMMANDS_A_TURN {
+        let started = Instant::now();
+        for index in 1..=MAX_COMMANDS_PER_TURN {
             if self.held.is_some() {
                 return Turn::Done;
             }
@@ -302,7 +302,7 @@ impl Connection {
                 Ok(None) if self.ahead.refill(&mut self.input) => continue,
                 Ok(None) => return Turn::Done,
                 Ok(Some(Decoded::Command(command))) => command,
-                Ok(Some(Decoded::Refused(refusal))) => {
+                Ok(Some(Decoded::Rejected(refusal))) => {
                     self.session.client.refuse_command();
                     self.output.push(0, 0, |out| refusal.encode(out));
                     continue;
@@ -312,80 +312,87 @@ impl Connection {
                         self.output.push(0, 0, |out| error.encode(out));
                         self.is_closing = true;
                     }
-                    self.forget_input();
+                    self.discard_input();
                     return Turn::Done;
                 }
             };
             if self.is_draining && command.name_is("RINGKV.HELLO") {
-                self.answer(&Reply::Error(STOPPING.into()), 0);
+                self.push_reply(&Reply::Error(STOPPING.into()), 0);
                 continue;
             }
             let transaction = self.session.client.end_transaction(&command);
             let command = transaction.map_or(command, |transaction| exec(&transaction));
-            let verdict = self.execute(&command);
-            self.settle(verdict, command, None).await;
-            let is_look =
-                place.is_multiple_of(COMMANDS_A_LOOK) || self.thread.executor.borrow().was_long();
-            if is_look && began.elapsed() > TURN {
+            let outcome = self.execute(&command);
+            self.handle_outcome(outcome, command, None).await;
+            let checks_time = index.is_multiple_of(COMMANDS_PER_TIME_CHECK)
+                || self.thread.executor.borrow().was_long();
+            if checks_time && started.elapsed() > MAX_TURN_TIME {
                 break;
             }
         }
         Turn::Yield
     }
 
-    fn forget_input(&mut self) {
+    fn discard_input(&mut self) {
         self.input.clear();
         self.ahead = ReadAhead::default();
     }
 
-    fn execute(&mut self, command: &Command) -> Verdict {
+    fn execute(&mut self, command: &Command) -> CommandOutcome {
         self.changed.mark_unchanged();
         let was_locked = self.session.is_locked();
         let thread = &self.thread;
         let mut executor = thread.executor.borrow_mut();
-        let verdict = executor.execute(&mut self.session, command, || thread.facts());
+        let outcome = executor.execute(&mut self.session, command, || thread.server_info());
         if executor.has_open_writes() {
             thread.seal_soon();
         }
         if self.session.is_locked() != was_locked {
             self.decoder.set_limits(limits(thread, &self.session));
         }
-        verdict
+        outcome
     }
 
-    async fn settle(&mut self, verdict: Verdict, command: Command, deadline: Option<Instant>) {
-        match verdict {
-            Verdict::Answer(reply, batch) => self.answer(&reply, batch),
-            Verdict::AnswerWhenDurable(reply, batch) => {
-                self.answer_when_durable(&reply, batch);
+    async fn handle_outcome(
+        &mut self,
+        outcome: CommandOutcome,
+        command: Command,
+        deadline: Option<Instant>,
+    ) {
+        match outcome {
+            CommandOutcome::Reply(reply, batch) => self.push_reply(&reply, batch),
+            CommandOutcome::ReplyWhenDurable(reply, batch) => {
+                self.push_reply_when_durable(&reply, batch);
                 // The command may have unlocked a key that others wait for.
                 self.thread.changed.send_replace(());
             }
-            Verdict::Close(reply) => {
-                self.answer(&reply, 0);
+            CommandOutcome::Close(reply) => {
+                self.push_reply(&reply, 0);
                 self.is_closing = true;
-                self.forget_input();
+                self.discard_input();
                 // Nothing after QUIT is read, so the decoder's state can be discarded.
                 self.decoder = CommandDecoder::new(limits(&self.thread, &self.session));
             }
-            Verdict::Hold(hold) if self.is_draining && ends_with_drain(&hold) => self.turn_away(),
-            Verdict::Hold(hold) => {
+            CommandOutcome::Hold(hold) if self.is_draining && is_cancelled_by_drain(&hold) => {
+                self.reject_for_shutdown()
+            }
+            CommandOutcome::Hold(hold) => {
                 let deadline = deadline.unwrap_or_else(|| {
                     self.thread.metrics.held.inc();
                     Instant::now() + self.thread.config.hold_wait
                 });
                 self.held = Some(Held { command, hold, deadline });
             }
-            Verdict::Walk(id) => {
+            CommandOutcome::Walk(id) => {
                 let thread = Rc::clone(&self.thread);
                 let (reply, batch) = walk(&thread, &mut self.session, id, &command).await;
-                self.answer(&reply, batch);
+                self.push_reply(&reply, batch);
             }
-            Verdict::Watch(number) => self.answer_view(number).await,
+            CommandOutcome::Watch(number) => self.reply_with_view(number).await,
         }
     }
 
-    fn answer(&mut self, reply: &Reply, batch: BatchNo) {
+    fn push_reply(&mut self, reply: &Reply, batch: BatchNo) {
         if let Reply::Error(_) = reply {
             self.thread.metrics.errors.inc();
         }
@@ -394,9 +401,9 @@ impl Connection {
         self.output.push(batch, released, |out| reply.encode(out, protocol));
     }
 
-    fn answer_when_durable(&mut self, reply: &Reply, batch: BatchNo) {
+    fn push_reply_when_durable(&mut self, reply: &Reply, batch: BatchNo) {
         let durable = self.thread.executor.borrow_mut().request_sync();
-        let Some(durable) = durable else { return self.answer(reply, batch) };
+        let Some(durable) = durable else { return self.push_reply(reply, batch) };
         let (protocol, synced) = (self.session.protocol(), *durable.borrow());
         self.output.push(batch, synced, |out| reply.encode(out, protocol));
         (self.released, self.syncing) = (durable, Some(batch));
@@ -406,13 +413,13 @@ impl Connection {
     async fn retry_held(&mut self) {
         let Some(Held { command, hold, deadline }) = self.held.take() else { return };
         if Instant::now() >= deadline {
-            return self.answer(&Reply::Error(hold.too_long()), 0);
+            return self.push_reply(&Reply::Error(hold.timeout_error()), 0);
         }
-        let verdict = self.execute(&command);
-        self.settle(verdict, command, Some(deadline)).await;
+        let outcome = self.execute(&command);
+        self.handle_outcome(outcome, command, Some(deadline)).await;
     }
 
-    async fn answer_view(&mut self, number: u64) {
+    async fn reply_with_view(&mut self, number: u64) {
         let changed = self.view.wait_for(|view| view.number != number);
         let drain = self.thread.drain.clone();
         let view = tokio::select! {
@@ -421,18 +428,18 @@ impl Connection {
             () = drain.signaled() => None,
         };
         let view = view.unwrap_or_else(|| self.view.borrow().json.clone());
-        self.answer(&Reply::Bulk(view), 0);
+        self.push_reply(&Reply::Bulk(view), 0);
     }
 }
 
 /// Without a lease, every command briefly waits for a quorum. That is no reason to fail it.
-const fn ends_with_drain(hold: &Hold) -> bool {
+const fn is_cancelled_by_drain(hold: &Hold) -> bool {
     !matches!(hold, Hold::Lease(..))
 }
 
 /// Reserves buffer space for the next read.
-fn make_room<'a>(decoder: &CommandDecoder, input: &'a mut BytesMut) -> &'a mut BytesMut {
-    let missing = decoder.missing(input).min(MAX_READ_BYTES);
+fn reserve_input<'a>(decoder: &CommandDecoder, input: &'a mut BytesMut) -> &'a mut BytesMut {
+    let missing = decoder.missing_bytes(input).min(MAX_READ_BYTES);
     input.reserve(missing.max(READ_BYTES));
     input
 }
@@ -440,7 +447,7 @@ fn make_room<'a>(decoder: &CommandDecoder, input: &'a mut BytesMut) -> &'a mut B
 /// The decoder limits for this session, which are stricter before authentication.
 fn limits(thread: &DataThread, session: &Session) -> resp::Limits {
     let limits = thread.config.decoder_limits();
-    if session.is_locked() { resp::redis::limits_before_password(limits) } else { limits }
+    if session.is_locked() { resp::redis::limits_before_auth(limits) } else { limits }
 }
 
 /// Writes replies and returns `None`, or reads and returns the byte count. After a short read, the

@@ -4,11 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use resp::redis::Facts;
+use resp::redis::ServerInfo;
 use shell::budget::Budget;
 use shell::drain::DrainToken;
 use shell::open_files::{self, Purpose};
-use store::{BatchNo, Durability, Patience};
+use store::{BatchNo, BlockingLimit, Durability};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -75,8 +75,8 @@ impl DataThread {
                 () = self.to_seal.notified() => {
                     self.is_sealing.set(false);
                     let now = Instant::now();
-                    let patience = lone_writer.as_mut().map_or(Patience::None, |lone_writer| {
-                        lone_writer.patience(self.metrics.total_but_writes(), sealed.len())
+                    let patience = lone_writer.as_mut().map_or(BlockingLimit::None, |lone_writer| {
+                        lone_writer.patience(self.metrics.total_non_writes(), sealed.len())
                     });
                     if let Some(batch) = self.executor.borrow_mut().seal(patience) {
                         self.metrics.batches.inc();
@@ -94,9 +94,9 @@ impl DataThread {
                 && batch <= released
             {
                 sealed.pop_front();
-                let took = since.elapsed();
-                self.metrics.commit_seconds.observe(took.as_secs_f64());
-                lone_writer.iter_mut().for_each(|lone_writer| lone_writer.released(took));
+                let latency = since.elapsed();
+                self.metrics.commit_seconds.observe(latency.as_secs_f64());
+                lone_writer.iter_mut().for_each(|lone_writer| lone_writer.record_commit(latency));
             }
         }
     }
@@ -111,7 +111,7 @@ impl DataThread {
     ) {
         let is_over = async {
             match hold {
-                Hold::Segments(_) => std::future::pending().await,
+                Hold::RangeTable(_) => std::future::pending().await,
                 Hold::Capture(queue) => {
                     let drained = queue.drained();
                     if queue.over_limit() {
@@ -138,9 +138,9 @@ impl DataThread {
     }
 
     /// Collects the process and connection statistics for INFO and CONFIG.
-    pub(super) fn facts(&self) -> Facts {
+    pub(super) fn server_info(&self) -> ServerInfo {
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-        Facts {
+        ServerInfo {
             process_id: std::process::id(),
             port: self.config.addresses.resp.port(),
             uptime_seconds: self.started.elapsed().as_secs(),
@@ -153,7 +153,7 @@ impl DataThread {
                 Durability::Always => "always",
                 Durability::EverySec => "everysec",
             }),
-            ..Facts::default()
+            ..ServerInfo::default()
         }
     }
 }

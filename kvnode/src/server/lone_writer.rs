@@ -6,14 +6,14 @@
 
 use std::time::Duration;
 
-use store::Patience;
+use store::BlockingLimit;
 
 /// Consecutive uncontended batches required before fsyncs run inline.
 const MIN_STREAK: u16 = 16;
 /// A streak restarts at this length, because a thread blocked on fsync cannot see other writers.
 const MAX_STREAK: u16 = 512;
 /// Slower commits gain little from running inline, and would delay reads noticeably.
-const QUICK: Duration = Duration::from_millis(1);
+const MAX_INLINE_COMMIT_TIME: Duration = Duration::from_millis(1);
 
 /// Tracks the current streak of fast, uncontended batches.
 #[derive(Debug, Default)]
@@ -24,16 +24,17 @@ pub(super) struct LoneWriter {
 
 impl LoneWriter {
     /// Decides how to commit the next batch. `n_others` is the running total of non-write commands.
-    pub(super) fn patience(&mut self, n_others: u64, n_unreleased: usize) -> Patience {
+    pub(super) fn patience(&mut self, n_others: u64, n_unreleased: usize) -> BlockingLimit {
         if std::mem::replace(&mut self.n_others, n_others) != n_others || n_unreleased > 0 {
             self.streak = 0;
         }
-        if self.streak >= MIN_STREAK { Patience::OneFsync } else { Patience::None }
+        if self.streak >= MIN_STREAK { BlockingLimit::OneFsync } else { BlockingLimit::None }
     }
 
     /// Records the time from sealing a batch to its release.
-    pub(super) fn released(&mut self, took: Duration) {
-        self.streak = if took <= QUICK { (self.streak + 1) % MAX_STREAK } else { 0 };
+    pub(super) fn record_commit(&mut self, latency: Duration) {
+        self.streak =
+            if latency <= MAX_INLINE_COMMIT_TIME { (self.streak + 1) % MAX_STREAK } else { 0 };
     }
 }
 
@@ -43,33 +44,33 @@ mod tests {
 
     /// Reads before the batch, batches still in flight, and the commit latency.
     type Batch = (u64, usize, Duration);
-    const ALONE: Batch = (0, 0, QUICK);
+    const UNCONTENDED: Batch = (0, 0, MAX_INLINE_COMMIT_TIME);
 
     fn n_own_fsyncs(batches: &[Batch]) -> usize {
         let (mut writer, mut n_others) = (LoneWriter::default(), 0);
-        let own = batches.iter().filter(|(n_reads, n_unreleased, took)| {
+        let own = batches.iter().filter(|(n_reads, n_unreleased, latency)| {
             n_others += n_reads;
             let patience = writer.patience(n_others, *n_unreleased);
-            writer.released(*took);
-            patience == Patience::OneFsync
+            writer.record_commit(*latency);
+            patience == BlockingLimit::OneFsync
         });
         own.count()
     }
 
     #[test]
     fn a_read_another_writer_or_a_slow_fsync_ends_a_streak() {
-        let streak = vec![ALONE; MIN_STREAK.into()];
+        let streak = vec![UNCONTENDED; MIN_STREAK.into()];
         let around = |batch| n_own_fsyncs(&[&streak[..], &[batch], &streak[1..]].concat());
-        assert_eq!(around(ALONE), streak.len());
-        assert_eq!(around((1, 0, QUICK)), 0);
-        assert_eq!(around((0, 1, QUICK)), 0);
-        assert_eq!(around((0, 0, QUICK + Duration::from_micros(1))), 1);
+        assert_eq!(around(UNCONTENDED), streak.len());
+        assert_eq!(around((1, 0, MAX_INLINE_COMMIT_TIME)), 0);
+        assert_eq!(around((0, 1, MAX_INLINE_COMMIT_TIME)), 0);
+        assert_eq!(around((0, 0, MAX_INLINE_COMMIT_TIME + Duration::from_micros(1))), 1);
     }
 
     #[test]
     fn a_streak_restarts_periodically() {
         let (min, max) = (usize::from(MIN_STREAK), usize::from(MAX_STREAK));
-        assert_eq!(n_own_fsyncs(&vec![ALONE; max + min]), max - min);
-        assert_eq!(n_own_fsyncs(&vec![ALONE; 3 * max]), 3 * (max - min));
+        assert_eq!(n_own_fsyncs(&vec![UNCONTENDED; max + min]), max - min);
+        assert_eq!(n_own_fsyncs(&vec![UNCONTENDED; 3 * max]), 3 * (max - min));
     }
 }

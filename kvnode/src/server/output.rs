@@ -7,7 +7,7 @@ use bytes::{Buf as _, BytesMut};
 use store::BatchNo;
 
 /// An empty buffer is freed if its capacity exceeds this.
-const KEPT_CAPACITY_BYTES: usize = 64 << 10;
+const MAX_RETAINED_BYTES: usize = 64 << 10;
 
 /// Encoded replies, with the batches that they wait for.
 #[derive(Debug, Default)]
@@ -55,7 +55,7 @@ impl Output {
     pub(super) fn consume(&mut self, n_bytes: usize) {
         self.bytes.advance(n_bytes);
         self.n_written += n_bytes as u64;
-        if self.bytes.is_empty() && self.bytes.capacity() > KEPT_CAPACITY_BYTES {
+        if self.bytes.is_empty() && self.bytes.capacity() > MAX_RETAINED_BYTES {
             self.bytes = BytesMut::new();
         }
     }

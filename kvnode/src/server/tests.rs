@@ -1,7 +1,7 @@
 mod access;
-mod ending;
 mod output;
 mod pressure;
+mod shutdown;
 mod sockets;
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -26,7 +26,7 @@ use tokio::task::{JoinHandle, LocalSet};
 use crate::app::{self, Listeners, Parts};
 use crate::config::{Addresses, Config};
 use crate::control::{self, Opened};
-use crate::executor::{Admission, ControlRequest, ControlSender, Segments};
+use crate::executor::{Admission, ControlRequest, ControlSender, RangeTable};
 use crate::metrics::Metrics;
 use crate::ownership::RingSource;
 
@@ -93,7 +93,7 @@ impl Harness {
         let address = listeners.addresses().expect("its addresses").resp;
         let parts = app::assemble(&config, listeners, &opened).expect("its parts");
         let Parts { data, control, drain, .. } = parts;
-        let incarnation = opened.identity.server.incarnation;
+        let incarnation = opened.identity.shard.incarnation;
         let harness = Self {
             address,
             engine,
@@ -109,10 +109,10 @@ impl Harness {
         harness
     }
 
-    async fn publish(&self, segments: Segments) {
-        let (applied, answer) = oneshot::channel();
-        self.requests.send(ControlRequest::Publish { segments, applied }).expect("sent");
-        answer.await.expect("a response");
+    async fn publish(&self, range_table: RangeTable) {
+        let (applied, reply) = oneshot::channel();
+        self.requests.send(ControlRequest::Publish { range_table, applied }).expect("sent");
+        reply.await.expect("a response");
     }
 
     async fn connect(&self) -> Client {
@@ -129,7 +129,7 @@ impl Harness {
     }
 
     /// Starts the drain and waits until the listener has closed.
-    async fn begin_end(&self) {
+    async fn start_shutdown(&self) {
         self.drain.start();
         while TcpStream::connect(&self.address).await.is_ok() {
             tokio::task::yield_now().await;
@@ -153,8 +153,8 @@ impl Client {
     async fn send(&mut self, lines: &[impl AsRef<str>]) {
         let mut bytes = BytesMut::new();
         for line in lines {
-            let words: Vec<_> = line.as_ref().split(' ').collect();
-            bytes.extend_from_slice(Command::new(&words).raw());
+            let args: Vec<_> = line.as_ref().split(' ').collect();
+            bytes.extend_from_slice(Command::new(&args).raw());
         }
         self.write(&bytes).await;
     }
@@ -177,32 +177,32 @@ impl Client {
     }
 
     /// Asserts the next replies, formatted by [`text_of`]. A leading `-` or `~` matches substrings.
-    async fn hears(&mut self, replies: &[impl AsRef<str>]) {
-        for says in replies.iter().map(AsRef::as_ref) {
-            let heard = text_of(self.receive().await);
-            let is_part = says
+    async fn expect_replies(&mut self, replies: &[impl AsRef<str>]) {
+        for expected in replies.iter().map(AsRef::as_ref) {
+            let actual = text_of(self.receive().await);
+            let is_part = expected
                 .strip_prefix('-')
-                .is_some_and(|part| heard.starts_with('-') && heard.contains(part))
-                || says.strip_prefix('~').is_some_and(|part| heard.contains(part));
-            assert!(heard == says || is_part, "{heard:.200} instead of {says:.200}");
+                .is_some_and(|part| actual.starts_with('-') && actual.contains(part))
+                || expected.strip_prefix('~').is_some_and(|part| actual.contains(part));
+            assert!(actual == expected || is_part, "{actual:.200} instead of {expected:.200}");
         }
     }
 
-    async fn hears_nothing_for(&mut self, ms: u64) {
+    async fn expect_silence(&mut self, ms: u64) {
         let early = tokio::time::timeout(Duration::from_millis(ms), self.receive()).await;
         assert!(early.is_err(), "replied too early: {early:?}");
     }
 
-    async fn ask(&mut self, line: &str) -> Value {
+    async fn call(&mut self, line: &str) -> Value {
         self.send(&[line]).await;
         self.receive().await.expect("a reply")
     }
 
-    /// Sends each command in turn and checks its reply with [`Client::hears`].
+    /// Sends each command in turn and checks its reply with [`Client::expect_replies`].
     async fn check(&mut self, exchange: &[(&str, &str)]) {
-        for (line, says) in exchange {
+        for (line, expected) in exchange {
             self.send(&[line]).await;
-            self.hears(&[says]).await;
+            self.expect_replies(&[expected]).await;
         }
     }
 }
@@ -211,8 +211,8 @@ impl Client {
 fn text_of(reply: Option<Value>) -> String {
     let text = |kind: char, text: &[u8]| format!("{kind}{}", String::from_utf8_lossy(text));
     match reply {
-        Some(Value::Simple(word)) => text('+', &word),
-        Some(Value::Error(why)) => text('-', &why),
+        Some(Value::Simple(arg)) => text('+', &arg),
+        Some(Value::Error(reason)) => text('-', &reason),
         Some(Value::Integer(number)) => format!(":{number}"),
         Some(Value::Bulk(value)) => text('$', value.as_deref().unwrap_or(b"nil")),
         Some(other) => format!("{other:?}"),
@@ -220,11 +220,11 @@ fn text_of(reply: Option<Value>) -> String {
     }
 }
 
-fn serving() -> Segments {
-    let mut segments = Segments::waiting("");
-    segments.admission = Admission::Admitted;
-    segments.ranges.insert(RingRange::FULL, shard_api::Claim { epoch: 1, frozen: false });
-    segments
+fn serving() -> RangeTable {
+    let mut range_table = RangeTable::waiting("");
+    range_table.admission = Admission::Admitted;
+    range_table.ranges.insert(RingRange::FULL, shard_api::Claim { epoch: 1, frozen: false });
+    range_table
 }
 
 /// The range that contains only the key's point.
@@ -233,14 +233,14 @@ fn range_of(key: &str) -> RingRange {
     RingRange::new(point, point).expect("one point")
 }
 
-fn frozen(key: &str) -> Segments {
-    let mut segments = serving();
-    segments.ranges.insert(range_of(key), shard_api::Claim { epoch: 1, frozen: true });
-    segments
+fn frozen(key: &str) -> RangeTable {
+    let mut range_table = serving();
+    range_table.ranges.insert(range_of(key), shard_api::Claim { epoch: 1, frozen: true });
+    range_table
 }
 
-fn without(key: &str) -> Segments {
-    let mut segments = serving();
-    segments.ranges.remove(&range_of(key).into());
-    segments
+fn without(key: &str) -> RangeTable {
+    let mut range_table = serving();
+    range_table.ranges.remove(&range_of(key).into());
+    range_table
 }

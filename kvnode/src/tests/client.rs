@@ -10,37 +10,37 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 use resp::{Command, Limits, ReplyDecoder, Value};
 
-use super::cluster::PATIENCE;
+use super::cluster::TEST_TIMEOUT;
 
 /// Tries each shard in turn until one accepts the command.
 pub(crate) struct Client {
     /// The current address of each shard, by name.
-    nodes: Arc<Mutex<BTreeMap<String, String>>>,
+    shards: Arc<Mutex<BTreeMap<String, String>>>,
     /// Open connections, by address.
     connections: BTreeMap<String, (TcpStream, BytesMut)>,
 }
 
 impl Client {
-    pub(crate) const fn new(nodes: Arc<Mutex<BTreeMap<String, String>>>) -> Self {
-        Self { nodes, connections: BTreeMap::new() }
+    pub(crate) const fn new(shards: Arc<Mutex<BTreeMap<String, String>>>) -> Self {
+        Self { shards, connections: BTreeMap::new() }
     }
 
     pub(crate) fn set(&mut self, key: &str, value: &str) {
-        assert_eq!(self.ask(&["SET", key, value]), Value::Simple("OK".into()));
+        assert_eq!(self.execute(&["SET", key, value]), Value::Simple("OK".into()));
     }
 
     pub(crate) fn get(&mut self, key: &str) -> Option<String> {
-        text_of(&self.ask(&["GET", key]))
+        text_of(&self.execute(&["GET", key]))
     }
 
     pub(crate) fn del(&mut self, key: &str) {
-        self.ask(&["DEL", key]);
+        self.execute(&["DEL", key]);
     }
 
-    fn ask(&mut self, words: &[&str]) -> Value {
-        let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
-            if let Some(reply) = self.try_ask(words).unwrap() {
+    fn execute(&mut self, words: &[&str]) -> Value {
+        let started = Instant::now();
+        while started.elapsed() < TEST_TIMEOUT {
+            if let Some(reply) = self.try_execute(words).unwrap() {
                 return reply;
             }
         }
@@ -49,10 +49,10 @@ impl Client {
 
     /// Tries each shard once. Returns `None` if none accepted the command, and an error if the
     /// outcome is unknown.
-    pub(crate) fn try_ask(&mut self, words: &[&str]) -> io::Result<Option<Value>> {
-        let names: Vec<String> = self.nodes.lock().keys().cloned().collect();
+    pub(crate) fn try_execute(&mut self, words: &[&str]) -> io::Result<Option<Value>> {
+        let names: Vec<String> = self.shards.lock().keys().cloned().collect();
         for name in names {
-            match self.ask_node(&name, words)? {
+            match self.execute_on(&name, words)? {
                 None => {}
                 Some(Value::Error(text)) => {
                     let text = String::from_utf8_lossy(&text);
@@ -67,8 +67,8 @@ impl Client {
     }
 
     /// Sends the command to one shard. Returns `None` if the connection cannot be opened.
-    pub(crate) fn ask_node(&mut self, name: &str, words: &[&str]) -> io::Result<Option<Value>> {
-        let address = self.nodes.lock()[name].clone();
+    pub(crate) fn execute_on(&mut self, name: &str, words: &[&str]) -> io::Result<Option<Value>> {
+        let address = self.shards.lock()[name].clone();
         let (mut stream, mut buffer) = match self.connections.remove(&address) {
             Some(connection) => connection,
             None => match TcpStream::connect(&address) {
@@ -79,15 +79,15 @@ impl Client {
         stream.set_nodelay(true)?;
         stream.write_all(Command::new(words).raw())?;
         let mut decoder = ReplyDecoder::new(Limits::default());
-        let mut piece = [0; 4096];
+        let mut chunk = [0; 4096];
         loop {
             if let Some(frame) = decoder.decode(&mut buffer).unwrap() {
                 self.connections.insert(address, (stream, buffer));
                 return Ok(Some(Value::parse(&frame).unwrap()));
             }
-            match stream.read(&mut piece)? {
+            match stream.read(&mut chunk)? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                n_read => buffer.extend_from_slice(&piece[..n_read]),
+                n_read => buffer.extend_from_slice(&chunk[..n_read]),
             }
         }
     }

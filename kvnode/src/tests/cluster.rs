@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use handoff::{ClusterId, HandoffId, Server, Terms};
+use handoff::{ClusterId, HandoffId, HandoffTerms, Shard};
 use parking_lot::Mutex;
 use ring::{Move, Placement, RangeMap, RangeSet, Ring, RingDocument};
 use shard_api::{
-    Change, ClientError, HandoffStatus, Membership, NodeClient, NodeState, Peers, Request, Secret,
-    ServerAddresses,
+    Change, ClientError, HandoffStatus, Peers, Request, RingMembership, Secret, ShardAddresses,
+    ShardClient, ShardState,
 };
 use shell::rng::{OsRng, Rng as _};
 use store::{Durability, StoreConfig};
@@ -29,17 +29,17 @@ use crate::run_error::RunError;
 use crate::unreplicated;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running shard. Dropping it simulates a crash.
-pub(crate) struct TestNode {
-    pub(crate) addresses: ServerAddresses,
+pub(crate) struct TestShard {
+    pub(crate) addresses: ShardAddresses,
     /// Sending triggers a graceful shutdown, and dropping triggers a crash.
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<Result<(), RunError>>>,
 }
 
-impl TestNode {
+impl TestShard {
     fn start(config: Config) -> Self {
         let listeners = Listeners::open(&config).unwrap();
         let addresses = listeners.addresses().unwrap();
@@ -55,7 +55,7 @@ impl TestNode {
     }
 }
 
-impl Drop for TestNode {
+impl Drop for TestShard {
     fn drop(&mut self) {
         drop(self.end.take());
         if let Some(thread) = self.thread.take() {
@@ -89,13 +89,13 @@ fn run(
             () = killed.notified() => Ok(()),
         }
     });
-    runtime.shutdown_timeout(PATIENCE);
+    runtime.shutdown_timeout(TEST_TIMEOUT);
     data.blocking_recv().unwrap().unwrap();
     outcome
 }
 
-pub(crate) fn terms(peer: Server, ranges: &RangeSet, epoch: u64) -> Terms {
-    Terms { peer, ranges: ranges.clone(), epoch }
+pub(crate) fn terms(peer: Shard, ranges: &RangeSet, epoch: u64) -> HandoffTerms {
+    HandoffTerms { peer, ranges: ranges.clone(), epoch }
 }
 
 /// Serves the committed ring document over HTTP and returns the URL.
@@ -108,7 +108,8 @@ fn serve_ring(committed: Arc<Mutex<Option<RingDocument>>>) -> String {
             let _ = stream.read(&mut [0; 4096]);
             let document = committed.lock().clone();
             let membership = document.map(|document| {
-                let membership = Membership { generation: 1, document, servers: BTreeMap::new() };
+                let membership =
+                    RingMembership { generation: 1, document, shards: BTreeMap::new() };
                 serde_json::to_string(&membership).unwrap()
             });
             let status = if membership.is_some() { "200 OK" } else { "503 Unavailable" };
@@ -122,11 +123,11 @@ fn serve_ring(committed: Arc<Mutex<Option<RingDocument>>>) -> String {
 
 /// A set of shards, with the test acting as their coordinator.
 pub(crate) struct Cluster {
-    pub(crate) nodes: BTreeMap<String, TestNode>,
+    pub(crate) shards: BTreeMap<String, TestShard>,
     /// The RESP address of each shard, shared with clients.
     resp: Arc<Mutex<BTreeMap<String, String>>>,
     runtime: Runtime,
-    client: NodeClient,
+    client: ShardClient,
     /// The ring document served at the `coordinator` URL.
     committed: Arc<Mutex<Option<RingDocument>>>,
     coordinator: String,
@@ -147,10 +148,10 @@ impl Cluster {
             coordinator: serve_ring(Arc::clone(&committed)),
             committed,
             dir: TempDir::new().unwrap(),
-            nodes: BTreeMap::new(),
+            shards: BTreeMap::new(),
             resp: Arc::default(),
             runtime,
-            client: NodeClient::new(PATIENCE),
+            client: ShardClient::new(TEST_TIMEOUT),
             durability,
             token: None,
             max_bytes_per_second: None,
@@ -160,21 +161,23 @@ impl Cluster {
 
     /// Starts and bootstraps a cluster of the named shards.
     pub(crate) fn of(names: &[&str], durability: Durability) -> Self {
-        Self::guarded(names, durability, None)
+        Self::with_token(names, durability, None)
     }
 
     /// Like [`Self::of`], but the shards require `token`.
-    pub(crate) fn guarded(names: &[&str], durability: Durability, token: Option<Secret>) -> Self {
+    pub(crate) fn with_token(
+        names: &[&str],
+        durability: Durability,
+        token: Option<Secret>,
+    ) -> Self {
         let mut cluster = Self::new(durability);
         cluster.client = cluster.client.with_token(token.as_ref());
         cluster.token = token;
         for name in names {
             cluster.start(name);
         }
-        let incarnations: BTreeMap<&str, String> = names
-            .iter()
-            .map(|name| (*name, cluster.server(name).incarnation.to_string()))
-            .collect();
+        let incarnations: BTreeMap<&str, String> =
+            names.iter().map(|name| (*name, cluster.shard(name).incarnation.to_string())).collect();
         let members = incarnations.iter().map(|(name, incarnation)| (*name, &**incarnation));
         let id = CLUSTER.to_string();
         let document = RingDocument::bootstrap(&id, Placement::Balanced, 8, members).unwrap();
@@ -186,7 +189,7 @@ impl Cluster {
             cluster.change(name, grant).unwrap();
         }
         cluster.commit(&document.bootstrapped());
-        cluster.tell_peers();
+        cluster.send_peers();
         for name in names {
             cluster.wait_for(name, |state| state.admitted);
         }
@@ -194,9 +197,9 @@ impl Cluster {
     }
 
     pub(crate) fn start(&mut self, name: &str) {
-        let node = TestNode::start(self.config(name));
-        self.resp.lock().insert(name.to_owned(), node.addresses.resp.clone());
-        self.nodes.insert(name.to_owned(), node);
+        let shard = TestShard::start(self.config(name));
+        self.resp.lock().insert(name.to_owned(), shard.addresses.resp.clone());
+        self.shards.insert(name.to_owned(), shard);
     }
 
     pub(crate) fn config(&self, name: &str) -> Config {
@@ -218,44 +221,48 @@ impl Cluster {
 
     /// Crashes a shard and starts it again.
     pub(crate) fn restart(&mut self, name: &str) {
-        self.nodes.remove(name);
+        self.shards.remove(name);
         self.start(name);
-        self.tell_peers();
+        self.send_peers();
     }
 
     pub(crate) fn stop(&mut self, name: &str) {
-        self.nodes.remove(name).unwrap().stop();
+        self.shards.remove(name).unwrap().stop();
     }
 
-    pub(crate) fn ask<T>(
+    pub(crate) fn request<T>(
         &self,
         name: &str,
-        request: impl AsyncFnOnce(&NodeClient, &str) -> Result<T, ClientError>,
+        request: impl AsyncFnOnce(&ShardClient, &str) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        self.runtime.block_on(request(&self.client, &self.nodes[name].addresses.http))
+        self.runtime.block_on(request(&self.client, &self.shards[name].addresses.http))
     }
 
     /// Sends a change to the shard's current incarnation.
     pub(crate) fn change(&self, name: &str, change: Change) -> Result<(), ClientError> {
-        self.ask(name, async |client, at| {
-            let incarnation = client.state(at).await?.server.incarnation;
+        self.request(name, async |client, at| {
+            let incarnation = client.state(at).await?.shard.incarnation;
             client.change(at, &Request { term: 1, incarnation, change }).await
         })
     }
 
-    pub(crate) fn state(&self, name: &str) -> NodeState {
-        self.ask(name, async |client, at| client.state(at).await).unwrap()
+    pub(crate) fn state(&self, name: &str) -> ShardState {
+        self.request(name, async |client, at| client.state(at).await).unwrap()
     }
 
-    pub(crate) fn server(&self, name: &str) -> Server {
-        self.state(name).server
+    pub(crate) fn shard(&self, name: &str) -> Shard {
+        self.state(name).shard
     }
 
-    pub(crate) fn wait_for(&self, name: &str, fits: impl Fn(&NodeState) -> bool) -> NodeState {
-        let deadline = std::time::Instant::now() + PATIENCE;
+    pub(crate) fn wait_for(
+        &self,
+        name: &str,
+        predicate: impl Fn(&ShardState) -> bool,
+    ) -> ShardState {
+        let deadline = std::time::Instant::now() + TEST_TIMEOUT;
         loop {
             let state = self.state(name);
-            if fits(&state) {
+            if predicate(&state) {
                 return state;
             }
             assert!(std::time::Instant::now() < deadline, "{name} is stuck: {state:#?}");
@@ -264,7 +271,7 @@ impl Cluster {
     }
 
     fn record(&self, document: &RingDocument) {
-        for name in self.nodes.keys() {
+        for name in self.shards.keys() {
             self.change(name, Change::Ring(document.clone())).unwrap();
         }
     }
@@ -279,18 +286,18 @@ impl Cluster {
         self.committed.lock().clone().unwrap()
     }
 
-    pub(crate) fn tell_peers(&self) {
-        self.tell_peers_but(|_| {});
+    pub(crate) fn send_peers(&self) {
+        self.send_peers_with(|_| {});
     }
 
     /// Sends the peer addresses to every shard, after `change` has edited them.
-    pub(crate) fn tell_peers_but(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) {
-        let nodes = self.nodes.iter();
+    pub(crate) fn send_peers_with(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) {
+        let shards = self.shards.iter();
         let mut addresses =
-            nodes.map(|(name, node)| (name.clone(), node.addresses.peer.clone())).collect();
+            shards.map(|(name, shard)| (name.clone(), shard.addresses.peer.clone())).collect();
         change(&mut addresses);
         let peers = Peers { addresses, max_bytes_per_second: self.max_bytes_per_second };
-        for name in self.nodes.keys() {
+        for name in self.shards.keys() {
             self.change(name, Change::Peers(peers.clone())).unwrap();
         }
     }
@@ -298,7 +305,7 @@ impl Cluster {
     /// Returns the owner of each range, as reported by the shards.
     fn owners(&self) -> RangeMap<String> {
         let mut owners = RangeMap::default();
-        for name in self.nodes.keys() {
+        for name in self.shards.keys() {
             for (range, _) in self.state(name).owned.iter() {
                 owners.insert(range, name.clone());
             }
@@ -312,10 +319,10 @@ impl Cluster {
         ring::diff(&self.owners(), &ring.assignment())
     }
 
-    pub(crate) fn hand_over(&self, source: &str, target: &str, ranges: &RangeSet) -> HandoffId {
-        let highest = self.nodes.keys().map(|name| self.state(name).highest_epoch).max();
+    pub(crate) fn start_handoff(&self, source: &str, target: &str, ranges: &RangeSet) -> HandoffId {
+        let highest = self.shards.keys().map(|name| self.state(name).highest_epoch).max();
         let (id, epoch) = (HandoffId(OsRng.next_u128()), highest.unwrap() + 1);
-        let (from, to) = (self.server(source), self.server(target));
+        let (from, to) = (self.shard(source), self.shard(target));
         self.receive(target, id, terms(from, ranges, epoch)).unwrap();
         self.give(source, id, terms(to, ranges, epoch)).unwrap();
         id
@@ -325,7 +332,7 @@ impl Cluster {
         &self,
         target: &str,
         id: HandoffId,
-        terms: Terms,
+        terms: HandoffTerms,
     ) -> Result<(), ClientError> {
         self.change(target, Change::Receive { id, terms })
     }
@@ -334,7 +341,7 @@ impl Cluster {
         &self,
         source: &str,
         id: HandoffId,
-        terms: Terms,
+        terms: HandoffTerms,
     ) -> Result<(), ClientError> {
         self.change(source, Change::Give { id, terms })
     }
@@ -346,14 +353,14 @@ impl Cluster {
     /// Starts all required handoffs and waits for them to finish.
     pub(crate) fn converge(&self) {
         for due in self.moves() {
-            self.hand_over(&due.source, &due.target, &due.ranges);
+            self.start_handoff(&due.source, &due.target, &due.ranges);
         }
         self.wait_until_quiet();
         assert_eq!(self.moves(), Vec::new());
     }
 
     pub(crate) fn wait_until_quiet(&self) {
-        for name in self.nodes.keys() {
+        for name in self.shards.keys() {
             self.wait_for(name, |state| state.handoffs.iter().all(|handoff| handoff.finished));
         }
     }
@@ -365,15 +372,15 @@ impl Cluster {
 
     /// Counts a shard's live keys and records in `ranges`.
     pub(crate) fn count(&self, name: &str, ranges: &RangeSet) -> shard_api::Count {
-        self.ask(name, async |client, at| client.count(at, ranges.clone()).await).unwrap()
+        self.request(name, async |client, at| client.count(at, ranges.clone()).await).unwrap()
     }
 
     /// Waits until the shards store one record per live key they own, and nothing else.
     pub(crate) fn wait_until_clean(&self, n_keys: u64) {
-        let deadline = std::time::Instant::now() + PATIENCE;
+        let deadline = std::time::Instant::now() + TEST_TIMEOUT;
         loop {
             let (mut keys, mut records) = (0, 0);
-            for name in self.nodes.keys() {
+            for name in self.shards.keys() {
                 let owned = self.state(name).owned.ranges();
                 keys += self.count(name, &owned).keys;
                 records += self.count(name, &RangeSet::full()).records;
@@ -389,7 +396,7 @@ impl Cluster {
 
     /// Sends a raw HTTP request and returns the response's head and body.
     pub(crate) fn http(&self, name: &str, head: &str, body: &[u8]) -> (String, String) {
-        let mut stream = TcpStream::connect(&self.nodes[name].addresses.http).unwrap();
+        let mut stream = TcpStream::connect(&self.shards[name].addresses.http).unwrap();
         let length = body.len();
         let rest = format!("host: n\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n");
         stream.write_all(format!("{head}\r\n{rest}").as_bytes()).unwrap();
@@ -404,8 +411,8 @@ impl Cluster {
 
     /// Returns a client that talks to only one shard.
     pub(crate) fn client_of(&self, name: &str) -> Client {
-        let node = [(name.to_owned(), self.nodes[name].addresses.resp.clone())];
-        Client::new(Arc::new(Mutex::new(node.into())))
+        let shard = [(name.to_owned(), self.shards[name].addresses.resp.clone())];
+        Client::new(Arc::new(Mutex::new(shard.into())))
     }
 
     pub(crate) fn client(&self) -> Client {

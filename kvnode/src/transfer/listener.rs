@@ -4,20 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use handoff::{TargetEffect, TargetEvent, TargetFacts, Terms};
+use handoff::{HandoffTerms, TargetEffect, TargetEvent, TargetEventData};
 use net::link::{Link, LinkError};
 use net::{BoundedListener, TcpListener, TcpStream};
 use shell::open_files::{self, Purpose};
 
-use super::wire::{Hello, Received, Standing, ToSource, ToTarget};
-use super::{Context, DriverLinks};
+use super::wire::{Hello, Received, SourceStatus, ToSource, ToTarget};
+use super::{Context, DriverHandle};
 use crate::executor::Identity;
 use crate::ownership::{Message, TargetOutcome};
 
 /// Maximum number of concurrent connections from sources.
 const MAX_CONNECTIONS: usize = 1_024;
 /// Time limit for the handshake.
-const GREETING: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Accepts connections until shutdown.
 pub(crate) async fn listen(context: Arc<Context>, listener: TcpListener) {
@@ -31,7 +31,7 @@ pub(crate) async fn listen(context: Arc<Context>, listener: TcpListener) {
         };
         let context = Arc::clone(&context);
         tokio::spawn(async move {
-            if let Err(error) = greet(&context, stream).await {
+            if let Err(error) = handle_connection(&context, stream).await {
                 tracing::debug!(%error, "peer connection closed");
             }
             drop(slot);
@@ -39,48 +39,49 @@ pub(crate) async fn listen(context: Arc<Context>, listener: TcpListener) {
     }
 }
 
-async fn greet(context: &Context, stream: TcpStream) -> Result<(), LinkError> {
+async fn handle_connection(context: &Context, stream: TcpStream) -> Result<(), LinkError> {
     let mut link = Link::new(stream);
-    let greeting = tokio::time::timeout(GREETING, greeting(context, &mut link)).await;
-    let hello = match greeting.map_err(|_| LinkError::Ended)?? {
+    let handshake =
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, read_handshake(context, &mut link)).await;
+    let hello = match handshake.map_err(|_| LinkError::Closed)?? {
         Ok(hello) => hello,
         Err(refusal) => {
             link.send(ToSource::Failed(refusal).encode());
             return Ok(());
         }
     };
-    let to_driver = |driver: &DriverLinks| driver.connections.clone();
+    let to_driver = |driver: &DriverHandle| driver.connections.clone();
     let driver = context.drivers.lock().get(&hello.id).and_then(to_driver);
     if let Some(driver) = driver {
-        link.expect_records();
+        link.allow_long_frames();
         let _ = driver.send((link, hello));
         return Ok(());
     }
     let (terms, event) = (terms_of(&hello), event_of(hello.standing));
-    let (id, facts) = (hello.id, TargetFacts::default());
-    let ask = |reply| Message::Target { id, terms, event, facts, is_driver: false, reply };
-    match context.ownership.ask(ask).await {
-        Ok(outcome) => answer(&link, &outcome, Received::default()),
+    let (id, data) = (hello.id, TargetEventData::default());
+    let message = |reply| Message::Target { id, terms, event, data, is_driver: false, reply };
+    match context.ownership.request(message).await {
+        Ok(outcome) => send_replies(&link, &outcome, Received::default()),
         Err(error) => link.send(ToSource::Failed(error.to_string()).encode()),
     }
     Ok(())
 }
 
 /// Sends the replies that the outcome's effects call for.
-pub(super) fn answer(link: &Link, outcome: &TargetOutcome, received: Received) {
+pub(super) fn send_replies(link: &Link, outcome: &TargetOutcome, received: Received) {
     for effect in outcome.effects {
-        let answer = match effect {
-            TargetEffect::AnswerYes => ToSource::Yes(received.moved),
-            TargetEffect::AnswerNo => ToSource::No,
-            TargetEffect::AnswerNotYet => ToSource::NotYet(received.cursor),
-            TargetEffect::AnswerSettled => ToSource::Settled,
+        let reply = match effect {
+            TargetEffect::ReplyYes => ToSource::Yes(received.moved),
+            TargetEffect::ReplyNo => ToSource::No,
+            TargetEffect::ReplyNotYet => ToSource::NotYet(received.cursor),
+            TargetEffect::ReplySettled => ToSource::Settled,
         };
-        link.send(answer.encode());
+        link.send(reply.encode());
     }
 }
 
 /// Reads and validates the token and hello frames. The inner error is the reason for rejection.
-async fn greeting(
+async fn read_handshake(
     context: &Context,
     link: &mut Link,
 ) -> Result<Result<Box<Hello>, String>, LinkError> {
@@ -97,27 +98,27 @@ async fn greeting(
     let ToTarget::Hello(hello) = message else {
         return Ok(Err("expected a hello frame".to_owned()));
     };
-    let Identity { cluster, server } = &context.identity;
+    let Identity { cluster, shard } = &context.identity;
     if hello.cluster != *cluster {
         return Ok(Err(format!("this shard belongs to cluster {cluster}")));
     }
-    if hello.target != *server {
-        return Ok(Err(format!("this is {}, incarnation {}", server.name, server.incarnation)));
+    if hello.target != *shard {
+        return Ok(Err(format!("this is {}, incarnation {}", shard.name, shard.incarnation)));
     }
     Ok(Ok(hello))
 }
 
 /// Maps the source's state in a hello frame to an event of the target's state machine.
-pub(super) const fn event_of(standing: Standing) -> TargetEvent {
+pub(super) const fn event_of(standing: SourceStatus) -> TargetEvent {
     match standing {
-        Standing::Copying => TargetEvent::Hello,
-        Standing::Frozen => TargetEvent::Decide,
-        Standing::Given => TargetEvent::Given,
-        Standing::Dropped => TargetEvent::Dropped,
+        SourceStatus::Copying => TargetEvent::Hello,
+        SourceStatus::Frozen => TargetEvent::Decide,
+        SourceStatus::Given => TargetEvent::Given,
+        SourceStatus::Dropped => TargetEvent::Dropped,
     }
 }
 
 /// Returns the handoff's terms from the target's point of view.
-pub(super) fn terms_of(hello: &Hello) -> Terms {
-    Terms { peer: hello.source.clone(), ranges: hello.ranges.clone(), epoch: hello.epoch }
+pub(super) fn terms_of(hello: &Hello) -> HandoffTerms {
+    HandoffTerms { peer: hello.source.clone(), ranges: hello.ranges.clone(), epoch: hello.epoch }
 }

@@ -8,7 +8,7 @@ use handoff::{Cursor, Version};
 use planted::Bug;
 use ring::{Point, RangeSet, RingRange};
 use shell::clock::{Clock as _, SystemClock, thread_time};
-use store::{Record, RecordHead, RecordKey, Store, StoreError};
+use store::{Record, RecordHeader, RecordKey, Store, StoreError};
 use tokio::sync::mpsc;
 
 use super::wire::RECORD_OVERHEAD_BYTES;
@@ -24,7 +24,7 @@ const VIEW_AGE: Duration = Duration::from_millis(100);
 
 /// One chunk of a scan.
 #[derive(Debug, Default)]
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     pub(crate) records: Vec<(RecordKey, Bytes)>,
     pub(crate) n_bytes: usize,
     /// The highest version in `records`.
@@ -45,29 +45,29 @@ pub(crate) fn start(
     from: Cursor,
     durable: Version,
     chunk_bytes: usize,
-) -> mpsc::Receiver<anyhow::Result<Piece>> {
-    let (pieces, receiver) = mpsc::channel(READ_AHEAD);
+) -> mpsc::Receiver<anyhow::Result<Chunk>> {
+    let (chunks, receiver) = mpsc::channel(READ_AHEAD);
     let clock = SystemClock::new();
     let mut scan =
         Scan { store, ranges, from, durable, chunk_bytes, clock, after: None, view: None };
     tokio::spawn(async move {
         loop {
             let read = store_work::run(move || {
-                let piece = scan.next_durable()?;
-                Ok((scan, piece))
+                let chunk = scan.next_durable()?;
+                Ok((scan, chunk))
             });
-            let piece = match read.await {
-                Ok((back, piece)) => {
+            let chunk = match read.await {
+                Ok((back, chunk)) => {
                     scan = back;
-                    piece
+                    chunk
                 }
                 Err(error) => {
-                    let _ = pieces.send(Err(error)).await;
+                    let _ = chunks.send(Err(error)).await;
                     return;
                 }
             };
-            let ends = piece.is_last;
-            if pieces.send(Ok(piece)).await.is_err() || ends {
+            let ends = chunk.is_last;
+            if chunks.send(Ok(chunk)).await.is_err() || ends {
                 return;
             }
         }
@@ -96,19 +96,19 @@ struct View {
 }
 
 impl Scan {
-    fn next_durable(&mut self) -> Result<Piece, StoreError> {
+    fn next_durable(&mut self) -> Result<Chunk, StoreError> {
         let before = thread_time();
-        let mut piece = self.next()?;
-        piece.reading = thread_time().saturating_sub(before);
-        if piece.max_version > self.durable {
+        let mut chunk = self.next()?;
+        chunk.reading = thread_time().saturating_sub(before);
+        if chunk.max_version > self.durable {
             self.store.sync()?;
-            self.durable = piece.max_version;
+            self.durable = chunk.max_version;
         }
-        Ok(piece)
+        Ok(chunk)
     }
 
-    fn next(&mut self) -> Result<Piece, StoreError> {
-        let mut piece = Piece::default();
+    fn next(&mut self) -> Result<Chunk, StoreError> {
+        let mut chunk = Chunk::default();
         let mut n_seen = 0;
         let ranges = self.ranges.clone();
         for range in ranges.iter() {
@@ -118,7 +118,7 @@ impl Scan {
             let mut view = self.view_of(range);
             while let Some(entry) = view.records.next() {
                 let (key, record) = entry?;
-                let head = RecordHead::decode(&record)?;
+                let head = RecordHeader::decode(&record)?;
                 let record = if planted::is(Bug::TtlLostInTransfer) {
                     Record { expiry_ms: None, ..Record::decode(record)? }.encode()
                 } else {
@@ -126,28 +126,28 @@ impl Scan {
                 };
                 let is_missing = self.from.lacks(key.point(), head.version);
                 if is_missing {
-                    piece.n_bytes += key.as_bytes().len() + record.len() + RECORD_OVERHEAD_BYTES;
-                    piece.max_version = piece.max_version.max(head.version);
+                    chunk.n_bytes += key.as_bytes().len() + record.len() + RECORD_OVERHEAD_BYTES;
+                    chunk.max_version = chunk.max_version.max(head.version);
                 }
                 n_seen += 1;
-                let is_full = piece.n_bytes >= self.chunk_bytes || n_seen >= MAX_SEEN;
+                let is_full = chunk.n_bytes >= self.chunk_bytes || n_seen >= MAX_SEEN;
                 let last = is_full.then(|| key.clone());
                 if is_missing {
-                    piece.records.push((key, record));
+                    chunk.records.push((key, record));
                 }
                 if let Some(last) = last {
                     // Another key may have the same point.
-                    piece.passed = last.point().previous();
+                    chunk.passed = last.point().previous();
                     self.after = Some(last);
                     self.view = Some(view);
-                    return Ok(piece);
+                    return Ok(chunk);
                 }
             }
-            piece.passed = Some(range.last());
+            chunk.passed = Some(range.last());
         }
-        piece.is_last = true;
-        piece.passed = ranges.last_point();
-        Ok(piece)
+        chunk.is_last = true;
+        chunk.passed = ranges.last_point();
+        Ok(chunk)
     }
 
     /// Returns an iterator over the rest of the range, reusing the previous one if it is recent.

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use handoff::{HandoffId, Moved, SourceEffect, SourceEvent, SourceFacts, SourceState, Terms};
+use handoff::{
+    HandoffId, HandoffTerms, Moved, SourceEffect, SourceEvent, SourceEventData, SourceState,
+};
 use net::connect;
 use net::link::Link;
 use parking_lot::Mutex;
@@ -19,7 +21,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Context;
-use super::wire::{Hello, Standing, ToTarget};
+use super::wire::{Hello, SourceStatus, ToTarget};
 use crate::ownership::{ChangeError, DriverCommand, Message, Progress, SourceOutcome};
 use crate::store_work;
 use capture::Capture;
@@ -35,7 +37,7 @@ pub(crate) struct Driver {
     context: Arc<Context>,
     id: HandoffId,
     state: SourceState,
-    terms: Terms,
+    terms: HandoffTerms,
     progress: Arc<Mutex<Progress>>,
     commands: mpsc::UnboundedReceiver<DriverCommand>,
     capture: Option<Capture>,
@@ -56,7 +58,7 @@ impl Driver {
         context: Arc<Context>,
         id: HandoffId,
         state: SourceState,
-        terms: Terms,
+        terms: HandoffTerms,
         progress: Arc<Mutex<Progress>>,
         commands: mpsc::UnboundedReceiver<DriverCommand>,
     ) -> Self {
@@ -85,8 +87,8 @@ impl Driver {
             self.estimate();
         }
         while !self.is_over() {
-            let Err(trouble) = self.session().await else { continue };
-            let text = trouble.to_string();
+            let Err(error) = self.session().await else { continue };
+            let text = error.to_string();
             if self.progress.lock().fail(text.clone(), Instant::now()) {
                 tracing::warn!(%id, peer, error = text, "handoff failed; retrying");
             }
@@ -114,7 +116,7 @@ impl Driver {
         let mut peers = self.context.peers.clone();
         peers.mark_unchanged();
         let drain = self.context.drain.clone();
-        let mut rest = std::pin::pin!(sleep(backoff));
+        let mut delay = std::pin::pin!(sleep(backoff));
         while !self.is_over() {
             // Keep the queue empty, so that an unreachable target does not block writes.
             let queue = self.capture.as_mut().map(|capture| {
@@ -124,49 +126,49 @@ impl Driver {
             tokio::select! {
                 biased;
                 Some(command) = self.commands.recv() => {
-                    if let Err(trouble) = self.obey(command).await {
-                        tracing::warn!(id = %self.id, error = %trouble, "handoff command failed");
+                    if let Err(error) = self.handle_command(command).await {
+                        tracing::warn!(id = %self.id, error = %error, "handoff command failed");
                     }
                 }
                 () = capture::pushed(queue.as_deref()) => {}
                 Ok(()) = peers.changed() => return,
                 () = drain.signaled(), if self.state != SourceState::Frozen => return,
-                () = &mut rest => return,
+                () = &mut delay => return,
             }
         }
     }
 
     /// Applies a command to the state machine.
-    async fn obey(&mut self, command: DriverCommand) -> anyhow::Result<SourceOutcome> {
+    async fn handle_command(&mut self, command: DriverCommand) -> anyhow::Result<SourceOutcome> {
         let event = match command {
             DriverCommand::Cancel => SourceEvent::Cancel,
             DriverCommand::PeerDead => SourceEvent::TargetDead,
         };
         let outcome = self.event(event).await?;
-        self.wants_decision |= outcome.effects.contains(&SourceEffect::AskDecide);
+        self.wants_decision |= outcome.effects.contains(&SourceEffect::RequestDecision);
         Ok(outcome)
     }
 
     /// Applies an event to the state machine and waits until the result is durable and in effect.
     async fn event(&mut self, event: SourceEvent) -> anyhow::Result<SourceOutcome> {
         let outcome = self.record(event).await?;
-        Ok(self.follow(event, outcome).await)
+        Ok(self.apply_outcome(event, outcome).await)
     }
 
     async fn record(&self, event: SourceEvent) -> Result<SourceOutcome, ChangeError> {
         let highest_version = self.context.clock.last_version();
-        let facts = SourceFacts { highest_version, moved: self.progress.lock().moved };
-        let ask = |reply| Message::Source { id: self.id, event, facts, reply };
-        self.context.ownership.ask(ask).await
+        let data = SourceEventData { highest_version, moved: self.progress.lock().moved };
+        let message = |reply| Message::Source { id: self.id, event, data, reply };
+        self.context.ownership.request(message).await
     }
 
     /// Updates the driver to match the state machine's outcome.
-    async fn follow(&mut self, event: SourceEvent, outcome: SourceOutcome) -> SourceOutcome {
+    async fn apply_outcome(&mut self, event: SourceEvent, outcome: SourceOutcome) -> SourceOutcome {
         let before = self.state;
         self.state = outcome.state;
         if before != self.state {
             tracing::info!(id = %self.id, ?event, state = ?self.state, "handoff source state");
-            self.note_change(before);
+            self.on_state_change(before);
         }
         if outcome.effects.contains(&SourceEffect::CloseCapture)
             && let Some(capture) = self.capture.take()
@@ -176,7 +178,7 @@ impl Driver {
         outcome
     }
 
-    fn note_change(&mut self, before: SourceState) {
+    fn on_state_change(&mut self, before: SourceState) {
         let metrics = &self.context.metrics;
         match self.state {
             SourceState::Frozen => self.frozen_at = Some(Instant::now()),
@@ -209,21 +211,21 @@ impl Driver {
         let peer = &self.terms.peer.name;
         let address =
             self.address().with_context(|| format!("the address of {peer} is unknown"))?;
-        let reached = reach(self.context.peers.clone(), peer, &address).await;
+        let reached = connect_unless_moved(self.context.peers.clone(), peer, &address).await;
         reached.map_err(|cause| anyhow!("{peer} at {address} is not reachable: {cause}"))
     }
 
-    fn greeting(&self) -> ToTarget {
+    fn hello(&self) -> ToTarget {
         let standing = match self.state {
-            SourceState::Copying => Standing::Copying,
-            SourceState::Frozen => Standing::Frozen,
-            SourceState::Given | SourceState::GivenSettled => Standing::Given,
-            SourceState::Dropped | SourceState::DroppedSettled => Standing::Dropped,
+            SourceState::Copying => SourceStatus::Copying,
+            SourceState::Frozen => SourceStatus::Frozen,
+            SourceState::Given | SourceState::GivenSettled => SourceStatus::Given,
+            SourceState::Dropped | SourceState::DroppedSettled => SourceStatus::Dropped,
         };
         ToTarget::Hello(Box::new(Hello {
             id: self.id,
             cluster: self.context.identity.cluster,
-            source: self.context.identity.server.clone(),
+            source: self.context.identity.shard.clone(),
             target: self.terms.peer.clone(),
             ranges: self.terms.ranges.clone(),
             epoch: self.terms.epoch,
@@ -237,7 +239,7 @@ impl Driver {
         let now_ms = self.context.clock.expiry_now();
         let progress = Arc::clone(&self.progress);
         let estimate = store_work::run(move || {
-            let counted = store.count_some(&ranges, now_ms, SAMPLED_RECORDS, |_, _| {})?;
+            let counted = store.count_chunk(&ranges, now_ms, SAMPLED_RECORDS, |_, _| {})?;
             Ok(counted.extrapolated(&ranges))
         });
         tokio::spawn(async move {
@@ -251,7 +253,7 @@ impl Driver {
 
 /// Connects to the peer, giving up if its address changes. A dead machine does not refuse
 /// connections, and frozen writes must not wait for the timeout once another replica is leader.
-async fn reach(
+async fn connect_unless_moved(
     mut peers: watch::Receiver<Peers>,
     peer: &str,
     address: &str,
@@ -279,7 +281,7 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (peers, known) = watch::channel(Peers::default());
-        let mut reaching = std::pin::pin!(reach(known, "b", &address));
+        let mut reaching = std::pin::pin!(connect_unless_moved(known, "b", &address));
         let mut poll =
             || reaching.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop()));
         assert!(poll().is_pending());

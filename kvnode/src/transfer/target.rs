@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use bytes::Bytes;
-use handoff::{HandoffId, TargetEvent, TargetFacts, TargetState, Terms};
+use handoff::{HandoffId, HandoffTerms, TargetEvent, TargetEventData, TargetState};
 use net::link::{Link, LinkError};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::listener::{answer, event_of, terms_of};
+use super::listener::{event_of, send_replies, terms_of};
 use super::wire::{Hello, Received, ToSource};
-use super::{Context, Greeted};
+use super::{Context, IncomingConnection};
 use crate::ownership::{DriverCommand, Message, Progress};
 use crate::store_work;
 use receive::{Confirmation, Connection, synced};
@@ -28,7 +28,7 @@ pub(crate) struct Driver {
     context: Arc<Context>,
     id: HandoffId,
     state: TargetState,
-    terms: Terms,
+    terms: HandoffTerms,
     progress: Arc<Mutex<Progress>>,
     connection: Option<Connection>,
     /// Progress applied to the store, which is durable after the next sync.
@@ -40,7 +40,7 @@ impl Driver {
         context: Arc<Context>,
         id: HandoffId,
         state: TargetState,
-        terms: Terms,
+        terms: HandoffTerms,
         progress: Arc<Mutex<Progress>>,
     ) -> Self {
         let (connection, received) = (None, Received::default());
@@ -51,7 +51,7 @@ impl Driver {
     pub(crate) async fn run(
         mut self,
         mut commands: mpsc::UnboundedReceiver<DriverCommand>,
-        mut connections: mpsc::UnboundedReceiver<Greeted>,
+        mut connections: mpsc::UnboundedReceiver<IncomingConnection>,
     ) {
         let (id, peer) = (self.id, self.terms.peer.name.clone());
         tracing::info!(%id, peer, state = ?self.state, "handoff target state");
@@ -68,15 +68,15 @@ impl Driver {
                         DriverCommand::Cancel => TargetEvent::Cancel,
                         DriverCommand::PeerDead => TargetEvent::SourceDead,
                     };
-                    self.decide(event, TargetFacts::default()).await
+                    self.decide(event, TargetEventData::default()).await
                 }
                 Some((link, hello)) = connections.recv() => self.connect(link, &hello).await,
                 event = next_event(self.connection.as_mut()) => match event {
                     Event::Synced(synced) => self.confirm(synced).await,
-                    Event::Frame(frame) => self.take(frame).await,
+                    Event::Frame(frame) => self.handle_frame(frame).await,
                 },
                 () = sleep_until(confirm_at.unwrap_or(now)), if confirm_at.is_some() => {
-                    self.begin_sync().await
+                    self.start_sync().await
                 }
                 () = drain.signaled(), if stop_at.is_none() => {
                     let is_streaming =
@@ -86,12 +86,12 @@ impl Driver {
                     Ok(())
                 }
             };
-            if let Err(trouble) = done {
-                self.disconnect(&trouble);
+            if let Err(error) = done {
+                self.disconnect(&error);
             }
         }
         if self.state.is_finished() {
-            self.forget().await;
+            self.remove_progress_note().await;
         }
         self.progress.lock().error = None;
         tracing::info!(%id, peer, state = ?self.state, "handoff target stopped");
@@ -102,7 +102,7 @@ impl Driver {
         self.connection = Some(Connection::new(link, &self.terms.ranges));
         ensure!(terms_of(hello) == self.terms, "the hello frame's terms differ from the record");
         self.reload().await?;
-        self.decide(event_of(hello.standing), TargetFacts::default()).await
+        self.decide(event_of(hello.standing), TargetEventData::default()).await
     }
 
     /// Syncs the store and reloads the handoff's progress from it.
@@ -124,27 +124,27 @@ impl Driver {
     }
 
     /// Applies an event to the state machine, and replies once the result is durable.
-    async fn decide(&mut self, event: TargetEvent, facts: TargetFacts) -> anyhow::Result<()> {
+    async fn decide(&mut self, event: TargetEvent, data: TargetEventData) -> anyhow::Result<()> {
         let (id, terms) = (self.id, self.terms.clone());
-        let ask = |reply| Message::Target { id, terms, event, facts, is_driver: true, reply };
-        let outcome = self.context.ownership.ask(ask).await?;
+        let message = |reply| Message::Target { id, terms, event, data, is_driver: true, reply };
+        let outcome = self.context.ownership.request(message).await?;
         if outcome.state != self.state {
             tracing::info!(%id, ?event, state = ?outcome.state, "handoff target state");
             self.state = outcome.state;
         }
         if let Some(connection) = &self.connection {
-            answer(&connection.link, &outcome, self.received);
+            send_replies(&connection.link, &outcome, self.received);
         }
         Ok(())
     }
 
     /// Closes the connection after an error. The source must reconnect.
-    fn disconnect(&mut self, trouble: &anyhow::Error) {
+    fn disconnect(&mut self, error: &anyhow::Error) {
         let Some(connection) = self.connection.take() else { return };
-        if matches!(trouble.downcast_ref(), Some(LinkError::Ended)) {
+        if matches!(error.downcast_ref(), Some(LinkError::Closed)) {
             return;
         }
-        let text = trouble.to_string();
+        let text = error.to_string();
         connection.link.send(ToSource::Failed(text.clone()).encode());
         if self.progress.lock().fail(text.clone(), Instant::now()) {
             tracing::warn!(id = %self.id, error = text, "handoff stream aborted");
@@ -152,7 +152,7 @@ impl Driver {
     }
 
     /// Removes the progress note of a finished handoff.
-    async fn forget(&self) {
+    async fn remove_progress_note(&self) {
         let (store, name) = (self.context.store.clone(), self.note_name());
         if let Err(error) = store_work::run(move || store.remove_note(&name)).await {
             tracing::debug!(%error, "cannot remove a handoff's progress note");

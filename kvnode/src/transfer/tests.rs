@@ -1,7 +1,7 @@
 //! Tests of handoffs between complete shards that run in this process on loopback.
 
 mod chaos;
-mod durable_answers;
+mod durability;
 mod moving;
 mod peers;
 mod writer;

@@ -14,23 +14,23 @@ use shard_api::Peers;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{RateLimit, Rests};
+use super::{RateLimit, ScanPauses};
 use crate::metrics::Metrics;
 
 /// Command rate at or above which the shard counts as busy.
 const BUSY_COMMANDS_PER_SECOND: u64 = 1_000;
 /// Minimum interval between samples of the command rate.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// Ratio of a pause to the work before it. Only a scan's read time is measured, which is about a
 /// quarter of a chunk's total cost on both sides.
-const REST_FACTOR: u32 = 24;
+const PAUSE_FACTOR: u32 = 24;
 /// Maximum length of one pause or sleep, after which the rate limit is checked again.
-const MAX_REST: Duration = Duration::from_millis(250);
+const MAX_SCAN_PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct Throttle {
     clients: Arc<Metrics>,
-    rests: Rests,
+    scan_pauses: ScanPauses,
     limit: RateLimit,
     /// Supplies the current rate limit.
     peers: watch::Receiver<Peers>,
@@ -48,13 +48,13 @@ impl Throttle {
     /// Creates a throttle that detects load from the command count in `clients`.
     pub(crate) fn new(
         clients: Arc<Metrics>,
-        rests: Rests,
+        scan_pauses: ScanPauses,
         limit: RateLimit,
         peers: watch::Receiver<Peers>,
     ) -> Self {
-        let activity = Activity { looked_at: Instant::now(), n_commands: 0, is_busy: false };
+        let activity = Activity { sampled_at: Instant::now(), n_commands: 0, is_busy: false };
         let account = Mutex::new(Account { captured_left: 0, clients: activity });
-        Self { clients, rests, limit, peers, account }
+        Self { clients, scan_pauses, limit, peers, account }
     }
 
     /// Returns the current rate limit in bytes per second.
@@ -64,19 +64,19 @@ impl Throttle {
 
     /// Charges a scan chunk of `n_bytes` that took `reading` of CPU time to read.
     pub(crate) fn charge_scan(&self, n_bytes: u64, reading: Duration) {
-        let rest = self.rest_after(reading);
+        let pause = self.pause_after(reading);
         self.account.lock().captured_left = n_bytes;
         match self.rate() {
-            None => self.rests.add(rest, Instant::now()),
+            None => self.scan_pauses.add(pause, Instant::now()),
             Some(rate) => self.limit.charge(n_bytes, rate, Instant::now()),
         }
     }
 
     /// Returns how long to pause after `work` of background CPU time. Zero on an idle shard.
-    pub(crate) fn rest_after(&self, work: Duration) -> Duration {
+    pub(crate) fn pause_after(&self, work: Duration) -> Duration {
         let n_commands = self.clients.total_commands();
-        if self.account.lock().clients.are_served(Instant::now(), n_commands) {
-            work.saturating_mul(REST_FACTOR).min(MAX_REST)
+        if self.account.lock().clients.is_under_load(Instant::now(), n_commands) {
+            work.saturating_mul(PAUSE_FACTOR).min(MAX_SCAN_PAUSE)
         } else {
             Duration::ZERO
         }
@@ -95,7 +95,7 @@ impl Throttle {
     /// Waits until the next chunk may be sent.
     pub(crate) async fn ready(&self) {
         while !self.is_ready() {
-            tokio::time::sleep(self.owed().min(MAX_REST)).await;
+            tokio::time::sleep(self.owed().min(MAX_SCAN_PAUSE)).await;
         }
     }
 
@@ -106,28 +106,28 @@ impl Throttle {
 
     fn owed(&self) -> Duration {
         match self.rate() {
-            None => self.rests.left(Instant::now()),
+            None => self.scan_pauses.remaining(Instant::now()),
             Some(rate) => self.limit.owed(rate, Instant::now()),
         }
     }
 }
 
-/// Detects client load by sampling the command count, at most once per [`LOOK_EVERY`].
+/// Detects client load by sampling the command count, at most once per [`SAMPLE_INTERVAL`].
 #[derive(Debug)]
 struct Activity {
-    looked_at: Instant,
+    sampled_at: Instant,
     n_commands: u64,
     is_busy: bool,
 }
 
 impl Activity {
-    fn are_served(&mut self, now: Instant, n_commands: u64) -> bool {
-        let since = now.saturating_duration_since(self.looked_at);
-        if since >= LOOK_EVERY {
+    fn is_under_load(&mut self, now: Instant, n_commands: u64) -> bool {
+        let since = now.saturating_duration_since(self.sampled_at);
+        if since >= SAMPLE_INTERVAL {
             let n_more = n_commands.saturating_sub(self.n_commands);
             let per_second = u128::from(n_more) * 1_000_000 / since.as_micros().max(1);
             self.is_busy = per_second >= u128::from(BUSY_COMMANDS_PER_SECOND);
-            (self.looked_at, self.n_commands) = (now, n_commands);
+            (self.sampled_at, self.n_commands) = (now, n_commands);
         }
         self.is_busy
     }
@@ -144,7 +144,7 @@ mod tests {
     fn throttle() -> (Throttle, watch::Sender<Peers>) {
         let clients = Arc::new(Metrics::register(&mut Registry::default()));
         let (sender, peers) = watch::channel(Peers::default());
-        (Throttle::new(clients, Rests::default(), RateLimit::default(), peers), sender)
+        (Throttle::new(clients, ScanPauses::default(), RateLimit::default(), peers), sender)
     }
 
     fn set_rate(peers: &watch::Sender<Peers>, max_bytes_per_second: Option<u64>) {
@@ -176,11 +176,11 @@ mod tests {
     fn shard_is_busy_from_the_threshold_rate() {
         let (begin, second) = (Instant::now(), Duration::from_secs(1));
         for (n_commands, busy) in [(999, false), (1_000, true)] {
-            let mut activity = Activity { looked_at: begin, n_commands: 0, is_busy: false };
-            assert_eq!(activity.are_served(begin + second, n_commands), busy);
-            let soon = begin + second + LOOK_EVERY / 2;
-            assert_eq!(activity.are_served(soon, n_commands), busy, "not sampled again yet");
-            assert!(!activity.are_served(begin + second * 2, n_commands), "no commands since");
+            let mut activity = Activity { sampled_at: begin, n_commands: 0, is_busy: false };
+            assert_eq!(activity.is_under_load(begin + second, n_commands), busy);
+            let soon = begin + second + SAMPLE_INTERVAL / 2;
+            assert_eq!(activity.is_under_load(soon, n_commands), busy, "not sampled again yet");
+            assert!(!activity.is_under_load(begin + second * 2, n_commands), "no commands since");
         }
     }
 
@@ -192,8 +192,8 @@ mod tests {
         throttle.account.lock().clients.is_busy = true;
         throttle.charge_scan(1_000, 10 * MS);
         let owed = throttle.owed();
-        assert!(owed > 100 * MS && owed <= 10 * REST_FACTOR * MS, "{owed:?}");
-        assert_eq!(throttle.rest_after(Duration::from_secs(10)), MAX_REST);
+        assert!(owed > 100 * MS && owed <= 10 * PAUSE_FACTOR * MS, "{owed:?}");
+        assert_eq!(throttle.pause_after(Duration::from_secs(10)), MAX_SCAN_PAUSE);
         set_rate(&peers, Some(u64::MAX));
         assert!(throttle.owed() <= MS, "a rate limit replaces the pauses");
         throttle.charge_scan(1_000, 10 * MS);

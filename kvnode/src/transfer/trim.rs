@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use shell::clock::thread_time;
-use store::{StoreError, Trimmed};
+use store::{StoreError, TrimProgress};
 use tokio::time::{Instant, timeout};
 
 use super::Context;
@@ -15,9 +15,9 @@ use crate::ownership::{Message, TrimJob};
 use crate::store_work;
 
 /// Maximum sleep between checks of the stop flag.
-const NAP: Duration = Duration::from_millis(20);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Delay after a non-fatal error. It is long because unreadable data may stay unreadable.
-const RETRY: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Runs the job and notifies the actor, unless shutdown interrupts it.
 pub(super) async fn run(context: Arc<Context>, job: TrimJob) {
@@ -27,38 +27,38 @@ pub(super) async fn run(context: Arc<Context>, job: TrimJob) {
         move || delete(&context, &job)
     });
     let is_finished = match deleted.await {
-        Ok(Trimmed { n_records, is_finished, .. }) => {
+        Ok(TrimProgress { n_records, is_finished, .. }) => {
             tracing::debug!(%id, ?kind, n_records, is_finished, "trimmed");
             is_finished
         }
         Err(error) => {
             tracing::error!(%id, %error, "cannot delete records");
-            let _ = timeout(RETRY, context.drain.signaled()).await;
+            let _ = timeout(RETRY_DELAY, context.drain.signaled()).await;
             false
         }
     };
     if is_finished || !context.drain.is_draining() {
         let done = is_finished.then_some(ranges);
-        context.ownership.tell(Message::Trimmed { id, kind, done }).await;
+        context.ownership.notify(Message::Trimmed { id, kind, done }).await;
     }
 }
 
-fn delete(context: &Context, job: &TrimJob) -> Result<Trimmed, StoreError> {
+fn delete(context: &Context, job: &TrimJob) -> Result<TrimProgress, StoreError> {
     let stops = || job.stop.load(Ordering::Acquire) || context.drain.is_draining();
     let records_per_second = context.limits.trim_records_per_second.max(1);
-    let (mut worked, mut n_before, mut goes_on_at) = (thread_time(), 0, Instant::now());
+    let (mut worked, mut n_before, mut resume_at) = (thread_time(), 0, Instant::now());
     context.store.delete_ranges(&job.ranges, job.max_version, job.kind, |trimmed| {
         let work = thread_time().saturating_sub(worked);
-        let rest_until = Instant::now() + context.throttle.rest_after(work);
+        let pause_until = Instant::now() + context.throttle.pause_after(work);
         let us = (trimmed.n_records - n_before).saturating_mul(1_000_000) / records_per_second;
-        goes_on_at = rest_until.max(goes_on_at + Duration::from_micros(us));
+        resume_at = pause_until.max(resume_at + Duration::from_micros(us));
         while !stops() {
-            let rest = goes_on_at.saturating_duration_since(Instant::now());
-            if rest.is_zero() {
+            let pause = resume_at.saturating_duration_since(Instant::now());
+            if pause.is_zero() {
                 (worked, n_before) = (thread_time(), trimmed.n_records);
                 return true;
             }
-            thread::sleep(rest.min(NAP));
+            thread::sleep(pause.min(STOP_POLL_INTERVAL));
         }
         false
     })

@@ -5,7 +5,7 @@
 //! resumes from the cursor in the target's reply. Frames on one connection are ordered.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use handoff::{ClusterId, Cursor, Epoch, HandoffId, Moved, Server, Version};
+use handoff::{ClusterId, Cursor, Epoch, HandoffId, Moved, Shard, Version};
 use net::link::{LENGTH_BYTES, LinkError, MAX_SHORT_FRAME_BYTES, frame_len, set_frame_len};
 use ring::{MAX_NAME_BYTES, Point, RangeSet};
 use serde::{Deserialize, Serialize};
@@ -49,7 +49,7 @@ impl From<TryGetError> for WireError {
 /// The source's state when it connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Standing {
+pub(crate) enum SourceStatus {
     /// The source is copying and needs the target's cursor.
     Copying,
     /// The source is frozen and needs the target's decision or cursor.
@@ -65,12 +65,12 @@ pub(crate) enum Standing {
 pub(crate) struct Hello {
     pub(crate) id: HandoffId,
     pub(crate) cluster: ClusterId,
-    pub(crate) source: Server,
-    pub(crate) target: Server,
+    pub(crate) source: Shard,
+    pub(crate) target: Shard,
     #[serde(rename = "arcs")]
     pub(crate) ranges: RangeSet,
     pub(crate) epoch: Epoch,
-    pub(crate) standing: Standing,
+    pub(crate) standing: SourceStatus,
 }
 
 /// The end of a stream.
@@ -198,7 +198,7 @@ impl ToTarget {
             HEARTBEAT => Self::Heartbeat { total: get_moved(&mut content)? },
             END => {
                 let (attempt, watermark) = (content.try_get_u32()?, content.try_get_u64()?);
-                let _former_time = content.try_get_u64()?;
+                let _legacy_time = content.try_get_u64()?;
                 Self::End(End { attempt, watermark, version_clock: content.try_get_u64()? })
             }
             DECIDE_NOW => Self::DecideNow,
@@ -368,7 +368,7 @@ impl Received {
 }
 
 /// Fuzz check: every frame that decodes from `stream` must survive a round trip.
-pub(crate) fn check_any(stream: &[u8]) {
+pub(crate) fn check_round_trip(stream: &[u8]) {
     let mut stream = Bytes::copy_from_slice(stream);
     while let Ok(Some(length)) = frame_len(&stream, MAX_SHORT_FRAME_BYTES) {
         stream.advance(4);

@@ -10,13 +10,13 @@ use super::{Manifest, manifest, metadata};
 use crate::validate::ValidCluster;
 
 /// Storage pods read the ring document. With replication, they also watch their peers' addresses.
-pub(super) fn of_nodes(cluster: &ValidCluster, has_copies: bool) -> [Manifest; 3] {
-    let rules = [own_resource(cluster, &["get"])].into_iter().chain(has_copies.then(slices));
-    access(cluster, Component::Node, &rules.collect())
+pub(super) fn for_storage(cluster: &ValidCluster, is_replicated: bool) -> [Manifest; 3] {
+    let rules = [own_resource(cluster, &["get"])].into_iter().chain(is_replicated.then(slices));
+    access(cluster, Component::Storage, &rules.collect())
 }
 
 /// Routers watch the ring document and the addresses of the storage pods.
-pub(super) fn of_routers(cluster: &ValidCluster) -> [Manifest; 3] {
+pub(super) fn for_routers(cluster: &ValidCluster) -> [Manifest; 3] {
     let rules = json!([own_resource(cluster, &["get", "list", "watch"]), slices()]);
     access(cluster, Component::Router, &rules)
 }

@@ -5,7 +5,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
 
 use super::{Manifest, manifest, metadata, selector};
-use crate::facts::Facts;
+use crate::observed::ObservedState;
 use crate::validate::ValidCluster;
 
 const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
@@ -17,71 +17,93 @@ const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 /// policy protects an unready pod while the budget allows a disruption, so the budget drops to
 /// zero. A pod that is unready for any other reason can always be evicted; otherwise it would block
 /// the drain of its node.
-pub(super) fn of_nodes(cluster: &ValidCluster, facts: &Facts, n_pods: i32) -> Manifest {
-    if !facts.copies.groups.is_empty() {
-        return of_hosts(cluster, facts, n_pods);
+pub(super) fn for_storage(
+    cluster: &ValidCluster,
+    observed: &ObservedState,
+    n_pods: i32,
+) -> Manifest {
+    if !observed.replication.groups.is_empty() {
+        return for_replicated_storage(cluster, observed, n_pods);
     }
-    let (away, unhealthy) =
-        if facts.is_any_starting() { (0, "IfHealthyBudget") } else { (1, "AlwaysAllow") };
-    budget(cluster, Component::Node, away, unhealthy)
+    let (max_unavailable, unhealthy) =
+        if observed.is_any_starting() { (0, "IfHealthyBudget") } else { (1, "AlwaysAllow") };
+    budget(cluster, Component::Storage, max_unavailable, unhealthy)
 }
 
 /// With replication, allows one eviction at a time while all replicas are in sync. This holds even
 /// if the operator is down, because a pod is not ready until its replicas are. Otherwise, only pods
 /// that the selector excludes by name can be evicted.
-fn of_hosts(cluster: &ValidCluster, facts: &Facts, n_pods: i32) -> Manifest {
-    let pods: Vec<String> = (0..n_pods).map(|number| cluster.names().server(number)).collect();
-    let (mut spare, mut selector) = (spare(facts, &pods), selector(cluster, Component::Node));
-    let n_away = spare.len() + usize::from(facts.copies.are_complete());
+fn for_replicated_storage(
+    cluster: &ValidCluster,
+    observed: &ObservedState,
+    n_pods: i32,
+) -> Manifest {
+    let pods: Vec<String> = (0..n_pods).map(|number| cluster.names().shard(number)).collect();
+    let (mut evictable, mut selector) =
+        (evictable(observed, &pods), selector(cluster, Component::Storage));
+    let n_disruptions = evictable.len() + usize::from(observed.replication.is_in_sync());
     // An unready pod is evictable anyway. Keeping it selected protects it if the operator stops
     // now.
     let is_unready =
-        |it: &&str| facts.pods.get(*it).is_none_or(|it| !it.is_ready || it.is_terminating);
-    if let Some(first) = spare.iter().position(is_unready).filter(|_| n_away == spare.len()) {
-        spare.remove(first);
+        |it: &&str| observed.pods.get(*it).is_none_or(|it| !it.is_ready || it.is_terminating);
+    if let Some(first) =
+        evictable.iter().position(is_unready).filter(|_| n_disruptions == evictable.len())
+    {
+        evictable.remove(first);
     }
-    if !spare.is_empty() {
+    if !evictable.is_empty() {
         selector["matchExpressions"] =
-            json!([{ "key": POD_NAME, "operator": "NotIn", "values": spare }]);
+            json!([{ "key": POD_NAME, "operator": "NotIn", "values": evictable }]);
     }
     let spec = json!({
-        "minAvailable": pods.len().saturating_sub(n_away),
+        "minAvailable": pods.len().saturating_sub(n_disruptions),
         "selector": selector,
         "unhealthyPodEvictionPolicy": "IfHealthyBudget",
     });
-    with_spec(cluster, Component::Node, &spec)
+    with_spec(cluster, Component::Storage, &spec)
 }
 
 /// Returns pods that can all be evicted at once without costing any group its quorum. Candidates
 /// are unreachable pods and, while some group is degraded, pods that have an unhealthy replica, a
 /// cordoned node or a terminating PVC.
-fn spare<'a>(facts: &'a Facts, pods: &'a [String]) -> Vec<&'a str> {
-    let (copies, are_complete) = (&facts.copies, facts.copies.are_complete());
-    let is_meant = |pod: &&str| {
-        let is_unwell = || copies.of_pod(pod).any(|group| !group.counts_on(pod));
-        let must_leave = facts.machine(pod).is_some_and(|machine| machine.is_cordoned)
-            || facts.claims.get(*pod).is_some_and(|claim| claim.is_terminating);
-        !copies.answering.contains_key(*pod) || !are_complete && (must_leave || is_unwell())
+fn evictable<'a>(observed: &'a ObservedState, pods: &'a [String]) -> Vec<&'a str> {
+    let (replication, are_complete) = (&observed.replication, observed.replication.is_in_sync());
+    let is_candidate = |pod: &&str| {
+        let is_unhealthy = || replication.groups_on(pod).any(|group| !group.is_in_sync_on(pod));
+        let must_leave = observed.node(pod).is_some_and(|node| node.is_cordoned)
+            || observed.pvcs.get(*pod).is_some_and(|pvc| pvc.is_terminating);
+        !replication.reachable.contains_key(*pod) || !are_complete && (must_leave || is_unhealthy())
     };
-    let mut spare = Vec::new();
-    for pod in pods.iter().map(String::as_str).filter(is_meant) {
-        let gone: Vec<_> = facts.ending().chain(spare.iter().copied()).chain([pod]).collect();
-        let has_group = copies.groups.contains_key(pod) || !copies.answering.contains_key(pod);
-        if has_group && copies.of_pod(pod).all(|group| group.is_new || group.outlives(&gone)) {
-            spare.push(pod);
+    let mut evictable = Vec::new();
+    for pod in pods.iter().map(String::as_str).filter(is_candidate) {
+        let gone: Vec<_> =
+            observed.terminating_pods().chain(evictable.iter().copied()).chain([pod]).collect();
+        let has_group =
+            replication.groups.contains_key(pod) || !replication.reachable.contains_key(pod);
+        if has_group
+            && replication
+                .groups_on(pod)
+                .all(|group| group.is_new || group.has_quorum_without(&gone))
+        {
+            evictable.push(pod);
         }
     }
-    spare
+    evictable
 }
 
 /// Allows one router eviction at a time, even of the only router. Unready routers are evictable.
-pub(super) fn of_routers(cluster: &ValidCluster) -> Manifest {
+pub(super) fn for_routers(cluster: &ValidCluster) -> Manifest {
     budget(cluster, Component::Router, 1, "AlwaysAllow")
 }
 
-fn budget(cluster: &ValidCluster, component: Component, away: i32, unhealthy: &str) -> Manifest {
+fn budget(
+    cluster: &ValidCluster,
+    component: Component,
+    max_unavailable: i32,
+    unhealthy: &str,
+) -> Manifest {
     let spec = json!({
-        "maxUnavailable": away,
+        "maxUnavailable": max_unavailable,
         "selector": selector(cluster, component),
         "unhealthyPodEvictionPolicy": unhealthy,
     });

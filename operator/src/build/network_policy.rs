@@ -2,8 +2,8 @@
 //! network plugins allow traffic from a pod's own node.
 
 use crd::names::{
-    COPY_PORTS, Component, NODE_HTTP_PORT, NODE_PEER_PORT, NODE_RESP_PORT, ROUTER_HTTP_PORT,
-    ROUTER_RESP_PORT,
+    Component, REPLICA_BASE_PORTS, ROUTER_HTTP_PORT, ROUTER_RESP_PORT, STORAGE_HTTP_PORT,
+    STORAGE_PEER_PORT, STORAGE_RESP_PORT,
 };
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use serde_json::{Value, json};
@@ -14,12 +14,12 @@ use crate::validate::ValidCluster;
 /// Allows data traffic from the cluster's routers and storage pods, and admin and handoff traffic
 /// from its storage pods and the operator. With replication, routers also poll the pods for
 /// leaders.
-pub(super) fn of_nodes(
+pub(super) fn for_storage(
     cluster: &ValidCluster,
     operator_namespace: &str,
-    has_copies: bool,
+    is_replicated: bool,
 ) -> Manifest {
-    let nodes = json!({ "podSelector": selector(cluster, Component::Node) });
+    let storage = json!({ "podSelector": selector(cluster, Component::Storage) });
     let routers = json!({ "podSelector": selector(cluster, Component::Router) });
     // The pod label is set by the operator's Helm chart.
     let namespace = json!({ "kubernetes.io/metadata.name": operator_namespace });
@@ -28,25 +28,25 @@ pub(super) fn of_nodes(
         "podSelector": { "matchLabels": { "app.kubernetes.io/name": "ringkv-operator" } },
     });
     let mut rules = vec![
-        json!({ "from": [nodes, routers], "ports": ports(&[NODE_RESP_PORT]) }),
-        json!({ "from": [nodes, operator], "ports": ports(&[NODE_HTTP_PORT, NODE_PEER_PORT]) }),
+        json!({ "from": [storage, routers], "ports": ports(&[STORAGE_RESP_PORT]) }),
+        json!({ "from": [storage, operator], "ports": ports(&[STORAGE_HTTP_PORT, STORAGE_PEER_PORT]) }),
     ];
-    if has_copies {
-        let [resp, http, peer, copy] = COPY_PORTS.map(|first| {
+    if is_replicated {
+        let [resp, http, peer, raft] = REPLICA_BASE_PORTS.map(|first| {
             let last = usize::from(first) + ring::MAX_MEMBERS - 1;
             json!({ "port": first, "endPort": last, "protocol": "TCP" })
         });
         rules.extend([
-            json!({ "from": [routers], "ports": [resp, ports(&[NODE_HTTP_PORT])[0]] }),
+            json!({ "from": [routers], "ports": [resp, ports(&[STORAGE_HTTP_PORT])[0]] }),
             json!({ "from": [operator], "ports": [http] }),
-            json!({ "from": [nodes], "ports": [peer, copy] }),
+            json!({ "from": [storage], "ports": [peer, raft] }),
         ]);
     }
-    policy(cluster, Component::Node, &rules.into())
+    policy(cluster, Component::Storage, &rules.into())
 }
 
 /// Allows all clients. Access control is left to the password and to the namespace's own policies.
-pub(super) fn of_routers(cluster: &ValidCluster) -> Manifest {
+pub(super) fn for_routers(cluster: &ValidCluster) -> Manifest {
     let rules = json!([{ "ports": ports(&[ROUTER_RESP_PORT, ROUTER_HTTP_PORT]) }]);
     policy(cluster, Component::Router, &rules)
 }

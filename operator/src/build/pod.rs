@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::secrets::{PASSWORD, TOKEN};
 use super::{labels, selector};
-use crate::facts::ZONE;
+use crate::observed::ZONE;
 use crate::scheduling::resources;
 use crate::validate::ValidCluster;
 
@@ -42,20 +42,20 @@ pub(super) fn template(
     let volumes = secrets(cluster).into_iter().map(|secret| volume(&secret, settings));
     let volumes = volumes.chain(settings.volumes.iter().map(|volume| json!(volume)));
     json!({
-        "metadata": { "labels": all_labels, "annotations": given(&settings.annotations) },
+        "metadata": { "labels": all_labels, "annotations": non_empty(&settings.annotations) },
         "spec": {
             "serviceAccountName": cluster.names().account(component),
             "automountServiceAccountToken": true,
             "enableServiceLinks": false,
             "terminationGracePeriodSeconds": GRACE_SECONDS,
             "securityContext": security_context(settings),
-            "imagePullSecrets": given(&cluster.spec.image_pull_secrets),
+            "imagePullSecrets": non_empty(&cluster.spec.image_pull_secrets),
             "affinity": affinity(cluster, component, settings),
             "topologySpreadConstraints": spread(cluster, component, settings),
-            "tolerations": given(&settings.tolerations),
-            "nodeSelector": given(&settings.node_selector),
+            "tolerations": non_empty(&settings.tolerations),
+            "nodeSelector": non_empty(&settings.node_selector),
             "priorityClassName": settings.priority_class_name,
-            "containers": [contained(cluster, settings, container)],
+            "containers": [with_common_settings(cluster, settings, container)],
             "volumes": volumes.collect::<Value>(),
         },
     })
@@ -80,7 +80,7 @@ pub(super) fn arguments<const N: usize>(
 }
 
 /// The wildcard listen address, which accepts both IPv4 and IPv6.
-pub(super) fn everywhere(port: u16) -> String {
+pub(super) fn wildcard_address(port: u16) -> String {
     format!("[::]:{port}")
 }
 
@@ -99,7 +99,11 @@ pub(super) fn probe(path: &str, period: u32, failures: u32) -> Value {
     })
 }
 
-fn contained(cluster: &ValidCluster, settings: &PodSettings, mut container: Value) -> Value {
+fn with_common_settings(
+    cluster: &ValidCluster,
+    settings: &PodSettings,
+    mut container: Value,
+) -> Value {
     let mounts = secrets(cluster).into_iter().map(|(volume, ..)| {
         let path = format!("{SECRETS_DIRECTORY}/{volume}");
         json!({ "name": volume, "mountPath": path, "readOnly": true })
@@ -138,18 +142,18 @@ fn security_context(settings: &PodSettings) -> Value {
 /// The user's affinity. Unless it has an anti-affinity, pods of a component prefer different nodes.
 fn affinity(cluster: &ValidCluster, component: Component, settings: &PodSettings) -> Value {
     let term = json!({ "labelSelector": selector(cluster, component), "topologyKey": HOSTNAME });
-    let apart = json!({ "podAntiAffinity": {
+    let anti_affinity = json!({ "podAntiAffinity": {
         "preferredDuringSchedulingIgnoredDuringExecution": [
             { "weight": 100, "podAffinityTerm": term },
         ],
     }});
-    overlay(apart, &settings.affinity)
+    overlay(anti_affinity, &settings.affinity)
 }
 
 /// Overrides the top-level fields of `defaults` with those that the user has set.
-fn overlay(mut defaults: Value, given: impl Serialize) -> Value {
-    if let (Value::Object(fields), Value::Object(given)) = (&mut defaults, json!(given)) {
-        fields.extend(given);
+fn overlay(mut defaults: Value, overrides: impl Serialize) -> Value {
+    if let (Value::Object(fields), Value::Object(overrides)) = (&mut defaults, json!(overrides)) {
+        fields.extend(overrides);
     }
     defaults
 }
@@ -158,7 +162,7 @@ fn overlay(mut defaults: Value, given: impl Serialize) -> Value {
 fn extend(list: &mut Value, items: impl IntoIterator<Item = impl Serialize>) {
     let mut all = list.as_array().cloned().unwrap_or_default();
     all.extend(items.into_iter().map(|item| json!(item)));
-    *list = given(all);
+    *list = non_empty(all);
 }
 
 /// The user's topology spread constraints, or a best-effort spread over nodes and zones. A missing
@@ -168,7 +172,7 @@ fn spread(cluster: &ValidCluster, component: Component, settings: &PodSettings) 
     let over =
         |key| json!({ "topologyKey": key, "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway" });
     let mut constraints = match &settings.topology_spread_constraints {
-        Some(given) => given.iter().map(|constraint| json!(constraint)).collect(),
+        Some(configured) => configured.iter().map(|constraint| json!(constraint)).collect(),
         None => vec![over(HOSTNAME), over(ZONE)],
     };
     for constraint in &mut constraints {
@@ -201,7 +205,7 @@ fn volume((volume, secret, key): &MountedSecret, settings: &PodSettings) -> Valu
 }
 
 /// Serializes a user setting, mapping empty lists and maps to null so that the field is omitted.
-fn given(value: impl Serialize) -> Value {
+fn non_empty(value: impl Serialize) -> Value {
     let value = json!(value);
     let is_empty =
         value.as_array().is_some_and(Vec::is_empty) || value.as_object().is_some_and(Map::is_empty);

@@ -4,7 +4,7 @@ use crd::names::{Component, ROUTER_HTTP_PORT, ROUTER_RESP_PORT};
 use k8s_openapi::api::apps::v1::Deployment;
 use serde_json::json;
 
-use super::pod::{self, HTTP, RESP, everywhere, port, probe};
+use super::pod::{self, HTTP, RESP, port, probe, wildcard_address};
 use super::{Manifest, manifest, metadata, selector};
 use crate::validate::ValidCluster;
 
@@ -14,8 +14,8 @@ const DRAIN_DELAY_MS: u32 = 5_000;
 pub(super) fn build(cluster: &ValidCluster) -> Manifest {
     let router = &cluster.spec.router;
     let options = [
-        ("--resp", everywhere(ROUTER_RESP_PORT)),
-        ("--http", everywhere(ROUTER_HTTP_PORT)),
+        ("--resp", wildcard_address(ROUTER_RESP_PORT)),
+        ("--http", wildcard_address(ROUTER_HTTP_PORT)),
         ("--kubernetes", format!("{}/{}", cluster.namespace, cluster.name)),
         ("--drain-delay-ms", DRAIN_DELAY_MS.to_string()),
     ];

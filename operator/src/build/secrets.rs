@@ -17,7 +17,7 @@ pub(crate) const PASSWORD: &str = "password";
 /// Builds the Secret that holds `value` under `key`, which is [`TOKEN`] or [`PASSWORD`].
 pub(crate) fn secret(cluster: &ValidCluster, key: &str, value: &str) -> Secret {
     let (component, name) = match key {
-        TOKEN => (Component::Node, cluster.names().internal_secret()),
+        TOKEN => (Component::Storage, cluster.names().internal_secret()),
         _ => (Component::Router, cluster.names().auth_secret()),
     };
     Secret {

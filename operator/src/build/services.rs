@@ -1,7 +1,8 @@
 //! Pure. The client Service of the routers, and the headless Service of the storage pods.
 
 use crd::names::{
-    Component, NODE_HTTP_PORT, NODE_PEER_PORT, NODE_RESP_PORT, ROUTER_HTTP_PORT, ROUTER_RESP_PORT,
+    Component, ROUTER_HTTP_PORT, ROUTER_RESP_PORT, STORAGE_HTTP_PORT, STORAGE_PEER_PORT,
+    STORAGE_RESP_PORT,
 };
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ use super::{Manifest, manifest, metadata};
 use crate::validate::ValidCluster;
 
 /// Builds the Service that clients connect to. It is dual-stack if Kubernetes supports that.
-pub(super) fn of_routers(cluster: &ValidCluster) -> Manifest {
+pub(super) fn for_routers(cluster: &ValidCluster) -> Manifest {
     let service = &cluster.spec.router.service;
     let mut metadata = metadata(cluster, Component::Router, cluster.name.clone());
     metadata.annotations = Some(service.annotations.clone()).filter(|some| !some.is_empty());
@@ -27,16 +28,19 @@ pub(super) fn of_routers(cluster: &ValidCluster) -> Manifest {
 /// Builds the headless Service. It includes unready pods, because a recovering shard reports its
 /// progress and a joining shard receives handoffs. It is single-stack: a pod needs only one
 /// address.
-pub(super) fn of_nodes(cluster: &ValidCluster) -> Manifest {
-    let ports =
-        [port(RESP, NODE_RESP_PORT), port(HTTP, NODE_HTTP_PORT), port(PEER, NODE_PEER_PORT)];
+pub(super) fn for_storage(cluster: &ValidCluster) -> Manifest {
+    let ports = [
+        port(RESP, STORAGE_RESP_PORT),
+        port(HTTP, STORAGE_HTTP_PORT),
+        port(PEER, STORAGE_PEER_PORT),
+    ];
     let spec = json!({
         "clusterIP": "None",
         "publishNotReadyAddresses": true,
-        "selector": cluster.names().selector(Component::Node),
+        "selector": cluster.names().selector(Component::Storage),
         "ports": ports,
     });
-    let metadata = metadata(cluster, Component::Node, cluster.names().nodes());
+    let metadata = metadata(cluster, Component::Storage, cluster.names().storage());
     manifest::<Service>(metadata, json!({ "spec": spec }))
 }
 

@@ -3,41 +3,45 @@
 
 use crd::Durability;
 use crd::names::{
-    CLUSTER_ID_LABEL, CLUSTER_LABEL, Component, DATA_VOLUME, NODE_HTTP_PORT, NODE_PEER_PORT,
-    NODE_RESP_PORT,
+    CLUSTER_ID_LABEL, CLUSTER_LABEL, Component, DATA_VOLUME, STORAGE_HTTP_PORT, STORAGE_PEER_PORT,
+    STORAGE_RESP_PORT,
 };
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::{Value, json};
 
-use super::pod::{self, HTTP, PEER, RESP, everywhere, port, probe};
+use super::pod::{self, HTTP, PEER, RESP, port, probe, wildcard_address};
 use super::{Manifest, manifest, metadata, selector};
-use crate::facts::SetFacts;
+use crate::observed::ObservedStatefulSet;
 use crate::validate::ValidCluster;
 
 const DATA_DIRECTORY: &str = "/data";
 /// Allows 30 minutes, at one probe every two seconds, to recover the data on a volume.
-const START_FAILURES: u32 = 900;
+const STARTUP_FAILURE_THRESHOLD: u32 = 900;
 
-pub(super) fn build(cluster: &ValidCluster, found: Option<&SetFacts>, pods: i32) -> Manifest {
-    let mut metadata = metadata(cluster, Component::Node, cluster.name.clone());
+pub(super) fn build(
+    cluster: &ValidCluster,
+    found: Option<&ObservedStatefulSet>,
+    pods: i32,
+) -> Manifest {
+    let mut metadata = metadata(cluster, Component::Storage, cluster.name.clone());
     // The desired pod count is derived from the observed one. Applying it to a newer StatefulSet
     // could bring back pods that were removed.
     metadata.resource_version = found.and_then(|set| set.resource_version.clone());
-    let size = found.and_then(|set| set.claim_size.as_ref()).unwrap_or(&cluster.spec.storage.size);
+    let size = found.and_then(|set| set.pvc_size.as_ref()).unwrap_or(&cluster.spec.storage.size);
     let node = &cluster.spec.node;
     let spec = json!({
         "replicas": pods,
-        "serviceName": cluster.names().nodes(),
+        "serviceName": cluster.names().storage(),
         "podManagementPolicy": "Parallel",
         "updateStrategy": { "type": "OnDelete" },
         "minReadySeconds": 0,
         "revisionHistoryLimit": 3,
-        "selector": selector(cluster, Component::Node),
-        "template": pod::template(cluster, Component::Node, &node.pod, container(cluster)),
+        "selector": selector(cluster, Component::Storage),
+        "template": pod::template(cluster, Component::Storage, &node.pod, container(cluster)),
         // Neither scaling down nor deleting the StatefulSet may delete a PVC. The operator deletes
         // it by UID once its shard has handed off all data, or makes the KvCluster its owner.
         "persistentVolumeClaimRetentionPolicy": { "whenScaled": "Retain", "whenDeleted": "Retain" },
-        "volumeClaimTemplates": [claim(cluster, size)],
+        "volumeClaimTemplates": [pvc_template(cluster, size)],
     });
     manifest::<StatefulSet>(metadata, json!({ "spec": spec }))
 }
@@ -51,9 +55,9 @@ fn container(cluster: &ValidCluster) -> Value {
         ("--name", "$(POD_NAME)".to_owned()),
         ("--cluster", cluster.id.to_string()),
         ("--data", DATA_DIRECTORY.to_owned()),
-        ("--resp", everywhere(NODE_RESP_PORT)),
-        ("--http", everywhere(NODE_HTTP_PORT)),
-        ("--peer", everywhere(NODE_PEER_PORT)),
+        ("--resp", wildcard_address(STORAGE_RESP_PORT)),
+        ("--http", wildcard_address(STORAGE_HTTP_PORT)),
+        ("--peer", wildcard_address(STORAGE_PEER_PORT)),
         ("--kubernetes", format!("{}/{}", cluster.namespace, cluster.name)),
         ("--durability", durability.to_owned()),
     ];
@@ -66,8 +70,8 @@ fn container(cluster: &ValidCluster) -> Value {
             { "name": "POD_NAME", "valueFrom": { "fieldRef": { "fieldPath": "metadata.name" } } },
         ],
         "ports":
-            [port(RESP, NODE_RESP_PORT), port(HTTP, NODE_HTTP_PORT), port(PEER, NODE_PEER_PORT)],
-        "startupProbe": probe("/healthz", 2, START_FAILURES),
+            [port(RESP, STORAGE_RESP_PORT), port(HTTP, STORAGE_HTTP_PORT), port(PEER, STORAGE_PEER_PORT)],
+        "startupProbe": probe("/healthz", 2, STARTUP_FAILURE_THRESHOLD),
         "readinessProbe": probe("/readyz", 2, 2),
         // Tolerates a minute of failures: a restart does not help a pod that is slow under load.
         "livenessProbe": probe("/healthz", 10, 6),
@@ -78,7 +82,7 @@ fn container(cluster: &ValidCluster) -> Value {
 /// Builds the PVC template. It is immutable, so it has only the labels that identify the PVCs, and
 /// the initial size; PVCs are expanded individually. Not every storage class supports
 /// ReadWriteOncePod, so a lock on the volume keeps two processes from using it.
-fn claim(cluster: &ValidCluster, size: &str) -> Value {
+fn pvc_template(cluster: &ValidCluster, size: &str) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",

@@ -9,15 +9,15 @@ use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::ResourceExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shard_api::Standing;
+use shard_api::SyncState;
 
 use super::*;
-use crate::facts::{PodFacts, SetFacts};
-use crate::tests::{Case, with_copies};
+use crate::observed::{ObservedPod, ObservedStatefulSet};
+use crate::tests::{Case, replicated_cluster};
 use crate::validate::tests::valid;
 
-fn build_with(spec: &Value, facts: &Facts) -> Vec<Manifest> {
-    objects(&valid(spec), facts, 5, "ringkv-system")
+fn build_with(spec: &Value, observed: &ObservedState) -> Vec<Manifest> {
+    objects(&valid(spec), observed, 5, "ringkv-system")
 }
 
 fn find(objects: &[Manifest], kind: &str, name: &str) -> Value {
@@ -26,7 +26,7 @@ fn find(objects: &[Manifest], kind: &str, name: &str) -> Value {
 }
 
 fn build(spec: &Value, kind: &str, name: &str) -> Value {
-    find(&build_with(spec, &Facts::default()), kind, name)
+    find(&build_with(spec, &ObservedState::default()), kind, name)
 }
 
 fn yaml(object: &Value) -> String {
@@ -96,7 +96,7 @@ fn the_routers_of_a_cluster_with_defaults() {
 
 #[test]
 fn the_other_objects_of_a_cluster_with_defaults() {
-    let objects = build_with(&json!({}), &Facts::default());
+    let objects = build_with(&json!({}), &ObservedState::default());
     let others =
         objects.iter().filter(|one| !["StatefulSet", "Deployment"].contains(&&*one.kind.kind));
     let others: Vec<String> = others.map(|one| yaml(&json!(one.object))).collect();
@@ -112,7 +112,7 @@ fn secrets() {
 
 #[test]
 fn every_configured_setting_is_applied() {
-    let objects = build_with(&everything(), &Facts::default());
+    let objects = build_with(&everything(), &ObservedState::default());
     insta::assert_snapshot!("all_set_servers", yaml(&find(&objects, "StatefulSet", "demo")));
     insta::assert_snapshot!("all_set_routers", yaml(&find(&objects, "Deployment", "demo-router")));
     insta::assert_snapshot!("all_set_service", yaml(&find(&objects, "Service", "demo")));
@@ -121,9 +121,10 @@ fn every_configured_setting_is_applied() {
 #[test]
 fn no_storage_pod_is_evicted_while_one_is_starting() {
     let budget = |is_ready| {
-        let pod = PodFacts { is_ready, ..PodFacts::default() };
-        let facts = Facts { pods: [("demo-0".to_owned(), pod)].into(), ..Facts::default() };
-        let objects = build_with(&json!({}), &facts);
+        let pod = ObservedPod { is_ready, ..ObservedPod::default() };
+        let observed =
+            ObservedState { pods: [("demo-0".to_owned(), pod)].into(), ..ObservedState::default() };
+        let objects = build_with(&json!({}), &observed);
         let spec = find(&objects, "PodDisruptionBudget", "demo-nodes")["spec"].clone();
         (spec["maxUnavailable"].clone(), spec["unhealthyPodEvictionPolicy"].clone())
     };
@@ -133,16 +134,16 @@ fn no_storage_pod_is_evicted_while_one_is_starting() {
 
 #[test]
 fn an_existing_stateful_set_keeps_its_pvc_template_and_resource_version() {
-    let set = SetFacts {
-        claim_size: Some("1Gi".to_owned()),
+    let set = ObservedStatefulSet {
+        pvc_size: Some("1Gi".to_owned()),
         resource_version: Some("5".to_owned()),
-        ..SetFacts::default()
+        ..ObservedStatefulSet::default()
     };
-    let facts = Facts { stateful_set: Some(set), ..Facts::default() };
-    let objects = build_with(&json!({ "storage": { "size": "2Gi" } }), &facts);
+    let observed = ObservedState { stateful_set: Some(set), ..ObservedState::default() };
+    let objects = build_with(&json!({ "storage": { "size": "2Gi" } }), &observed);
     let set = find(&objects, "StatefulSet", "demo");
-    let claim = &set["spec"]["volumeClaimTemplates"][0];
-    assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "1Gi");
+    let pvc = &set["spec"]["volumeClaimTemplates"][0];
+    assert_eq!(pvc["spec"]["resources"]["requests"]["storage"], "1Gi");
     assert_eq!(set["metadata"]["resourceVersion"], "5");
 }
 
@@ -177,7 +178,7 @@ fn typed(manifest: &Manifest) -> Value {
 fn every_object_is_valid_labeled_and_owned() {
     for spec in [json!({}), everything()] {
         let cluster = valid(&spec);
-        let objects = build_with(&spec, &Facts::default());
+        let objects = build_with(&spec, &ObservedState::default());
         assert_eq!(objects.len(), 14);
         for manifest in &objects {
             assert_eq!(json!(manifest.object), typed(manifest));
@@ -197,18 +198,18 @@ fn every_object_is_valid_labeled_and_owned() {
 #[test]
 fn with_replication_only_evictions_that_would_break_a_quorum_are_refused() {
     let budget = |case: &Case| {
-        let all = objects(&case.cluster, &case.facts, 7, "ringkv-system");
+        let all = objects(&case.cluster, &case.observed, 7, "ringkv-system");
         let spec = &find(&all, "PodDisruptionBudget", "demo-nodes")["spec"];
         json!([spec["minAvailable"], spec["selector"]["matchExpressions"][0]["values"]])
     };
-    let mut case = with_copies(7);
+    let mut case = replicated_cluster(7);
     for drained in ["m2", "m3", "m4"] {
-        case.machine(drained).is_cordoned = true;
+        case.node(drained).is_cordoned = true;
     }
     assert_eq!(budget(&case), json!([6, null]), "any single pod");
-    case.copies_on("demo-0", Standing::Away);
+    case.set_replicas_on("demo-0", SyncState::Unreachable);
     assert_eq!(budget(&case), json!([5, ["demo-0", "demo-3"]]));
-    (case.machine("m3").is_cordoned, case.claim("demo-3").is_terminating) = (false, true);
+    (case.node("m3").is_cordoned, case.pvc("demo-3").is_terminating) = (false, true);
     assert_eq!(budget(&case), json!([5, ["demo-0", "demo-3"]]));
     case.pod("demo-4").is_terminating = true;
     assert_eq!(budget(&case), json!([5, ["demo-0"]]));
@@ -216,7 +217,7 @@ fn with_replication_only_evictions_that_would_break_a_quorum_are_refused() {
 
 #[test]
 fn enabling_replication_opens_ports_and_restarts_no_pod() {
-    let three = build_with(&json!({ "copies": 3 }), &with_copies(3).facts);
+    let three = build_with(&json!({ "copies": 3 }), &replicated_cluster(3).observed);
     for (kind, name) in [("StatefulSet", "demo"), ("Deployment", "demo-router")] {
         assert_eq!(find(&three, kind, name), build(&json!({}), kind, name));
     }

@@ -4,9 +4,9 @@ use k8s_openapi::jiff::Timestamp;
 use super::*;
 
 fn status(conditions: &[(&str, bool, &str)]) -> KvClusterStatus {
-    let conditions = conditions.iter().map(|(type_, holds, reason)| Condition {
+    let conditions = conditions.iter().map(|(type_, is_true, reason)| Condition {
         type_: (*type_).to_owned(),
-        status: if *holds { "True" } else { "False" }.to_owned(),
+        status: if *is_true { "True" } else { "False" }.to_owned(),
         reason: (*reason).to_owned(),
         message: "why".to_owned(),
         observed_generation: None,
@@ -22,23 +22,24 @@ fn change(from: i32, to: i32) -> RebalanceStatus {
 #[test]
 fn condition_changes_produce_events() {
     let none = KvClusterStatus::default();
-    let sound = status(&[("Available", true, "AllArcsServed"), ("Degraded", false, "AsSpecified")]);
+    let healthy =
+        status(&[("Available", true, "AllArcsServed"), ("Degraded", false, "AsSpecified")]);
     let lost = status(&[("Available", false, "DataLost"), ("Degraded", true, "DataLost")]);
     let starting = status(&[("Available", false, "Bootstrapping")]);
-    let away = status(&[("Available", false, "ServersUnavailable")]);
+    let unavailable = status(&[("Available", false, "ServersUnavailable")]);
     let blocked = status(&[("Degraded", true, "Blocked")]);
     for (before, after, expected) in [
-        (&sound, &sound, &[][..]),
+        (&healthy, &healthy, &[][..]),
         (&none, &starting, &[]),
-        (&starting, &away, &[]),
-        (&starting, &sound, &["Normal Available"]),
-        (&sound, &lost, &["Warning Unavailable", "Warning DataLost"]),
-        (&lost, &sound, &["Normal Available", "Normal Recovered"]),
+        (&starting, &unavailable, &[]),
+        (&starting, &healthy, &["Normal Available"]),
+        (&healthy, &lost, &["Warning Unavailable", "Warning DataLost"]),
+        (&lost, &healthy, &["Normal Available", "Normal Recovered"]),
         (&lost, &blocked, &["Warning Blocked"]),
     ] {
-        let told = between(before, after, None).into_iter();
-        let told: Vec<_> = told.map(|one| format!("{:?} {}", one.type_, one.reason)).collect();
-        assert_eq!(told, expected, "{before:?} {after:?}");
+        let events = between(before, after, None).into_iter();
+        let events: Vec<_> = events.map(|one| format!("{:?} {}", one.type_, one.reason)).collect();
+        assert_eq!(events, expected, "{before:?} {after:?}");
     }
 }
 
@@ -60,10 +61,10 @@ fn a_rebalance_is_reported_even_if_it_finished_between_reconciles() {
         (&None, &four, &five, &[started, moved, next]),
         (&five, &four, &five, &[moved, next]),
     ] {
-        let told = of_ring(before.as_ref(), after.as_ref(), ended.as_ref()).into_iter();
-        let told: Vec<_> =
-            told.map(|one| format!("{}: {}", one.reason, one.note.unwrap_or_default())).collect();
-        assert_eq!(told, expected, "{before:?} {after:?} {ended:?}");
+        let events = of_ring(before.as_ref(), after.as_ref(), ended.as_ref()).into_iter();
+        let events: Vec<_> =
+            events.map(|one| format!("{}: {}", one.reason, one.note.unwrap_or_default())).collect();
+        assert_eq!(events, expected, "{before:?} {after:?} {ended:?}");
     }
 }
 
@@ -83,8 +84,9 @@ fn a_lower_or_missing_replication_factor_is_a_warning() {
         (serde_json::json!({}), Some("Warning ReplicationFactorKept")),
     ] {
         let mut cluster = crate::validate::tests::valid(&spec);
-        cluster.keep_copies(true).unwrap();
-        let event = of_copies(&cluster, &before).map(|it| format!("{:?} {}", it.type_, it.reason));
+        cluster.keep_replication_factor(true).unwrap();
+        let event = of_replication_factor(&cluster, &before)
+            .map(|it| format!("{:?} {}", it.type_, it.reason));
         assert_eq!(event.as_deref(), expected);
     }
 }

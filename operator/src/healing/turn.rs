@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::facts::Facts;
+use crate::observed::ObservedState;
 
 /// How long a replacement may keep others waiting.
 const MAX_TURN: Duration = Duration::from_secs(60);
@@ -21,19 +21,25 @@ pub(crate) struct Turn {
 #[derive(Debug, PartialEq, Eq)]
 struct Holder {
     cluster_uid: String,
-    server: String,
-    claim_uid: String,
+    pod_name: String,
+    pvc_uid: String,
 }
 
 impl Turn {
     /// Ends the turn if it has timed out, or if this cluster holds it and the scheduler has handled
     /// the new pod. Returns the time from which capacity measurements are valid.
-    pub(crate) fn observe(&mut self, cluster_uid: &str, facts: &Facts, now: Duration) -> Duration {
+    pub(crate) fn observe(
+        &mut self,
+        cluster_uid: &str,
+        observed: &ObservedState,
+        now: Duration,
+    ) -> Duration {
         let is_over = |holder: &mut Holder| {
-            let (pod, claim) = (facts.pods.get(&holder.server), facts.claims.get(&holder.server));
+            let (pod, pvc) =
+                (observed.pods.get(&holder.pod_name), observed.pvcs.get(&holder.pod_name));
             let is_replaced = holder.cluster_uid == cluster_uid
-                && claim.is_some_and(|claim| claim.uid != holder.claim_uid)
-                && pod.is_some_and(|pod| pod.machine.is_some() || pod.trouble.is_some());
+                && pvc.is_some_and(|pvc| pvc.uid != holder.pvc_uid)
+                && pod.is_some_and(|pod| pod.node_name.is_some() || pod.failure.is_some());
             is_replaced || now >= self.changed + MAX_TURN
         };
         if self.holder.take_if(is_over).is_some() {
@@ -46,16 +52,16 @@ impl Turn {
     /// returned before the capacity was measured.
     pub(crate) fn take(
         &mut self,
-        [cluster_uid, server, claim_uid]: [&str; 3],
-        observed: Duration,
+        [cluster_uid, pod_name, pvc_uid]: [&str; 3],
+        valid_since: Duration,
         now: Duration,
     ) -> bool {
         let holder = Some(Holder {
             cluster_uid: cluster_uid.into(),
-            server: server.into(),
-            claim_uid: claim_uid.into(),
+            pod_name: pod_name.into(),
+            pvc_uid: pvc_uid.into(),
         });
-        if self.holder.is_none() && self.changed == observed {
+        if self.holder.is_none() && self.changed == valid_since {
             (self.holder, self.changed) = (holder, now);
             return true;
         }
@@ -66,21 +72,22 @@ impl Turn {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::with_copies;
+    use crate::tests::replicated_cluster;
 
     #[test]
     fn a_cluster_waits_for_the_previous_replacement_and_measures_again() {
-        let (mut turn, mut case, at) = (Turn::default(), with_copies(3), Duration::from_secs);
+        let (mut turn, mut case, at) =
+            (Turn::default(), replicated_cluster(3), Duration::from_secs);
         let (first, second) = (["a", "demo-1", ""], ["b", "demo-1", ""]);
-        let observed = turn.observe("a", &case.facts, at(1));
-        assert!(turn.take(first, observed, at(1)) && turn.take(first, observed, at(2)));
-        let observed = turn.observe("a", &case.facts, at(3));
-        assert!(!turn.take(second, observed, at(3)));
+        let valid_since = turn.observe("a", &case.observed, at(1));
+        assert!(turn.take(first, valid_since, at(1)) && turn.take(first, valid_since, at(2)));
+        let valid_since = turn.observe("a", &case.observed, at(3));
+        assert!(!turn.take(second, valid_since, at(3)));
 
-        case.claim("demo-1").uid = "new".to_owned();
-        assert_eq!(turn.observe("b", &case.facts, at(4)), at(1));
-        assert_eq!(turn.observe("a", &case.facts, at(5)), at(5));
-        assert!(!turn.take(second, observed, at(6)) && turn.take(second, at(5), at(6)));
-        assert_eq!(turn.observe("a", &case.facts, at(6) + MAX_TURN), at(6) + MAX_TURN);
+        case.pvc("demo-1").uid = "new".to_owned();
+        assert_eq!(turn.observe("b", &case.observed, at(4)), at(1));
+        assert_eq!(turn.observe("a", &case.observed, at(5)), at(5));
+        assert!(!turn.take(second, valid_since, at(6)) && turn.take(second, at(5), at(6)));
+        assert_eq!(turn.observe("a", &case.observed, at(6) + MAX_TURN), at(6) + MAX_TURN);
     }
 }

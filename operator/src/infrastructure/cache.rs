@@ -116,7 +116,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::tests::{client, refused};
+    use crate::tests::{client, error_response};
 
     #[tokio::test]
     async fn a_failed_list_is_retried_and_a_failed_watch_leaves_a_stale_cache() {
@@ -126,7 +126,7 @@ mod tests {
                 let items = json!([{ "metadata": { "name": "m1" } }]);
                 (200, json!({ "metadata": { "resourceVersion": "1" }, "items": items }))
             }
-            _ => refused(500),
+            _ => error_response(500),
         });
         let (mut cache, maintain) = new(Api::<Node>::all(client), |_| Some(()));
         tokio::spawn(maintain);
@@ -140,7 +140,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_forbidden_list_is_not_retried() {
-        let (cache, maintain) = new(Api::<Node>::all(client(|_, _, _| refused(403))), |_| Some(()));
+        let (cache, maintain) =
+            new(Api::<Node>::all(client(|_, _, _| error_response(403))), |_| Some(()));
         maintain.await;
         assert_eq!(cache.borrow().state, State::Forbidden);
     }

@@ -1,26 +1,26 @@
 use std::sync::{Arc, Mutex};
 
 use super::*;
-use crate::tests::{client, refused};
+use crate::tests::{client, error_response};
 
 /// An API server that stores one Lease.
 #[derive(Clone, Default)]
-struct Server(Arc<Mutex<Value>>);
+struct FakeApiServer(Arc<Mutex<Value>>);
 
-impl Server {
-    fn answer(&self, method: &str, sent: Value) -> (u16, Value) {
+impl FakeApiServer {
+    fn respond(&self, method: &str, sent: Value) -> (u16, Value) {
         let mut lease = self.0.lock().unwrap();
         match method {
             "POST" => {
                 *lease = sent;
                 lease["metadata"]["resourceVersion"] = json!("1");
             }
-            _ if lease.is_null() => return refused(404),
+            _ if lease.is_null() => return error_response(404),
             "GET" => {}
             _ => {
                 let version = lease["metadata"]["resourceVersion"].clone();
                 if sent["metadata"]["resourceVersion"] != version {
-                    return refused(409);
+                    return error_response(409);
                 }
                 let next = version.as_str().unwrap().parse::<u32>().unwrap() + 1;
                 lease["metadata"]["resourceVersion"] = json!(next.to_string());
@@ -42,24 +42,24 @@ impl Server {
             identity: identity.to_owned(),
             own_namespace: "ringkv".to_owned(),
         };
-        let server = self.clone();
-        Candidate::new(client(move |method, _, sent| server.answer(method, sent)), &config)
+        let api_server = self.clone();
+        Candidate::new(client(move |method, _, sent| api_server.respond(method, sent)), &config)
     }
 }
 
 #[tokio::test]
 async fn one_of_two_leads_until_it_resigns() {
-    let server = Server::default();
-    let (mut first, mut second) = (server.candidate("first"), server.candidate("second"));
-    first.elected().await;
-    second.look().await;
-    assert!(first.leads() && !second.leads());
+    let api_server = FakeApiServer::default();
+    let (mut first, mut second) = (api_server.candidate("first"), api_server.candidate("second"));
+    first.acquire().await;
+    second.poll().await;
+    assert!(first.is_leader() && !second.is_leader());
     // A standby cannot release the Lease.
-    second.resign().await;
-    assert_eq!(server.holder(), "first");
-    first.resign().await;
-    second.elected().await;
-    assert_eq!(server.holder(), "second");
-    first.look().await;
-    assert!(second.leads() && !first.leads());
+    second.release().await;
+    assert_eq!(api_server.holder(), "first");
+    first.release().await;
+    second.acquire().await;
+    assert_eq!(api_server.holder(), "second");
+    first.poll().await;
+    assert!(second.is_leader() && !first.is_leader());
 }

@@ -1,37 +1,39 @@
 //! Pure. Plans the steps on pods and PVCs that are safe only because the data is replicated.
 
-use super::{Replacement, Step};
-use crate::facts::{Health, PodFacts, VolumeDecision};
+use super::{PodReplacement, Step};
+use crate::observed::{NodeHealth, ObservedPod, VolumeDecision};
 use crate::view::View;
 
 impl<'a> View<'a> {
     /// Replaces a pod whose PVC is terminating, or else deletes a PVC whose timer has expired.
     pub(super) fn healing(&self) -> Option<Step<'a>> {
-        let facts = self.facts;
-        let mut losing = facts.pods.iter().filter(|(server, _)| {
-            self.is_wanted(server) && self.is_claim_ending(server) && self.outlives(server)
+        let observed = self.observed;
+        let mut losing = observed.pods.iter().filter(|(pod_name, _)| {
+            self.is_desired(pod_name)
+                && self.is_pvc_terminating(pod_name)
+                && self.has_quorum_without(pod_name)
         });
-        let replacement = losing.find_map(|(server, pod)| {
-            let why = match self.is_stranded(server, pod) {
-                true => Replacement::Stranded,
+        let replacement = losing.find_map(|(pod_name, pod)| {
+            let why = match self.is_stranded(pod_name, pod) {
+                true => PodReplacement::Stranded,
                 false if pod.is_terminating => return None,
-                false => Replacement::VolumeGoes,
+                false => PodReplacement::PvcTerminating,
             };
-            Some(Step::ReplacePod { server, pod, why })
+            Some(Step::ReplacePod { pod_name, pod, why })
         });
         replacement.or_else(|| {
-            facts.copies.volumes.iter().find_map(|(server, decision)| {
+            observed.replication.volumes.iter().find_map(|(pod_name, decision)| {
                 let VolumeDecision::Delete(cause, _) = decision else { return None };
-                Some(Step::GiveUpClaim { server, claim: facts.claims.get(server)?, cause })
+                Some(Step::DiscardPvc { pod_name, pvc: observed.pvcs.get(pod_name)?, cause })
             })
         })
     }
 
     /// Whether no kubelet can be expected to confirm that a pod has terminated.
-    fn is_stranded(&self, server: &str, pod: &PodFacts) -> bool {
-        self.facts.is_silent(server)
-            && match self.facts.machine(server) {
-                Some(node) => node.health == Health::Unreachable,
+    fn is_stranded(&self, pod_name: &str, pod: &ObservedPod) -> bool {
+        self.observed.is_unreachable(pod_name)
+            && match self.observed.node(pod_name) {
+                Some(node) => node.health == NodeHealth::Unreachable,
                 // Its Node was deleted, or the operator may not read it.
                 None => pod.is_terminating,
             }
@@ -40,20 +42,21 @@ impl<'a> View<'a> {
     /// The scheduler spreads new pods but never moves a running one. So a pod that was placed next
     /// to another replica is restarted once its volume can follow it to a better node or zone.
     pub(super) fn spreading(&self) -> Option<Step<'a>> {
-        let is_calm = self.facts.copies.are_settled() && self.is_quiet();
-        let (server, places) = self.relocation().filter(|_| is_calm)?;
-        let pod = self.facts.pods.get(server)?;
-        Some(Step::ReplacePod { server, pod, why: Replacement::Crowded(places) })
+        let is_stable = self.observed.replication.is_settled() && self.is_stable();
+        let (pod_name, places) = self.relocation().filter(|_| is_stable)?;
+        let pod = self.observed.pods.get(pod_name)?;
+        Some(Step::ReplacePod { pod_name, pod, why: PodReplacement::Colocated(places) })
     }
 
     /// Whether every shard of the ring has a quorum of in-sync replicas on other pods. All shards
     /// are checked, because the replicas on an unreachable pod are not known for certain.
-    pub(crate) fn outlives(&self, pod: &str) -> bool {
-        let (groups, gone) = (&self.facts.copies.groups, self.facts.ending().chain([pod]));
+    pub(crate) fn has_quorum_without(&self, pod: &str) -> bool {
+        let (groups, gone) =
+            (&self.observed.replication.groups, self.observed.terminating_pods().chain([pod]));
         let gone: Vec<&str> = gone.collect();
-        let is_safe = |server: &str| match groups.get(server) {
-            Some(group) => group.outlives(&gone),
-            None => server != pod && self.server(server).is_some_and(|only| only.ready),
+        let is_safe = |shard: &str| match groups.get(shard) {
+            Some(group) => group.has_quorum_without(&gone),
+            None => shard != pod && self.shard(shard).is_some_and(|status| status.ready),
         };
         // A lost shard has a new, empty group, and any pod may still hold its data.
         let document = self.document.filter(|_| !groups.is_empty() && self.ring.lost.is_empty());
@@ -61,9 +64,9 @@ impl<'a> View<'a> {
     }
 
     /// Whether a replica group may still need this pod.
-    pub(super) fn hosts_copies(&self, pod: &str) -> bool {
-        let copies = &self.facts.copies;
-        let is_known = copies.answering.contains_key(pod) || copies.are_complete();
-        !is_known || copies.of_pod(pod).next().is_some()
+    pub(super) fn hosts_replicas(&self, pod: &str) -> bool {
+        let replication = &self.observed.replication;
+        let is_known = replication.reachable.contains_key(pod) || replication.is_in_sync();
+        !is_known || replication.groups_on(pod).next().is_some()
     }
 }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use crd::{AcceptedLoss, KvCluster};
-use handoff::Server;
+use handoff::Shard;
 use rebalance::Coordinator;
 use shell::clock::since_boot;
 
 use super::Reconcile;
+use crate::error::ReconcileError;
 use crate::healing::Healer;
-use crate::obstacle::Obstacle;
 use crate::plan::{Plan, Step};
 use crate::validate::ValidCluster;
 use crate::{events, steps};
@@ -20,7 +20,7 @@ pub(super) struct Taken {
     /// Whether a step was skipped because the observed state was outdated.
     pub(super) has_changed: bool,
     /// The first failure.
-    pub(super) error: Option<Obstacle>,
+    pub(super) error: Option<ReconcileError>,
 }
 
 /// Sends the desired members of the ring to the coordinator.
@@ -50,9 +50,9 @@ impl Reconcile<'_> {
                 Vec::new()
             }
         };
-        for AcceptedLoss { server, incarnation } in accepted.clone() {
-            let note = format!("accepted the loss of volume {incarnation} of shard {server}");
-            if coordinator.accept_data_loss(Server { name: server, incarnation }).is_ok() {
+        for AcceptedLoss { shard, incarnation } in accepted.clone() {
+            let note = format!("accepted the loss of volume {incarnation} of shard {shard}");
+            if coordinator.accept_data_loss(Shard { name: shard, incarnation }).is_ok() {
                 self.publish([events::normal("LossAccepted", "Accept", &note)]).await;
             }
         }
@@ -84,15 +84,15 @@ impl Reconcile<'_> {
         step: &Step<'_>,
         healer: &mut Healer,
         turn: Duration,
-    ) -> Result<bool, Obstacle> {
-        if let Step::GiveUpClaim { server, claim, cause } = step {
-            let holder = [&*cluster.uid, server, &claim.uid];
+    ) -> Result<bool, ReconcileError> {
+        if let Step::DiscardPvc { pod_name, pvc, cause } = step {
+            let holder = [&*cluster.uid, pod_name, &pvc.uid];
             if !self.context.infrastructure.turn().take(holder, turn, since_boot()) {
                 return Ok(false);
             }
             // Without a record of this move, the next operator would delete another healthy volume.
             if cause.is_separation() {
-                healer.attempt(claim, step.moves());
+                healer.attempt(pvc, step.moves());
                 if !self.store_moves(healer.attempted_moves()).await? {
                     return Ok(false);
                 }
@@ -116,11 +116,11 @@ mod tests {
 
     use super::*;
     use crate::config::Config;
-    use crate::context::{Context, Memory};
-    use crate::facts::Cause;
+    use crate::context::{ClusterMemory, Context};
     use crate::infrastructure::Infrastructure;
     use crate::metrics::Metrics;
-    use crate::tests::{client, refused, with_copies};
+    use crate::observed::ReplacementCause;
+    use crate::tests::{client, error_response, replicated_cluster};
     use crate::watches::Watched;
 
     fn context(client: kube::Client) -> Context {
@@ -132,7 +132,7 @@ mod tests {
             infrastructure: Infrastructure::new(&client).0,
             metrics: Metrics::new(),
             recorder: Recorder::new(client.clone(), "test".into()),
-            news: tokio::sync::mpsc::channel(1).0,
+            triggers: tokio::sync::mpsc::channel(1).0,
             memories: Mutex::default(),
             client,
         }
@@ -140,7 +140,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_healthy_volume_is_deleted_only_after_the_move_is_stored() {
-        let case = with_copies(3);
+        let case = replicated_cluster(3);
         let ValidCluster { name, namespace, uid, generation, .. } = &case.cluster;
         let resource = json!({
             "apiVersion": "ringkv.dev/v1alpha1", "kind": "KvCluster", "spec": { "replicas": 3 },
@@ -149,9 +149,9 @@ mod tests {
             },
         });
         let object = serde_json::from_value(resource.clone()).unwrap();
-        let cause = Cause::SharedMachine(vec!["spare".to_owned()]);
-        let claim = &case.facts.claims["demo-1"];
-        let step = Step::GiveUpClaim { server: "demo-1", claim, cause: &cause };
+        let cause = ReplacementCause::SharedNode(vec!["spare".to_owned()]);
+        let pvc = &case.observed.pvcs["demo-1"];
+        let step = Step::DiscardPvc { pod_name: "demo-1", pvc, cause: &cause };
         let store = r#"PATCH {"attemptedMoves":["demo-1/spare"]}"#;
         for (code, expected) in [(200, &[store, "DELETE"][..]), (409, &[store]), (500, &[store])] {
             let writes = Arc::new(Mutex::new(Vec::new()));
@@ -160,14 +160,14 @@ mod tests {
                 "GET" => (200, resource.clone()),
                 "PATCH" => {
                     log.lock().unwrap().push(format!("PATCH {}", sent["status"]));
-                    if code == 200 { (200, resource.clone()) } else { refused(code) }
+                    if code == 200 { (200, resource.clone()) } else { error_response(code) }
                 }
                 _ => {
                     log.lock().unwrap().push(method.to_owned());
-                    refused(500)
+                    error_response(500)
                 }
             }));
-            let (mut memory, mut healer) = (Memory::default(), Healer::default());
+            let (mut memory, mut healer) = (ClusterMemory::default(), Healer::default());
             let mut reconcile =
                 Reconcile { context: &context, object: &object, memory: &mut memory };
             let taken =

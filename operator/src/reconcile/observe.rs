@@ -11,12 +11,12 @@ use shard_api::Secret;
 use shell::clock::since_boot;
 
 use super::Reconcile;
-use crate::context::{Memory, name_of};
+use crate::context::{ClusterMemory, name_of};
 use crate::coordinator::RunningCoordinator;
-use crate::facts::Facts;
+use crate::error::ReconcileError;
 use crate::hosting::Hosting;
 use crate::infrastructure::Capacity;
-use crate::obstacle::Obstacle;
+use crate::observed::ObservedState;
 use crate::validate::{ValidCluster, validate};
 use crate::view::View;
 use crate::watches::api;
@@ -24,16 +24,16 @@ use crate::{cluster_id, events};
 
 impl<'a> Reconcile<'a> {
     /// Returns the resource. If it is paused or unreadable, stops the cluster's background tasks.
-    pub(super) fn active_resource(&mut self) -> Result<&'a KvCluster, Obstacle> {
+    pub(super) fn active_resource(&mut self) -> Result<&'a KvCluster, ReconcileError> {
         let error = match &self.object.0 {
             Ok(resource) if !resource.spec.paused => return Ok(resource),
-            Ok(_) => Obstacle::Paused,
-            Err(invalid) => Obstacle::Invalid(format!(
+            Ok(_) => ReconcileError::Paused,
+            Err(invalid) => ReconcileError::InvalidSpec(format!(
                 "cannot parse the KvCluster: {invalid}; fix or delete it"
             )),
         };
         (self.memory.coordinator, self.memory.hosting) = (None, None);
-        self.context.metrics.copies.forget(&name_of(self.object));
+        self.context.metrics.replication.forget(&name_of(self.object));
         Err(error)
     }
 
@@ -41,13 +41,13 @@ impl<'a> Reconcile<'a> {
     pub(super) async fn observe_kubernetes(
         &self,
         resource: &KvCluster,
-    ) -> Result<(ClusterId, Facts), Obstacle> {
+    ) -> Result<(ClusterId, ObservedState), ReconcileError> {
         self.context.watched.synced.clone().await;
         self.context.infrastructure.loaded().await;
-        let id = cluster_id::settle(&self.context.client, resource).await?;
+        let id = cluster_id::assign(&self.context.client, resource).await?;
         let ClusterName { namespace, name } = name_of(self.object);
-        let facts = self.context.watched.facts(&namespace, &name);
-        Ok((id, self.context.infrastructure.describe(facts)))
+        let observed = self.context.watched.observed(&namespace, &name);
+        Ok((id, self.context.infrastructure.describe(observed)))
     }
 
     /// Validates the spec. While it is invalid, the coordinator still follows pods that move.
@@ -55,13 +55,13 @@ impl<'a> Reconcile<'a> {
         &self,
         resource: &KvCluster,
         id: ClusterId,
-        facts: &Facts,
-    ) -> Result<ValidCluster, Obstacle> {
+        observed: &ObservedState,
+    ) -> Result<ValidCluster, ReconcileError> {
         validate(resource, id, &self.context.config.image).map_err(|why| {
             if let Some(coordinator) = &self.memory.coordinator {
-                coordinator.relocate(facts.addresses());
+                coordinator.set_addresses(observed.addresses());
             }
-            Obstacle::Invalid(why)
+            ReconcileError::InvalidSpec(why)
         })
     }
 
@@ -70,19 +70,19 @@ impl<'a> Reconcile<'a> {
         &mut self,
         resource: &KvCluster,
         cluster: &ValidCluster,
-        facts: &Facts,
+        observed: &ObservedState,
         token: &Secret,
     ) -> Hosting {
         let mut hosting = match self.memory.hosting.take() {
             Some(hosting) if hosting.is_usable(cluster, token) => hosting,
             _ => {
-                let news = self.context.news.clone();
-                Hosting::start(cluster, &self.stored_status(), facts, token, news).await
+                let triggers = self.context.triggers.clone();
+                Hosting::start(cluster, &self.stored_status(), observed, token, triggers).await
             }
         };
         let stored = || resource.status.as_ref()?.ring_document().ok()?;
         let document = self.memory.document().or_else(stored);
-        hosting.look(facts, document.as_ref());
+        hosting.observe(observed, document.as_ref());
         hosting
     }
 
@@ -91,11 +91,12 @@ impl<'a> Reconcile<'a> {
         &self,
         mut cluster: ValidCluster,
         hosting: &Hosting,
-    ) -> Result<ValidCluster, Obstacle> {
+    ) -> Result<ValidCluster, ReconcileError> {
         let before = self.stored_status();
-        let is_replicated = before.is_replicated() || hosting.planner.groups.are_replicated();
-        cluster.keep_copies(is_replicated).map_err(Obstacle::Invalid)?;
-        self.publish(events::of_copies(&cluster, &before)).await;
+        let is_replicated =
+            before.is_replicated() || hosting.planner.groups.has_replicated_shards();
+        cluster.keep_replication_factor(is_replicated).map_err(ReconcileError::InvalidSpec)?;
+        self.publish(events::of_replication_factor(&cluster, &before)).await;
         Ok(cluster)
     }
 
@@ -105,37 +106,40 @@ impl<'a> Reconcile<'a> {
         &mut self,
         resource: &KvCluster,
         cluster: &ValidCluster,
-        facts: &Facts,
+        observed: &ObservedState,
         hosting: &Hosting,
         token: Secret,
-    ) -> Result<Coordinator, Obstacle> {
+    ) -> Result<Coordinator, ReconcileError> {
         let client = &self.context.client;
         let has_ring = |it: &KvCluster| it.status.as_ref().is_some_and(|it| it.ring.is_some());
-        let knows_ring = |memory: &Memory| memory.document().is_some();
+        let knows_ring = |memory: &ClusterMemory| memory.document().is_some();
         if !has_ring(resource) && knows_ring(self.memory) {
             let live = api::<KvCluster>(client, Some(&cluster.namespace)).get(&cluster.name).await;
-            if !has_ring(&live.map_err(Obstacle::to("read the KvCluster"))?) {
+            if !has_ring(&live.map_err(ReconcileError::context("read the KvCluster"))?) {
                 // The ring document was removed. A new coordinator rebuilds it from what the shards
                 // have recorded.
                 tracing::warn!(name = cluster.name, "status.ring was removed; rebuilding it");
-                *self.memory = Memory { uid: cluster.uid.clone(), ..Memory::default() };
+                *self.memory =
+                    ClusterMemory { uid: cluster.uid.clone(), ..ClusterMemory::default() };
             }
         }
         // Any volume may hold the latest ring document, so rebuilding it must wait for all of them.
-        let is_ready = has_ring(resource) || knows_ring(self.memory) || facts.all_volumes_answer();
+        let is_ready =
+            has_ring(resource) || knows_ring(self.memory) || observed.all_volumes_have_address();
         let groups = &hosting.planner.groups;
-        let addresses = if is_ready { groups.addresses(cluster, facts) } else { BTreeMap::new() };
+        let addresses =
+            if is_ready { groups.addresses(cluster, observed) } else { BTreeMap::new() };
         let usable = self.memory.coordinator.take().filter(|it| it.is_usable(cluster, &token));
         let running = match usable {
             Some(running) => {
-                running.relocate(addresses);
+                running.set_addresses(addresses);
                 running
             }
             None => {
-                let news = self.context.news.clone();
-                RunningCoordinator::start(client.clone(), cluster, token, addresses, news)
+                let triggers = self.context.triggers.clone();
+                RunningCoordinator::start(client.clone(), cluster, token, addresses, triggers)
                     .await
-                    .map_err(|error| Obstacle::Failed(error.to_string()))?
+                    .map_err(|error| ReconcileError::Failed(error.to_string()))?
             }
         };
         Ok(self.memory.coordinator.insert(running).coordinator.clone())
@@ -149,7 +153,7 @@ impl<'a> Reconcile<'a> {
         capacity: &mut Capacity,
     ) -> (BTreeSet<String>, Duration) {
         let infrastructure = &self.context.infrastructure;
-        let turn = infrastructure.turn().observe(&view.cluster.uid, view.facts, since_boot());
+        let turn = infrastructure.turn().observe(&view.cluster.uid, view.observed, since_boot());
         (capacity.measure(&self.context.client, view, turn).await, turn)
     }
 }

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use super::{RETRY_DELAY, Reconcile, Reconciled, now};
 use crate::api_error::has_changed;
 use crate::context::{name_of, revision_of};
+use crate::error::ReconcileError;
 use crate::events;
-use crate::obstacle::Obstacle;
 use crate::status::{rebalance_status, without_announcements};
 use crate::watches::{Cluster, api};
 
@@ -40,8 +40,8 @@ impl Reconcile<'_> {
     /// Reports the result of the other steps, and returns when to reconcile again.
     pub(super) async fn report_status(
         &mut self,
-        result: Result<Reconciled, Obstacle>,
-    ) -> Result<Option<Duration>, Obstacle> {
+        result: Result<Reconciled, ReconcileError>,
+    ) -> Result<Option<Duration>, ReconcileError> {
         let (before, generation) = (self.stored_status(), self.object.meta().generation);
         let fields = if result.is_ok() { &FIELDS[..] } else { &FIELDS[..4] };
         let Reconciled { status, last_rebalance, requeue, error } =
@@ -52,21 +52,25 @@ impl Reconcile<'_> {
                 error: Some(error),
             });
         let next = match &error {
-            Some(error) => error.in_status(&status, &before, generation, &now()),
+            Some(error) => error.apply_to_status(&status, &before, generation, &now()),
             None => status,
         };
         let is_stored = next == before || self.write_status(&next, fields).await?;
         if is_stored {
             self.publish_changes(&before, &next, last_rebalance).await;
-            let is_timeout = matches!(error, Some(Obstacle::TimedOut(_)));
+            let is_timeout = matches!(error, Some(ReconcileError::TimedOut(_)));
             if next.observed_generation == generation && !is_timeout {
                 let (name, revision) = (name_of(self.object), revision_of(self.object));
                 self.context.metrics.backlog().reconciled(name, revision);
             }
         }
         match error {
-            None | Some(Obstacle::Paused | Obstacle::Invalid(_)) if is_stored => Ok(requeue),
-            None | Some(Obstacle::Paused | Obstacle::Invalid(_)) => Ok(Some(RETRY_DELAY)),
+            None | Some(ReconcileError::Paused | ReconcileError::InvalidSpec(_)) if is_stored => {
+                Ok(requeue)
+            }
+            None | Some(ReconcileError::Paused | ReconcileError::InvalidSpec(_)) => {
+                Ok(Some(RETRY_DELAY))
+            }
             Some(error) => Err(error),
         }
     }
@@ -75,7 +79,7 @@ impl Reconcile<'_> {
     pub(super) async fn store_moves(
         &mut self,
         attempted_moves: Vec<String>,
-    ) -> Result<bool, Obstacle> {
+    ) -> Result<bool, ReconcileError> {
         let before = self.stored_status();
         let next = KvClusterStatus { attempted_moves, ..before.clone() };
         Ok(next == before || self.write_status(&next, &["attemptedMoves"]).await?)
@@ -87,7 +91,7 @@ impl Reconcile<'_> {
         &mut self,
         status: &KvClusterStatus,
         fields: &[&str],
-    ) -> Result<bool, Obstacle> {
+    ) -> Result<bool, ReconcileError> {
         // An absent field becomes null, which removes it in a merge patch.
         let mut all = json!(status);
         let fields: Value = fields.iter().map(|field| (*field, all[*field].take())).collect();
@@ -95,9 +99,9 @@ impl Reconcile<'_> {
         let ClusterName { namespace, name } = name_of(self.object);
         let clusters = api::<Cluster>(&self.context.client, Some(&namespace));
         match clusters.patch_status(&name, &PatchParams::default(), &Patch::Merge(patch)).await {
-            Ok(_) => self.memory.told = Some(status.clone()),
+            Ok(_) => self.memory.last_status = Some(status.clone()),
             Err(error) if has_changed(&error) => return Ok(false),
-            Err(error) => return Err(Obstacle::to("update the status")(error)),
+            Err(error) => return Err(ReconcileError::context("update the status")(error)),
         }
         Ok(true)
     }
@@ -109,11 +113,11 @@ impl Reconcile<'_> {
         last_rebalance: Option<Rebalance>,
     ) {
         let n_changes = events::leader_changes(before, next).count();
-        self.context.metrics.copies.count_leader_changes(&name_of(self.object), n_changes);
+        self.context.metrics.replication.count_leader_changes(&name_of(self.object), n_changes);
         let end = last_rebalance.as_ref().map(|it| (it.epoch, it.duration_ms));
-        let ended = last_rebalance.filter(|_| end != self.memory.told_end);
+        let ended = last_rebalance.filter(|_| end != self.memory.last_rebalance_end);
         let ended = ended.as_ref().map(rebalance_status);
         self.publish(events::between(before, next, ended.as_ref())).await;
-        self.memory.told_end = end.or(self.memory.told_end);
+        self.memory.last_rebalance_end = end.or(self.memory.last_rebalance_end);
     }
 }

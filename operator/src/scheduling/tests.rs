@@ -1,8 +1,8 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::facts::ZONE;
-use crate::tests::{HOSTNAME, with_copies};
+use crate::observed::ZONE;
+use crate::tests::{HOSTNAME, replicated_cluster};
 
 fn parse<T: serde::de::DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
@@ -12,16 +12,15 @@ fn parse<T: serde::de::DeserializeOwned>(value: Value) -> T {
 /// zone b also contains `m3` and the tainted `m4`.
 #[test]
 fn feasibility_follows_the_rules_of_the_scheduler() {
-    let mut case = with_copies(3);
+    let mut case = replicated_cluster(3);
     for (name, zone) in [("m0", "a"), ("m1", "b"), ("m2", "c"), ("m3", "b"), ("m4", "b")] {
-        case.add_machine(name).labels.insert(ZONE.to_owned(), zone.to_owned());
+        case.add_node(name).labels.insert(ZONE.to_owned(), zone.to_owned());
     }
-    case.machine("m0").health = Health::Unreachable;
-    case.add_machine("avoided").taints =
+    case.node("m0").health = NodeHealth::Unreachable;
+    case.add_node("avoided").taints =
         parse(json!([{ "key": "idle", "effect": "PreferNoSchedule" }]));
-    case.add_machine("cordoned").is_cordoned = true;
-    case.machine("m4").taints =
-        parse(json!([{ "key": "gpu", "value": "1", "effect": "NoSchedule" }]));
+    case.add_node("cordoned").is_cordoned = true;
+    case.node("m4").taints = parse(json!([{ "key": "gpu", "value": "1", "effect": "NoSchedule" }]));
     let key = "requiredDuringSchedulingIgnoredDuringExecution";
     let required = |kind: &str, rule: Value| json!({ "affinity": { kind: { key: rule } } });
     let term = |term: Value| required("nodeAffinity", json!({ "nodeSelectorTerms": [term] }));
@@ -46,7 +45,7 @@ fn feasibility_follows_the_rules_of_the_scheduler() {
         (spread(1), ""),
         (spread(2), "m1 m2 m3"),
     ] {
-        let nodes = feasible_nodes(&case.facts, &parse(settings.clone()), "demo-0");
+        let nodes = feasible_nodes(&case.observed, &parse(settings.clone()), "demo-0");
         let names: Vec<&str> = nodes.into_iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names.join(" "), expected, "{settings}");
     }
@@ -55,7 +54,7 @@ fn feasibility_follows_the_rules_of_the_scheduler() {
 #[test]
 fn free_capacity_excludes_the_requests_of_active_pods() {
     let allocatable = parse(json!({ "cpu": "2", "memory": "4Gi", "pods": "3" }));
-    let node = MachineFacts { allocatable, ..MachineFacts::default() };
+    let node = ObservedNode { allocatable, ..ObservedNode::default() };
     let pod = |phase: &str| -> Pod {
         let requests = json!({ "cpu": "500m", "memory": "1Gi" });
         let container = json!({ "name": "a", "resources": { "requests": requests } });

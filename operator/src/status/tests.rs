@@ -1,27 +1,32 @@
 use k8s_openapi::jiff::Timestamp;
-use rebalance::{Lost, Status};
-use shard_api::Standing;
+use rebalance::{LostVolume, Status};
+use shard_api::SyncState;
 
 use super::*;
-use crate::facts::{Health, PodFacts};
-use crate::obstacle::Obstacle;
-use crate::tests::{Case, at_rest, incarnation, with_copies};
+use crate::error::ReconcileError;
+use crate::observed::{NodeHealth, ObservedPod};
+use crate::tests::{Case, incarnation, replicated_cluster, stable_cluster};
 
 fn at(second: i64) -> Time {
     Time(Timestamp::from_second(second).expect("a time"))
 }
 
 impl Case {
-    fn told(&self, before: &KvClusterStatus, now: i64) -> KvClusterStatus {
+    fn status(&self, before: &KvClusterStatus, now: i64) -> KvClusterStatus {
         self.view(|view| view.status(Pending::default(), before, &at(now)))
     }
 
-    fn stands(&self, phase: &str, others: &[&str]) -> KvClusterStatus {
-        self.stands_with(Pending::default(), phase, others)
+    fn assert_status(&self, phase: &str, others: &[&str]) -> KvClusterStatus {
+        self.assert_status_with(Pending::default(), phase, others)
     }
 
     /// Checks the phase, and the conditions that differ from those of a stable cluster.
-    fn stands_with(&self, pending: Pending, phase: &str, others: &[&str]) -> KvClusterStatus {
+    fn assert_status_with(
+        &self,
+        pending: Pending,
+        phase: &str,
+        others: &[&str],
+    ) -> KvClusterStatus {
         let mut expected = [
             "Available=True AllArcsServed",
             "Progressing=False AsSpecified",
@@ -33,62 +38,62 @@ impl Case {
             *one = others.iter().find(|other| other.starts_with(of)).unwrap_or(one);
         }
         let before = KvClusterStatus::default();
-        let told = self.view(|view| view.status(pending, &before, &at(1)));
-        let found = told.conditions.iter().take(expected.len());
+        let status = self.view(|view| view.status(pending, &before, &at(1)));
+        let found = status.conditions.iter().take(expected.len());
         let found = found.map(|one| format!("{}={} {}", one.type_, one.status, one.reason));
-        assert_eq!(found.collect::<Vec<_>>(), expected, "{:#?}", told.conditions);
-        assert_eq!(told.phase.as_deref(), Some(phase));
-        told
+        assert_eq!(found.collect::<Vec<_>>(), expected, "{:#?}", status.conditions);
+        assert_eq!(status.phase.as_deref(), Some(phase));
+        status
     }
 }
 
 #[test]
 fn a_stable_cluster_is_running() {
-    let told = at_rest(2).stands("Running", &[]);
-    assert_eq!((told.replicas, told.ready_replicas), (2, 2));
-    assert_eq!(told.ready.as_deref(), Some("2/2"));
+    let status = stable_cluster(2).assert_status("Running", &[]);
+    assert_eq!((status.replicas, status.ready_replicas), (2, 2));
+    assert_eq!(status.ready.as_deref(), Some("2/2"));
     let selector = "app.kubernetes.io/component=node,ringkv.dev/cluster=demo";
-    assert_eq!(told.selector.as_deref(), Some(selector));
-    assert_eq!(told.servers[0].share, "50.0 %");
-    assert!(told.conditions.iter().all(|one| one.observed_generation == Some(7)));
+    assert_eq!(status.selector.as_deref(), Some(selector));
+    assert_eq!(status.servers[0].share, "50.0 %");
+    assert!(status.conditions.iter().all(|one| one.observed_generation == Some(7)));
 }
 
 #[test]
 fn unreadable_data_degrades_the_cluster() {
-    let mut case = at_rest(2);
-    case.ring.servers[1].error = Some("store/engine/1/tables/5 cannot be read".to_owned());
-    let told = case.stands("DataUnreadable", &["Degraded=True DataUnreadable"]);
+    let mut case = stable_cluster(2);
+    case.ring.shards[1].error = Some("store/engine/1/tables/5 cannot be read".to_owned());
+    let status = case.assert_status("DataUnreadable", &["Degraded=True DataUnreadable"]);
     let message = "demo-1: store/engine/1/tables/5 cannot be read";
-    assert_eq!(told.conditions[2].message, message);
-    assert!(told.servers[1].ready && told.servers[1].error.is_some());
+    assert_eq!(status.conditions[2].message, message);
+    assert!(status.servers[1].ready && status.servers[1].error.is_some());
 }
 
 #[test]
 fn bootstrapping_is_reported() {
-    let mut case = at_rest(2);
+    let mut case = stable_cluster(2);
     case.document = None;
     case.ring = Status {
         state: ClusterState::Starting,
-        reasons: vec!["waiting for demo-1 to answer, to make the first ring".to_owned()],
+        reasons: vec!["waiting for demo-1 before creating the ring".to_owned()],
         ..Status::default()
     };
     let starting = ["Available=False Bootstrapping", "Progressing=True Bootstrapping"];
-    case.stands("Bootstrapping", &starting);
-    case.pod("demo-1").trouble = Some("no room".to_owned());
-    let told = case.told(&KvClusterStatus::default(), 1);
-    assert_eq!(told.conditions[1].message, "demo-1 is not running: no room");
+    case.assert_status("Bootstrapping", &starting);
+    case.pod("demo-1").failure = Some("no room".to_owned());
+    let status = case.status(&KvClusterStatus::default(), 1);
+    assert_eq!(status.conditions[1].message, "demo-1 is not running: no room");
 }
 
 #[test]
 fn scaling_is_reported_with_its_progress() {
-    let mut case = at_rest(2);
+    let mut case = stable_cluster(2);
     case.cluster.spec.replicas = 3;
     case.ring.state = ClusterState::Blocked;
-    case.ring.reasons = vec!["demo-2 is to join and is not running yet".to_owned()];
-    let joining = ServerStatus { name: "demo-2".to_owned(), ..ServerStatus::default() };
-    case.ring.servers.push(joining);
+    case.ring.reasons = vec!["waiting for demo-2 to start so that it can join".to_owned()];
+    let joining = ShardStatus { name: "demo-2".to_owned(), ..ShardStatus::default() };
+    case.ring.shards.push(joining);
     let scaling = "Progressing=True Scaling";
-    case.stands("Scaling", &[scaling]);
+    case.assert_status("Scaling", &[scaling]);
     case.ring.state = ClusterState::Moving;
     case.ring.rebalance = Some(Rebalance {
         from: 2,
@@ -97,124 +102,127 @@ fn scaling_is_reported_with_its_progress() {
         bytes_total: 40,
         ..Rebalance::default()
     });
-    let told = case.stands("Scaling 2 to 3", &[scaling, "Rebalancing=True Moving"]);
-    assert_eq!(told.rebalance.map(|open| open.progress).as_deref(), Some("75 %"));
+    let status = case.assert_status("Scaling 2 to 3", &[scaling, "Rebalancing=True Moving"]);
+    assert_eq!(status.rebalance.map(|open| open.progress).as_deref(), Some("75 %"));
 }
 
 #[test]
 fn a_problem_that_will_not_resolve_itself_is_reported_as_blocked() {
     let blocked = ["Progressing=False Blocked", "Degraded=True Blocked"];
-    let mut case = at_rest(2);
+    let mut case = stable_cluster(2);
     case.ring.state = ClusterState::Blocked;
     case.ring.reasons = vec!["demo-0 would receive 9 bytes and has 1 byte free".to_owned()];
-    case.stands("Blocked", &blocked);
+    case.assert_status("Blocked", &blocked);
     case.cluster.spec.replicas = 3;
-    let trouble = Some("it is not scheduled: 0/3 nodes are available".to_owned());
-    let pod = PodFacts { trouble, ..PodFacts::default() };
-    case.facts.pods.insert("demo-2".to_owned(), pod);
-    let told = case.stands("Blocked", &blocked);
-    assert!(told.conditions[2].message.contains("0/3 nodes are available"));
+    let failure = Some("it is not scheduled: 0/3 nodes are available".to_owned());
+    let pod = ObservedPod { failure, ..ObservedPod::default() };
+    case.observed.pods.insert("demo-2".to_owned(), pod);
+    let status = case.assert_status("Blocked", &blocked);
+    assert!(status.conditions[2].message.contains("0/3 nodes are available"));
 }
 
 #[test]
 fn an_unreachable_shard_makes_the_cluster_unavailable() {
-    let mut case = at_rest(2);
+    let mut case = stable_cluster(2);
     case.ring.state = ClusterState::Blocked;
-    case.ring.servers[1].ready = false;
-    case.ring.servers[1].error = Some("no answer in 2000 ms".to_owned());
-    let away = ["Available=False ServersUnavailable", "Degraded=True ServersUnavailable"];
-    let told = case.stands("ServersUnavailable", &away);
-    assert_eq!(told.conditions[0].message, "demo-1 is not serving: no answer in 2000 ms");
-    assert_eq!(told.ready.as_deref(), Some("1/2"));
-    case.facts.pods.remove("demo-1");
-    let told =
-        case.stands("ServersUnavailable", &[away[0], away[1], "Progressing=True Restarting"]);
+    case.ring.shards[1].ready = false;
+    case.ring.shards[1].error = Some("no answer in 2000 ms".to_owned());
+    let unavailable = ["Available=False ServersUnavailable", "Degraded=True ServersUnavailable"];
+    let status = case.assert_status("ServersUnavailable", &unavailable);
+    assert_eq!(status.conditions[0].message, "demo-1 is not serving: no answer in 2000 ms");
+    assert_eq!(status.ready.as_deref(), Some("1/2"));
+    case.observed.pods.remove("demo-1");
+    let status = case.assert_status(
+        "ServersUnavailable",
+        &[unavailable[0], unavailable[1], "Progressing=True Restarting"],
+    );
     let message = "demo-1 has no pod; see kubectl events --for statefulset/demo";
-    assert_eq!(told.conditions[0].message, message);
+    assert_eq!(status.conditions[0].message, message);
 }
 
 #[test]
 fn a_lost_volume_names_the_remedy() {
-    let mut case = at_rest(2);
+    let mut case = stable_cluster(2);
     case.ring.state = ClusterState::Lost;
     let id = incarnation("demo-1");
     let incarnation = id.parse().expect("an incarnation");
-    let server = handoff::Server { name: "demo-1".to_owned(), incarnation };
-    case.ring.lost = vec![Lost { server, share: 0.5, ranges: ring::RangeSet::default() }];
-    let told = case.stands("DataLost", &["Available=False DataLost", "Degraded=True DataLost"]);
+    let shard = handoff::Shard { name: "demo-1".to_owned(), incarnation };
+    case.ring.lost = vec![LostVolume { shard, share: 0.5, ranges: ring::RangeSet::default() }];
+    let status =
+        case.assert_status("DataLost", &["Available=False DataLost", "Degraded=True DataLost"]);
     let remedy = format!("demo --namespace shop --overwrite {ACCEPT_DATA_LOSS}=demo-1/{id}");
-    assert!(told.conditions[2].message.contains(&remedy), "{remedy}: {:?}", told.conditions);
+    assert!(status.conditions[2].message.contains(&remedy), "{remedy}: {:?}", status.conditions);
 }
 
 #[test]
 fn pending_pod_updates_and_volume_expansions_are_reported() {
-    let case = at_rest(2);
+    let case = stable_cluster(2);
     let pending = Pending { outdated_pods: 1, growing_volumes: 1, is_workload_stale: false };
-    case.stands_with(pending, "Rolling", &["Progressing=True Rolling"]);
+    case.assert_status_with(pending, "Rolling", &["Progressing=True Rolling"]);
     let pending = Pending { outdated_pods: 0, growing_volumes: 1, is_workload_stale: false };
-    case.stands_with(pending, "GrowingVolumes", &["Progressing=True GrowingVolumes"]);
+    case.assert_status_with(pending, "GrowingVolumes", &["Progressing=True GrowingVolumes"]);
 }
 
 #[test]
 fn a_volume_that_cannot_grow_names_both_remedies() {
-    let mut case = at_rest(2);
+    let mut case = stable_cluster(2);
     case.cluster.storage_bytes = 2 << 30;
-    case.claim("demo-1").capacity = "1Gi".to_owned();
-    case.stands("Running", &[]);
-    case.claim("demo-1").resize_error = Some("quota".to_owned());
-    let told = case.stands("VolumesCannotGrow", &["Degraded=True VolumesCannotGrow"]);
-    let message = &told.conditions[2].message;
+    case.pvc("demo-1").capacity = "1Gi".to_owned();
+    case.assert_status("Running", &[]);
+    case.pvc("demo-1").resize_error = Some("quota".to_owned());
+    let status = case.assert_status("VolumesCannotGrow", &["Degraded=True VolumesCannotGrow"]);
+    let message = &status.conditions[2].message;
     assert!(message.contains("the 1Gi volume of demo-1: quota; allow expansion"), "{message}");
-    assert_eq!(told.volume_size.as_deref(), Some("1Gi"));
+    assert_eq!(status.volume_size.as_deref(), Some("1Gi"));
     // The size has been reverted in the spec, although the PVC still requests more.
-    case.claim("demo-1").capacity = "2Gi".to_owned();
-    case.stands("Running", &[]);
+    case.pvc("demo-1").capacity = "2Gi".to_owned();
+    case.assert_status("Running", &[]);
 }
 
 #[test]
 fn a_condition_keeps_its_transition_time_while_its_status_is_unchanged() {
-    let mut case = at_rest(2);
-    let first = case.told(&KvClusterStatus::default(), 1);
-    assert_eq!(case.told(&first, 2), first);
-    case.facts.routers_available = 0;
-    let away = ["Available=False RoutersUnavailable", "Degraded=True RoutersUnavailable"];
-    case.stands("RoutersUnavailable", &away);
-    let second = case.told(&first, 3).conditions;
+    let mut case = stable_cluster(2);
+    let first = case.status(&KvClusterStatus::default(), 1);
+    assert_eq!(case.status(&first, 2), first);
+    case.observed.routers_available = 0;
+    let unavailable = ["Available=False RoutersUnavailable", "Degraded=True RoutersUnavailable"];
+    case.assert_status("RoutersUnavailable", &unavailable);
+    let second = case.status(&first, 3).conditions;
     let times: Vec<_> = second.iter().map(|one| one.last_transition_time.clone()).collect();
     assert_eq!(times, [at(3), at(1), at(3), at(1), at(3), at(3)]);
 }
 
 #[test]
 fn a_reconcile_error_preserves_the_rest_of_the_status() {
-    let before = at_rest(2).told(&KvClusterStatus::default(), 1);
+    let before = stable_cluster(2).status(&KvClusterStatus::default(), 1);
     let why = "replicas: 0 is too few";
-    for (obstacle, phase, changed) in [
-        (Obstacle::Paused, "Paused", &[("Progressing", "False")][..]),
+    for (error, phase, changed) in [
+        (ReconcileError::Paused, "Paused", &[("Progressing", "False")][..]),
         (
-            Obstacle::Invalid(why.to_owned()),
+            ReconcileError::InvalidSpec(why.to_owned()),
             "InvalidSpec",
             &[("Progressing", "False"), ("Degraded", "True")],
         ),
     ] {
-        let told = obstacle.in_status(&before, &before, Some(8), &at(2));
-        assert_eq!((told.phase.as_deref(), told.observed_generation), (Some(phase), Some(8)));
-        assert_eq!((&told.ready, &told.conditions[0]), (&before.ready, &before.conditions[0]));
-        let conditions = &told.conditions[1..=changed.len()];
+        let status = error.apply_to_status(&before, &before, Some(8), &at(2));
+        assert_eq!((status.phase.as_deref(), status.observed_generation), (Some(phase), Some(8)));
+        assert_eq!((&status.ready, &status.conditions[0]), (&before.ready, &before.conditions[0]));
+        let conditions = &status.conditions[1..=changed.len()];
         let found: Vec<_> = conditions.iter().map(|one| (&*one.type_, &*one.status)).collect();
         assert_eq!(found, changed);
-        assert!(conditions.iter().all(|one| one.message == obstacle.to_string()));
+        assert!(conditions.iter().all(|one| one.message == error.to_string()));
     }
 }
 
 #[test]
 fn missing_and_colocated_replicas_are_named() {
-    let mut case = with_copies(3);
-    let before = case.told(&KvClusterStatus::default(), 1);
+    let mut case = replicated_cluster(3);
+    let before = case.status(&KvClusterStatus::default(), 1);
     assert_eq!((before.copies.as_deref(), before.phase.as_deref()), (Some("3/3"), Some("Running")));
-    case.copies_on("demo-1", Standing::Filling { percent: 42 });
-    case.pod("demo-1").machine = Some("m0".to_owned());
-    let told = case.told(&before, 2);
-    assert_eq!(told.copies.as_deref(), Some("2/3"));
+    case.set_replicas_on("demo-1", SyncState::CatchingUp { percent: 42 });
+    case.pod("demo-1").node_name = Some("m0".to_owned());
+    let status = case.status(&before, 2);
+    assert_eq!(status.copies.as_deref(), Some("2/3"));
     for (of, reason, start) in [
         (ConditionType::Available, "AllArcsServed", "all shards"),
         (
@@ -224,23 +232,23 @@ fn missing_and_colocated_replicas_are_named() {
         ),
         (ConditionType::Spread, "SharedMachine", "demo-0, demo-1 share a node"),
     ] {
-        let found = told.condition(of).expect("the condition is set");
+        let found = status.condition(of).expect("the condition is set");
         assert!(found.reason == reason && found.message.starts_with(start), "{found:?}");
     }
     let message = |case: &Case| {
-        case.told(&before, 3)
+        case.status(&before, 3)
             .condition(ConditionType::Degraded)
             .expect("the condition is set")
             .message
             .clone()
     };
-    case.copies_on("demo-1", Standing::Complete);
+    case.set_replicas_on("demo-1", SyncState::InSync);
     assert!(message(&case).starts_with("demo-0, demo-1 share a node"), "{}", message(&case));
-    case.copies_on("demo-2", Standing::Away);
-    case.machine("m2").health = Health::Unreachable;
-    let away =
+    case.set_replicas_on("demo-2", SyncState::Unreachable);
+    case.node("m2").health = NodeHealth::Unreachable;
+    let unavailable =
         "the replicas of demo-0, demo-1, demo-2 on demo-2 are down because node m2 is unreachable";
-    assert_eq!(message(&case), away);
+    assert_eq!(message(&case), unavailable);
 }
 
 /// The conditions that kstatus reads.
@@ -254,86 +262,97 @@ fn summary(status: &KvClusterStatus) -> String {
 #[test]
 fn ready_is_true_only_in_the_desired_state() {
     let none = KvClusterStatus::default();
-    let (mut case, ready) = (with_copies(3), with_copies(3).told(&none, 1));
+    let (mut case, ready) = (replicated_cluster(3), replicated_cluster(3).status(&none, 1));
     assert_eq!(summary(&ready), "Ready=True AsSpecified");
     let rolling = "Ready=False Rolling, Reconciling=True Rolling";
     let stale = Pending { is_workload_stale: true, ..Pending::default() };
     assert_eq!(summary(&case.view(|view| view.status(stale, &ready, &at(2)))), rolling);
-    case.facts.are_routers_current = false;
-    assert_eq!(summary(&case.told(&ready, 2)), rolling);
-    for (obstacle, expected) in [
-        (Obstacle::Paused, "Ready=False Paused"),
-        (Obstacle::Invalid(String::new()), "Ready=False InvalidSpec, Stalled=True InvalidSpec"),
+    case.observed.are_routers_current = false;
+    assert_eq!(summary(&case.status(&ready, 2)), rolling);
+    for (error, expected) in [
+        (ReconcileError::Paused, "Ready=False Paused"),
         (
-            Obstacle::Waiting(String::new()),
+            ReconcileError::InvalidSpec(String::new()),
+            "Ready=False InvalidSpec, Stalled=True InvalidSpec",
+        ),
+        (
+            ReconcileError::Waiting(String::new()),
             "Ready=False Bootstrapping, Reconciling=True Bootstrapping",
         ),
     ] {
-        assert_eq!(summary(&obstacle.in_status(&ready, &ready, Some(8), &at(2))), expected);
-        assert_eq!(summary(&obstacle.in_status(&none, &none, Some(8), &at(2))), expected);
+        assert_eq!(summary(&error.apply_to_status(&ready, &ready, Some(8), &at(2))), expected);
+        assert_eq!(summary(&error.apply_to_status(&none, &none, Some(8), &at(2))), expected);
     }
 }
 
 #[test]
 fn a_shared_node_is_degraded_until_the_pods_are_observed_on_different_nodes() {
-    let mut case = with_copies(3);
-    case.pod("demo-1").machine = Some("m0".to_owned());
+    let mut case = replicated_cluster(3);
+    case.pod("demo-1").node_name = Some("m0".to_owned());
     let degraded = "Degraded=True SharedMachine";
-    let moving = case.stands("SharedMachine", &[degraded, "Progressing=True Restarting"]);
+    let moving = case.assert_status("SharedMachine", &[degraded, "Progressing=True Restarting"]);
     assert!(summary(&moving).starts_with("Ready=False"));
-    case.machine("m1").is_cordoned = true;
-    let crowded = case.stands("SharedMachine", &[degraded]);
-    assert_eq!(summary(&crowded), "Ready=True AsSpecified");
-    for (machine, spread) in [(None, "False"), (Some("m1"), "True")] {
-        case.pod("demo-1").machine = machine.map(str::to_owned);
-        assert_eq!(case.told(&crowded, 2).condition(ConditionType::Spread).unwrap().status, spread);
+    case.node("m1").is_cordoned = true;
+    let colocated = case.assert_status("SharedMachine", &[degraded]);
+    assert_eq!(summary(&colocated), "Ready=True AsSpecified");
+    for (node, spread) in [(None, "False"), (Some("m1"), "True")] {
+        case.pod("demo-1").node_name = node.map(str::to_owned);
+        assert_eq!(
+            case.status(&colocated, 2).condition(ConditionType::Spread).unwrap().status,
+            spread
+        );
     }
 }
 
 #[test]
 fn an_outage_decides_the_phase_and_names_each_cause_once() {
-    let mut case = with_copies(3);
-    case.copies_on("demo-1", Standing::Away);
-    case.pod("demo-1").trouble = Some("0/3 nodes are available".to_owned());
-    case.ring.servers.iter_mut().for_each(|shard| shard.ready = false);
-    case.facts.copies.groups.values_mut().for_each(|group| group.copies.leader = None);
+    let mut case = replicated_cluster(3);
+    case.set_replicas_on("demo-1", SyncState::Unreachable);
+    case.pod("demo-1").failure = Some("0/3 nodes are available".to_owned());
+    case.ring.shards.iter_mut().for_each(|shard| shard.ready = false);
+    case.observed.replication.groups.values_mut().for_each(|group| group.status.leader = None);
     let before = KvClusterStatus::default();
-    let status = case.told(&before, 1);
+    let status = case.status(&before, 1);
     let message = &status.conditions[0].message;
     assert!(message.starts_with("demo-0, demo-1, demo-2 have no leader: "), "{message}");
     assert_eq!(message.matches("0/3 nodes").count(), 1);
-    let failed = Obstacle::Failed(String::new()).in_status(&status, &before, None, &at(1));
+    let failed =
+        ReconcileError::Failed(String::new()).apply_to_status(&status, &before, None, &at(1));
     assert_eq!([status.phase, failed.phase], [0; 2].map(|_| Some("ServersUnavailable".to_owned())));
 }
 
 #[test]
 fn a_cluster_that_continues_from_its_last_replica_stays_degraded() {
-    let mut case = with_copies(3);
-    let healthy = case.told(&KvClusterStatus::default(), 1);
-    case.server("demo-0").ready = false;
-    let down = case.told(&healthy, 2);
-    case.server("demo-0").ready = true;
+    let mut case = replicated_cluster(3);
+    let healthy = case.status(&KvClusterStatus::default(), 1);
+    case.shard_status("demo-0").ready = false;
+    let down = case.status(&healthy, 2);
+    case.shard_status("demo-0").ready = true;
     for pod in ["demo-1", "demo-2"] {
-        case.copies_on(pod, Standing::Empty);
+        case.set_replicas_on(pod, SyncState::Empty);
     }
-    case.facts.copies.groups.values_mut().for_each(|group| group.n_voters = 1);
-    assert_eq!(case.told(&down, 3).phase.as_deref(), Some("CopiesMissing"));
-    assert_eq!(case.told(&healthy, 3).phase.as_deref(), Some("Copying"), "as when raising copies");
+    case.observed.replication.groups.values_mut().for_each(|group| group.n_voters = 1);
+    assert_eq!(case.status(&down, 3).phase.as_deref(), Some("CopiesMissing"));
+    assert_eq!(
+        case.status(&healthy, 3).phase.as_deref(),
+        Some("Copying"),
+        "as when raising copies"
+    );
 }
 
 #[test]
 fn a_terminating_pvc_is_reported_with_an_applicable_remedy() {
     let blocked = |case: &Case| case.view(|view| view.blocked()).unwrap_or_default();
-    let (mut single, mut case) = (at_rest(3), with_copies(3));
-    single.pod("demo-1").machine = Some("m1".to_owned());
-    single.claim("demo-1").is_terminating = true;
+    let (mut single, mut case) = (stable_cluster(3), replicated_cluster(3));
+    single.pod("demo-1").node_name = Some("m1".to_owned());
+    single.pvc("demo-1").is_terminating = true;
     assert!(blocked(&single).contains("set spec.copies to 3, or scale down"));
-    case.claim("demo-1").is_terminating = true;
-    case.copies_on("demo-2", Standing::Empty);
+    case.pvc("demo-1").is_terminating = true;
+    case.set_replicas_on("demo-2", SyncState::Empty);
     assert!(blocked(&case).contains("The operator will replace the pod"));
-    case.facts.pods.remove("demo-1");
+    case.observed.pods.remove("demo-1");
     assert_eq!(blocked(&case), "");
-    case.claim("demo-1").finalizers.push("example.com/backup".to_owned());
+    case.pvc("demo-1").finalizers.push("example.com/backup".to_owned());
     assert!(
         blocked(&case).contains("data-demo-1, which is blocked by the finalizers example.com/")
     );

@@ -2,10 +2,10 @@
 
 use crd::ConditionType::Degraded;
 use crd::{KvClusterStatus, VolumeReplacement};
-use rebalance::ServerRole;
+use rebalance::ShardRole;
 
 use super::joined;
-use crate::facts::VolumeDecision;
+use crate::observed::VolumeDecision;
 use crate::view::View;
 
 /// Withdraws all announced deletions, for a cluster whose timers have stopped. The conditions that
@@ -27,11 +27,11 @@ pub(crate) fn without_announcements(mut status: KvClusterStatus) -> KvClusterSta
 impl View<'_> {
     /// The value of `status.volumeReplacements`.
     pub(super) fn volume_replacements(&self) -> Vec<VolumeReplacement> {
-        let announced = self.decisions().filter_map(|(claim, decision)| match decision {
+        let announced = self.decisions().filter_map(|(pvc, decision)| match decision {
             VolumeDecision::Keep(..) => None,
             VolumeDecision::Schedule(cause, time) | VolumeDecision::Delete(cause, time) => {
-                let (claim, reason) = (claim.to_owned(), cause.reason().to_owned());
-                Some(VolumeReplacement { claim, reason, time: time.clone() })
+                let (pvc, reason) = (pvc.to_owned(), cause.reason().to_owned());
+                Some(VolumeReplacement { claim: pvc, reason, time: time.clone() })
             }
         });
         announced.collect()
@@ -39,45 +39,50 @@ impl View<'_> {
 
     /// Describes which PVCs will be deleted or kept, and why.
     pub(super) fn volume_decisions(&self) -> Option<String> {
-        joined(self.decisions().map(|(claim, decision)| decision.describe(claim)))
+        joined(self.decisions().map(|(pvc, decision)| decision.describe(pvc)))
     }
 
     /// Describes the pods that are down because their volumes are unreachable.
     pub(super) fn unreachable_volumes(&self) -> Option<String> {
-        let down = self.facts.copies.volumes.keys().filter(|pod| self.facts.is_silent(pod));
+        let down = self
+            .observed
+            .replication
+            .volumes
+            .keys()
+            .filter(|pod| self.observed.is_unreachable(pod));
         joined(down.map(|pod| format!("the replicas of pod {pod} have moved to other pods")))
     }
 
     /// Describes a PVC whose deletion is stuck or would lose data, with the remedy.
-    pub(super) fn ending_claims(&self) -> Option<String> {
-        let mut ending = self.facts.claims.iter().filter(|(_, claim)| claim.is_terminating);
-        ending.find_map(|(server, claim)| {
-            let (name, pod) = (&claim.name, self.facts.pods.get(server));
-            if pod.is_none_or(|pod| pod.machine.is_none()) {
-                let finalizers = claim.finalizers.join(", ");
-                return (self.is_wanted(server) && !finalizers.is_empty()).then(|| {
+    pub(super) fn terminating_pvc_problem(&self) -> Option<String> {
+        let mut ending = self.observed.pvcs.iter().filter(|(_, pvc)| pvc.is_terminating);
+        ending.find_map(|(pod_name, pvc)| {
+            let (name, pod) = (&pvc.name, self.observed.pods.get(pod_name));
+            if pod.is_none_or(|pod| pod.node_name.is_none()) {
+                let finalizers = pvc.finalizers.join(", ");
+                return (self.is_desired(pod_name) && !finalizers.is_empty()).then(|| {
                     format!(
-                        "pod {server} is waiting for the deletion of PVC {name}, which is \
+                        "pod {pod_name} is waiting for the deletion of PVC {name}, which is \
                          blocked by the finalizers {finalizers}. Check their controllers"
                     )
                 });
             }
-            let is_member = self.server(server).is_some_and(|it| it.role == ServerRole::Member);
-            let remedy = match self.cluster.copies {
+            let is_member = self.shard(pod_name).is_some_and(|it| it.role == ShardRole::Member);
+            let remedy = match self.cluster.replication_factor {
                 1 => "To save the data, set spec.copies to 3, or scale down to remove this shard",
                 _ => "The operator will replace the pod once the other replicas are in sync",
             };
-            (is_member && !self.outlives(server)).then(|| {
+            (is_member && !self.has_quorum_without(pod_name)).then(|| {
                 format!(
                     "PVC {name} is being deleted, and its data will be lost as soon as pod \
-                     {server} terminates. Do not restart the pod. {remedy}"
+                     {pod_name} terminates. Do not restart the pod. {remedy}"
                 )
             })
         })
     }
 
     fn decisions(&self) -> impl Iterator<Item = (&str, &VolumeDecision)> {
-        let decisions = self.facts.copies.volumes.iter();
-        decisions.filter_map(|(server, it)| Some((&*self.facts.claims.get(server)?.name, it)))
+        let decisions = self.observed.replication.volumes.iter();
+        decisions.filter_map(|(pod_name, it)| Some((&*self.observed.pvcs.get(pod_name)?.name, it)))
     }
 }

@@ -3,11 +3,11 @@ use std::sync::{Arc, Mutex};
 use ring::{Placement, RingDocument};
 
 use super::*;
-use crate::tests::{client, refused};
+use crate::tests::{client, error_response};
 use crate::validate::tests::valid;
 
 /// The UID and resource version of a PVC.
-type Claim = (&'static str, &'static str);
+type Pvc = (&'static str, &'static str);
 
 fn cluster() -> Value {
     let id = "a".repeat(32);
@@ -21,48 +21,48 @@ fn cluster() -> Value {
 }
 
 /// A fake API server with the single-shard cluster `demo` and one PVC. It enforces preconditions.
-fn answer(claim: &mut Option<Claim>, method: &str, path: &str, sent: &Value) -> (u16, Value) {
+fn respond(pvc: &mut Option<Pvc>, method: &str, path: &str, sent: &Value) -> (u16, Value) {
     let set = json!({ "metadata": { "name": "demo" }, "spec": { "replicas": 1 } });
-    match (method, path.rsplit('/').next(), *claim) {
+    match (method, path.rsplit('/').next(), *pvc) {
         ("GET", Some("demo"), _) if path.contains("/kvclusters/") => (200, cluster()),
         ("GET", Some("demo"), _) if path.contains("/statefulsets/") => (200, set),
         ("DELETE", Some("data-demo-1"), Some((uid, version))) => {
-            let asked = &sent["preconditions"];
-            let fits = |asked: &Value, is: &str| asked.is_null() || asked == is;
-            if !fits(&asked["uid"], uid) || !fits(&asked["resourceVersion"], version) {
-                return refused(409);
+            let requested = &sent["preconditions"];
+            let fits = |requested: &Value, is: &str| requested.is_null() || requested == is;
+            if !fits(&requested["uid"], uid) || !fits(&requested["resourceVersion"], version) {
+                return error_response(409);
             }
-            *claim = None;
+            *pvc = None;
             (200, json!({ "kind": "Status", "apiVersion": "v1", "status": "Success" }))
         }
-        _ => refused(404),
+        _ => error_response(404),
     }
 }
 
 #[tokio::test]
 async fn a_pvc_is_deleted_only_at_the_observed_uid_and_version() {
-    for (there, is_deleted) in [
+    for (existing, is_deleted) in [
         (("first", "7"), true),
         // Another PVC has taken its name.
         (("second", "9"), false),
         // The PVC was modified.
         (("first", "8"), false),
     ] {
-        let claim = Arc::new(Mutex::new(Some(there)));
-        let server = Arc::clone(&claim);
+        let pvc = Arc::new(Mutex::new(Some(existing)));
+        let stored = Arc::clone(&pvc);
         let client = client(move |method, path, sent| {
-            answer(&mut server.lock().unwrap(), method, path, &sent)
+            respond(&mut stored.lock().unwrap(), method, path, &sent)
         });
-        let planned = ClaimFacts {
+        let planned = ObservedPvc {
             name: "data-demo-1".to_owned(),
             uid: "first".to_owned(),
             resource_version: "7".to_owned(),
-            ..ClaimFacts::default()
+            ..ObservedPvc::default()
         };
-        let step = Step::DeleteClaim { server: "demo-1", claim: &planned };
+        let step = Step::DeletePvc { pod_name: "demo-1", pvc: &planned };
         let cluster = valid(&json!({ "replicas": 1 }));
-        assert_eq!(take(&client, &cluster, &step).await, Ok(is_deleted), "{there:?}");
-        assert_eq!(claim.lock().unwrap().is_none(), is_deleted, "{there:?}");
+        assert_eq!(take(&client, &cluster, &step).await, Ok(is_deleted), "{existing:?}");
+        assert_eq!(pvc.lock().unwrap().is_none(), is_deleted, "{existing:?}");
     }
 }
 
@@ -83,9 +83,9 @@ async fn a_pvc_is_kept_if_its_node_has_just_recovered_or_the_spec_has_changed() 
                 _ => (200, json!({ "kind": "Status", "apiVersion": "v1", "status": "Success" })),
             }
         });
-        let claim = ClaimFacts { name: "data-demo-1".to_owned(), ..ClaimFacts::default() };
-        let cause = Cause::NodeUnreachable("m1".to_owned());
-        let step = Step::GiveUpClaim { server: "demo-1", claim: &claim, cause: &cause };
+        let pvc = ObservedPvc { name: "data-demo-1".to_owned(), ..ObservedPvc::default() };
+        let cause = ReplacementCause::NodeUnreachable("m1".to_owned());
+        let step = Step::DiscardPvc { pod_name: "demo-1", pvc: &pvc, cause: &cause };
         assert_eq!(take(&client, &valid(&json!({})), &step).await, Ok(is_deleted), "{ready}");
     }
 }

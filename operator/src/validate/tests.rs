@@ -20,7 +20,7 @@ pub(crate) fn valid(spec: &Value) -> ValidCluster {
     validate(&cluster("demo", spec), ClusterId(7), "ringkv:own").expect("valid")
 }
 
-fn refusal(name: &str, spec: &Value) -> String {
+fn rejection(name: &str, spec: &Value) -> String {
     validate(&cluster(name, spec), ClusterId(7), "ringkv:own").expect_err("invalid")
 }
 
@@ -44,7 +44,7 @@ fn duplicate_pull_secrets_are_removed() {
 fn names_that_are_invalid_for_services_are_rejected() {
     for name in ["1demo", "demo.eu", "demo-", "Demo", "demo-nodes", "demo-router", &"a".repeat(41)]
     {
-        assert!(refusal(name, &json!({})).contains("create a KvCluster whose"), "{name}");
+        assert!(rejection(name, &json!({})).contains("create a KvCluster whose"), "{name}");
     }
     let longest = "a".repeat(40);
     assert!(validate(&cluster(&longest, &json!({})), ClusterId(7), "own").is_ok());
@@ -52,7 +52,7 @@ fn names_that_are_invalid_for_services_are_rejected() {
 
 #[test]
 fn each_error_says_what_to_change() {
-    for (spec, says) in [
+    for (spec, expected) in [
         (json!({ "replicas": 0 }), "replicas is 0; set it between 1 and 256"),
         (json!({ "replicas": 257 }), "set it between 1 and 256"),
         (json!({ "virtualNodes": 1001 }), "virtualNodes is 1001; set it between 1 and 1000"),
@@ -66,8 +66,8 @@ fn each_error_says_what_to_change() {
         (json!({ "auth": { "existingSecret": "" } }), "name a Secret of your own"),
         (json!({ "auth": { "existingSecret": "demo-internal" } }), "name a Secret of your own"),
     ] {
-        let refusal = refusal("demo", &spec);
-        assert!(refusal.contains(says), "{spec}: {refusal}");
+        let rejection = rejection("demo", &spec);
+        assert!(rejection.contains(expected), "{spec}: {rejection}");
     }
 }
 
@@ -81,8 +81,9 @@ fn only_an_explicit_value_lowers_the_replication_factor() {
         (json!({ "replicas": 2 }), true, Err(true)),
     ] {
         let mut cluster = valid(&spec);
-        let kept =
-            cluster.keep_copies(is_replicated).map_err(|why| why.contains("spec.copies to 1"));
-        assert_eq!(kept.map(|()| cluster.copies), expected, "{spec}");
+        let kept = cluster
+            .keep_replication_factor(is_replicated)
+            .map_err(|why| why.contains("spec.copies to 1"));
+        assert_eq!(kept.map(|()| cluster.replication_factor), expected, "{spec}");
     }
 }

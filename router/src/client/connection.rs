@@ -150,10 +150,10 @@ impl Connection {
         &mut self.input
     }
 
-    /// Reads once from the socket. If the client `is_held_up`, reads into the read-ahead buffer.
+    /// Reads once from the socket. If the client `is_paused`, reads into the read-ahead buffer.
     pub(crate) fn poll_read(
         &mut self,
-        is_held_up: bool,
+        is_paused: bool,
         counters: &Counters,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
@@ -161,14 +161,14 @@ impl Connection {
         // Treat a reset like EOF, so that the commands already received are still executed.
         let mut read =
             |to: &mut BytesMut| pin!(stream.read_buf(to)).poll(cx).map(|n| n.unwrap_or(0));
-        let n = if is_held_up {
-            ready!(read(self.ahead.room()))
+        let n = if is_paused {
+            ready!(read(self.ahead.write_buffer()))
         } else {
-            let missing = self.decoder.missing(&self.input).min(LONG_READ_BYTES);
-            let wanted = missing.max(self.read_bytes);
-            self.input.reserve(wanted);
+            let missing = self.decoder.missing_bytes(&self.input).min(LONG_READ_BYTES);
+            let capacity = missing.max(self.read_bytes);
+            self.input.reserve(capacity);
             let n = ready!(read(&mut self.input));
-            if self.input.len() >= wanted.min(self.input.capacity()) {
+            if self.input.len() >= capacity.min(self.input.capacity()) {
                 self.read_bytes = (self.read_bytes * 2).min(READ_BYTES.1);
             }
             n

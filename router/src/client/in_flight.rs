@@ -45,7 +45,7 @@ impl InFlight {
 
     /// Whether a command on this point conflicts with a multi-key request in flight.
     #[inline]
-    pub(super) fn hinders(&self, point: Point, writes: bool) -> bool {
+    pub(super) fn conflicts(&self, point: Point, writes: bool) -> bool {
         self.keys.len() >= MAX_KEYS
             || self.keys.get(&point).is_some_and(|written| *written || writes)
     }
@@ -74,16 +74,16 @@ mod tests {
     fn only_two_reads_of_a_key_do_not_conflict() {
         let mut keys = InFlight::default();
         keys.add();
-        assert!(!keys.hinders(Point(1), true));
+        assert!(!keys.conflicts(Point(1), true));
         keys.add_key(Point(1), false);
         keys.add_key(Point(2), true);
         keys.add_key(Point(2), false);
-        assert!(keys.hinders(Point(1), true) && !keys.hinders(Point(1), false));
-        assert!(keys.hinders(Point(2), true) && keys.hinders(Point(2), false));
-        assert!(!keys.hinders(Point(3), true));
+        assert!(keys.conflicts(Point(1), true) && !keys.conflicts(Point(1), false));
+        assert!(keys.conflicts(Point(2), true) && keys.conflicts(Point(2), false));
+        assert!(!keys.conflicts(Point(3), true));
         keys.remove();
-        assert!(!keys.hinders(Point(2), true));
+        assert!(!keys.conflicts(Point(2), true));
         (0..MAX_KEYS as u128).for_each(|n| keys.add_key(Point(n), false));
-        assert!(keys.hinders(Point(u128::MAX), false), "over the key limit");
+        assert!(keys.conflicts(Point(u128::MAX), false), "over the key limit");
     }
 }

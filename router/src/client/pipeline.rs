@@ -39,16 +39,16 @@ impl Pipeline {
         self.reply_bytes
     }
 
-    pub(super) fn place_of(&self, sequence: u64) -> usize {
+    pub(super) fn position_of(&self, sequence: u64) -> usize {
         usize::try_from(sequence - self.first).unwrap_or(usize::MAX)
     }
 
-    pub(crate) fn sequence_of(&self, place: usize) -> u64 {
-        self.first + place as u64
+    pub(crate) fn sequence_of(&self, position: usize) -> u64 {
+        self.first + position as u64
     }
 
-    pub(crate) fn slot(&mut self, place: usize) -> Option<&mut Slot> {
-        self.slots.get_mut(place)
+    pub(crate) fn slot(&mut self, position: usize) -> Option<&mut Slot> {
+        self.slots.get_mut(position)
     }
 
     pub(crate) fn rehash(&mut self, hash_tags: HashTags) {
@@ -68,10 +68,10 @@ impl Pipeline {
     }
 
     /// Records a command's reply, and moves the replies that are now in order to `output`.
-    pub(super) fn complete(&mut self, place: usize, reply: Bytes, output: &mut Output) {
-        if place > 0 {
+    pub(super) fn complete(&mut self, position: usize, reply: Bytes, output: &mut Output) {
+        if position > 0 {
             self.reply_bytes += reply.len();
-            if let Some(slot) = self.slots.get_mut(place) {
+            if let Some(slot) = self.slots.get_mut(position) {
                 slot.work = Work::Done(reply);
             }
             return;

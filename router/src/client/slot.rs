@@ -12,12 +12,12 @@ use tokio::time::Instant;
 use super::in_flight::InFlight;
 use crate::error_replies::error_reply;
 use crate::merge::{Gather, encoded};
-use crate::scripts::{self, Naming};
+use crate::scripts::{self, ScriptRequest};
 use crate::wait_reason::WaitReason;
 use crate::walk::Walk;
 
 /// Timeout for a script lookup. If the lookup finds nothing, the client resends the script.
-const LOOKUP_WAIT: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A command that is waiting for its reply, or whose reply is waiting for earlier ones.
 pub(crate) struct Slot {
@@ -33,7 +33,7 @@ pub(crate) struct Slot {
 /// Records why, and since when, a command has been waiting to be sent.
 pub(crate) struct Parked {
     pub(crate) since: Instant,
-    pub(crate) why: WaitReason,
+    pub(crate) reason: WaitReason,
     /// Whether a handoff caused part of the wait.
     pub(crate) handoff: bool,
     /// When the command was last sent.
@@ -49,7 +49,7 @@ pub(crate) enum Work {
         frame: Bytes,
         point: Point,
         writes: bool,
-        several: bool,
+        multi_key: bool,
         sent: bool,
     },
     Gather(Box<Gather>),
@@ -59,7 +59,7 @@ pub(crate) enum Work {
     /// Fetches or stores scripts in the cluster before running the command that refers to them.
     Lookup {
         gather: Box<Gather>,
-        then: Box<Naming>,
+        then: Box<ScriptRequest>,
     },
 }
 
@@ -103,8 +103,8 @@ impl Slot {
     }
 
     /// How long the command may wait to be sent, given the general limit `wait`.
-    pub(crate) fn patience(&self, wait: Duration) -> Duration {
-        if let Work::Lookup { .. } = self.work { wait.min(LOOKUP_WAIT) } else { wait }
+    pub(crate) fn timeout(&self, wait: Duration) -> Duration {
+        if let Work::Lookup { .. } = self.work { wait.min(LOOKUP_TIMEOUT) } else { wait }
     }
 
     /// Whether any part of the command is ready to be sent.
@@ -119,23 +119,24 @@ impl Slot {
     }
 
     /// Whether the command must wait for earlier multi-key requests.
-    pub(crate) fn is_hindered(&self, in_flight: &InFlight) -> bool {
+    pub(crate) fn has_conflict(&self, in_flight: &InFlight) -> bool {
         match &self.work {
             Work::Done(_) | Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => false,
-            Work::One { several: true, .. } => in_flight.has_keys(),
-            Work::One { point, writes, .. } => in_flight.hinders(*point, *writes),
+            Work::One { multi_key: true, .. } => in_flight.has_keys(),
+            Work::One { point, writes, .. } => in_flight.conflicts(*point, *writes),
             Work::Gather(gather) => {
-                let hinders = |key: &u32| in_flight.hinders(gather.point(*key), gather.writes());
-                gather.unsent().iter().any(hinders)
+                let conflicts =
+                    |key: &u32| in_flight.conflicts(gather.point(*key), gather.writes());
+                gather.unsent().iter().any(conflicts)
             }
         }
     }
 
     /// Whether the command must run after all earlier commands and before all later ones.
-    pub(crate) fn goes_alone(&self) -> bool {
+    pub(crate) fn is_exclusive(&self) -> bool {
         match &self.work {
             Work::Done(_) | Work::One { .. } => false,
-            Work::Gather(gather) => gather.goes_alone(),
+            Work::Gather(gather) => gather.is_exclusive(),
             Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => true,
         }
     }
@@ -150,12 +151,12 @@ impl Slot {
         }
     }
 
-    pub(crate) fn park(&mut self, why: WaitReason, now: Instant) {
-        let (handoff, progress) = (why.is_handoff(), self.progress());
-        let new = Parked { since: now, why: WaitReason::Lost, handoff, sent: now, progress };
+    pub(crate) fn park(&mut self, reason: WaitReason, now: Instant) {
+        let (handoff, progress) = (reason.is_handoff(), self.progress());
+        let new = Parked { since: now, reason: WaitReason::Lost, handoff, sent: now, progress };
         let parked = self.parked.get_or_insert_with(|| Box::new(new));
         parked.handoff |= handoff;
-        parked.why = why;
+        parked.reason = reason;
     }
 
     /// Takes the wait record if the command is done or its walk has made progress.
@@ -170,7 +171,7 @@ impl Slot {
     }
 
     /// Records the reply to one part. Returns the final reply if the command is now done.
-    pub(crate) fn answer(
+    pub(crate) fn on_reply(
         &mut self,
         part: u32,
         reply: Bytes,
@@ -179,20 +180,20 @@ impl Slot {
         match &mut self.work {
             Work::Done(_) | Work::Rename(_) => return Some(reply),
             Work::One { .. } => return Some(for_protocol(reply, self.protocol)),
-            Work::Gather(gather) | Work::Lookup { gather, .. } => gather.answer(part, &reply),
-            Work::Walk(walk) => walk.answer(part, &reply),
+            Work::Gather(gather) | Work::Lookup { gather, .. } => gather.on_reply(part, &reply),
+            Work::Walk(walk) => walk.on_reply(part, &reply),
         }
         self.finish_if_done(session)
     }
 
     /// Requeues a part that was not executed. Returns the final reply if the command has already
     /// failed and this was its last outstanding part.
-    pub(crate) fn give_back(&mut self, part: u32, session: &mut Session) -> Option<Bytes> {
+    pub(crate) fn requeue(&mut self, part: u32, session: &mut Session) -> Option<Bytes> {
         match &mut self.work {
             Work::Done(_) | Work::Rename(_) => {}
             Work::One { sent, .. } => *sent = false,
-            Work::Gather(gather) | Work::Lookup { gather, .. } => gather.give_back(part),
-            Work::Walk(walk) => walk.give_back(part),
+            Work::Gather(gather) | Work::Lookup { gather, .. } => gather.requeue(part),
+            Work::Walk(walk) => walk.requeue(part),
         }
         self.finish_if_done(session)
     }
@@ -208,7 +209,7 @@ impl Slot {
     }
 
     /// Takes a finished script lookup, together with the command that was waiting for it.
-    pub(crate) fn take_lookup(&mut self) -> Option<(Gather, Naming)> {
+    pub(crate) fn take_lookup(&mut self) -> Option<(Gather, ScriptRequest)> {
         match std::mem::replace(&mut self.work, Work::Done(Bytes::new())) {
             Work::Lookup { gather, then } if gather.is_done() => Some((*gather, *then)),
             other => {

@@ -15,7 +15,7 @@ pub(crate) struct Conditions {
 enum Tags {
     /// `*`, which matches any existing value.
     Any,
-    These(Vec<Tag>),
+    List(Vec<Tag>),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl Conditions {
         match (&self.matches, &self.none_matches) {
             (None, None) => Some(Guard::Nothing),
             (None, Some(Tags::Any)) => Some(Guard::Absent),
-            (Some(Tags::These(tags)), None) => match &tags[..] {
+            (Some(Tags::List(tags)), None) => match &tags[..] {
                 [tag] => tag.version().map(Guard::Version),
                 _ => None,
             },
@@ -56,12 +56,12 @@ impl Conditions {
 
     /// Whether If-Match holds for the current version, using strong comparison.
     pub(super) fn match_holds(&self, version: Option<&str>) -> bool {
-        self.matches.as_ref().is_none_or(|tags| tags.have(version, false))
+        self.matches.as_ref().is_none_or(|tags| tags.contains(version, false))
     }
 
     /// Whether If-None-Match holds for the current version, using weak comparison.
     pub(super) fn none_match_holds(&self, version: Option<&str>) -> bool {
-        !self.none_matches.as_ref().is_some_and(|tags| tags.have(version, true))
+        !self.none_matches.as_ref().is_some_and(|tags| tags.contains(version, true))
     }
 }
 
@@ -77,15 +77,15 @@ impl Tags {
                 format!("{name} must be * or a list of ETags (versions in double quotes)")
             })?;
         }
-        Ok((!tags.is_empty()).then_some(Self::These(tags)))
+        Ok((!tags.is_empty()).then_some(Self::List(tags)))
     }
 
-    fn have(&self, version: Option<&str>, weak_ones_too: bool) -> bool {
+    fn contains(&self, version: Option<&str>, allow_weak: bool) -> bool {
         let Some(version) = version else { return false };
         match self {
             Self::Any => true,
-            Self::These(tags) => {
-                tags.iter().any(|tag| tag.text == version && (weak_ones_too || !tag.is_weak))
+            Self::List(tags) => {
+                tags.iter().any(|tag| tag.text == version && (allow_weak || !tag.is_weak))
             }
         }
     }
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn conditions_follow_the_rfc() {
         // Results are (If-Match, If-None-Match), first for version 12 and then for a missing key.
-        for (line, there, absent) in [
+        for (line, present, absent) in [
             ("if-match: *", (true, true), (false, true)),
             ("if-match: \"12\"", (true, true), (false, true)),
             ("if-match: W/\"12\"", (false, true), (false, true)),
@@ -169,7 +169,7 @@ mod tests {
             let conditions = conditions(&[line]).expect("conditions");
             let hold =
                 |version| (conditions.match_holds(version), conditions.none_match_holds(version));
-            assert_eq!((hold(Some("12")), hold(None)), (there, absent), "{line}");
+            assert_eq!((hold(Some("12")), hold(None)), (present, absent), "{line}");
         }
     }
 

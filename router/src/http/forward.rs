@@ -19,9 +19,9 @@ use crate::kubernetes;
 /// Maximum size of an admin request's body.
 const MAX_BODY_BYTES: usize = 64 * 1024;
 /// Timeout for connecting to the coordinator.
-const CONNECT_WAIT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for the coordinator's response.
-const WAIT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
@@ -46,12 +46,12 @@ async fn forward(
 ) -> Result<Response, HttpError> {
     match &api.0.administration {
         Administration::Coordinator(coordinator) => {
-            ask(&api, coordinator, method, &uri, body).await.map(relay)
+            call_coordinator(&api, coordinator, method, &uri, body).await.map(relay)
         }
         #[cfg(feature = "kubernetes")]
-        Administration::Kubernetes { cluster, facts } => {
-            let facts = Arc::clone(&facts.borrow());
-            let detail = kubernetes::advice(cluster, &facts, uri.path(), &body);
+        Administration::Kubernetes { cluster, observed } => {
+            let observed = Arc::clone(&observed.borrow());
+            let detail = kubernetes::advice(cluster, &observed, uri.path(), &body);
             Err(HttpError::new(StatusCode::CONFLICT, "changed with kubectl", detail))
         }
     }
@@ -61,17 +61,18 @@ async fn forward(
 async fn status(State(api): State<Api>, uri: Uri) -> Result<Response, HttpError> {
     let status = match &api.0.administration {
         Administration::Coordinator(coordinator) => {
-            let answer = ask(&api, coordinator, Method::GET, &uri, Bytes::new()).await?;
-            if answer.status() != StatusCode::OK {
-                return Ok(relay(answer));
+            let response =
+                call_coordinator(&api, coordinator, Method::GET, &uri, Bytes::new()).await?;
+            if response.status() != StatusCode::OK {
+                return Ok(relay(response));
             }
-            serde_json::from_slice(answer.body())
+            serde_json::from_slice(response.body())
         }
         #[cfg(feature = "kubernetes")]
-        Administration::Kubernetes { cluster, facts } => {
-            let facts = Arc::clone(&facts.borrow());
+        Administration::Kubernetes { cluster, observed } => {
+            let observed = Arc::clone(&observed.borrow());
             let table = Arc::clone(&api.0.tables.borrow());
-            serde_json::to_value(kubernetes::status(cluster, &facts, &table))
+            serde_json::to_value(kubernetes::status(cluster, &observed, &table))
         }
     };
     let Ok(Value::Object(mut status)) = status else {
@@ -88,7 +89,7 @@ async fn status(State(api): State<Api>, uri: Uri) -> Result<Response, HttpError>
     Ok(axum::Json(Value::Object(status)).into_response())
 }
 
-async fn ask(
+async fn call_coordinator(
     api: &Api,
     coordinator: &str,
     method: Method,
@@ -97,12 +98,13 @@ async fn ask(
 ) -> Result<Response<Bytes>, HttpError> {
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let is_change = method == Method::POST;
-    let mut client = HttpClient::new(CONNECT_WAIT);
+    let mut client = HttpClient::new(CONNECT_TIMEOUT);
     if let Some(token) = &api.0.access.token {
         client = client.with_authorization(token.bearer());
     }
-    let answer = client.send(method, &format!("{coordinator}{path}"), body, WAIT).await;
-    answer.map_err(|cause| {
+    let response =
+        client.send(method, &format!("{coordinator}{path}"), body, RESPONSE_TIMEOUT).await;
+    response.map_err(|cause| {
         let mut detail = format!(
             "cannot reach the coordinator at {coordinator}: {cause}; keys are still served"
         );
@@ -114,8 +116,8 @@ async fn ask(
 }
 
 /// Converts the coordinator's response for the client, dropping all headers but the content type.
-fn relay(answer: Response<Bytes>) -> Response {
-    let (head, body) = answer.into_parts();
+fn relay(response: Response<Bytes>) -> Response {
+    let (head, body) = response.into_parts();
     let format = head.headers.get(header::CONTENT_TYPE).cloned();
     let format = format.unwrap_or_else(|| HeaderValue::from_static("application/octet-stream"));
     let mut response = (head.status, body).into_response();

@@ -14,7 +14,7 @@ use super::{Api, HttpError};
 const TTL_HEADER: &str = "ringkv-ttl";
 
 /// Maximum attempts at a conditional write that keeps racing with other writers.
-const MAX_CHANGES_TRIED: usize = 16;
+const MAX_WRITE_ATTEMPTS: usize = 16;
 /// A version that no value ever has.
 const NO_VERSION: &str = "0";
 
@@ -27,9 +27,9 @@ pub(super) async fn get(
     let conditions = Conditions::of(&headers).map_err(bad_request)?;
     match execute(&api, &[b"RINGKV.GET", &key]).await? {
         Value::Array(Some(parts)) => {
-            let [value, version, ttl_ms] = &parts[..] else { return Err(odd_answer()) };
-            let value = value.as_bytes().cloned().ok_or_else(odd_answer)?;
-            let version = version_of(version).ok_or_else(odd_answer)?;
+            let [value, version, ttl_ms] = &parts[..] else { return Err(unexpected_reply()) };
+            let value = value.as_bytes().cloned().ok_or_else(unexpected_reply)?;
+            let version = version_of(version).ok_or_else(unexpected_reply)?;
             if !conditions.match_holds(Some(&version)) {
                 return Err(precondition_failed(Some(&version)));
             }
@@ -44,8 +44,8 @@ pub(super) async fn get(
             let ttl = ttl_ms.map(|ms| [(TTL_HEADER, ((ms + 999) / 1_000).to_string())]);
             Ok((always, ttl, response).into_response())
         }
-        value if value.is_null() => Err(absent()),
-        _ => Err(odd_answer()),
+        value if value.is_null() => Err(not_found()),
+        _ => Err(unexpected_reply()),
     }
 }
 
@@ -64,11 +64,11 @@ pub(super) async fn put(State(api): State<Api>, request: Request) -> Result<Resp
         }
         bad_request(error.body_text())
     })?;
-    let mut words: Vec<&[u8]> = vec![b"RINGKV.PUT", &key, &value];
+    let mut args: Vec<&[u8]> = vec![b"RINGKV.PUT", &key, &value];
     if let Some(ms) = &ttl_ms {
-        words.extend([b"PX", ms.as_bytes()]);
+        args.extend([b"PX", ms.as_bytes()]);
     }
-    let Changed { version, is_new } = change(&api, &words, &conditions).await?;
+    let WriteResult { version, is_new } = conditional_write(&api, &args, &conditions).await?;
     let status = if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
     Ok((status, [(header::ETAG, etag(&version))]).into_response())
 }
@@ -80,12 +80,12 @@ pub(super) async fn delete(
 ) -> Result<Response, HttpError> {
     let key = key(&uri)?;
     let conditions = Conditions::of(&headers).map_err(bad_request)?;
-    change(&api, &[b"RINGKV.REMOVE", &key], &conditions).await?;
+    conditional_write(&api, &[b"RINGKV.REMOVE", &key], &conditions).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// The result of a successful write.
-struct Changed {
+struct WriteResult {
     version: String,
     /// Whether the write created the key.
     is_new: bool,
@@ -93,30 +93,34 @@ struct Changed {
 
 /// Applies a write if the conditions hold. Conditions that a shard cannot check atomically are
 /// evaluated here, and the write is then guarded by the version that satisfied them.
-async fn change(api: &Api, words: &[&[u8]], conditions: &Conditions) -> Result<Changed, HttpError> {
-    let is_put = words.first().is_some_and(|name| *name == b"RINGKV.PUT");
+async fn conditional_write(
+    api: &Api,
+    args: &[&[u8]],
+    conditions: &Conditions,
+) -> Result<WriteResult, HttpError> {
+    let is_put = args.first().is_some_and(|name| *name == b"RINGKV.PUT");
     let exact = conditions.guard().filter(|guard| is_put || *guard != Guard::Absent);
     let mut guard = exact.clone().unwrap_or_else(|| Guard::Version(NO_VERSION.to_owned()));
-    for _ in 0..MAX_CHANGES_TRIED {
-        let answer = match &guard {
-            Guard::Nothing if is_put => put_over_any(api, words).await?,
-            Guard::Nothing => execute(api, words).await?,
-            Guard::Absent => execute(api, &with(words, &[b"IFNONE"])).await?,
+    for _ in 0..MAX_WRITE_ATTEMPTS {
+        let reply = match &guard {
+            Guard::Nothing if is_put => put_unconditional(api, args).await?,
+            Guard::Nothing => execute(api, args).await?,
+            Guard::Absent => execute(api, &with(args, &[b"IFNONE"])).await?,
             Guard::Version(version) => {
-                execute(api, &with(words, &[b"IFMATCH", version.as_bytes()])).await?
+                execute(api, &with(args, &[b"IFMATCH", version.as_bytes()])).await?
             }
         };
-        let [done, version, old @ ..] = answer.as_slice().unwrap_or_default() else {
-            return Err(odd_answer());
+        let [done, version, old @ ..] = reply.as_slice().unwrap_or_default() else {
+            return Err(unexpected_reply());
         };
         let version = version_of(version);
         if done.as_integer() == Some(1) {
             let was_absent = guard == Guard::Absent || old.first().is_some_and(Value::is_null);
-            let version = version.ok_or_else(odd_answer)?;
-            return Ok(Changed { version, is_new: was_absent });
+            let version = version.ok_or_else(unexpected_reply)?;
+            return Ok(WriteResult { version, is_new: was_absent });
         }
         if version.is_none() && !is_put {
-            return Err(absent());
+            return Err(not_found());
         }
         let version = version.as_deref();
         let holds = conditions.match_holds(version) && conditions.none_match_holds(version);
@@ -130,30 +134,30 @@ async fn change(api: &Api, words: &[&[u8]], conditions: &Conditions) -> Result<C
 }
 
 /// Writes unconditionally and requests the previous version, unless an older shard rejects `OLD`.
-async fn put_over_any(api: &Api, words: &[&[u8]]) -> Result<Value, HttpError> {
-    match ask(api, &with(words, &[b"OLD"])).await? {
-        Value::Error(error) if error == SYNTAX_ERROR => execute(api, words).await,
-        answer => checked(answer),
+async fn put_unconditional(api: &Api, args: &[&[u8]]) -> Result<Value, HttpError> {
+    match call(api, &with(args, &[b"OLD"])).await? {
+        Value::Error(error) if error == SYNTAX_ERROR => execute(api, args).await,
+        reply => checked(reply),
     }
 }
 
-fn with<'a>(words: &[&'a [u8]], more: &[&'a [u8]]) -> Vec<&'a [u8]> {
-    [words, more].concat()
+fn with<'a>(args: &[&'a [u8]], more: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    [args, more].concat()
 }
 
-async fn execute(api: &Api, words: &[&[u8]]) -> Result<Value, HttpError> {
-    checked(ask(api, words).await?)
+async fn execute(api: &Api, args: &[&[u8]]) -> Result<Value, HttpError> {
+    checked(call(api, args).await?)
 }
 
-async fn ask(api: &Api, words: &[&[u8]]) -> Result<Value, HttpError> {
-    let reply = api.execute(Command::new(words)).await?;
-    Value::parse(&reply).map_err(|_| odd_answer())
+async fn call(api: &Api, args: &[&[u8]]) -> Result<Value, HttpError> {
+    let reply = api.execute(Command::new(args)).await?;
+    Value::parse(&reply).map_err(|_| unexpected_reply())
 }
 
-fn checked(answer: Value) -> Result<Value, HttpError> {
-    match answer {
+fn checked(reply: Value) -> Result<Value, HttpError> {
+    match reply {
         Value::Error(error) => Err(command_error(&String::from_utf8_lossy(&error))),
-        answer => Ok(answer),
+        reply => Ok(reply),
     }
 }
 
@@ -241,7 +245,7 @@ fn precondition_failed(version: Option<&str>) -> HttpError {
     HttpError { etag, ..error }
 }
 
-fn absent() -> HttpError {
+fn not_found() -> HttpError {
     HttpError::new(StatusCode::NOT_FOUND, "no value", "there is no value under this key")
 }
 
@@ -249,7 +253,7 @@ fn bad_request(detail: impl Into<String>) -> HttpError {
     HttpError::new(StatusCode::BAD_REQUEST, "bad request", detail)
 }
 
-fn odd_answer() -> HttpError {
+fn unexpected_reply() -> HttpError {
     let detail = "a shard sent an unexpected reply";
     HttpError::new(StatusCode::BAD_GATEWAY, "bad answer", detail)
 }

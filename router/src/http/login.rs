@@ -22,9 +22,9 @@ pub(super) async fn check(State(api): State<Api>, request: Request, next: Next) 
     }
     let Some(given) = password(request.headers()) else { return refuse("password required") };
     match api.0.access.check_password(&given) {
-        PasswordCheck::Right => next.run(request).await,
-        PasswordCheck::Wrong => refuse("wrong password"),
-        PasswordCheck::Unknown => {
+        PasswordCheck::Correct => next.run(request).await,
+        PasswordCheck::Incorrect => refuse("wrong password"),
+        PasswordCheck::Unavailable => {
             let detail = "the password cannot be checked now; see the router's log for the cause";
             HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "password unknown", detail)
                 .into_response()

@@ -3,11 +3,11 @@
 use crd::api::ClusterName;
 use serde::Deserialize;
 
-use super::Facts;
+use super::ObservedState;
 
 /// The fields that the body of an admin request may contain.
 #[derive(Debug, Default, Deserialize)]
-struct Wish {
+struct AdminRequest {
     servers: Option<i64>,
     count: Option<i64>,
     name: Option<String>,
@@ -15,25 +15,32 @@ struct Wish {
 }
 
 /// Explains what to run instead of the request with this path and body.
-pub(crate) fn advice(cluster: &ClusterName, facts: &Facts, path: &str, body: &[u8]) -> String {
+pub(crate) fn advice(
+    cluster: &ClusterName,
+    observed: &ObservedState,
+    path: &str,
+    body: &[u8],
+) -> String {
     let ClusterName { namespace, name } = cluster;
-    let wish: Wish = serde_json::from_slice(body).unwrap_or_default();
+    let request: AdminRequest = serde_json::from_slice(body).unwrap_or_default();
     let scale = |replicas: Option<i64>| {
         let replicas = replicas.map_or("<N>".to_owned(), |replicas| replicas.max(1).to_string());
         format!("kubectl scale kvcluster/{name} -n {namespace} --replicas={replicas}")
     };
-    let specified = facts.object.as_ref().and_then(|object| object.data.pointer("/spec/replicas"));
+    let specified =
+        observed.object.as_ref().and_then(|object| object.data.pointer("/spec/replicas"));
     let specified = specified.and_then(serde_json::Value::as_i64);
-    let count = wish.count.unwrap_or(1);
+    let count = request.count.unwrap_or(1);
     let command = match path {
         "/add-server" => scale(specified.map(|replicas| replicas.saturating_add(count))),
         "/remove-server" => scale(specified.map(|replicas| replicas.saturating_sub(count))),
         "/accept-data-loss" => {
-            let server = wish.name.as_deref().filter(|name| is_word(name)).unwrap_or("<shard>");
-            let incarnation = wish.incarnation.as_deref().filter(|text| is_word(text));
+            let shard =
+                request.name.as_deref().filter(|name| is_shell_safe(name)).unwrap_or("<shard>");
+            let incarnation = request.incarnation.as_deref().filter(|text| is_shell_safe(text));
             let incarnation = incarnation.unwrap_or("<incarnation>");
             format!(
-                "kubectl annotate kvcluster/{name} -n {namespace} --overwrite {}={server}/\
+                "kubectl annotate kvcluster/{name} -n {namespace} --overwrite {}={shard}/\
                  {incarnation}",
                 crd::ACCEPT_DATA_LOSS
             )
@@ -47,13 +54,13 @@ pub(crate) fn advice(cluster: &ClusterName, facts: &Facts, path: &str, body: &[u
                     rings offline"
                 .to_owned();
         }
-        _ => scale(wish.servers),
+        _ => scale(request.servers),
     };
     format!("the operator manages this cluster; change the KvCluster instead: {command}")
 }
 
 /// Whether `text` is safe to put into a shell command unquoted.
-fn is_word(text: &str) -> bool {
+fn is_shell_safe(text: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     (1..=ring::MAX_NAME_BYTES).contains(&text.len()) && text.bytes().all(fits)
 }
@@ -72,7 +79,7 @@ mod tests {
         let cluster = "apps/demo".parse().expect("a name");
         let object = DynamicObject::new("demo", &crd::api::api_resource());
         let object = Some(Arc::new(object.data(json!({ "spec": { "replicas": 3 } }))));
-        let facts = Facts { object, ..Facts::default() };
+        let observed = ObservedState { object, ..ObservedState::default() };
         let scale = "kubectl scale kvcluster/demo -n apps --replicas=";
         let accept = "kubectl annotate kvcluster/demo -n apps --overwrite \
                       ringkv.dev/accept-data-loss=";
@@ -89,11 +96,11 @@ mod tests {
             }),
             ("/accept-data-loss", r#"{"name":"a; b"}"#, format!("{accept}<shard>/<incarnation>")),
         ] {
-            let text = advice(&cluster, &facts, path, body.as_bytes());
+            let text = advice(&cluster, &observed, path, body.as_bytes());
             assert!(text.ends_with(&command), "{path} {body}: {text}");
         }
-        let unseen = advice(&cluster, &Facts::default(), "/add-server", b"");
+        let unseen = advice(&cluster, &ObservedState::default(), "/add-server", b"");
         assert!(unseen.ends_with("--replicas=<N>"), "{unseen}");
-        assert!(!advice(&cluster, &facts, "/plan", b"").contains("kubectl"));
+        assert!(!advice(&cluster, &observed, "/plan", b"").contains("kubectl"));
     }
 }

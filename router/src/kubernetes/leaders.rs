@@ -22,16 +22,16 @@ impl Leaders {
     pub(super) fn follow(&mut self, cluster: ClusterId, hosts: &BTreeMap<String, SocketAddr>) {
         let (watch, _) = self.watch.get_or_insert_with(|| {
             let watch = HostWatch::new(cluster, self.token.as_ref());
-            let said = watch.subscribe();
-            (watch, said)
+            let reports = watch.subscribe();
+            (watch, reports)
         });
         watch.follow(hosts);
     }
 
     /// Waits for a new report from any host.
     pub(super) async fn next(&mut self) -> Option<Hosts> {
-        let (_, said) = self.watch.as_mut()?;
-        said.changed().await.ok()?;
-        Some(said.borrow_and_update().clone())
+        let (_, reports) = self.watch.as_mut()?;
+        reports.changed().await.ok()?;
+        Some(reports.borrow_and_update().clone())
     }
 }

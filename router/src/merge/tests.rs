@@ -18,14 +18,14 @@ impl Case {
         let unsent = self.gather.take_unsent();
         self.gather.put_back(unsent.into_iter().filter(|key| !keys.contains(key)));
         let frame = self.gather.frame(keys);
-        let Ok(Value::Array(Some(words))) = Value::parse(&frame) else { panic!("{frame:?}") };
-        let words: Vec<_> = words.iter().filter_map(Value::as_bytes).map(text).collect();
-        (self.gather.sent(keys.to_vec()), words.join(" "))
+        let Ok(Value::Array(Some(args))) = Value::parse(&frame) else { panic!("{frame:?}") };
+        let args: Vec<_> = args.iter().filter_map(Value::as_bytes).map(text).collect();
+        (self.gather.sent(keys.to_vec()), args.join(" "))
     }
 
-    fn answer(&mut self, part: u32, reply: &'static str) {
+    fn on_reply(&mut self, part: u32, reply: &'static str) {
         assert!(!self.gather.is_done());
-        self.gather.answer(part, &Bytes::from_static(reply.as_bytes()));
+        self.gather.on_reply(part, &Bytes::from_static(reply.as_bytes()));
     }
 
     fn finish(self) -> Value {
@@ -43,12 +43,12 @@ fn the_parts_of_a_transaction_merge_into_one_reply() {
     });
     let mut case = Case { gather: Gather::of_transaction(&commands, KeyHash::default()) };
     assert_eq!(case.gather.point(5), Point::of(b"b"), "PING goes with the key before it");
-    let (first, words) = case.send(&[0, 1, 3]);
-    assert_eq!(words, "RINGKV.EXEC 0 3 SET a 1 2 MGET a 2 DEL a");
-    let (second, words) = case.send(&[2, 4, 5]);
-    assert_eq!(words, "RINGKV.EXEC 0 2 MGET b 2 DEL b 1 PING");
-    case.answer(second, "*3\r\n*1\r\n$-1\r\n:0\r\n+PONG\r\n");
-    case.answer(first, "*3\r\n+OK\r\n*1\r\n$1\r\n1\r\n:1\r\n");
+    let (first, args) = case.send(&[0, 1, 3]);
+    assert_eq!(args, "RINGKV.EXEC 0 3 SET a 1 2 MGET a 2 DEL a");
+    let (second, args) = case.send(&[2, 4, 5]);
+    assert_eq!(args, "RINGKV.EXEC 0 2 MGET b 2 DEL b 1 PING");
+    case.on_reply(second, "*3\r\n*1\r\n$-1\r\n:0\r\n+PONG\r\n");
+    case.on_reply(first, "*3\r\n+OK\r\n*1\r\n$1\r\n1\r\n:1\r\n");
     let values = Value::Array(Some(vec![Value::Bulk(Some("1".into())), Value::Bulk(None)]));
     let expected = vec![ok(), values, Value::Integer(1), Value::Simple("PONG".into())];
     assert_eq!(case.finish(), Value::Array(Some(expected)));
@@ -69,13 +69,13 @@ fn error(text: &'static str) -> Value {
 #[test]
 fn elements_come_in_the_order_of_the_keys() {
     let mut case = Case::new("MGET a b c d");
-    let (first, words) = case.send(&[0, 2]);
-    assert_eq!(words, "MGET a c");
-    let (second, words) = case.send(&[1, 3]);
-    assert_eq!(words, "MGET b d");
+    let (first, args) = case.send(&[0, 2]);
+    assert_eq!(args, "MGET a c");
+    let (second, args) = case.send(&[1, 3]);
+    assert_eq!(args, "MGET b d");
     assert!(case.gather.unsent().is_empty());
-    case.answer(second, "*2\r\n$1\r\nB\r\n$-1\r\n");
-    case.answer(first, "*2\r\n$1\r\nA\r\n$1\r\nC\r\n");
+    case.on_reply(second, "*2\r\n$1\r\nB\r\n$-1\r\n");
+    case.on_reply(first, "*2\r\n$1\r\nA\r\n$1\r\nC\r\n");
     let bulk = |text: &'static str| Value::Bulk(Some(text.into()));
     let expected = vec![bulk("A"), bulk("B"), bulk("C"), Value::Bulk(None)];
     assert_eq!(case.finish(), Value::Array(Some(expected)));
@@ -84,18 +84,18 @@ fn elements_come_in_the_order_of_the_keys() {
 #[test]
 fn a_refused_part_is_split_again() {
     let mut case = Case::new("mset a 1 b 2 c 3");
-    let (all, words) = case.send(&[0, 1, 2]);
-    assert_eq!(words, "mset a 1 b 2 c 3");
-    case.gather.give_back(all);
+    let (all, args) = case.send(&[0, 1, 2]);
+    assert_eq!(args, "mset a 1 b 2 c 3");
+    case.gather.requeue(all);
     assert_eq!(case.gather.unsent(), [0, 1, 2]);
-    let (first, words) = case.send(&[1]);
-    assert_eq!(words, "mset b 2");
+    let (first, args) = case.send(&[1]);
+    assert_eq!(args, "mset b 2");
     let (second, _) = case.send(&[0, 2]);
-    case.answer(first, "+OK\r\n");
-    case.gather.give_back(second);
-    let (second, words) = case.send(&[0, 2]);
-    assert_eq!(words, "mset a 1 c 3");
-    case.answer(second, "+OK\r\n");
+    case.on_reply(first, "+OK\r\n");
+    case.gather.requeue(second);
+    let (second, args) = case.send(&[0, 2]);
+    assert_eq!(args, "mset a 1 c 3");
+    case.on_reply(second, "+OK\r\n");
     assert_eq!(case.finish(), ok());
 }
 
@@ -104,8 +104,8 @@ fn numbers_are_added() {
     let mut case = Case::new("DEL a b c");
     let (first, _) = case.send(&[0]);
     let (second, _) = case.send(&[1, 2]);
-    case.answer(first, ":1\r\n");
-    case.answer(second, ":2\r\n");
+    case.on_reply(first, ":1\r\n");
+    case.on_reply(second, ":2\r\n");
     assert_eq!(case.finish(), Value::Integer(3));
 }
 
@@ -115,8 +115,8 @@ fn a_partial_failure_reports_how_much_was_applied() {
         let mut case = Case::new(command);
         let (a, _) = case.send(&[0]);
         let (b, _) = case.send(&[1]);
-        case.answer(a, first);
-        case.answer(b, second);
+        case.on_reply(a, first);
+        case.on_reply(b, second);
         case.finish()
     };
     for (command, first, second, expected) in [
@@ -141,7 +141,7 @@ fn keys_that_were_never_sent_get_the_error() {
     let mut case = Case::new("UNLINK a b");
     let (part, _) = case.send(&[1]);
     case.gather.fail_unsent("TRYAGAIN later".into());
-    case.answer(part, ":1\r\n");
+    case.on_reply(part, ":1\r\n");
     let note = "(UNLINK was applied to 1 of its 2 keys; the error concerns the rest)";
     assert_eq!(case.finish(), Value::Error(format!("TRYAGAIN later {note}").into()));
 }
@@ -155,7 +155,7 @@ fn of_two_sets() -> Gather {
 fn error_after(mut gather: Gather, replies: [Bytes; 2]) -> String {
     for (key, reply) in gather.take_unsent().into_iter().zip(replies) {
         let part = gather.sent(vec![key]);
-        gather.answer(part, &reply);
+        gather.on_reply(part, &reply);
     }
     let mut session = Session::new(1, String::new(), String::new(), 0);
     let Value::Error(text) = gather.finish(&mut session) else { panic!("no error") };

@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 use ring::Point;
-use shard_api::{Claim, ServerAddresses};
+use shard_api::{Claim, ShardAddresses};
 
 use super::*;
 
@@ -13,36 +13,36 @@ fn incarnation(index: usize) -> Incarnation {
     Incarnation(index as u128 + 1)
 }
 
-fn membership() -> Membership {
+fn membership() -> RingMembership {
     let members = [0, 1, 2].map(|index| (NAMES[index], incarnation(index).to_string()));
     let members = members.iter().map(|(name, incarnation)| (*name, &**incarnation));
     let document = RingDocument::bootstrap(&"9".repeat(32), ring::Placement::Classic, 4, members);
     let document = document.expect("a valid document").bootstrapped();
-    let servers = NAMES.map(|name| {
+    let shards = NAMES.map(|name| {
         let at = |port: &str| format!("{name}:{port}");
-        (name.to_owned(), ServerAddresses { resp: at("1"), http: at("2"), peer: at("3") })
+        (name.to_owned(), ShardAddresses { resp: at("1"), http: at("2"), peer: at("3") })
     });
-    Membership { generation: 1, document, servers: servers.into() }
+    RingMembership { generation: 1, document, shards: shards.into() }
 }
 
-fn view(index: usize, claims: &[Claimed]) -> (String, NodeView) {
+fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
     let mut ranges = RangeMap::default();
     for (start, last, epoch, frozen) in claims {
         let range = RingRange::new(Point(*start), Point(*last)).expect("a range");
         ranges.insert(range, Claim { epoch: *epoch, frozen: *frozen });
     }
     let name = NAMES[index].to_owned();
-    let server = handoff::Server { name: name.clone(), incarnation: incarnation(index) };
+    let shard = handoff::Shard { name: name.clone(), incarnation: incarnation(index) };
     (
         name,
-        NodeView {
+        ShardView {
             abandoned_renames: Vec::new(),
-            server,
+            shard,
             view: 1,
             ring_epoch: 1,
             admitted: true,
             ranges,
-            takes_databases: true,
+            supports_databases: true,
             stored: Stored::default(),
             lookups: Lookups::default(),
             replication: Replication::default(),
@@ -55,10 +55,10 @@ fn claimed(name: &str, epoch: Epoch, frozen: bool) -> String {
 }
 
 fn owner(table: &Table, point: u128) -> String {
-    let name = |node: &NodeIndex| table.node(*node).expect("a server").name.to_string();
+    let name = |shard: &ShardIndex| table.shard(*shard).expect("a server").name.to_string();
     match table.owners.get(Point(point)) {
-        Some(Owner::Claimed { node, epoch, frozen }) => claimed(&name(node), *epoch, *frozen),
-        Some(Owner::Expected(node)) => format!("expected {}", name(node)),
+        Some(Owner::Claimed { shard, epoch, frozen }) => claimed(&name(shard), *epoch, *frozen),
+        Some(Owner::Expected(shard)) => format!("expected {}", name(shard)),
         None => "unknown".to_owned(),
     }
 }
@@ -85,7 +85,7 @@ fn the_newest_claim_wins_and_frozen_is_kept() {
 #[test]
 fn databases_are_enabled_unless_a_shard_lacks_support() {
     let (name, mut older) = view(1, &[]);
-    older.takes_databases = false;
+    older.supports_databases = false;
     for (views, one_database) in [
         (BTreeMap::new(), false),
         (BTreeMap::from([view(0, &[])]), false),
@@ -99,7 +99,7 @@ fn databases_are_enabled_unless_a_shard_lacks_support() {
 fn replication_is_that_of_the_weakest_owner() {
     let three = Replication { followers: 2, quorum_followers: 1 };
     let replicated =
-        |(name, view): (String, NodeView)| (name, NodeView { replication: three, ..view });
+        |(name, view): (String, ShardView)| (name, ShardView { replication: three, ..view });
     let (low, high) = ([(0, 99, 1, false)], [(100, u128::MAX, 1, false)]);
     for (others, expected) in [
         (vec![replicated(view(1, &high)), view(2, &[])], three),
@@ -127,7 +127,7 @@ fn unclaimed_ranges_get_their_expected_owner_from_the_document() {
 #[test]
 fn views_of_replaced_incarnations_and_non_members_are_ignored() {
     let (name, mut replaced) = view(1, &[(0, u128::MAX, 9, false)]);
-    replaced.server.incarnation = Incarnation(77);
+    replaced.shard.incarnation = Incarnation(77);
     let (_, stranger) = view(2, &[(0, u128::MAX, 9, false)]);
     let views = BTreeMap::from([
         view(0, &[(0, u128::MAX, 1, false)]),
@@ -143,14 +143,14 @@ fn a_leaving_shard_is_identified_by_the_document_or_its_view() {
     let mut membership = membership();
     membership.document = membership.document.with_member_removed("kv-1").expect("removed");
     let table = Table::build(&membership, &BTreeMap::new());
-    assert_eq!(table.nodes[1].incarnation, Some(incarnation(1)));
+    assert_eq!(table.shards[1].incarnation, Some(incarnation(1)));
     membership.document.leaving.clear();
     let views = BTreeMap::from([view(1, &[(0, u128::MAX, 1, false)])]);
     let table = Table::build(&membership, &views);
     assert_eq!(owner(&table, 5), "kv-1@1");
-    assert_eq!(table.nodes[1].incarnation, Some(incarnation(1)));
-    let nodes = Table::build(&membership, &BTreeMap::from([view(1, &[])])).nodes;
-    assert_eq!(nodes.iter().map(|node| &*node.name).collect::<Vec<_>>(), ["kv-0", "kv-2"]);
+    assert_eq!(table.shards[1].incarnation, Some(incarnation(1)));
+    let shards = Table::build(&membership, &BTreeMap::from([view(1, &[])])).shards;
+    assert_eq!(shards.iter().map(|shard| &*shard.name).collect::<Vec<_>>(), ["kv-0", "kv-2"]);
 }
 
 fn claims() -> impl Strategy<Value = Vec<Claimed>> {

@@ -29,7 +29,7 @@ pub(crate) struct Destination {
 }
 
 /// A queued or sent request that has no reply yet.
-pub(crate) struct Flight {
+pub(crate) struct PendingRequest {
     /// `None` for the router's own requests.
     pub(crate) destination: Option<Destination>,
     /// Whether the request may modify data.
@@ -51,47 +51,47 @@ struct Block {
 const NEVER: u64 = u64::MAX;
 
 /// The requests that were pending when a connection was lost.
-pub(crate) struct Lost {
+pub(crate) struct LostRequests {
     /// Requests written to the socket in full, which may have been applied.
-    pub(crate) sent: Vec<Flight>,
+    pub(crate) sent: Vec<PendingRequest>,
     /// Requests that were not applied: not fully written, or still pending at `BYE`.
-    pub(crate) unsent: Vec<Flight>,
+    pub(crate) unsent: Vec<PendingRequest>,
 }
 
-impl Lost {
+impl LostRequests {
     /// Returns whether each sent request may be retried. Only reads may, and only if their client
     /// sent no later write: that write may have been applied, and the read must not observe it.
-    pub(crate) fn repeatable_reads(&self) -> Vec<bool> {
+    pub(crate) fn retryable_reads(&self) -> Vec<bool> {
         let mut writers = BTreeSet::new();
-        let mut repeatable: Vec<bool> = self
+        let mut retryable: Vec<bool> = self
             .sent
             .iter()
             .rev()
-            .map(|flight| {
-                let Some(destination) = &flight.destination else { return false };
+            .map(|request| {
+                let Some(destination) = &request.destination else { return false };
                 let client = Rc::as_ptr(&destination.client);
-                if flight.writes {
+                if request.writes {
                     writers.insert(client);
                 }
                 !writers.contains(&client)
             })
             .collect();
-        repeatable.reverse();
-        repeatable
+        retryable.reverse();
+        retryable
     }
 }
 
 /// The pending requests and blocked ranges of one connection.
 pub(crate) struct Queue {
     output: Output,
-    flights: VecDeque<Flight>,
+    pending: VecDeque<PendingRequest>,
     blocks: Vec<Block>,
     /// Bytes queued and bytes written since the connection opened.
     queued_bytes: u64,
     written_bytes: u64,
     /// Requests queued and replies received since the connection opened.
     queued: u64,
-    answered: u64,
+    replied: u64,
     /// When input last arrived, or the oldest pending request was queued or last written to.
     progress: Instant,
     /// Whether the shard has sent `BYE`, which means it executed none of the pending requests.
@@ -102,12 +102,12 @@ impl Queue {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             output: Output::default(),
-            flights: VecDeque::new(),
+            pending: VecDeque::new(),
             blocks: Vec::new(),
             queued_bytes: 0,
             written_bytes: 0,
             queued: 0,
-            answered: 0,
+            replied: 0,
             progress: now,
             over: false,
         }
@@ -126,7 +126,7 @@ impl Queue {
 
     /// Whether no request is pending.
     pub(crate) fn is_empty(&self) -> bool {
-        self.flights.is_empty()
+        self.pending.is_empty()
     }
 
     /// Appends a command.
@@ -137,13 +137,18 @@ impl Queue {
         writes: bool,
         now: Instant,
     ) {
-        if self.flights.is_empty() {
+        if self.pending.is_empty() {
             self.progress = now;
         }
         self.output.push(frame);
         self.queued_bytes += frame.len() as u64;
         self.queued += 1;
-        self.flights.push_back(Flight { destination, writes, queued: now, end: self.queued_bytes });
+        self.pending.push_back(PendingRequest {
+            destination,
+            writes,
+            queued: now,
+            end: self.queued_bytes,
+        });
     }
 
     /// The bytes to write.
@@ -154,27 +159,27 @@ impl Queue {
     /// Records that `n` bytes were written. The reply timeout starts at the last byte of the oldest
     /// request, and writing later requests does not extend it.
     pub(crate) fn wrote(&mut self, n: usize, now: Instant) {
-        if self.flights.front().is_some_and(|first| first.end > self.written_bytes) {
+        if self.pending.front().is_some_and(|first| first.end > self.written_bytes) {
             self.progress = now;
         }
-        self.pass_over(n);
+        self.advance(n);
     }
 
-    fn pass_over(&mut self, n: usize) {
+    fn advance(&mut self, n: usize) {
         self.output.advance(n);
         self.written_bytes += n as u64;
     }
 
     /// The latency of a request whose reply arrived in the latest read.
-    pub(crate) fn took(&self, flight: &Flight) -> Duration {
-        self.progress.saturating_duration_since(flight.queued)
+    pub(crate) fn latency(&self, request: &PendingRequest) -> Duration {
+        self.progress.saturating_duration_since(request.queued)
     }
 
     /// Removes the oldest request when its reply arrives. Also returns the reply's number.
-    pub(crate) fn pop(&mut self) -> Option<(Flight, u64)> {
-        let flight = self.flights.pop_front()?;
-        self.answered += 1;
-        Some((flight, self.answered - 1))
+    pub(crate) fn pop(&mut self) -> Option<(PendingRequest, u64)> {
+        let request = self.pending.pop_front()?;
+        self.replied += 1;
+        Some((request, self.replied - 1))
     }
 
     /// Blocks `range`, which the reply with this number refused.
@@ -215,9 +220,9 @@ impl Queue {
             return;
         }
         let mut resumed = Vec::new();
-        let answered = self.answered;
+        let replied = self.replied;
         self.blocks.retain(|block| {
-            let reached = block.barrier <= answered;
+            let reached = block.barrier <= replied;
             if reached {
                 resumed.push(block.range);
             }
@@ -235,28 +240,29 @@ impl Queue {
 
     /// The start of the reply timeout, or `None` if no request is pending.
     pub(crate) fn silent_since(&self) -> Option<Instant> {
-        (!self.flights.is_empty()).then_some(self.progress)
+        (!self.pending.is_empty()).then_some(self.progress)
     }
 
     /// Removes the requests queued up to `limit`. Must only be called while disconnected.
-    pub(crate) fn expire(&mut self, limit: Instant) -> Vec<Flight> {
+    pub(crate) fn expire(&mut self, limit: Instant) -> Vec<PendingRequest> {
         let mut expired = Vec::new();
-        while self.flights.front().is_some_and(|flight| flight.queued <= limit) {
-            let Some(flight) = self.flights.pop_front() else { break };
-            let len = flight.end - self.written_bytes;
-            self.pass_over(usize::try_from(len).unwrap_or(usize::MAX));
-            self.answered += 1;
-            expired.push(flight);
+        while self.pending.front().is_some_and(|request| request.queued <= limit) {
+            let Some(request) = self.pending.pop_front() else { break };
+            let len = request.end - self.written_bytes;
+            self.advance(usize::try_from(len).unwrap_or(usize::MAX));
+            self.replied += 1;
+            expired.push(request);
         }
         expired
     }
 
     /// Removes all pending requests after the connection was lost, and resets the queue.
-    pub(crate) fn take_lost(&mut self, now: Instant) -> Lost {
+    pub(crate) fn take_lost(&mut self, now: Instant) -> LostRequests {
         let old = std::mem::replace(self, Self::new(now));
-        let may_be_applied = |flight: &Flight| !old.over && flight.end <= old.written_bytes;
-        let (sent, unsent) = old.flights.into_iter().partition(may_be_applied);
-        Lost { sent, unsent }
+        let may_be_applied =
+            |request: &PendingRequest| !old.over && request.end <= old.written_bytes;
+        let (sent, unsent) = old.pending.into_iter().partition(may_be_applied);
+        LostRequests { sent, unsent }
     }
 }
 

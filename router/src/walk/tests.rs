@@ -21,13 +21,13 @@ fn finish(walk: Walk) -> Value {
 }
 
 /// Parses a chunk's command into its range, its count and the remaining arguments.
-fn words(frame: &Bytes) -> (RingRange, usize, Vec<String>) {
-    let Ok(Value::Array(Some(words))) = Value::parse(frame) else { panic!("{frame:?}") };
+fn args(frame: &Bytes) -> (RingRange, usize, Vec<String>) {
+    let Ok(Value::Array(Some(args))) = Value::parse(frame) else { panic!("{frame:?}") };
     let text = |word: &Value| String::from_utf8_lossy(word.as_bytes().expect("text")).into_owned();
-    let words: Vec<String> = words.iter().map(text).collect();
+    let args: Vec<String> = args.iter().map(text).collect();
     let range =
-        RingRange::new(words[1].parse().expect("a point"), words[2].parse().expect("a point"));
-    (range.expect("a range"), words[3].parse().expect("a count"), words[4..].to_vec())
+        RingRange::new(args[1].parse().expect("a point"), args[2].parse().expect("a point"));
+    (range.expect("a range"), args[3].parse().expect("a count"), args[4..].to_vec())
 }
 
 /// A model of a ring of keys, split into ranges, that executes chunks.
@@ -38,19 +38,19 @@ struct Ring {
 }
 
 impl Ring {
-    fn segment_last(&self, point: Point) -> Point {
+    fn range_last(&self, point: Point) -> Point {
         let ends = self.ends.iter().copied().filter(|end| *end >= point.0);
         Point(ends.min().unwrap_or(u128::MAX))
     }
 
     /// Like a shard, returns a limited batch but never splits keys that share their upper 64 bits.
-    fn run(&self, frame: &Bytes, count_only: bool, most: usize) -> Bytes {
-        let (range, limit, _) = words(frame);
+    fn run(&self, frame: &Bytes, count_only: bool, max_keys: usize) -> Bytes {
+        let (range, limit, _) = args(frame);
         let mut found = Vec::new();
         let mut next = None;
         for key in self.keys.range(range.start().0..=range.last().0) {
             let splits = found.last().is_none_or(|last: &u128| last >> 64 != key >> 64);
-            if found.len() >= limit.min(most) && splits {
+            if found.len() >= limit.min(max_keys) && splits {
                 next = Some(Point(*key));
                 break;
             }
@@ -67,22 +67,22 @@ impl Ring {
 
     /// Runs a walk. `choose` picks which chunk in flight completes or is refused next.
     fn drive(&self, walk: &mut Walk, count_only: bool, choose: &mut impl FnMut() -> usize) {
-        let mut under_way: Vec<(u32, Bytes)> = Vec::new();
+        let mut in_flight: Vec<(u32, Bytes)> = Vec::new();
         let mut refusals = 100;
         while !walk.is_done() {
             while let Some(start) = walk.next_start() {
-                under_way.extend(walk.take_piece(self.segment_last(start)));
+                in_flight.extend(walk.take_chunk(self.range_last(start)));
             }
             let choice = choose();
-            let (number, frame) = under_way.swap_remove(choice % under_way.len());
+            let (number, frame) = in_flight.swap_remove(choice % in_flight.len());
             if choice.is_multiple_of(3) && refusals > 0 {
                 refusals -= 1;
-                walk.give_back(number);
+                walk.requeue(number);
             } else {
-                walk.answer(number, &self.run(&frame, count_only, 5));
+                walk.on_reply(number, &self.run(&frame, count_only, 5));
             }
         }
-        assert!(under_way.is_empty());
+        assert!(in_flight.is_empty());
     }
 }
 
@@ -131,8 +131,8 @@ proptest! {
             let mut walk = Walk::scan(&command).expect("a scan");
             let mut n = 0;
             ring.drive(&mut walk, false, &mut || { n += 1; n });
-            let answer = finish(walk);
-            let [next, keys] = answer.as_slice().expect("two parts") else { panic!() };
+            let result = finish(walk);
+            let [next, keys] = result.as_slice().expect("two parts") else { panic!() };
             found.extend(keys_of(keys));
             let before = parse_cursor(cursor.as_bytes());
             cursor = String::from_utf8_lossy(next.as_bytes().expect("text")).into_owned();
@@ -150,8 +150,8 @@ proptest! {
         let mut walk = Walk::random_key(Point(from >> 34));
         let mut n = 0;
         ring.drive(&mut walk, false, &mut || { n += 1; n });
-        let answer = finish(walk);
-        prop_assert_eq!(answer.is_null(), ring.keys.is_empty());
+        let result = finish(walk);
+        prop_assert_eq!(result.is_null(), ring.keys.is_empty());
     }
 }
 
@@ -159,31 +159,31 @@ proptest! {
 fn filters_are_sent_with_each_chunk() {
     let command = Command::new(&["SCAN", "0", "match", "a*", "COUNT", "7", "TYPE", "string"]);
     let mut walk = Walk::scan(&command).expect("a scan");
-    let (number, frame) = walk.take_piece(Point(9)).expect("a chunk");
-    let (range, count, rest) = words(&frame);
+    let (number, frame) = walk.take_chunk(Point(9)).expect("a chunk");
+    let (range, count, rest) = args(&frame);
     assert_eq!((range.start(), range.last(), count), (Point(0), Point(9), 7));
     assert_eq!(rest, ["match", "a*", "TYPE", "string"]);
     assert_eq!(walk.next_start(), None, "a scan sends one chunk at a time");
-    walk.answer(number, &reply(None, Value::Array(Some(vec![Value::Bulk(Some("ab".into()))]))));
+    walk.on_reply(number, &reply(None, Value::Array(Some(vec![Value::Bulk(Some("ab".into()))]))));
     assert_eq!(walk.next_start(), Some(Point(10)));
-    let (_, frame) = walk.take_piece(Point(19)).expect("a chunk");
-    assert_eq!(words(&frame).1, 6, "what is left of the count");
+    let (_, frame) = walk.take_chunk(Point(19)).expect("a chunk");
+    assert_eq!(args(&frame).1, 6, "what is left of the count");
 }
 
 #[test]
 fn an_error_or_an_unexpected_reply_ends_a_walk() {
-    for (answer, expected) in [
+    for (result, expected) in [
         ("-ERR broken\r\n", "ERR broken"),
         ("+OK\r\n", "ERR a shard sent an unexpected reply"),
         ("*2\r\n$1\r\nx\r\n:1\r\n", "ERR a shard sent an unexpected reply"),
     ] {
         let mut walk = Walk::count();
-        let (first, _) = walk.take_piece(Point(9)).expect("a chunk");
-        let (second, _) = walk.take_piece(Point(19)).expect("a chunk");
-        walk.answer(first, &Bytes::from_static(answer.as_bytes()));
+        let (first, _) = walk.take_chunk(Point(9)).expect("a chunk");
+        let (second, _) = walk.take_chunk(Point(19)).expect("a chunk");
+        walk.on_reply(first, &Bytes::from_static(result.as_bytes()));
         assert!(!walk.is_done(), "a chunk is in flight");
         assert_eq!(walk.next_start(), None);
-        walk.answer(second, &reply(None, Value::Integer(1)));
+        walk.on_reply(second, &reply(None, Value::Integer(1)));
         assert_eq!(finish(walk), Value::Error(Bytes::from_static(expected.as_bytes())));
     }
 }
@@ -193,14 +193,14 @@ fn refused_chunks_do_not_end_a_scan() {
     let command = Command::new(&["SCAN", "0", "COUNT", "5"]);
     let mut walk = Walk::scan(&command).expect("a scan");
     let middle = Point(1 << 127);
-    let (number, _) = walk.take_piece(middle).expect("a chunk");
-    walk.answer(number, &reply(None, Value::Array(Some(Vec::new()))));
-    for _ in 0..10 * MAX_SCAN_PIECES {
+    let (number, _) = walk.take_chunk(middle).expect("a chunk");
+    walk.on_reply(number, &reply(None, Value::Array(Some(Vec::new()))));
+    for _ in 0..10 * MAX_SCAN_CHUNKS {
         assert_eq!(walk.next_start(), middle.next(), "the refused chunk is retried");
-        let (number, _) = walk.take_piece(Point::MAX).expect("a chunk");
-        walk.give_back(number);
+        let (number, _) = walk.take_chunk(Point::MAX).expect("a chunk");
+        walk.requeue(number);
     }
-    let (number, _) = walk.take_piece(Point::MAX).expect("a chunk");
-    walk.answer(number, &reply(None, Value::Array(Some(Vec::new()))));
+    let (number, _) = walk.take_chunk(Point::MAX).expect("a chunk");
+    walk.on_reply(number, &reply(None, Value::Array(Some(Vec::new()))));
     assert!(walk.is_done());
 }

@@ -20,7 +20,7 @@ fn guarded() -> (World, TempDir) {
 fn clients_must_authenticate_first() {
     let (world, _dir) = guarded();
     let mut client = world.client();
-    for (command, answer) in [
+    for (command, response) in [
         ("PING", NOAUTH),
         ("GET a", NOAUTH),
         ("MGET a b", NOAUTH),
@@ -33,36 +33,36 @@ fn clients_must_authenticate_first() {
         ("RESET", "RESET"),
         ("GET a", NOAUTH),
     ] {
-        assert_eq!(client.ask(command), answer, "{command}");
+        assert_eq!(client.call(command), response, "{command}");
     }
     let mut hello = world.client();
-    assert!(hello.ask("HELLO 3 AUTH default secret").contains("proto"));
-    assert_eq!(hello.ask("GET none"), "null");
+    assert!(hello.call("HELLO 3 AUTH default secret").contains("proto"));
+    assert_eq!(hello.call("GET none"), "null");
     let long = format!("SET b {}", "x".repeat(17 << 10));
     let mut pipelined = world.client();
     pipelined.send_all([&*long, "GET a", "AUTH secret", &long, "EXISTS b"]);
     let refused = pipelined.reply();
     assert!(refused.contains("over the limit"), "{refused}");
     pipelined.expect([NOAUTH, "OK", "OK", "1"]);
-    assert_eq!(world.client().ask("QUIT"), "OK");
+    assert_eq!(world.client().call("QUIT"), "OK");
 }
 
 #[test]
 fn a_changed_password_applies_to_new_logins() {
     let (world, dir) = guarded();
     let mut client = world.client();
-    assert_eq!(client.ask("AUTH secret"), "OK");
+    assert_eq!(client.call("AUTH secret"), "OK");
     std::fs::write(dir.path().join("password"), "other").expect("written");
-    assert_eq!(client.ask("SET a 1"), "OK");
-    assert_eq!(world.client().ask("AUTH secret"), WRONG);
-    assert_eq!(world.client().ask("AUTH other"), "OK");
+    assert_eq!(client.call("SET a 1"), "OK");
+    assert_eq!(world.client().call("AUTH secret"), WRONG);
+    assert_eq!(world.client().call("AUTH other"), "OK");
     let bearer = |password: &str| {
         let value = format!("Bearer {password}");
         world.http("GET", "/kv/a", &[("Authorization", &value)], b"").status
     };
     assert_eq!((bearer("secret"), bearer("other")), (401, 200));
     std::fs::remove_file(dir.path().join("password")).expect("removed");
-    assert!(world.client().ask("AUTH other").contains("cannot be checked now"));
+    assert!(world.client().call("AUTH other").contains("cannot be checked now"));
     assert_eq!(bearer("other"), 503);
 }
 
@@ -78,13 +78,17 @@ fn http_accepts_bearer_and_basic_authentication() {
         ("GET", "/plan?servers=3"),
     ] {
         for given in ["", "Bearer wrong", "Basic d3Jvbmc=", "Basic YTp3cm9uZw=="] {
-            let answer = world.http(method, path, &[("Authorization", given)], b"");
-            assert_eq!(answer.status, 401, "{method} {path} {given}: {}", answer.body);
-            assert_eq!(answer.header("content-type"), Some("application/problem+json"));
-            assert!(answer.header("www-authenticate").is_some_and(|says| says.contains("Basic")));
+            let response = world.http(method, path, &[("Authorization", given)], b"");
+            assert_eq!(response.status, 401, "{method} {path} {given}: {}", response.body);
+            assert_eq!(response.header("content-type"), Some("application/problem+json"));
+            assert!(
+                response
+                    .header("www-authenticate")
+                    .is_some_and(|expected| expected.contains("Basic"))
+            );
         }
     }
-    assert!(world.nodes[0].executed().is_empty());
+    assert!(world.shards[0].executed().is_empty());
     let bearer = [("Authorization", "Bearer secret")];
     assert_eq!(world.http("PUT", "/kv/a", &bearer, b"1").status, 201);
     let basic = [("Authorization", "Basic YW55OnNlY3JldA==")];
@@ -100,9 +104,9 @@ fn http_accepts_bearer_and_basic_authentication() {
 fn the_router_presents_its_token_to_shards() {
     let token = Some(Secret::new(b"t0ken").expect("a token"));
     let world = World::start_with(1, |config| config.access = Access { token, password: None });
-    assert_eq!(world.client().ask("SET a 1"), "OK");
-    let new = world.start_again(0);
+    assert_eq!(world.client().call("SET a 1"), "OK");
+    let new = world.restart(0);
     new.state().token = Some("t0ken");
-    until("the router is at the new address", || new.state().greetings > 2);
-    assert_eq!(world.client().ask("GET a"), "1");
+    until("the router is at the new address", || new.state().handshakes > 2);
+    assert_eq!(world.client().call("GET a"), "1");
 }

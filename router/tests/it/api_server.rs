@@ -32,17 +32,17 @@ pub(crate) struct Script {
     /// The list and watch requests received so far.
     pub(crate) requests: Vec<String>,
     /// While set, all watches end and every request fails.
-    is_away: bool,
+    is_down: bool,
     pub(crate) refusals: usize,
 }
 
 impl ApiServer {
     /// Starts serving on the given runtime, and returns the address.
-    pub(crate) fn start(&self, outside: &Handle) -> SocketAddr {
+    pub(crate) fn start(&self, background: &Handle) -> SocketAddr {
         let routes = axum::Router::new()
-            .route("/apis/{group}/{version}/namespaces/apps/{plural}", get(answer))
+            .route("/apis/{group}/{version}/namespaces/apps/{plural}", get(handle))
             .with_state(self.clone());
-        serve(outside, routes)
+        serve(background, routes)
     }
 
     pub(crate) fn script(&self) -> MutexGuard<'_, Script> {
@@ -59,26 +59,26 @@ impl ApiServer {
         self.changes.send_replace(());
     }
 
-    pub(crate) fn set_away(&self, is_away: bool) {
-        self.script().is_away = is_away;
+    pub(crate) fn set_down(&self, is_down: bool) {
+        self.script().is_down = is_down;
         self.changes.send_replace(());
     }
 
     /// Waits for the next watch event after the given resource version. Returns its line and
     /// version, or `None` if the watch ends.
-    async fn next(&self, plural: &str, behind: usize) -> Option<(Bytes, usize)> {
+    async fn next(&self, plural: &str, after: usize) -> Option<(Bytes, usize)> {
         let mut changes = self.changes.subscribe();
         loop {
             {
                 let script = self.script();
-                let mut events = script.events.iter().zip(1..).skip(behind);
+                let mut events = script.events.iter().zip(1..).skip(after);
                 let next = events.find(|((of, _), _)| of == plural);
-                if script.is_away {
+                if script.is_down {
                     return None;
                 }
-                if let Some(((_, object), place)) = next {
+                if let Some(((_, object), position)) = next {
                     let line = json!({ "type": "MODIFIED", "object": object }).to_string() + "\n";
-                    return Some((line.into(), place));
+                    return Some((line.into(), position));
                 }
             }
             changes.changed().await.ok()?;
@@ -86,13 +86,13 @@ impl ApiServer {
     }
 }
 
-async fn answer(
+async fn handle(
     State(server): State<ApiServer>,
     Path((_, _, plural)): Path<(String, String, String)>,
     Query(query): Query<BTreeMap<String, String>>,
 ) -> Response {
     let mut script = server.script();
-    if script.is_away {
+    if script.is_down {
         script.refusals += 1;
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     }
@@ -107,11 +107,11 @@ async fn answer(
     }
     drop(script);
     let from = query.get("resourceVersion").and_then(|version| version.parse().ok());
-    let lines = stream::unfold(from.expect("a version"), move |behind| {
+    let lines = stream::unfold(from.expect("a version"), move |after| {
         let (server, plural) = (server.clone(), plural.clone());
         async move {
-            let (line, behind) = server.next(&plural, behind).await?;
-            Some((Ok::<_, Infallible>(line), behind))
+            let (line, after) = server.next(&plural, after).await?;
+            Some((Ok::<_, Infallible>(line), after))
         }
     });
     Body::from_stream(lines).into_response()

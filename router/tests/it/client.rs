@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use resp::{Command, Limits, ReplyDecoder, Value};
 
 /// Timeout for one reply.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Client {
     stream: TcpStream,
@@ -19,7 +19,7 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).expect("the router accepts connections");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         stream.set_nodelay(true).expect("no delay");
         Self { stream, decoder: ReplyDecoder::new(Limits::default()), input: BytesMut::new() }
     }
@@ -78,7 +78,7 @@ impl Client {
         replies.into_iter().for_each(|reply| assert_eq!(self.reply(), reply.as_ref()));
     }
 
-    pub(crate) fn ask(&mut self, command: &str) -> String {
+    pub(crate) fn call(&mut self, command: &str) -> String {
         self.send_all([command]);
         self.reply()
     }

@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use crate::client::Client;
-use crate::world::{World, hand_over, key_in, part, until};
+use crate::world::{World, hand_off, key_in, part, until};
 
 /// Commands pending at shutdown; enough that the router has not read all of them yet.
 const WAITING: usize = 2_000;
@@ -22,7 +22,7 @@ fn an_unready_router_keeps_serving() {
     assert_eq!(ready.status, 503);
     assert!(ready.body.contains("leaving"), "{}", ready.body);
     for client in [&mut before, &mut world.client()] {
-        assert_eq!(client.ask("SET a 1"), "OK");
+        assert_eq!(client.call("SET a 1"), "OK");
     }
     assert_eq!(world.get("/kv/a").body, "1");
     assert_eq!(world.get("/healthz").status, 200);
@@ -32,14 +32,14 @@ fn an_unready_router_keeps_serving() {
 fn a_connection_is_closed_once_it_is_idle() {
     let world = World::start_with(1, |config| config.pipeline_commands_max = 10);
     let (mut client, mut idle) = (world.client(), world.client());
-    let (node, address) = (world.nodes[0].clone(), world.router.resp_address);
-    node.hold(true);
+    let (shard, address) = (world.shards[0].clone(), world.router.resp_address);
+    shard.hold(true);
     client.send_all((0..WAITING).map(|n| format!("SET k{n} {}", "x".repeat(1_000))));
     world.until_metrics("commands_total 10");
     let stopping = stop(world);
     assert_eq!(idle.try_value(), None);
     until("the listener is closed", || std::net::TcpStream::connect(address).is_err());
-    node.hold(false);
+    shard.hold(false);
     client.expect(["OK"; WAITING]);
     assert_eq!(client.try_value(), None);
     stopping.join().expect("no panic");
@@ -56,7 +56,7 @@ fn eof_and_shutdown_let_received_and_partial_commands_finish() {
 
     let (mut client, mut idle) = (world.client(), world.client());
     client.send_raw(b"*2\r\n$3\r\nGET\r\n$1\r\n");
-    assert_eq!(idle.ask("PING"), "PONG");
+    assert_eq!(idle.call("PING"), "PONG");
     let stopping = stop(world);
     assert_eq!(idle.try_value(), None);
     client.send_raw(b"a\r\n");
@@ -69,30 +69,30 @@ fn eof_and_shutdown_let_received_and_partial_commands_finish() {
 fn a_stopping_router_fails_commands_that_it_cannot_send() {
     let world = World::start(1);
     let mut client = world.client();
-    assert_eq!(client.ask("SET a 1"), "OK");
-    let node = world.nodes[0].clone();
-    node.freeze(ring::RingRange::FULL, true);
+    assert_eq!(client.call("SET a 1"), "OK");
+    let shard = world.shards[0].clone();
+    shard.freeze(ring::RingRange::FULL, true);
     client.send_all(["SET a 2"]);
     world.until_metrics("commands_total 2");
     let stopping = stop(world);
-    let answer = client.reply();
-    assert!(answer.ends_with("the command was not applied; try again"), "{answer}");
+    let reply = client.reply();
+    assert!(reply.ends_with("the command was not applied; try again"), "{reply}");
     assert_eq!(client.try_value(), None);
     stopping.join().expect("no panic");
-    assert_eq!(node.executed(), ["SET a 1"]);
+    assert_eq!(shard.executed(), ["SET a 1"]);
 }
 
 #[test]
 fn a_stopping_router_still_follows_a_handoff() {
     let world = World::start(2);
     let (range, mut client) = (part(0, 2), world.client());
-    let (nodes, http) = (world.nodes.clone(), world.router.http_address);
-    nodes[0].freeze(range, true);
+    let (shards, http) = (world.shards.clone(), world.router.http_address);
+    shards[0].freeze(range, true);
     client.send_all([format!("SET {} 1", key_in(range))]);
     world.until_metrics("commands_total 1");
     let stopping = stop(world);
     until("the HTTP server has stopped", || std::net::TcpStream::connect(http).is_err());
-    hand_over(&nodes[0], &nodes[1], range, 2);
+    hand_off(&shards[0], &shards[1], range, 2);
     client.expect(["OK"]);
     stopping.join().expect("no panic");
 }
@@ -105,21 +105,21 @@ fn a_graceful_shard_restart_leaves_no_outcome_unknown() {
         move || {
             let mut n = 0;
             while !stop.load(Ordering::Relaxed) || n < 100 {
-                assert_eq!(client.ask(&format!("SET w{writer} {n}")), "OK");
-                assert_eq!(client.ask(&format!("GET w{writer}")), n.to_string());
+                assert_eq!(client.call(&format!("SET w{writer} {n}")), "OK");
+                assert_eq!(client.call(&format!("GET w{writer}")), n.to_string());
                 n += 1;
             }
         }
     };
     let writers =
         [0, 1, 2, 3].map(|writer| thread::spawn(write(writer, world.client(), Arc::clone(&stop))));
-    let mut old = world.nodes[0].clone();
+    let mut old = world.shards[0].clone();
     for _ in 0..3 {
         let before = old.executed().len();
         until("commands are flowing", || old.executed().len() > before + 100);
         old.change(|state| state.leaves = true);
         until("the router has disconnected", || old.state().connections == 0);
-        old = old.start_again_at(crate::world::anywhere());
+        old = old.restart_at(crate::world::any_port());
         world.announce(std::slice::from_ref(&old));
     }
     stop.store(true, Ordering::Relaxed);

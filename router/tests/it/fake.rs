@@ -7,15 +7,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use handoff::{Incarnation, Server};
+use handoff::{Incarnation, Shard};
 use resp::commands::{CommandSpec, Id, Kind, lookup};
 use resp::redis::Reply;
 use resp::{Command, CommandDecoder, Decoded, Limits, Protocol};
 use ring::{Point, RangeMap, RangeSet, RingRange};
 use shard_api::router_protocol::{
-    self, BYE, Hello, LEAVING, Lookups, Refusal, Replication, Stored, Welcome,
+    self, BYE, Hello, LEAVING, Lookups, RangeRefusal, Replication, Stored, Welcome,
 };
-use shard_api::{Claim, NodeView};
+use shard_api::{Claim, ShardView};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -30,11 +30,11 @@ type Hook = Box<dyn FnOnce() + Send>;
 
 /// A handle for controlling and inspecting a fake shard.
 #[derive(Clone)]
-pub(crate) struct Node {
+pub(crate) struct FakeShard {
     pub(crate) name: String,
     pub(crate) incarnation: Incarnation,
     pub(crate) address: SocketAddr,
-    outside: Handle,
+    background: Handle,
     state: Arc<Mutex<State>>,
     /// The current view number.
     changes: watch::Sender<u64>,
@@ -62,13 +62,13 @@ pub(crate) struct State {
     /// While set, commands are read but not executed.
     pub(crate) holds: bool,
     /// Whether handshakes succeed even while commands are held.
-    pub(crate) greets: bool,
+    pub(crate) allows_handshake: bool,
     /// Whether the shard announces that it replies after fsync. It then holds only writes.
-    pub(crate) is_late: bool,
+    pub(crate) replies_after_fsync: bool,
     /// While set, the shard sends `LEAVING` to routers and accepts no connections.
     pub(crate) leaves: bool,
     /// Simulates an older release that lacks the OLD option of RINGKV.PUT.
-    pub(crate) is_former: bool,
+    pub(crate) is_old_release: bool,
     /// Cuts and hooks, each triggered by the next command that starts with its prefix.
     pub(crate) cuts: VecDeque<(String, Cut)>,
     pub(crate) hooks: VecDeque<(String, Hook)>,
@@ -77,7 +77,7 @@ pub(crate) struct State {
     /// Counts of accepted connections, completed handshakes and open connections. A router opens
     /// one connection for its watch and one per data thread.
     pub(crate) accepted: usize,
-    pub(crate) greetings: usize,
+    pub(crate) handshakes: usize,
     pub(crate) connections: usize,
     /// Counts of held commands, refused commands and resumed ranges.
     pub(crate) held: usize,
@@ -85,41 +85,41 @@ pub(crate) struct State {
     pub(crate) resumes: usize,
 }
 
-impl Node {
+impl FakeShard {
     /// Starts serving on the given runtime.
     pub(crate) fn start(
-        outside: &Handle,
+        background: &Handle,
         address: SocketAddr,
         (name, incarnation): (&str, Incarnation),
         state: State,
     ) -> Self {
         let listener = std::net::TcpListener::bind(address).expect("the port");
         listener.set_nonblocking(true).expect("a setting");
-        let node = Self {
+        let shard = Self {
             name: name.to_owned(),
             incarnation,
             address: listener.local_addr().expect("an address"),
-            outside: outside.clone(),
+            background: background.clone(),
             state: Arc::new(Mutex::new(state)),
             changes: watch::Sender::new(1),
         };
-        let accepting = node.clone();
-        outside.spawn(async move {
+        let accepting = shard.clone();
+        background.spawn(async move {
             let listener = TcpListener::from_std(listener).expect("a listener");
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(accepting.clone().serve(stream));
             }
         });
-        node
+        shard
     }
 
     /// Starts a new instance with the same incarnation and data at `address`.
-    pub(crate) fn start_again_at(&self, address: SocketAddr) -> Self {
+    pub(crate) fn restart_at(&self, address: SocketAddr) -> Self {
         let records = self.records(RingRange::FULL);
-        let State { ranges, is_late, .. } = &*self.state();
-        let (ranges, is_late) = (ranges.clone(), *is_late);
-        let state = State { ranges, records, is_late, ..State::default() };
-        Self::start(&self.outside, address, (&self.name, self.incarnation), state)
+        let State { ranges, replies_after_fsync, .. } = &*self.state();
+        let (ranges, replies_after_fsync) = (ranges.clone(), *replies_after_fsync);
+        let state = State { ranges, records, replies_after_fsync, ..State::default() };
+        Self::start(&self.background, address, (&self.name, self.incarnation), state)
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -165,13 +165,13 @@ impl Node {
     }
 
     /// Cuts the connection at the next command that starts with this prefix.
-    pub(crate) fn cut_at(&self, beginning: &str, cut: Cut) {
-        self.state().cuts.push_back((beginning.to_owned(), cut));
+    pub(crate) fn cut_at(&self, prefix: &str, cut: Cut) {
+        self.state().cuts.push_back((prefix.to_owned(), cut));
     }
 
     /// Runs `hook` before the next command that starts with this prefix.
-    pub(crate) fn hook(&self, beginning: &str, hook: impl FnOnce() + Send + 'static) {
-        self.state().hooks.push_back((beginning.to_owned(), Box::new(hook)));
+    pub(crate) fn hook(&self, prefix: &str, hook: impl FnOnce() + Send + 'static) {
+        self.state().hooks.push_back((prefix.to_owned(), Box::new(hook)));
     }
 
     /// Starts or stops holding commands.
@@ -190,7 +190,8 @@ impl Node {
         self.state().accepted += 1;
         self.state().connections += 1;
         let marks = RangeSet::default();
-        let mut connection = Connection { node: &self, marks, is_router: false, is_told: false };
+        let mut connection =
+            Connection { shard: &self, marks, is_router: false, sent_leaving: false };
         // Any error just means that one side closed the connection.
         let _ = connection.run(&mut stream).await;
         self.state().connections -= 1;
@@ -198,12 +199,12 @@ impl Node {
 }
 
 struct Connection<'a> {
-    node: &'a Node,
+    shard: &'a FakeShard,
     /// The ranges refused on this connection until the router resumes them.
     marks: RangeSet,
     is_router: bool,
     /// Whether `LEAVING` has been sent.
-    is_told: bool,
+    sent_leaving: bool,
 }
 
 impl Connection<'_> {
@@ -214,10 +215,10 @@ impl Connection<'_> {
             let mut output = BytesMut::new();
             while let Some(decoded) = decoder.decode(&mut input).map_err(io::Error::other)? {
                 let Decoded::Command(command) = decoded else { continue };
-                match self.answer(&command).await {
+                match self.handle(&command).await {
                     Ok(reply) => reply.encode(&mut output, Protocol::Resp2),
-                    Err(last_words) => {
-                        output.extend_from_slice(&last_words);
+                    Err(final_bytes) => {
+                        output.extend_from_slice(&final_bytes);
                         stream.write_all(&output).await?;
                         stream.shutdown().await?;
                         while stream.read_buf(&mut input).await? > 0 {}
@@ -226,9 +227,9 @@ impl Connection<'_> {
                 }
             }
             stream.write_all(&output).await?;
-            let mut changes = self.node.changes.subscribe();
-            if self.is_router && !self.is_told && self.node.state().leaves {
-                self.is_told = true;
+            let mut changes = self.shard.changes.subscribe();
+            if self.is_router && !self.sent_leaving && self.shard.state().leaves {
+                self.sent_leaving = true;
                 stream.write_all(LEAVING).await?;
             }
             tokio::select! {
@@ -241,27 +242,29 @@ impl Connection<'_> {
     }
 
     /// Returns the reply, or `Err` with the final bytes to send before cutting the connection.
-    async fn answer(&mut self, command: &Command) -> Result<Reply, Vec<u8>> {
+    async fn handle(&mut self, command: &Command) -> Result<Reply, Vec<u8>> {
         let spec = lookup(command.name()).expect("a known command");
-        let mut changes = self.node.changes.subscribe();
+        let mut changes = self.shard.changes.subscribe();
         if spec.id == Id::RingkvWatch {
             let known = router_protocol::parse_watch(command).expect("a view");
-            let news = changes.wait_for(|view| *view != known);
-            let _ = tokio::time::timeout(Duration::from_secs(1), news).await;
+            let changed = changes.wait_for(|view| *view != known);
+            let _ = tokio::time::timeout(Duration::from_secs(1), changed).await;
             return Ok(self.view());
         }
         let holds = |state: &State| {
-            let greets = state.greets && spec.id == Id::RingkvHello;
-            state.holds && !greets && (!state.is_late || spec.kind == Kind::Write)
+            let allows_handshake = state.allows_handshake && spec.id == Id::RingkvHello;
+            state.holds
+                && !allows_handshake
+                && (!state.replies_after_fsync || spec.kind == Kind::Write)
         };
-        if holds(&self.node.state()) {
-            self.node.state().held += 1;
-            let released = changes.wait_for(|_| !self.node.state().holds);
+        if holds(&self.shard.state()) {
+            self.shard.state().held += 1;
+            let released = changes.wait_for(|_| !self.shard.state().holds);
             let _ = released.await;
         }
-        let words: Vec<_> = command.args().map(String::from_utf8_lossy).collect();
-        let text = words.join(" ");
-        let hook = take_next(&mut self.node.state().hooks, &text);
+        let args: Vec<_> = command.args().map(String::from_utf8_lossy).collect();
+        let text = args.join(" ");
+        let hook = take_next(&mut self.shard.state().hooks, &text);
         if let Some(hook) = hook {
             hook();
         }
@@ -269,17 +272,17 @@ impl Connection<'_> {
     }
 
     fn view(&self) -> Reply {
-        let Node { name, incarnation, changes, .. } = self.node;
-        let server = Server { name: name.clone(), incarnation: *incarnation };
-        let (view, ranges) = (*changes.borrow(), self.node.state().ranges.clone());
-        let view = NodeView {
+        let FakeShard { name, incarnation, changes, .. } = self.shard;
+        let shard = Shard { name: name.clone(), incarnation: *incarnation };
+        let (view, ranges) = (*changes.borrow(), self.shard.state().ranges.clone());
+        let view = ShardView {
             abandoned_renames: Vec::new(),
-            server,
+            shard,
             view,
             ring_epoch: 1,
             admitted: true,
             ranges,
-            takes_databases: true,
+            supports_databases: true,
             stored: Stored::default(),
             lookups: Lookups::default(),
             replication: Replication::default(),
@@ -293,16 +296,16 @@ impl Connection<'_> {
         command: &Command,
         text: String,
     ) -> Result<Reply, Vec<u8>> {
-        let mut state = self.node.state();
+        let mut state = self.shard.state();
         if spec.id == Id::RingkvHello {
             let hello = Hello::parse(command).expect("a handshake");
-            self.is_router = hello.incarnation == self.node.incarnation.to_string().as_bytes()
+            self.is_router = hello.incarnation == self.shard.incarnation.to_string().as_bytes()
                 && state.token.is_none_or(|token| hello.token == Some(token.as_bytes()));
             if !self.is_router {
                 return Ok(Reply::Error("WRONGNODE another volume".into()));
             }
-            state.greetings += 1;
-            return Ok(Welcome { answers_after_fsync: state.is_late }.reply());
+            state.handshakes += 1;
+            return Ok(Welcome { replies_after_fsync: state.replies_after_fsync }.reply());
         }
         if spec.id == Id::RingkvResume {
             let range = router_protocol::parse_range(command).expect("a range");
@@ -330,7 +333,7 @@ impl Connection<'_> {
 
 /// Pops the first entry of `script` if its prefix matches the command.
 fn take_next<T>(script: &mut VecDeque<(String, T)>, text: &str) -> Option<T> {
-    let is_next = script.front().is_some_and(|(beginning, _)| text.starts_with(beginning));
+    let is_next = script.front().is_some_and(|(prefix, _)| text.starts_with(prefix));
     if is_next { script.pop_front().map(|(_, next)| next) } else { None }
 }
 
@@ -339,15 +342,15 @@ fn refuse(
     marks: &RangeSet,
     spec: &CommandSpec,
     command: &Command,
-) -> Option<Refusal> {
+) -> Option<RangeRefusal> {
     if let Some(why) = state.loading {
-        return Some(Refusal::Loading(why.to_owned()));
+        return Some(RangeRefusal::Loading(why.to_owned()));
     }
-    let moved = |range| Some(Refusal::Moved { range, epoch: 1, owner: None });
+    let moved = |range| Some(RangeRefusal::Moved { range, epoch: 1, owner: None });
     let check = |first: Point, last: Point| match state.ranges.entry(first) {
-        Some((range, claim)) if claim.frozen => Some(Refusal::Frozen(range)),
+        Some((range, claim)) if claim.frozen => Some(RangeRefusal::Frozen(range)),
         Some((range, _)) if !range.contains(last) => moved(range),
-        Some(_) => marks.range_of(first).map(Refusal::Frozen),
+        Some(_) => marks.range_of(first).map(RangeRefusal::Frozen),
         None => moved(state.ranges.ranges().complement().range_of(first)?),
     };
     if spec.id == Id::RingkvExec {
@@ -355,10 +358,10 @@ fn refuse(
         let refused = |part: &Command| refuse(state, marks, lookup(part.name())?, part);
         return transaction.commands.iter().find_map(refused);
     }
-    if spec.kind == Kind::Node {
+    if spec.kind == Kind::Internal {
         let range = router_protocol::parse_range(command).expect("a range");
         return check(range.start(), range.last());
     }
-    let mut keys = spec.key_places(command).filter_map(|place| command.arg(place));
+    let mut keys = spec.key_positions(command).filter_map(|position| command.arg(position));
     keys.find_map(|key| check(Point::of(key), Point::of(key)))
 }

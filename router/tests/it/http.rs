@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use router::{Config, Router, Source};
 
-use crate::world::{World, anywhere, key_in, part};
+use crate::world::{World, any_port, key_in, part};
 
 pub(crate) struct Response {
     pub(crate) status: u16,
@@ -45,10 +45,10 @@ impl World {
         stream.write_all(head.as_bytes()).expect("the head is read");
         // The router may respond before it has read an oversized body.
         let _ = stream.write_all(body);
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer);
-        let answer = String::from_utf8_lossy(&answer);
-        let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response);
+        let response = String::from_utf8_lossy(&response);
+        let (head, body) = response.split_once("\r\n\r\n").expect("a head");
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
         Response { status: status.expect("a status"), head: head.to_owned(), body: body.to_owned() }
     }
@@ -59,7 +59,7 @@ fn values_are_put_read_and_deleted() {
     let world = World::start(3);
     let put = world.http("PUT", "/kv/a%2Fb%00c", &[("Ringkv-Ttl", "100")], b"value");
     assert_eq!((put.status, put.header("etag")), (201, Some("\"5\"")), "{}", put.body);
-    let owner = world.nodes.iter().find(|node| !node.executed().is_empty()).expect("an owner");
+    let owner = world.shards.iter().find(|shard| !shard.executed().is_empty()).expect("an owner");
     assert_eq!(owner.executed(), ["RINGKV.PUT a/b\0c value PX 100000 OLD"]);
 
     let got = world.get("/kv/a/b%00c");
@@ -97,9 +97,9 @@ fn invalid_requests_get_problem_details() {
         ("POST", "/remove-server", &[], b"", 404, ""),
     ];
     for (method, path, headers, body, status, cause) in cases {
-        let answer = world.http(method, path, headers, body);
-        assert_eq!(answer.status, status, "{method} {path}: {}", answer.body);
-        assert!(answer.body.contains(cause), "{method} {path}: {}", answer.body);
+        let response = world.http(method, path, headers, body);
+        assert_eq!(response.status, status, "{method} {path}: {}", response.body);
+        assert!(response.body.contains(cause), "{method} {path}: {}", response.body);
     }
     assert_eq!(world.http("PUT", "/kv/a", &[], &long[..1_000]).status, 201);
 }
@@ -124,15 +124,15 @@ fn conditional_writes_apply_only_if_their_preconditions_hold() {
     .into_iter()
     .enumerate()
     {
-        let answer = world.http("PUT", "/kv/a", headers, body.as_bytes());
-        assert_eq!((answer.status, answer.header("etag").map(str::to_owned)), expected, "{n}");
+        let response = world.http("PUT", "/kv/a", headers, body.as_bytes());
+        assert_eq!((response.status, response.header("etag").map(str::to_owned)), expected, "{n}");
     }
     let delete = |headers: &[(&str, &str)]| world.http("DELETE", "/kv/a", headers, b"").status;
     assert_eq!(delete(&[("If-None-Match", "*")]), 412);
     assert_eq!(delete(&[("If-Match", "*")]), 204);
     assert_eq!(delete(&[("If-Match", "*")]), 404, "preconditions do not apply to a missing key");
     assert_eq!(world.http("PUT", "/kv/a", &[("If-None-Match", "*")], b"x").status, 201);
-    world.nodes[0].state().is_former = true;
+    world.shards[0].state().is_old_release = true;
     assert_eq!(
         world.http("PUT", "/kv/a", &[], b"xx").status,
         204,
@@ -153,12 +153,12 @@ fn cross_origin_writes_are_rejected() {
         ("POST", "/accept-data-loss"),
         ("POST", "/nowhere"),
     ] {
-        let answer = world.http(method, path, &foreign, b"{}");
-        assert_eq!(answer.status, 403, "{method} {path}: {}", answer.body);
-        assert_eq!(answer.header("content-type"), Some("application/problem+json"));
+        let response = world.http(method, path, &foreign, b"{}");
+        assert_eq!(response.status, 403, "{method} {path}: {}", response.body);
+        assert_eq!(response.header("content-type"), Some("application/problem+json"));
     }
     assert_eq!(world.http("GET", "/kv/a", &foreign, b"").status, 404, "nothing was written");
-    assert_eq!(world.nodes[0].executed(), ["RINGKV.GET a"]);
+    assert_eq!(world.shards[0].executed(), ["RINGKV.GET a"]);
 }
 
 #[test]
@@ -173,24 +173,24 @@ fn admin_requests_are_forwarded_or_report_an_unreachable_coordinator() {
     assert_eq!((added.status, &*added.body), (202, "{}"));
     world.until_metrics("table_complete 1");
 
-    let closed = std::net::TcpListener::bind(anywhere()).and_then(|port| port.local_addr());
+    let closed = std::net::TcpListener::bind(any_port()).and_then(|port| port.local_addr());
     let source = Source::Coordinator(format!("http://{}", closed.expect("an address")));
-    let alone = Router::start(Config::new(anywhere(), anywhere(), source));
+    let alone = Router::start(Config::new(any_port(), any_port(), source));
     let world = World { router: alone.expect("it needs no coordinator to start"), ..world };
     assert_eq!(world.get("/healthz").status, 200);
     for (path, status, cause) in
         [("/readyz", 503, "not known yet"), ("/status", 502, "cannot reach the coordinator")]
     {
-        let answer = world.get(path);
-        assert_eq!(answer.status, status, "{}", answer.body);
-        assert!(answer.body.contains(cause), "{}", answer.body);
+        let response = world.get(path);
+        assert_eq!(response.status, status, "{}", response.body);
+        assert!(response.body.contains(cause), "{}", response.body);
     }
 }
 
 #[test]
 fn a_write_to_an_unresponsive_shard_reports_an_unknown_outcome() {
-    let world = World::start_with(2, |config| config.server_wait = Duration::from_millis(200));
-    world.nodes[1].hold(true);
+    let world = World::start_with(2, |config| config.shard_timeout = Duration::from_millis(200));
+    world.shards[1].hold(true);
     let put = |index| world.http("PUT", &format!("/kv/{}", key_in(part(index, 2))), &[], b"x");
     let lost = put(1);
     assert_eq!(lost.status, 502, "{}", lost.body);

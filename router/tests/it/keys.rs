@@ -12,9 +12,9 @@ fn commands_reach_the_owner_of_their_key() {
         let commands = [format!("SET {key} {index}"), format!("GET {key}")];
         client.send_all(&commands);
         client.expect(["OK", &index.to_string()]);
-        assert_eq!(world.nodes[index].executed(), commands);
+        assert_eq!(world.shards[index].executed(), commands);
     }
-    assert_eq!(client.ask("GET nothing"), "nil");
+    assert_eq!(client.call("GET nothing"), "nil");
 }
 
 #[test]
@@ -35,10 +35,10 @@ fn multi_key_commands_are_split_and_merged_in_order() {
     let mut client = world.client();
     let all = |prefix: &str| (0..40).map(|n| format!("{prefix}{n}")).collect::<Vec<_>>().join(" ");
     let pairs: Vec<String> = (0..40).map(|n| format!("key{n} value{n}")).collect();
-    assert_eq!(client.ask(&format!("MSET {}", pairs.join(" "))), "OK");
-    assert!(world.nodes.iter().all(|node| node.executed().len() == 1));
+    assert_eq!(client.call(&format!("MSET {}", pairs.join(" "))), "OK");
+    assert!(world.shards.iter().all(|shard| shard.executed().len() == 1));
     let keys = all("key");
-    for (command, answer) in [
+    for (command, reply) in [
         (format!("MGET none {keys} none"), format!("[nil {} nil]", all("value"))),
         (format!("EXISTS {keys} none key0"), "41".to_owned()),
         (format!("TOUCH {keys}"), "40".to_owned()),
@@ -47,20 +47,20 @@ fn multi_key_commands_are_split_and_merged_in_order() {
         ("MSET a 1 a 2 b 3 a 4".to_owned(), "OK".to_owned()),
         ("MGET a b".to_owned(), "[4 3]".to_owned()),
     ] {
-        assert_eq!(client.ask(&command), answer, "{command}");
+        assert_eq!(client.call(&command), reply, "{command}");
     }
 }
 
 #[test]
 fn a_partial_failure_reports_how_much_was_applied() {
-    let world = World::start_with(2, |config| config.server_wait = Duration::from_millis(200));
+    let world = World::start_with(2, |config| config.shard_timeout = Duration::from_millis(200));
     let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
-    world.nodes[1].cut_at("MSET", Cut::Unexecuted);
+    world.shards[1].cut_at("MSET", Cut::Unexecuted);
     let mut client = world.client();
     assert_eq!(
-        client.ask(&format!("MSET {near} 1 {far} 2")),
+        client.call(&format!("MSET {near} 1 {far} 2")),
         "-ERR outcome unknown: connection to kv-1 was lost after sending; the command may or may \
          not have been applied (MSET was applied to 1 of its 2 keys; the error concerns the rest)"
     );
-    assert_eq!(client.ask(&format!("MGET {near} {far}")), "[1 nil]");
+    assert_eq!(client.call(&format!("MGET {near} {far}")), "[1 nil]");
 }

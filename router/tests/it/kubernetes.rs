@@ -2,15 +2,15 @@
 
 use std::net::SocketAddr;
 
-use crd::names::NODE_RESP_PORT;
+use crd::names::STORAGE_RESP_PORT;
 use rebalance::{ClusterState, Status};
 use router::{Config, Router, Source};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::api_server::ApiServer;
-use crate::fake::Node;
-use crate::world::{World, anywhere, key_in, membership, outside, part, servers, until};
+use crate::fake::FakeShard;
+use crate::world::{World, any_port, background, key_in, membership, part, start_shards, until};
 
 struct Kubernetes {
     api: ApiServer,
@@ -23,23 +23,23 @@ impl Kubernetes {
     /// Starts two shards at 127.77.`net`.x. They need separate IPs because the port is fixed.
     fn start(net: u8) -> Self {
         let [first, second, elsewhere] =
-            [1, 2, 9].map(|host| SocketAddr::from(([127, 77, net, host], NODE_RESP_PORT)));
-        let (outside, api) = (outside(), ApiServer::default());
-        let nodes = servers(&outside, &[first, second]);
-        let api_server = Some(format!("http://{}", api.start(&outside)).parse().expect("a URL"));
+            [1, 2, 9].map(|host| SocketAddr::from(([127, 77, net, host], STORAGE_RESP_PORT)));
+        let (background, api) = (background(), ApiServer::default());
+        let shards = start_shards(&background, &[first, second]);
+        let api_server = Some(format!("http://{}", api.start(&background)).parse().expect("a URL"));
         let cluster = "apps/kv".parse().expect("a name");
         let mut config =
-            Config::new(anywhere(), anywhere(), Source::Kubernetes { cluster, api_server });
+            Config::new(any_port(), any_port(), Source::Kubernetes { cluster, api_server });
         config.threads = 1;
         let router = Router::start(config).expect("the router starts");
-        let memberships = watch::Sender::new(membership(&nodes));
-        Self { api, world: World { nodes, router, memberships }, elsewhere }
+        let memberships = watch::Sender::new(membership(&shards));
+        Self { api, world: World { shards, router, memberships }, elsewhere }
     }
 
     /// Publishes the ring and the endpoints, and waits until the router is ready.
-    fn introduce(&self) {
-        self.announce(&self.world.nodes);
-        let ring: Value = serde_json::from_str(&membership(&self.world.nodes).document.to_json())
+    fn publish_cluster(&self) {
+        self.announce(&self.world.shards);
+        let ring: Value = serde_json::from_str(&membership(&self.world.shards).document.to_json())
             .expect("a ring is JSON");
         let condition = |kind: &str, status: &str, reason: &str| {
             json!({
@@ -56,18 +56,17 @@ impl Kubernetes {
         until("the router is ready", || self.world.get("/readyz").status == 200);
     }
 
-    fn announce(&self, nodes: &[Node]) {
-        let endpoint =
-            |node: &Node| json!({ "hostname": node.name, "addresses": [node.address.ip()] });
-        let endpoints: Vec<Value> = nodes.iter().map(endpoint).collect();
+    fn announce(&self, shards: &[FakeShard]) {
+        let endpoint = |shard: &FakeShard| json!({ "hostname": shard.name, "addresses": [shard.address.ip()] });
+        let endpoints: Vec<Value> = shards.iter().map(endpoint).collect();
         let slice = json!({ "addressType": "IPv4", "endpoints": endpoints });
         self.api.put("endpointslices", "kv-nodes-x", slice);
     }
 
     /// Restarts the second shard at another address.
-    fn move_on(&self) -> Node {
-        let moved = self.world.nodes[1].start_again_at(self.elsewhere);
-        self.announce(&[self.world.nodes[0].clone(), moved.clone()]);
+    fn move_second_shard(&self) -> FakeShard {
+        let moved = self.world.shards[1].restart_at(self.elsewhere);
+        self.announce(&[self.world.shards[0].clone(), moved.clone()]);
         moved
     }
 }
@@ -78,12 +77,12 @@ fn discovery_uses_watches_and_never_polls() {
     let world = &kubernetes.world;
     let ready = world.get("/readyz");
     assert!(ready.body.contains("not known yet"), "{}", ready.body);
-    kubernetes.introduce();
+    kubernetes.publish_cluster();
     let mut client = world.client();
     for index in [0, 1] {
         let set = format!("SET {} 1", key_in(part(index, 2)));
-        assert_eq!(client.ask(&set), "OK");
-        assert_eq!(world.nodes[index].executed(), [set]);
+        assert_eq!(client.call(&set), "OK");
+        assert_eq!(world.shards[index].executed(), [set]);
     }
     let mut requests = kubernetes.api.script().requests.clone();
     requests.sort_unstable();
@@ -100,38 +99,38 @@ fn discovery_uses_watches_and_never_polls() {
 fn a_moved_shard_is_followed_and_a_missing_endpoint_is_remembered() {
     let kubernetes = Kubernetes::start(2);
     let world = &kubernetes.world;
-    kubernetes.introduce();
+    kubernetes.publish_cluster();
     let (first, second) = (key_in(part(0, 2)), key_in(part(1, 2)));
     let mut client = world.client();
-    assert_eq!(client.ask(&format!("SET {second} 1")), "OK");
+    assert_eq!(client.call(&format!("SET {second} 1")), "OK");
 
-    kubernetes.announce(&world.nodes[..1]);
-    assert_eq!(client.ask(&format!("SET {first} 1")), "OK");
-    assert_eq!(client.ask(&format!("GET {second}")), "1", "the old address is still used");
+    kubernetes.announce(&world.shards[..1]);
+    assert_eq!(client.call(&format!("SET {first} 1")), "OK");
+    assert_eq!(client.call(&format!("GET {second}")), "1", "the old address is still used");
     assert_eq!(world.get("/readyz").status, 200);
 
-    let moved = kubernetes.move_on();
+    let moved = kubernetes.move_second_shard();
     until("the new address is used", || {
-        assert_eq!(client.ask(&format!("GET {second}")), "1");
+        assert_eq!(client.call(&format!("GET {second}")), "1");
         !moved.executed().is_empty()
     });
 }
 
 #[test]
-fn the_last_table_is_kept_while_the_api_server_is_down() {
+fn the_last_table_is_kept_while_the_api_shard_is_down() {
     let kubernetes = Kubernetes::start(3);
     let world = &kubernetes.world;
-    kubernetes.introduce();
-    kubernetes.api.set_away(true);
+    kubernetes.publish_cluster();
+    kubernetes.api.set_down(true);
     until("both watches are lost", || kubernetes.api.script().refusals >= 2);
     let key = key_in(part(1, 2));
     let mut client = world.client();
-    assert_eq!(client.ask(&format!("SET {key} 1")), "OK");
+    assert_eq!(client.call(&format!("SET {key} 1")), "OK");
     assert_eq!(world.get("/readyz").status, 200);
-    let moved = kubernetes.move_on();
-    kubernetes.api.set_away(false);
-    until("the router connects to the new address", || moved.state().greetings > 0);
-    assert_eq!(client.ask(&format!("GET {key}")), "1");
+    let moved = kubernetes.move_second_shard();
+    kubernetes.api.set_down(false);
+    until("the router connects to the new address", || moved.state().handshakes > 0);
+    assert_eq!(client.call(&format!("GET {key}")), "1");
 }
 
 #[test]
@@ -140,23 +139,23 @@ fn status_comes_from_the_operator_and_changes_require_kubectl() {
     let world = &kubernetes.world;
     let before = world.get("/status").body;
     assert!(before.contains("has not seen KvCluster apps/kv yet"), "{before}");
-    kubernetes.introduce();
+    kubernetes.publish_cluster();
     let status: Status = serde_json::from_value(world.get("/status").json()).expect("a status");
     assert_eq!(status.state, ClusterState::Converged);
-    let servers: Vec<_> = status.servers.iter().map(|one| (&*one.name, one.ready)).collect();
-    assert_eq!(servers, [("kv-0", true), ("kv-1", true)]);
-    assert_eq!(status.servers[1].address, Some(world.nodes[1].address.to_string()));
-    let share: f64 = status.servers.iter().map(|server| server.arc_share).sum();
+    let shards: Vec<_> = status.shards.iter().map(|one| (&*one.name, one.ready)).collect();
+    assert_eq!(shards, [("kv-0", true), ("kv-1", true)]);
+    assert_eq!(status.shards[1].address, Some(world.shards[1].address.to_string()));
+    let share: f64 = status.shards.iter().map(|shard| shard.ring_share).sum();
     assert!((share - 1.0).abs() < 1e-9, "{share}");
-    for (method, path, says) in [
+    for (method, path, expected) in [
         ("POST", "/scale", "kubectl scale kvcluster/kv -n apps"),
         ("POST", "/add-server", "--replicas=3"),
         ("POST", "/remove-server", "--replicas=1"),
         ("POST", "/accept-data-loss", "kubectl annotate"),
         ("GET", "/plan?servers=5", "`ringkv ring`"),
     ] {
-        let answer = world.http(method, path, &[], b"");
-        assert_eq!(answer.status, 409, "{path}");
-        assert!(answer.body.contains(says), "{path}: {}", answer.body);
+        let response = world.http(method, path, &[], b"");
+        assert_eq!(response.status, 409, "{path}");
+        assert!(response.body.contains(expected), "{path}: {}", response.body);
     }
 }

@@ -8,7 +8,7 @@ use crate::world::{World, until};
 fn connection_commands_are_executed_by_the_router() {
     let world = World::start(1);
     let mut client = world.client();
-    for (command, answer) in [
+    for (command, reply) in [
         ("PING", "PONG"),
         ("SELECT 16", "-ERR DB index is out of range"),
         ("CLIENT SETNAME me", "OK"),
@@ -17,16 +17,16 @@ fn connection_commands_are_executed_by_the_router() {
         ("RESET", "RESET"),
         ("CLIENT GETNAME", "nil"),
     ] {
-        assert_eq!(client.ask(command), answer, "{command}");
+        assert_eq!(client.call(command), reply, "{command}");
     }
-    let info = client.ask("INFO");
+    let info = client.call("INFO");
     for line in ["redis_version:7.0.", "ringkv_role:router", "ringkv_servers_connected:1"] {
         assert!(info.contains(line), "{line}: {info}");
     }
     for unknown in ["RINGKV.WATCH 0", "NONSENSE a b"] {
-        assert!(client.ask(unknown).starts_with("-ERR unknown command"), "{unknown}");
+        assert!(client.call(unknown).starts_with("-ERR unknown command"), "{unknown}");
     }
-    assert!(world.nodes[0].executed().is_empty());
+    assert!(world.shards[0].executed().is_empty());
 }
 
 #[test]
@@ -38,10 +38,10 @@ fn resp3_differs_in_maps_and_nulls() {
     let Value::Map(hello) = client.value() else { panic!("HELLO 3 must return a map") };
     assert!(hello.contains(&(Value::Bulk(Some("proto".into())), Value::Integer(3))));
     client.expect(["null", "[null null null]", "[null]", "OK", "1"]);
-    assert_eq!(client.ask("RANDOMKEY"), "a");
-    assert_eq!(client.ask("HELLO 4"), "-NOPROTO unsupported protocol version");
-    assert!(client.ask("HELLO 2").starts_with('['));
-    assert_eq!(client.ask("GET b"), "nil");
+    assert_eq!(client.call("RANDOMKEY"), "a");
+    assert_eq!(client.call("HELLO 4"), "-NOPROTO unsupported protocol version");
+    assert!(client.call("HELLO 2").starts_with('['));
+    assert_eq!(client.call("GET b"), "nil");
 }
 
 #[test]
@@ -57,26 +57,26 @@ fn malformed_requests_get_an_error_and_close_only_their_connection() {
         client.send_raw(bytes);
         client.expect([error]);
         assert_eq!(client.try_value(), None);
-        assert_eq!(witness.ask("PING"), "PONG");
+        assert_eq!(witness.call("PING"), "PONG");
     }
     let mut half = world.client();
     half.send_raw(b"*2\r\n$3\r\nGET\r\n$100\r\nab");
     half.end();
     assert_eq!(half.try_value(), None);
-    assert_eq!(witness.ask("GET a"), "nil");
+    assert_eq!(witness.call("GET a"), "nil");
 }
 
 /// A web page can make a browser send such requests to the RESP port.
 #[test]
 fn http_on_the_resp_port_is_closed_without_executing_the_body() {
     let world = World::start(1);
-    for (first_line, answers) in [("POST / HTTP/1.1", 1), ("PUT / HTTP/1.1", 2)] {
+    for (first_line, replies) in [("POST / HTTP/1.1", 1), ("PUT / HTTP/1.1", 2)] {
         let mut browser = world.client();
         browser.send_raw(format!("{first_line}\r\nHost: x\r\n\r\nSET a b\r\n").as_bytes());
-        assert_eq!(std::iter::from_fn(|| browser.try_value()).count(), answers);
+        assert_eq!(std::iter::from_fn(|| browser.try_value()).count(), replies);
     }
-    assert_eq!(world.client().ask("GET a"), "nil");
-    assert_eq!(world.nodes[0].executed(), ["GET a"]);
+    assert_eq!(world.client().call("GET a"), "nil");
+    assert_eq!(world.shards[0].executed(), ["GET a"]);
 }
 
 #[test]
@@ -90,18 +90,18 @@ fn oversized_commands_are_rejected_and_the_connection_stays_open() {
         "-ERR value of 1001 bytes is over the limit of 1000 bytes",
         "-ERR wrong number of arguments for 'strlen' command",
     ]);
-    assert_eq!(client.ask("GET a"), fits);
+    assert_eq!(client.call("GET a"), fits);
 }
 
 #[test]
 fn clients_over_the_limit_get_an_error() {
     let world = World::start_with(1, |config| config.clients_max = 1);
     let mut first = world.client();
-    assert_eq!(first.ask("PING"), "PONG");
+    assert_eq!(first.call("PING"), "PONG");
     let mut second = world.client();
     second.expect(["-ERR max number of clients reached"]);
     assert_eq!(second.try_value(), None);
-    assert_eq!(first.ask("QUIT"), "OK");
+    assert_eq!(first.call("QUIT"), "OK");
     assert_eq!(first.try_value(), None);
     until("there is room again", || {
         let mut third = world.client();

@@ -10,14 +10,15 @@ fn a_write_that_may_have_been_applied_is_never_sent_again() {
     for (cut, value) in [(Cut::Executed, "x1"), (Cut::Unexecuted, "x")] {
         let world = World::start(1);
         let mut client = world.client();
-        assert_eq!(client.ask("SET a x"), "OK");
-        world.nodes[0].cut_at("APPEND a 1", cut);
+        assert_eq!(client.call("SET a x"), "OK");
+        world.shards[0].cut_at("APPEND a 1", cut);
         client.send_all(["GET a", "APPEND a 1", "GET a", "GET a"]);
         let unknown = "-ERR outcome unknown: connection to kv-0 was lost after sending; the \
                        command may or may not have been applied";
         // The reads are retried.
         client.expect(["x", unknown, value, value]);
-        let appended = world.nodes[0].executed().iter().filter(|c| c.starts_with("APPEND")).count();
+        let appended =
+            world.shards[0].executed().iter().filter(|c| c.starts_with("APPEND")).count();
         assert_eq!(appended, usize::from(cut == Cut::Executed));
     }
 }
@@ -26,8 +27,8 @@ fn a_write_that_may_have_been_applied_is_never_sent_again() {
 fn commands_pending_at_bye_are_resent() {
     let world = World::start(1);
     let mut client = world.client();
-    assert_eq!(client.ask("SET a x"), "OK");
-    world.nodes[0].cut_at("APPEND a 1", Cut::Bye);
+    assert_eq!(client.call("SET a x"), "OK");
+    world.shards[0].cut_at("APPEND a 1", Cut::Bye);
     client.send_all(["GET a", "APPEND a 1", "GET a", "APPEND a 2", "GET a"]);
     client.expect(["x", "2", "x1", "3", "x12"]);
 }
@@ -36,8 +37,8 @@ fn commands_pending_at_bye_are_resent() {
 fn a_read_is_not_retried_if_it_could_observe_a_later_write_of_its_client() {
     let world = World::start(1);
     let mut client = world.client();
-    assert_eq!(client.ask("SET a x"), "OK");
-    world.nodes[0].cut_at("GET a", Cut::Unexecuted);
+    assert_eq!(client.call("SET a x"), "OK");
+    world.shards[0].cut_at("GET a", Cut::Unexecuted);
     client.send_all(["GET a", "GET a", "APPEND a 1", "GET a"]);
     client.expect(["-TRYAGAIN connection to kv-0 was lost before the reply arrived; try again"; 2]);
     assert!(client.reply().starts_with("-ERR outcome unknown"));
@@ -46,128 +47,128 @@ fn a_read_is_not_retried_if_it_could_observe_a_later_write_of_its_client() {
 
 #[test]
 fn a_reply_does_not_wait_for_a_later_command_on_an_unresponsive_shard() {
-    let world = World::start_with(2, |config| config.server_wait = Duration::from_secs(3_600));
+    let world = World::start_with(2, |config| config.shard_timeout = Duration::from_secs(3_600));
     let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
     let mut client = world.client();
     client.send_all([format!("SET {near} x"), format!("SET {far} y")]);
     client.expect(["OK", "OK"]);
-    world.nodes[1].hold(true);
+    world.shards[1].hold(true);
     client.send_all([format!("GET {near}"), format!("GET {far}")]);
     client.expect(["x"]);
-    world.nodes[1].hold(false);
+    world.shards[1].hold(false);
     client.expect(["y"]);
 }
 
 #[test]
 fn an_unresponsive_shard_times_out() {
-    let world = World::start_with(2, |config| config.server_wait = SHORT);
+    let world = World::start_with(2, |config| config.shard_timeout = SHORT);
     let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
     let mut client = world.client();
-    assert_eq!(client.ask(&format!("SET {far} 0")), "OK");
-    world.nodes[1].hold(true);
+    assert_eq!(client.call(&format!("SET {far} 0")), "OK");
+    world.shards[1].hold(true);
     client.send_all([format!("SET {far} 1"), format!("SET {near} 1")]);
-    let answer = client.reply();
-    assert!(answer.starts_with("-ERR outcome unknown: connection to kv-1 was lost"), "{answer}");
+    let reply = client.reply();
+    assert!(reply.starts_with("-ERR outcome unknown: connection to kv-1 was lost"), "{reply}");
     client.expect(["OK"]);
     // Now the handshake times out too.
     let unreachable = format!(
         "-TRYAGAIN shard kv-1 ({}) is unreachable; the command was not applied; try again",
-        world.nodes[1].address
+        world.shards[1].address
     );
-    assert_eq!(client.ask(&format!("SET {far} 2")), unreachable);
-    assert_eq!(client.ask(&format!("GET {near}")), "1");
-    world.nodes[1].hold(false);
-    until("the shard is back", || client.ask(&format!("SET {far} 3")) == "OK");
-    assert!(!world.nodes[1].executed().contains(&format!("SET {far} 2")));
+    assert_eq!(client.call(&format!("SET {far} 2")), unreachable);
+    assert_eq!(client.call(&format!("GET {near}")), "1");
+    world.shards[1].hold(false);
+    until("the shard is back", || client.call(&format!("SET {far} 3")) == "OK");
+    assert!(!world.shards[1].executed().contains(&format!("SET {far} 2")));
 }
 
 #[test]
 fn commands_time_out_if_a_shard_hangs_after_the_handshake() {
     let world = World::start_with(2, |config| {
-        config.server_wait = SHORT / 2;
-        config.refusal_wait = SHORT;
+        config.shard_timeout = SHORT / 2;
+        config.retry_timeout = SHORT;
     });
     let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
-    world.nodes[1].state().greets = true;
-    world.nodes[1].hold(true);
+    world.shards[1].state().allows_handshake = true;
+    world.shards[1].hold(true);
     let mut client = world.client();
     let (both, one) = (format!("MGET {near} {far}"), format!("GET {far}"));
     for command in ["DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", &both, &one] {
-        let answer = client.ask(command);
-        assert!(answer.starts_with("-TRYAGAIN"), "{command}: {answer}");
+        let reply = client.call(command);
+        assert!(reply.starts_with("-TRYAGAIN"), "{command}: {reply}");
     }
     let (one, both) = (format!("SET {far} 1"), format!("MSET {near} 1 {far} 2"));
     for command in [&*one, &both, &format!("DEL {near} {far}"), "FLUSHALL"] {
-        let answer = client.ask(command);
-        let says = ["may or may not have been applied", "was not applied"];
-        assert!(says.iter().any(|text| answer.contains(text)), "{command}: {answer}");
+        let reply = client.call(command);
+        let expected = ["may or may not have been applied", "was not applied"];
+        assert!(expected.iter().any(|text| reply.contains(text)), "{command}: {reply}");
     }
-    assert_eq!(client.ask(&format!("GET {near}")), "nil");
+    assert_eq!(client.call(&format!("GET {near}")), "nil");
 }
 
 #[test]
 fn a_full_shard_queue_times_out_with_the_shard_name() {
     let world = World::start_with(1, |config| {
         config.upstream_queue_bytes_max = 10;
-        config.refusal_wait = SHORT;
+        config.retry_timeout = SHORT;
         config.threads = 1;
     });
-    let (holder, mut first, mut second) = (world.nodes[0].clone(), world.client(), world.client());
-    world.nodes[0].hook("GET a", move || holder.hold(true));
-    world.nodes[0].cut_at("GET a", Cut::Unexecuted);
-    let before = world.nodes[0].state().accepted;
+    let (holder, mut first, mut second) = (world.shards[0].clone(), world.client(), world.client());
+    world.shards[0].hook("GET a", move || holder.hold(true));
+    world.shards[0].cut_at("GET a", Cut::Unexecuted);
+    let before = world.shards[0].state().accepted;
     // The retried read fills the queue while the new connection waits for its handshake.
     first.send_all(["GET a"]);
-    until("the router has reconnected", || world.nodes[0].state().accepted > before);
+    until("the router has reconnected", || world.shards[0].state().accepted > before);
     until("the queue is full", || {
-        second.ask("GET b").starts_with("-TRYAGAIN shard kv-0 is overloaded")
+        second.call("GET b").starts_with("-TRYAGAIN shard kv-0 is overloaded")
     });
-    world.nodes[0].hold(false);
+    world.shards[0].hold(false);
     first.expect(["nil"]);
-    assert_eq!(second.ask("SET b 2"), "OK");
+    assert_eq!(second.call("SET b 2"), "OK");
 }
 
 #[test]
 fn an_unowned_range_times_out_with_its_expected_owner() {
-    let world = World::start_with(2, |config| config.refusal_wait = SHORT);
-    world.nodes[1].give(part(1, 2));
+    let world = World::start_with(2, |config| config.retry_timeout = SHORT);
+    world.shards[1].give(part(1, 2));
     let mut client = world.client();
     world.until_metrics("table_complete 0");
     assert_eq!(world.get("/readyz").status, 200, "the others are served");
-    let answer = client.ask(&format!("SET {} 1", key_in(part(1, 2))));
-    assert!(answer.starts_with("-TRYAGAIN no shard serves the key's range"), "{answer}");
-    assert!(answer.contains("it belongs to kv-"), "{answer}");
-    assert_eq!(client.ask(&format!("SET {} 1", key_in(part(0, 2)))), "OK");
+    let reply = client.call(&format!("SET {} 1", key_in(part(1, 2))));
+    assert!(reply.starts_with("-TRYAGAIN no shard serves the key's range"), "{reply}");
+    assert!(reply.contains("it belongs to kv-"), "{reply}");
+    assert_eq!(client.call(&format!("SET {} 1", key_in(part(0, 2)))), "OK");
 }
 
 #[test]
 fn reads_do_not_wait_for_the_fsync_of_other_clients_writes() {
     let world = World::start_with(1, |config| config.threads = 1);
-    world.nodes[0].state().is_late = true;
-    let server = world.start_again(0);
-    until("there is a connection for reads", || server.state().greetings == 3);
+    world.shards[0].state().replies_after_fsync = true;
+    let shard = world.restart(0);
+    until("there is a connection for reads", || shard.state().handshakes == 3);
     let (mut writer, mut reader) = (world.client(), world.client());
-    until("the router is connected", || writer.ask("SET a 1") == "OK");
+    until("the router is connected", || writer.call("SET a 1") == "OK");
 
-    server.hold(true);
+    shard.hold(true);
     writer.send_all(["SET a 2", "GET a"]);
-    until("the write waits", || server.state().held == 1);
-    assert_eq!(reader.ask("GET a"), "1");
-    server.hold(false);
+    until("the write waits", || shard.state().held == 1);
+    assert_eq!(reader.call("GET a"), "1");
+    shard.hold(false);
     writer.expect(["OK", "2"]);
 }
 
 #[test]
 fn mixed_reads_and_writes_stay_in_order() {
     let world = World::start(1);
-    world.nodes[0].state().is_late = true;
-    let server = world.start_again(0);
-    until("every thread is connected", || server.state().greetings >= 3);
+    world.shards[0].state().replies_after_fsync = true;
+    let shard = world.restart(0);
+    until("every thread is connected", || shard.state().handshakes >= 3);
     // The read connections are established while the test runs.
     let mut client = world.client();
     let keys = ["a", "b", "c", "d"];
     until("the router is connected", || {
-        keys.iter().all(|key| client.ask(&format!("SET {key} 0")) == "OK")
+        keys.iter().all(|key| client.call(&format!("SET {key} 0")) == "OK")
     });
     for round in 0..200 {
         let (old, new) = (round.to_string(), (round + 1).to_string());
@@ -176,5 +177,5 @@ fn mixed_reads_and_writes_stay_in_order() {
         }));
         keys.iter().for_each(|_| client.expect([&*old, "OK", &new]));
     }
-    until("there are connections for reads", || server.state().greetings == 5);
+    until("there are connections for reads", || shard.state().handshakes == 5);
 }

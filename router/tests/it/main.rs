@@ -9,7 +9,7 @@ mod world;
 
 mod api_server;
 mod drain;
-mod handover;
+mod handoffs;
 mod http;
 mod keys;
 mod kubernetes;

@@ -22,7 +22,7 @@ fn start(configure: impl FnOnce(&mut router::Config)) -> World {
 /// Stores a key as its own value. Returns the client, the key, and many encoded GETs for it.
 fn begin(world: &World) -> (Client, String, Vec<u8>) {
     let (mut client, key) = (world.client(), "x".repeat(LONG));
-    assert_eq!(client.ask(&format!("SET {key} {key}")), "OK");
+    assert_eq!(client.call(&format!("SET {key} {key}")), "OK");
     let get = resp::Command::new(&["GET", &key]);
     (client, key, get.raw().repeat(N_COMMANDS))
 }
@@ -42,12 +42,12 @@ fn a_client_may_send_everything_before_it_reads() {
 fn a_client_that_keeps_sending_and_never_reads_is_disconnected() {
     let world = start(|config| {
         config.ahead_bytes_max = 100_000;
-        config.unread_wait = Duration::from_millis(100);
+        config.unread_timeout = Duration::from_millis(100);
     });
     let (mut client, _, commands) = begin(&world);
     while client.try_send_raw(&commands) {}
     world.until_metrics("clients_disconnected_total 1");
-    assert_eq!(world.client().ask("PING"), "PONG");
+    assert_eq!(world.client().call("PING"), "PONG");
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn a_client_whose_replies_exceed_the_limit_is_disconnected() {
     let (mut client, _, commands) = begin(&world);
     client.try_send_raw(&commands);
     world.until_metrics("clients_disconnected_total 1");
-    assert_eq!(world.client().ask("PING"), "PONG");
+    assert_eq!(world.client().call("PING"), "PONG");
 }
 
 #[test]
@@ -92,13 +92,13 @@ fn commands_are_executed_although_their_client_has_closed_without_reading() {
     let world = World::start(1);
     // DBSIZE runs exclusively, so its reply hits the closed connection before the rest is sent.
     let commands = ["PING", "DBSIZE", "DBSIZE", "DBSIZE", "SET last 1"];
-    world.nodes[0].hold(true);
+    world.shards[0].hold(true);
     world.client().send_all(commands);
-    world.nodes[0].hold(false);
+    world.shards[0].hold(false);
     let mut request = TcpStream::connect(world.router.http_address).expect("a connection");
     let put = b"PUT /kv/put HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\r\n2";
     request.write_all(put).expect("sent");
     drop(request);
     let mut client = world.client();
-    until("both writes are executed", || client.ask("MGET last put") == "[1 2]");
+    until("both writes are executed", || client.call("MGET last put") == "[1 2]");
 }

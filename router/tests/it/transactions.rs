@@ -8,7 +8,7 @@ fn a_single_key_transaction_is_sent_as_one_command() {
     let mut client = world.client();
     client.send_all(["MULTI", "SET a 1", "PING", "APPEND a 2", "EXEC", "GET a"]);
     client.expect(["OK", "QUEUED", "QUEUED", "QUEUED", "[OK PONG 2]", "12"]);
-    let executed: Vec<String> = world.nodes.iter().flat_map(|node| node.executed()).collect();
+    let executed: Vec<String> = world.shards.iter().flat_map(|shard| shard.executed()).collect();
     assert_eq!(executed, ["RINGKV.EXEC 0 3 SET a 1 1 PING 3 APPEND a 2", "GET a"]);
 }
 
@@ -23,7 +23,7 @@ fn a_cross_shard_transaction_requires_independent_commands() {
     client.send_all(["MULTI", &format!("SET {near} 1"), &format!("APPEND {far} 2"), "EXEC"]);
     client.expect(["OK", "QUEUED", "QUEUED"]);
     assert!(client.reply().starts_with("-CROSSSLOT APPEND in a transaction"));
-    assert_eq!(client.ask(&format!("MGET {near} {far}")), "[nil nil]");
+    assert_eq!(client.call(&format!("MGET {near} {far}")), "[nil nil]");
 }
 
 #[test]
@@ -35,9 +35,9 @@ fn a_watch_survives_a_handoff() {
     let set = format!("SET {key} 1");
     client.send_all([&format!("WATCH {key}"), "MULTI", &set, "EXEC"]);
     client.expect(["OK", "OK", "QUEUED", "[OK]"]);
-    assert_eq!(client.ask(&format!("WATCH {key} {key}")), "OK");
-    world.hand_over(0, 1, range, 2);
-    assert_eq!(world.client().ask(&format!("SET {key} other")), "OK");
+    assert_eq!(client.call(&format!("WATCH {key} {key}")), "OK");
+    world.hand_off(0, 1, range, 2);
+    assert_eq!(world.client().call(&format!("SET {key} other")), "OK");
     client.send_all(["MULTI", &set, "EXEC", &format!("GET {key}")]);
     client.expect(["OK", "QUEUED", "nil", "other"]);
 }
@@ -46,25 +46,25 @@ fn a_watch_survives_a_handoff() {
 fn a_transaction_does_not_overtake_an_earlier_multi_key_command() {
     let world = World::start(1);
     let frozen = RingRange::new(Point::of(b"b"), Point::of(b"b")).expect("a point");
-    world.nodes[0].freeze(frozen, true);
+    world.shards[0].freeze(frozen, true);
     let mut client = world.client();
     client.send_all(["MSET {a}y 1 b 2", "MULTI", "SET {a}x 3", "SET {a}y 3", "EXEC"]);
-    until("the MSET is refused", || world.nodes[0].state().refusals > 0);
-    world.nodes[0].freeze(frozen, false);
+    until("the MSET is refused", || world.shards[0].state().refusals > 0);
+    world.shards[0].freeze(frozen, false);
     client.expect(["OK", "OK", "QUEUED", "QUEUED", "[OK OK]"]);
-    assert_eq!(client.ask("GET {a}y"), "3");
+    assert_eq!(client.call("GET {a}y"), "3");
 }
 
 #[test]
 fn no_part_of_a_transaction_is_sent_while_one_of_its_keys_has_to_wait() {
     let wait = std::time::Duration::from_millis(100);
-    let world = World::start_with(1, |config| config.refusal_wait = wait);
+    let world = World::start_with(1, |config| config.retry_timeout = wait);
     let (held, free) = (part(0, 2), part(1, 2));
-    world.nodes[0].freeze(held, true);
+    world.shards[0].freeze(held, true);
     let mut client = world.client();
     let sets = [held, free].map(|range| format!("SET {} v", key_in(range)));
     client.send_all(["MULTI", &sets[0], &sets[1], "EXEC"]);
     client.expect(["OK", "QUEUED", "QUEUED"]);
     assert!(client.reply().starts_with("-TRYAGAIN"));
-    assert_eq!(client.ask(&format!("GET {}", key_in(free))), "nil");
+    assert_eq!(client.call(&format!("GET {}", key_in(free))), "nil");
 }

@@ -6,7 +6,7 @@ use ring::{Point, RingRange};
 
 use crate::client::{Client, show};
 use crate::fake::Cut;
-use crate::world::{World, hand_over, part};
+use crate::world::{World, hand_off, part};
 
 const KEYS: usize = 300;
 
@@ -30,8 +30,8 @@ fn list(client: &mut Client, command: &str) -> Vec<String> {
     let (mut found, mut cursor) = (Vec::new(), "0".to_owned());
     loop {
         client.send_all([format!("SCAN {cursor}{options}")]);
-        let answer = client.value();
-        let [next, keys] = answer.as_slice().expect("two parts") else { panic!("{answer:?}") };
+        let reply = client.value();
+        let [next, keys] = reply.as_slice().expect("two parts") else { panic!("{reply:?}") };
         found.extend(texts(keys));
         cursor = show(next);
         if cursor == "0" {
@@ -45,13 +45,13 @@ fn the_whole_ring_is_counted_listed_and_emptied() {
     let world = World::start(3);
     let mut client = world.client();
     let keys = fill(&mut client);
-    assert_eq!(client.ask("DBSIZE"), KEYS.to_string());
+    assert_eq!(client.call("DBSIZE"), KEYS.to_string());
     for command in ["KEYS *", "SCAN COUNT 7"] {
         let found = list(&mut client, command);
         assert_eq!(found.len(), KEYS, "no key twice, as nothing moved");
         assert_eq!(found.into_iter().collect::<BTreeSet<_>>(), keys);
     }
-    assert!(keys.contains(&client.ask("RANDOMKEY")));
+    assert!(keys.contains(&client.call("RANDOMKEY")));
     client.send_all(["SET one 1", "FLUSHALL", "DBSIZE", "SET two 2", "DBSIZE", "FLUSHDB ASYNC"]);
     client.expect(["OK", "OK", "0", "OK", "1", "OK"]);
     client.send_all(["RANDOMKEY", "KEYS *", "SCAN 0"]);
@@ -67,14 +67,14 @@ fn a_handoff_during_a_walk_neither_loses_nor_duplicates_keys() {
         let mut client = world.client();
         let keys = fill(&mut client);
         // Just before each shard executes its first chunk, part of its range moves to the other.
-        let (first, second) = (world.nodes.clone(), world.nodes.clone());
-        world.nodes[0].hook("RINGKV.", move || hand_over(&first[0], &first[1], half, 2));
-        world.nodes[1].hook("RINGKV.", move || hand_over(&second[1], &second[0], later, 2));
+        let (first, second) = (world.shards.clone(), world.shards.clone());
+        world.shards[0].hook("RINGKV.", move || hand_off(&first[0], &first[1], half, 2));
+        world.shards[1].hook("RINGKV.", move || hand_off(&second[1], &second[0], later, 2));
         match command {
-            "DBSIZE" => assert_eq!(client.ask(command), KEYS.to_string()),
+            "DBSIZE" => assert_eq!(client.call(command), KEYS.to_string()),
             "FLUSHALL" => {
-                assert_eq!(client.ask(command), "OK");
-                assert_eq!(client.ask("DBSIZE"), "0");
+                assert_eq!(client.call(command), "OK");
+                assert_eq!(client.call("DBSIZE"), "0");
             }
             _ => {
                 let found = list(&mut client, command);
@@ -82,7 +82,7 @@ fn a_handoff_during_a_walk_neither_loses_nor_duplicates_keys() {
                 assert_eq!(found.into_iter().collect::<BTreeSet<_>>(), keys);
             }
         }
-        let refused: usize = world.nodes.iter().map(|node| node.state().refusals).sum();
+        let refused: usize = world.shards.iter().map(|shard| shard.state().refusals).sum();
         assert!(refused > 0, "{command}: no chunk hit a moving range");
     }
 }
@@ -91,13 +91,13 @@ fn a_handoff_during_a_walk_neither_loses_nor_duplicates_keys() {
 fn limits_and_failures_end_a_walk_with_a_clear_error() {
     let world = World::start_with(2, |config| {
         config.keys_reply_bytes_max = 500;
-        config.server_wait = Duration::from_millis(200);
+        config.shard_timeout = Duration::from_millis(200);
     });
     let mut client = world.client();
     fill(&mut client);
-    let answer = client.ask("KEYS *");
-    assert_eq!(answer, "-ERR the matching keys are over the limit of 500 bytes; use SCAN");
-    world.nodes[1].cut_at("RINGKV.FLUSH", Cut::Executed);
-    let answer = client.ask("FLUSHALL");
-    assert!(answer.starts_with("-ERR outcome unknown: connection to kv-1"), "{answer}");
+    let reply = client.call("KEYS *");
+    assert_eq!(reply, "-ERR the matching keys are over the limit of 500 bytes; use SCAN");
+    world.shards[1].cut_at("RINGKV.FLUSH", Cut::Executed);
+    let reply = client.call("FLUSHALL");
+    assert!(reply.starts_with("-ERR outcome unknown: connection to kv-1"), "{reply}");
 }

@@ -12,24 +12,24 @@ use axum::routing::{get, post};
 use handoff::Incarnation;
 use ring::{Point, RangeMap, RingDocument, RingRange};
 use router::{Config, Router, Source};
-use shard_api::{Claim, Membership, ServerAddresses};
+use shard_api::{Claim, RingMembership, ShardAddresses};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 
 use crate::client::Client;
-use crate::fake::{self, Node};
+use crate::fake::{self, FakeShard};
 
 /// Timeout for one condition.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct World {
-    pub(crate) nodes: Vec<Node>,
+    pub(crate) shards: Vec<FakeShard>,
     pub(crate) router: Router,
-    pub(crate) memberships: watch::Sender<Membership>,
+    pub(crate) memberships: watch::Sender<RingMembership>,
 }
 
 /// A loopback address with an ephemeral port.
-pub(crate) fn anywhere() -> SocketAddr {
+pub(crate) fn any_port() -> SocketAddr {
     ([127, 0, 0, 1], 0).into()
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn key_in(range: RingRange) -> String {
 }
 
 /// Starts a runtime on a background thread that lives as long as the process.
-pub(crate) fn outside() -> Handle {
+pub(crate) fn background() -> Handle {
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let handle = runtime.handle().clone();
     thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
@@ -60,11 +60,11 @@ pub(crate) fn outside() -> Handle {
 }
 
 /// Serves HTTP on the given runtime, and returns the address.
-pub(crate) fn serve(outside: &Handle, routes: axum::Router) -> SocketAddr {
-    let listener = std::net::TcpListener::bind(anywhere()).expect("a port");
+pub(crate) fn serve(background: &Handle, routes: axum::Router) -> SocketAddr {
+    let listener = std::net::TcpListener::bind(any_port()).expect("a port");
     listener.set_nonblocking(true).expect("a setting");
     let address = listener.local_addr().expect("an address");
-    outside.spawn(async {
+    background.spawn(async {
         let listener = tokio::net::TcpListener::from_std(listener).expect("a listener");
         axum::serve(listener, routes).await
     });
@@ -72,40 +72,45 @@ pub(crate) fn serve(outside: &Handle, routes: axum::Router) -> SocketAddr {
 }
 
 /// Starts one shard at each address, splitting the ring evenly among them.
-pub(crate) fn servers(outside: &Handle, at: &[SocketAddr]) -> Vec<Node> {
+pub(crate) fn start_shards(background: &Handle, at: &[SocketAddr]) -> Vec<FakeShard> {
     let start = |(index, address): (usize, &SocketAddr)| {
         let claim = Claim { epoch: 1, frozen: false };
         let ranges = RangeMap::from_iter([(part(index, at.len()), claim)]);
         let volume = (&*format!("kv-{index}"), Incarnation(index as u128 + 1));
-        Node::start(outside, *address, volume, fake::State { ranges, ..fake::State::default() })
+        FakeShard::start(
+            background,
+            *address,
+            volume,
+            fake::State { ranges, ..fake::State::default() },
+        )
     };
     at.iter().enumerate().map(start).collect()
 }
 
 impl World {
-    pub(crate) fn start(servers: usize) -> Self {
-        Self::start_with(servers, |_| {})
+    pub(crate) fn start(shard_count: usize) -> Self {
+        Self::start_with(shard_count, |_| {})
     }
 
-    pub(crate) fn start_with(servers: usize, configure: impl FnOnce(&mut Config)) -> Self {
-        let outside = outside();
-        let nodes = self::servers(&outside, &vec![anywhere(); servers]);
-        let memberships = watch::Sender::new(membership(&nodes));
+    pub(crate) fn start_with(shard_count: usize, configure: impl FnOnce(&mut Config)) -> Self {
+        let background = background();
+        let shards = self::start_shards(&background, &vec![any_port(); shard_count]);
+        let memberships = watch::Sender::new(membership(&shards));
         let routes = axum::Router::new()
             .route("/membership", get(poll))
             .route("/status", get(|| async { axum::Json(serde_json::json!({ "epoch": 1 })) }))
             .route("/add-server", post(|body: String| async move { (StatusCode::ACCEPTED, body) }))
             .with_state(memberships.clone());
-        let source = Source::Coordinator(format!("http://{}", serve(&outside, routes)));
-        let mut config = Config::new(anywhere(), anywhere(), source);
+        let source = Source::Coordinator(format!("http://{}", serve(&background, routes)));
+        let mut config = Config::new(any_port(), any_port(), source);
         config.threads = 2;
-        config.drain_wait = Duration::from_secs(5);
+        config.drain_timeout = Duration::from_secs(5);
         configure(&mut config);
         let connections = config.threads + 1;
         let router = Router::start(config).expect("the router starts");
-        let world = Self { nodes, router, memberships };
+        let world = Self { shards, router, memberships };
         until("every thread is connected", || {
-            world.nodes.iter().all(|node| node.state().greetings >= connections)
+            world.shards.iter().all(|shard| shard.state().handshakes >= connections)
         });
         until("the router is ready", || world.get("/readyz").status == 200);
         world
@@ -116,32 +121,32 @@ impl World {
     }
 
     /// Waits until the router's metrics contain this sample.
-    pub(crate) fn until_metrics(&self, say: &str) {
-        until(say, || self.get("/metrics").body.contains(&format!("ringkv_router_{say}\n")));
+    pub(crate) fn until_metrics(&self, sample: &str) {
+        until(sample, || self.get("/metrics").body.contains(&format!("ringkv_router_{sample}\n")));
     }
 
     /// Restarts a shard at another address and updates the membership.
-    pub(crate) fn start_again(&self, index: usize) -> Node {
-        let mut nodes = self.nodes.clone();
-        nodes[index] = self.nodes[index].start_again_at(anywhere());
-        self.announce(&nodes);
-        nodes.swap_remove(index)
+    pub(crate) fn restart(&self, index: usize) -> FakeShard {
+        let mut shards = self.shards.clone();
+        shards[index] = self.shards[index].restart_at(any_port());
+        self.announce(&shards);
+        shards.swap_remove(index)
     }
 
     /// Publishes a membership that consists of these shards.
-    pub(crate) fn announce(&self, nodes: &[Node]) {
+    pub(crate) fn announce(&self, shards: &[FakeShard]) {
         self.memberships.send_modify(|known| {
-            *known = Membership { generation: known.generation + 1, ..membership(nodes) };
+            *known = RingMembership { generation: known.generation + 1, ..membership(shards) };
         });
     }
 
     /// Moves a range and its records from one shard to another, as a handoff does.
-    pub(crate) fn hand_over(&self, from: usize, to: usize, range: RingRange, epoch: u64) {
-        hand_over(&self.nodes[from], &self.nodes[to], range, epoch);
+    pub(crate) fn hand_off(&self, from: usize, to: usize, range: RingRange, epoch: u64) {
+        hand_off(&self.shards[from], &self.shards[to], range, epoch);
     }
 }
 
-pub(crate) fn hand_over(from: &Node, to: &Node, range: RingRange, epoch: u64) {
+pub(crate) fn hand_off(from: &FakeShard, to: &FakeShard, range: RingRange, epoch: u64) {
     from.freeze(range, true);
     to.own(range, epoch, from.records(range));
     from.give(range);
@@ -149,30 +154,32 @@ pub(crate) fn hand_over(from: &Node, to: &Node, range: RingRange, epoch: u64) {
 
 /// Waits for a condition.
 pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let limit = Instant::now() + PATIENCE;
+    let limit = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < limit, "timed out waiting until {what}");
         thread::sleep(Duration::from_millis(1));
     }
 }
 
-pub(crate) fn membership(nodes: &[Node]) -> Membership {
-    let incarnations: Vec<String> = nodes.iter().map(|node| node.incarnation.to_string()).collect();
-    let members = nodes.iter().map(|node| &*node.name).zip(incarnations.iter().map(String::as_str));
+pub(crate) fn membership(shards: &[FakeShard]) -> RingMembership {
+    let incarnations: Vec<String> =
+        shards.iter().map(|shard| shard.incarnation.to_string()).collect();
+    let members =
+        shards.iter().map(|shard| &*shard.name).zip(incarnations.iter().map(String::as_str));
     let document = RingDocument::bootstrap(&"9".repeat(32), ring::Placement::Classic, 4, members);
-    let addresses = |node: &Node| {
-        let at = || node.address.to_string();
-        (node.name.clone(), ServerAddresses { resp: at(), http: at(), peer: at() })
+    let addresses = |shard: &FakeShard| {
+        let at = || shard.address.to_string();
+        (shard.name.clone(), ShardAddresses { resp: at(), http: at(), peer: at() })
     };
-    Membership {
+    RingMembership {
         generation: 1,
         document: document.expect("a document").bootstrapped(),
-        servers: nodes.iter().map(addresses).collect(),
+        shards: shards.iter().map(addresses).collect(),
     }
 }
 
 async fn poll(
-    State(memberships): State<watch::Sender<Membership>>,
+    State(memberships): State<watch::Sender<RingMembership>>,
     Query(query): Query<BTreeMap<String, u64>>,
 ) -> impl IntoResponse {
     let known = query.get("after").copied();

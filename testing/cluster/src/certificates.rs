@@ -41,7 +41,7 @@ pub(crate) fn all(layout: &Layout) -> Vec<Certificate> {
         client("scheduler", "/CN=system:kube-scheduler"),
         client("proxy", "/CN=system:kube-proxy"),
     ];
-    certificates.extend(layout.machines().into_iter().map(|node| {
+    certificates.extend(layout.nodes_with_spare().into_iter().map(|node| {
         let name = node.name();
         client(&name, &format!("/O=system:nodes/CN=system:node:{name}"))
     }));

@@ -9,14 +9,14 @@ use anyhow::Context;
 use crate::daemons;
 use crate::layout::{Layout, NAMESPACE_PREFIX, Node};
 use crate::records::{Mount, cgroup_hierarchies};
-use crate::wait::{self, Look};
+use crate::wait::{self, Poll};
 
-const EMPTY_WITHIN: Duration = Duration::from_secs(20);
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Creates the nodes' cgroups. The kubelet creates the pods' cgroups inside them.
-pub(crate) fn make(layout: &Layout, mounts: &[Mount]) -> anyhow::Result<()> {
+pub(crate) fn create(layout: &Layout, mounts: &[Mount]) -> anyhow::Result<()> {
     for hierarchy in cgroup_hierarchies(mounts, &["cgroup"]) {
-        for node in layout.machines() {
+        for node in layout.nodes_with_spare() {
             let cgroup = hierarchy.join(node.namespace());
             fs::create_dir_all(&cgroup)
                 .with_context(|| format!("cannot create {}", cgroup.display()))?;
@@ -38,29 +38,29 @@ pub(crate) fn remove(mounts: &[Mount]) -> anyhow::Result<()> {
     let hierarchies = cgroup_hierarchies(mounts, &["cgroup", "cgroup2"]);
     let roots: Vec<PathBuf> = hierarchies.flat_map(nodes_in).collect();
     kill_all(&roots)?;
-    wait::until("the cgroups to be removed", EMPTY_WITHIN, None, || {
-        for directory in roots.iter().flat_map(|root| below(root)).rev() {
+    wait::until("the cgroups to be removed", KILL_TIMEOUT, None, || {
+        for directory in roots.iter().flat_map(|root| directories_below(root)).rev() {
             if let Err(error) = fs::remove_dir(&directory)
                 && error.kind() != std::io::ErrorKind::NotFound
             {
-                return Ok(Look::NotYet(format!("{}: {error}", directory.display())));
+                return Ok(Poll::Pending(format!("{}: {error}", directory.display())));
             }
         }
-        Ok(Look::Found(()))
+        Ok(Poll::Ready(()))
     })
 }
 
 /// Kills every process in one node's cgroups.
-pub(crate) fn empty(node: Node, mounts: &[Mount]) -> anyhow::Result<()> {
+pub(crate) fn kill_node_processes(node: Node, mounts: &[Mount]) -> anyhow::Result<()> {
     let roots = cgroup_hierarchies(mounts, &["cgroup"]).map(|it| it.join(node.namespace()));
     kill_all(&roots.collect::<Vec<_>>())
 }
 
 fn kill_all(roots: &[PathBuf]) -> anyhow::Result<()> {
-    wait::until("the containers to exit", EMPTY_WITHIN, None, || {
+    wait::until("the containers to exit", KILL_TIMEOUT, None, || {
         let pids: Vec<i32> = roots.iter().flat_map(|root| processes_in(root)).collect();
         pids.iter().try_for_each(|pid| daemons::kill(*pid))?;
-        Ok(Look::is(pids.is_empty(), "some processes are still running"))
+        Ok(Poll::ready_if(pids.is_empty(), "some processes are still running"))
     })
 }
 
@@ -72,7 +72,7 @@ fn nodes_in(hierarchy: &Path) -> Vec<PathBuf> {
 }
 
 /// Lists `root` and all directories below it, parents first.
-fn below(root: &Path) -> Vec<PathBuf> {
+fn directories_below(root: &Path) -> Vec<PathBuf> {
     let mut found = vec![root.to_path_buf()];
     let mut next = 0;
     while let Some(directory) = found.get(next).cloned() {
@@ -85,7 +85,7 @@ fn below(root: &Path) -> Vec<PathBuf> {
 
 fn processes_in(root: &Path) -> Vec<i32> {
     let read = |cgroup: PathBuf| fs::read_to_string(cgroup.join("cgroup.procs"));
-    let texts = below(root).into_iter().filter_map(|cgroup| read(cgroup).ok());
+    let texts = directories_below(root).into_iter().filter_map(|cgroup| read(cgroup).ok());
     let pids = texts
         .flat_map(|text| text.lines().filter_map(|line| line.parse().ok()).collect::<Vec<i32>>());
     pids.filter(|pid| *pid > 0).collect()

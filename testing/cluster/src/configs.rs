@@ -8,17 +8,17 @@ pub(crate) const STORAGE_CLASS: &str = include_str!("templates/storage-class.yam
 
 /// Renders a node's containerd configuration.
 pub(crate) fn containerd(layout: &Layout, node: Node) -> String {
-    fill(include_str!("templates/containerd.toml"), layout, node)
+    render(include_str!("templates/containerd.toml"), layout, node)
 }
 
 /// Renders a node's CNI configuration.
 pub(crate) fn cni(layout: &Layout, node: Node) -> String {
-    fill(include_str!("templates/cni.json"), layout, node)
+    render(include_str!("templates/cni.json"), layout, node)
 }
 
 /// Renders a node's kubelet configuration.
 pub(crate) fn kubelet(layout: &Layout, node: Node) -> String {
-    fill(include_str!("templates/kubelet.yaml"), layout, node)
+    render(include_str!("templates/kubelet.yaml"), layout, node)
 }
 
 /// Renders a kubeconfig that authenticates with the client certificate `name`.
@@ -31,7 +31,7 @@ pub(crate) fn kubeconfig(layout: &Layout, name: &str) -> String {
         .replace("${KEY}", &layout.key(name).display().to_string())
 }
 
-fn fill(template: &str, layout: &Layout, node: Node) -> String {
+fn render(template: &str, layout: &Layout, node: Node) -> String {
     template
         .replace("${NODE}", &layout.node_directory(node).display().to_string())
         .replace("${SOCKET}", &layout.socket(node).display().to_string())

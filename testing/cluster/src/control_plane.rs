@@ -8,10 +8,10 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 
 use crate::layout::Layout;
-use crate::wait::{self, Look};
+use crate::wait::{self, Poll};
 use crate::{NODES_FILE, daemons, install, packages, up};
 
-const APPLIED_WITHIN: Duration = Duration::from_secs(60);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running control plane. Dropping it stops its processes.
 pub struct ControlPlane {
@@ -25,11 +25,11 @@ impl ControlPlane {
     /// Fails if a dependency is missing, the directory is not a test cluster's, or a component does
     /// not start.
     pub fn start(directory: &Path) -> anyhow::Result<Self> {
-        packages::provide_without_nodes()?;
+        packages::ensure_installed_without_nodes()?;
         let installed = install::install(true)?;
         let layout = Layout::without_nodes(directory);
         // Stop any processes left over from a killed test run.
-        daemons::end(&daemons::records(&layout))?;
+        daemons::stop(&daemons::records(&layout))?;
         if directory.exists() {
             let is_ours = directory.join(NODES_FILE).exists();
             if !is_ours {
@@ -56,12 +56,12 @@ impl ControlPlane {
         let condition = "--for=condition=Established";
         let established = ["wait", condition, "--timeout=4s", "--filename", &manifest];
         // Retry, because kubectl can time out on a busy machine.
-        wait::until("the CRDs", APPLIED_WITHIN, None, || {
+        wait::until("the CRDs", APPLY_TIMEOUT, None, || {
             let applied = up::kubectl(&self.layout, &apply);
             let result = applied.and_then(|_| up::kubectl(&self.layout, &established));
             Ok(match result {
-                Ok(_) => Look::Found(()),
-                Err(error) => Look::NotYet(format!("{error:#}")),
+                Ok(_) => Poll::Ready(()),
+                Err(error) => Poll::Pending(format!("{error:#}")),
             })
         })
     }
@@ -75,7 +75,7 @@ impl ControlPlane {
 
 impl Drop for ControlPlane {
     fn drop(&mut self) {
-        if let Err(error) = daemons::end(&daemons::records(&self.layout)) {
+        if let Err(error) = daemons::stop(&daemons::records(&self.layout)) {
             println!("cannot stop the control plane: {error:#}");
         }
     }

@@ -13,9 +13,9 @@ use stages::processes::Stat;
 use crate::layout::Layout;
 use crate::programs::Program;
 use crate::records::{Record, is_shim_of, parse_records};
-use crate::wait::{self, Look};
+use crate::wait::{self, Poll};
 
-const END_WITHIN: Duration = Duration::from_secs(20);
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Starts a program in the background and records its PID.
 pub(crate) fn start(layout: &Layout, program: &Program) -> anyhow::Result<()> {
@@ -55,13 +55,13 @@ pub(crate) fn is_alive(record: &Record) -> bool {
 }
 
 /// Kills the processes and waits for them to exit. They have no state worth saving.
-pub(crate) fn end(records: &[Record]) -> anyhow::Result<()> {
+pub(crate) fn stop(records: &[Record]) -> anyhow::Result<()> {
     for record in records.iter().filter(|record| is_alive(record)) {
         kill(record.pid)?;
     }
-    wait::until("processes to exit", END_WITHIN, None, || {
+    wait::until("processes to exit", KILL_TIMEOUT, None, || {
         let alive = records.iter().find(|record| is_alive(record));
-        Ok(alive.map_or(Look::Found(()), |record| Look::NotYet(record.name.clone())))
+        Ok(alive.map_or(Poll::Ready(()), |record| Poll::Pending(record.name.clone())))
     })
 }
 
@@ -69,18 +69,18 @@ pub(crate) fn end(records: &[Record]) -> anyhow::Result<()> {
 pub(crate) fn remove(layout: &Layout, program: &Program) -> anyhow::Result<()> {
     let (own, others): (Vec<_>, Vec<_>) =
         records(layout).into_iter().partition(|record| record.name == program.name);
-    end(&own)?;
+    stop(&own)?;
     Ok(fs::write(records_path(layout), others.iter().map(Record::line).collect::<String>())?)
 }
 
 /// Kills the shims of the containerd at `socket`. Shims outlive containerd itself.
-pub(crate) fn end_shims(socket: &Path) -> anyhow::Result<()> {
-    wait::until("containerd's shims to exit", END_WITHIN, None, || {
+pub(crate) fn kill_shims(socket: &Path) -> anyhow::Result<()> {
+    wait::until("containerd's shims to exit", KILL_TIMEOUT, None, || {
         let shims = shims_of(socket);
         for pid in &shims {
             kill(*pid)?;
         }
-        Ok(Look::is(shims.is_empty(), "some shims are still running"))
+        Ok(Poll::ready_if(shims.is_empty(), "some shims are still running"))
     })
 }
 

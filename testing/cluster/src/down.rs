@@ -10,38 +10,40 @@ use crate::layout::{Layout, MAX_NODES};
 use crate::{cgroups, daemons, host, network, programs};
 
 /// Tears down the cluster in `directory`.
-pub(crate) fn end(directory: &Path) -> anyhow::Result<()> {
-    let began = Instant::now();
-    let say = |what: &str| println!("{:>6.1} s  {what}", began.elapsed().as_secs_f64());
+pub(crate) fn tear_down(directory: &Path) -> anyhow::Result<()> {
+    let started_at = Instant::now();
+    let report = |what: &str| println!("{:>6.1} s  {what}", started_at.elapsed().as_secs_f64());
     let layout = Layout::new(directory, MAX_NODES);
     let records = daemons::records(&layout);
     // Continue after a failed step, but delete the directory only if every step succeeded.
     let mut failures = Vec::new();
-    let mut note = |result: anyhow::Result<()>| {
+    let mut record_failure = |result: anyhow::Result<()>| {
         if let Err(error) = result {
             failures.push(format!("{error:#}"));
         }
     };
-    note(daemons::end(&records));
+    record_failure(daemons::stop(&records));
     for node in &layout.nodes {
-        note(daemons::end_shims(&layout.socket(*node)));
+        record_failure(daemons::kill_shims(&layout.socket(*node)));
     }
-    note(host::mounts().and_then(|mounts| cgroups::remove(&mounts)));
-    say("stopped the processes");
+    record_failure(host::mounts().and_then(|mounts| cgroups::remove(&mounts)));
+    report("stopped the processes");
     if layout.log(&programs::host_proxy(&layout).name).exists() {
         let proxy = layout.binary("kube-proxy").display().to_string();
         // kube-proxy 1.33 also fails if tools for unused proxy modes are missing.
         let is_unused = |error: &anyhow::Error| format!("{error:#}").contains("nftables binary");
-        note(run(&proxy, &["--cleanup"]).err().filter(|it| !is_unused(it)).map_or(Ok(()), Err));
+        record_failure(
+            run(&proxy, &["--cleanup"]).err().filter(|it| !is_unused(it)).map_or(Ok(()), Err),
+        );
     }
-    note(host::unmount(&layout));
-    note(network::remove());
-    note(host::restore(&layout));
-    say("removed the mounts and the network");
+    record_failure(host::unmount(&layout));
+    record_failure(network::remove());
+    record_failure(host::restore(&layout));
+    report("removed the mounts and the network");
     if !failures.is_empty() {
         bail!("the teardown is incomplete:\n{}", failures.join("\n"));
     }
-    host::forget(&layout)?;
-    say("removed the cluster");
+    host::remove_directory(&layout)?;
+    report("removed the cluster");
     Ok(())
 }

@@ -12,11 +12,11 @@ use crate::records::{
 };
 
 /// File that holds the path of the running cluster's directory.
-const POINTER: &str = "/run/ringkv-cluster";
+const CURRENT_CLUSTER_FILE: &str = "/run/ringkv-cluster";
 /// CNI's cache of pod network attachments.
 const ATTACHMENTS: &str = "/var/lib/cni/results";
 /// Sysctls that `up` and the kubelet change.
-const SETTINGS: [&str; 7] = [
+const SYSCTLS: [&str; 7] = [
     "kernel/keys/root_maxbytes",
     "kernel/keys/root_maxkeys",
     "kernel/panic",
@@ -47,16 +47,16 @@ const SHARED_DIRECTORIES: [&str; 8] = [
 
 /// Returns the directory of the cluster that was started and not yet torn down, if any.
 pub(crate) fn current() -> Option<PathBuf> {
-    let text = fs::read_to_string(POINTER).ok()?;
+    let text = fs::read_to_string(CURRENT_CLUSTER_FILE).ok()?;
     Some(PathBuf::from(text.trim_end()))
 }
 
 /// Saves the machine state that [`restore`] needs.
-pub(crate) fn remember(layout: &Layout) -> anyhow::Result<()> {
-    fs::write(POINTER, format!("{}\n", layout.directory.display()))
-        .with_context(|| format!("cannot write {POINTER}"))?;
+pub(crate) fn save(layout: &Layout) -> anyhow::Result<()> {
+    fs::write(CURRENT_CLUSTER_FILE, format!("{}\n", layout.directory.display()))
+        .with_context(|| format!("cannot write {CURRENT_CLUSTER_FILE}"))?;
     let mut settings = String::new();
-    for name in SETTINGS {
+    for name in SYSCTLS {
         if let Ok(value) = fs::read_to_string(Path::new("/proc/sys").join(name)) {
             settings.push_str(&format!("{name} {value}"));
         }
@@ -101,7 +101,7 @@ pub(crate) fn unmount(layout: &Layout) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Restores the state saved by [`remember`], and removes what the cluster created elsewhere.
+/// Restores the state saved by [`save`], and removes what the cluster created elsewhere.
 pub(crate) fn restore(layout: &Layout) -> anyhow::Result<()> {
     for node in &layout.nodes {
         shim_sockets(layout, *node).iter().for_each(|socket| drop(fs::remove_file(socket)));
@@ -138,13 +138,14 @@ pub(crate) fn restore(layout: &Layout) -> anyhow::Result<()> {
 }
 
 /// Removes the cluster's directory and the file that points to it.
-pub(crate) fn forget(layout: &Layout) -> anyhow::Result<()> {
+pub(crate) fn remove_directory(layout: &Layout) -> anyhow::Result<()> {
     if layout.directory.exists() {
         fs::remove_dir_all(&layout.directory)
             .with_context(|| format!("cannot remove {}", layout.directory.display()))?;
     }
-    if Path::new(POINTER).exists() {
-        fs::remove_file(POINTER).with_context(|| format!("cannot remove {POINTER}"))?;
+    if Path::new(CURRENT_CLUSTER_FILE).exists() {
+        fs::remove_file(CURRENT_CLUSTER_FILE)
+            .with_context(|| format!("cannot remove {CURRENT_CLUSTER_FILE}"))?;
     }
     Ok(())
 }

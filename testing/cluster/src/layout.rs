@@ -13,9 +13,9 @@ pub(crate) const BRIDGE: &str = "ringkv0";
 /// The host's address on the bridge, where the API server listens.
 pub(crate) const HOST_ADDRESS: &str = "172.30.0.1";
 /// The pod CIDR.
-pub(crate) const POD_RANGE: &str = "10.244.0.0/16";
+pub(crate) const POD_CIDR: &str = "10.244.0.0/16";
 /// The Service CIDR.
-pub(crate) const SERVICE_RANGE: &str = "10.96.0.0/16";
+pub(crate) const SERVICE_CIDR: &str = "10.96.0.0/16";
 /// The cluster IP of the API server's Service.
 pub(crate) const API_SERVICE_ADDRESS: &str = "10.96.0.1";
 /// Name prefix of the nodes' network namespaces and cgroups.
@@ -30,13 +30,13 @@ const MAX_SOCKET_PATH: usize = 107;
 pub(crate) struct Layout {
     pub(crate) directory: PathBuf,
     pub(crate) nodes: Vec<Node>,
-    pub(crate) listens: Listens,
+    pub(crate) endpoints: Endpoints,
 }
 
 /// The control plane's addresses. etcd uses non-default ports so as not to collide with an etcd
 /// installed on the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Listens {
+pub(crate) struct Endpoints {
     /// The API server's address.
     pub(crate) address: &'static str,
     pub(crate) port: &'static str,
@@ -46,7 +46,7 @@ pub(crate) struct Listens {
 }
 
 /// Addresses for a cluster with nodes.
-const ON_THE_BRIDGE: Listens = Listens {
+const BRIDGE_ENDPOINTS: Endpoints = Endpoints {
     address: HOST_ADDRESS,
     port: "6443",
     etcd_clients: "http://127.0.0.1:23790",
@@ -54,7 +54,7 @@ const ON_THE_BRIDGE: Listens = Listens {
 };
 
 /// Addresses for a control plane without nodes, which may run alongside a full cluster.
-const ON_THE_LOOPBACK: Listens = Listens {
+const LOOPBACK_ENDPOINTS: Endpoints = Endpoints {
     address: "127.0.0.1",
     port: "16443",
     etcd_clients: "http://127.0.0.1:23890",
@@ -68,25 +68,25 @@ pub(crate) struct Node(pub(crate) u8);
 impl Layout {
     pub(crate) fn new(directory: &Path, nodes: u8) -> Self {
         let nodes = (1..=nodes).map(Node).collect();
-        Self { directory: directory.to_path_buf(), nodes, listens: ON_THE_BRIDGE }
+        Self { directory: directory.to_path_buf(), nodes, endpoints: BRIDGE_ENDPOINTS }
     }
 
     /// Returns the layout of a control plane without nodes.
     pub(crate) fn without_nodes(directory: &Path) -> Self {
         let (directory, nodes) = (directory.to_path_buf(), Vec::new());
-        Self { directory, nodes, listens: ON_THE_LOOPBACK }
+        Self { directory, nodes, endpoints: LOOPBACK_ENDPOINTS }
     }
 
     /// Returns the nodes, plus one spare if there are fewer than `MAX_NODES`. The spare has a
     /// network, a containerd and all images, but joins Kubernetes only when it is powered on.
-    pub(crate) fn machines(&self) -> Vec<Node> {
+    pub(crate) fn nodes_with_spare(&self) -> Vec<Node> {
         let last = self.nodes.last().filter(|last| last.0 < MAX_NODES);
         self.nodes.iter().copied().chain(last.map(|last| Node(last.0 + 1))).collect()
     }
 
     /// The URL of the API server.
     pub(crate) fn api_server(&self) -> String {
-        format!("https://{}:{}", self.listens.address, self.listens.port)
+        format!("https://{}:{}", self.endpoints.address, self.endpoints.port)
     }
 
     /// Checks that the socket paths are short enough.
@@ -151,8 +151,8 @@ impl Layout {
 
     /// Looks up a node by name.
     pub(crate) fn node(&self, name: &str) -> Result<Node, String> {
-        self.machines().into_iter().find(|node| node.name() == name).ok_or_else(|| {
-            let names: Vec<String> = self.machines().into_iter().map(Node::name).collect();
+        self.nodes_with_spare().into_iter().find(|node| node.name() == name).ok_or_else(|| {
+            let names: Vec<String> = self.nodes_with_spare().into_iter().map(Node::name).collect();
             format!("unknown node {name}; expected one of {}", names.join(", "))
         })
     }

@@ -36,7 +36,7 @@ use arguments::{Action, Arguments};
 pub use control_plane::ControlPlane;
 pub use image::Image;
 use layout::Layout;
-use requirements::judge;
+use requirements::check_requirements;
 
 /// File that holds the number of nodes. It also marks a directory as a test cluster's.
 const NODES_FILE: &str = "nodes";
@@ -55,7 +55,7 @@ pub fn run(arguments: &[String]) -> anyhow::Result<()> {
         Action::Up { nodes, no_install } => up(&Layout::new(&directory, nodes), !no_install),
         Action::Down => down(&directory),
         Action::Status => status(&existing(&directory)?),
-        Action::ProvideVolumes => volumes::provide(&existing(&directory)?),
+        Action::ProvideVolumes => volumes::run_provisioner(&existing(&directory)?),
         Action::LoadImage { archives } => {
             let layout = existing(&directory)?;
             archives.iter().try_for_each(|archive| up::load_image(&layout, archive))
@@ -73,16 +73,16 @@ pub fn run(arguments: &[String]) -> anyhow::Result<()> {
 /// # Errors
 /// Names the first unmet requirement.
 pub fn can_run() -> anyhow::Result<()> {
-    judge(facts())
+    check_requirements(probe_requirements())
 }
 
-fn facts() -> [bool; 5] {
+fn probe_requirements() -> [bool; 5] {
     [
         cfg!(target_os = "linux"),
         rustix::process::geteuid().is_root(),
         Path::new("/etc/debian_version").exists(),
         host::mounts().is_ok_and(|mounts| records::has_memory_hierarchy(&mounts)),
-        stages::packages::is_there("micromamba"),
+        stages::packages::exists("micromamba"),
     ]
 }
 
@@ -91,71 +91,71 @@ fn facts() -> [bool; 5] {
 /// # Errors
 /// Names the first unmet requirement.
 pub fn can_run_without_nodes() -> anyhow::Result<()> {
-    let [linux, root, debian, _, micromamba] = facts();
+    let [linux, root, debian, _, micromamba] = probe_requirements();
     let has_packages = packages::has_all_without_nodes();
-    judge([linux, root || has_packages, debian || has_packages, true, micromamba])
+    check_requirements([linux, root || has_packages, debian || has_packages, true, micromamba])
 }
 
 /// Whether a cluster is running in `directory`.
 #[must_use]
-pub fn runs(directory: &Path) -> bool {
+pub fn is_running(directory: &Path) -> bool {
     existing(directory).is_ok_and(|layout| daemons::records(&layout).iter().any(daemons::is_alive))
 }
 
 fn up(layout: &Layout, may_install: bool) -> anyhow::Result<()> {
     can_run()?;
-    layout.check().map_err(|wrong| anyhow!(wrong))?;
-    if runs_already(layout)? {
+    layout.check().map_err(|error| anyhow!(error))?;
+    if is_already_running(layout)? {
         println!("the cluster is already running");
-        return usage(layout);
+        return print_usage(layout);
     }
-    packages::provide(may_install)?;
+    packages::ensure_installed(may_install)?;
     let installed = install::install(may_install)?;
-    let began = Instant::now();
+    let started_at = Instant::now();
     fs::create_dir_all(&layout.directory)
         .with_context(|| format!("cannot create {}", layout.directory.display()))?;
     fs::write(layout.path(NODES_FILE), layout.nodes.len().to_string())
         .context("cannot write to the cluster's directory")?;
-    up::start(layout, &installed, began).with_context(|| {
+    up::start(layout, &installed, started_at).with_context(|| {
         let directory = layout.directory.display();
         format!(
             "the cluster did not start; to clean up, run\n\
              cargo xtask cluster down --dir {directory}\ncause"
         )
     })?;
-    usage(layout)
+    print_usage(layout)
 }
 
 /// Whether the requested cluster is already running and healthy. Removes a stale or different
 /// cluster, but fails if one is running in another directory.
-fn runs_already(layout: &Layout) -> anyhow::Result<bool> {
-    let runs = |layout: &Layout| {
+fn is_already_running(layout: &Layout) -> anyhow::Result<bool> {
+    let is_running = |layout: &Layout| {
         let records = daemons::records(layout);
         records.iter().any(daemons::is_alive)
     };
     match host::current() {
         Some(other) if other != layout.directory => {
-            if runs(&Layout::new(&other, layout::MAX_NODES)) {
+            if is_running(&Layout::new(&other, layout::MAX_NODES)) {
                 bail!(
                     "another cluster is running; stop it with: cargo xtask cluster down --dir {}",
                     other.display()
                 );
             }
             println!("removing a stale cluster in {}", other.display());
-            down::end(&other)?;
+            down::tear_down(&other)?;
         }
         Some(_) => {
-            let whole = daemons::records(layout).iter().all(daemons::is_alive)
+            let is_healthy = daemons::records(layout).iter().all(daemons::is_alive)
                 && existing(&layout.directory).is_ok_and(|running| running == *layout)
                 && fs::read_link(layout.path("bin")).is_ok_and(|bin| bin == install::programs())
                 && up::kubectl(layout, &["get", "--raw", "/readyz"]).is_ok();
-            if whole {
+            if is_healthy {
                 return Ok(true);
             }
             println!("recreating the cluster: it is incomplete, or its size or version differs");
-            down::end(&layout.directory)?;
+            down::tear_down(&layout.directory)?;
         }
-        None if network::exists() => down::end(&layout.directory)?,
+        None if network::exists() => down::tear_down(&layout.directory)?,
         None => {}
     }
     let mut entries = fs::read_dir(&layout.directory).into_iter().flatten();
@@ -189,7 +189,7 @@ fn down(directory: &Path) -> anyhow::Result<()> {
     if directory.exists() && !ours {
         bail!("{} is not the directory of a test cluster", directory.display());
     }
-    down::end(directory)
+    down::tear_down(directory)
 }
 
 fn existing(directory: &Path) -> anyhow::Result<Layout> {
@@ -201,7 +201,7 @@ fn existing(directory: &Path) -> anyhow::Result<Layout> {
 }
 
 fn connect(layout: &Layout, node: &str, connected: bool) -> anyhow::Result<()> {
-    let node = layout.node(node).map_err(|wrong| anyhow!(wrong))?;
+    let node = layout.node(node).map_err(|error| anyhow!(error))?;
     network::connect(node, connected)
 }
 
@@ -211,10 +211,10 @@ fn status(layout: &Layout) -> anyhow::Result<()> {
         println!("{:<26} {state}, process {}", record.name, record.pid);
     }
     print!("\n{}", up::kubectl(layout, &["get", "nodes", "--output", "wide"])?);
-    usage(layout)
+    print_usage(layout)
 }
 
-fn usage(layout: &Layout) -> anyhow::Result<()> {
+fn print_usage(layout: &Layout) -> anyhow::Result<()> {
     let bin: PathBuf = layout.path("bin");
     println!(
         "\nexport KUBECONFIG={} PATH={}:$PATH",

@@ -11,11 +11,11 @@ use crate::layout::{BRIDGE, HOST_ADDRESS, Layout, NAMESPACE_PREFIX, Node};
 
 /// Sysctls for each node's namespace: enable forwarding, and pass bridged traffic through iptables
 /// so that Service addresses also work between pods on the same node.
-const NODE_SETTINGS: &str = "echo 1 > /proc/sys/net/ipv4/ip_forward && \
+const NODE_SYSCTLS: &str = "echo 1 > /proc/sys/net/ipv4/ip_forward && \
      echo 1 > /proc/sys/net/bridge/bridge-nf-call-iptables";
 
 /// Creates the network.
-pub(crate) fn lay(layout: &Layout) -> anyhow::Result<()> {
+pub(crate) fn create(layout: &Layout) -> anyhow::Result<()> {
     run_words(&format!("ip link add {BRIDGE} type bridge"))?;
     run_words(&format!("ip address add {HOST_ADDRESS}/24 dev {BRIDGE}"))?;
     run_words(&format!("ip link set {BRIDGE} up"))?;
@@ -23,10 +23,10 @@ pub(crate) fn lay(layout: &Layout) -> anyhow::Result<()> {
         run_words(&format!("iptables -w -I {rule}"))?;
     }
     fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("cannot enable IP forwarding")?;
-    layout.machines().into_iter().try_for_each(lay_node)
+    layout.nodes_with_spare().into_iter().try_for_each(create_node)
 }
 
-fn lay_node(node: Node) -> anyhow::Result<()> {
+fn create_node(node: Node) -> anyhow::Result<()> {
     let (namespace, link, address) = (node.namespace(), node.link(), node.address());
     run_words(&format!("ip netns add {namespace}"))?;
     run_words(&format!("ip link add {link} type veth peer name eth0 netns {namespace}"))?;
@@ -37,7 +37,7 @@ fn lay_node(node: Node) -> anyhow::Result<()> {
     run_words(&format!("ip -n {namespace} route add default via {HOST_ADDRESS}"))?;
     run_words(&format!("ip route add {} via {address}", node.pod_subnet()))?;
     let enter = format!("--net=/run/netns/{namespace}");
-    run("nsenter", &[&enter, "sh", "-c", NODE_SETTINGS]).map(drop)
+    run("nsenter", &[&enter, "sh", "-c", NODE_SYSCTLS]).map(drop)
 }
 
 /// Brings a node's link up or down.

@@ -23,18 +23,18 @@ const FILES: [(&str, &str); 12] = [
 const WITHOUT_NODES: [&str; 2] = ["etcd-server", "openssl"];
 
 /// Installs missing packages.
-pub(crate) fn provide(may_install: bool) -> anyhow::Result<()> {
-    packages::provide(&FILES, may_install)
+pub(crate) fn ensure_installed(may_install: bool) -> anyhow::Result<()> {
+    packages::ensure_installed(&FILES, may_install)
 }
 
 /// Whether all packages for a control plane without nodes are installed.
 pub(crate) fn has_all_without_nodes() -> bool {
-    without_nodes().iter().all(|(file, _)| packages::is_there(file))
+    without_nodes().iter().all(|(file, _)| packages::exists(file))
 }
 
 /// Installs the missing packages for a control plane without nodes.
-pub(crate) fn provide_without_nodes() -> anyhow::Result<()> {
-    packages::provide(&without_nodes(), true)
+pub(crate) fn ensure_installed_without_nodes() -> anyhow::Result<()> {
+    packages::ensure_installed(&without_nodes(), true)
 }
 
 fn without_nodes() -> Vec<(&'static str, &'static str)> {

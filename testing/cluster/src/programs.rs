@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::certificates::{AUTHORITY, SERVICE_ACCOUNTS};
-use crate::layout::{Layout, Node, POD_RANGE, SERVICE_RANGE};
+use crate::layout::{Layout, Node, POD_CIDR, SERVICE_CIDR};
 
 /// The controllers enabled on a control plane without nodes.
 const CONTROLLERS_WITHOUT_NODES: [&str; 10] = [
@@ -36,11 +36,11 @@ pub(crate) fn etcd(layout: &Layout) -> Program {
         binary: PathBuf::from("/usr/bin/etcd"),
         arguments: vec![
             flag("data-dir", &text(&layout.path("etcd"))),
-            flag("listen-client-urls", layout.listens.etcd_clients),
-            flag("advertise-client-urls", layout.listens.etcd_clients),
-            flag("listen-peer-urls", layout.listens.etcd_peers),
-            flag("initial-advertise-peer-urls", layout.listens.etcd_peers),
-            flag("initial-cluster", &format!("default={}", layout.listens.etcd_peers)),
+            flag("listen-client-urls", layout.endpoints.etcd_clients),
+            flag("advertise-client-urls", layout.endpoints.etcd_clients),
+            flag("listen-peer-urls", layout.endpoints.etcd_peers),
+            flag("initial-advertise-peer-urls", layout.endpoints.etcd_peers),
+            flag("initial-cluster", &format!("default={}", layout.endpoints.etcd_peers)),
             // The data need not survive a reboot.
             "--unsafe-no-fsync".to_owned(),
         ],
@@ -51,10 +51,10 @@ pub(crate) fn etcd(layout: &Layout) -> Program {
 pub(crate) fn api_server(layout: &Layout) -> Program {
     let service_accounts = text(&layout.key(SERVICE_ACCOUNTS));
     let mut arguments = vec![
-        flag("etcd-servers", layout.listens.etcd_clients),
-        flag("bind-address", layout.listens.address),
-        flag("advertise-address", layout.listens.address),
-        flag("secure-port", layout.listens.port),
+        flag("etcd-servers", layout.endpoints.etcd_clients),
+        flag("bind-address", layout.endpoints.address),
+        flag("advertise-address", layout.endpoints.address),
+        flag("secure-port", layout.endpoints.port),
         flag("client-ca-file", &text(&layout.certificate(AUTHORITY))),
         flag("tls-cert-file", &text(&layout.certificate("apiserver"))),
         flag("tls-private-key-file", &text(&layout.key("apiserver"))),
@@ -65,7 +65,7 @@ pub(crate) fn api_server(layout: &Layout) -> Program {
         flag("service-account-issuer", "https://kubernetes.default.svc"),
         flag("service-account-key-file", &service_accounts),
         flag("service-account-signing-key-file", &service_accounts),
-        flag("service-cluster-ip-range", SERVICE_RANGE),
+        flag("service-cluster-ip-range", SERVICE_CIDR),
         flag("authorization-mode", "Node,RBAC"),
         flag("enable-admission-plugins", "NodeRestriction"),
         flag("allow-privileged", "true"),
@@ -88,7 +88,7 @@ pub(crate) fn controller_manager(layout: &Layout) -> Program {
         flag("cluster-signing-key-file", &text(&layout.key(AUTHORITY))),
         // Each node's pod CIDR comes from its own configuration.
         flag("allocate-node-cidrs", "false"),
-        flag("cluster-cidr", POD_RANGE),
+        flag("cluster-cidr", POD_CIDR),
         // Detect failed nodes quickly, because tests wait for that.
         flag("node-monitor-period", "2s"),
         flag("node-monitor-grace-period", "16s"),
@@ -166,7 +166,7 @@ fn proxy_arguments(layout: &Layout, node: Node) -> Vec<String> {
         flag("kubeconfig", &text(&layout.kubeconfig("proxy"))),
         flag("hostname-override", &node.name()),
         flag("proxy-mode", "iptables"),
-        flag("cluster-cidr", POD_RANGE),
+        flag("cluster-cidr", POD_CIDR),
         flag("healthz-bind-address", "127.0.0.1:10256"),
         flag("metrics-bind-address", "127.0.0.1:10249"),
         // Leave machine-wide sysctls unchanged.

@@ -1,7 +1,7 @@
 //! Pure. The requirements for running a test cluster.
 
 /// The requirements, in the order in which they are checked.
-const NEEDS: [&str; 5] = [
+const REQUIREMENTS: [&str; 5] = [
     "Linux",
     "root, to create network namespaces and mounts",
     "Debian, to install etcd, containerd and other packages",
@@ -12,7 +12,7 @@ const NEEDS: [&str; 5] = [
 ];
 
 /// Fails with the first unmet requirement.
-pub(crate) fn judge(has: [bool; NEEDS.len()]) -> anyhow::Result<()> {
-    let missing = has.iter().zip(NEEDS).find(|(has_it, _)| !**has_it);
+pub(crate) fn check_requirements(has: [bool; REQUIREMENTS.len()]) -> anyhow::Result<()> {
+    let missing = has.iter().zip(REQUIREMENTS).find(|(has_it, _)| !**has_it);
     missing.map_or(Ok(()), |(_, need)| anyhow::bail!("a test cluster needs {need}"))
 }

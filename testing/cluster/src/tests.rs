@@ -10,7 +10,7 @@ use crate::records::{
     Record, cgroup_hierarchies, has_memory_hierarchy, is_shim_of, loopback_of_attachment,
     mounts_below, namespace_of_attachment, parse_mounts, parse_records,
 };
-use crate::requirements::judge;
+use crate::requirements::check_requirements;
 use crate::{certificates, configs, programs};
 
 fn layout() -> Layout {
@@ -37,7 +37,7 @@ fn parses_the_command_line() {
     let background = programs::volume_provisioner(&layout(), PathBuf::new()).arguments.join(" ");
     let background = background.strip_prefix("cluster ").and_then(parse);
     assert_eq!(background, is(Action::ProvideVolumes, Some("/cluster")));
-    for wrong in [
+    for error in [
         "",
         "up --nodes 0",
         "up --nodes 10",
@@ -48,17 +48,17 @@ fn parses_the_command_line() {
         "load-image",
         "connect a b",
     ] {
-        assert_eq!(parse(wrong), None, "{wrong}");
+        assert_eq!(parse(error), None, "{error}");
     }
 }
 
 #[test]
 fn reports_the_first_unmet_requirement() {
-    for (place, need) in ["Linux", "root", "Debian", "cgroups", "micromamba"].iter().enumerate() {
-        let lacks = judge(std::array::from_fn(|other| other < place)).expect_err(need);
-        assert!(lacks.to_string().contains(need), "{lacks}");
+    for (index, need) in ["Linux", "root", "Debian", "cgroups", "micromamba"].iter().enumerate() {
+        let error = check_requirements(std::array::from_fn(|other| other < index)).expect_err(need);
+        assert!(error.to_string().contains(need), "{error}");
     }
-    assert!(judge([true; 5]).is_ok());
+    assert!(check_requirements([true; 5]).is_ok());
 }
 
 #[test]
@@ -82,10 +82,10 @@ fn looks_up_nodes_by_name() {
 
 #[test]
 fn has_a_spare_node_below_the_node_limit() {
-    assert_eq!(layout().machines(), [Node(1), Node(2), Node(3), Node(4)]);
+    assert_eq!(layout().nodes_with_spare(), [Node(1), Node(2), Node(3), Node(4)]);
     let largest = Layout::new(Path::new("/cluster"), MAX_NODES);
-    assert_eq!(largest.machines(), largest.nodes);
-    assert_eq!(Layout::without_nodes(Path::new("/alone")).machines(), []);
+    assert_eq!(largest.nodes_with_spare(), largest.nodes);
+    assert_eq!(Layout::without_nodes(Path::new("/alone")).nodes_with_spare(), []);
 }
 
 #[test]
@@ -196,12 +196,12 @@ fn a_control_plane_without_nodes_shares_no_port_with_a_full_cluster() {
         let arguments = programs.into_iter().flat_map(|program| program.arguments);
         let after_colon = arguments.filter_map(|one| Some(one.rsplit_once(':')?.1.to_owned()));
         let values = after_colon.filter(|port| port.parse::<u16>().is_ok());
-        let all: Vec<String> = values.chain([layout.listens.port.to_owned()]).collect();
+        let all: Vec<String> = values.chain([layout.endpoints.port.to_owned()]).collect();
         all
     };
-    let met: Vec<String> =
+    let shared: Vec<String> =
         ports(&with).into_iter().filter(|port| ports(&without).contains(port)).collect();
-    assert!(met.is_empty(), "both listen on {met:?}");
+    assert!(shared.is_empty(), "both listen on {shared:?}");
     assert_eq!(without.api_server(), "https://127.0.0.1:16443");
     assert!(configs::kubeconfig(&without, "admin").contains("https://127.0.0.1:16443"));
     let controllers = programs::controller_manager(&without).arguments.join(" ");

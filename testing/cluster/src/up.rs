@@ -12,51 +12,55 @@ use crate::command::run;
 use crate::install::Installed;
 use crate::layout::{API_SERVICE_ADDRESS, LOCAL_CLASS, Layout, MEMORY_CLASS};
 use crate::programs::{self, Program};
-use crate::wait::{self, Look};
+use crate::wait::{self, Poll};
 use crate::{certificates, cgroups, configs, daemons, host, network};
 
-const API_SERVER_WITHIN: Duration = Duration::from_secs(90);
-const CONTAINERD_WITHIN: Duration = Duration::from_secs(30);
-const NODES_WITHIN: Duration = Duration::from_secs(120);
-const SERVICES_WITHIN: Duration = Duration::from_secs(60);
+const API_SERVER_TIMEOUT: Duration = Duration::from_secs(90);
+const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(30);
+const NODES_TIMEOUT: Duration = Duration::from_secs(120);
+const SERVICES_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts everything and waits until pods can run.
-pub(crate) fn start(layout: &Layout, installed: &Installed, began: Instant) -> anyhow::Result<()> {
-    let say = |what: &str| println!("{:>6.1} s  {what}", began.elapsed().as_secs_f64());
-    lay_out(layout, installed)?;
-    make_certificates(layout)?;
+pub(crate) fn start(
+    layout: &Layout,
+    installed: &Installed,
+    started_at: Instant,
+) -> anyhow::Result<()> {
+    let report = |what: &str| println!("{:>6.1} s  {what}", started_at.elapsed().as_secs_f64());
+    create_directories(layout, installed)?;
+    create_certificates(layout)?;
     write_configs(layout)?;
-    say("wrote the certificates and configuration");
-    host::remember(layout)?;
+    report("wrote the certificates and configuration");
+    host::save(layout)?;
     for class in [MEMORY_CLASS, LOCAL_CLASS] {
         let directory = layout.volumes(class, None).display().to_string();
         run("mount", &["--mkdir", "-t", "tmpfs", "tmpfs", &directory])?;
     }
-    network::lay(layout)?;
-    cgroups::make(layout, &host::mounts()?)?;
-    say("created the network");
+    network::create(layout)?;
+    cgroups::create(layout, &host::mounts()?)?;
+    report("created the network");
     daemons::start(layout, &programs::etcd(layout))?;
     daemons::start(layout, &programs::api_server(layout))?;
-    for node in &layout.machines() {
+    for node in &layout.nodes_with_spare() {
         daemons::start(layout, &programs::containerd(layout, *node))?;
     }
     load_image(layout, &installed.pause_image)?;
-    say("containerd is running on every node");
+    report("containerd is running on every node");
     wait_for_api_server(layout)?;
-    say("the API server is ready");
-    start_the_rest(layout)?;
+    report("the API server is ready");
+    start_remaining_components(layout)?;
     apply(layout, &layout.path("storage-class.yaml"))?;
     wait_for_nodes(layout)?;
-    say("the nodes are ready");
+    report("the nodes are ready");
     wait_for_services(layout)?;
-    say("Services are reachable from the host");
+    report("Services are reachable from the host");
     Ok(())
 }
 
 /// Starts only etcd, the API server, and the controllers that need no nodes.
 pub(crate) fn start_without_nodes(layout: &Layout, installed: &Installed) -> anyhow::Result<()> {
-    lay_out(layout, installed)?;
-    make_certificates(layout)?;
+    create_directories(layout, installed)?;
+    create_certificates(layout)?;
     daemons::start(layout, &programs::etcd(layout))?;
     daemons::start(layout, &programs::api_server(layout))?;
     wait_for_api_server(layout)?;
@@ -66,13 +70,13 @@ pub(crate) fn start_without_nodes(layout: &Layout, installed: &Installed) -> any
 
 /// Imports an image archive into every node's containerd.
 pub(crate) fn load_image(layout: &Layout, archive: &Path) -> anyhow::Result<()> {
-    for node in &layout.machines() {
+    for node in &layout.nodes_with_spare() {
         let socket = layout.socket(*node).display().to_string();
         let log = layout.log(&programs::containerd(layout, *node).name);
-        wait::until("containerd", CONTAINERD_WITHIN, Some(&log), || {
+        wait::until("containerd", CONTAINERD_TIMEOUT, Some(&log), || {
             check_alive(layout)?;
-            let answer = run("ctr", &["--address", &socket, "version"]);
-            Ok(Look::is(answer.is_ok(), "no response"))
+            let result = run("ctr", &["--address", &socket, "version"]);
+            Ok(Poll::ready_if(result.is_ok(), "no response"))
         })?;
         let archive = archive.display().to_string();
         run("ctr", &["--address", &socket, "-n", "k8s.io", "images", "import", &archive])?;
@@ -88,9 +92,9 @@ pub(crate) fn kubectl(layout: &Layout, arguments: &[&str]) -> anyhow::Result<Str
     run(&layout.binary("kubectl").display().to_string(), &all)
 }
 
-fn lay_out(layout: &Layout, installed: &Installed) -> anyhow::Result<()> {
+fn create_directories(layout: &Layout, installed: &Installed) -> anyhow::Result<()> {
     let mut directories = vec!["pki".into(), "logs".into(), "volumes".into()];
-    for node in &layout.machines() {
+    for node in &layout.nodes_with_spare() {
         directories
             .extend(["cni", "logs", "plugins"].map(|part| format!("{}/{part}", node.name())));
     }
@@ -101,7 +105,7 @@ fn lay_out(layout: &Layout, installed: &Installed) -> anyhow::Result<()> {
     symlink(&installed.programs, layout.path("bin")).context("cannot link the programs")
 }
 
-fn make_certificates(layout: &Layout) -> anyhow::Result<()> {
+fn create_certificates(layout: &Layout) -> anyhow::Result<()> {
     write(&layout.path("pki/openssl.cnf"), certificates::OPENSSL_CONFIG)?;
     run("openssl", &certificates::authority_arguments(layout))?;
     run("openssl", &certificates::service_account_arguments(layout))?;
@@ -116,7 +120,7 @@ fn make_certificates(layout: &Layout) -> anyhow::Result<()> {
 }
 
 fn write_configs(layout: &Layout) -> anyhow::Result<()> {
-    for node in &layout.machines() {
+    for node in &layout.nodes_with_spare() {
         let directory = layout.node_directory(*node);
         write(&directory.join("containerd.toml"), &configs::containerd(layout, *node))?;
         write(&directory.join("cni/10-pods.conflist"), &configs::cni(layout, *node))?;
@@ -129,7 +133,7 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
-fn start_the_rest(layout: &Layout) -> anyhow::Result<()> {
+fn start_remaining_components(layout: &Layout) -> anyhow::Result<()> {
     for program in layout.nodes.iter().flat_map(|node| programs::of_node(layout, *node)) {
         daemons::start(layout, &program)?;
     }
@@ -146,11 +150,11 @@ fn start_the_rest(layout: &Layout) -> anyhow::Result<()> {
 /// Waits until the API server is ready.
 pub(crate) fn wait_for_api_server(layout: &Layout) -> anyhow::Result<()> {
     let log = log_of(layout, &programs::api_server(layout));
-    wait::until("the API server", API_SERVER_WITHIN, Some(&log), || {
+    wait::until("the API server", API_SERVER_TIMEOUT, Some(&log), || {
         check_alive(layout)?;
         Ok(match kubectl(layout, &["get", "--raw", "/readyz"]) {
-            Ok(_) => Look::Found(()),
-            Err(error) => Look::NotYet(format!("{error:#}")),
+            Ok(_) => Poll::Ready(()),
+            Err(error) => Poll::Pending(format!("{error:#}")),
         })
     })
 }
@@ -167,11 +171,11 @@ fn wait_for_nodes(layout: &Layout) -> anyhow::Result<()> {
         let ready = r#"jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
         let log = log_of(layout, &programs::kubelet(layout, *node));
         let what = format!("{name} to be ready");
-        wait::until(&what, NODES_WITHIN, Some(&log), || {
+        wait::until(&what, NODES_TIMEOUT, Some(&log), || {
             check_alive(layout)?;
             Ok(match kubectl(layout, &["get", "node", &name, "--output", ready]) {
-                Ok(status) => Look::is(status == "True", &format!("ready is {status:?}")),
-                Err(error) => Look::NotYet(format!("{error:#}")),
+                Ok(status) => Poll::ready_if(status == "True", &format!("ready is {status:?}")),
+                Err(error) => Poll::Pending(format!("{error:#}")),
             })
         })?;
     }
@@ -181,10 +185,10 @@ fn wait_for_nodes(layout: &Layout) -> anyhow::Result<()> {
 /// Waits for the default service account, without which pods cannot be created.
 fn wait_for_accounts(layout: &Layout) -> anyhow::Result<()> {
     let log = log_of(layout, &programs::controller_manager(layout));
-    wait::until("the default service account", SERVICES_WITHIN, Some(&log), || {
+    wait::until("the default service account", SERVICES_TIMEOUT, Some(&log), || {
         check_alive(layout)?;
         let found = kubectl(layout, &["get", "serviceaccount", "default"]);
-        Ok(Look::is(found.is_ok(), "not found"))
+        Ok(Poll::ready_if(found.is_ok(), "not found"))
     })
 }
 
@@ -193,10 +197,10 @@ fn wait_for_services(layout: &Layout) -> anyhow::Result<()> {
     wait_for_accounts(layout)?;
     let log = log_of(layout, &programs::host_proxy(layout));
     let address: SocketAddr = format!("{API_SERVICE_ADDRESS}:443").parse()?;
-    wait::until("the API server's Service", SERVICES_WITHIN, Some(&log), || {
+    wait::until("the API server's Service", SERVICES_TIMEOUT, Some(&log), || {
         check_alive(layout)?;
-        let answer = TcpStream::connect_timeout(&address, Duration::from_secs(1));
-        Ok(Look::is(answer.is_ok(), "unreachable from the host"))
+        let result = TcpStream::connect_timeout(&address, Duration::from_secs(1));
+        Ok(Poll::ready_if(result.is_ok(), "unreachable from the host"))
     })
 }
 
@@ -204,7 +208,7 @@ fn wait_for_services(layout: &Layout) -> anyhow::Result<()> {
 fn check_alive(layout: &Layout) -> anyhow::Result<()> {
     let records = daemons::records(layout);
     if let Some(record) = records.iter().find(|record| !daemons::is_alive(record)) {
-        bail!("{} has exited{}", record.name, stages::end_of_log(Some(&layout.log(&record.name))));
+        bail!("{} has exited{}", record.name, stages::log_tail(Some(&layout.log(&record.name))));
     }
     Ok(())
 }

@@ -28,31 +28,31 @@ const PROVISIONER: &str = "ringkv.test/host-path";
 /// Starts the watch from the API server's cache. A consistent read needs a newer etcd, without
 /// which the API server may return errors for minutes.
 const WATCH: &str = "watch=true&resourceVersion=0";
-const BEFORE_NEXT_TRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Provisions volumes until the process is killed.
-pub(crate) fn provide(layout: &Layout) -> anyhow::Result<()> {
+pub(crate) fn run_provisioner(layout: &Layout) -> anyhow::Result<()> {
     std::thread::scope(|scope| {
-        scope.spawn(|| keep_watching(layout, "persistentvolumeclaims", provide_for));
+        scope.spawn(|| keep_watching(layout, "persistentvolumeclaims", provision));
         scope.spawn(|| keep_watching(layout, "persistentvolumes", reclaim));
     });
     bail!("the watches have stopped")
 }
 
 /// Restarts the watch forever. Each watch replays all existing objects, which retries failures.
-fn keep_watching(layout: &Layout, kind: &str, act: fn(&Layout, &Value) -> anyhow::Result<()>) {
+fn keep_watching(layout: &Layout, kind: &str, handle: fn(&Layout, &Value) -> anyhow::Result<()>) {
     loop {
-        if let Err(error) = watch(layout, kind, act) {
+        if let Err(error) = watch(layout, kind, handle) {
             eprintln!("{kind}: {error:#}");
         }
-        std::thread::sleep(BEFORE_NEXT_TRY);
+        std::thread::sleep(RETRY_DELAY);
     }
 }
 
 fn watch(
     layout: &Layout,
     kind: &str,
-    act: fn(&Layout, &Value) -> anyhow::Result<()>,
+    handle: fn(&Layout, &Value) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut child = Command::new(layout.binary("kubectl"))
         .arg("--kubeconfig")
@@ -68,7 +68,7 @@ fn watch(
         match event["type"].as_str() {
             Some("DELETED") => Ok(()),
             Some("ERROR") => bail!("{}", event["object"]),
-            _ => act(layout, &event["object"]),
+            _ => handle(layout, &event["object"]),
         }
     });
     // kubectl may have exited already.
@@ -78,29 +78,29 @@ fn watch(
 }
 
 /// Provisions a volume for a PVC, or expands a bound volume to the requested size.
-fn provide_for(layout: &Layout, claim: &Value) -> anyhow::Result<()> {
-    let (metadata, spec, has) = (&claim["metadata"], &claim["spec"], &claim["status"]["capacity"]);
+fn provision(layout: &Layout, pvc: &Value) -> anyhow::Result<()> {
+    let (metadata, spec, current) = (&pvc["metadata"], &pvc["spec"], &pvc["status"]["capacity"]);
     let class = spec["storageClassName"].as_str().unwrap_or_default();
     if ![CLASS, MEMORY_CLASS, LOCAL_CLASS].contains(&class)
         || metadata["deletionTimestamp"].is_string()
     {
         return Ok(());
     }
-    let wanted = &spec["resources"]["requests"]["storage"];
+    let requested = &spec["resources"]["requests"]["storage"];
     if let Some(volume) = spec["volumeName"].as_str() {
-        if claim["status"]["phase"] != "Bound" || has["storage"] == *wanted {
+        if pvc["status"]["phase"] != "Bound" || current["storage"] == *requested {
             return Ok(());
         }
-        let capacity = json!({ "capacity": { "storage": wanted } });
+        let capacity = json!({ "capacity": { "storage": requested } });
         let spec = json!({ "spec": capacity }).to_string();
         kubectl(layout, &["patch", "persistentvolume", volume, "--patch", &spec])?;
         let status = json!({ "status": capacity }).to_string();
         let (namespace, name) = (text(&metadata["namespace"])?, text(&metadata["name"])?);
-        let claim = ["--namespace", namespace, "patch", "persistentvolumeclaim", name];
+        let pvc = ["--namespace", namespace, "patch", "persistentvolumeclaim", name];
         let patch = ["--subresource", "status", "--patch", &status];
-        return kubectl(layout, &[&claim[..], &patch].concat()).map(drop);
+        return kubectl(layout, &[&pvc[..], &patch].concat()).map(drop);
     }
-    let Some(node) = claim.pointer(NODE) else { return Ok(()) };
+    let Some(node) = pvc.pointer(NODE) else { return Ok(()) };
     let bound_to = node.as_str().filter(|_| class == LOCAL_CLASS);
     let affinity = bound_to.map(|node| {
         let is_node =
@@ -118,7 +118,7 @@ fn provide_for(layout: &Layout, claim: &Value) -> anyhow::Result<()> {
         "metadata": { "name": name, "annotations": { PROVISIONED_BY: PROVISIONER } },
         "spec": {
             "accessModes": spec["accessModes"],
-            "capacity": { "storage": wanted },
+            "capacity": { "storage": requested },
             "claimRef": {
                 "apiVersion": "v1",
                 "kind": "PersistentVolumeClaim",

@@ -5,20 +5,20 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use stages::end_of_log;
+use stages::log_tail;
 
-const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of one poll.
-pub(crate) enum Look<T> {
-    Found(T),
+pub(crate) enum Poll<T> {
+    Ready(T),
     /// The condition does not hold yet, for the given reason.
-    NotYet(String),
+    Pending(String),
 }
 
-impl Look<()> {
-    pub(crate) fn is(condition: bool, otherwise: &str) -> Self {
-        if condition { Self::Found(()) } else { Self::NotYet(otherwise.to_owned()) }
+impl Poll<()> {
+    pub(crate) fn ready_if(condition: bool, otherwise: &str) -> Self {
+        if condition { Self::Ready(()) } else { Self::Pending(otherwise.to_owned()) }
     }
 }
 
@@ -26,23 +26,23 @@ impl Look<()> {
 /// log. An error from the poll itself aborts the wait.
 pub(crate) fn until<T>(
     what: &str,
-    within: Duration,
+    timeout: Duration,
     log: Option<&Path>,
-    mut look: impl FnMut() -> anyhow::Result<Look<T>>,
+    mut poll: impl FnMut() -> anyhow::Result<Poll<T>>,
 ) -> anyhow::Result<T> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     loop {
-        let why = match look()? {
-            Look::Found(found) => return Ok(found),
-            Look::NotYet(why) => why,
+        let why = match poll()? {
+            Poll::Ready(found) => return Ok(found),
+            Poll::Pending(why) => why,
         };
-        if began.elapsed() > within {
+        if started_at.elapsed() > timeout {
             bail!(
                 "timed out after {} s waiting for {what}: {why}{}",
-                within.as_secs(),
-                end_of_log(log)
+                timeout.as_secs(),
+                log_tail(log)
             );
         }
-        sleep(BETWEEN_LOOKS);
+        sleep(POLL_INTERVAL);
     }
 }

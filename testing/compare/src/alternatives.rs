@@ -2,18 +2,18 @@
 //! performance goals that it misses.
 
 mod cell;
-mod copies;
 mod disk;
 mod etcd;
-mod measuring;
-pub(crate) mod moving;
+mod measurement;
 mod path;
 mod programs;
+pub(crate) mod rebalance;
 mod redis_benchmark;
+mod replicated_writes;
+mod replication;
 mod results;
 mod ring_of_redis;
 mod router;
-mod safe_sets;
 mod transactions;
 
 use std::num::{NonZeroU32, NonZeroU64};
@@ -28,8 +28,8 @@ use crate::goals::missed;
 use crate::local_cluster::LocalCluster;
 use crate::processes::{command, data_directory, output_of};
 use cell::Durability;
-use copies::cost::Cost;
-use moving::results::Moves;
+use rebalance::results::Moves;
+use replication::cost::Cost;
 use results::Row;
 
 /// Required programs, each with the Debian package that provides it.
@@ -41,9 +41,9 @@ const PROGRAMS: [(&str, &str); 5] = [
     ("setpriv", "util-linux"),
 ];
 /// Shell script that prints the hardware, system load and versions. `$0` is the ringkv binary.
-const CONDITIONS: &str = "nproc; grep -m 1 'model name' /proc/cpuinfo; cat /proc/loadavg; \
+const ENVIRONMENT_SCRIPT: &str = "nproc; grep -m 1 'model name' /proc/cpuinfo; cat /proc/loadavg; \
     redis-server --version; nutcracker --version 2>&1 | head -n 1; \"$0\" --version";
-const TOLD_WITHIN: Duration = Duration::from_secs(10);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Benchmark ringkv against similar systems on this machine.
 ///
@@ -76,15 +76,15 @@ struct Options {
 enum Comparison {
     /// End to end: ringkv with 5 shards, nutcracker with 5 redis-servers, and a single redis-server
     /// without a proxy; a full run takes about 45 minutes
-    Path(path::WholePath),
+    Path(path::EndToEndBenchmark),
     /// Proxy only: ringkv's router and nutcracker in front of the same in-memory redis-servers, and
     /// one of those servers without a proxy
-    Router(router::RouterAlone),
+    Router(router::RouterBenchmark),
     /// Replication: ringkv with --copies 3, unreplicated ringkv, a three-member etcd, and Redis
     /// with two replicas per master; takes about three minutes
-    Copies(copies::ThreeCopies),
+    Copies(replication::ReplicationBenchmark),
     /// Rebalancing from 3 shards to 4: `ringkv scale 4` against `redis-cli --cluster reshard`
-    Moving(moving::Moving),
+    Moving(rebalance::RebalanceBenchmark),
 }
 
 /// Settings shared by all comparisons.
@@ -100,15 +100,16 @@ pub(crate) struct Setup<'a> {
 impl Setup<'_> {
     fn cluster(
         &self,
-        servers: usize,
+        shards: usize,
         durability: Durability,
         apart: bool,
     ) -> anyhow::Result<LocalCluster> {
-        let more =
+        let extra_flags =
             format!("--durability {}{}", durability.name(), if apart { " --apart" } else { "" });
-        let cluster = LocalCluster::start(self.program, self.directory, "ringkv", servers, &more)?;
-        let expected = if apart { (1, servers) } else { (0, 0) };
-        let found = (cluster.routers().len(), cluster.servers().len());
+        let cluster =
+            LocalCluster::start(self.program, self.directory, "ringkv", shards, &extra_flags)?;
+        let expected = if apart { (1, shards) } else { (0, 0) };
+        let found = (cluster.routers().len(), cluster.shards().len());
         ensure!(found == expected, "ringkv local runs {found:?} processes, not {expected:?}");
         Ok(cluster)
     }
@@ -116,7 +117,7 @@ impl Setup<'_> {
 
 /// The results collected so far.
 #[derive(Default)]
-pub(crate) struct Findings {
+pub(crate) struct Report {
     rows: Vec<Row>,
     moves: Vec<Moves>,
     costs: Vec<Cost>,
@@ -128,39 +129,41 @@ pub(crate) struct Findings {
 ///
 /// # Errors
 /// Fails if setup or any measurement fails. A missed goal is not an error.
-pub fn run(words: &[String]) -> anyhow::Result<()> {
-    let options = Options::parse_from(words);
-    packages::provide(&PROGRAMS, !options.no_install)?;
+pub fn run(args: &[String]) -> anyhow::Result<()> {
+    let options = Options::parse_from(args);
+    packages::ensure_installed(&PROGRAMS, !options.no_install)?;
     if matches!(&options.comparison, Comparison::Copies(copies) if copies.has_etcd()) {
-        packages::provide(&[("etcd", "etcd-server")], !options.no_install)?;
+        packages::ensure_installed(&[("etcd", "etcd-server")], !options.no_install)?;
     }
     let program = release::given_or_built(options.program.as_deref())?;
     let directory = data_directory("peers")?;
-    let slowed = options.disk_writes.map(|writes| disk::Slowed::to(writes, directory.path()));
-    let _slowed = slowed.transpose()?;
-    let conditions = output_of(command("sh", TOLD_WITHIN).args(["-c", CONDITIONS]).arg(&program))?;
-    println!("{conditions}cargo xtask peers {}", words.join(" "));
+    let throttle =
+        options.disk_writes.map(|writes| disk::DiskThrottle::new(writes, directory.path()));
+    let _throttle = throttle.transpose()?;
+    let conditions =
+        output_of(command("sh", COMMAND_TIMEOUT).args(["-c", ENVIRONMENT_SCRIPT]).arg(&program))?;
+    println!("{conditions}cargo xtask peers {}", args.join(" "));
     let keys = match (options.keys, &options.comparison) {
         (Some(keys), _) => keys.get(),
         (None, Comparison::Copies(_)) => 100_000,
         (None, _) => 1_000_000,
     };
     let setup = Setup { program: &program, directory: directory.path(), keys };
-    let mut findings = Findings::default();
+    let mut report = Report::default();
     let result = match &options.comparison {
-        Comparison::Path(path) => path.run(&setup, &mut findings),
-        Comparison::Router(router) => router.run(&setup, &mut findings),
-        Comparison::Copies(copies) => copies.run(&setup, &mut findings),
-        Comparison::Moving(moving) => moving.run(&setup, &mut findings),
+        Comparison::Path(path) => path.run(&setup, &mut report),
+        Comparison::Router(router) => router.run(&setup, &mut report),
+        Comparison::Copies(copies) => copies.run(&setup, &mut report),
+        Comparison::Moving(moving) => moving.run(&setup, &mut report),
     };
-    findings.print();
+    report.print();
     result?;
-    let failures = findings.failures.join("\n");
+    let failures = report.failures.join("\n");
     ensure!(failures.is_empty(), "failed measurements:\n{failures}");
     Ok(())
 }
 
-impl Findings {
+impl Report {
     fn print(&self) {
         let Self { rows, moves, costs, .. } = self;
         if !rows.is_empty() {
@@ -168,12 +171,12 @@ impl Findings {
             println!("CPU cores used by the idle sides: {}", results::idle_share(rows));
         }
         if !costs.is_empty() {
-            println!("\n{}", copies::cost::table(costs));
+            println!("\n{}", replication::cost::table(costs));
         }
         if !moves.is_empty() {
-            println!("\n{}", moving::results::table(moves));
+            println!("\n{}", rebalance::results::table(moves));
         }
-        for row in rows.iter().flat_map(Row::held_back) {
+        for row in rows.iter().flat_map(Row::client_bound_sides) {
             println!("the client was CPU-bound and may have been the bottleneck: {row}");
         }
         let rows = rows.iter().flat_map(Row::goals);

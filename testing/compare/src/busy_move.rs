@@ -12,7 +12,7 @@ use csv::ReaderBuilder;
 use serde::Deserialize;
 use stages::release;
 
-use crate::alternatives::moving::results::MAX_PAUSE_MS;
+use crate::alternatives::rebalance::results::MAX_PAUSE_MS;
 use crate::goals::{Figure, Goal, table};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{Process, data_directory};
@@ -22,9 +22,9 @@ const MOVING_SHARE: f64 = 0.5;
 /// Writes per second to the moving ranges that a rebalance must sustain.
 const MIN_WRITES: f64 = 30_000.0;
 /// How long the load runs before the rebalance starts.
-const BEFORE: Duration = Duration::from_secs(3);
+const WARMUP: Duration = Duration::from_secs(3);
 /// Extra time for the load generator to connect and to receive its last replies.
-const LATE: Duration = Duration::from_secs(60);
+const LOAD_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// Scale from one shard to two while half of all writes go to the moving ranges.
 #[derive(Debug, Parser)]
@@ -51,46 +51,46 @@ struct Options {
 ///
 /// # Errors
 /// Fails if setup or the measurement fails. A missed goal is not an error.
-pub fn run(words: &[String]) -> anyhow::Result<()> {
-    let Options { rate, keys, value, seconds, program } = Options::parse_from(words);
+pub fn run(args: &[String]) -> anyhow::Result<()> {
+    let Options { rate, keys, value, seconds, program } = Options::parse_from(args);
     let program = release::given_or_built(program.as_deref())?;
     let directory = data_directory("busy-move")?;
     let directory = directory.path();
     let cluster = LocalCluster::start(&program, directory, "cluster", 1, "--durability everysec")?;
-    let load = |name, more: &str| {
-        let words = format!(
+    let load = |name, extra_flags: &str| {
+        let args = format!(
             "bench --target 127.0.0.1:{} --mix write-only --rate {rate} --clients 20 \
-             --pipeline 100 --keys {keys} --value-size {value} {more}",
+             --pipeline 100 --keys {keys} --value-size {value} {extra_flags}",
             cluster.port
         );
-        Process::start(name, directory, &program, words.split(' '))
+        Process::start(name, directory, &program, args.split(' '))
     };
-    let load_within = Duration::from_secs(seconds) + LATE;
-    load("preload", "--preload --requests 1")?.wait_for_success(load_within)?;
-    let more = format!(
+    let load_timeout = Duration::from_secs(seconds) + LOAD_GRACE_PERIOD;
+    load("preload", "--preload --requests 1")?.wait_for_success(load_timeout)?;
+    let extra_flags = format!(
         "--seconds {seconds} --interval 100 --timeline timeline.csv --watch-rebalance {}",
         cluster.url
     );
-    let mut load = load("load", &more)?;
-    sleep(BEFORE);
-    let began = Instant::now();
+    let mut load = load("load", &extra_flags)?;
+    sleep(WARMUP);
+    let started = Instant::now();
     cluster.scale(2).context("the rebalance")?;
-    let took = began.elapsed().as_secs_f64();
+    let took = started.elapsed().as_secs_f64();
     ensure!(load.is_running()?, "the load finished before the rebalance; increase --seconds");
-    load.wait_for_success(load_within)?;
+    load.wait_for_success(load_timeout)?;
 
     let timeline = fs::read_to_string(directory.join("load/timeline.csv"))?;
     let Load { per_second, max_ms, errors } = load_during(&timeline)?;
     let (last, pause) = cluster.status()?.rebalance()?;
     let (moving, [p99, longest]) = (per_second * MOVING_SHARE, MAX_PAUSE_MS);
     let figures = [
-        Figure::new("keys moved", last.keys_moved as f64, Goal::Open),
-        Figure::new("duration of the scale command, s", took, Goal::Open),
-        Figure::new("writes/s during the rebalance", per_second, Goal::Open),
+        Figure::new("keys moved", last.keys_moved as f64, Goal::Informational),
+        Figure::new("duration of the scale command, s", took, Goal::Informational),
+        Figure::new("writes/s during the rebalance", per_second, Goal::Informational),
         Figure::new("writes/s to moving ranges", moving, Goal::AtLeast(MIN_WRITES)),
         Figure::new("write pause, p99, ms", pause.p99_ms, Goal::AtMost(p99)),
         Figure::new("write pause, max, ms", pause.max_ms, Goal::AtMost(longest)),
-        Figure::new("slowest write, including queueing, ms", max_ms, Goal::Open),
+        Figure::new("slowest write, including queueing, ms", max_ms, Goal::Informational),
         Figure::new("errors", errors, Goal::AtMost(0.0)),
     ];
     println!("{}", table(&figures));

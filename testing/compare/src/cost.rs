@@ -21,9 +21,9 @@ use crate::rounds::Spread;
 const VALUE_BYTES: u32 = 100;
 const STARTS: usize = 3;
 /// Idle time before memory is sampled.
-const SETTLES: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// Timeout for a killed shard to serve again.
-const BACK_WITHIN: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Runs separate processes, so that each can be measured individually.
 const APART: &str = "--apart --durability everysec";
 
@@ -46,8 +46,8 @@ struct Options {
 ///
 /// # Errors
 /// Fails if setup or a measurement fails. A missed goal is not an error.
-pub fn run(words: &[String]) -> anyhow::Result<()> {
-    let options = Options::parse_from(words);
+pub fn run(args: &[String]) -> anyhow::Result<()> {
+    let options = Options::parse_from(args);
     let program = release::given_or_built(options.program.as_deref())?;
     let directory = data_directory("cost")?;
     let mut figures = vec![start(&program, directory.path())?];
@@ -61,39 +61,39 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
 fn start(program: &Path, directory: &Path) -> anyhow::Result<Figure> {
     let mut seconds = Vec::new();
     for n in 0..STARTS {
-        let began = Instant::now();
+        let started = Instant::now();
         let cluster = LocalCluster::start(program, directory, &format!("start-{n}"), 5, "")?;
         Connection::open(cluster.port)?.run("SET first answer")?;
-        seconds.push(began.elapsed().as_secs_f64());
+        seconds.push(started.elapsed().as_secs_f64());
     }
-    let what = "startup of 5 shards and a router, until the first SET, s";
-    Ok(Figure::new(what, Spread::of(seconds).median, Goal::AtMost(2.0)))
+    let label = "startup of 5 shards and a router, until the first SET, s";
+    Ok(Figure::new(label, Spread::of(seconds).median, Goal::AtMost(2.0)))
 }
 
 /// Measures the memory of an empty shard, a router, and an idle connection.
 fn idle(program: &Path, directory: &Path, connections: u32) -> anyhow::Result<[Figure; 3]> {
     let cluster = LocalCluster::start(program, directory, "idle", 5, APART)?;
-    sleep(SETTLES);
-    let mut server = 0_f64;
-    for pid in cluster.servers() {
-        server = server.max(memory_of(pid)?.now_mib);
+    sleep(SETTLE_TIME);
+    let mut shard = 0_f64;
+    for pid in cluster.shards() {
+        shard = shard.max(memory_of(pid)?.resident_mib);
     }
     let router = only(&cluster.routers())?;
-    let empty = memory_of(router)?.now_mib;
+    let empty = memory_of(router)?.resident_mib;
     let mut open = Vec::new();
     for n in 0..connections {
         let mut connection = Connection::open(cluster.port)?;
         connection.run("PING").with_context(|| format!("connection {n}"))?;
         open.push(connection);
     }
-    sleep(SETTLES);
-    let each = (memory_of(router)?.now_mib - empty) * 1_024.0 / f64::from(connections);
+    sleep(SETTLE_TIME);
+    let each = (memory_of(router)?.resident_mib - empty) * 1_024.0 / f64::from(connections);
     for (n, connection) in open.iter_mut().enumerate() {
         connection.run("PING").with_context(|| format!("connection {n}, after idling"))?;
     }
     let connection = format!("memory per router connection, with {connections} idle, KiB");
     Ok([
-        Figure::new("empty shard, MiB", server, Goal::AtMost(32.0)),
+        Figure::new("empty shard, MiB", shard, Goal::AtMost(32.0)),
         Figure::new("idle router, MiB", empty, Goal::AtMost(24.0)),
         Figure::new(connection, each, Goal::AtMost(64.0)),
     ])
@@ -105,35 +105,43 @@ fn data(program: &Path, directory: &Path, keys: u64) -> anyhow::Result<[Figure; 
     let cluster = start()?;
     let owners = Owners::of(&[cluster.port]);
     write_all(&owners, keys, VALUE_BYTES)?;
-    sleep(SETTLES);
-    let server = only(&cluster.servers())?;
-    let written = memory_of(server)?.most_mib;
-    let began = Instant::now();
-    signal(server, Signal::KILL)?;
+    sleep(SETTLE_TIME);
+    let shard = only(&cluster.shards())?;
+    let written = memory_of(shard)?.peak_mib;
+    let started = Instant::now();
+    signal(shard, Signal::KILL)?;
     wait_for_data(cluster.port, keys)?;
-    let after_kill = began.elapsed().as_secs_f64();
+    let after_kill = started.elapsed().as_secs_f64();
     // Keys are stored in hash order, so every tenth key touches nearly every block on disk.
     read(&owners, &(0..keys).step_by(10), VALUE_BYTES)?;
-    let started_anew = memory_of(only(&cluster.servers())?)?.most_mib;
+    let after_restart = memory_of(only(&cluster.shards())?)?.peak_mib;
     drop(cluster);
-    let began = Instant::now();
+    let started = Instant::now();
     let cluster = start()?;
     wait_for_data(cluster.port, keys)?;
-    let in_order = began.elapsed().as_secs_f64();
+    let clean_start = started.elapsed().as_secs_f64();
     let mib = (keys * (KEY_BYTES + u64::from(VALUE_BYTES))) >> 20;
     let (goal, of) = (Goal::AtMost(10.0), format!("{keys} keys ({mib} MiB)"));
     Ok([
-        Figure::new(format!("peak shard memory while writing {of}, MiB"), written, Goal::Open),
-        Figure::new("peak after a restart and scattered reads, MiB", started_anew, Goal::Open),
+        Figure::new(
+            format!("peak shard memory while writing {of}, MiB"),
+            written,
+            Goal::Informational,
+        ),
+        Figure::new(
+            "peak after a restart and scattered reads, MiB",
+            after_restart,
+            Goal::Informational,
+        ),
         Figure::new(format!("recovery of a killed shard with {of}, s"), after_kill, goal),
-        Figure::new(format!("startup of a cluster with {of}, s"), in_order, goal),
+        Figure::new(format!("startup of a cluster with {of}, s"), clean_start, goal),
     ])
 }
 
 /// Polls until the last key can be read.
 fn wait_for_data(port: u16, keys: u64) -> anyhow::Result<()> {
     let last = std::iter::once(keys - 1);
-    wait_until("the last key to be readable", BACK_WITHIN, || {
+    wait_until("the last key to be readable", RECOVERY_TIMEOUT, || {
         Ok(read(&Owners::of(&[port]), &last, VALUE_BYTES).is_ok())
     })
 }

@@ -17,15 +17,15 @@ use crate::redis_client::protocol::Owners;
 use crate::redis_client::write_all;
 
 /// Shard count for the figures that do not vary it.
-const SERVERS: usize = 5;
+const SHARDS: usize = 5;
 /// Number of keys in the distribution figures.
 const KEYS: u64 = 10_000;
 /// Keys per store in the original report, for the same total.
-const REPORTED: [u64; SERVERS] = [1_879, 2_357, 1_992, 1_883, 1_889];
+const REPORTED: [u64; SHARDS] = [1_879, 2_357, 1_992, 1_883, 1_889];
 /// Flags shared by the `ringkv bench` sweeps.
 const COMMON: &str = "--preload --keys 10000 --value-size 100 --repeat 5";
-const CALL_WITHIN: Duration = Duration::from_secs(1_800);
-const COUNTED_WITHIN: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(1_800);
+const KEY_COUNT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the load runs before the cluster is scaled up.
 const BEFORE_GROWTH: Duration = Duration::from_secs(4);
 
@@ -45,7 +45,7 @@ struct Options {
 }
 
 /// A figure's number in the report, file stem, title, and measurement function.
-type Figure = (u8, &'static str, &'static str, fn(&Drawing<'_>) -> anyhow::Result<()>);
+type Figure = (u8, &'static str, &'static str, fn(&FigureRun<'_>) -> anyhow::Result<()>);
 
 const FIGURES: [Figure; 9] = [
     (1, "1-distribution", "10,000 keys on 5 servers", |it| it.placements()),
@@ -60,10 +60,8 @@ const FIGURES: [Figure; 9] = [
     (4, "4-requests", "Requests of 10 clients", |it| {
         it.sweep(&["--clients 10 --sweep requests=100,1000,10000,100000"])
     }),
-    (5, "5-servers", "Servers, 100 clients with 10 requests each", |it| it.servers(1_000)),
-    (5, "5-servers-many", "Servers, 100 clients, 100,000 requests in all", |it| {
-        it.servers(100_000)
-    }),
+    (5, "5-servers", "Servers, 100 clients with 10 requests each", |it| it.shards(1_000)),
+    (5, "5-servers-many", "Servers, 100 clients, 100,000 requests in all", |it| it.shards(100_000)),
     (6, "6-mixes", "Mixes, 10 clients with 1,000 requests each", |it| {
         let mixes = "mix=read-only,read-mainly,mixed,write-mainly,write-only";
         it.sweep(&[format!("--clients 10 --requests 10000 --sweep {mixes}")])
@@ -75,8 +73,8 @@ const FIGURES: [Figure; 9] = [
 ///
 /// # Errors
 /// Fails if a measurement fails or its output cannot be written.
-pub fn run(words: &[String]) -> anyhow::Result<()> {
-    let options = Options::parse_from(words);
+pub fn run(args: &[String]) -> anyhow::Result<()> {
+    let options = Options::parse_from(args);
     let out = root().join(options.out);
     fs::create_dir_all(&out).with_context(|| out.display().to_string())?;
     let program = release::given_or_built(options.program.as_deref())?;
@@ -88,10 +86,10 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
         println!("\n==> figure {number}: {title}");
         let [table, chart] = ["csv", "svg"].map(|kind| out.join(name).with_extension(kind));
         let data = directory.path().join(name);
-        let drawing = Drawing { program: &program, data: &data, table: &table };
+        let drawing = FigureRun { program: &program, data: &data, table: &table };
         let _ = fs::remove_file(&table);
         measure(&drawing)?;
-        let mut plot = command(&program, CALL_WITHIN);
+        let mut plot = command(&program, COMMAND_TIMEOUT);
         plot.args(["bench", "plot", "--title", title, "--output"]).arg(&chart).arg(&table);
         output_of(&mut plot)?;
         println!("{}", chart.display());
@@ -100,7 +98,7 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
 }
 
 /// The paths needed to measure one figure.
-struct Drawing<'a> {
+struct FigureRun<'a> {
     program: &'a Path,
     /// Parent of the clusters' data directories.
     data: &'a Path,
@@ -108,28 +106,28 @@ struct Drawing<'a> {
     table: &'a Path,
 }
 
-impl Drawing<'_> {
+impl FigureRun<'_> {
     /// Counts keys per shard with each placement, next to the report's counts.
     fn placements(&self) -> anyhow::Result<()> {
         let reported = (0..).zip(REPORTED).map(|(n, keys)| (format!("kv-{n}"), keys));
         let mut rows = bars("report", &reported.collect());
         for placement in ["classic", "balanced"] {
-            let cluster = self.start(SERVERS, placement)?;
+            let cluster = self.start(SHARDS, placement)?;
             write_all(&Owners::of(&[cluster.port]), KEYS, 100)?;
-            rows.push_str(&bars(placement, &keys_of_servers(&cluster)?));
+            rows.push_str(&bars(placement, &keys_per_shard(&cluster)?));
         }
         self.write(&rows, "Server n of the report is shown as kv-n. 100 tokens a server.")
     }
 
     /// Counts keys per shard before and after removing one shard.
     fn removal(&self) -> anyhow::Result<()> {
-        let cluster = self.start(SERVERS, "balanced")?;
+        let cluster = self.start(SHARDS, "balanced")?;
         write_all(&Owners::of(&[cluster.port]), KEYS, 100)?;
-        let before = keys_of_servers(&cluster)?;
-        cluster.scale(SERVERS - 1)?;
-        let after = keys_of_servers(&cluster)?;
-        for (server, keys) in &after {
-            ensure!(before.get(server).is_some_and(|had| had <= keys), "{server} has lost keys");
+        let before = keys_per_shard(&cluster)?;
+        cluster.scale(SHARDS - 1)?;
+        let after = keys_per_shard(&cluster)?;
+        for (shard, keys) in &after {
+            ensure!(before.get(shard).is_some_and(|had| had <= keys), "{shard} has lost keys");
         }
         let rows = bars("5 servers", &before) + &bars("4 servers", &after);
         self.write(&rows, "The keys of the leaver go to all of the others, and no other key moves.")
@@ -137,7 +135,7 @@ impl Drawing<'_> {
 
     /// Measures latency and throughput of one cluster, with one `ringkv bench` run per call.
     fn sweep(&self, calls: &[impl AsRef<str>]) -> anyhow::Result<()> {
-        let cluster = self.start(SERVERS, "balanced")?;
+        let cluster = self.start(SHARDS, "balanced")?;
         for call in calls {
             self.bench(&format!("{COMMON} {} --target 127.0.0.1:{}", call.as_ref(), cluster.port))?;
         }
@@ -145,14 +143,14 @@ impl Drawing<'_> {
     }
 
     /// Measures latency and throughput by cluster size. `ringkv bench` starts the clusters.
-    fn servers(&self, requests: u32) -> anyhow::Result<()> {
+    fn shards(&self, requests: u32) -> anyhow::Result<()> {
         let sweep = "--clients 100 --sweep servers=1,3,5,7,15,30 --durability everysec";
         self.bench(&format!("{COMMON} --requests {requests} {sweep}"))
     }
 
-    fn bench(&self, words: &str) -> anyhow::Result<()> {
-        let mut bench = command(self.program, CALL_WITHIN);
-        bench.arg("bench").args(words.split(' ')).arg("--csv").arg(self.table);
+    fn bench(&self, args: &str) -> anyhow::Result<()> {
+        let mut bench = command(self.program, COMMAND_TIMEOUT);
+        bench.arg("bench").args(args.split(' ')).arg("--csv").arg(self.table);
         print!("{}", output_of(&mut bench)?);
         Ok(())
     }
@@ -161,24 +159,24 @@ impl Drawing<'_> {
     fn growth(&self) -> anyhow::Result<()> {
         let cluster = self.start(3, "balanced")?;
         write_all(&Owners::of(&[cluster.port]), 200_000, 256)?;
-        let words = format!(
+        let args = format!(
             "bench --keys 200000 --value-size 256 --rate 4000 --seconds 15 --target 127.0.0.1:{} \
              --watch-rebalance {} --timeline",
             cluster.port, cluster.url
         );
         let table = self.table.display().to_string();
-        let words = words.split(' ').chain([table.as_str()]);
-        let mut load = Process::start("load", self.data, self.program, words)?;
+        let args = args.split(' ').chain([table.as_str()]);
+        let mut load = Process::start("load", self.data, self.program, args)?;
         sleep(BEFORE_GROWTH);
-        cluster.scale(SERVERS)?;
-        load.wait_for_success(CALL_WITHIN)?;
+        cluster.scale(SHARDS)?;
+        load.wait_for_success(COMMAND_TIMEOUT)?;
         print!("{}", load.output());
         Ok(())
     }
 
-    fn start(&self, servers: usize, placement: &str) -> anyhow::Result<LocalCluster> {
-        let more = format!("--durability everysec --placement {placement}");
-        LocalCluster::start(self.program, self.data, placement, servers, &more)
+    fn start(&self, shards: usize, placement: &str) -> anyhow::Result<LocalCluster> {
+        let extra_flags = format!("--durability everysec --placement {placement}");
+        LocalCluster::start(self.program, self.data, placement, shards, &extra_flags)
     }
 
     fn write(&self, rows: &str, caption: &str) -> anyhow::Result<()> {
@@ -189,11 +187,11 @@ impl Drawing<'_> {
 
 /// Returns the key count of each shard. Shards update their counts periodically, so this waits
 /// until the total is [`KEYS`].
-fn keys_of_servers(cluster: &LocalCluster) -> anyhow::Result<BTreeMap<String, u64>> {
+fn keys_per_shard(cluster: &LocalCluster) -> anyhow::Result<BTreeMap<String, u64>> {
     let mut keys = BTreeMap::new();
-    wait_until("all written keys to be counted", COUNTED_WITHIN, || {
-        let servers = cluster.status()?.servers.into_iter();
-        keys = servers.map(|server| (server.name, server.keys)).collect();
+    wait_until("all written keys to be counted", KEY_COUNT_TIMEOUT, || {
+        let shards = cluster.status()?.shards.into_iter();
+        keys = shards.map(|shard| (shard.name, shard.keys)).collect();
         Ok(keys.values().sum::<u64>() == KEYS)
     })?;
     Ok(keys)
@@ -201,7 +199,7 @@ fn keys_of_servers(cluster: &LocalCluster) -> anyhow::Result<BTreeMap<String, u6
 
 /// Formats CSV rows for a bar chart: `series,server,keys`.
 fn bars(series: &str, keys: &BTreeMap<String, u64>) -> String {
-    keys.iter().map(|(server, keys)| format!("{series},{server},{keys}\n")).collect()
+    keys.iter().map(|(shard, keys)| format!("{series},{shard},{keys}\n")).collect()
 }
 
 #[cfg(test)]

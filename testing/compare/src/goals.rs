@@ -10,20 +10,20 @@ pub(crate) enum Goal {
     AtLeast(f64),
     AtMost(f64),
     /// No threshold; the measurement is informational.
-    Open,
+    Informational,
 }
 
 /// A measurement and its goal. The label includes the unit.
 #[derive(Clone, Debug)]
 pub(crate) struct Figure {
-    what: String,
+    label: String,
     value: f64,
     goal: Goal,
 }
 
 impl Figure {
-    pub(crate) fn new(what: impl Into<String>, value: f64, goal: Goal) -> Self {
-        Self { what: what.into(), value, goal }
+    pub(crate) fn new(label: impl Into<String>, value: f64, goal: Goal) -> Self {
+        Self { label: label.into(), value, goal }
     }
 
     /// A missing measurement (NaN) meets no threshold.
@@ -31,7 +31,7 @@ impl Figure {
         match self.goal {
             Goal::AtLeast(goal) => self.value >= goal,
             Goal::AtMost(goal) => self.value <= goal,
-            Goal::Open => true,
+            Goal::Informational => true,
         }
     }
 }
@@ -41,7 +41,7 @@ impl fmt::Display for Goal {
         match self {
             Self::AtLeast(goal) => write!(f, "at least {}", number(*goal)),
             Self::AtMost(goal) => write!(f, "at most {}", number(*goal)),
-            Self::Open => Ok(()),
+            Self::Informational => Ok(()),
         }
     }
 }
@@ -50,7 +50,7 @@ impl fmt::Display for Goal {
 pub(crate) fn table(figures: &[Figure]) -> String {
     let line = |figure: &Figure| {
         let missed = if figure.is_reached() { "" } else { ", **missed**" };
-        [figure.what.clone(), number(figure.value), format!("{}{missed}", figure.goal)]
+        [figure.label.clone(), number(figure.value), format!("{}{missed}", figure.goal)]
     };
     markdown(["metric", "measured", "goal"], &figures.iter().map(line).collect::<Vec<_>>())
 }
@@ -59,7 +59,7 @@ pub(crate) fn table(figures: &[Figure]) -> String {
 pub(crate) fn missed(figures: &[Figure]) -> Vec<String> {
     let missed = figures.iter().filter(|figure| !figure.is_reached());
     missed
-        .map(|Figure { what, value, goal }| format!("{what}: {}, goal {goal}", number(*value)))
+        .map(|Figure { label, value, goal }| format!("{label}: {}, goal {goal}", number(*value)))
         .collect()
 }
 
@@ -76,7 +76,7 @@ mod tests {
             (2.0, Goal::AtMost(2.0), ""),
             (2.5, Goal::AtMost(2.0), "ratio: 2.50, goal at most 2.00"),
             (f64::NAN, Goal::AtMost(2.0), "ratio: -, goal at most 2.00"),
-            (2.5, Goal::Open, ""),
+            (2.5, Goal::Informational, ""),
         ];
         for (value, goal, expected) in cases {
             let figures = [Figure::new("ratio", value, goal)];

@@ -9,11 +9,11 @@ use serde::Deserialize;
 use crate::processes::{Process, children_of, command, free_ports, output_of};
 
 /// Timeout from launch until clients can connect.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The output that signals readiness.
 const READY: &str = "ringkv is ready";
-const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
-const SCALES_WITHIN: Duration = Duration::from_secs(1_800);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+const SCALE_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// A running cluster, which is stopped on drop.
 pub(crate) struct LocalCluster {
@@ -28,13 +28,14 @@ pub(crate) struct LocalCluster {
 /// The fields of `ringkv status --json` that the measurements use.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Status {
-    pub(crate) servers: Vec<ServerStatus>,
+    #[serde(rename = "servers")]
+    pub(crate) shards: Vec<ShardStatus>,
     last_rebalance: Option<Rebalance>,
     router: RouterStatus,
 }
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct ServerStatus {
+pub(crate) struct ShardStatus {
     pub(crate) name: String,
     pub(crate) keys: u64,
 }
@@ -64,27 +65,27 @@ impl LocalCluster {
         program: &Path,
         parent: &Path,
         name: &str,
-        servers: usize,
-        more: &str,
+        shards: usize,
+        extra_flags: &str,
     ) -> anyhow::Result<Self> {
         let [port, http] = free_ports()?;
-        let words = format!(
-            "local --nodes {servers} --data data --resp-port {port} --http-port {http} {more}"
+        let args = format!(
+            "local --nodes {shards} --data data --resp-port {port} --http-port {http} {extra_flags}"
         );
-        let mut process = Process::start(name, parent, program, words.split_whitespace())?;
-        process.wait_ready(READY_WITHIN, |local| local.output().contains(READY))?;
+        let mut process = Process::start(name, parent, program, args.split_whitespace())?;
+        process.wait_ready(READY_TIMEOUT, |local| local.output().contains(READY))?;
         let url = format!("http://127.0.0.1:{http}");
         Ok(Self { port, url, program: program.to_owned(), process })
     }
 
     /// Changes the shard count and waits for the rebalance to finish.
-    pub(crate) fn scale(&self, servers: usize) -> anyhow::Result<()> {
-        let mut command = command(&self.program, SCALES_WITHIN);
-        output_of(command.args(["scale", &servers.to_string(), "--url", &self.url])).map(drop)
+    pub(crate) fn scale(&self, shards: usize) -> anyhow::Result<()> {
+        let mut command = command(&self.program, SCALE_TIMEOUT);
+        output_of(command.args(["scale", &shards.to_string(), "--url", &self.url])).map(drop)
     }
 
     pub(crate) fn status(&self) -> anyhow::Result<Status> {
-        let mut command = command(&self.program, ANSWERS_WITHIN);
+        let mut command = command(&self.program, REPLY_TIMEOUT);
         let status = output_of(command.args(["status", "--json", "--url", &self.url]))?;
         serde_json::from_str(&status).with_context(|| format!("invalid status: {status}"))
     }
@@ -95,7 +96,7 @@ impl LocalCluster {
     }
 
     /// Returns the shard PIDs. Empty unless the cluster runs with `--apart`.
-    pub(crate) fn servers(&self) -> Vec<u32> {
+    pub(crate) fn shards(&self) -> Vec<u32> {
         children_of(self.process.id(), "node")
     }
 
@@ -123,7 +124,7 @@ mod tests {
             "last_rebalance":{"bytes_moved":88293,"duration_ms":337,"keys_moved":4647,"to":4},
             "router":{"write_pause":{"count":2,"max_ms":9.5,"p50_ms":1.0,"p99_ms":7.5}}}"#;
         let status: Status = serde_json::from_str(text).unwrap();
-        assert_eq!((status.servers[0].name.as_str(), status.servers[0].keys), ("kv-0", 7));
+        assert_eq!((status.shards[0].name.as_str(), status.shards[0].keys), ("kv-0", 7));
         let (last, pause) = status.rebalance().unwrap();
         assert_eq!((last.keys_moved, last.bytes_moved, last.duration_ms), (4_647, 88_293, 337));
         assert_eq!((pause.p99_ms, pause.max_ms), (7.5, 9.5));

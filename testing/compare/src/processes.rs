@@ -15,14 +15,14 @@ use anyhow::{Context, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use stages::processes::Stat;
 pub(crate) use stages::processes::output_of;
-use stages::{end_of_log, release};
+use stages::{log_tail, release};
 use tempfile::TempDir;
 
 pub(crate) use proc_files::Memory;
 
 /// Grace period between SIGTERM and SIGKILL.
-const ENDS_WITHIN: Duration = Duration::from_secs(15);
-const BETWEEN_LOOKS: Duration = Duration::from_millis(10);
+const GRACE_PERIOD: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Creates an empty data directory on the same disk as the build output. It is removed on drop, or
 /// by the next run if this process is killed.
@@ -45,26 +45,26 @@ pub(crate) fn free_ports<const N: usize>() -> io::Result<[u16; N]> {
 
 /// Polls until the condition holds. Fails on timeout or if the condition returns an error.
 pub(crate) fn wait_until(
-    what: &str,
-    within: Duration,
+    label: &str,
+    timeout: Duration,
     mut holds: impl FnMut() -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
-    let began = Instant::now();
+    let started = Instant::now();
     while !holds()? {
         ensure!(
-            began.elapsed() < within,
-            "timed out after {} s waiting for {what}",
-            within.as_secs()
+            started.elapsed() < timeout,
+            "timed out after {} s waiting for {label}",
+            timeout.as_secs()
         );
-        sleep(BETWEEN_LOOKS);
+        sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
 /// Builds a command that is killed if it exceeds the timeout.
-pub(crate) fn command(program: impl AsRef<OsStr>, within: Duration) -> Command {
+pub(crate) fn command(program: impl AsRef<OsStr>, timeout: Duration) -> Command {
     let mut command = Command::new("timeout");
-    command.args(["--foreground", "--signal=KILL", &within.as_secs().to_string()]).arg(program);
+    command.args(["--foreground", "--signal=KILL", &timeout.as_secs().to_string()]).arg(program);
     command
 }
 
@@ -81,14 +81,14 @@ impl Process {
         name: &str,
         parent: &Path,
         program: impl AsRef<OsStr>,
-        words: impl IntoIterator<Item = &'a str>,
+        args: impl IntoIterator<Item = &'a str>,
     ) -> anyhow::Result<Self> {
         let directory = parent.join(name);
         fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let log = directory.join("log");
         let output = File::create(&log).with_context(|| log.display().to_string())?;
         let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL", "--"]).arg(program).args(words);
+        command.args(["--pdeathsig", "KILL", "--"]).arg(program).args(args);
         command.current_dir(&directory).stdin(Stdio::null());
         command.stdout(output.try_clone()?).stderr(output);
         let child = command.spawn().with_context(|| format!("cannot start {name}"))?;
@@ -111,23 +111,23 @@ impl Process {
     /// Waits until `is_ready` holds. Fails on timeout or if the process exits first.
     pub(crate) fn wait_ready(
         &mut self,
-        within: Duration,
+        timeout: Duration,
         is_ready: impl Fn(&Self) -> bool,
     ) -> anyhow::Result<()> {
-        let waited = wait_until("readiness", within, || {
+        let waited = wait_until("readiness", timeout, || {
             if let Some(status) = self.child.try_wait()? {
                 bail!("the process exited: {status}");
             }
             Ok(is_ready(self))
         });
-        waited.with_context(|| format!("{}{}", self.name, end_of_log(Some(&self.log))))
+        waited.with_context(|| format!("{}{}", self.name, log_tail(Some(&self.log))))
     }
 
     /// Waits for the process to exit, and fails unless it succeeds.
-    pub(crate) fn wait_for_success(&mut self, within: Duration) -> anyhow::Result<()> {
-        wait_until(&format!("{} to exit", self.name), within, || Ok(!self.is_running()?))?;
+    pub(crate) fn wait_for_success(&mut self, timeout: Duration) -> anyhow::Result<()> {
+        wait_until(&format!("{} to exit", self.name), timeout, || Ok(!self.is_running()?))?;
         let status = self.child.wait()?;
-        ensure!(status.success(), "{}: {status}{}", self.name, end_of_log(Some(&self.log)));
+        ensure!(status.success(), "{}: {status}{}", self.name, log_tail(Some(&self.log)));
         Ok(())
     }
 }
@@ -137,7 +137,7 @@ impl Drop for Process {
         if matches!(self.is_running(), Ok(true)) {
             let _ = signal(self.id(), Signal::TERM);
         }
-        if wait_until("exit", ENDS_WITHIN, || Ok(!self.is_running()?)).is_err() {
+        if wait_until("exit", GRACE_PERIOD, || Ok(!self.is_running()?)).is_err() {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
@@ -169,7 +169,7 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
 }
 
 /// Returns the total CPU time of all reaped child processes in seconds.
-pub(crate) fn cpu_seconds_of_ended() -> anyhow::Result<f64> {
+pub(crate) fn cpu_seconds_of_children() -> anyhow::Result<f64> {
     Ok(stat_of(std::process::id())?.children_cpu_seconds)
 }
 

@@ -11,10 +11,10 @@ use anyhow::{Context, anyhow, bail, ensure};
 
 use protocol::{Owners, command, key, value};
 
-const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Connections per server, and their pipeline depth, for bulk reads and writes.
 const CONNECTIONS: usize = 4;
-const AT_ONCE: usize = 200;
+const PIPELINE_DEPTH: usize = 200;
 
 /// A RESP reply. `Some` holds a status, an integer, a bulk string, or the length of an array whose
 /// elements follow. `None` is a null reply, and `Err` an error reply.
@@ -32,8 +32,8 @@ impl Connection {
         let stream = TcpStream::connect(("127.0.0.1", port));
         let stream = stream.with_context(|| format!("cannot connect to port {port}"))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWERS_WITHIN))?;
-        stream.set_write_timeout(Some(ANSWERS_WITHIN))?;
+        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
         Ok(Self { port, stream: BufReader::new(stream) })
     }
 
@@ -65,17 +65,17 @@ impl Connection {
     }
 
     /// Runs a space-separated command and returns its reply as text.
-    pub(crate) fn run(&mut self, words: &str) -> anyhow::Result<String> {
-        self.send(&command(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>()))?;
+    pub(crate) fn run(&mut self, args: &str) -> anyhow::Result<String> {
+        self.send(&command(&args.split(' ').map(str::as_bytes).collect::<Vec<_>>()))?;
         match self.reply()? {
             Ok(Some(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
-            other => bail!("unexpected reply to {words}: {other:?}"),
+            other => bail!("unexpected reply to {args}: {other:?}"),
         }
     }
 }
 
 /// Whether the server on `port` replies to PING.
-pub(crate) fn answers(port: u16) -> bool {
+pub(crate) fn is_responding(port: u16) -> bool {
     Connection::open(port).and_then(|mut connection| connection.run("PING")).is_ok()
 }
 
@@ -128,13 +128,13 @@ fn pipeline(
 ) -> anyhow::Result<()> {
     let mut connection = Connection::open(port)?;
     loop {
-        let some: Vec<u64> = numbers.by_ref().take(AT_ONCE).collect();
-        if some.is_empty() {
+        let batch: Vec<u64> = numbers.by_ref().take(PIPELINE_DEPTH).collect();
+        if batch.is_empty() {
             return Ok(());
         }
-        let (commands, expected): (Vec<_>, Vec<_>) = some.iter().map(|n| exchange(*n)).unzip();
+        let (commands, expected): (Vec<_>, Vec<_>) = batch.iter().map(|n| exchange(*n)).unzip();
         connection.send(&commands.concat())?;
-        for (number, expected) in some.iter().zip(expected) {
+        for (number, expected) in batch.iter().zip(expected) {
             let reply = connection.reply()?;
             ensure!(reply == expected, "unexpected reply for {}: {reply:?}", key(*number));
         }

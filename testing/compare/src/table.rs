@@ -1,15 +1,15 @@
 //! Pure. Formats Markdown tables, aligned so that they are also readable in a terminal.
 
 /// Formats a table with the given column headers and rows.
-pub(crate) fn markdown<const N: usize>(heads: [&str; N], lines: &[[String; N]]) -> String {
-    let heads = heads.map(str::to_owned);
+pub(crate) fn markdown<const N: usize>(headers: [&str; N], lines: &[[String; N]]) -> String {
+    let headers = headers.map(str::to_owned);
     let widths: [usize; N] = std::array::from_fn(|column| {
-        let fields = lines.iter().chain([&heads]).map(|line| line[column].chars().count());
+        let fields = lines.iter().chain([&headers]).map(|line| line[column].chars().count());
         fields.max().unwrap_or_default()
     });
     let rule = widths.map(|width| "-".repeat(width));
     let mut text = String::new();
-    for line in [&heads, &rule].into_iter().chain(lines) {
+    for line in [&headers, &rule].into_iter().chain(lines) {
         for (field, width) in line.iter().zip(widths) {
             text.push_str(&format!("| {field:<width$} "));
         }

@@ -17,7 +17,7 @@ const MAX_REDIRECTIONS: u32 = 16;
 
 /// Statistics aggregated over all clients.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Seen {
+pub(crate) struct ClientStats {
     /// Successful commands per second.
     pub(crate) per_second: f64,
     pub(crate) p99_ms: f64,
@@ -31,18 +31,18 @@ pub(crate) fn during<T>(
     keys: u64,
     value_bytes: u32,
     action: impl FnOnce() -> anyhow::Result<T>,
-) -> anyhow::Result<(T, Seen)> {
-    let (is_over, began) = (&AtomicBool::new(false), Instant::now());
+) -> anyhow::Result<(T, ClientStats)> {
+    let (should_stop, started) = (&AtomicBool::new(false), Instant::now());
     thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS)
             .map(|seed| {
                 let client = Client { owners: owners.clone(), connections: BTreeMap::new() };
-                scope.spawn(move || client.run(Random(seed), keys, value_bytes, is_over))
+                scope.spawn(move || client.run(Random(seed), keys, value_bytes, should_stop))
             })
             .collect();
         let result = action();
-        is_over.store(true, Ordering::Relaxed);
-        let seconds = began.elapsed().as_secs_f64();
+        should_stop.store(true, Ordering::Relaxed);
+        let seconds = started.elapsed().as_secs_f64();
         let (mut latencies, mut errors) = (Vec::new(), 0);
         for client in clients {
             let (own, failed) = client.join().map_err(|_| anyhow!("a client panicked"))??;
@@ -51,7 +51,7 @@ pub(crate) fn during<T>(
         }
         let per_second = latencies.len() as f64 / seconds;
         let p99_ms = percentile(&mut latencies, 0.99).as_secs_f64() * 1e3;
-        Ok((result?, Seen { per_second, p99_ms, errors }))
+        Ok((result?, ClientStats { per_second, p99_ms, errors }))
     })
 }
 
@@ -74,10 +74,10 @@ impl Client {
         mut random: Random,
         keys: u64,
         value_bytes: u32,
-        is_over: &AtomicBool,
+        should_stop: &AtomicBool,
     ) -> anyhow::Result<(Vec<Duration>, u64)> {
         let (mut latencies, mut errors) = (Vec::new(), 0);
-        while !is_over.load(Ordering::Relaxed) {
+        while !should_stop.load(Ordering::Relaxed) {
             let (number, is_read) = (random.next() % keys, random.next().is_multiple_of(2));
             let key = key(number);
             let command = if is_read {
@@ -85,9 +85,9 @@ impl Client {
             } else {
                 command(&[b"SET", key.as_bytes(), &value(number, value_bytes)])
             };
-            let began = Instant::now();
+            let started = Instant::now();
             match self.follow(&key, &command)? {
-                Ok(Some(_)) => latencies.push(began.elapsed()),
+                Ok(Some(_)) => latencies.push(started.elapsed()),
                 Ok(None) => bail!("{key} is missing"),
                 Err(_) => errors += 1,
             }
@@ -112,7 +112,7 @@ impl Client {
                 None => return Ok(reply),
                 Some(Redirection::Ask(to)) => (port, is_asking) = (to, true),
                 Some(Redirection::Moved(slot, to)) => {
-                    self.owners.learn(slot, to);
+                    self.owners.set_owner(slot, to);
                     (port, is_asking) = (to, false);
                 }
             }

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use crate::{against_router, skipped};
+use crate::{against_router, directory_or_skip};
 
 /// Environment variable for the directory of the tests whose libraries come from Debian.
 const DEBIAN: &str = "RINGKV_DEBIAN_APPLICATIONS";
@@ -41,7 +41,7 @@ fn php_applications() -> anyhow::Result<()> {
 
 /// Runs a command against a cluster's router, in the directory that `variable` names.
 fn run(variable: &str, command: &str) -> anyhow::Result<()> {
-    let Some(directory) = skipped(variable)? else { return Ok(()) };
+    let Some(directory) = directory_or_skip(variable)? else { return Ok(()) };
     let mut words = command.split(' ');
     let program = directory.join(words.next().unwrap_or_default());
     against_router(async |address| {

@@ -14,17 +14,17 @@ use e2e::wait;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
-use crate::{REQUIRED, against_router, against_server};
+use crate::{REQUIRED, against_router, against_shard};
 
 /// Default number of commands through the router. A single shard receives half as many.
 const COMMANDS: usize = 20_000;
 const SEED: u64 = 1;
-const READY_WITHIN: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) fn number(name: &str, otherwise: u64) -> anyhow::Result<u64> {
+pub(crate) fn number(name: &str, fallback: u64) -> anyhow::Result<u64> {
     match env::var(name) {
         Ok(text) => text.parse().with_context(|| format!("{name}={text} is not a number")),
-        Err(_) => Ok(otherwise),
+        Err(_) => Ok(fallback),
     }
 }
 
@@ -57,7 +57,7 @@ impl Redis {
             .kill_on_drop(true)
             .spawn()
             .context("cannot start redis-server")?;
-        let info = wait::until("redis-server responds", READY_WITHIN, async || {
+        let info = wait::until("redis-server responds", READY_TIMEOUT, async || {
             Client::connect(&address).await?.words("INFO server").await
         });
         let info = info.await?;
@@ -83,5 +83,5 @@ fn random_commands_through_the_router() -> anyhow::Result<()> {
 
 #[test]
 fn random_commands_to_a_single_shard() -> anyhow::Result<()> {
-    against_server(async |address| compare(address, 2).await)
+    against_shard(async |address| compare(address, 2).await)
 }

@@ -46,7 +46,7 @@ mod tests {
 
     const LIST: &str = "# It is not there.\nfirst\nsecond one\n\n# By design.\nthird\n";
 
-    fn said(list: &str, results: &[(&str, bool)]) -> String {
+    fn error_of(list: &str, results: &[(&str, bool)]) -> String {
         let results = results.iter().map(|(name, passed)| ((*name).to_owned(), *passed)).collect();
         check("list", list, &results).err().map(|error| error.to_string()).unwrap_or_default()
     }
@@ -54,14 +54,14 @@ mod tests {
     #[test]
     fn reports_every_difference_from_the_list() {
         let as_listed = [("first", false), ("second one", false), ("third", false), ("more", true)];
-        assert_eq!(said(LIST, &as_listed), "");
+        assert_eq!(error_of(LIST, &as_listed), "");
         let new = [&as_listed[..3], &[("more", false)]].concat();
-        assert!(said(LIST, &new).contains("unexpected failure: more"));
-        let mended = [&as_listed[..2], &[("third", true)]].concat();
-        assert!(said(LIST, &mended).contains("passes, so delete list:6: third"));
-        assert!(said(LIST, &as_listed[1..]).contains("did not run, so delete list:2: first"));
-        assert!(said("first\n", &as_listed[..1]).contains("list:1: no reason"));
-        assert!(said("# Why.\nfirst\nfirst\n", &as_listed[..1]).contains("list:3: duplicate"));
-        assert!(said("# Why.\n\nfirst\n", &as_listed[..1]).contains("list:3: no reason"));
+        assert!(error_of(LIST, &new).contains("unexpected failure: more"));
+        let fixed = [&as_listed[..2], &[("third", true)]].concat();
+        assert!(error_of(LIST, &fixed).contains("passes, so delete list:6: third"));
+        assert!(error_of(LIST, &as_listed[1..]).contains("did not run, so delete list:2: first"));
+        assert!(error_of("first\n", &as_listed[..1]).contains("list:1: no reason"));
+        assert!(error_of("# Why.\nfirst\nfirst\n", &as_listed[..1]).contains("list:3: duplicate"));
+        assert!(error_of("# Why.\n\nfirst\n", &as_listed[..1]).contains("list:3: no reason"));
     }
 }

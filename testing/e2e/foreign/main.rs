@@ -18,7 +18,7 @@ const REQUIRED: &str = "RINGKV_REQUIRE_FOREIGN";
 
 /// Returns the directory that `variable` names. If it is unset, reports the test as skipped and
 /// returns `None`, or fails if skipping is not allowed.
-fn skipped(variable: &str) -> anyhow::Result<Option<PathBuf>> {
+fn directory_or_skip(variable: &str) -> anyhow::Result<Option<PathBuf>> {
     if let Some(directory) = env::var_os(variable) {
         return Ok(Some(PathBuf::from(directory)));
     }
@@ -30,17 +30,17 @@ fn skipped(variable: &str) -> anyhow::Result<Option<PathBuf>> {
 /// Runs a test against the router of a three-shard cluster.
 fn against_router(test: impl AsyncFnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::nodes(3)).await?;
+        let mut cluster = LocalCluster::start(Options::shards(3)).await?;
         test(&cluster.resp).await?;
         cluster.stop().await
     })
 }
 
 /// Runs a test directly against a single shard that owns the whole ring.
-fn against_server(test: impl AsyncFnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
+fn against_shard(test: impl AsyncFnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::nodes(1)).await?;
-        test(&cluster.first_server().await?).await?;
+        let mut cluster = LocalCluster::start(Options::shards(1)).await?;
+        test(&cluster.first_shard().await?).await?;
         cluster.stop().await
     })
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use crate::expected::{Results, check};
-use crate::{against_router, skipped};
+use crate::{against_router, directory_or_skip};
 
 /// The test files that need only a standalone Redis server.
 const FILES: [&str; 5] = [
@@ -25,7 +25,7 @@ const DIRECTORY: &str = "RINGKV_REDIS_PY";
 
 #[test]
 fn redis_py_through_the_router() -> anyhow::Result<()> {
-    let Some(directory) = skipped(DIRECTORY)? else { return Ok(()) };
+    let Some(directory) = directory_or_skip(DIRECTORY)? else { return Ok(()) };
     against_router(async |address| suite(&directory, address))
 }
 

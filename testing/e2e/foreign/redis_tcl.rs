@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use crate::expected::{Results, check};
-use crate::{against_router, against_server, skipped};
+use crate::{against_router, against_shard, directory_or_skip};
 
 /// The test units that cover features ringkv implements.
 const UNITS: [&str; 15] = [
@@ -49,22 +49,22 @@ const SOURCES: &str = "RINGKV_REDIS_SOURCES";
 
 #[test]
 fn redis_tcl_through_the_router() -> anyhow::Result<()> {
-    let Some(sources) = skipped(SOURCES)? else { return Ok(()) };
+    let Some(sources) = directory_or_skip(SOURCES)? else { return Ok(()) };
     against_router(async |address| suite(&sources, address, &[]))
 }
 
 #[test]
 fn redis_tcl_to_a_single_shard() -> anyhow::Result<()> {
-    let Some(sources) = skipped(SOURCES)? else { return Ok(()) };
+    let Some(sources) = directory_or_skip(SOURCES)? else { return Ok(()) };
     // A single shard owns all keys, so it accepts transactions that a router refuses.
-    against_server(async |address| suite(&sources, address, &["unit/multi"]))
+    against_shard(async |address| suite(&sources, address, &["unit/multi"]))
 }
 
-fn suite(sources: &Path, address: &str, left_out: &[&str]) -> anyhow::Result<()> {
+fn suite(sources: &Path, address: &str, excluded: &[&str]) -> anyhow::Result<()> {
     let directory = copy(sources)?;
     let (host, port) = address.rsplit_once(':').context("no port")?;
     let mut results = Results::new();
-    for unit in UNITS.into_iter().filter(|unit| !left_out.contains(unit)) {
+    for unit in UNITS.into_iter().filter(|unit| !excluded.contains(unit)) {
         let output = Command::new("timeout")
             .args([UNIT_SECONDS, "tclsh", "tests/test_helper.tcl", "--host", host, "--port", port])
             .args(["--ignore-encoding", "--ignore-digest", "--durable"])
@@ -76,12 +76,12 @@ fn suite(sources: &Path, address: &str, left_out: &[&str]) -> anyhow::Result<()>
         // Ignore other exit statuses, because some failures are expected.
         let before = results.len();
         read(unit, &text, &mut results);
-        let has_ended = output.status.code() != Some(TIMED_OUT) && results.len() > before;
+        let has_finished = output.status.code() != Some(TIMED_OUT) && results.len() > before;
         let errors = String::from_utf8_lossy(&output.stderr);
-        ensure!(has_ended, "{unit} did not finish:\n{text}{errors}");
+        ensure!(has_finished, "{unit} did not finish:\n{text}{errors}");
     }
     let list = include_str!("redis_tcl_failures.txt");
-    let ran = |line: &&str| !left_out.iter().any(|unit| line.starts_with(&format!("{unit}: ")));
+    let ran = |line: &&str| !excluded.iter().any(|unit| line.starts_with(&format!("{unit}: ")));
     let list: String = list.lines().filter(ran).flat_map(|line| [line, "\n"]).collect();
     check("testing/e2e/foreign/redis_tcl_failures.txt", &list, &results)
 }
@@ -106,7 +106,7 @@ fn copy(sources: &Path) -> anyhow::Result<tempfile::TempDir> {
 /// Parses coloured lines such as `[ok]: name (5 ms)` and `[err]: name in tests/unit/x.tcl`. A test
 /// that runs several times passes only if every run passes.
 fn read(unit: &str, text: &str, results: &mut Results) {
-    for line in plain(text).lines() {
+    for line in strip_colours(text).lines() {
         let passed = line.starts_with("[ok]: ");
         let Some((_, rest)) = line
             .split_once("]: ")
@@ -121,7 +121,7 @@ fn read(unit: &str, text: &str, results: &mut Results) {
 }
 
 /// Strips ANSI colour codes.
-fn plain(text: &str) -> String {
+fn strip_colours(text: &str) -> String {
     let (start, rest) = text.split_once('\u{1b}').unwrap_or((text, ""));
     let behind_colours = rest.split('\u{1b}').filter_map(|part| part.split_once('m'));
     [start].into_iter().chain(behind_colours.map(|(_, text)| text)).collect()

@@ -5,10 +5,10 @@ mod generate;
 
 use anyhow::{Context, ensure};
 use e2e::random::Random;
-use e2e::resp::{Answer, Client, frame};
+use e2e::resp::{Client, Reply, frame};
 
 use crate::differential::{Redis, number};
-use crate::{against_router, against_server};
+use crate::{against_router, against_shard};
 
 /// Number of scripts per protocol version, unless `--commands` overrides it.
 const SCRIPTS: u64 = 1_000;
@@ -34,11 +34,11 @@ fn eval(script: &str) -> Vec<u8> {
 
 /// Renders replies for comparison. Errors are decoded lossily, because ringkv replaces invalid
 /// UTF-8 in them.
-fn comparable(replies: &[(Answer, Vec<u8>)]) -> String {
-    fn has_error(answer: &Answer) -> bool {
-        matches!(answer, Answer::Error(_)) || answer.items().iter().any(has_error)
+fn comparable(replies: &[(Reply, Vec<u8>)]) -> String {
+    fn has_error(reply: &Reply) -> bool {
+        matches!(reply, Reply::Error(_)) || reply.items().iter().any(has_error)
     }
-    let text = |(answer, bytes): &(Answer, Vec<u8>)| match has_error(answer) {
+    let text = |(reply, bytes): &(Reply, Vec<u8>)| match has_error(reply) {
         true => String::from_utf8_lossy(bytes).escape_debug().to_string(),
         false => bytes.escape_ascii().to_string(),
     };
@@ -88,5 +88,5 @@ fn random_scripts_through_the_router() -> anyhow::Result<()> {
 
 #[test]
 fn random_scripts_to_a_single_shard() -> anyhow::Result<()> {
-    against_server(compare)
+    against_shard(compare)
 }

@@ -2,7 +2,7 @@
 //! JSON.
 
 use anyhow::Context;
-use e2e::form::Objects;
+use e2e::canonical::Objects;
 use http::{Request, header};
 use kube::{Client, Error};
 use serde_json::{Value, json};
@@ -58,7 +58,7 @@ impl Api {
 
     /// Checks with a dry run whether a pod could be evicted now.
     pub(crate) async fn may_evict(&self, namespace: &str, pod: &str) -> anyhow::Result<bool> {
-        let path = format!("{}/eviction?dryRun=All", within(namespace, "pods", pod));
+        let path = format!("{}/eviction?dryRun=All", namespaced_path(namespace, "pods", pod));
         let eviction = json!({
             "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": pod },
         });
@@ -69,7 +69,7 @@ impl Api {
     pub(crate) async fn objects(&self, namespace: &str) -> anyhow::Result<Objects> {
         let mut objects = Objects::new();
         for (kind, _) in KINDS {
-            let list = self.get(&within(namespace, kind, "")).await?;
+            let list = self.get(&namespaced_path(namespace, kind, "")).await?;
             let mut items = list["items"].as_array().cloned().unwrap_or_default();
             items.retain(|one| !one["metadata"]["name"].to_string().contains(BYSTANDER));
             objects.insert(kind.to_owned(), items);
@@ -83,22 +83,22 @@ impl Api {
         method: &str,
         path: &str,
         body: &Value,
-        refusals: &[u16],
+        tolerated: &[u16],
     ) -> anyhow::Result<Option<Value>> {
         let patch = if method == "PATCH" { "merge-patch+" } else { "" };
         let request = Request::builder().method(method).uri(path);
         let request = request.header(header::CONTENT_TYPE, format!("application/{patch}json"));
         let body = if body.is_null() { String::new() } else { body.to_string() };
         match self.0.request(request.body(body.into_bytes())?).await {
-            Ok(answer) => Ok(Some(answer)),
-            Err(Error::Api(status)) if refusals.contains(&status.code) => Ok(None),
+            Ok(response) => Ok(Some(response)),
+            Err(Error::Api(status)) if tolerated.contains(&status.code) => Ok(None),
             Err(error) => Err(error).with_context(|| format!("{method} {path}")),
         }
     }
 }
 
 /// The path of a namespaced object, or of the collection if `name` is empty.
-pub(crate) fn within(namespace: &str, kind: &str, name: &str) -> String {
+pub(crate) fn namespaced_path(namespace: &str, kind: &str, name: &str) -> String {
     let group = KINDS.iter().find(|(known, _)| *known == kind).map_or("api/v1", |(_, group)| group);
     let path = format!("/{group}/namespaces/{namespace}/{kind}");
     if name.is_empty() { path } else { format!("{path}/{name}") }

@@ -6,39 +6,39 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use e2e::canonical::{CanonicalForm, POKE, differences, form};
 use e2e::fault::{Fault, Injector};
-use e2e::form::{Form, POKE, differences, form};
 use e2e::{http, wait};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use crate::api::{Api, text, within};
-use crate::data::{Data, patience};
-use crate::judge::Fate;
+use crate::api::{Api, namespaced_path, text};
+use crate::auditor::VolumeFault;
+use crate::data::{Data, retry_timeout};
 use crate::kubelet::Kubelet;
 use crate::lock;
 use crate::process::Operator;
 use crate::proxy::Proxy;
-use crate::workflow::{Case, Change, REPLACE_AFTER, Stand};
+use crate::workflow::{Case, Change, ClusterState, REPLACE_AFTER};
 
 /// The name of the cluster under test, in every namespace.
 pub(crate) const CLUSTER: &str = "demo";
 /// Time allowed for a change to settle, including the recovery from its fault.
-const SETTLED_WITHIN: Duration = Duration::from_secs(90);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time allowed for any other condition to become true.
-pub(crate) const COMES_WITHIN: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of reconciles triggered while checking that the operator is quiet.
 const POKES: u32 = 20;
 /// Interval between those triggers. It is longer than the operator's debounce delay.
-const POKE_EVERY: Duration = Duration::from_millis(60);
+const POKE_INTERVAL: Duration = Duration::from_millis(60);
 /// Minimum time without writes. It is longer than the coordinator's poll interval.
-const QUIET_FOR: Duration = Duration::from_millis(2_300);
+const QUIET_PERIOD: Duration = Duration::from_millis(2_300);
 /// The check is retried, because the operator may still be making its last writes.
 const QUIET_TRIES: u32 = 4;
 /// Limits on the write requests and reconciles of a case, as `(factor, offset)` applied to the
 /// counts of a run without faults.
-const CHANGES_BOUND: (u32, u32) = (3, 40);
-const LOOKS_BOUND: (u32, u32) = (3, 100);
+const WRITE_LIMIT: (u32, u32) = (3, 40);
+const RECONCILE_LIMIT: (u32, u32) = (3, 100);
 /// Number of log lines printed after a failure.
 const LOG_LINES: usize = 25;
 /// The port of the operator's health and metrics endpoints.
@@ -56,13 +56,13 @@ pub(crate) enum Scope {
 
 /// What was observed during one run of a workflow.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct Observed {
     /// The normalized objects at the end of the run.
-    pub(crate) form: Form,
+    pub(crate) form: CanonicalForm,
     /// The counts of requests and events, and what the fault hit.
     pub(crate) injector: Injector,
     /// Number of reconciles.
-    pub(crate) looks: u32,
+    pub(crate) reconciles: u32,
 }
 
 /// A namespace with its operator, its fault proxy and, once created, the cluster under test.
@@ -74,7 +74,7 @@ pub(crate) struct Bench {
     pub(crate) proxy: Proxy,
     /// The address of the operator's health and metrics endpoints.
     pub(crate) metrics: String,
-    pub(crate) stand: Stand,
+    pub(crate) state: ClusterState,
     /// Number of bystander clusters.
     pub(crate) bystanders: usize,
     /// Number of times that the bystanders' specs have been changed.
@@ -96,7 +96,7 @@ impl Bench {
         api.create("/api/v1/namespaces", &object).await?;
         // A user-supplied password Secret.
         let secret = json!({ "metadata": { "name": "ours" }, "stringData": { "password": "a" } });
-        api.create(&within(namespace, "secrets", ""), &secret).await?;
+        api.create(&namespaced_path(namespace, "secrets", ""), &secret).await?;
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
         let url = format!("http://{}", listener.local_addr()?);
         let metrics = format!("{}:{METRICS_PORT}", kubelet.new_address());
@@ -113,7 +113,7 @@ impl Bench {
             namespace: namespace.to_owned(),
             operator,
             metrics,
-            stand: Stand::Nothing,
+            state: ClusterState::Absent,
             bystanders: 0,
             bystander_changes: 0,
             data: Data::default(),
@@ -127,39 +127,40 @@ impl Bench {
     pub(crate) async fn run(
         &mut self,
         case: Case,
-        expected: Option<&Seen>,
-    ) -> anyhow::Result<Seen> {
+        expected: Option<&Observed>,
+    ) -> anyhow::Result<Observed> {
         let Case { workflow, fault } = case;
         if workflow.is_replicated() {
             self.add_bystanders(BYSTANDERS).await?;
         }
-        self.bring(workflow.from).await.context("before the case")?;
-        if self.stand.size().is_some() {
+        self.transition_to(workflow.from).await.context("before the case")?;
+        if self.state.size().is_some() {
             self.write().await?;
         }
-        let looks = self.looks().await.unwrap_or(0);
+        let reconciles = self.reconciles().await.unwrap_or(0);
         self.arm(fault).await?;
         self.change(workflow.change, workflow.to).await?;
-        let form = self.settle(workflow.to, expected.map(|seen| &seen.form)).await?;
-        self.stand = workflow.to;
+        let form = self.settle(workflow.to, expected.map(|observed| &observed.form)).await?;
+        self.state = workflow.to;
         // The counter restarts from 0 if the operator was killed.
-        let looks_now = wait::until("the operator responds", COMES_WITHIN, || self.looks()).await?;
-        let looks = looks_now.saturating_sub(looks);
-        let seen = Seen { form, injector: self.proxy.seen(), looks };
+        let reconciles_now =
+            wait::until("the operator responds", WAIT_TIMEOUT, || self.reconciles()).await?;
+        let reconciles = reconciles_now.saturating_sub(reconciles);
+        let observed = Observed { form, injector: self.proxy.injector(), reconciles };
         self.change_bystanders(0..self.bystanders).await?;
-        if workflow.from == Stand::Nothing {
+        if workflow.from == ClusterState::Absent {
             self.write().await?;
         }
-        self.require_sound().await?;
+        self.require_intact().await?;
         if let Some(expected) = expected {
-            let bound = |number: u32, (times, more): (u32, u32)| number * times + more;
-            let (changes, looks) = (seen.injector.changes(), seen.looks);
-            let most = bound(expected.injector.changes(), CHANGES_BOUND);
-            ensure!(changes <= most, "{changes} write requests exceed the limit of {most}");
-            let most = bound(expected.looks, LOOKS_BOUND);
-            ensure!(looks <= most, "{looks} reconciles exceed the limit of {most}");
+            let limit = |number: u32, (times, more): (u32, u32)| number * times + more;
+            let (changes, reconciles) = (observed.injector.changes(), observed.reconciles);
+            let max = limit(expected.injector.changes(), WRITE_LIMIT);
+            ensure!(changes <= max, "{changes} write requests exceed the limit of {max}");
+            let max = limit(expected.reconciles, RECONCILE_LIMIT);
+            ensure!(reconciles <= max, "{reconciles} reconciles exceed the limit of {max}");
         }
-        Ok(seen)
+        Ok(observed)
     }
 
     /// Prints the end of the operator's log and its last write requests, to diagnose a failure.
@@ -174,15 +175,15 @@ impl Bench {
     }
 
     /// Stops the operator and deletes the namespace, without waiting for the deletion to finish.
-    pub(crate) async fn end(self) -> anyhow::Result<()> {
+    pub(crate) async fn tear_down(self) -> anyhow::Result<()> {
         let (api, path) = (self.api.clone(), format!("/api/v1/namespaces/{}", self.namespace));
         drop(self);
         api.delete(&path, &json!({})).await
     }
 
     pub(crate) async fn patch_spec(&self, spec: Value) -> anyhow::Result<()> {
-        let is_there = self.api.merge(&self.path(), &json!({ "spec": spec })).await?;
-        ensure!(is_there, "the cluster is gone");
+        let exists = self.api.merge(&self.path(), &json!({ "spec": spec })).await?;
+        ensure!(exists, "the cluster is gone");
         Ok(())
     }
 
@@ -191,24 +192,24 @@ impl Bench {
     }
 
     pub(crate) fn path(&self) -> String {
-        within(&self.namespace, "kvclusters", CLUSTER)
+        namespaced_path(&self.namespace, "kvclusters", CLUSTER)
     }
 
     /// Brings the cluster to a state without faults. This may involve deleting and recreating it.
-    pub(crate) async fn bring(&mut self, to: Stand) -> anyhow::Result<()> {
+    pub(crate) async fn transition_to(&mut self, to: ClusterState) -> anyhow::Result<()> {
         self.arm(None).await?;
-        while self.stand != to {
-            ensure!(to != Stand::Nothing, "another namespace is needed");
-            let step = self.stand.towards(to);
-            let change = match (self.stand.size(), step.size()) {
+        while self.state != to {
+            ensure!(to != ClusterState::Absent, "another namespace is needed");
+            let step = self.state.towards(to);
+            let change = match (self.state.size(), step.size()) {
                 (None, _) => Change::Create,
                 (_, None) => Change::Delete,
                 _ => Change::Resize,
             };
             self.change(change, step).await?;
             self.settle(step, None).await?;
-            let is_new = self.stand == Stand::Nothing;
-            self.stand = step;
+            let is_new = self.state == ClusterState::Absent;
+            self.state = step;
             if is_new {
                 self.write().await?;
             }
@@ -217,7 +218,7 @@ impl Bench {
     }
 
     async fn write(&mut self) -> anyhow::Result<()> {
-        wait::until("the data is written", patience(self.stand), async || {
+        wait::until("the data is written", retry_timeout(self.state), async || {
             let (cluster, addresses) = (self.resource().await?, self.addresses());
             self.data.write(&cluster, &addresses).await
         })
@@ -231,7 +232,7 @@ impl Bench {
     async fn arm(&self, fault: Option<Fault>) -> anyhow::Result<()> {
         let old_list = match fault {
             Some(Fault::Stale(kind, _)) => {
-                Some(self.api.get(&within(&self.namespace, kind, "")).await?.to_string())
+                Some(self.api.get(&namespaced_path(&self.namespace, kind, "")).await?.to_string())
             }
             _ => None,
         };
@@ -239,7 +240,7 @@ impl Bench {
         Ok(())
     }
 
-    async fn change(&mut self, change: Change, to: Stand) -> anyhow::Result<()> {
+    async fn change(&mut self, change: Change, to: ClusterState) -> anyhow::Result<()> {
         let (replicas, copies) = to.size().unwrap_or_default();
         match change {
             Change::Create => {
@@ -261,11 +262,12 @@ impl Bench {
                     if index + 1 < numbers.len() {
                         // The fault may delay the rebalance for long. In that case the next change
                         // reverses this one before it has started.
-                        let has_begun = |cluster: &Value| {
+                        let has_started = |cluster: &Value| {
                             let members = &cluster["status"]["ring"]["members"];
                             members.as_array().is_some_and(|members| members.len() > 3)
                         };
-                        let _ = self.comes("a change of the ring", &self.path(), has_begun).await;
+                        let _ =
+                            self.wait_for("a change of the ring", &self.path(), has_started).await;
                     }
                 }
                 Ok(())
@@ -273,7 +275,7 @@ impl Bench {
             Change::Resize => {
                 self.patch_spec(json!({ "replicas": replicas, "copies": copies })).await
             }
-            Change::DeleteClaim | Change::LoseNode => self.lose_volume(change).await,
+            Change::DeletePvc | Change::LoseNode => self.lose_volume(change).await,
             Change::Image => {
                 let is_a = self.resource().await?["spec"]["image"] == "ringkv:a";
                 self.patch_spec(json!({ "image": if is_a { "ringkv:b" } else { "ringkv:a" } }))
@@ -291,20 +293,20 @@ impl Bench {
     /// Takes away a storage pod's volume, and waits until the pod has a new PVC.
     async fn lose_volume(&self, how: Change) -> anyhow::Result<()> {
         let name = format!("data-{CLUSTER}-1");
-        let path = within(&self.namespace, "persistentvolumeclaims", &name);
+        let path = namespaced_path(&self.namespace, "persistentvolumeclaims", &name);
         let uid = text(&self.api.get(&path).await?["metadata"]["uid"]);
         if matches!(how, Change::LoseNode) {
             self.kubelet.lose_node(&uid).await?;
-            self.comes("the replacement is announced", &self.path(), |cluster| {
+            self.wait_for("the replacement is announced", &self.path(), |cluster| {
                 cluster["status"]["volumeReplacements"][0]["claim"] == name
             })
             .await?;
         } else {
-            lock(&self.kubelet.judge.fates).insert(uid.clone(), Fate::Deleted);
+            lock(&self.kubelet.auditor.volume_faults).insert(uid.clone(), VolumeFault::Deleted);
             self.api.delete(&path, &json!({})).await?;
         }
-        let is_new = |claim: &Value| claim["metadata"]["uid"].as_str().is_some_and(|it| it != uid);
-        self.comes("a new PVC", &path, is_new).await
+        let is_new = |pvc: &Value| pvc["metadata"]["uid"].as_str().is_some_and(|it| it != uid);
+        self.wait_for("a new PVC", &path, is_new).await
     }
 
     pub(crate) async fn create(&self, name: &str, spec: &Value) -> anyhow::Result<()> {
@@ -314,26 +316,26 @@ impl Bench {
             "metadata": { "name": name },
             "spec": spec,
         });
-        self.api.create(&within(&self.namespace, "kvclusters", ""), &cluster).await
+        self.api.create(&namespaced_path(&self.namespace, "kvclusters", ""), &cluster).await
     }
 
     /// Waits until the object at `path` satisfies a predicate.
-    pub(crate) async fn comes(
+    pub(crate) async fn wait_for(
         &self,
         what: &str,
         path: &str,
-        is_so: impl Fn(&Value) -> bool + Send + Sync,
+        predicate: impl Fn(&Value) -> bool + Send + Sync,
     ) -> anyhow::Result<()> {
-        let look = || async {
+        let check = || async {
             let found = self.api.find(path).await.unwrap_or_default().unwrap_or_default();
-            if is_so(&found) { Ok(()) } else { Err(found) }
+            if predicate(&found) { Ok(()) } else { Err(found) }
         };
-        wait::until(what, COMES_WITHIN, look).await
+        wait::until(what, WAIT_TIMEOUT, check).await
     }
 
     /// Waits until one of the cluster's conditions has the given reason.
     pub(crate) async fn wait_reason(&self, reason: &str) -> anyhow::Result<()> {
-        self.comes(&format!("the reason {reason}"), &self.path(), |resource| {
+        self.wait_for(&format!("the reason {reason}"), &self.path(), |resource| {
             let mut conditions = resource["status"]["conditions"].as_array().into_iter().flatten();
             conditions.any(|one| one["reason"] == reason)
         })
@@ -343,24 +345,29 @@ impl Bench {
     /// Waits until the cluster has settled in the given state, and returns its normalized objects.
     pub(crate) async fn settle(
         &self,
-        stand: Stand,
-        expected: Option<&Form>,
-    ) -> anyhow::Result<Form> {
-        let look =
-            || async { self.look(stand, expected).await.map_err(|error| format!("{error:#}")) };
-        wait::until("the cluster settles", SETTLED_WITHIN, look).await
+        state: ClusterState,
+        expected: Option<&CanonicalForm>,
+    ) -> anyhow::Result<CanonicalForm> {
+        let check = || async {
+            self.check_settled(state, expected).await.map_err(|error| format!("{error:#}"))
+        };
+        wait::until("the cluster settles", SETTLE_TIMEOUT, check).await
     }
 
     /// Returns the cluster's normalized objects, or an error if it has not settled.
-    async fn look(&self, stand: Stand, expected: Option<&Form>) -> anyhow::Result<Form> {
+    async fn check_settled(
+        &self,
+        state: ClusterState,
+        expected: Option<&CanonicalForm>,
+    ) -> anyhow::Result<CanonicalForm> {
         let found = self.api.find(&self.path()).await?;
-        match (stand.size(), &found) {
+        match (state.size(), &found) {
             (Some(size), Some(resource)) => require_settled(resource, size)?,
             (Some(_), None) => bail!("the KvCluster does not exist"),
             (None, found) => ensure!(found.is_none(), "the KvCluster still exists"),
         }
         let form = form(&self.api.objects(&self.namespace).await?);
-        let wrong = match (expected, stand.size()) {
+        let wrong = match (expected, state.size()) {
             (Some(expected), _) => differences(expected, &form),
             (None, Some(_)) => Vec::new(),
             (None, None) => {
@@ -374,15 +381,15 @@ impl Bench {
 
     /// Checks that all written data is intact, that no pod or PVC was deleted while it was needed,
     /// and that further reconciles write nothing.
-    pub(crate) async fn require_sound(&self) -> anyhow::Result<()> {
-        if self.stand != Stand::Deleted {
-            let is_there =
+    pub(crate) async fn require_intact(&self) -> anyhow::Result<()> {
+        if self.state != ClusterState::Deleted {
+            let exists =
                 async || self.data.require(&self.resource().await?, &self.addresses()).await;
-            wait::until("the data is intact", patience(self.stand), is_there).await?;
+            wait::until("the data is intact", retry_timeout(self.state), exists).await?;
         }
         self.require_quiet().await?;
-        let accusations = self.kubelet.judge.accusations(&self.namespace);
-        ensure!(accusations.is_empty(), "safety violations: {}", accusations.join("; "));
+        let violations = self.kubelet.auditor.violations(&self.namespace);
+        ensure!(violations.is_empty(), "safety violations: {}", violations.join("; "));
         Ok(())
     }
 
@@ -390,12 +397,12 @@ impl Bench {
         let mut written = Vec::new();
         for attempt in 0..QUIET_TRIES {
             let before = self.proxy.changes().len();
-            let until = tokio::time::Instant::now() + QUIET_FOR;
+            let until = tokio::time::Instant::now() + QUIET_PERIOD;
             for poke in 0..POKES {
                 let value = format!("{attempt}-{poke}");
                 let patch = json!({ "metadata": { "annotations": { POKE: value } } });
                 self.api.merge(&self.path(), &patch).await?;
-                tokio::time::sleep(POKE_EVERY).await;
+                tokio::time::sleep(POKE_INTERVAL).await;
             }
             tokio::time::sleep_until(until).await;
             written = self.proxy.changes().split_off(before);
@@ -407,7 +414,7 @@ impl Bench {
     }
 
     /// The number of reconciles since the operator started.
-    async fn looks(&self) -> anyhow::Result<u32> {
+    async fn reconciles(&self) -> anyhow::Result<u32> {
         self.metric("ringkv_operator_reconciles_total").await
     }
 
@@ -421,7 +428,7 @@ impl Bench {
 }
 
 /// Checks that the status reports a healthy cluster with this shard count and replication factor.
-fn require_settled(resource: &Value, (servers, copies): (u32, u32)) -> anyhow::Result<()> {
+fn require_settled(resource: &Value, (shards, copies): (u32, u32)) -> anyhow::Result<()> {
     let status = &resource["status"];
     let holds = |kind: &str| {
         let mut conditions = status["conditions"].as_array().into_iter().flatten();
@@ -429,12 +436,12 @@ fn require_settled(resource: &Value, (servers, copies): (u32, u32)) -> anyhow::R
     };
     ensure!(
         status["observedGeneration"] == resource["metadata"]["generation"]
-            && status["replicas"] == servers
-            && status["readyReplicas"] == servers
+            && status["replicas"] == shards
+            && status["readyReplicas"] == shards
             && status["copies"] == format!("{copies}/{copies}")
             && ["Ready", "Available"].into_iter().all(holds)
             && !["Progressing", "Degraded", "Rebalancing"].into_iter().any(holds),
-        "expected {servers} shards with {copies} replicas each, but the status is {status}"
+        "expected {shards} shards with {copies} replicas each, but the status is {status}"
     );
     Ok(())
 }

@@ -15,12 +15,12 @@ use kube::runtime::watcher::{self, Event, watcher};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::api::{BYSTANDER, within};
-use crate::bench::{Bench, COMES_WITHIN};
+use crate::api::{BYSTANDER, namespaced_path};
+use crate::bench::{Bench, WAIT_TIMEOUT};
 use crate::lifecycle::NOWHERE;
 
 /// A cluster counts as ignored if its status takes longer than this to reflect a change.
-const FOLLOWS_WITHIN: Duration = Duration::from_secs(30);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Bench {
     /// Creates bystanders until there are `total`, every second one with three replicas. Waits
@@ -40,8 +40,8 @@ impl Bench {
             self.bystanders += 1;
         }
         for number in new {
-            let path = within(&self.namespace, "kvclusters", &name(number));
-            wait::until(&path, COMES_WITHIN, async || {
+            let path = namespaced_path(&self.namespace, "kvclusters", &name(number));
+            wait::until(&path, WAIT_TIMEOUT, async || {
                 let status = self.api.get(&path).await?["status"].take();
                 anyhow::ensure!(is_pending(&status), "the status is {status}");
                 Ok(())
@@ -68,11 +68,11 @@ impl Bench {
         let mut events = watcher(clusters, watcher::Config::default()).boxed();
         while !matches!(events.try_next().await?, Some(Event::InitDone) | None) {}
 
-        let (began, mut times) = (Instant::now(), Vec::new());
+        let (started, mut times) = (Instant::now(), Vec::new());
         let patch = json!({ "spec": { "replaceAfterSeconds": value } });
         let mut waiting: BTreeSet<String> = numbers.map(name).collect();
         let paths: Vec<_> =
-            waiting.iter().map(|it| within(&self.namespace, "kvclusters", it)).collect();
+            waiting.iter().map(|it| namespaced_path(&self.namespace, "kvclusters", it)).collect();
         let patches = try_join_all(paths.iter().map(|path| self.api.merge(path, &patch)));
         let statuses = async {
             while !waiting.is_empty() {
@@ -82,12 +82,12 @@ impl Bench {
                     && data["status"]["observedGeneration"].as_i64() == metadata.generation
                     && metadata.name.is_some_and(|name| waiting.remove(&name))
                 {
-                    times.push(began.elapsed());
+                    times.push(started.elapsed());
                 }
             }
             Ok(())
         };
-        let both = timeout(FOLLOWS_WITHIN, async { tokio::try_join!(patches, statuses) }).await;
+        let both = timeout(STATUS_TIMEOUT, async { tokio::try_join!(patches, statuses) }).await;
         both.with_context(|| format!("the operator ignores {waiting:?}"))??;
         Ok(times)
     }

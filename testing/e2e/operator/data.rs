@@ -10,18 +10,18 @@ use e2e::resp::Client;
 use ring::RingDocument;
 use serde_json::Value;
 
-use crate::workflow::Stand;
+use crate::workflow::ClusterState;
 
 /// Number of keys in a cluster.
 const KEYS: u32 = 300;
 /// Number of keys that are overwritten before each case.
-const KEYS_AGAIN: u32 = 30;
+const KEYS_PER_ROUND: u32 = 30;
 /// The RESP port of an unreplicated shard.
 const RESP_PORT: u16 = 6400;
 /// The RESP port of shard 0's replicas. Other shards add their ordinal to it.
 const REPLICA_PORT: u16 = 7000;
 /// How long the status may name a former leader.
-const LEADER_WITHIN: Duration = Duration::from_secs(30);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The acknowledged value of each key.
 #[derive(Clone, Debug, Default)]
@@ -39,14 +39,14 @@ impl Data {
         addresses: &BTreeMap<String, String>,
     ) -> anyhow::Result<()> {
         let round = self.rounds;
-        let count = if round == 0 { KEYS } else { KEYS_AGAIN };
-        let keys = (0..count).map(|n| format!("key:{}", (round * KEYS_AGAIN + n) % KEYS));
-        for (server, keys) in owners(cluster, keys)? {
-            let mut client = Client::connect(&address(cluster, addresses, &server)?).await?;
+        let count = if round == 0 { KEYS } else { KEYS_PER_ROUND };
+        let keys = (0..count).map(|n| format!("key:{}", (round * KEYS_PER_ROUND + n) % KEYS));
+        for (shard, keys) in owners(cluster, keys)? {
+            let mut client = Client::connect(&address(cluster, addresses, &shard)?).await?;
             for key in keys {
                 let value = format!("value of round {round} of {key}");
-                let answer = client.call(&[b"SET", key.as_bytes(), value.as_bytes()]).await?;
-                ensure!(answer.text() == "OK", "SET at {server}: {}", answer.text());
+                let reply = client.call(&[b"SET", key.as_bytes(), value.as_bytes()]).await?;
+                ensure!(reply.text() == "OK", "SET at {shard}: {}", reply.text());
                 self.values.insert(key, value);
             }
         }
@@ -60,21 +60,21 @@ impl Data {
         cluster: &Value,
         addresses: &BTreeMap<String, String>,
     ) -> anyhow::Result<()> {
-        for (server, expected) in owners(cluster, self.values.keys().cloned())? {
-            let address = address(cluster, addresses, &server)?;
+        for (shard, expected) in owners(cluster, self.values.keys().cloned())? {
+            let address = address(cluster, addresses, &shard)?;
             let found = scan(&address).await?;
             ensure!(
                 found == expected,
-                "{server} has {} unexpected keys and is missing {} of {}",
+                "{shard} has {} unexpected keys and is missing {} of {}",
                 found.difference(&expected).count(),
                 expected.difference(&found).count(),
                 expected.len()
             );
             let mut client = Client::connect(&address).await?;
             for key in &expected {
-                let answer = client.call(&[b"GET", key.as_bytes()]).await?.text();
+                let reply = client.call(&[b"GET", key.as_bytes()]).await?.text();
                 let value = &self.values[key];
-                ensure!(answer == *value, "{key} at {server} is {answer}, not {value}");
+                ensure!(reply == *value, "{key} at {shard} is {reply}, not {value}");
             }
         }
         Ok(())
@@ -92,20 +92,20 @@ fn owners(
 }
 
 /// How long to retry a failed write or check. Zero without replication, as no leader can change.
-pub(crate) const fn patience(stand: Stand) -> Duration {
-    if matches!(stand, Stand::Replicated(_)) { LEADER_WITHIN } else { Duration::ZERO }
+pub(crate) const fn retry_timeout(state: ClusterState) -> Duration {
+    if matches!(state, ClusterState::Replicated(_)) { LEADER_TIMEOUT } else { Duration::ZERO }
 }
 
 /// The RESP address of a shard: its leader's pod if it is replicated, or else its own pod.
 fn address(
     cluster: &Value,
     addresses: &BTreeMap<String, String>,
-    server: &str,
+    shard: &str,
 ) -> anyhow::Result<String> {
-    let mut servers = cluster["status"]["servers"].as_array().into_iter().flatten();
-    let leader = servers.find(|one| one["name"] == server).and_then(|one| one["leader"].as_str());
-    let ordinal: u16 = server.rsplit('-').next().unwrap_or_default().parse()?;
-    let (pod, port) = leader.map_or((server, RESP_PORT), |pod| (pod, REPLICA_PORT + ordinal));
+    let mut shards = cluster["status"]["servers"].as_array().into_iter().flatten();
+    let leader = shards.find(|one| one["name"] == shard).and_then(|one| one["leader"].as_str());
+    let ordinal: u16 = shard.rsplit('-').next().unwrap_or_default().parse()?;
+    let (pod, port) = leader.map_or((shard, RESP_PORT), |pod| (pod, REPLICA_PORT + ordinal));
     let address = addresses.get(pod).with_context(|| format!("{pod} is not running"))?;
     Ok(format!("{address}:{port}"))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::stories::Story;
+use crate::scenarios::Scenario;
 use crate::workflow::REPLACE_AFTER;
 
 /// An experiment on a three-shard cluster, which must end up in its original state.
@@ -14,11 +14,11 @@ pub(crate) enum Trial {
     /// Two merge patches: a change of the spec, and its reversal. If the change cannot take effect,
     /// `reason` is the condition reason that the operator must report.
     Change {
-        out: Value,
-        back: Value,
+        apply: Value,
+        revert: Value,
         reason: Option<&'static str>,
     },
-    Story(Story),
+    Scenario(Scenario),
 }
 
 /// Fields that cannot be changed and reverted, each with the test that covers it instead.
@@ -102,18 +102,19 @@ fn patch(paths: &[String], value: &Value) -> Value {
 
 /// The trials that change and revert each field, followed by those that block the operator.
 pub(crate) fn trials() -> impl Iterator<Item = (&'static str, Trial)> {
-    let fields = fields().into_iter().map(|(name, out, back)| {
+    let fields = fields().into_iter().map(|(name, apply, revert)| {
         let (paths, reason) = (paths(name), (name == "paused").then_some("Paused"));
-        let (out, back) = (patch(&paths, &out), patch(&paths, &back));
-        (name, Trial::Change { out, back, reason })
+        let (apply, revert) = (patch(&paths, &apply), patch(&paths, &revert));
+        (name, Trial::Change { apply, revert, reason })
     });
     let mounted = json!({
         "volumes": [{ "name": "scratch", "emptyDir": {} }],
         "volumeMounts": [{ "name": "scratch", "mountPath": "/scratch" }],
     });
-    let [out, back] = [mounted, json!({ "volumes": null, "volumeMounts": null })]
+    let [apply, revert] = [mounted, json!({ "volumes": null, "volumeMounts": null })]
         .map(|pod| json!({ "node": pod, "router": pod }));
-    let fields = fields.chain([("volumes and mounts", Trial::Change { out, back, reason: None })]);
+    let fields =
+        fields.chain([("volumes and mounts", Trial::Change { apply, revert, reason: None })]);
     let far = json!({ "nodeSelector": { "example.com/disk": "nowhere" } });
     let near = json!({ "nodeSelector": null });
     let large = json!({ "resources": { "requests": { "cpu": "1000" } } });
@@ -130,15 +131,16 @@ pub(crate) fn trials() -> impl Iterator<Item = (&'static str, Trial)> {
             json!({ "replicas": 3, "node": near }),
         ),
     ];
-    let blocked = blocked
-        .map(|(name, out, back)| (name, Trial::Change { out, back, reason: Some("Blocked") }));
-    let (out, back) = (json!({ "auth": secret }), json!({ "auth": null }));
-    let failed = Trial::Change { out, back, reason: Some("ReconcileFailed") };
+    let blocked = blocked.map(|(name, apply, revert)| {
+        (name, Trial::Change { apply, revert, reason: Some("Blocked") })
+    });
+    let (apply, revert) = (json!({ "auth": secret }), json!({ "auth": null }));
+    let failed = Trial::Change { apply, revert, reason: Some("ReconcileFailed") };
     fields.chain(blocked).chain([("a Secret that is not there", failed)])
 }
 
 /// The fields of the CRD schema that no trial covers.
-pub(crate) fn left_out(schema: &Value) -> Vec<String> {
+pub(crate) fn uncovered_fields(schema: &Value) -> Vec<String> {
     let changed = fields().into_iter().map(|(name, ..)| name).chain(MOUNTS).flat_map(paths);
     let known: BTreeSet<String> =
         FIXED.iter().map(|(field, _)| (*field).to_owned()).chain(changed).collect();

@@ -23,12 +23,12 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::api::{Api, text, within};
-use crate::judge::{Fate, Judge};
+use crate::api::{Api, namespaced_path, text};
+use crate::auditor::{Auditor, VolumeFault};
 use crate::lock;
 
 /// The node of all routers. It never runs a storage pod, so it is free for any replacement.
-pub(crate) const MACHINE: &str = "bench";
+pub(crate) const ROUTER_NODE: &str = "bench";
 /// The storage class for which volumes are provisioned.
 const CLASS: &str = "bench";
 const NODES: &str = "/api/v1/nodes";
@@ -47,7 +47,7 @@ pub(crate) struct Kubelet {
     /// The kubeconfig with which shards read the ring document. It bypasses the fault proxy.
     pub(crate) kubeconfig: PathBuf,
     directory: TempDir,
-    pub(crate) judge: Judge,
+    pub(crate) auditor: Auditor,
     addresses: AtomicU32,
     /// The managed pods, by UID.
     pods: Mutex<BTreeMap<String, watch::Sender<Value>>>,
@@ -63,7 +63,7 @@ impl Kubelet {
     ) -> anyhow::Result<Arc<Self>> {
         let api = Api(client);
         Ok(Arc::new(Self {
-            judge: Judge::new(api.clone()),
+            auditor: Auditor::new(api.clone()),
             api,
             binary,
             kubeconfig,
@@ -78,17 +78,17 @@ impl Kubelet {
     pub(crate) async fn run(self: Arc<Self>, start: StartPod) -> anyhow::Result<()> {
         let pods =
             self.watch::<Pod>(|kubelet, pod, is_gone| kubelet.pod_event(pod, is_gone, start));
-        let claims = self.watch::<PersistentVolumeClaim>(|kubelet, claim, is_gone| {
-            tokio::spawn(Arc::clone(kubelet).claim_event(claim, is_gone));
+        let pvcs = self.watch::<PersistentVolumeClaim>(|kubelet, pvc, is_gone| {
+            tokio::spawn(Arc::clone(kubelet).pvc_event(pvc, is_gone));
         });
-        tokio::try_join!(pods, claims).context("the watches of the kubelet")?;
+        tokio::try_join!(pods, pvcs).context("the watches of the kubelet")?;
         Ok(())
     }
 
     /// Passes every version of every object to a callback, along with whether it has been deleted.
     async fn watch<K>(
         self: &Arc<Self>,
-        tell: impl Fn(&Arc<Self>, Value, bool),
+        on_event: impl Fn(&Arc<Self>, Value, bool),
     ) -> Result<(), watcher::Error>
     where
         K: Resource<DynamicType = ()>
@@ -103,8 +103,10 @@ impl Kubelet {
         let events = watcher(kube::Api::<K>::all(self.api.0.clone()), config).boxed();
         let events = events.try_for_each(|event| {
             match event {
-                Event::Apply(object) | Event::InitApply(object) => tell(self, json!(object), false),
-                Event::Delete(object) => tell(self, json!(object), true),
+                Event::Apply(object) | Event::InitApply(object) => {
+                    on_event(self, json!(object), false)
+                }
+                Event::Delete(object) => on_event(self, json!(object), true),
                 Event::Init | Event::InitDone => {}
             }
             future::ok(())
@@ -126,28 +128,32 @@ impl Kubelet {
         }
     }
 
-    async fn claim_event(self: Arc<Self>, claim: Value, is_gone: bool) {
-        let goes = is_gone || claim["metadata"]["deletionTimestamp"].is_string();
-        let result =
-            if goes { self.judge.claim_goes(&claim).await } else { self.provide(&claim).await };
-        let result = if is_gone { result.and(self.reclaim(&claim).await) } else { result };
+    async fn pvc_event(self: Arc<Self>, pvc: Value, is_gone: bool) {
+        let is_deleted = is_gone || pvc["metadata"]["deletionTimestamp"].is_string();
+        let result = if is_deleted {
+            self.auditor.check_pvc_deletion(&pvc).await
+        } else {
+            self.provision(&pvc).await
+        };
+        let result = if is_gone { result.and(self.reclaim(&pvc).await) } else { result };
         if let Err(error) = result {
-            self.judge.accuse(&claim, &format!("the kubelet failed: {error:#}"));
+            self.auditor.record_violation(&pvc, &format!("the kubelet failed: {error:#}"));
         }
     }
 
     /// Provisions a volume for an unbound PVC, or expands the volume of a bound one.
-    async fn provide(&self, claim: &Value) -> anyhow::Result<()> {
-        let metadata = &claim["metadata"];
+    async fn provision(&self, pvc: &Value) -> anyhow::Result<()> {
+        let metadata = &pvc["metadata"];
         let (namespace, name) = (text(&metadata["namespace"]), text(&metadata["name"]));
         let uid = text(&metadata["uid"]);
-        let wanted = &claim["spec"]["resources"]["requests"]["storage"];
-        if claim["status"]["phase"] == "Bound" {
-            let path = format!("{}/status", within(&namespace, "persistentvolumeclaims", &name));
-            let patch = json!({ "status": { "capacity": { "storage": wanted } } });
+        let requested = &pvc["spec"]["resources"]["requests"]["storage"];
+        if pvc["status"]["phase"] == "Bound" {
+            let path =
+                format!("{}/status", namespaced_path(&namespace, "persistentvolumeclaims", &name));
+            let patch = json!({ "status": { "capacity": { "storage": requested } } });
             return self.api.merge(&path, &patch).await.map(drop);
         }
-        if claim["spec"]["volumeName"].is_string() || claim["spec"]["storageClassName"] != CLASS {
+        if pvc["spec"]["volumeName"].is_string() || pvc["spec"]["storageClassName"] != CLASS {
             return Ok(());
         }
         let node = node_of(&uid);
@@ -159,7 +165,7 @@ impl Kubelet {
             "metadata": { "name": format!("pv-{uid}") },
             "spec": {
                 "accessModes": ["ReadWriteOnce"],
-                "capacity": { "storage": wanted },
+                "capacity": { "storage": requested },
                 "claimRef": { "namespace": namespace, "name": name, "uid": uid },
                 "hostPath": { "path": format!("/nowhere/{uid}") },
                 "nodeAffinity": { "required": { "nodeSelectorTerms": [term] } },
@@ -171,8 +177,8 @@ impl Kubelet {
     }
 
     /// Removes a deleted PVC's volume, along with its data and its node.
-    async fn reclaim(&self, claim: &Value) -> anyhow::Result<()> {
-        let uid = text(&claim["metadata"]["uid"]);
+    async fn reclaim(&self, pvc: &Value) -> anyhow::Result<()> {
+        let uid = text(&pvc["metadata"]["uid"]);
         self.api.delete(&format!("{VOLUMES}/pv-{uid}"), &json!({})).await?;
         self.api.delete(&format!("{NODES}/{}", node_of(&uid)), &json!({})).await?;
         let path = self.volume(&uid)?;
@@ -181,10 +187,10 @@ impl Kubelet {
 
     /// Registers a ready node with enough capacity for any pod of the tests.
     pub(crate) async fn add_node(&self, name: &str) -> anyhow::Result<()> {
-        let room = json!({ "cpu": "64", "memory": "64Gi", "pods": "1000" });
+        let capacity = json!({ "cpu": "64", "memory": "64Gi", "pods": "1000" });
         let node = json!({
             "metadata": { "name": name, "labels": { HOSTNAME: name } },
-            "status": { "capacity": room, "allocatable": room },
+            "status": { "capacity": capacity, "allocatable": capacity },
         });
         self.api.create(NODES, &node).await?;
         // A new node is tainted as not ready.
@@ -193,14 +199,15 @@ impl Kubelet {
 
     /// Fails the node of a PVC permanently. The storage pod's process is killed, and the pod object
     /// remains until it is force-deleted.
-    pub(crate) async fn lose_node(&self, claim_uid: &str) -> anyhow::Result<()> {
-        lock(&self.judge.fates).insert(claim_uid.to_owned(), Fate::NodeLost(Instant::now()));
+    pub(crate) async fn lose_node(&self, pvc_uid: &str) -> anyhow::Result<()> {
+        lock(&self.auditor.volume_faults)
+            .insert(pvc_uid.to_owned(), VolumeFault::NodeLost(Instant::now()));
         let taints = json!([{ "key": "node.kubernetes.io/unreachable", "effect": "NoSchedule" }]);
-        self.set_node(&node_of(claim_uid), "Unknown", &taints).await
+        self.set_node(&node_of(pvc_uid), "Unknown", &taints).await
     }
 
-    pub(crate) fn is_node_lost(&self, claim_uid: &str) -> bool {
-        matches!(lock(&self.judge.fates).get(claim_uid), Some(Fate::NodeLost(_)))
+    pub(crate) fn is_node_lost(&self, pvc_uid: &str) -> bool {
+        matches!(lock(&self.auditor.volume_faults).get(pvc_uid), Some(VolumeFault::NodeLost(_)))
     }
 
     /// Does the work of the node lifecycle controller, which does not run here.
@@ -212,8 +219,8 @@ impl Kubelet {
     }
 
     /// The directory that holds a PVC's data.
-    pub(crate) fn volume(&self, claim_uid: &str) -> anyhow::Result<PathBuf> {
-        self.directory(&format!("volumes/{claim_uid}"))
+    pub(crate) fn volume(&self, pvc_uid: &str) -> anyhow::Result<PathBuf> {
+        self.directory(&format!("volumes/{pvc_uid}"))
     }
 
     /// The addresses of the running storage pods in a namespace, by name.
@@ -239,6 +246,6 @@ impl Kubelet {
 }
 
 /// The name of the node that holds a PVC's volume.
-pub(crate) fn node_of(claim_uid: &str) -> String {
-    format!("node-{claim_uid}")
+pub(crate) fn node_of(pvc_uid: &str) -> String {
+    format!("node-{pvc_uid}")
 }

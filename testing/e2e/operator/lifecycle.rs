@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::api::text;
-use crate::kubelet::{Kubelet, MACHINE, node_of};
+use crate::kubelet::{Kubelet, ROUTER_NODE, node_of};
 use crate::pod::Pod;
-use crate::server;
+use crate::shard;
 
 /// An image tag, node selector value or storage class that can never be satisfied.
 pub(crate) const NOWHERE: &str = "nowhere";
@@ -18,7 +18,9 @@ pub(crate) fn start(kubelet: Arc<Kubelet>, changes: watch::Receiver<Value>) {
     let mut pod = Pod::new(kubelet, changes);
     tokio::spawn(async move {
         if let Err(error) = run(&mut pod).await {
-            pod.kubelet.judge.accuse(&pod.object, &format!("the kubelet failed: {error:#}"));
+            pod.kubelet
+                .auditor
+                .record_violation(&pod.object, &format!("the kubelet failed: {error:#}"));
         }
     });
 }
@@ -26,37 +28,37 @@ pub(crate) fn start(kubelet: Arc<Kubelet>, changes: watch::Receiver<Value>) {
 async fn run(pod: &mut Pod) -> anyhow::Result<()> {
     let spec = &pod.object["spec"];
     let container = &spec["containers"][0];
-    let mut asked = spec["nodeSelector"].as_object().into_iter().flatten();
+    let mut selectors = spec["nodeSelector"].as_object().into_iter().flatten();
     // The API server normalizes a request for 1000 CPUs to `1k`.
     let is_large = text(&container["resources"]["requests"]["cpu"]).ends_with('k');
-    if is_large || asked.any(|(_, value)| *value == NOWHERE) {
+    if is_large || selectors.any(|(_, value)| *value == NOWHERE) {
         let condition = json!({
             "type": "PodScheduled",
             "status": "False",
             "reason": "Unschedulable",
             "message": "0/1 nodes are available",
         });
-        pod.tell(json!({ "conditions": [condition] })).await?;
+        pod.report_status(json!({ "conditions": [condition] })).await?;
         // An unscheduled pod is deleted without a kubelet's confirmation.
-        while pod.stays().await {}
+        while pod.wait_is_live().await {}
         return Ok(());
     }
     let lacks_image = text(&container["image"]).contains(NOWHERE);
-    let mut claim_uid = None;
+    let mut pvc_uid = None;
     if pod.object["metadata"]["labels"]["app.kubernetes.io/component"] == "node" {
-        let Some(uid) = server::claim(pod).await? else { return Ok(()) };
-        claim_uid = Some(uid);
+        let Some(uid) = shard::wait_for_pvc(pod).await? else { return Ok(()) };
+        pvc_uid = Some(uid);
     }
-    pod.bind(&claim_uid.as_deref().map_or(MACHINE.to_owned(), node_of)).await?;
+    pod.bind(&pvc_uid.as_deref().map_or(ROUTER_NODE.to_owned(), node_of)).await?;
     if lacks_image {
-        pod.tell_waiting("ErrImagePull", "no such image").await?;
-        while pod.stays().await {}
-    } else if let Some(claim_uid) = claim_uid {
-        server::run(pod, &claim_uid).await?;
+        pod.report_waiting("ErrImagePull", "no such image").await?;
+        while pod.wait_is_live().await {}
+    } else if let Some(pvc_uid) = pvc_uid {
+        shard::run(pod, &pvc_uid).await?;
     } else {
         let address = pod.kubelet.new_address().to_string();
-        pod.tell_running(&address, true, 0).await?;
-        while pod.stays().await {}
+        pod.report_running(&address, true, 0).await?;
+        while pod.wait_is_live().await {}
     }
     // The process has exited, so complete the deletion as a kubelet would.
     let options = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": pod.uid } });

@@ -5,11 +5,11 @@
 //! Run them with `cargo xtask operator-faults`, which starts the control plane first.
 
 mod api;
+mod auditor;
 mod bench;
 mod bystanders;
 mod data;
 mod fields;
-mod judge;
 mod kubelet;
 mod lifecycle;
 mod options;
@@ -20,8 +20,8 @@ mod proxy;
 mod restarts;
 mod run;
 mod scale;
-mod server;
-mod stories;
+mod scenarios;
+mod shard;
 mod task;
 mod workflow;
 

@@ -42,7 +42,7 @@ pub(crate) struct Options {
 
 impl Options {
     /// Whether to run every fault of the selected workflows.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_exhaustive(&self) -> bool {
         self.all || !self.whole.is_empty()
     }
 

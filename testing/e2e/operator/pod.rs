@@ -7,11 +7,11 @@ use anyhow::Context;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::api::{text, within};
+use crate::api::{namespaced_path, text};
 use crate::kubelet::Kubelet;
 
 /// Interval between polls of a pod's PVC, Secrets and process.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A pod that the test's kubelet manages.
 pub(crate) struct Pod {
@@ -34,14 +34,14 @@ impl Pod {
 
     /// Waits for a change or one poll interval. Returns `false` once the pod is terminating or
     /// gone.
-    pub(crate) async fn stays(&mut self) -> bool {
-        let changed = tokio::time::timeout(LOOK_EVERY, self.changes.changed()).await;
+    pub(crate) async fn wait_is_live(&mut self) -> bool {
+        let changed = tokio::time::timeout(POLL_INTERVAL, self.changes.changed()).await;
         !matches!(changed, Ok(Err(_)))
             && !self.changes.borrow()["metadata"]["deletionTimestamp"].is_string()
     }
 
     /// Waits until the pod is gone from the API server.
-    pub(crate) async fn gone(&mut self) {
+    pub(crate) async fn wait_until_gone(&mut self) {
         while self.changes.changed().await.is_ok() {}
     }
 
@@ -67,7 +67,7 @@ impl Pod {
     }
 
     /// Patches the pod's status. Does nothing if the pod has been deleted or replaced.
-    pub(crate) async fn tell(&self, status: Value) -> anyhow::Result<()> {
+    pub(crate) async fn report_status(&self, status: Value) -> anyhow::Result<()> {
         let patch = json!({ "metadata": { "uid": self.uid }, "status": status });
         match self.kubelet.api.merge(&format!("{}/status", self.path()), &patch).await {
             Err(error) if format!("{error:#}").contains("onflict") => Ok(()),
@@ -75,20 +75,20 @@ impl Pod {
         }
     }
 
-    pub(crate) async fn tell_waiting(&self, reason: &str, message: &str) -> anyhow::Result<()> {
+    pub(crate) async fn report_waiting(&self, reason: &str, message: &str) -> anyhow::Result<()> {
         let state = json!({ "waiting": { "reason": reason, "message": message } });
         let container = self.container(&state, false, 0);
-        self.tell(json!({ "phase": "Pending", "containerStatuses": [container] })).await
+        self.report_status(json!({ "phase": "Pending", "containerStatuses": [container] })).await
     }
 
-    pub(crate) async fn tell_running(
+    pub(crate) async fn report_running(
         &self,
         address: &str,
         is_ready: bool,
         restarts: u32,
     ) -> anyhow::Result<()> {
         let ready = if is_ready { "True" } else { "False" };
-        self.tell(json!({
+        self.report_status(json!({
             "phase": "Running",
             "podIP": address,
             "podIPs": [{ "ip": address }],
@@ -116,6 +116,6 @@ impl Pod {
     }
 
     pub(crate) fn path(&self) -> String {
-        within(&self.namespace, "pods", &self.name)
+        namespaced_path(&self.namespace, "pods", &self.name)
     }
 }

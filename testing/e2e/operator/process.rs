@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::lock;
 
 /// Interval between checks of whether the process is still running.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A child process that is killed on drop.
 pub(crate) struct Running(pub(crate) Child);
@@ -65,12 +65,12 @@ impl Operator {
         command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
         let (process, starts) = (Mutex::default(), AtomicU32::new(0));
         let operator = Arc::new(Self { log, process, starts });
-        let kept = Arc::downgrade(&operator);
+        let weak = Arc::downgrade(&operator);
         tokio::spawn(async move {
-            while let Some(operator) = kept.upgrade() {
-                operator.run_on(&mut command);
+            while let Some(operator) = weak.upgrade() {
+                operator.ensure_running(&mut command);
                 drop(operator);
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
         Ok(operator)
@@ -85,7 +85,7 @@ impl Operator {
         lock(&self.process).take();
     }
 
-    fn run_on(&self, command: &mut Command) {
+    fn ensure_running(&self, command: &mut Command) {
         let mut process = lock(&self.process);
         if !process.as_mut().is_some_and(Running::is_alive) {
             match command.spawn() {

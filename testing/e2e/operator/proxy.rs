@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use e2e::fault::{Asked, Fault, Harm, Injector, Passage};
+use e2e::fault::{EventAction, Fault, Injector, RequestFault, RequestInfo};
 use futures_util::stream;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -28,16 +28,16 @@ use crate::lock;
 use crate::process::Operator;
 
 /// How long a watch is delayed, or stays silent before it breaks.
-const HELD_UP: Duration = Duration::from_millis(1_500);
+const WATCH_DELAY: Duration = Duration::from_millis(1_500);
 /// The delay added to a slow list request.
-const SLOW_LIST: Duration = Duration::from_secs(1);
+const LIST_DELAY: Duration = Duration::from_secs(1);
 
-type Answer = Response<UnsyncBoxBody<Bytes, kube::Error>>;
+type ProxyResponse = Response<UnsyncBoxBody<Bytes, kube::Error>>;
 
 /// The error that makes the proxy close a connection without a response.
 #[derive(Debug, thiserror::Error)]
 #[error("injected connection failure")]
-struct Broken;
+struct ConnectionBroken;
 
 pub(crate) struct Proxy {
     state: Arc<State>,
@@ -106,7 +106,7 @@ impl Proxy {
     }
 
     /// A snapshot of the injector: its counts, and what the fault hit.
-    pub(crate) fn seen(&self) -> Injector {
+    pub(crate) fn injector(&self) -> Injector {
         lock(&self.state.armed).injector.clone()
     }
 
@@ -125,78 +125,84 @@ impl Drop for Proxy {
 async fn serve(listener: TcpListener, state: Arc<State>) {
     while let Ok((stream, _)) = listener.accept().await {
         let state = Arc::clone(&state);
-        let service = service_fn(move |request| answer(Arc::clone(&state), request));
+        let service = service_fn(move |request| handle(Arc::clone(&state), request));
         // The task ends when a fault breaks the connection or the operator is killed.
         tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
     }
 }
 
-async fn answer(state: Arc<State>, request: Request<Incoming>) -> Result<Answer, Broken> {
+async fn handle(
+    state: Arc<State>,
+    request: Request<Incoming>,
+) -> Result<ProxyResponse, ConnectionBroken> {
     let uri = request.uri().clone();
     let line = format!("{} {uri}", request.method());
-    let asked = Asked::of(request.method().as_str(), uri.path(), uri.query().unwrap_or_default());
+    let info =
+        RequestInfo::of(request.method().as_str(), uri.path(), uri.query().unwrap_or_default());
     let (mut head, body) = request.into_parts();
-    let body = body.collect().await.map_err(|_| Broken)?.to_bytes();
+    let body = body.collect().await.map_err(|_| ConnectionBroken)?.to_bytes();
     if *state.silent.borrow() {
         // Break the connection when the silence ends, so that a waiting client retries.
         let _ = state.silent.subscribe().wait_for(|is_silent| !is_silent).await;
-        return Err(Broken);
+        return Err(ConnectionBroken);
     }
-    if asked.is_list && lock(&state.armed).slow == Some(&*asked.kind) {
-        tokio::time::sleep(SLOW_LIST).await;
+    if info.is_list && lock(&state.armed).slow == Some(&*info.kind) {
+        tokio::time::sleep(LIST_DELAY).await;
     }
     let harm = {
         let mut armed = lock(&state.armed);
-        let verb = if asked.is_watch { "WATCH" } else { head.method.as_str() };
-        *armed.requests.entry((verb.to_owned(), asked.kind.clone())).or_default() += 1;
+        let verb = if info.is_watch { "WATCH" } else { head.method.as_str() };
+        *armed.requests.entry((verb.to_owned(), info.kind.clone())).or_default() += 1;
         // The stale list covers one namespace, but the operator also lists pods cluster-wide.
-        if asked.is_list
+        if info.is_list
             && uri.path().contains("/namespaces/")
-            && armed.injector.stale_kind() == Some(&*asked.kind)
+            && armed.injector.stale_kind() == Some(&*info.kind)
             && let Some(old) = armed.old_list.take()
         {
-            armed.stale.insert(asked.kind);
-            return Ok(json_answer(StatusCode::OK, old));
+            armed.stale.insert(info.kind);
+            return Ok(json_response(StatusCode::OK, old));
         }
-        if asked.is_watch && armed.expired.remove(&asked.kind) {
+        if info.is_watch && armed.expired.remove(&info.kind) {
             let event = json!({ "type": "ERROR", "object": failure(410, "Expired") });
-            return Ok(json_answer(StatusCode::OK, format!("{event}\n")));
+            return Ok(json_response(StatusCode::OK, format!("{event}\n")));
         }
-        if asked.is_change {
+        if info.is_change {
             armed.changes.push(line.clone());
         }
-        if line.contains(BYSTANDER) { None } else { armed.injector.request(&asked, &line) }
+        if line.contains(BYSTANDER) { None } else { armed.injector.request(&info, &line) }
     };
     match harm {
-        Some(Harm::CrashBefore) => return Err(state.crash()),
-        Some(Harm::Conflict) => return Ok(refusal(StatusCode::CONFLICT, "Conflict")),
-        Some(Harm::TooMany) => {
-            return Ok(refusal(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests"));
+        Some(RequestFault::CrashBefore) => return Err(state.crash()),
+        Some(RequestFault::Conflict) => {
+            return Ok(error_response(StatusCode::CONFLICT, "Conflict"));
+        }
+        Some(RequestFault::TooMany) => {
+            return Ok(error_response(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests"));
         }
         _ => {}
     }
     drop_framing(&mut head.headers);
     let request = Request::from_parts(head, Body::from(body));
-    let mut response = state.upstream.send(request).await.map_err(|_| Broken)?;
+    let mut response = state.upstream.send(request).await.map_err(|_| ConnectionBroken)?;
     drop_framing(response.headers_mut());
     match harm {
-        Some(Harm::CrashAfter) => Err(state.crash()),
-        Some(Harm::AnswerLost) => Err(Broken),
-        Some(Harm::Unanswered) => std::future::pending().await,
-        Some(Harm::TimedOut) => Ok(refusal(StatusCode::GATEWAY_TIMEOUT, "Timeout")),
-        _ if asked.is_watch && response.status().is_success() => {
-            Ok(response.map(|body| Relay::new(state, asked.kind, body).into_body()))
+        Some(RequestFault::CrashAfter) => Err(state.crash()),
+        Some(RequestFault::AnswerLost) => Err(ConnectionBroken),
+        Some(RequestFault::Unanswered) => std::future::pending().await,
+        Some(RequestFault::TimedOut) => Ok(error_response(StatusCode::GATEWAY_TIMEOUT, "Timeout")),
+        _ if info.is_watch && response.status().is_success() => {
+            Ok(response.map(|body| Relay::new(state, info.kind, body).into_body()))
         }
         _ => Ok(response.map(BodyExt::boxed_unsync)),
     }
 }
 
 impl State {
-    fn crash(&self) -> Broken {
+    fn crash(&self) -> ConnectionBroken {
         if let Some(operator) = self.operator.upgrade() {
             operator.kill();
         }
-        Broken
+        ConnectionBroken
     }
 }
 
@@ -214,7 +220,7 @@ struct Relay {
 impl Relay {
     fn new(state: Arc<State>, kind: String, body: Body) -> Self {
         let is_stale = lock(&state.armed).stale.remove(&kind);
-        let held = is_stale.then(|| Instant::now() + HELD_UP);
+        let held = is_stale.then(|| Instant::now() + WATCH_DELAY);
         Self { state, kind, body, pending: Vec::new(), held }
     }
 
@@ -233,11 +239,11 @@ impl Relay {
         if kinds.iter().any(|start| event.starts_with(start.as_bytes())) {
             let passage = lock(&self.state.armed).injector.event(&self.kind);
             match passage {
-                Passage::Through => {}
-                Passage::Later => self.held = Some(Instant::now() + HELD_UP),
-                Passage::Never => {
+                EventAction::Forward => {}
+                EventAction::Delay => self.held = Some(Instant::now() + WATCH_DELAY),
+                EventAction::Discard => {
                     // Drop this event and all later ones, and force the next watch to relist.
-                    tokio::time::sleep(HELD_UP).await;
+                    tokio::time::sleep(WATCH_DELAY).await;
                     lock(&self.state.armed).expired.insert(self.kind.clone());
                     return None;
                 }
@@ -264,12 +270,12 @@ fn drop_framing(headers: &mut HeaderMap) {
     }
 }
 
-fn refusal(status: StatusCode, reason: &str) -> Answer {
-    let mut answer = json_answer(status, failure(status.as_u16(), reason).to_string());
+fn error_response(status: StatusCode, reason: &str) -> ProxyResponse {
+    let mut response = json_response(status, failure(status.as_u16(), reason).to_string());
     if status == StatusCode::TOO_MANY_REQUESTS {
-        answer.headers_mut().insert(header::RETRY_AFTER, header::HeaderValue::from_static("1"));
+        response.headers_mut().insert(header::RETRY_AFTER, header::HeaderValue::from_static("1"));
     }
-    answer
+    response
 }
 
 fn failure(code: u16, reason: &str) -> Value {
@@ -283,10 +289,10 @@ fn failure(code: u16, reason: &str) -> Value {
     })
 }
 
-fn json_answer(status: StatusCode, body: String) -> Answer {
-    let mut answer = Response::new(Body::from(body.into_bytes()).boxed_unsync());
-    *answer.status_mut() = status;
+fn json_response(status: StatusCode, body: String) -> ProxyResponse {
+    let mut response = Response::new(Body::from(body.into_bytes()).boxed_unsync());
+    *response.status_mut() = status;
     let json = header::HeaderValue::from_static("application/json");
-    answer.headers_mut().insert(header::CONTENT_TYPE, json);
-    answer
+    response.headers_mut().insert(header::CONTENT_TYPE, json);
+    response
 }

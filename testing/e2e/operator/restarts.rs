@@ -5,8 +5,8 @@ use anyhow::{Context, ensure};
 use e2e::fault::WATCHED;
 use e2e::wait;
 
-use crate::bench::{Bench, COMES_WITHIN};
-use crate::workflow::Stand;
+use crate::bench::{Bench, WAIT_TIMEOUT};
+use crate::workflow::ClusterState;
 
 /// More than the operator reconciles concurrently.
 const CLUSTERS: usize = 10;
@@ -31,13 +31,13 @@ impl Bench {
 
     /// Checks that a restarted operator applies the objects of a settled cluster and records its
     /// term in the ring document, but makes no other writes: no status, events or deletions.
-    pub(crate) async fn restart_settled(&mut self, stand: Stand) -> anyhow::Result<()> {
-        self.bring(stand).await?;
+    pub(crate) async fn restart_settled(&mut self, state: ClusterState) -> anyhow::Result<()> {
+        self.transition_to(state).await?;
         self.require_quiet().await?;
         let mut before = self.resource().await?["status"].take();
         self.proxy.arm(None, None);
         self.restart_until("ringkv_operator_reconciles_total").await?;
-        self.require_sound().await?;
+        self.require_intact().await?;
         let mut after = self.resource().await?["status"].take();
         let ring_writes = usize::from(before["ring"].take() != after["ring"].take());
         ensure!(before == after, "the status was {before}, and is {after}");
@@ -51,7 +51,7 @@ impl Bench {
     /// Kills the operator, and waits until its replacement reports a nonzero value for `metric`.
     async fn restart_until(&self, metric: &str) -> anyhow::Result<()> {
         self.operator.kill();
-        wait::until(metric, COMES_WITHIN, async || {
+        wait::until(metric, WAIT_TIMEOUT, async || {
             ensure!(self.metric(metric).await? > 0, "the metric is 0");
             Ok(())
         })

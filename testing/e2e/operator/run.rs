@@ -10,15 +10,15 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use kube::{Client, Config};
 use serde_json::json;
 
-use crate::bench::{Bench, Scope, Seen};
-use crate::fields::{Trial, left_out, trials};
-use crate::kubelet::{Kubelet, MACHINE};
+use crate::bench::{Bench, Observed, Scope};
+use crate::fields::{Trial, trials, uncovered_fields};
+use crate::kubelet::{Kubelet, ROUTER_NODE};
 use crate::lifecycle::{self, NOWHERE};
 use crate::options::Options;
 use crate::plan::cases;
-use crate::stories::STORIES;
+use crate::scenarios::SCENARIOS;
 use crate::task::Task;
-use crate::workflow::{Case, Stand, WORKFLOWS, Workflow};
+use crate::workflow::{Case, ClusterState, WORKFLOWS, Workflow};
 use crate::{lock, scale};
 
 /// Number of clusters under test at a time.
@@ -26,16 +26,16 @@ const CLUSTERS: usize = 8;
 /// How many of those may run replicated workflows, which take twelve or more processes each.
 const MAX_REPLICATED: usize = 4;
 /// Number of tasks between progress reports.
-const SAY_EVERY: usize = 25;
+const PROGRESS_INTERVAL: usize = 25;
 /// No new task starts after this many failures.
 const MAX_FAILURES: usize = 10;
-const DEFINITION: &str =
+const CRD_PATH: &str =
     "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/kvclusters.ringkv.dev";
 
 struct Shared {
     kubelet: Arc<Kubelet>,
     /// The result of each workflow without faults, by name.
-    references: BTreeMap<&'static str, Seen>,
+    references: BTreeMap<&'static str, Observed>,
     tasks: Mutex<VecDeque<Task>>,
     results: Mutex<Results>,
 }
@@ -44,21 +44,21 @@ struct Shared {
 struct Results {
     tried: usize,
     /// Number of tasks whose fault hit a request or event.
-    met: usize,
+    hit: usize,
     failed: Vec<String>,
 }
 
 impl Results {
-    fn note(&mut self, task: &Task, result: &anyhow::Result<Seen>) {
+    fn record(&mut self, task: &Task, result: &anyhow::Result<Observed>) {
         self.tried += 1;
         match result {
-            Ok(seen) => self.met += usize::from(seen.injector.met().is_some()),
+            Ok(observed) => self.hit += usize::from(observed.injector.trigger().is_some()),
             Err(error) => {
                 println!("FAILED: {error:#}\n    to repeat: cargo xtask operator-faults {task}");
                 self.failed.push(task.to_string());
             }
         }
-        if self.tried.is_multiple_of(SAY_EVERY) {
+        if self.tried.is_multiple_of(PROGRESS_INTERVAL) {
             println!("{} tried, {} failed", self.tried, self.failed.len());
         }
     }
@@ -78,7 +78,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
     config.default_retry = false;
     let client = Client::try_from(config).context("create a client")?;
     let kubelet = Kubelet::new(client, binary, kubeconfig)?;
-    lay_out(&kubelet).await?;
+    create_fixtures(&kubelet).await?;
     tokio::select! {
         ended = Arc::clone(&kubelet).run(lifecycle::start) => {
             ended.and_then(|()| bail!("the kubelet has stopped"))
@@ -88,7 +88,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
 }
 
 /// Creates the storage classes, the priority class and the node that the tests need.
-async fn lay_out(kubelet: &Kubelet) -> anyhow::Result<()> {
+async fn create_fixtures(kubelet: &Kubelet) -> anyhow::Result<()> {
     let api = &kubelet.api;
     let class = json!({
         "metadata": {
@@ -109,7 +109,7 @@ async fn lay_out(kubelet: &Kubelet) -> anyhow::Result<()> {
     }
     let priority = json!({ "metadata": { "name": "bench" }, "value": 1000 });
     api.create("/apis/scheduling.k8s.io/v1/priorityclasses", &priority).await?;
-    kubelet.add_node(MACHINE).await
+    kubelet.add_node(ROUTER_NODE).await
 }
 
 async fn try_all(options: &Options, kubelet: &Arc<Kubelet>) -> anyhow::Result<()> {
@@ -118,12 +118,12 @@ async fn try_all(options: &Options, kubelet: &Arc<Kubelet>) -> anyhow::Result<()
     }
     let references = references(options, kubelet).await?;
     let mut tasks: VecDeque<Task> = if options.sweep {
-        let definition = kubelet.api.get(DEFINITION).await?;
+        let definition = kubelet.api.get(CRD_PATH).await?;
         let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
-        let forgotten = left_out(&schema["properties"]["spec"]);
-        ensure!(forgotten.is_empty(), "the sweep does not cover {}", forgotten.join(", "));
-        let stories = STORIES.map(|(name, story)| (name, Trial::Story(story)));
-        trials().chain(stories).map(|(name, trial)| Task::Trial(name, trial)).collect()
+        let uncovered = uncovered_fields(&schema["properties"]["spec"]);
+        ensure!(uncovered.is_empty(), "the sweep does not cover {}", uncovered.join(", "));
+        let scenarios = SCENARIOS.map(|(name, scenario)| (name, Trial::Scenario(scenario)));
+        trials().chain(scenarios).map(|(name, trial)| Task::Trial(name, trial)).collect()
     } else if options.cases.is_empty() {
         cases(options, &references).into_iter().map(Task::Case).collect()
     } else {
@@ -131,7 +131,9 @@ async fn try_all(options: &Options, kubelet: &Arc<Kubelet>) -> anyhow::Result<()
     };
     if let Some(times) = options.restarts {
         tasks.push_front(Task::Restarts(times));
-        tasks.extend([Stand::Servers(3), Stand::Replicated(3)].map(Task::Settled));
+        tasks.extend(
+            [ClusterState::Unreplicated(3), ClusterState::Replicated(3)].map(Task::Settled),
+        );
     }
     println!("running {} tasks on {CLUSTERS} clusters at a time", tasks.len());
     let shared = Shared {
@@ -142,8 +144,8 @@ async fn try_all(options: &Options, kubelet: &Arc<Kubelet>) -> anyhow::Result<()
     };
     try_join_all((0..CLUSTERS).map(|number| work(&shared, number))).await?;
     let results = lock(&shared.results);
-    let Results { tried, met, failed } = &*results;
-    println!("{tried} tried; in {met} of them the fault hit a request or an event");
+    let Results { tried, hit, failed } = &*results;
+    println!("{tried} tried; in {hit} of them the fault hit a request or an event");
     ensure!(failed.is_empty(), "{} failed: {}", failed.len(), failed.join(", "));
     Ok(())
 }
@@ -152,15 +154,15 @@ async fn try_all(options: &Options, kubelet: &Arc<Kubelet>) -> anyhow::Result<()
 async fn references(
     options: &Options,
     kubelet: &Arc<Kubelet>,
-) -> anyhow::Result<BTreeMap<&'static str, Seen>> {
+) -> anyhow::Result<BTreeMap<&'static str, Observed>> {
     // Replicated workflows are slow, so each gets its own cluster. The slowest are last in the
     // list, so start them in reverse order.
     let (replicated, others): (Vec<_>, Vec<_>) =
         options.workflows().partition(|workflow| workflow.is_replicated());
     let groups = others.chunks(WORKFLOWS.len()).chain(replicated.rchunks(1));
     let runs = groups.enumerate().map(|(number, group)| reference(kubelet, number, group));
-    let seen = stream::iter(runs).buffer_unordered(MAX_REPLICATED).try_concat().await?;
-    Ok(seen.into_iter().collect())
+    let observed = stream::iter(runs).buffer_unordered(MAX_REPLICATED).try_concat().await?;
+    Ok(observed.into_iter().collect())
 }
 
 /// Runs these workflows without faults, in sequence on one cluster.
@@ -168,16 +170,16 @@ async fn reference(
     kubelet: &Arc<Kubelet>,
     number: usize,
     workflows: &[&'static Workflow],
-) -> anyhow::Result<Vec<(&'static str, Seen)>> {
+) -> anyhow::Result<Vec<(&'static str, Observed)>> {
     let mut references = Vec::new();
     let mut bench = Bench::new(kubelet, &format!("reference-{number}"), Scope::Namespace).await?;
     for &workflow in workflows {
-        let seen = bench.run(Case { workflow, fault: None }, None).await;
-        let seen = seen.inspect_err(|_| bench.diagnose()).context(workflow.name)?;
-        println!("{}: {} write requests", workflow.name, seen.injector.changes());
-        references.push((workflow.name, seen));
+        let observed = bench.run(Case { workflow, fault: None }, None).await;
+        let observed = observed.inspect_err(|_| bench.diagnose()).context(workflow.name)?;
+        println!("{}: {} write requests", workflow.name, observed.injector.changes());
+        references.push((workflow.name, observed));
     }
-    bench.end().await?;
+    bench.tear_down().await?;
     Ok(references)
 }
 
@@ -186,11 +188,11 @@ async fn work(shared: &Shared, worker: usize) -> anyhow::Result<()> {
     let mut bench: Option<Bench> = None;
     let mut benches = 0;
     while let Some(task) =
-        next(shared, worker, bench.as_ref().map_or(Stand::Nothing, |one| one.stand))
+        next(shared, worker, bench.as_ref().map_or(ClusterState::Absent, |one| one.state))
     {
         // A new cluster needs a new namespace.
-        if let Some(old) = bench.take_if(|_| task.from() == Stand::Nothing) {
-            old.end().await?;
+        if let Some(old) = bench.take_if(|_| task.from() == ClusterState::Absent) {
+            old.tear_down().await?;
         }
         let mut current = match bench.take() {
             Some(current) => current,
@@ -200,25 +202,25 @@ async fn work(shared: &Shared, worker: usize) -> anyhow::Result<()> {
                     .await?
             }
         };
-        let result = current.try_out(&task, &shared.references).await;
-        lock(&shared.results).note(&task, &result);
+        let result = current.run_task(&task, &shared.references).await;
+        lock(&shared.results).record(&task, &result);
         if result.is_err() {
             current.diagnose();
         }
-        if result.is_ok() && current.stand != Stand::Nothing {
+        if result.is_ok() && current.state != ClusterState::Absent {
             bench = Some(current);
         } else {
-            current.end().await?;
+            current.tear_down().await?;
         }
     }
     match bench {
-        Some(bench) => bench.end().await,
+        Some(bench) => bench.tear_down().await,
         None => Ok(()),
     }
 }
 
 /// Takes the next task, preferring one that starts from the cluster's current state.
-fn next(shared: &Shared, worker: usize, stand: Stand) -> Option<Task> {
+fn next(shared: &Shared, worker: usize, state: ClusterState) -> Option<Task> {
     if lock(&shared.results).failed.len() >= MAX_FAILURES {
         return None;
     }
@@ -226,6 +228,6 @@ fn next(shared: &Shared, worker: usize, stand: Stand) -> Option<Task> {
     let may_take = |task: &Task| worker < MAX_REPLICATED || !task.is_replicated();
     let allowed = tasks.iter().enumerate().filter(|(_, task)| may_take(task));
     // Workers that may run the slow cases start with those.
-    let (index, _) = allowed.min_by_key(|(_, it)| (!it.is_replicated(), it.from() != stand))?;
+    let (index, _) = allowed.min_by_key(|(_, it)| (!it.is_replicated(), it.from() != state))?;
     tasks.remove(index)
 }

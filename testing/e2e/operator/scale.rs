@@ -13,7 +13,7 @@ use crate::kubelet::Kubelet;
 /// How many clusters are changed one at a time.
 const SINGLE_CHANGES: usize = 20;
 /// How long requests are counted while the clusters are idle.
-const REST: Duration = Duration::from_secs(30);
+const IDLE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Runs the benchmark with the given number of clusters.
 pub(crate) async fn measure(kubelet: &Arc<Kubelet>, clusters: usize) -> anyhow::Result<()> {
@@ -31,12 +31,12 @@ pub(crate) async fn measure(kubelet: &Arc<Kubelet>, clusters: usize) -> anyhow::
 
     settle(&bench).await;
     bench.proxy.arm(None, None);
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(IDLE_PERIOD).await;
     let (lease, others): (Vec<_>, Vec<_>) =
         bench.proxy.requests().into_iter().partition(|((_, kind), _)| kind == "leases");
     for (what, requests) in [("requests", others), ("requests for the Lease", lease)] {
         let total: u32 = requests.iter().map(|(_, count)| count).sum();
-        println!("{what} in {REST:?} at rest: {total}");
+        println!("{what} in {IDLE_PERIOD:?} at rest: {total}");
         for ((verb, kind), count) in requests {
             println!("    {verb} {kind}: {count}");
         }
@@ -47,7 +47,7 @@ pub(crate) async fn measure(kubelet: &Arc<Kubelet>, clusters: usize) -> anyhow::
     let status = std::fs::read_to_string(format!("/proc/{id}/status"))?;
     let (now, peak) = (mebibytes(&status, "VmRSS:")?, mebibytes(&status, "VmHWM:")?);
     println!("resident memory: {now:.1} MiB, peak {peak:.1} MiB");
-    bench.end().await
+    bench.tear_down().await
 }
 
 /// Waits until the operator stops writing. If it never does, prints that and continues.

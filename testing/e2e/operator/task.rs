@@ -5,9 +5,9 @@ use std::fmt;
 
 use anyhow::Context;
 
-use crate::bench::{Bench, Seen};
+use crate::bench::{Bench, Observed};
 use crate::fields::Trial;
-use crate::workflow::{Case, Stand};
+use crate::workflow::{Case, ClusterState};
 
 /// A unit of work that runs on one cluster.
 #[derive(Clone, Debug)]
@@ -18,15 +18,15 @@ pub(crate) enum Task {
     /// This many restarts of an operator that manages several clusters.
     Restarts(usize),
     /// A restart of the operator of a cluster that has settled in this state.
-    Settled(Stand),
+    Settled(ClusterState),
 }
 
 impl Task {
-    pub(crate) fn from(&self) -> Stand {
+    pub(crate) fn from(&self) -> ClusterState {
         match self {
             Self::Case(case) => case.workflow.from,
-            Self::Trial(..) => Stand::Servers(3),
-            Self::Restarts(_) | Self::Settled(_) => Stand::Nothing,
+            Self::Trial(..) => ClusterState::Unreplicated(3),
+            Self::Restarts(_) | Self::Settled(_) => ClusterState::Absent,
         }
     }
 
@@ -41,43 +41,54 @@ impl fmt::Display for Task {
             Self::Case(case) => case.fmt(f),
             Self::Trial(name, _) => write!(f, "--sweep ({name})"),
             Self::Restarts(times) => write!(f, "--restarts {times}"),
-            Self::Settled(stand) => write!(f, "--restarts 0 ({stand:?})"),
+            Self::Settled(state) => write!(f, "--restarts 0 ({state:?})"),
         }
     }
 }
 
 impl Bench {
     /// Runs a task. `references` holds the result of each workflow without faults.
-    pub(crate) async fn try_out(
+    pub(crate) async fn run_task(
         &mut self,
         task: &Task,
-        references: &BTreeMap<&'static str, Seen>,
-    ) -> anyhow::Result<Seen> {
+        references: &BTreeMap<&'static str, Observed>,
+    ) -> anyhow::Result<Observed> {
         let trial = match task {
             Task::Case(case) => return self.run(*case, references.get(case.workflow.name)).await,
-            Task::Restarts(times) => return self.restart(*times).await.map(|()| Seen::default()),
-            Task::Settled(at) => return self.restart_settled(*at).await.map(|()| Seen::default()),
+            Task::Restarts(times) => {
+                return self.restart(*times).await.map(|()| Observed::default());
+            }
+            Task::Settled(at) => {
+                return self.restart_settled(*at).await.map(|()| Observed::default());
+            }
             Task::Trial(_, trial) => trial,
         };
-        self.bring(Stand::Servers(3)).await.context("before the trial")?;
+        self.transition_to(ClusterState::Unreplicated(3)).await.context("before the trial")?;
         match trial {
-            Trial::Change { out, back, reason } => {
-                self.patch_spec(out.clone()).await?;
+            Trial::Change { apply, revert, reason } => {
+                self.patch_spec(apply.clone()).await?;
                 if let Some(reason) = reason {
                     self.wait_reason(reason).await?;
                 } else {
-                    let servers = u32::try_from(out["replicas"].as_u64().unwrap_or(3))?;
-                    let stand = if out["copies"] == 3 { Stand::Replicated } else { Stand::Servers };
-                    self.settle(stand(servers), None).await?;
+                    let shards = u32::try_from(apply["replicas"].as_u64().unwrap_or(3))?;
+                    let state = if apply["copies"] == 3 {
+                        ClusterState::Replicated
+                    } else {
+                        ClusterState::Unreplicated
+                    };
+                    self.settle(state(shards), None).await?;
                     self.require_quiet().await?;
                 }
-                self.patch_spec(back.clone()).await.context("reverting")?;
+                self.patch_spec(revert.clone()).await.context("reverting")?;
             }
-            Trial::Story(story) => self.live_through(*story).await?,
+            Trial::Scenario(scenario) => self.run_scenario(*scenario).await?,
         }
         let expected = references.get("create").map(|created| &created.form);
-        let form = self.settle(Stand::Servers(3), expected).await.context("after reverting")?;
-        self.require_sound().await.context("after reverting")?;
-        Ok(Seen { form, ..Seen::default() })
+        let form = self
+            .settle(ClusterState::Unreplicated(3), expected)
+            .await
+            .context("after reverting")?;
+        self.require_intact().await.context("after reverting")?;
+        Ok(Observed { form, ..Observed::default() })
     }
 }

@@ -13,38 +13,41 @@ pub(crate) const REPLACE_AFTER: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct Workflow {
     pub(crate) name: &'static str,
-    pub(crate) from: Stand,
-    pub(crate) to: Stand,
+    pub(crate) from: ClusterState,
+    pub(crate) to: ClusterState,
     pub(crate) change: Change,
 }
 
 impl Workflow {
     /// Whether the cluster is replicated before or after the change.
     pub(crate) const fn is_replicated(&self) -> bool {
-        matches!((self.from, self.to), (Stand::Replicated(_), _) | (_, Stand::Replicated(_)))
+        matches!(
+            (self.from, self.to),
+            (ClusterState::Replicated(_), _) | (_, ClusterState::Replicated(_))
+        )
     }
 }
 
 /// The state of a cluster between two changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stand {
+pub(crate) enum ClusterState {
     /// The cluster has never existed.
-    Nothing,
+    Absent,
     /// The cluster is serving, with this many unreplicated shards.
-    Servers(u32),
+    Unreplicated(u32),
     /// The cluster is serving, with this many shards of three replicas each.
     Replicated(u32),
     /// The cluster was deleted, and its volumes were retained.
     Deleted,
 }
 
-impl Stand {
+impl ClusterState {
     /// The number of shards and the replication factor, if the cluster exists.
     pub(crate) const fn size(self) -> Option<(u32, u32)> {
         match self {
-            Self::Servers(servers) => Some((servers, 1)),
-            Self::Replicated(servers) => Some((servers, 3)),
-            Self::Nothing | Self::Deleted => None,
+            Self::Unreplicated(shards) => Some((shards, 1)),
+            Self::Replicated(shards) => Some((shards, 3)),
+            Self::Absent | Self::Deleted => None,
         }
     }
 
@@ -52,13 +55,12 @@ impl Stand {
     /// shards.
     pub(crate) const fn towards(self, goal: Self) -> Self {
         match (self, goal) {
-            (Self::Servers(_), Self::Servers(_)) | (Self::Replicated(_), Self::Replicated(_)) => {
-                goal
-            }
-            (Self::Nothing | Self::Servers(3), Self::Replicated(_)) => Self::Replicated(3),
-            (Self::Servers(3), _) => Self::Deleted,
-            (Self::Nothing | Self::Deleted | Self::Servers(_) | Self::Replicated(3), _) => {
-                Self::Servers(3)
+            (Self::Unreplicated(_), Self::Unreplicated(_))
+            | (Self::Replicated(_), Self::Replicated(_)) => goal,
+            (Self::Absent | Self::Unreplicated(3), Self::Replicated(_)) => Self::Replicated(3),
+            (Self::Unreplicated(3), _) => Self::Deleted,
+            (Self::Absent | Self::Deleted | Self::Unreplicated(_) | Self::Replicated(3), _) => {
+                Self::Unreplicated(3)
             }
             (Self::Replicated(_), _) => Self::Replicated(3),
         }
@@ -77,37 +79,72 @@ pub(crate) enum Change {
     Storage,
     Delete,
     /// The PVC of a running storage pod is deleted.
-    DeleteClaim,
+    DeletePvc,
     /// The node that holds a storage pod and its volume fails permanently.
     LoseNode,
 }
 
 /// The smallest cluster with three replicas.
-const REPLICATED: Stand = Stand::Replicated(3);
+const REPLICATED: ClusterState = ClusterState::Replicated(3);
 
 /// All workflows. Each starts with no cluster, or from the final state of an earlier one.
 pub(crate) static WORKFLOWS: [Workflow; 17] = [
-    workflow("create", Stand::Nothing, Stand::Servers(3), Change::Create),
-    workflow("3-to-5", Stand::Servers(3), Stand::Servers(5), Change::Scale(&[5])),
-    workflow("5-to-3", Stand::Servers(5), Stand::Servers(3), Change::Scale(&[3])),
-    workflow("5-to-1", Stand::Servers(5), Stand::Servers(1), Change::Scale(&[1])),
-    workflow("3-to-5-to-2", Stand::Servers(3), Stand::Servers(2), Change::Scale(&[5, 2])),
-    workflow("image-roll", Stand::Servers(3), Stand::Servers(3), Change::Image),
-    workflow("storage-grows", Stand::Servers(3), Stand::Servers(3), Change::Storage),
-    workflow("delete", Stand::Servers(3), Stand::Deleted, Change::Delete),
+    workflow("create", ClusterState::Absent, ClusterState::Unreplicated(3), Change::Create),
+    workflow(
+        "3-to-5",
+        ClusterState::Unreplicated(3),
+        ClusterState::Unreplicated(5),
+        Change::Scale(&[5]),
+    ),
+    workflow(
+        "5-to-3",
+        ClusterState::Unreplicated(5),
+        ClusterState::Unreplicated(3),
+        Change::Scale(&[3]),
+    ),
+    workflow(
+        "5-to-1",
+        ClusterState::Unreplicated(5),
+        ClusterState::Unreplicated(1),
+        Change::Scale(&[1]),
+    ),
+    workflow(
+        "3-to-5-to-2",
+        ClusterState::Unreplicated(3),
+        ClusterState::Unreplicated(2),
+        Change::Scale(&[5, 2]),
+    ),
+    workflow(
+        "image-roll",
+        ClusterState::Unreplicated(3),
+        ClusterState::Unreplicated(3),
+        Change::Image,
+    ),
+    workflow(
+        "storage-grows",
+        ClusterState::Unreplicated(3),
+        ClusterState::Unreplicated(3),
+        Change::Storage,
+    ),
+    workflow("delete", ClusterState::Unreplicated(3), ClusterState::Deleted, Change::Delete),
     // Uses the same name and the retained volumes.
-    workflow("recreate", Stand::Deleted, Stand::Servers(3), Change::Create),
-    workflow("replicated-create", Stand::Nothing, REPLICATED, Change::Create),
-    workflow("copies-1-to-3", Stand::Servers(3), REPLICATED, Change::Resize),
-    workflow("copies-3-to-1", REPLICATED, Stand::Servers(3), Change::Resize),
-    workflow("replicated-3-to-4", REPLICATED, Stand::Replicated(4), Change::Resize),
-    workflow("replicated-4-to-3", Stand::Replicated(4), REPLICATED, Change::Resize),
+    workflow("recreate", ClusterState::Deleted, ClusterState::Unreplicated(3), Change::Create),
+    workflow("replicated-create", ClusterState::Absent, REPLICATED, Change::Create),
+    workflow("copies-1-to-3", ClusterState::Unreplicated(3), REPLICATED, Change::Resize),
+    workflow("copies-3-to-1", REPLICATED, ClusterState::Unreplicated(3), Change::Resize),
+    workflow("replicated-3-to-4", REPLICATED, ClusterState::Replicated(4), Change::Resize),
+    workflow("replicated-4-to-3", ClusterState::Replicated(4), REPLICATED, Change::Resize),
     workflow("replicated-image-roll", REPLICATED, REPLICATED, Change::Image),
-    workflow("claim-deleted", REPLICATED, REPLICATED, Change::DeleteClaim),
+    workflow("claim-deleted", REPLICATED, REPLICATED, Change::DeletePvc),
     workflow("node-lost", REPLICATED, REPLICATED, Change::LoseNode),
 ];
 
-const fn workflow(name: &'static str, from: Stand, to: Stand, change: Change) -> Workflow {
+const fn workflow(
+    name: &'static str,
+    from: ClusterState,
+    to: ClusterState,
+    change: Change,
+) -> Workflow {
     Workflow { name, from, to, change }
 }
 

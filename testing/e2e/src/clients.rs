@@ -1,7 +1,7 @@
 //! Shell. Clients that read and write until they are stopped, and record every operation.
 
 mod all_keys;
-mod answers;
+mod replies;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -14,10 +14,10 @@ use tokio::task::JoinHandle;
 use crate::client_error::ErrorKind;
 use crate::history::{History, Key};
 use crate::random::Random;
-use crate::resp::{Answer, Client, frame};
+use crate::resp::{Client, Reply, frame};
 use crate::sequence;
 pub use all_keys::{finish, read_all, start_filled, write_all};
-use answers::{Write, read_of, write_of};
+use replies::{Write, read_of, write_of};
 
 /// Half of all register operations go to this many keys, so that clients contend.
 const HOT_REGISTERS: u32 = 64;
@@ -26,7 +26,7 @@ const LISTS: u32 = 40;
 const SEQUENCES: u32 = 8;
 const COUNTERS: u32 = 60;
 /// After this many operations, new lists and sequences replace the old ones to limit their length.
-const OPERATIONS_A_GENERATION: u64 = 15_000;
+const OPERATIONS_PER_GENERATION: u64 = 15_000;
 /// APPEND as a read-modify-write script, which is correct only if scripts are atomic.
 const APPEND: &str = "redis.call('SET', KEYS[1], (redis.call('GET', KEYS[1]) or '') .. ARGV[1]) \
     return redis.call('STRLEN', KEYS[1])";
@@ -35,10 +35,10 @@ const GROUP: u32 = 4;
 /// Pipeline depth when writing or reading all keys.
 pub(crate) const PIPELINE: usize = 256;
 /// The longest TTL that a client sets.
-pub(crate) const MAX_LIFE: Duration = Duration::from_secs(3);
-const RECONNECT_AFTER: Duration = Duration::from_millis(50);
+pub(crate) const MAX_TTL: Duration = Duration::from_secs(3);
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 /// Timeout for a stopping client to finish its current operation.
-const STOPPED_WITHIN: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The parameters of a workload.
 #[derive(Clone, Copy, Debug)]
@@ -99,9 +99,9 @@ impl Clients {
                 number,
                 random: Random::new(plan.seed ^ (u64::from(number) + 1).wrapping_mul(0x9e37_79b9)),
                 written: 0,
-                given_up: BTreeSet::new(),
+                abandoned: BTreeSet::new(),
                 client: None,
-                history: history.beside(),
+                history: history.fork(),
             };
             tokio::task::spawn_local(worker.run())
         };
@@ -122,7 +122,7 @@ impl Clients {
     pub async fn stop(self, history: &mut History) -> anyhow::Result<()> {
         self.shared.stop.set(true);
         for worker in self.workers {
-            history.merge(tokio::time::timeout(STOPPED_WITHIN, worker).await??);
+            history.merge(tokio::time::timeout(STOP_TIMEOUT, worker).await??);
         }
         Ok(())
     }
@@ -134,8 +134,8 @@ struct Command {
     keys: Vec<(Key, Option<Write>)>,
 }
 
-enum End {
-    Done(Answer),
+enum Outcome {
+    Done(Reply),
     Refused,
     Uncertain,
 }
@@ -148,7 +148,7 @@ struct Worker {
     random: Random,
     written: u32,
     /// Sequences that are no longer written, because a write of unknown outcome may be in flight.
-    given_up: BTreeSet<Key>,
+    abandoned: BTreeSet<Key>,
     client: Option<Client>,
     history: History,
 }
@@ -161,7 +161,7 @@ impl Worker {
         }
         while !self.shared.stop.get() {
             if self.client.is_none() && !self.connect().await {
-                tokio::time::sleep(RECONNECT_AFTER).await;
+                tokio::time::sleep(RECONNECT_DELAY).await;
                 continue;
             }
             if let Some(pace) = &mut pace {
@@ -178,40 +178,40 @@ impl Worker {
                     2 => vec![self.on_counter()],
                     _ => vec![self.on_sequence()],
                 };
-            self.carry_out(commands).await;
+            self.execute(commands).await;
         }
         self.history
     }
 
     /// Sends `commands` as one pipeline and records their outcomes.
-    async fn carry_out(&mut self, commands: Vec<Command>) -> Vec<End> {
+    async fn execute(&mut self, commands: Vec<Command>) -> Vec<Outcome> {
         let called = self.history.now();
-        let ends = self.send(&commands, called).await;
-        for (command, end) in commands.into_iter().zip(&ends) {
-            self.record(command, end, called);
+        let outcomes = self.send(&commands, called).await;
+        for (command, outcome) in commands.into_iter().zip(&outcomes) {
+            self.record(command, outcome, called);
         }
-        ends
+        outcomes
     }
 
     /// Reads a list and appends a token at the observed length, under WATCH. If WATCH missed a
     /// change, this would overwrite another client's token.
     async fn append_unless_changed(&mut self) {
-        let key = self.some_list();
-        let alone = |name: &str, write| Command {
+        let key = self.random_list();
+        let without_args = |name: &str, write| Command {
             words: vec![name.as_bytes().to_vec()],
             keys: vec![(key, Some(write))],
         };
         // The previous transaction may have been abandoned before its EXEC.
-        let unwatch = alone("UNWATCH", Write::Nothing);
+        let unwatch = without_args("UNWATCH", Write::Nothing);
         let watch = self.write("WATCH", key, Write::Nothing, &[]);
-        let ends = self.carry_out(vec![unwatch, watch, self.read("GET", &[key])]).await;
-        let [_, End::Done(_), End::Done(Answer::Bulk(list))] = &ends[..] else { return };
+        let outcomes = self.execute(vec![unwatch, watch, self.read("GET", &[key])]).await;
+        let [_, Outcome::Done(_), Outcome::Done(Reply::Bulk(list))] = &outcomes[..] else { return };
         let end = list.as_ref().map_or(0, Vec::len).to_string().into_bytes();
         let token = self.next_token();
-        self.carry_out(vec![
-            alone("MULTI", Write::Nothing),
-            self.write("SETRANGE", key, Write::Nothing, &[end, text_of(token)]),
-            alone("EXEC", Write::Token(token)),
+        self.execute(vec![
+            without_args("MULTI", Write::Nothing),
+            self.write("SETRANGE", key, Write::Nothing, &[end, encode_token(token)]),
+            without_args("EXEC", Write::Token(token)),
         ])
         .await;
     }
@@ -247,20 +247,20 @@ impl Worker {
         }
     }
 
-    fn some_list(&mut self) -> Key {
+    fn random_list(&mut self) -> Key {
         Key::List(self.generation(), self.random.below(LISTS))
     }
 
     fn on_list(&mut self) -> Command {
-        let key = self.some_list();
+        let key = self.random_list();
         if self.random.below(2) == 0 {
             return self.read("GET", &[key]);
         }
         let token = self.next_token();
         if self.random.below(4) == 0 {
-            return self.script(APPEND, key, token, &[text_of(token)]);
+            return self.script(APPEND, key, token, &[encode_token(token)]);
         }
-        self.write("APPEND", key, Write::Token(token), &[text_of(token)])
+        self.write("APPEND", key, Write::Token(token), &[encode_token(token)])
     }
 
     fn on_counter(&mut self) -> Command {
@@ -284,7 +284,7 @@ impl Worker {
     fn on_sequence(&mut self) -> Command {
         let (generation, number) = (self.generation(), self.random.below(SEQUENCES));
         let own = Key::Sequence(self.number, generation, number);
-        if self.random.below(3) == 0 || self.given_up.contains(&own) {
+        if self.random.below(3) == 0 || self.abandoned.contains(&own) {
             let writer = self.random.below(u32::from(self.plan.clients));
             let writer = u16::try_from(writer).unwrap_or(self.number);
             // Sometimes read the previous generation, which may still have a write in flight.
@@ -293,14 +293,14 @@ impl Worker {
                 .read("GET", &[Key::Sequence(writer, generation.saturating_sub(back), number)]);
         }
         let value = self.next_value();
-        let bytes = self.some_bytes(value);
+        let bytes = self.random_sized_value(value);
         match self.random.below(6) {
             0 | 1 => self.write("DEL", own, Write::Next(sequence::Write::Delete), &[]),
             2 => {
-                let most = u32::try_from(MAX_LIFE.as_millis()).unwrap_or(u32::MAX);
-                let lives = 100 + self.random.below(most - 100);
-                let write = sequence::Write::SetExpiring(value, u64::from(lives) * 1_000_000);
-                let more = [bytes, b"PX".to_vec(), lives.to_string().into_bytes()];
+                let most = u32::try_from(MAX_TTL.as_millis()).unwrap_or(u32::MAX);
+                let ttl_ms = 100 + self.random.below(most - 100);
+                let write = sequence::Write::SetExpiring(value, u64::from(ttl_ms) * 1_000_000);
+                let more = [bytes, b"PX".to_vec(), ttl_ms.to_string().into_bytes()];
                 self.write("SET", own, Write::Next(write), &more)
             }
             _ => self.write("SET", own, Write::Next(sequence::Write::Set(value)), &[bytes]),
@@ -325,14 +325,16 @@ impl Worker {
         let mut command = Command { words: vec![name.as_bytes().to_vec()], keys: vec![] };
         for key in keys {
             let value = self.next_value();
-            command.words.extend([self.history.name(*key).into_bytes(), self.some_bytes(value)]);
+            command
+                .words
+                .extend([self.history.name(*key).into_bytes(), self.random_sized_value(value)]);
             command.keys.push((*key, Some(Write::Value(value))));
         }
         command
     }
 
     fn generation(&self) -> u32 {
-        let number = self.shared.operations.get() / OPERATIONS_A_GENERATION;
+        let number = self.shared.operations.get() / OPERATIONS_PER_GENERATION;
         u32::try_from(number).unwrap_or(u32::MAX)
     }
 
@@ -346,36 +348,36 @@ impl Worker {
         (u64::from(self.number) + 1) << 40 | u64::from(self.written)
     }
 
-    fn some_bytes(&mut self, value: u64) -> Vec<u8> {
+    fn random_sized_value(&mut self, value: u64) -> Vec<u8> {
         let most = u32::try_from(2 * self.plan.value_bytes).unwrap_or(u32::MAX);
         value_bytes(value, self.random.below(most) as usize)
     }
 
     /// Sends `commands` as one pipeline and returns their outcomes. Records errors, and drops the
     /// connection if it breaks.
-    async fn send(&mut self, commands: &[Command], called: u64) -> Vec<End> {
+    async fn send(&mut self, commands: &[Command], called: u64) -> Vec<Outcome> {
         let Some(mut client) = self.client.take() else { return Vec::new() };
         let frames = commands.iter().flat_map(|command| {
             let words: Vec<&[u8]> = command.words.iter().map(Vec::as_slice).collect();
             frame(&words)
         });
         let mut broken = client.send(&frames.collect::<Vec<u8>>()).await.err();
-        let mut ends = Vec::new();
+        let mut outcomes = Vec::new();
         for command in commands {
-            let answer = match &broken {
+            let reply = match &broken {
                 Some(error) => Err(anyhow::anyhow!("{error:#}")),
-                None => client.answer().await,
+                None => client.read_reply().await,
             };
-            let (kind, text) = match answer {
-                Ok(Answer::Error(text)) => (ErrorKind::of_answer(&text), text),
+            let (kind, text) = match reply {
+                Ok(Reply::Error(text)) => (ErrorKind::from_reply(&text), text),
                 // EXEC replies nil if a watched key has changed.
-                Ok(Answer::Bulk(None)) if command.keys.iter().any(|(_, write)| write.is_some()) => {
-                    ends.push(End::Refused);
+                Ok(Reply::Bulk(None)) if command.keys.iter().any(|(_, write)| write.is_some()) => {
+                    outcomes.push(Outcome::Refused);
                     continue;
                 }
-                Ok(answer) => {
+                Ok(reply) => {
                     self.shared.operations.set(self.shared.operations.get() + 1);
-                    ends.push(End::Done(answer));
+                    outcomes.push(Outcome::Done(reply));
                     continue;
                 }
                 Err(error) => {
@@ -384,41 +386,42 @@ impl Worker {
                     (ErrorKind::Connection, text)
                 }
             };
-            ends.push(if kind.is_refusal() { End::Refused } else { End::Uncertain });
+            outcomes.push(if kind.is_refusal() { Outcome::Refused } else { Outcome::Uncertain });
             let keys: Vec<Key> = command.keys.iter().map(|(key, _)| *key).collect();
             let name = command.words.first().map(|name| String::from_utf8_lossy(name));
             let text = format!("{}: {text}", name.unwrap_or_default());
             self.history.record_error(kind, &keys, called, text);
         }
         self.client = Some(client).filter(|_| broken.is_none());
-        ends
+        outcomes
     }
 
-    fn record(&mut self, command: Command, end: &End, called: u64) {
+    fn record(&mut self, command: Command, outcome: &Outcome, called: u64) {
         // A rejected multi-key command may still have been applied in part.
-        let is_refused = matches!(end, End::Refused) && command.keys.len() == 1;
+        let is_refused = matches!(outcome, Outcome::Refused) && command.keys.len() == 1;
         for (index, (key, write)) in command.keys.into_iter().enumerate() {
-            let answer = match end {
-                End::Done(Answer::Array(items)) => {
-                    Some(items.get(index).unwrap_or(&Answer::Bulk(None)))
+            let reply = match outcome {
+                Outcome::Done(Reply::Array(items)) => {
+                    Some(items.get(index).unwrap_or(&Reply::Bulk(None)))
                 }
-                End::Done(answer) => Some(answer),
-                End::Refused | End::Uncertain => None,
+                Outcome::Done(reply) => Some(reply),
+                Outcome::Refused | Outcome::Uncertain => None,
             };
-            if matches!((key, end), (Key::Sequence(..), End::Uncertain)) && write.is_some() {
-                self.given_up.insert(key);
+            if matches!((key, outcome), (Key::Sequence(..), Outcome::Uncertain)) && write.is_some()
+            {
+                self.abandoned.insert(key);
             }
-            let action = match (&write, answer) {
-                (Some(write), answer) => write_of(key, write, answer, is_refused),
-                (None, Some(answer)) => read_of(key, answer),
+            let action = match (&write, reply) {
+                (Some(write), reply) => write_of(key, write, reply, is_refused),
+                (None, Some(reply)) => read_of(key, reply),
                 (None, None) => continue,
             };
             match action {
                 None if write.is_some() => {}
                 Some(action) => self.history.record(key, action, called),
                 None => {
-                    let text = format!("unexpected reply: {answer:?}");
-                    self.history.record_error(ErrorKind::Answer, &[key], called, text);
+                    let text = format!("unexpected reply: {reply:?}");
+                    self.history.record_error(ErrorKind::UnexpectedReply, &[key], called, text);
                 }
             }
         }
@@ -426,7 +429,7 @@ impl Worker {
 }
 
 /// Encodes a token as it is stored in a list.
-fn text_of(token: u32) -> Vec<u8> {
+fn encode_token(token: u32) -> Vec<u8> {
     format!("{token:08x};").into_bytes()
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
-use shard_api::Membership;
+use shard_api::RingMembership;
 use tempfile::TempDir;
 
 use crate::network::Party;
@@ -23,11 +23,11 @@ mod options;
 pub use options::Options;
 
 /// Timeout for a cluster to start or exit.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for an unthrottled rebalance.
-pub const SETTLED_WITHIN: Duration = Duration::from_secs(120);
+pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for a rebalance to move its first keys.
-const HALF_WAY_WITHIN: Duration = Duration::from_secs(30);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 const PORTS: std::ops::Range<u16> = 7_100..9_900;
 /// Lines of the cluster's output to include in an error.
 const OUTPUT_LINES_SHOWN: usize = 60;
@@ -95,13 +95,13 @@ impl LocalCluster {
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
         let mut command = Command::new(binary()?);
         command
-            .args(["local", "--nodes", &self.options.nodes.to_string(), "--data"])
+            .args(["local", "--nodes", &self.options.shards.to_string(), "--data"])
             .arg(&self.data)
             .args(["--resp-port", &port(&self.resp), "--http-port", &port(&self.http)])
             .args(["--coordinator-port", &port(&self.coordinator)])
             .args(["--durability", self.options.durability])
             .args(self.options.apart.then_some("--apart"))
-            .args(&self.options.more)
+            .args(&self.options.extra_args)
             .stdin(Stdio::null())
             .stdout(Stdio::from(log.try_clone()?))
             .stderr(Stdio::from(log));
@@ -114,17 +114,17 @@ impl LocalCluster {
     /// # Errors
     /// Fails on a timeout or if the supervisor exits.
     pub async fn wait_ready(&mut self) -> anyhow::Result<Status> {
-        let servers = usize::from(self.options.nodes);
-        let ready = wait::until("the cluster is ready", READY_WITHIN, async || {
-            if let Some(ended) = self.has_ended() {
-                return Ok(Err(ended));
+        let shards = usize::from(self.options.shards);
+        let ready = wait::until("the cluster is ready", READY_TIMEOUT, async || {
+            if let Some(exit) = self.exit_status() {
+                return Ok(Err(exit));
             }
             let status = self.status().await?;
-            ensure!(status.is_settled(servers), "{status:?}");
+            ensure!(status.is_settled(shards), "{status:?}");
             Ok(Ok(status))
         });
-        let ready = ready.await.with_context(|| self.printed())?;
-        ready.map_err(|ended| anyhow::anyhow!("ringkv exited ({ended}); {}", self.printed()))
+        let ready = ready.await.with_context(|| self.output_tail())?;
+        ready.map_err(|exit| anyhow::anyhow!("ringkv exited ({exit}); {}", self.output_tail()))
     }
 
     /// Fetches the cluster's status.
@@ -139,13 +139,9 @@ impl LocalCluster {
     ///
     /// # Errors
     /// Fails if the status request fails or no shard has an address.
-    pub async fn first_server(&self) -> anyhow::Result<String> {
+    pub async fn first_shard(&self) -> anyhow::Result<String> {
         let status = self.status().await?;
-        status
-            .servers
-            .into_iter()
-            .find_map(|server| server.address)
-            .context("no shard has an address")
+        status.shards.into_iter().find_map(|shard| shard.address).context("no shard has an address")
     }
 
     /// Waits until the status satisfies `condition`, and returns that status.
@@ -163,26 +159,27 @@ impl LocalCluster {
             ensure!(condition(&status), "{status:?}");
             Ok(status)
         });
-        waited.await.with_context(|| self.printed())
+        waited.await.with_context(|| self.output_tail())
     }
 
     /// Waits until exactly the given number of shards is ready and no rebalance is in progress.
     ///
     /// # Errors
-    /// Fails after [`SETTLED_WITHIN`].
-    pub async fn wait_settled(&self, servers: usize) -> anyhow::Result<Status> {
-        let what = format!("{servers} shards are ready and no rebalance is in progress");
-        self.wait_status(&what, SETTLED_WITHIN, |status| status.is_settled(servers)).await
+    /// Fails after [`SETTLE_TIMEOUT`].
+    pub async fn wait_settled(&self, shards: usize) -> anyhow::Result<Status> {
+        let what = format!("{shards} shards are ready and no rebalance is in progress");
+        self.wait_status(&what, SETTLE_TIMEOUT, |status| status.is_settled(shards)).await
     }
 
     /// Waits until a handoff has moved part of its data, and returns that handoff.
     ///
     /// # Errors
     /// Fails on a timeout.
-    pub async fn wait_half_way(&self) -> anyhow::Result<Handoff> {
-        let is_so = |status: &Status| status.handoff_half_way().is_some();
-        let status = self.wait_status("a handoff is in progress", HALF_WAY_WITHIN, is_so).await?;
-        status.handoff_half_way().cloned().context("no handoff is in progress")
+    pub async fn wait_handoff_in_progress(&self) -> anyhow::Result<Handoff> {
+        let condition = |status: &Status| status.handoff_in_progress().is_some();
+        let status =
+            self.wait_status("a handoff is in progress", PROGRESS_TIMEOUT, condition).await?;
+        status.handoff_in_progress().cloned().context("no handoff is in progress")
     }
 
     /// Requests a ring change, which runs in the background. Returns the response body.
@@ -190,16 +187,16 @@ impl LocalCluster {
     /// # Errors
     /// Fails unless the response is 202 Accepted.
     pub async fn change(&self, path: &str, body: Value) -> anyhow::Result<Value> {
-        let answer = http::post(&self.http, path, &body).await?;
-        ensure!(answer.status == 202, "POST {path}: {} {}", answer.status, answer.text());
-        answer.json()
+        let response = http::post(&self.http, path, &body).await?;
+        ensure!(response.status == 202, "POST {path}: {} {}", response.status, response.text());
+        response.json()
     }
 
     /// Fetches the routers' view of the cluster: the ring document and the shards' addresses.
     ///
     /// # Errors
     /// Fails if the request to the coordinator fails.
-    pub async fn membership(&self) -> anyhow::Result<Membership> {
+    pub async fn membership(&self) -> anyhow::Result<RingMembership> {
         http::get(&self.coordinator, "/membership").await
     }
 
@@ -207,10 +204,10 @@ impl LocalCluster {
     ///
     /// # Errors
     /// Fails if the cluster is not running.
-    pub fn running_servers(&self) -> anyhow::Result<Vec<String>> {
+    pub fn running_shards(&self) -> anyhow::Result<Vec<String>> {
         let processes = self.processes()?;
         let nodes = processes.iter().filter(|process| process.is("node", ""));
-        let mut names: Vec<_> = nodes.filter_map(Process::server).collect();
+        let mut names: Vec<_> = nodes.filter_map(Process::shard).collect();
         names.sort();
         Ok(names)
     }
@@ -229,7 +226,7 @@ impl LocalCluster {
     /// Fails if the component is not running as a separate process.
     pub fn process_of(&self, party: &Party) -> anyhow::Result<u32> {
         let (role, name) = match party {
-            Party::Server(name) => ("node", name.as_str()),
+            Party::Shard(name) => ("node", name.as_str()),
             Party::Host(name) => ("host", name.as_str()),
             Party::Router => ("router", ""),
             Party::Coordinator => {
@@ -257,11 +254,11 @@ impl LocalCluster {
     /// # Errors
     /// Fails if a process does not exit in time.
     pub async fn kill_all(&mut self) -> anyhow::Result<()> {
-        wait_gone(&self.kill_at_once()).await
+        wait_gone(&self.kill_processes()).await
     }
 
     /// Kills all processes and returns the supervisor's descendants.
-    fn kill_at_once(&mut self) -> Vec<Process> {
+    fn kill_processes(&mut self) -> Vec<Process> {
         let Some(mut supervisor) = self.supervisor.take() else { return Vec::new() };
         // The supervisor dies last, or its children would shut down cleanly. Freezing it keeps it
         // from restarting them. A signal only fails if the process has already exited.
@@ -305,8 +302,8 @@ impl LocalCluster {
     }
 
     async fn wait_stopped(&mut self, children: &[Process]) -> anyhow::Result<()> {
-        let status = self.wait_end().await?;
-        ensure!(status.success(), "ringkv exited with {status}; {}", self.printed());
+        let status = self.wait_exit().await?;
+        ensure!(status.success(), "ringkv exited with {status}; {}", self.output_tail());
         wait_gone(children).await
     }
 
@@ -314,22 +311,22 @@ impl LocalCluster {
     ///
     /// # Errors
     /// Fails on a timeout.
-    pub async fn wait_end(&mut self) -> anyhow::Result<ExitStatus> {
-        let ended = wait::until("ringkv local exits", READY_WITHIN, async || {
-            self.has_ended().ok_or("still running")
+    pub async fn wait_exit(&mut self) -> anyhow::Result<ExitStatus> {
+        let exit = wait::until("ringkv local exits", READY_TIMEOUT, async || {
+            self.exit_status().ok_or("still running")
         });
-        ended.await.with_context(|| self.printed())
+        exit.await.with_context(|| self.output_tail())
     }
 
     /// Reaps the supervisor and returns its exit status, if it has exited.
-    fn has_ended(&mut self) -> Option<ExitStatus> {
-        let ended = self.supervisor.as_mut()?.try_wait().ok().flatten();
-        self.supervisor.take_if(|_| ended.is_some());
-        ended
+    fn exit_status(&mut self) -> Option<ExitStatus> {
+        let exit = self.supervisor.as_mut()?.try_wait().ok().flatten();
+        self.supervisor.take_if(|_| exit.is_some());
+        exit
     }
 
     /// The last lines of the cluster's output, for an error message.
-    fn printed(&self) -> String {
+    fn output_tail(&self) -> String {
         let text = self.output();
         let lines: Vec<&str> = text.lines().collect();
         let last = &lines[lines.len().saturating_sub(OUTPUT_LINES_SHOWN)..];
@@ -349,7 +346,7 @@ impl LocalCluster {
 
 impl Drop for LocalCluster {
     fn drop(&mut self) {
-        self.kill_at_once();
+        self.kill_processes();
     }
 }
 

@@ -1,9 +1,9 @@
 //! Shell. Storage crash tests. They subject real shards to kills, power loss, file corruption and
 //! failing system calls, and verify the data that survives.
 
-mod book;
 mod coordinator;
-mod facts;
+mod invariants;
+mod oracle;
 mod pair;
 mod solo;
 mod trace;
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 
 /// Minimum interval between progress lines.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Prints rate-limited progress lines for a long-running test.
 pub struct Progress(Instant);
@@ -34,8 +34,8 @@ impl Progress {
         Self(Instant::now())
     }
 
-    fn tell(&mut self, so_far: &impl Display) {
-        if self.0.elapsed() > TELL_EVERY {
+    fn report(&mut self, so_far: &impl Display) {
+        if self.0.elapsed() > PROGRESS_INTERVAL {
             self.0 = Instant::now();
             println!("    so far: {so_far}");
         }

@@ -1,10 +1,10 @@
 //! Shell. Differential test: sends the same random commands to ringkv and Redis and compares
 //! replies.
 
+mod arguments;
+mod compare;
 mod generate;
-mod judge;
 mod stream;
-mod words;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,15 +15,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::resp::{ANSWER_WITHIN, Answer, Client};
+use crate::resp::{Client, REPLY_TIMEOUT, Reply};
+use compare::{Difference, Verdict, compare_raw, compare_replies};
 use generate::Steps;
-use judge::{Difference, Verdict, judge, judge_bytes};
-use stream::{Request, Step, shortest};
+use stream::{Request, Step, shrink};
 
 /// Maximum number of replays when shrinking a failing stream.
 const MAX_SHRINK_TRIES: usize = 1_500;
 /// Replies are truncated to this length when printed.
-const ANSWER_BYTES_SHOWN: usize = 300;
+const REPLY_BYTES_SHOWN: usize = 300;
 
 /// The parameters of a differential run.
 #[derive(Clone, Debug)]
@@ -72,7 +72,7 @@ struct Mismatch {
 
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = |bytes: &[u8]| match bytes.get(..ANSWER_BYTES_SHOWN) {
+        let shown = |bytes: &[u8]| match bytes.get(..REPLY_BYTES_SHOWN) {
             Some(start) => format!("{}...({} bytes)", start.escape_ascii(), bytes.len()),
             None => bytes.escape_ascii().to_string(),
         };
@@ -88,7 +88,7 @@ impl fmt::Display for Mismatch {
 /// Fails if a server is unreachable or a reply differs. In the latter case, the error includes the
 /// shortest reproducing stream that was found.
 pub async fn run(plan: &Plan) -> anyhow::Result<Summary> {
-    let began = Instant::now();
+    let started = Instant::now();
     let mut pair = Pair::connect(plan).await?;
     let mut steps = Steps::new(plan.seed);
     let mut sent = Vec::new();
@@ -97,8 +97,8 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Summary> {
         sent.push(step.clone());
         if let Some(mismatch) = pair.compare(&step).await? {
             let replay = async |steps: &[Step]| replay(plan, steps).await;
-            let (shortest, mismatch) = shortest(sent, mismatch, MAX_SHRINK_TRIES, replay).await;
-            let stream: String = shortest.iter().map(ToString::to_string).collect();
+            let (shrunk, mismatch) = shrink(sent, mismatch, MAX_SHRINK_TRIES, replay).await;
+            let stream: String = shrunk.iter().map(ToString::to_string).collect();
             anyhow::bail!(
                 "ringkv and Redis differ after {} commands of seed {}:\n{mismatch}\nthe shortest \
                  reproducing stream found, starting from empty servers:\n{stream}",
@@ -107,7 +107,7 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Summary> {
             );
         }
     }
-    Ok(Summary { took: began.elapsed(), ..pair.summary })
+    Ok(Summary { took: started.elapsed(), ..pair.summary })
 }
 
 /// Replays `steps` on empty servers and returns the first mismatch. A connection error is a
@@ -147,7 +147,7 @@ impl<'a> Pair<'a> {
             Step::Pipeline(requests) => {
                 self.pipeline(requests).await.with_context(|| step.to_string())
             }
-            Step::Fleeting { before, wait, after } => {
+            Step::Expiring { before, wait, after } => {
                 let mismatch = self.pipeline(before).await?;
                 if mismatch.is_some() {
                     return Ok(mismatch);
@@ -156,9 +156,9 @@ impl<'a> Pair<'a> {
                 tokio::time::sleep(*wait).await;
                 self.pipeline(after).await
             }
-            Step::Scan(words) => {
-                let ours = self.ours.scan(words);
-                let (ours, theirs) = both(ours, self.theirs.scan(words)).await?;
+            Step::Scan(args) => {
+                let ours = self.ours.scan(args);
+                let (ours, theirs) = both(ours, self.theirs.scan(args)).await?;
                 let verdict = if ours == theirs { Verdict::Equal } else { Verdict::Different };
                 let [ours, theirs] =
                     [ours, theirs].map(|keys| keys.into_iter().flatten().collect());
@@ -167,7 +167,7 @@ impl<'a> Pair<'a> {
             Step::Raw(bytes) => {
                 let ours = raw(&self.plan.ours, bytes);
                 let (ours, theirs) = both(ours, raw(&self.plan.theirs, bytes)).await?;
-                let verdict = judge_bytes(bytes, &ours, &theirs);
+                let verdict = compare_raw(bytes, &ours, &theirs);
                 Ok(self.count(verdict, step.to_string(), ours, theirs))
             }
         }
@@ -177,11 +177,11 @@ impl<'a> Pair<'a> {
         let frames: Vec<Vec<u8>> = requests.iter().map(Request::encode).collect();
         let ours = self.ours.exchange(&frames);
         let (ours, theirs) = both(ours, self.theirs.exchange(&frames)).await?;
-        for ((request, (_, ours)), (answer, theirs)) in requests.iter().zip(ours).zip(theirs) {
-            self.summary.errors += usize::from(matches!(answer, Answer::Error(_)));
-            let verdict = judge(request, &ours, &theirs);
+        for ((request, (_, ours)), (reply, theirs)) in requests.iter().zip(ours).zip(theirs) {
+            self.summary.errors += usize::from(matches!(reply, Reply::Error(_)));
+            let verdict = compare_replies(request, &ours, &theirs);
             if verdict == Verdict::Known(Difference::LongDouble) {
-                self.set_right(request, &answer).await?;
+                self.resync_value(request, &reply).await?;
             }
             let mismatch = self.count(verdict, request.to_string(), ours, theirs);
             if mismatch.is_some() {
@@ -206,12 +206,12 @@ impl<'a> Pair<'a> {
     }
 
     /// Overwrites ringkv's value with that of Redis, so that rounding differences do not persist.
-    async fn set_right(&mut self, request: &Request, theirs: &Answer) -> anyhow::Result<()> {
-        let (Some(key), Some(value)) = (request.words.get(1), theirs.bytes()) else {
+    async fn resync_value(&mut self, request: &Request, theirs: &Reply) -> anyhow::Result<()> {
+        let (Some(key), Some(value)) = (request.args.get(1), theirs.bytes()) else {
             return Ok(());
         };
-        let answer = self.ours.call(&[b"SET", key, value, b"KEEPTTL"]).await?.text();
-        ensure!(answer == "OK", "SET with KEEPTTL: {answer}");
+        let reply = self.ours.call(&[b"SET", key, value, b"KEEPTTL"]).await?.text();
+        ensure!(reply == "OK", "SET with KEEPTTL: {reply}");
         Ok(())
     }
 }
@@ -227,15 +227,15 @@ async fn both<T>(
 
 /// Sends bytes on a new connection, half-closes it, and reads until EOF.
 async fn raw(address: &str, bytes: &[u8]) -> anyhow::Result<Vec<u8>> {
-    let mut answer = Vec::new();
-    let talk = async {
+    let mut reply = Vec::new();
+    let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
         // The server may close the connection before everything is sent.
         if stream.write_all(bytes).await.is_ok() {
             let _ = stream.shutdown().await;
         }
-        stream.read_to_end(&mut answer).await
+        stream.read_to_end(&mut reply).await
     };
-    timeout(ANSWER_WITHIN, talk).await.context("the server did not close the connection")??;
-    Ok(answer)
+    timeout(REPLY_TIMEOUT, exchange).await.context("the server did not close the connection")??;
+    Ok(reply)
 }

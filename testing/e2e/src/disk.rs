@@ -16,7 +16,7 @@ const PAGE_BYTES: u64 = 4_096;
 /// The size of the sparse image. It includes the free space that a shard reserves for its engine.
 const IMAGE_BYTES: u64 = 1 << 30;
 /// Timeout for other processes to release an unmounted file system.
-const RELEASED_WITHIN: Duration = Duration::from_secs(30);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Calls ioctl `_IOR('X', 125, __u32)` with `EXT4_GOING_FLAGS_NOLOGFLUSH`. The ioctl has no safe
 /// Rust wrapper and this repository forbids unsafe code, so it goes through Perl, which every
 /// Debian system has (`perl-base`).
@@ -77,7 +77,7 @@ impl Disk {
 /// reaches the device. Earlier writes survive, as on a disk without a volatile cache.
 pub struct PoweredDisk {
     image: PathBuf,
-    place: MountPoint,
+    mount_point: MountPoint,
 }
 
 impl PoweredDisk {
@@ -91,7 +91,7 @@ impl PoweredDisk {
         File::create(&image)?.set_len(IMAGE_BYTES)?;
         fs::create_dir_all(&path)?;
         let made = output_of(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(&image));
-        let disk = Self { image, place: MountPoint(path) };
+        let disk = Self { image, mount_point: MountPoint(path) };
         let made = made.and_then(|_| disk.mount());
         Ok(made.map(|()| disk).map_err(|error| format!("{error:#}")))
     }
@@ -99,7 +99,7 @@ impl PoweredDisk {
     /// The mount point.
     #[must_use]
     pub fn path(&self) -> &Path {
-        &self.place.0
+        &self.mount_point.0
     }
 
     /// Simulates a power loss.
@@ -124,7 +124,7 @@ impl PoweredDisk {
         output_of(Command::new("umount").arg(self.path()))?;
         // A container starting on this machine briefly holds a copy of every mount. Until it lets
         // go, mounting the image would return the dead file system.
-        until("the dead file system is gone", RELEASED_WITHIN, async || {
+        until("the dead file system is gone", RELEASE_TIMEOUT, async || {
             let devices = output_of(Command::new("losetup").arg("--associated").arg(&self.image))?;
             ensure!(devices.is_empty(), "still in use: {devices}");
             Ok(())

@@ -25,7 +25,7 @@ pub const WATCHED: [&str; 12] = [
 
 /// A fault injected into one mutating request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub enum Harm {
+pub enum RequestFault {
     /// The operator is killed before the request reaches the API server.
     CrashBefore,
     /// The request is applied, and the operator is killed before it gets the response.
@@ -42,7 +42,7 @@ pub enum Harm {
     Unanswered,
 }
 
-impl Harm {
+impl RequestFault {
     /// Whether the operator has to wait for its request timeout.
     #[must_use]
     pub const fn is_slow(self) -> bool {
@@ -54,7 +54,7 @@ impl Harm {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     /// The k-th mutating request fails.
-    Request(Harm, u32),
+    Request(RequestFault, u32),
     /// The k-th event for the resource and those shortly after it are dropped. The watch goes
     /// silent and then has to relist.
     Unseen(&'static str, u32),
@@ -89,7 +89,7 @@ impl FromStr for Fault {
         let number = |text: &str| text.parse().ok().filter(|k| *k > 0).ok_or_else(wrong);
         match words.as_slice() {
             [harm, k] => {
-                let harm = Harm::from_str(harm, false).map_err(|_| wrong())?;
+                let harm = RequestFault::from_str(harm, false).map_err(|_| wrong())?;
                 Ok(Self::Request(harm, number(k)?))
             }
             ["unseen", name, k] => Ok(Self::Unseen(kind(name)?, number(k)?)),
@@ -102,18 +102,18 @@ impl FromStr for Fault {
 
 /// What the proxy does with a watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Passage {
+pub enum EventAction {
     /// Forward the event.
-    Through,
+    Forward,
     /// Drop this event and the following ones.
-    Never,
+    Discard,
     /// Delay this event and the following ones.
-    Later,
+    Delay,
 }
 
 /// The properties of an API request that matter for fault injection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct RequestInfo {
     /// The API resource, with its subresource if any.
     pub kind: String,
     /// Whether the request is mutating. Lease renewals do not count, because a timer drives them.
@@ -124,7 +124,7 @@ pub struct Asked {
     pub is_list: bool,
 }
 
-impl Asked {
+impl RequestInfo {
     /// Classifies a request by its request line.
     #[must_use]
     pub fn of(method: &str, path: &str, query: &str) -> Self {
@@ -157,7 +157,7 @@ pub struct Injector {
     /// Events per resource since the injector was armed.
     events: BTreeMap<String, u32>,
     /// The request or event that triggered the fault.
-    met: Option<String>,
+    trigger: Option<String>,
 }
 
 impl Injector {
@@ -167,46 +167,46 @@ impl Injector {
     }
 
     /// Counts a request and returns the fault to inject into it, if any.
-    pub fn request(&mut self, asked: &Asked, line: &str) -> Option<Harm> {
-        if !asked.is_change {
+    pub fn request(&mut self, request: &RequestInfo, line: &str) -> Option<RequestFault> {
+        if !request.is_change {
             return None;
         }
         self.changes += 1;
         let harm = match self.fault? {
             Fault::Request(harm, k) if k == self.changes => harm,
-            Fault::Stale(_, k) if k == self.changes => Harm::CrashBefore,
+            Fault::Stale(_, k) if k == self.changes => RequestFault::CrashBefore,
             _ => return None,
         };
-        self.met = Some(line.to_owned());
+        self.trigger = Some(line.to_owned());
         Some(harm)
     }
 
     /// Counts an event for the resource `kind` and decides what to do with it.
-    pub fn event(&mut self, kind: &str) -> Passage {
+    pub fn event(&mut self, kind: &str) -> EventAction {
         let count = self.events.entry(kind.to_owned()).or_default();
         *count += 1;
-        let passage = match self.fault {
-            Some(Fault::Unseen(of, k)) if of == kind && k == *count => Passage::Never,
-            Some(Fault::Late(of, k)) if of == kind && k == *count => Passage::Later,
-            _ => return Passage::Through,
+        let action = match self.fault {
+            Some(Fault::Unseen(of, k)) if of == kind && k == *count => EventAction::Discard,
+            Some(Fault::Late(of, k)) if of == kind && k == *count => EventAction::Delay,
+            _ => return EventAction::Forward,
         };
-        self.met = Some(format!("event {count} of {kind}"));
-        passage
+        self.trigger = Some(format!("event {count} of {kind}"));
+        action
     }
 
     /// The resource whose list must be stale, once a [`Fault::Stale`] has killed the operator.
     #[must_use]
     pub fn stale_kind(&self) -> Option<&'static str> {
         match self.fault {
-            Some(Fault::Stale(kind, _)) if self.met.is_some() => Some(kind),
+            Some(Fault::Stale(kind, _)) if self.trigger.is_some() => Some(kind),
             _ => None,
         }
     }
 
     /// The request or event that triggered the fault, if it has triggered.
     #[must_use]
-    pub fn met(&self) -> Option<&str> {
-        self.met.as_deref()
+    pub fn trigger(&self) -> Option<&str> {
+        self.trigger.as_deref()
     }
 
     /// The number of mutating requests so far.
@@ -228,11 +228,12 @@ mod tests {
 
     #[test]
     fn faults_round_trip_through_text() {
-        let all = Harm::value_variants().iter().map(|harm| Fault::Request(*harm, 7)).chain([
-            Fault::Unseen("pods", 1),
-            Fault::Late("kvclusters", 20),
-            Fault::Stale("persistentvolumeclaims", 3),
-        ]);
+        let all =
+            RequestFault::value_variants().iter().map(|harm| Fault::Request(*harm, 7)).chain([
+                Fault::Unseen("pods", 1),
+                Fault::Late("kvclusters", 20),
+                Fault::Stale("persistentvolumeclaims", 3),
+            ]);
         for fault in all {
             assert_eq!(fault.to_string().parse(), Ok(fault));
         }
@@ -246,9 +247,9 @@ mod tests {
         let check = |line: &str, kind: &str, flags: (bool, bool, bool)| {
             let mut words = line.split(' ');
             let (method, path) = (words.next().expect("a method"), words.next().expect("a path"));
-            let asked = Asked::of(method, path, words.next().unwrap_or_default());
-            assert_eq!(asked.kind, kind, "{line}");
-            assert_eq!((asked.is_change, asked.is_watch, asked.is_list), flags, "{line}");
+            let request = RequestInfo::of(method, path, words.next().unwrap_or_default());
+            assert_eq!(request.kind, kind, "{line}");
+            assert_eq!((request.is_change, request.is_watch, request.is_list), flags, "{line}");
         };
         let (change, watch, list) =
             ((true, false, false), (false, true, false), (false, false, true));
@@ -264,37 +265,37 @@ mod tests {
 
     #[test]
     fn only_the_selected_request_fails() {
-        let change = Asked::of("DELETE", "/api/v1/namespaces/a/pods/x", "");
-        let read = Asked::of("GET", "/api/v1/namespaces/a/pods/x", "");
+        let change = RequestInfo::of("DELETE", "/api/v1/namespaces/a/pods/x", "");
+        let read = RequestInfo::of("GET", "/api/v1/namespaces/a/pods/x", "");
         let mut injector = Injector::default();
-        injector.arm(Some(Fault::Request(Harm::Conflict, 2)));
+        injector.arm(Some(Fault::Request(RequestFault::Conflict, 2)));
         let harms = [&change, &read, &change, &change].map(|one| injector.request(one, "line"));
-        assert_eq!(harms, [None, None, Some(Harm::Conflict), None]);
-        assert_eq!((injector.met(), injector.changes()), (Some("line"), 3));
+        assert_eq!(harms, [None, None, Some(RequestFault::Conflict), None]);
+        assert_eq!((injector.trigger(), injector.changes()), (Some("line"), 3));
         injector.arm(None);
-        assert_eq!((injector.request(&change, "line"), injector.met()), (None, None));
+        assert_eq!((injector.request(&change, "line"), injector.trigger()), (None, None));
     }
 
     #[test]
     fn only_the_selected_event_triggers_the_fault() {
         let mut injector = Injector::default();
         injector.arm(Some(Fault::Late("pods", 2)));
-        let passages = ["pods", "secrets", "pods", "pods"].map(|kind| injector.event(kind));
+        let actions = ["pods", "secrets", "pods", "pods"].map(|kind| injector.event(kind));
         assert_eq!(
-            passages,
-            [Passage::Through, Passage::Through, Passage::Later, Passage::Through]
+            actions,
+            [EventAction::Forward, EventAction::Forward, EventAction::Delay, EventAction::Forward]
         );
         injector.arm(Some(Fault::Unseen("pods", 1)));
-        assert_eq!(injector.event("pods"), Passage::Never);
+        assert_eq!(injector.event("pods"), EventAction::Discard);
     }
 
     #[test]
     fn a_stale_list_is_served_only_after_the_crash() {
-        let change = Asked::of("DELETE", "/api/v1/namespaces/a/pods/x", "");
+        let change = RequestInfo::of("DELETE", "/api/v1/namespaces/a/pods/x", "");
         let mut injector = Injector::default();
         injector.arm(Some(Fault::Stale("pods", 1)));
         assert_eq!(injector.stale_kind(), None);
-        assert_eq!(injector.request(&change, "line"), Some(Harm::CrashBefore));
+        assert_eq!(injector.request(&change, "line"), Some(RequestFault::CrashBefore));
         assert_eq!(injector.stale_kind(), Some("pods"));
     }
 }

@@ -61,8 +61,8 @@ impl fmt::Display for Violation {
 #[derive(Clone, Debug)]
 pub struct History {
     round: u32,
-    began: Instant,
-    began_ms: u64,
+    started: Instant,
+    started_ms: u64,
     /// All operations. Those of a single client are in order.
     pub entries: Vec<(Key, Operation)>,
     /// All errors that clients saw.
@@ -73,20 +73,20 @@ impl History {
     /// Creates an empty history whose clock starts now. Each `round` has distinct key names.
     #[must_use]
     pub fn new(round: u32) -> Self {
-        let (began, began_ms) = (Instant::now(), unix_ms());
-        Self { round, began, began_ms, entries: Vec::new(), errors: Vec::new() }
+        let (started, started_ms) = (Instant::now(), unix_ms());
+        Self { round, started, started_ms, entries: Vec::new(), errors: Vec::new() }
     }
 
     /// Creates an empty history with the same clock and key names.
     #[must_use]
-    pub fn beside(&self) -> Self {
+    pub fn fork(&self) -> Self {
         Self { entries: Vec::new(), errors: Vec::new(), ..*self }
     }
 
     /// Nanoseconds since the history's clock started; at least 1.
     #[must_use]
     pub fn now(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX).max(1)
+        u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX).max(1)
     }
 
     /// The name of a key in the cluster.
@@ -105,16 +105,16 @@ impl History {
 
     /// Records an operation that was invoked at `called` and has just completed.
     pub fn record(&mut self, key: Key, action: Action, called: u64) {
-        let answered = self.now();
-        self.entries.push((key, Operation { action, called, answered }));
+        let replied = self.now();
+        self.entries.push((key, Operation { action, called, replied }));
     }
 
     /// Records that an operation invoked at `called` has just failed.
     pub fn record_error(&mut self, kind: ErrorKind, keys: &[Key], called: u64, text: String) {
-        let unix = |nanoseconds: u64| self.began_ms + nanoseconds / 1_000_000;
-        let (called_ms, answered_ms) = (unix(called), unix(self.now()));
+        let unix = |nanoseconds: u64| self.started_ms + nanoseconds / 1_000_000;
+        let (called_ms, replied_ms) = (unix(called), unix(self.now()));
         let keys = keys.iter().map(|key| self.name(*key)).collect();
-        self.errors.push(ClientError { kind, keys, called_ms, answered_ms, text });
+        self.errors.push(ClientError { kind, keys, called_ms, replied_ms, text });
     }
 
     /// Appends the operations and errors of `other`.
@@ -125,13 +125,13 @@ impl History {
 
     /// Checks every key. Returns the number of keys checked and the violations.
     #[must_use]
-    pub fn judge(&self) -> (usize, Vec<Violation>) {
+    pub fn check(&self) -> (usize, Vec<Violation>) {
         let mut keys: BTreeMap<Key, Vec<&Operation>> = BTreeMap::new();
         for (key, operation) in &self.entries {
             keys.entry(*key).or_default().push(operation);
         }
         let violations = keys.iter().filter_map(|(key, operations)| {
-            let text = judge_key(operations).err()?;
+            let text = check_key(operations).err()?;
             let mut history = operations.clone();
             history.sort_by_key(|operation| operation.called);
             let history = history.iter().map(|operation| format!("{operation:?}")).collect();
@@ -145,7 +145,7 @@ impl History {
     /// # Errors
     /// Lists some of the violations, with the full history of the first.
     pub fn require_nothing_lost(&self) -> anyhow::Result<()> {
-        let (_, violations) = self.judge();
+        let (_, violations) = self.check();
         let Some(first) = violations.first() else { return Ok(()) };
         let shown: Vec<String> =
             violations.iter().take(MAX_SHOWN).map(ToString::to_string).collect();
@@ -171,16 +171,16 @@ impl fmt::Display for History {
 }
 
 /// Checks the operations on one key.
-fn judge_key(operations: &[&Operation]) -> Result<(), String> {
+fn check_key(operations: &[&Operation]) -> Result<(), String> {
     let (mut registers, mut lists, mut sequences) = (vec![], vec![], vec![]);
-    for &Operation { ref action, called, answered } in operations.iter().copied() {
+    for &Operation { ref action, called, replied } in operations.iter().copied() {
         match action.clone() {
             Action::Register(action) => {
-                registers.push(register::Operation { action, called, answered });
+                registers.push(register::Operation { action, called, replied });
             }
-            Action::List(action) => lists.push(append::Operation { action, called, answered }),
+            Action::List(action) => lists.push(append::Operation { action, called, replied }),
             Action::Sequence(action) => {
-                sequences.push(sequence::Operation { action, called, answered });
+                sequences.push(sequence::Operation { action, called, replied });
             }
         }
     }
@@ -217,9 +217,9 @@ mod tests {
         let sequence = |action| (Key::Sequence(0, 0, 1), Action::Sequence(action));
         let mut history = History::new(0);
         let mut add = |steps: Vec<(Key, Action)>, called| {
-            let with_times = |(key, action)| (key, Operation { action, called, answered: called });
+            let with_times = |(key, action)| (key, Operation { action, called, replied: called });
             history.entries.extend(steps.into_iter().map(with_times));
-            history.judge()
+            history.check()
         };
         let written = vec![
             register(register::Action::Write(1)),

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An HTTP response.
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ pub async fn request(
         stream.read_to_end(&mut bytes).await?;
         anyhow::Ok(bytes)
     };
-    let bytes = tokio::time::timeout(ANSWER_WITHIN, exchange)
+    let bytes = tokio::time::timeout(REPLY_TIMEOUT, exchange)
         .await
         .with_context(|| format!("timed out: {method} {address}{path}"))?
         .with_context(|| format!("{method} {address}{path}"))?;

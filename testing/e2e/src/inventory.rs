@@ -14,7 +14,7 @@ use crate::status::Status;
 use crate::{http, wait};
 
 /// Timeout for a source to delete the data that it handed off.
-const DELETED_WITHIN: Duration = Duration::from_secs(60);
+const DELETE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Computes the owner of each range from a ring document.
 ///
@@ -87,7 +87,7 @@ pub async fn require_exact_placement(
     cluster: &LocalCluster,
     keys: BTreeSet<String>,
 ) -> anyhow::Result<()> {
-    wait::until("every disk holds its own keys and no others", DELETED_WITHIN, async || {
+    wait::until("every disk holds its own keys and no others", DELETE_TIMEOUT, async || {
         // Cached scripts are stored as records too.
         cluster.client().await?.words("SCRIPT FLUSH").await?;
         require_placement_now(cluster, keys.clone()).await
@@ -108,12 +108,12 @@ pub async fn require_placement_now(
     let owners = assignment(&membership.document)?;
     let expected = expected_keys(&owners, keys.into_iter());
     ensure!(
-        membership.servers.keys().eq(expected.keys()),
+        membership.shards.keys().eq(expected.keys()),
         "shards {:?}, owners {:?}",
-        membership.servers.keys(),
+        membership.shards.keys(),
         expected.keys()
     );
-    for (name, addresses) in &membership.servers {
+    for (name, addresses) in &membership.shards {
         let expected = expected.get(name).context("unknown shard")?;
         let count = count(&addresses.http).await?;
         let (keys, records) = (count.keys, count.records);

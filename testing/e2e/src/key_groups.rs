@@ -15,7 +15,7 @@ use crate::resp::Client;
 const CLIENTS: u64 = 3;
 /// A dedicated database isolates these keys from other workloads.
 const DATABASE: &str = "SELECT 8";
-const RECONNECT_AFTER: Duration = Duration::from_millis(50);
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
 /// A running set of key group clients.
 pub struct GroupClients {
@@ -26,8 +26,8 @@ pub struct GroupClients {
 struct Shared {
     address: String,
     history: RefCell<KeyGroups>,
-    n_answered: Cell<u64>,
-    is_over: Cell<bool>,
+    n_succeeded: Cell<u64>,
+    stopped: Cell<bool>,
 }
 
 impl GroupClients {
@@ -37,14 +37,14 @@ impl GroupClients {
         let shared = Rc::new(Shared {
             address: address.to_owned(),
             history: RefCell::default(),
-            n_answered: Cell::new(0),
-            is_over: Cell::new(false),
+            n_succeeded: Cell::new(0),
+            stopped: Cell::new(false),
         });
         let start = |number| {
             let (shared, mut random) = (Rc::clone(&shared), Random::new(seed ^ (number << 32)));
             tokio::task::spawn_local(async move {
-                while shared.work(&mut random).await.is_err() && !shared.is_over.get() {
-                    tokio::time::sleep(RECONNECT_AFTER).await;
+                while shared.work(&mut random).await.is_err() && !shared.stopped.get() {
+                    tokio::time::sleep(RECONNECT_DELAY).await;
                 }
             })
         };
@@ -54,29 +54,29 @@ impl GroupClients {
 
     /// The number of commands that have succeeded so far.
     #[must_use]
-    pub fn n_answered(&self) -> u64 {
-        self.shared.n_answered.get()
+    pub fn n_succeeded(&self) -> u64 {
+        self.shared.n_succeeded.get()
     }
 
-    /// Stops the clients, reads and deletes their keys, and returns [`Self::n_answered`].
+    /// Stops the clients, reads and deletes their keys, and returns [`Self::n_succeeded`].
     ///
     /// # Errors
     /// Fails if a key cannot be read or the history is not linearizable.
     pub async fn stop(self) -> anyhow::Result<u64> {
         let Self { shared, tasks } = self;
-        shared.is_over.set(true);
+        shared.stopped.set(true);
         for task in tasks {
             task.await?;
         }
         let mut client = shared.connect().await?;
         let n_keys = shared.history.borrow().n_keys();
         for key in 0..n_keys {
-            let call = shared.history.borrow_mut().last_read(key);
+            let call = shared.history.borrow_mut().final_read(key);
             ensure!(shared.send(&mut client, &call).await?, "no result for {:?}", call.requests);
         }
         shared.history.borrow().check(|_| false).map_err(|history| anyhow!(history))?;
         client.require("FLUSHDB", "OK").await?;
-        Ok(shared.n_answered.get())
+        Ok(shared.n_succeeded.get())
     }
 }
 
@@ -90,7 +90,7 @@ impl Shared {
     /// Sends commands until the connection breaks or the clients are stopped.
     async fn work(&self, random: &mut Random) -> anyhow::Result<()> {
         let mut client = self.connect().await?;
-        while !self.is_over.get() {
+        while !self.stopped.get() {
             let call = self.history.borrow_mut().call(random);
             self.send(&mut client, &call).await?;
         }
@@ -99,7 +99,7 @@ impl Shared {
 
     /// Sends and records one call. Returns whether the reply carried a result.
     async fn send(&self, client: &mut Client, call: &Call) -> anyhow::Result<bool> {
-        let answer = async {
+        let reply = async {
             let mut last = String::new();
             for words in &call.requests {
                 let words: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
@@ -107,9 +107,9 @@ impl Shared {
             }
             anyhow::Ok(last)
         };
-        let answer = answer.await;
-        let is_answered = self.history.borrow_mut().answer(call, answer.as_deref().ok());
-        self.n_answered.set(self.n_answered.get() + u64::from(is_answered));
-        answer.map(|_| is_answered)
+        let reply = reply.await;
+        let has_result = self.history.borrow_mut().record_reply(call, reply.as_deref().ok());
+        self.n_succeeded.set(self.n_succeeded.get() + u64::from(has_result));
+        reply.map(|_| has_result)
     }
 }

@@ -4,13 +4,13 @@
 //! The harness does not use the code under test to parse or check replies. The one exception is
 //! [`ring`], which computes the expected owner of each key.
 
+pub mod canonical;
 pub mod clients;
 pub mod cluster;
 pub mod crash;
 pub mod differential;
 pub mod disk;
 pub mod fault;
-pub mod form;
 pub mod history;
 pub mod http;
 pub mod inventory;
@@ -21,10 +21,10 @@ pub mod outage;
 pub mod process;
 pub mod resp;
 pub mod sequence;
-pub mod server;
+pub mod shard;
 pub mod status;
-pub mod story;
 pub mod torture;
+pub mod transcript;
 pub mod transfers;
 pub mod wait;
 

@@ -19,7 +19,7 @@ use crate::wait;
 /// The maximum number of errors listed in a report. Further errors are only counted.
 const MAX_ERRORS_LISTED: usize = 10_000;
 /// Timeout for the initial connection and for the final read of all keys.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The prefix of the line printed when all keys are written and the clients start.
 pub const WORKING: &str = "working";
 
@@ -75,14 +75,14 @@ impl Report {
     pub fn of(history: &History) -> Self {
         use register::Action::{Read, Write};
         let operations = || history.entries.iter().map(|(_, operation)| operation);
-        let ended_well =
+        let succeeded =
             operations().filter(|it| matches!(it.action, Action::Register(Write(_) | Read(_))));
-        let slowest = ended_well.map(|operation| operation.answered - operation.called).max();
+        let slowest = succeeded.map(|operation| operation.replied - operation.called).max();
         let is_write = |it: &&Operation| matches!(it.action, Action::Register(Write(_)));
         Self {
             operations: history.entries.len(),
             acknowledged_writes: operations().filter(is_write).count(),
-            violations: history.judge().1.iter().map(ToString::to_string).collect(),
+            violations: history.check().1.iter().map(ToString::to_string).collect(),
             slowest_ms: slowest.unwrap_or(0) / 1_000_000,
             errors: history.errors.iter().take(MAX_ERRORS_LISTED).cloned().collect(),
             errors_not_listed: history.errors.len().saturating_sub(MAX_ERRORS_LISTED),
@@ -99,7 +99,7 @@ pub async fn run(options: &Options) -> anyhow::Result<Report> {
     let (plan, address) = (options.plan()?, &options.target);
     let mut history = History::new(0);
     let mut client =
-        wait::until("a connection", ANSWERS_WITHIN, async || Client::connect(address).await)
+        wait::until("a connection", RESPONSE_TIMEOUT, async || Client::connect(address).await)
             .await?;
     write_all(plan, &mut client, &mut history).await.context("initial writes")?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -110,7 +110,7 @@ pub async fn run(options: &Options) -> anyhow::Result<Report> {
     let _ = timeout(Duration::from_secs(options.seconds), terminate.recv()).await;
     clients.stop(&mut history).await?;
     // Shards may still be recovering.
-    wait::until("every key is readable", ANSWERS_WITHIN, async || {
+    wait::until("every key is readable", RESPONSE_TIMEOUT, async || {
         read_all(&mut Client::connect(address).await?, &mut history).await
     })
     .await?;

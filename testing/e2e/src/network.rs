@@ -24,8 +24,8 @@ use serde::Deserialize;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::process::copy_name;
-use connection::Ends;
+use crate::process::replica_name;
+use connection::Endpoints;
 use lookup::Lookup;
 pub use rules::Party;
 pub(crate) use rules::{Effect, Rule, Rules};
@@ -33,7 +33,7 @@ pub(crate) use rules::{Effect, Rule, Rules};
 /// The address that the processes of a cluster advertise to each other.
 pub(crate) const REACHED_AT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 /// Interval between polls for new ports.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running proxy.
 pub(crate) struct Network {
@@ -124,7 +124,7 @@ async fn run(shared: Arc<Shared>, coordinator: u16) -> anyhow::Result<()> {
                 listeners.insert(port.clone(), tokio::task::spawn_local(task));
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -135,10 +135,10 @@ fn ports_in(json: &[u8]) -> Vec<(u16, Party)> {
     struct ClusterFile {
         /// Absent if shards have one replica.
         copies: Option<u16>,
-        servers: Vec<Server>,
+        servers: Vec<ShardEntry>,
     }
     #[derive(Deserialize)]
-    struct Server {
+    struct ShardEntry {
         name: String,
         /// The ports, by purpose.
         ports: BTreeMap<String, u16>,
@@ -148,12 +148,12 @@ fn ports_in(json: &[u8]) -> Vec<(u16, Party)> {
     }
     let file: ClusterFile = serde_json::from_slice(json).unwrap_or_default();
     let is_replicated = file.copies.is_some();
-    let of = |Server { name, ports, replicas }: Server| {
+    let of = |ShardEntry { name, ports, replicas }: ShardEntry| {
         let own =
-            if is_replicated { Party::Host(name.clone()) } else { Party::Server(name.clone()) };
+            if is_replicated { Party::Host(name.clone()) } else { Party::Shard(name.clone()) };
         let replicas = replicas
             .into_iter()
-            .map(move |(shard, it)| (Party::Server(copy_name(&shard, &name)), it));
+            .map(move |(shard, it)| (Party::Shard(replica_name(&shard, &name)), it));
         let all = [(own, ports)].into_iter().chain(replicas);
         all.flat_map(|(party, ports)| ports.into_values().map(move |port| (port, party.clone())))
     };
@@ -171,27 +171,29 @@ async fn accept(
     let own = SocketAddrV4::new(REACHED_AT, port);
     loop {
         let Ok((client, SocketAddr::V4(peer))) = listener.accept().await else {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         };
         shared.connections.fetch_add(1, Ordering::Relaxed);
         let supervisor = shared.supervisor.load(Ordering::Relaxed);
-        let from = lookup.borrow_mut().who(supervisor, peer, own);
+        let from = lookup.borrow_mut().identify(supervisor, peer, own);
         if from.is_none() {
             shared.unknown.fetch_add(1, Ordering::Relaxed);
         }
         let (to, rules, address) = (to.clone(), shared.rules.subscribe(), address.clone());
         tokio::task::spawn_local(async move {
             match from {
-                Some(from) => connection::pass(client, &address, &Ends { from, to }, rules).await,
-                None => pass_plainly(client, &address).await,
+                Some(from) => {
+                    connection::forward(client, &address, &Endpoints { from, to }, rules).await
+                }
+                None => forward_directly(client, &address).await,
             }
         });
     }
 }
 
 /// Forwards a connection from outside the cluster, such as the test's own, without faults.
-async fn pass_plainly(mut client: TcpStream, address: &str) {
+async fn forward_directly(mut client: TcpStream, address: &str) {
     if let Ok(mut server) = TcpStream::connect(address).await {
         // However the copy ends, both sides are closed.
         let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;

@@ -8,7 +8,7 @@ use crate::client_error::{ClientError, ErrorKind};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Victim {
     /// The named shard. Requests for its keys may fail.
-    Server(String),
+    Shard(String),
     /// A router. Connections to it may break.
     Router,
     /// A router cut off from the network. Connections to it may break. Any request that it had
@@ -37,7 +37,7 @@ pub struct Outage {
 impl Outage {
     /// Whether this outage explains the error's kind, keys and timing.
     fn explains(&self, error: &ClientError, rings: &[RangeMap<String>]) -> bool {
-        if error.answered_ms < self.from_ms || error.called_ms > self.until_ms {
+        if error.replied_ms < self.from_ms || error.called_ms > self.until_ms {
             return false;
         }
         let kind = error.kind;
@@ -47,7 +47,7 @@ impl Outage {
             Victim::IsolatedRouter { isolated_ms } => {
                 kind == ErrorKind::Connection || refused && error.called_ms <= *isolated_ms
             }
-            Victim::Server(name) => refused && error.keys.iter().any(|key| had(name, key, rings)),
+            Victim::Shard(name) => refused && error.keys.iter().any(|key| owned(name, key, rings)),
             Victim::Everything => {
                 refused || matches!(kind, ErrorKind::Connection | ErrorKind::Loading)
             }
@@ -57,9 +57,9 @@ impl Outage {
 }
 
 /// Whether the shard owned `key` in any of `rings`.
-fn had(server: &str, key: &str, rings: &[RangeMap<String>]) -> bool {
+fn owned(shard: &str, key: &str, rings: &[RangeMap<String>]) -> bool {
     let point = Point::of(key.as_bytes());
-    rings.iter().any(|ring| ring.get(point).is_some_and(|owner| owner == server))
+    rings.iter().any(|ring| ring.get(point).is_some_and(|owner| owner == shard))
 }
 
 /// Returns the errors that no outage explains. A shard's outage only explains errors on keys that
@@ -83,12 +83,12 @@ mod tests {
     fn explained(kind: ErrorKind, key: Option<&str>, at: u64) -> bool {
         let keys = key.into_iter().map(ToOwned::to_owned).collect();
         let text = String::new();
-        let error = ClientError { kind, keys, called_ms: at, answered_ms: at + 5, text };
+        let error = ClientError { kind, keys, called_ms: at, replied_ms: at + 5, text };
         let mut ring = RangeMap::default();
         let point = Point::of(b"mine");
         ring.insert(RingRange::new(point, Point(point.0 + 1)).expect("a range"), "kv-1".to_owned());
         let outages = [
-            Outage { victim: Victim::Server("kv-1".to_owned()), from_ms: 100, until_ms: 200 },
+            Outage { victim: Victim::Shard("kv-1".to_owned()), from_ms: 100, until_ms: 200 },
             Outage { victim: Victim::Router, from_ms: 300, until_ms: 400 },
             Outage {
                 victim: Victim::IsolatedRouter { isolated_ms: 510 },
@@ -105,7 +105,7 @@ mod tests {
         assert!(explained(ErrorKind::OutcomeUnknown, Some("mine"), 96));
         assert!(!explained(ErrorKind::TryAgain, Some("other"), 150));
         assert!(!explained(ErrorKind::TryAgain, Some("mine"), 250));
-        assert!(!explained(ErrorKind::Answer, Some("mine"), 150));
+        assert!(!explained(ErrorKind::UnexpectedReply, Some("mine"), 150));
         assert!(!explained(ErrorKind::Connection, Some("mine"), 150));
         assert!(explained(ErrorKind::Connection, None, 350));
         assert!(!explained(ErrorKind::TryAgain, Some("mine"), 350));

@@ -15,9 +15,9 @@ use stages::packages;
 use crate::wait;
 
 /// Timeout for a signalled process to exit or stop.
-const GONE_WITHIN: Duration = Duration::from_secs(60);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between checks of whether a process has stopped.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The inode number of a socket.
 pub(crate) type SocketNumber = u64;
@@ -38,13 +38,13 @@ impl Process {
         let is_host =
             self.option("--group").is_none() && self.option("--data").is_some_and(has_host_file);
         let own = if is_host { Some("host") } else { self.arguments.get(1).map(String::as_str) };
-        own == Some(role) && (name.is_empty() || self.server().as_deref() == Some(name))
+        own == Some(role) && (name.is_empty() || self.shard().as_deref() == Some(name))
     }
 
     /// The name of the shard or replica that this process runs.
-    pub(crate) fn server(&self) -> Option<String> {
-        let server = self.option("--name")?;
-        Some(copy_name(server, self.option("--host").unwrap_or(server)))
+    pub(crate) fn shard(&self) -> Option<String> {
+        let shard = self.option("--name")?;
+        Some(replica_name(shard, self.option("--host").unwrap_or(shard)))
     }
 
     /// The last value of an option, as `--name value` or `--name=value`. A replica has the options
@@ -67,8 +67,8 @@ impl Process {
 
 /// Names a shard's replica on a host: `shard@host`, or just `shard` if the names are equal.
 #[must_use]
-pub fn copy_name(server: &str, host: &str) -> String {
-    if server == host { server.to_owned() } else { format!("{server}@{host}") }
+pub fn replica_name(shard: &str, host: &str) -> String {
+    if shard == host { shard.to_owned() } else { format!("{shard}@{host}") }
 }
 
 /// Whether `program` is installed. If not, prints a skip notice that names its Debian `package`.
@@ -76,7 +76,7 @@ pub fn copy_name(server: &str, host: &str) -> String {
 /// # Errors
 /// Fails if the program is missing and the environment variable `required` is set.
 pub fn is_installed(program: &str, package: &str, required: &str) -> anyhow::Result<bool> {
-    let found = packages::is_there(program);
+    let found = packages::exists(program);
     if !found {
         let advice = format!("{program} is not installed; on Debian: apt-get install {package}");
         ensure!(env::var_os(required).is_none(), "{advice}");
@@ -90,7 +90,7 @@ pub fn is_installed(program: &str, package: &str, required: &str) -> anyhow::Res
 /// # Errors
 /// Fails on a timeout.
 pub async fn wait_gone(processes: &[Process]) -> anyhow::Result<()> {
-    wait::until("the cluster's processes exit", GONE_WITHIN, async || {
+    wait::until("the cluster's processes exit", EXIT_TIMEOUT, async || {
         let alive: Vec<u32> = processes.iter().filter(|p| p.is_alive()).map(|p| p.id).collect();
         if alive.is_empty() { Ok(()) } else { Err(alive) }
     })
@@ -135,7 +135,7 @@ fn stat(directory: &Path) -> Option<(char, u32)> {
 }
 
 /// Whether no thread of the process can still run user code. Some may be blocked on I/O.
-fn stands_still(id: u32) -> bool {
+fn is_stopped(id: u32) -> bool {
     let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
     let mut stats = threads.map(|thread| stat(&thread.path()));
     stats.all(|stat| stat.is_none_or(|(state, _)| matches!(state, 'T' | 't' | 'D' | 'Z' | 'X')))
@@ -165,10 +165,10 @@ pub fn send(id: u32, signal: Signal) -> anyhow::Result<()> {
 /// Fails if the process does not exist or does not stop in time.
 pub fn freeze(id: u32) -> anyhow::Result<()> {
     send(id, Signal::STOP)?;
-    let deadline = Instant::now() + GONE_WITHIN;
-    while !stands_still(id) {
+    let deadline = Instant::now() + EXIT_TIMEOUT;
+    while !is_stopped(id) {
         ensure!(Instant::now() < deadline, "process {id} did not stop");
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }

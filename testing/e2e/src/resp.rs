@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// Timeout for a reply. It exceeds every timeout in routers and shards.
-pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum nesting depth of a reply.
 const MAX_DEPTH: u32 = 16;
 /// The maximum number of pages in one scan.
@@ -17,7 +17,7 @@ const MAX_SCAN_PAGES: usize = 10_000;
 
 /// A RESP reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Reply {
     /// `+OK`, or the raw line of a RESP3 scalar such as `#t`.
     Simple(String),
     /// `-ERR …`
@@ -27,19 +27,19 @@ pub enum Answer {
     /// `$…`, or nil.
     Bulk(Option<Vec<u8>>),
     /// `*…`
-    Array(Vec<Answer>),
+    Array(Vec<Reply>),
     /// A RESP3 map, set or push: its type marker and its flattened elements.
-    Other(char, Vec<Answer>),
+    Other(char, Vec<Reply>),
 }
 
-impl Answer {
+impl Reply {
     /// Parses `bytes` as exactly one reply.
     ///
     /// # Errors
     /// Fails if the reply is malformed, incomplete or followed by more bytes.
     pub fn parse(bytes: &[u8]) -> anyhow::Result<Self> {
         match read(bytes, 0)? {
-            Some((answer, end)) if end == bytes.len() => Ok(answer),
+            Some((reply, end)) if end == bytes.len() => Ok(reply),
             _ => bail!("not exactly one reply: {}", bytes.escape_ascii()),
         }
     }
@@ -93,7 +93,7 @@ impl Client {
     /// # Errors
     /// Fails if the connection is refused or times out.
     pub async fn connect(address: &str) -> anyhow::Result<Self> {
-        let stream = timeout(ANSWER_WITHIN, TcpStream::connect(address))
+        let stream = timeout(REPLY_TIMEOUT, TcpStream::connect(address))
             .await
             .context("timed out connecting")?
             .with_context(|| format!("cannot connect to {address}"))?;
@@ -105,9 +105,9 @@ impl Client {
     ///
     /// # Errors
     /// Fails on a connection error, a timeout or a malformed reply.
-    pub async fn call(&mut self, arguments: &[&[u8]]) -> anyhow::Result<Answer> {
+    pub async fn call(&mut self, arguments: &[&[u8]]) -> anyhow::Result<Reply> {
         self.send(&frame(arguments)).await?;
-        self.answer().await
+        self.read_reply().await
     }
 
     /// Sends a space-separated command and returns its reply as text.
@@ -124,8 +124,8 @@ impl Client {
     /// # Errors
     /// Fails if [`Self::call`] fails or the reply is not `expected`.
     pub async fn require(&mut self, command: &str, expected: &str) -> anyhow::Result<()> {
-        let answer = self.words(command).await?;
-        ensure!(answer == expected, "{command}: {answer}");
+        let reply = self.words(command).await?;
+        ensure!(reply == expected, "{command}: {reply}");
         Ok(())
     }
 
@@ -134,7 +134,7 @@ impl Client {
     /// # Errors
     /// Fails on a connection error or a timeout.
     pub async fn send(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
-        timeout(ANSWER_WITHIN, self.stream.write_all(bytes))
+        timeout(REPLY_TIMEOUT, self.stream.write_all(bytes))
             .await
             .context("timed out sending")?
             .context("cannot send")
@@ -144,9 +144,9 @@ impl Client {
     ///
     /// # Errors
     /// Fails on a connection error, a timeout or a malformed reply.
-    pub async fn answer(&mut self) -> anyhow::Result<Answer> {
+    pub async fn read_reply(&mut self) -> anyhow::Result<Reply> {
         let next = next(&mut self.stream, &mut self.received, &mut self.used);
-        Ok(timeout(ANSWER_WITHIN, next).await.context("timed out reading")??.0)
+        Ok(timeout(REPLY_TIMEOUT, next).await.context("timed out reading")??.0)
     }
 
     /// Runs a full SCAN with the given options and returns the keys. If the server replies with an
@@ -163,7 +163,7 @@ impl Client {
             let [next, keys] = page.items() else {
                 return Ok(BTreeSet::from([page.text().into_bytes()]));
             };
-            found.extend(keys.items().iter().filter_map(Answer::bytes).map(<[u8]>::to_vec));
+            found.extend(keys.items().iter().filter_map(Reply::bytes).map(<[u8]>::to_vec));
             cursor = next.bytes().context("the cursor is not a string")?.to_vec();
             if cursor == b"0" {
                 return Ok(found);
@@ -180,19 +180,19 @@ impl Client {
     pub async fn exchange(
         &mut self,
         commands: &[Vec<u8>],
-    ) -> anyhow::Result<Vec<(Answer, Vec<u8>)>> {
+    ) -> anyhow::Result<Vec<(Reply, Vec<u8>)>> {
         let bytes = commands.concat();
         let (mut reads, mut writes) = self.stream.split();
         let send = async { writes.write_all(&bytes).await.context("cannot send") };
         let take = async {
-            let mut answers = Vec::with_capacity(commands.len());
+            let mut replies = Vec::with_capacity(commands.len());
             for _ in commands {
-                answers.push(next(&mut reads, &mut self.received, &mut self.used).await?);
+                replies.push(next(&mut reads, &mut self.received, &mut self.used).await?);
             }
-            Ok(answers)
+            Ok(replies)
         };
         let both = async { tokio::try_join!(send, take) };
-        Ok(timeout(ANSWER_WITHIN, both).await.context("the pipeline timed out")??.1)
+        Ok(timeout(REPLY_TIMEOUT, both).await.context("the pipeline timed out")??.1)
     }
 }
 
@@ -201,17 +201,17 @@ async fn next(
     reads: &mut (impl AsyncRead + Unpin),
     received: &mut Vec<u8>,
     used: &mut usize,
-) -> anyhow::Result<(Answer, Vec<u8>)> {
+) -> anyhow::Result<(Reply, Vec<u8>)> {
     loop {
         let unused = received.get(*used..).unwrap_or_default();
-        if let Some((answer, length)) = read(unused, 0)? {
+        if let Some((reply, length)) = read(unused, 0)? {
             let bytes = unused[..length].to_vec();
             *used += length;
             if *used == received.len() {
                 received.clear();
                 *used = 0;
             }
-            return Ok((answer, bytes));
+            return Ok((reply, bytes));
         }
         ensure!(reads.read_buf(received).await? > 0, "the server closed the connection");
     }
@@ -230,7 +230,7 @@ pub fn frame(arguments: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Parses the first reply and returns it with its length, or `None` if it is incomplete.
-pub(crate) fn read(bytes: &[u8], depth: u32) -> anyhow::Result<Option<(Answer, usize)>> {
+pub(crate) fn read(bytes: &[u8], depth: u32) -> anyhow::Result<Option<(Reply, usize)>> {
     ensure!(depth <= MAX_DEPTH, "nested deeper than {MAX_DEPTH}");
     let Some(length) = bytes.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
     let (line, mut end) = (&bytes[..length], length + 2);
@@ -239,23 +239,23 @@ pub(crate) fn read(bytes: &[u8], depth: u32) -> anyhow::Result<Option<(Answer, u
     let number = || -> anyhow::Result<i64> {
         text().parse().with_context(|| format!("not a number: {}", line.escape_ascii()))
     };
-    let answer = match kind {
-        b'+' => Answer::Simple(text()),
-        b'-' => Answer::Error(text()),
-        b':' => Answer::Integer(number()?),
-        b'_' | b',' | b'#' | b'(' => Answer::Simple(String::from_utf8_lossy(line).into_owned()),
+    let reply = match kind {
+        b'+' => Reply::Simple(text()),
+        b'-' => Reply::Error(text()),
+        b':' => Reply::Integer(number()?),
+        b'_' | b',' | b'#' | b'(' => Reply::Simple(String::from_utf8_lossy(line).into_owned()),
         b'$' | b'=' | b'!' => match usize::try_from(number()?) {
-            Err(_) => Answer::Bulk(None),
+            Err(_) => Reply::Bulk(None),
             Ok(length) => {
                 let Some(content) = bytes.get(end..end + length + 2) else { return Ok(None) };
                 let Some(content) = content.strip_suffix(b"\r\n") else { bail!("no CRLF") };
                 end += length + 2;
-                Answer::Bulk(Some(content.to_vec()))
+                Reply::Bulk(Some(content.to_vec()))
             }
         },
         b'*' | b'~' | b'%' | b'>' => {
             let Ok(count) = usize::try_from(number()?) else {
-                return Ok(Some((Answer::Bulk(None), end)));
+                return Ok(Some((Reply::Bulk(None), end)));
             };
             let mut items = Vec::new();
             for _ in 0..if *kind == b'%' { 2 * count } else { count } {
@@ -263,11 +263,11 @@ pub(crate) fn read(bytes: &[u8], depth: u32) -> anyhow::Result<Option<(Answer, u
                 items.push(item);
                 end += length;
             }
-            if *kind == b'*' { Answer::Array(items) } else { Answer::Other((*kind).into(), items) }
+            if *kind == b'*' { Reply::Array(items) } else { Reply::Other((*kind).into(), items) }
         }
         _ => bail!("not RESP: {}", line.escape_ascii()),
     };
-    Ok(Some((answer, end)))
+    Ok(Some((reply, end)))
 }
 
 #[cfg(test)]
@@ -292,9 +292,9 @@ mod tests {
             for cut in 0..frame.len() {
                 assert_eq!(read(&frame[..cut], 0).expect("RESP so far"), None);
             }
-            assert!(Answer::parse(frame).is_ok());
-            assert!(Answer::parse(&more).is_err());
+            assert!(Reply::parse(frame).is_ok());
+            assert!(Reply::parse(&more).is_err());
         }
-        assert!(Answer::parse(b"what\r\n").is_err());
+        assert!(Reply::parse(b"what\r\n").is_err());
     }
 }

@@ -58,7 +58,7 @@ struct Version {
     /// The earliest time at which this version can be visible.
     from: u64,
     /// The time from which this version or a later one must be visible.
-    surely_from: u64,
+    visible_by: u64,
 }
 
 /// Checks the operations on one key. The writes must be in the order in which they were issued.
@@ -72,7 +72,7 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
         of_value.entry(version.value).or_default().push(index);
     }
     let mut by_certainty: Vec<(u64, usize)> =
-        versions.iter().enumerate().map(|(index, it)| (it.surely_from, index)).collect();
+        versions.iter().enumerate().map(|(index, it)| (it.visible_by, index)).collect();
     by_certainty.sort_unstable();
     let mut certain = by_certainty.into_iter().peekable();
 
@@ -94,14 +94,14 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
         let candidates = of_value.get(&value).map(Vec::as_slice).unwrap_or_default();
         let can_be = |index: &&usize| {
             **index >= oldest
-                && versions.get(**index).is_some_and(|version| version.from <= read.answered)
+                && versions.get(**index).is_some_and(|version| version.from <= read.replied)
         };
         let Some(seen) = candidates.iter().find(can_be) else {
             return Err(format!(
                 "{read:?} saw an impossible value; version {oldest} was already visible"
             ));
         };
-        open.push(Reverse((read.answered, *seen)));
+        open.push(Reverse((read.replied, *seen)));
     }
     Ok(())
 }
@@ -114,15 +114,17 @@ fn read_of(operation: &Operation) -> Option<(&Operation, Value)> {
 }
 
 fn versions(operations: &[Operation]) -> Result<Vec<Version>, String> {
-    let mut versions = vec![Version { value: NIL, is_expiry: false, from: 0, surely_from: 0 }];
-    let mut open_end = false;
+    let mut versions = vec![Version { value: NIL, is_expiry: false, from: 0, visible_by: 0 }];
+    let mut has_uncertain_write = false;
     for operation in operations {
         let Action::Write(write, outcome) = operation.action else { continue };
         let answered = match outcome {
             Outcome::Refused => continue,
             // The order of the writes would be unknown.
-            _ if open_end => return Err(format!("{operation:?} follows one of unknown outcome")),
-            Outcome::Done(_) => operation.answered,
+            _ if has_uncertain_write => {
+                return Err(format!("{operation:?} follows one of unknown outcome"));
+            }
+            Outcome::Done(_) => operation.replied,
             Outcome::Uncertain => u64::MAX,
         };
         if let (Write::Delete, Outcome::Done(found)) = (write, outcome)
@@ -130,21 +132,21 @@ fn versions(operations: &[Operation]) -> Result<Vec<Version>, String> {
         {
             return Err(format!("{operation:?} misreported whether the key existed"));
         }
-        open_end = outcome == Outcome::Uncertain;
-        let (value, lives) = match write {
+        has_uncertain_write = outcome == Outcome::Uncertain;
+        let (value, ttl) = match write {
             Write::Set(value) => (value, None),
-            Write::SetExpiring(value, lives) => (value, Some(lives)),
+            Write::SetExpiring(value, ttl) => (value, Some(ttl)),
             Write::Delete => (NIL, None),
         };
         let from = operation.called;
-        versions.push(Version { value, is_expiry: false, from, surely_from: answered });
-        if let Some(lives) = lives {
-            let end = operation.called.saturating_add(lives);
+        versions.push(Version { value, is_expiry: false, from, visible_by: answered });
+        if let Some(ttl) = ttl {
+            let end = operation.called.saturating_add(ttl);
             versions.push(Version {
                 value: NIL,
                 is_expiry: true,
                 from: end.saturating_sub(EXPIRY_TOLERANCE),
-                surely_from: answered.saturating_add(lives).saturating_add(EXPIRY_TOLERANCE),
+                visible_by: answered.saturating_add(ttl).saturating_add(EXPIRY_TOLERANCE),
             });
         }
     }
@@ -154,8 +156,8 @@ fn versions(operations: &[Operation]) -> Result<Vec<Version>, String> {
 /// Whether a deletion's result is consistent with the preceding version.
 fn is_possible(versions: &[Version], deletion: &Operation, found: bool) -> bool {
     match versions.last() {
-        Some(expiry) if expiry.is_expiry && found => deletion.called <= expiry.surely_from,
-        Some(expiry) if expiry.is_expiry => expiry.from <= deletion.answered,
+        Some(expiry) if expiry.is_expiry && found => deletion.called <= expiry.visible_by,
+        Some(expiry) if expiry.is_expiry => expiry.from <= deletion.replied,
         last => found == last.is_some_and(|last| last.value != NIL),
     }
 }

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Deserialize)]
 pub struct Status {
     /// The ring's members, and leaving shards that still own ranges.
-    pub servers: Vec<Server>,
+    #[serde(rename = "servers")]
+    pub shards: Vec<ShardStatus>,
     /// The rebalance in progress.
     pub rebalance: Option<Rebalance>,
     /// The most recently finished rebalance.
@@ -17,7 +18,7 @@ pub struct Status {
     #[serde(default)]
     pub reasons: Vec<String>,
     /// Volumes that were lost with their data.
-    pub lost: Vec<Lost>,
+    pub lost: Vec<LostVolume>,
     /// The fraction of the ring on which hash tags are enabled.
     pub hash_tags: f64,
     /// Statistics of the router that served the request.
@@ -26,9 +27,10 @@ pub struct Status {
 
 /// A lost volume.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Lost {
+pub struct LostVolume {
     /// The shard and incarnation that were lost.
-    pub server: Volume,
+    #[serde(rename = "server")]
+    pub shard: Volume,
     /// The fraction of the ring that the shard owned.
     pub share: f64,
 }
@@ -64,7 +66,7 @@ pub struct WritePause {
 
 /// The status of a shard.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Server {
+pub struct ShardStatus {
     /// The shard's name.
     pub name: String,
     /// The RESP address, as `host:port`.
@@ -74,15 +76,16 @@ pub struct Server {
     /// Whether the shard is serving requests.
     pub ready: bool,
     /// The replication status, or `None` for an unreplicated shard.
-    #[serde(default)]
-    pub copies: Option<Copies>,
+    #[serde(rename = "copies", default)]
+    pub replication: Option<ReplicationStatus>,
 }
 
 /// The status of a shard's replica group.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Copies {
+pub struct ReplicationStatus {
     /// The number of replicas that are in sync.
-    pub complete: u16,
+    #[serde(rename = "complete")]
+    pub in_sync: u16,
     /// The leader's host.
     pub leader: Option<String>,
     /// The state of each replica, by host.
@@ -120,24 +123,24 @@ impl Status {
     #[must_use]
     pub fn is_settled(&self, count: usize) -> bool {
         self.rebalance.is_none()
-            && self.servers.len() == count
+            && self.shards.len() == count
             && self
-                .servers
+                .shards
                 .iter()
-                .all(|server| server.ready && server.copies.as_ref().is_none_or(|it| it.settled))
+                .all(|shard| shard.ready && shard.replication.as_ref().is_none_or(|it| it.settled))
     }
 
     /// The sorted names of the shards.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
-        let mut names: Vec<String> = self.servers.iter().map(|one| one.name.clone()).collect();
+        let mut names: Vec<String> = self.shards.iter().map(|one| one.name.clone()).collect();
         names.sort();
         names
     }
 
     /// Returns a handoff that has moved some of its keys, but less than 90%.
     #[must_use]
-    pub fn handoff_half_way(&self) -> Option<&Handoff> {
+    pub fn handoff_in_progress(&self) -> Option<&Handoff> {
         self.rebalance.as_ref()?.handoffs.iter().find(|handoff| {
             handoff.keys_moved > 0 && handoff.keys_moved * 10 < handoff.keys_total * 9
         })

@@ -18,12 +18,12 @@ use crate::cluster::{self, LocalCluster};
 use crate::disk::Disk;
 use crate::network::{Network, REACHED_AT};
 use inject::Injector;
-use plan::{Life, Nemesis, Options, ROUNDS_A_LIFE};
+use plan::{ClusterPlan, Nemesis, Options, ROUNDS_PER_CLUSTER};
 use report::Summary;
-use round::{Failure, Settled, Stage, Story};
+use round::{ExpectedKeys, Failure, RoundContext, Timeline};
 
 /// The maximum number of violating keys whose history is saved for a round.
-const MAX_KEYS_KEPT: usize = 20;
+const MAX_KEYS_SAVED: usize = 20;
 
 /// Runs a campaign with the given command-line arguments.
 ///
@@ -33,11 +33,11 @@ pub async fn run(arguments: &[String]) -> anyhow::Result<()> {
     let name = "ringkv-torture".to_owned();
     let options = Options::parse_from([&name].into_iter().chain(arguments));
     let repeat = format!("cargo xtask torture {}", arguments.join(" "));
-    let (began, summary) = (Instant::now(), Summary::default());
-    let mut campaign = Campaign { options, repeat, began, summary };
+    let (started, summary) = (Instant::now(), Summary::default());
+    let mut campaign = Campaign { options, repeat, started, summary };
     let mut number = campaign.options.first_life;
-    while !campaign.is_over() {
-        campaign.life(number).await?;
+    while !campaign.stopped() {
+        campaign.run_cluster(number).await?;
         number += 1;
     }
     println!("{}", campaign.summary);
@@ -50,48 +50,48 @@ struct Campaign {
     options: Options,
     /// The command that reproduces this campaign, without its first cluster and round count.
     repeat: String,
-    began: Instant,
+    started: Instant,
     summary: Summary,
 }
 
 impl Campaign {
-    fn is_over(&self) -> bool {
-        self.began.elapsed().as_secs_f64() >= self.options.minutes * 60.0
+    fn stopped(&self) -> bool {
+        self.started.elapsed().as_secs_f64() >= self.options.minutes * 60.0
             || self.summary.rounds >= self.options.rounds
     }
 
     /// Creates a cluster and runs its rounds, stopping at the first violation.
-    async fn life(&mut self, number: u32) -> anyhow::Result<()> {
-        let life = self.options.life(number);
-        self.summary.lives += 1;
-        println!("cluster {number}: {life:?}");
+    async fn run_cluster(&mut self, number: u32) -> anyhow::Result<()> {
+        let plan = self.options.cluster_plan(number);
+        self.summary.clusters += 1;
+        println!("cluster {number}: {plan:?}");
         let home = tempfile::Builder::new().prefix("ringkv-torture-").tempdir()?;
-        let (mut cluster, mut injector) = self.start(life, home.path()).await?;
-        let mut settled = Settled::default();
-        for index in 0..ROUNDS_A_LIFE {
-            if self.is_over() {
+        let (mut cluster, mut injector) = self.start(plan, home.path()).await?;
+        let mut expected = ExpectedKeys::default();
+        for index in 0..ROUNDS_PER_CLUSTER {
+            if self.stopped() {
                 break;
             }
-            let round = self.options.round(number * ROUNDS_A_LIFE + index);
-            let mut stage = Stage {
+            let round = self.options.round(number * ROUNDS_PER_CLUSTER + index);
+            let mut ctx = RoundContext {
                 cluster: &mut cluster,
                 injector: &mut injector,
-                settled: &mut settled,
-                story: Story::new(),
+                expected: &mut expected,
+                timeline: Timeline::new(),
                 summary: &mut self.summary,
             };
-            let result = round::run(&mut stage, &self.options, &round).await;
-            let story = stage.story.text();
+            let result = round::run(&mut ctx, &self.options, &round).await;
+            let timeline = ctx.timeline.text();
             if self.options.verbose {
-                println!("{story}");
+                println!("{timeline}");
             }
             self.summary.rounds += 1;
-            self.summary.seconds = self.began.elapsed().as_secs();
+            self.summary.seconds = self.started.elapsed().as_secs();
             self.summary.connections = injector.network.connections();
             let verdict = if result.is_ok() { "ok" } else { "VIOLATION" };
             println!("round {} {verdict} {:?}; {}", round.number, round.faults, self.summary);
             if let Err(failure) = result {
-                return self.keep(number, index, &story, failure, &cluster);
+                return self.save_failure(number, index, &timeline, failure, &cluster);
             }
         }
         if let Err(error) = cluster.stop().await {
@@ -102,20 +102,24 @@ impl Campaign {
         Ok(())
     }
 
-    async fn start(&self, life: Life, home: &Path) -> anyhow::Result<(LocalCluster, Injector)> {
+    async fn start(
+        &self,
+        plan: ClusterPlan,
+        home: &Path,
+    ) -> anyhow::Result<(LocalCluster, Injector)> {
         let nemeses = &self.options.nemesis;
         let mut options = cluster::Options {
-            durability: life.durability,
-            ..cluster::Options::nodes(life.servers)
+            durability: plan.durability,
+            ..cluster::Options::shards(plan.shards)
         }
         .apart()
-        .bytes_per_second(life.bytes_per_second);
+        .bytes_per_second(plan.bytes_per_second);
         // The proxy stalls all traffic while it identifies a new connection, so avoid it if
         // possible.
         let needs_proxy = nemeses.iter().any(|it| !matches!(it, Nemesis::Stop));
-        options.more.extend(needs_proxy.then(|| format!("--reached-at={REACHED_AT}")));
-        options.more.push(format!("--copies={}", self.options.copies));
-        options.more.extend(self.options.no_leases.then(|| "--leases=false".to_owned()));
+        options.extra_args.extend(needs_proxy.then(|| format!("--reached-at={REACHED_AT}")));
+        options.extra_args.push(format!("--copies={}", self.options.copies));
+        options.extra_args.extend(self.options.no_leases.then(|| "--leases=false".to_owned()));
         let mut cluster = LocalCluster::prepare(options)?;
         let mut disk = None;
         let gets_full = nemeses.contains(&Nemesis::FullDisk);
@@ -138,26 +142,29 @@ impl Campaign {
     }
 
     /// Saves the timeline, histories and logs of a failed round.
-    fn keep(
+    fn save_failure(
         &mut self,
-        life: u32,
+        cluster_number: u32,
         index: u32,
-        story: &str,
+        timeline: &str,
         failure: Failure,
         cluster: &LocalCluster,
     ) -> anyhow::Result<()> {
         let seed = self.options.seed;
-        let directory =
-            self.options.failures.join(format!("seed-{seed}-cluster-{life}-round-{index}"));
+        let directory = self
+            .options
+            .failures
+            .join(format!("seed-{seed}-cluster-{cluster_number}-round-{index}"));
         fs::create_dir_all(&directory)
             .with_context(|| format!("cannot make {}", directory.display()))?;
-        let repeat = format!("{} --first-life {life} --rounds {}", self.repeat, index + 1);
-        let mut text = format!("{repeat}\n\n{story}\n");
+        let repeat =
+            format!("{} --first-life {cluster_number} --rounds {}", self.repeat, index + 1);
+        let mut text = format!("{repeat}\n\n{timeline}\n");
         let what = match failure {
             // Put the root cause first, ahead of the cluster's lengthy output.
             Failure::Other(error) => format!("{}\n{error:#}", error.root_cause()),
             Failure::Keys(violations) => {
-                for violation in violations.iter().take(MAX_KEYS_KEPT) {
+                for violation in violations.iter().take(MAX_KEYS_SAVED) {
                     text.push_str(&format!("\n{violation}\n  "));
                     text.push_str(&violation.history.join("\n  "));
                     text.push('\n');
@@ -172,7 +179,9 @@ impl Campaign {
         copy_logs(cluster, &directory);
         println!("{what}\n  saved in {}\n  reproduce: {repeat}", directory.display());
         let first = what.lines().next().unwrap_or_default();
-        self.summary.violations.push(format!("cluster {life}, round {index}: {first} ({repeat})"));
+        self.summary
+            .violations
+            .push(format!("cluster {cluster_number}, round {index}: {first} ({repeat})"));
         Ok(())
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::ensure;
 use tokio::task::JoinHandle;
 
-use crate::resp::{Answer, Client};
+use crate::resp::{Client, Reply};
 
-const TELLERS: usize = 2;
+const CLIENTS: usize = 2;
 const ACCOUNTS: usize = 400;
 /// The sum of an account's two keys.
 const SUM: &str = "100";
@@ -19,12 +19,12 @@ const DATABASE: &str = "SELECT 7";
 const TRANSFER: &[u8] = b"redis.call('decrby', KEYS[1], ARGV[1]) \
     redis.call('incrby', KEYS[2], ARGV[1]) \
     return redis.call('get', KEYS[1]) + redis.call('get', KEYS[2])";
-const RECONNECT_AFTER: Duration = Duration::from_millis(50);
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
 /// A running bank workload.
 pub struct Transfers {
-    is_over: Rc<Cell<bool>>,
-    tellers: Vec<JoinHandle<anyhow::Result<u64>>>,
+    stopped: Rc<Cell<bool>>,
+    clients: Vec<JoinHandle<anyhow::Result<u64>>>,
     address: String,
 }
 
@@ -32,23 +32,23 @@ impl Transfers {
     /// Spawns the clients on the current `LocalSet`. `address` is the router's RESP address.
     #[must_use]
     pub fn start(address: &str) -> Self {
-        let is_over = Rc::new(Cell::new(false));
+        let stopped = Rc::new(Cell::new(false));
         let start = |number| {
-            let (address, is_over) = (address.to_owned(), Rc::clone(&is_over));
+            let (address, stopped) = (address.to_owned(), Rc::clone(&stopped));
             tokio::task::spawn_local(async move {
                 let mut done = 0;
-                while !is_over.get() {
+                while !stopped.get() {
                     // Connection failures and error replies are ignored; only the sum matters.
                     if let Ok(mut client) = Client::connect(&address).await {
-                        work(&mut client, number, &is_over, &mut done).await?;
+                        work(&mut client, number, &stopped, &mut done).await?;
                     }
-                    tokio::time::sleep(RECONNECT_AFTER).await;
+                    tokio::time::sleep(RECONNECT_DELAY).await;
                 }
                 Ok(done)
             })
         };
-        let tellers = (0..TELLERS).map(start).collect();
-        Self { is_over, tellers, address: address.to_owned() }
+        let clients = (0..CLIENTS).map(start).collect();
+        Self { stopped, clients, address: address.to_owned() }
     }
 
     /// Stops the clients and deletes their keys. Returns the number of successful transfers.
@@ -56,10 +56,10 @@ impl Transfers {
     /// # Errors
     /// Fails if a client saw a wrong sum or the keys cannot be deleted.
     pub async fn stop(self) -> anyhow::Result<u64> {
-        self.is_over.set(true);
+        self.stopped.set(true);
         let mut done = 0;
-        for teller in self.tellers {
-            done += teller.await??;
+        for task in self.clients {
+            done += task.await??;
         }
         let mut client = Client::connect(&self.address).await?;
         for line in [DATABASE, "FLUSHDB"] {
@@ -73,13 +73,13 @@ impl Transfers {
 async fn work(
     client: &mut Client,
     number: usize,
-    is_over: &Cell<bool>,
+    stopped: &Cell<bool>,
     done: &mut u64,
 ) -> anyhow::Result<()> {
     let Ok(selected) = client.words(DATABASE).await else { return Ok(()) };
     ensure!(selected == "OK", "{DATABASE}: {selected}");
-    for turn in (0..).take_while(|_| !is_over.get()) {
-        let account = (turn * TELLERS + number) % ACCOUNTS;
+    for turn in (0..).take_while(|_| !stopped.get()) {
+        let account = (turn * CLIENTS + number) % ACCOUNTS;
         let [a, b] = ["a", "b"].map(|side| format!("{{{account}}}:{side}"));
         let Ok(opened) = client.words(&format!("MSETNX {a} {SUM} {b} 0")).await else {
             return Ok(());
@@ -95,7 +95,7 @@ async fn work(
         }
         let words: [&[u8]; 6] = [b"EVAL", TRANSFER, b"2", a.as_bytes(), b.as_bytes(), b"3"];
         match client.call(&words).await {
-            Ok(Answer::Error(_)) => {}
+            Ok(Reply::Error(_)) => {}
             Ok(sum) => {
                 ensure!(sum.text() == SUM, "{a} and {b} sum to {}", sum.text());
                 *done += 1;

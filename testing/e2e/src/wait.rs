@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 
 /// The shortest and longest poll interval. The interval grows with the time already spent.
-const LOOK_EVERY: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(50)];
+const POLL_INTERVAL: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(50)];
 
 /// Polls `condition` until it returns `Ok`, and returns that value.
 ///
@@ -17,16 +17,16 @@ pub async fn until<T, E: Debug>(
     limit: Duration,
     mut condition: impl AsyncFnMut() -> Result<T, E>,
 ) -> anyhow::Result<T> {
-    let began = Instant::now();
+    let started = Instant::now();
     loop {
         match condition().await {
             Ok(result) => return Ok(result),
-            Err(seen) if began.elapsed() >= limit => {
+            Err(seen) if started.elapsed() >= limit => {
                 bail!("{what}: timed out after {limit:?}; last seen: {seen:?}")
             }
             Err(_) => {
-                let [least, most] = LOOK_EVERY;
-                tokio::time::sleep((began.elapsed() / 10).clamp(least, most)).await;
+                let [least, most] = POLL_INTERVAL;
+                tokio::time::sleep((started.elapsed() / 10).clamp(least, most)).await;
             }
         }
     }

@@ -16,9 +16,9 @@ const MAX_KEY_BYTES: usize = 65_519;
 #[test]
 fn bad_input_gets_clear_errors_and_crashes_nothing() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::nodes(2).apart()).await?;
+        let mut cluster = LocalCluster::start(Options::shards(2).apart()).await?;
         let processes = cluster.processes()?;
-        for address in [&cluster.resp, &cluster.first_server().await?] {
+        for address in [&cluster.resp, &cluster.first_shard().await?] {
             sizes(address).await.with_context(|| format!("sizes at {address}"))?;
         }
         http_requests(&cluster.http).await?;
@@ -37,24 +37,24 @@ async fn sizes(address: &str) -> anyhow::Result<()> {
         ensure!(client.call(&[b"DEL", &longest]).await?.text() == "1");
     }
     for length in [MAX_KEY_BYTES + 1, 64 * KIB + 1, MIB] {
-        let answer = client.call(&[b"SET", &vec![b'k'; length], b"v"]).await?.text();
-        ensure!(answer.starts_with("-ERR") && answer.contains("65519"), "{length}: {answer}");
+        let reply = client.call(&[b"SET", &vec![b'k'; length], b"v"]).await?.text();
+        ensure!(reply.starts_with("-ERR") && reply.contains("65519"), "{length}: {reply}");
     }
     let key = owned_key(&mut client).await?;
     let largest = vec![b'v'; MAX_VALUE_BYTES];
     ensure!(client.call(&[b"SET", &key, &largest]).await?.text() == "OK");
     ensure!(client.call(&[b"STRLEN", &key]).await?.text() == MAX_VALUE_BYTES.to_string());
-    let answer = client.call(&[b"SET", &key, &vec![b'v'; MAX_VALUE_BYTES + 1]]).await?.text();
-    ensure!(answer.starts_with("-ERR") && answer.contains("16777216"), "value: {answer}");
-    let answer = client.call(&[b"APPEND", &key, b"v"]).await?.text();
-    ensure!(answer.starts_with("-ERR"), "APPEND past the limit: {answer}");
-    let answer = client.call(&[b"SETRANGE", &key, b"536870911", b"v"]).await?.text();
-    ensure!(answer.starts_with("-ERR"), "SETRANGE past the limit: {answer}");
+    let reply = client.call(&[b"SET", &key, &vec![b'v'; MAX_VALUE_BYTES + 1]]).await?.text();
+    ensure!(reply.starts_with("-ERR") && reply.contains("16777216"), "value: {reply}");
+    let reply = client.call(&[b"APPEND", &key, b"v"]).await?.text();
+    ensure!(reply.starts_with("-ERR"), "APPEND past the limit: {reply}");
+    let reply = client.call(&[b"SETRANGE", &key, b"536870911", b"v"]).await?.text();
+    ensure!(reply.starts_with("-ERR"), "SETRANGE past the limit: {reply}");
     ensure!(client.call(&[b"STRLEN", &key]).await?.text() == MAX_VALUE_BYTES.to_string());
     ensure!(client.call(&[b"DEL", &key]).await?.text() == "1");
     for wrong in ["NOSUCHCOMMAND", "GET", "SET KEY b EX 0", "SET KEY b NX XX", "EXPIRE KEY soon"] {
-        let answer = client.words(&wrong.replace("KEY", std::str::from_utf8(&key)?)).await?;
-        ensure!(answer.starts_with("-ERR"), "{wrong}: {answer}");
+        let reply = client.words(&wrong.replace("KEY", std::str::from_utf8(&key)?)).await?;
+        ensure!(reply.starts_with("-ERR"), "{wrong}: {reply}");
     }
     ensure!(client.words("PING").await? == "PONG");
     Ok(())
@@ -94,16 +94,16 @@ async fn http_requests(address: &str) -> anyhow::Result<()> {
     ];
     for (method, path, body, status, names) in cases {
         let headers = "content-type: application/json\r\n";
-        let answer = http::request(address, method, path, headers, body.as_bytes()).await?;
-        let seen = format!("{method} {path} {body}: {} {}", answer.status, answer.text());
-        ensure!(answer.status == status, "expected {status} for {seen}");
-        ensure!(answer.text().contains(names), "expected {names:?} in {seen}");
-        let kind = answer.header("content-type").unwrap_or_default();
+        let response = http::request(address, method, path, headers, body.as_bytes()).await?;
+        let seen = format!("{method} {path} {body}: {} {}", response.status, response.text());
+        ensure!(response.status == status, "expected {status} for {seen}");
+        ensure!(response.text().contains(names), "expected {names:?} in {seen}");
+        let kind = response.header("content-type").unwrap_or_default();
         ensure!(kind.starts_with("application/problem+json"), "{kind} for {seen}");
     }
     let too_large = vec![b'v'; MAX_VALUE_BYTES + 1];
-    let answer = http::request(address, "PUT", "/kv/large", "", &too_large).await?;
-    ensure!(answer.status == 413, "{} {}", answer.status, answer.text());
+    let response = http::request(address, "PUT", "/kv/large", "", &too_large).await?;
+    ensure!(response.status == 413, "{} {}", response.status, response.text());
     ensure!(http::request(address, "GET", "/kv/large", "", b"").await?.status == 404);
 
     let put = http::request(address, "PUT", "/kv/name", "", b"value").await?;

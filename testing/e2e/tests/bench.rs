@@ -18,7 +18,7 @@ use tokio::time::timeout;
 const DATA: Plan = Plan::registers(3_000, 100);
 /// At this rate, handing off a third of the data takes one or two seconds.
 const BYTES_PER_SECOND: u64 = 100_000;
-const ENDS_WITHIN: Duration = Duration::from_secs(120);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
 fn a_shard_sweep_is_measured_verified_and_plotted() -> anyhow::Result<()> {
@@ -57,7 +57,7 @@ fn an_interrupted_sweep_leaves_nothing_behind() -> anyhow::Result<()> {
         sweep.env("TMPDIR", directory.path()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut sweep = sweep.spawn()?;
         let id = sweep.id().context("the sweep has exited")?;
-        let started = wait::until("the shards are running", ENDS_WITHIN, async || {
+        let started = wait::until("the shards are running", EXIT_TIMEOUT, async || {
             let clusters = names_in(directory.path()).unwrap_or_default();
             let volume = |cluster: &String| directory.path().join(cluster).join("data/kv-1/store");
             let run = clusters.iter().any(|cluster| volume(cluster).exists());
@@ -66,7 +66,7 @@ fn an_interrupted_sweep_leaves_nothing_behind() -> anyhow::Result<()> {
         let processes = started.await?;
         ensure!(processes.len() == 1, "expected one process, found {processes:?}");
         send(id, Signal::INT)?;
-        let status = timeout(ENDS_WITHIN, sweep.wait()).await??;
+        let status = timeout(EXIT_TIMEOUT, sweep.wait()).await??;
         ensure!(status.code() == Some(1), "{status:?}");
         wait_gone(&processes).await?;
         let left = names_in(directory.path())?;
@@ -78,7 +78,7 @@ fn an_interrupted_sweep_leaves_nothing_behind() -> anyhow::Result<()> {
 #[test]
 fn a_timeline_marks_when_data_moves() -> anyhow::Result<()> {
     scenario(async {
-        let options = Options::nodes(2).bytes_per_second(BYTES_PER_SECOND);
+        let options = Options::shards(2).bytes_per_second(BYTES_PER_SECOND);
         let (mut cluster, _) = start_filled(options, DATA).await?;
         let directory = tempfile::tempdir()?;
         let csv = directory.path().join("time.csv");
@@ -88,14 +88,14 @@ fn a_timeline_marks_when_data_moves() -> anyhow::Result<()> {
         let mut running = command.stdout(Stdio::null()).spawn()?;
         cluster.change("/add-server", json!({})).await?;
         cluster.wait_settled(3).await?;
-        let status = timeout(ENDS_WITHIN, running.wait()).await??;
+        let status = timeout(EXIT_TIMEOUT, running.wait()).await??;
         ensure!(status.success(), "{status:?}");
         let table = fs::read_to_string(&csv)?;
         let handoffs = table.lines().skip(2).filter_map(|line| line.rsplit(',').next());
         let marked = handoffs.filter(|count| *count != "0").count();
         ensure!(marked > 0 && marked < 80, "{marked} intervals marked:\n{table}");
         let svg = String::from_utf8(draw(&csv, "time.svg").await?)?;
-        ensure!(svg.contains("handoffs under way"), "{svg}");
+        ensure!(svg.contains("handoffs in progress"), "{svg}");
         cluster.stop().await
     })
 }

@@ -15,7 +15,7 @@ const REQUESTS: &str = "20000";
 #[test]
 fn redis_clients_against_the_router() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::nodes(3)).await?;
+        let mut cluster = LocalCluster::start(Options::shards(3)).await?;
         every_client(&cluster.resp)?;
         cluster.stop().await
     })
@@ -24,8 +24,8 @@ fn redis_clients_against_the_router() -> anyhow::Result<()> {
 #[test]
 fn redis_clients_against_a_single_shard() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::nodes(1)).await?;
-        every_client(&cluster.first_server().await?)?;
+        let mut cluster = LocalCluster::start(Options::shards(1)).await?;
+        every_client(&cluster.first_shard().await?)?;
         cluster.stop().await
     })
 }
@@ -88,8 +88,8 @@ fn redis_cli(address: &str) -> anyhow::Result<()> {
         (&["TYPE", "name"], "string"),
     ];
     for (arguments, expected) in cases {
-        let answer = cli(address, arguments)?;
-        ensure!(answer == expected, "redis-cli {arguments:?}: {answer:?}");
+        let reply = cli(address, arguments)?;
+        ensure!(reply == expected, "redis-cli {arguments:?}: {reply:?}");
     }
     let mut found: Vec<String> =
         cli(address, &["--scan"])?.lines().map(ToOwned::to_owned).collect();

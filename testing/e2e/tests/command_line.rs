@@ -14,27 +14,27 @@ const PLAN: Plan = Plan::registers(5_000, 50);
 #[test]
 fn plan_predicts_what_scale_moves() -> anyhow::Result<()> {
     scenario(async {
-        let (mut cluster, _) = start_filled(Options::nodes(2), PLAN).await?;
+        let (mut cluster, _) = start_filled(Options::shards(2), PLAN).await?;
         let url = format!("http://{}", cluster.http);
 
         let plan = json(&["plan", "--replicas", "3", "--json", "--url", &url])?;
-        let mut foretold = BTreeMap::new();
+        let mut predicted = BTreeMap::new();
         for pair in plan["moves"].as_array().context("moves")? {
             let name = |field: &str| pair[field].as_str().unwrap_or_default().to_owned();
             let keys = pair["keys"].as_u64().context("keys")?;
-            foretold.insert((name("source"), name("target")), keys);
+            predicted.insert((name("source"), name("target")), keys);
         }
         let scaled = run(&["scale", "3", "--url", &url])?;
         ensure!(scaled.status.success(), "{scaled:?}");
         let status = cluster.wait_settled(3).await?;
         let moved = inventory::keys_moved(&status);
-        ensure!(moved == foretold, "moved {moved:?}, predicted {foretold:?}");
+        ensure!(moved == predicted, "moved {moved:?}, predicted {predicted:?}");
 
         let shown = run(&["status", "--url", &url])?;
         let text = String::from_utf8_lossy(&shown.stdout).into_owned();
         ensure!(shown.status.success() && text.contains("kv-2"), "{text}");
         let ring = json(&["ring", "--json", "--url", &url])?;
-        ensure!(ring["servers"].as_array().is_some_and(|servers| servers.len() == 3), "{ring}");
+        ensure!(ring["servers"].as_array().is_some_and(|shards| shards.len() == 3), "{ring}");
         cluster.stop().await
     })
 }

@@ -16,30 +16,30 @@ const FAST_BYTES_PER_SECOND: u64 = 1_000_000_000;
 
 #[test]
 fn the_source_is_killed_in_mid_handoff() -> anyhow::Result<()> {
-    let source = |handoff: &Handoff| Party::Server(handoff.source.clone());
-    scenario(kill(source, Options::nodes(3).apart()))
+    let source = |handoff: &Handoff| Party::Shard(handoff.source.clone());
+    scenario(kill(source, Options::shards(3).apart()))
 }
 
 #[test]
 fn the_target_is_killed_in_mid_handoff() -> anyhow::Result<()> {
-    let target = |handoff: &Handoff| Party::Server(handoff.target.clone());
-    scenario(kill(target, Options { durability: "always", ..Options::nodes(3) }.apart()))
+    let target = |handoff: &Handoff| Party::Shard(handoff.target.clone());
+    scenario(kill(target, Options { durability: "always", ..Options::shards(3) }.apart()))
 }
 
 #[test]
 fn the_router_is_killed_in_mid_handoff() -> anyhow::Result<()> {
-    scenario(kill(|_| Party::Router, Options::nodes(3).apart()))
+    scenario(kill(|_| Party::Router, Options::shards(3).apart()))
 }
 
 #[test]
 fn the_supervisor_is_killed_in_mid_handoff() -> anyhow::Result<()> {
-    let options = Options { durability: "always", ..Options::nodes(3) };
+    let options = Options { durability: "always", ..Options::shards(3) };
     scenario(kill(|_| Party::Coordinator, options.apart()))
 }
 
 #[test]
 fn everything_is_killed_in_mid_handoff() -> anyhow::Result<()> {
-    scenario(kill(|_| Party::Coordinator, Options::nodes(3)))
+    scenario(kill(|_| Party::Coordinator, Options::shards(3)))
 }
 
 async fn kill(victim: impl Fn(&Handoff) -> Party, options: Options) -> anyhow::Result<()> {
@@ -48,7 +48,7 @@ async fn kill(victim: impl Fn(&Handoff) -> Party, options: Options) -> anyhow::R
     let clients = Clients::start(PLAN, &cluster.resp, &history);
 
     cluster.change("/add-server", json!({})).await?;
-    let handoff = cluster.wait_half_way().await?;
+    let handoff = cluster.wait_handoff_in_progress().await?;
     match victim(&handoff) {
         Party::Coordinator => {
             cluster.kill_supervisor().await?;

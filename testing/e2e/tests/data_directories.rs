@@ -15,11 +15,11 @@ const PLAN: Plan = Plan::registers(500, 32);
 #[test]
 fn a_directory_in_use_is_reported() -> anyhow::Result<()> {
     scenario(async {
-        let mut first = LocalCluster::start(Options::nodes(1)).await?;
-        let mut second = LocalCluster::prepare(Options::nodes(1))?;
+        let mut first = LocalCluster::start(Options::shards(1)).await?;
+        let mut second = LocalCluster::prepare(Options::shards(1))?;
         second.data.clone_from(&first.data);
         second.launch()?;
-        ensure!(!second.wait_end().await?.success());
+        ensure!(!second.wait_exit().await?.success());
         let output = second.output();
         ensure!(output.contains(&first.data.display().to_string()), "{output}");
         ensure!(first.status().await?.is_settled(1), "the first cluster was disturbed");
@@ -30,8 +30,8 @@ fn a_directory_in_use_is_reported() -> anyhow::Result<()> {
 #[test]
 fn volumes_of_another_shard_or_cluster_are_rejected() -> anyhow::Result<()> {
     scenario(async {
-        let (mut ours, mut history) = start_filled(Options::nodes(2), PLAN).await?;
-        let mut theirs = LocalCluster::start(Options::nodes(2)).await?;
+        let (mut ours, mut history) = start_filled(Options::shards(2), PLAN).await?;
+        let mut theirs = LocalCluster::start(Options::shards(2)).await?;
         ours.stop().await?;
         theirs.stop().await?;
 
@@ -40,7 +40,7 @@ fn volumes_of_another_shard_or_cluster_are_rejected() -> anyhow::Result<()> {
             [(ours.data.join("kv-1"), "kv-0"), (theirs.data.join("kv-0"), "cluster")]
         {
             swap(&own, &other)?;
-            require_refusal(&mut ours, word).await?;
+            require_rejection(&mut ours, word).await?;
             swap(&own, &other)?;
         }
         ours.launch()?;
@@ -50,18 +50,18 @@ fn volumes_of_another_shard_or_cluster_are_rejected() -> anyhow::Result<()> {
 }
 
 /// Starts the cluster and checks that it reports a foreign volume in a line that contains `word`.
-async fn require_refusal(cluster: &mut LocalCluster, word: &str) -> anyhow::Result<()> {
+async fn require_rejection(cluster: &mut LocalCluster, word: &str) -> anyhow::Result<()> {
     let already = cluster.output().len();
     cluster.launch()?;
-    let refusal = wait::until("the volume is rejected", Duration::from_secs(30), async || {
+    let error = wait::until("the volume is rejected", Duration::from_secs(30), async || {
         let output = cluster.output();
         let new = output.get(already..).unwrap_or_default();
-        let refusal = new.lines().find(|line| line.contains("belongs to"));
-        refusal.map(ToOwned::to_owned).ok_or(output)
+        let error = new.lines().find(|line| line.contains("belongs to"));
+        error.map(ToOwned::to_owned).ok_or(output)
     })
     .await?;
-    ensure!(refusal.contains(word), "{refusal}");
-    println!("    {refusal}");
+    ensure!(error.contains(word), "{error}");
+    println!("    {error}");
     cluster.kill_all().await
 }
 

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use e2e::cluster::{LocalCluster, Options};
 use e2e::disk::Disk;
 use e2e::random::Random;
-use e2e::resp::{Answer, Client};
+use e2e::resp::{Client, Reply};
 use e2e::scenario;
 use e2e::wait::until;
 use serde_json::json;
@@ -16,7 +16,7 @@ const VALUE_BYTES: usize = 64 * 1024;
 /// More writes than fit on the disk.
 const MAX_WRITES: u32 = 16_000;
 /// Timeout for reclaiming the space of deleted keys.
-const RECLAIMED_WITHIN: Duration = Duration::from_secs(120);
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs `test` against a single shard on a small, dedicated disk.
 fn on_a_small_disk(
@@ -24,13 +24,13 @@ fn on_a_small_disk(
 ) -> anyhow::Result<()> {
     scenario(async {
         let directory = tempfile::tempdir()?;
-        let server = directory.path().join("kv-0");
-        std::fs::create_dir(&server)?;
-        let Some(disk) = Disk::mount(&server, "256M") else {
+        let shard = directory.path().join("kv-0");
+        std::fs::create_dir(&shard)?;
+        let Some(disk) = Disk::mount(&shard, "256M") else {
             println!("    skipped: mounting a disk requires root");
             return Ok(());
         };
-        let options = Options { durability: "always", ..Options::nodes(1) };
+        let options = Options { durability: "always", ..Options::shards(1) };
         let mut cluster = LocalCluster::prepare(options)?;
         cluster.data = directory.path().to_owned();
         cluster.launch()?;
@@ -43,8 +43,8 @@ fn on_a_small_disk(
 
 async fn wait_for_writes(cluster: &LocalCluster, within: Duration) -> anyhow::Result<()> {
     until("writes are accepted again", within, async || {
-        let answer = cluster.client().await?.call(&[b"SET", b"new", &value(0)]).await?;
-        ensure!(answer.text() == "OK", "{answer:?}");
+        let reply = cluster.client().await?.call(&[b"SET", b"new", &value(0)]).await?;
+        ensure!(reply.text() == "OK", "{reply:?}");
         Ok(())
     })
     .await
@@ -53,14 +53,14 @@ async fn wait_for_writes(cluster: &LocalCluster, within: Duration) -> anyhow::Re
 #[test]
 fn a_full_disk_refuses_writes_and_loses_nothing() -> anyhow::Result<()> {
     on_a_small_disk(async |disk, cluster, mut client| {
-        let (written, refusal) = fill(&mut client).await?;
-        println!("    after {written} writes of 64 KiB: {refusal}");
-        ensure!(refusal.contains("disk full"), "{refusal}");
+        let (written, error) = fill(&mut client).await?;
+        println!("    after {written} writes of 64 KiB: {error}");
+        ensure!(error.contains("disk full"), "{error}");
         require(&mut client, 0..written).await?;
         for expiry in [b"1000000", b"2000000", b"3000000", b"4000000"] {
             for number in 0..written {
-                let answer = client.call(&[b"EXPIRE", &key(number), expiry]).await?;
-                ensure!(answer.text() == "1", "EXPIRE on a full disk: {answer:?}");
+                let reply = client.call(&[b"EXPIRE", &key(number), expiry]).await?;
+                ensure!(reply.text() == "1", "EXPIRE on a full disk: {reply:?}");
             }
         }
         ensure!(client.words("PERSIST fill:1").await? == "1");
@@ -91,11 +91,11 @@ fn deletions_make_space_for_new_writes() -> anyhow::Result<()> {
         for number in (0..written).step_by(2) {
             ensure!(client.call(&[b"DEL", &key(number)]).await?.text() == "1");
         }
-        wait_for_writes(cluster, RECLAIMED_WITHIN).await?;
+        wait_for_writes(cluster, RECLAIM_TIMEOUT).await?;
         require(&mut client, (1..written).step_by(2)).await?;
         fill(&mut client).await?;
         ensure!(client.words("FLUSHALL").await? == "OK");
-        wait_for_writes(cluster, RECLAIMED_WITHIN).await
+        wait_for_writes(cluster, RECLAIM_TIMEOUT).await
     })
 }
 
@@ -130,16 +130,16 @@ fn keys_move_away_from_a_full_disk() -> anyhow::Result<()> {
         cluster.change("/add-server", json!({})).await?;
         cluster.wait_settled(2).await?;
         require(&mut client, 0..written).await?;
-        wait_for_writes(cluster, RECLAIMED_WITHIN).await
+        wait_for_writes(cluster, RECLAIM_TIMEOUT).await
     })
 }
 
 /// Writes until a write fails. Returns the number of acknowledged writes and the error.
 async fn fill(client: &mut Client) -> anyhow::Result<(u32, String)> {
     for number in 0..MAX_WRITES {
-        let answer = client.call(&[b"SET", &key(number), &value(number)]).await?.text();
-        if answer != "OK" {
-            return Ok((number, answer));
+        let reply = client.call(&[b"SET", &key(number), &value(number)]).await?.text();
+        if reply != "OK" {
+            return Ok((number, reply));
         }
     }
     anyhow::bail!("{MAX_WRITES} writes fit on the small disk")
@@ -150,8 +150,8 @@ async fn require(
     numbers: impl IntoIterator<Item = u32>,
 ) -> anyhow::Result<()> {
     for number in numbers {
-        let answer = client.call(&[b"GET", &key(number)]).await?;
-        ensure!(answer == Answer::Bulk(Some(value(number))), "fill:{number} is lost");
+        let reply = client.call(&[b"GET", &key(number)]).await?;
+        ensure!(reply == Reply::Bulk(Some(value(number))), "fill:{number} is lost");
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use e2e::{http, scenario, wait};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// `EX_UNAVAILABLE` from sysexits.h.
 const UNAVAILABLE: i32 = 69;
 
@@ -19,16 +19,16 @@ fn a_router_keeps_serving_when_its_log_is_unwritable() -> anyhow::Result<()> {
     scenario(async {
         let (resp, http) = (free_address()?, free_address()?);
         let mut router = start(&resp, &http)?;
-        let healthy = wait::until("the router responds", ANSWERS_WITHIN, || {
+        let healthy = wait::until("the router responds", RESPONSE_TIMEOUT, || {
             http::request(&http, "GET", "/healthz", "", b"")
         });
-        let answer = tokio::select! {
-            answer = healthy => answer?,
+        let response = tokio::select! {
+            response = healthy => response?,
             status = router.wait() => anyhow::bail!("the router exited: {status:?}"),
         };
-        ensure!(answer.status == 200, "{}", answer.text());
+        ensure!(response.status == 200, "{}", response.text());
 
-        let status = timeout(ANSWERS_WITHIN, start(&resp, &http)?.wait()).await??;
+        let status = timeout(RESPONSE_TIMEOUT, start(&resp, &http)?.wait()).await??;
         ensure!(status.code() == Some(UNAVAILABLE), "expected EX_UNAVAILABLE, got {status}");
         Ok(())
     })

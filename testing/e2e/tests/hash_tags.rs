@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use anyhow::ensure;
-use e2e::cluster::{LocalCluster, Options, SETTLED_WITHIN};
+use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
 use e2e::resp::Client;
 use e2e::scenario;
 use e2e::transfers::Transfers;
@@ -17,14 +17,14 @@ const KEYS: u32 = 250;
 #[test]
 fn transfers_within_a_hash_tag_are_atomic_while_rescaling() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::nodes(3).bytes_per_second(100_000)).await?;
+        let mut cluster = LocalCluster::start(Options::shards(3).bytes_per_second(100_000)).await?;
         let transfers = Transfers::start(&cluster.resp);
-        for (path, body, servers) in [
+        for (path, body, shards) in [
             ("/add-server", json!({ "count": 2 }), 5),
             ("/remove-server", json!({ "count": 3 }), 2),
         ] {
             cluster.change(path, body).await?;
-            cluster.wait_settled(servers).await?;
+            cluster.wait_settled(shards).await?;
         }
         let done = transfers.stop().await?;
         println!("    {done} transfers");
@@ -36,23 +36,23 @@ fn transfers_within_a_hash_tag_are_atomic_while_rescaling() -> anyhow::Result<()
 #[test]
 fn a_legacy_cluster_gets_hash_tags_under_load() -> anyhow::Result<()> {
     scenario(async {
-        let mut options = Options::nodes(3);
-        options.more.push("--without-hash-tags".to_owned());
+        let mut options = Options::shards(3);
+        options.extra_args.push("--without-hash-tags".to_owned());
         let mut cluster = LocalCluster::start(options).await?;
         let refused = cluster.client().await?.words("MSETNX {a}1 1 {a}2 2").await?;
         ensure!(refused.contains("hash-tags"), "{refused}");
 
-        let is_over = Rc::new(Cell::new(false));
+        let stopped = Rc::new(Cell::new(false));
         let clients = (0..CLIENTS).map(|number| {
-            let (address, is_over) = (cluster.resp.clone(), Rc::clone(&is_over));
-            tokio::task::spawn_local(count_each_key_alone(address, number, is_over))
+            let (address, stopped) = (cluster.resp.clone(), Rc::clone(&stopped));
+            tokio::task::spawn_local(increment_own_keys(address, number, stopped))
         });
         let clients: Vec<_> = clients.collect();
         cluster.change("/hash-tags", json!({})).await?;
         let what = "hash tags are enabled";
-        cluster.wait_status(what, SETTLED_WITHIN, |status| status.hash_tags >= 1.0).await?;
+        cluster.wait_status(what, SETTLE_TIMEOUT, |status| status.hash_tags >= 1.0).await?;
         cluster.wait_settled(3).await?;
-        is_over.set(true);
+        stopped.set(true);
         let mut counted = 0;
         for client in clients {
             counted += client.await??;
@@ -73,17 +73,17 @@ fn a_legacy_cluster_gets_hash_tags_under_load() -> anyhow::Result<()> {
 }
 
 /// Increments keys that no other client uses and checks every reply. Returns the number of calls.
-async fn count_each_key_alone(
+async fn increment_own_keys(
     address: String,
     number: u32,
-    is_over: Rc<Cell<bool>>,
+    stopped: Rc<Cell<bool>>,
 ) -> anyhow::Result<u32> {
     let mut client = Client::connect(&address).await?;
     let mut turn = 0_u32;
-    while !is_over.get() || !turn.is_multiple_of(KEYS) {
+    while !stopped.get() || !turn.is_multiple_of(KEYS) {
         let line = format!("INCR count:{{{number}-{}}}", turn % KEYS);
-        let answer = client.words(&line).await?;
-        ensure!(answer == (turn / KEYS + 1).to_string(), "{line}: {answer} in turn {turn}");
+        let reply = client.words(&line).await?;
+        ensure!(reply == (turn / KEYS + 1).to_string(), "{line}: {reply} in turn {turn}");
         turn += 1;
     }
     Ok(turn)

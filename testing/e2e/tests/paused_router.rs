@@ -14,12 +14,12 @@ use serde_json::json;
 /// Enough keys for every shard to own some.
 const KEYS: usize = 100;
 /// A leaving shard waits for its routers before it exits.
-const GONE_WITHIN: Duration = Duration::from_secs(60);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn no_outcome_is_unknown_after_a_shard_left_during_a_pause() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::nodes(3).apart()).await?;
+        let mut cluster = LocalCluster::start(Options::shards(3).apart()).await?;
         let mut client = cluster.client().await?;
         append_all(&mut client).await?;
         expect_lengths(&mut client, 1).await?;
@@ -31,8 +31,8 @@ fn no_outcome_is_unknown_after_a_shard_left_during_a_pause() -> anyhow::Result<(
         let body = json!({ "name": "kv-2" });
         let removed = http::post(&cluster.coordinator, "/remove-server", &body).await?;
         ensure!(removed.status == 202, "{}: {}", removed.status, removed.text());
-        wait::until("kv-2 has exited", GONE_WITHIN, async || {
-            let running = cluster.running_servers()?;
+        wait::until("kv-2 has exited", EXIT_TIMEOUT, async || {
+            let running = cluster.running_shards()?;
             ensure!(running.len() == 2, "{running:?}");
             Ok(())
         })
@@ -53,8 +53,8 @@ async fn append_all(client: &mut Client) -> anyhow::Result<()> {
 
 async fn expect_lengths(client: &mut Client, length: usize) -> anyhow::Result<()> {
     for number in 0..KEYS {
-        let answer = client.answer().await?.text();
-        ensure!(answer == length.to_string(), "APPEND to key-{number}: {answer}");
+        let reply = client.read_reply().await?.text();
+        ensure!(reply == length.to_string(), "APPEND to key-{number}: {reply}");
     }
     Ok(())
 }

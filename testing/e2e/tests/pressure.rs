@@ -20,15 +20,15 @@ const VALUE_BYTES: usize = 500;
 const PIPELINE: usize = 256;
 /// Concurrent connections; more than the usual soft limit on open files.
 const CLIENTS: usize = 1_300;
-const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn many_clients_are_served_despite_a_low_soft_file_limit() -> anyhow::Result<()> {
     scenario(async {
         for kind in ["router", "node"] {
             let process = Process::start(kind, "-Sn 1024").await?;
-            let (clients, refusal) = process.connect(CLIENTS).await?;
-            ensure!(clients.len() == CLIENTS, "client {} of a {kind}: {refusal}", clients.len());
+            let (clients, error) = process.connect(CLIENTS).await?;
+            ensure!(clients.len() == CLIENTS, "client {} of a {kind}: {error}", clients.len());
             ensure!(process.is_healthy().await?, "a {kind} with many clients");
         }
         Ok(())
@@ -40,8 +40,8 @@ fn health_checks_work_when_clients_reach_a_low_hard_file_limit() -> anyhow::Resu
     scenario(async {
         for kind in ["router", "node"] {
             let process = Process::start(kind, "-n 1024").await?;
-            let (clients, refusal) = process.connect(CLIENTS).await?;
-            ensure!(refusal == "-ERR max number of clients reached", "{refusal}");
+            let (clients, error) = process.connect(CLIENTS).await?;
+            ensure!(error == "-ERR max number of clients reached", "{error}");
             ensure!(clients.len() == 512, "a {kind} accepted {} clients", clients.len());
             ensure!(process.is_healthy().await?, "a {kind} with too many clients");
         }
@@ -69,12 +69,12 @@ impl Process {
         command.args([kind, "--resp", &resp, "--http", &http]);
         command.args(["--coordinator", "http://127.0.0.1:1"]);
         if kind == "node" {
-            command.args(["--name", "kv-0", "--cluster", e2e::server::CLUSTER, "--peer", &peer]);
+            command.args(["--name", "kv-0", "--cluster", e2e::shard::CLUSTER, "--peer", &peer]);
             command.arg("--data").arg(data.path());
         }
         let child = command.stdin(Stdio::null()).kill_on_drop(true).spawn()?;
         let process = Self { resp, http, _child: child, _data: data };
-        wait::until("the process responds", ANSWERS_WITHIN, || process.is_healthy()).await?;
+        wait::until("the process responds", RESPONSE_TIMEOUT, || process.is_healthy()).await?;
         Ok(process)
     }
 
@@ -83,9 +83,9 @@ impl Process {
         let mut clients = Vec::with_capacity(most);
         while clients.len() < most {
             let mut client = Client::connect(&self.resp).await?;
-            let answer = client.words("PING").await?;
-            if answer != "PONG" {
-                return Ok((clients, answer));
+            let reply = client.words("PING").await?;
+            if reply != "PONG" {
+                return Ok((clients, reply));
             }
             clients.push(client);
         }
@@ -93,42 +93,51 @@ impl Process {
     }
 
     async fn is_healthy(&self) -> anyhow::Result<bool> {
-        let answer = http::request(&self.http, "GET", "/healthz", "", b"").await?;
-        Ok(answer.status == 200)
+        let response = http::request(&self.http, "GET", "/healthz", "", b"").await?;
+        Ok(response.status == 200)
     }
 }
 
 #[test]
 fn handoffs_complete_under_unthrottled_writes() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::nodes(2)).await?;
-        let (began, is_over) = (Instant::now(), Cell::new(false));
+        let mut cluster = LocalCluster::start(Options::shards(2)).await?;
+        let (started, stopped) = (Instant::now(), Cell::new(false));
         let change = async {
             cluster.change("/add-server", json!({ "count": 2 })).await?;
             cluster.wait_settled(4).await?;
             cluster.change("/remove-server", json!({})).await?;
             cluster.wait_settled(3).await?;
-            is_over.set(true);
+            stopped.set(true);
             anyhow::Ok(())
         };
-        let press = |seed| press(&cluster.resp, seed, &is_over);
-        let (_, one, two, three, four) =
-            tokio::try_join!(change, press(1), press(2), press(3), press(4))?;
-        let (took, writes) = (began.elapsed(), one + two + three + four);
+        let write_unthrottled = |seed| write_unthrottled(&cluster.resp, seed, &stopped);
+        let (_, one, two, three, four) = tokio::try_join!(
+            change,
+            write_unthrottled(1),
+            write_unthrottled(2),
+            write_unthrottled(3),
+            write_unthrottled(4)
+        )?;
+        let (took, writes) = (started.elapsed(), one + two + three + four);
         println!("    2 -> 4 -> 3 shards in {took:.1?}, with {writes} writes meanwhile");
         cluster.stop().await
     })
 }
 
 /// Writes as fast as the cluster allows. Returns the number of acknowledged writes.
-async fn press(address: &str, seed: u64, is_over: &Cell<bool>) -> anyhow::Result<usize> {
+async fn write_unthrottled(
+    address: &str,
+    seed: u64,
+    stopped: &Cell<bool>,
+) -> anyhow::Result<usize> {
     let mut client = Client::connect(address).await?;
     let (mut random, value, mut acknowledged) = (Random::new(seed), [b'.'; VALUE_BYTES], 0);
-    while !is_over.get() {
+    while !stopped.get() {
         let key = |_| format!("press:{}", random.below(KEYS));
         let sets = (0..PIPELINE).map(key).map(|key| frame(&[b"SET", key.as_bytes(), &value]));
-        for (answer, _) in client.exchange(&sets.collect::<Vec<_>>()).await? {
-            ensure!(answer.text() == "OK", "SET: {}", answer.text());
+        for (reply, _) in client.exchange(&sets.collect::<Vec<_>>()).await? {
+            ensure!(reply.text() == "OK", "SET: {}", reply.text());
             acknowledged += 1;
         }
     }

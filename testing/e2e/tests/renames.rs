@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
-use e2e::cluster::{LocalCluster, Options, SETTLED_WITHIN};
+use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
 use e2e::key_groups::GroupClients;
 use e2e::network::Party;
 use e2e::process::{Signal, send};
@@ -14,13 +14,13 @@ use serde_json::json;
 /// Enough keys to cover every pair of three shards.
 const NAMES: usize = 50;
 /// The maximum value size in bytes.
-const LONGEST: usize = 16 << 20;
+const MAX_VALUE_BYTES: usize = 16 << 20;
 const INCREMENTS: u64 = 3_000;
 
 #[test]
 fn a_rename_preserves_the_value_and_its_ttl() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::nodes(3)).await?;
+        let mut cluster = LocalCluster::start(Options::shards(3)).await?;
         let mut client = cluster.client().await?;
         for n in 0..NAMES {
             for (command, expected) in [
@@ -36,7 +36,7 @@ fn a_rename_preserves_the_value_and_its_ttl() -> anyhow::Result<()> {
             }
         }
         ensure!(client.words("DBSIZE").await? == NAMES.to_string());
-        let longest = vec![b'x'; LONGEST];
+        let longest = vec![b'x'; MAX_VALUE_BYTES];
         client.call(&[b"SET", b"1:old", &longest]).await?;
         for n in 2..6 {
             client.require(&format!("RENAME {}:old {n}:old", n - 1), "OK").await?;
@@ -54,7 +54,7 @@ fn a_rename_preserves_the_value_and_its_ttl() -> anyhow::Result<()> {
 #[test]
 fn every_increment_counts_once_while_its_counter_is_renamed() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::nodes(3)).await?;
+        let mut cluster = LocalCluster::start(Options::shards(3)).await?;
         let mut counting = cluster.client().await?;
         let increments = tokio::spawn(async move {
             for _ in 0..INCREMENTS {
@@ -80,14 +80,14 @@ fn every_increment_counts_once_while_its_counter_is_renamed() -> anyhow::Result<
 #[test]
 fn multi_key_commands_are_linearizable_through_kills_and_rescaling() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::nodes(3).apart()).await?;
+        let mut cluster = LocalCluster::start(Options::shards(3).apart()).await?;
         let clients = GroupClients::start(&cluster.resp, 1);
         let work = async || {
-            let enough = clients.n_answered() + 300;
-            let is_enough = async || (clients.n_answered() >= enough).then_some(()).ok_or("no");
-            wait::until("the clients get replies", SETTLED_WITHIN, is_enough).await
+            let enough = clients.n_succeeded() + 300;
+            let is_enough = async || (clients.n_succeeded() >= enough).then_some(()).ok_or("no");
+            wait::until("the clients get replies", SETTLE_TIMEOUT, is_enough).await
         };
-        for victim in [Party::Router, Party::Server("kv-1".into())] {
+        for victim in [Party::Router, Party::Shard("kv-1".into())] {
             work().await?;
             send(cluster.process_of(&victim)?, Signal::KILL)?;
         }

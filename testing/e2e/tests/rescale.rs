@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use e2e::clients::{Clients, Plan, finish, start_filled};
-use e2e::cluster::{LocalCluster, Options, SETTLED_WITHIN};
+use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
 use e2e::{http, inventory, scenario, wait};
 use serde_json::{Value, json};
 
@@ -18,12 +18,12 @@ const MAX_PAUSE: f64 = 0.5;
 /// The longest time between freezing and deciding a handoff, measured at the source.
 const PAUSE_METRIC: &str = "ringkv_handoff_pause_quantile_seconds{quantile=\"1\"}";
 /// Interval between scrapes of that metric.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const SCRAPE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[test]
 fn rescaling_under_load_loses_nothing() -> anyhow::Result<()> {
     scenario(async {
-        let (mut cluster, mut history) = start_filled(Options::nodes(3), PLAN).await?;
+        let (mut cluster, mut history) = start_filled(Options::shards(3), PLAN).await?;
         let clients = Clients::start(PLAN, &cluster.resp, &history);
         change(&cluster, "/add-server", json!({ "count": 2 }), 5).await?;
         let moved = change(&cluster, "/remove-server", json!({ "name": "kv-1" }), 4).await?;
@@ -47,21 +47,21 @@ async fn change(
     cluster: &LocalCluster,
     path: &str,
     body: Value,
-    servers: usize,
+    shards: usize,
 ) -> anyhow::Result<BTreeMap<(String, String), u64>> {
-    let (before, began) = (cluster.membership().await?, Instant::now());
-    let servers_before = &before.servers;
+    let (before, started) = (cluster.membership().await?, Instant::now());
+    let shards_before = &before.shards;
     println!("    {path} {body}");
     cluster.change(path, body).await?;
     // A full SCAN during a rebalance must find every key that exists throughout.
     let found = inventory::scan(&cluster.resp).await?;
     ensure!(found.len() == PLAN.keys as usize, "SCAN found {} keys", found.len());
     let longest = &Cell::new(0.0_f64);
-    let status = wait::until("the cluster settles", SETTLED_WITHIN, async || {
-        tokio::time::sleep(ASK_EVERY).await;
-        for server in servers_before.values() {
+    let status = wait::until("the cluster settles", SETTLE_TIMEOUT, async || {
+        tokio::time::sleep(SCRAPE_INTERVAL).await;
+        for shard in shards_before.values() {
             // If the shard has exited, whatever it measured since the last scrape is lost.
-            if let Ok(metrics) = http::request(&server.http, "GET", "/metrics", "", b"").await {
+            if let Ok(metrics) = http::request(&shard.http, "GET", "/metrics", "", b"").await {
                 let text = metrics.text();
                 let pause = text.lines().find_map(|line| line.strip_prefix(PAUSE_METRIC));
                 let pause = pause.and_then(|pause| pause.trim().parse().ok());
@@ -69,11 +69,11 @@ async fn change(
             }
         }
         let status = cluster.status().await?;
-        ensure!(status.is_settled(servers), "{status:?}");
+        ensure!(status.is_settled(shards), "{status:?}");
         anyhow::Ok(status)
     })
     .await?;
-    let (took, pause) = (began.elapsed(), longest.get());
+    let (took, pause) = (started.elapsed(), longest.get());
     let [before, after] =
         [&before.document, &cluster.membership().await?.document].map(inventory::assignment);
     let expected = inventory::keys_that_move(&before?, &after?, PLAN.keys);

@@ -10,12 +10,12 @@ const PLAN: Plan = Plan::registers(5_000, 100);
 
 #[test]
 fn a_restart_restores_the_cluster_always() -> anyhow::Result<()> {
-    scenario(restart(Options { durability: "always", ..Options::nodes(3) }))
+    scenario(restart(Options { durability: "always", ..Options::shards(3) }))
 }
 
 #[test]
 fn a_restart_restores_the_cluster_everysec() -> anyhow::Result<()> {
-    scenario(restart(Options { durability: "everysec", ..Options::nodes(3) }.apart()))
+    scenario(restart(Options { durability: "everysec", ..Options::shards(3) }.apart()))
 }
 
 async fn restart(options: Options) -> anyhow::Result<()> {

@@ -1,7 +1,7 @@
 //! A cached script survives a restart of the whole cluster, until `SCRIPT FLUSH`.
 
 use anyhow::ensure;
-use e2e::cluster::{LocalCluster, Options, SETTLED_WITHIN};
+use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
 use e2e::resp::Client;
 use e2e::{scenario, wait};
 
@@ -11,7 +11,7 @@ const LOADED: &str = "return(redis.call('get',KEYS[1]))";
 #[test]
 fn scripts_survive_restarts_until_they_are_flushed() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::nodes(1)).await?;
+        let mut cluster = LocalCluster::start(Options::shards(1)).await?;
         let mut client = cluster.client().await?;
         // Run it twice: scripts that are used only once are too numerous to persist.
         for sum in ["3", "6"] {
@@ -20,10 +20,10 @@ fn scripts_survive_restarts_until_they_are_flushed() -> anyhow::Result<()> {
         let name = format!("EVAL return(redis.sha1hex(ARGV[1])) 0 {SENT}");
         let sent = client.words(&name).await?;
         let loaded = client.words(&format!("SCRIPT LOAD {LOADED}")).await?;
-        let server = cluster.first_server().await?;
-        wait::until("the script is persisted", SETTLED_WITHIN, async || {
-            let mut server = Client::connect(&server).await?;
-            let found = server.words(&format!("RINGKV.IN 16 EXISTS {sent}")).await?;
+        let shard = cluster.first_shard().await?;
+        wait::until("the script is persisted", SETTLE_TIMEOUT, async || {
+            let mut shard = Client::connect(&shard).await?;
+            let found = shard.words(&format!("RINGKV.IN 16 EXISTS {sent}")).await?;
             ensure!(found == "1", "{found}");
             Ok(())
         })

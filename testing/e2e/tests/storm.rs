@@ -25,7 +25,7 @@ fn back_to_back_rescaling_and_kills() -> anyhow::Result<()> {
 fn a_single_process_cluster_survives_rescaling_and_kills() -> anyhow::Result<()> {
     scenario(async {
         let plan = Plan::registers(6_000, 300);
-        let options = Options { durability: "always", ..Options::nodes(3) };
+        let options = Options { durability: "always", ..Options::shards(3) };
         let filled = start_filled(options.bytes_per_second(300_000), plan);
         let (mut cluster, mut history) = filled.await?;
         let clients = Clients::start(plan, &cluster.resp, &history);

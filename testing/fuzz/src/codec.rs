@@ -25,15 +25,15 @@ pub(crate) fn command_decode(stream: &[u8]) {
                 let args: Vec<_> = command.args().collect();
                 assert!(!args.is_empty() && args.len() == command.len());
                 assert_eq!(Command::new(&args).raw(), command.raw(), "a canonical frame");
-                check_alone(&command);
+                check_standalone(&command);
             }
-            Decoded::Refused(refusal) => assert!(!refusal.to_string().is_empty()),
+            Decoded::Rejected(error) => assert!(!error.to_string().is_empty()),
         }
     }
 }
 
 /// Checks that the command's frame also decodes to that command outside the pipeline.
-fn check_alone(command: &Command) {
+fn check_standalone(command: &Command) {
     let mut decoder = CommandDecoder::new(Limits::default());
     let mut buffer = BytesMut::from(command.raw().as_ref());
     assert_eq!(decoder.decode(&mut buffer), Ok(Some(Decoded::Command(command.clone()))));
@@ -44,34 +44,34 @@ fn check_alone(command: &Command) {
 /// once. The first four bytes of the input are the chunk sizes, used in rotation.
 pub(crate) fn command_split(input: &[u8]) {
     let Some((sizes, stream)) = input.split_at_checked(4) else { return };
-    let decode = |pieces: &mut dyn Iterator<Item = &[u8]>| {
+    let decode = |chunks: &mut dyn Iterator<Item = &[u8]>| {
         let mut decoder = CommandDecoder::new(LIMITS);
         // The buffer may exceed the command size limit by one header before the command is
         // rejected.
-        decode_all(pieces, LIMITS.max_command_bytes + 32, |buffer| decoder.decode(buffer))
+        decode_all(chunks, LIMITS.max_command_bytes + 32, |buffer| decoder.decode(buffer))
     };
     let whole = decode(&mut [stream].into_iter());
     assert_eq!(decode(&mut stream.chunks(1)), whole);
     let mut rest = stream;
-    let mut pieces = sizes.iter().cycle().map_while(|size| {
-        let (piece, after) = rest.split_at(rest.len().min(usize::from(*size) + 1));
+    let mut chunks = sizes.iter().cycle().map_while(|size| {
+        let (chunk, after) = rest.split_at(rest.len().min(usize::from(*size) + 1));
         rest = after;
-        (!piece.is_empty()).then_some(piece)
+        (!chunk.is_empty()).then_some(chunk)
     });
-    assert_eq!(decode(&mut pieces), whole);
+    assert_eq!(decode(&mut chunks), whole);
 }
 
 /// Checks that decoding replies in chunks gives the same frames as decoding them at once, and that
 /// each frame is one value. The first byte of the input sets the chunk size.
 pub(crate) fn reply_decode(input: &[u8]) {
     let Some((size, stream)) = input.split_first() else { return };
-    let decode = |pieces: &mut dyn Iterator<Item = &[u8]>| {
+    let decode = |chunks: &mut dyn Iterator<Item = &[u8]>| {
         let mut decoder = ReplyDecoder::new(Limits::default());
-        decode_all(pieces, usize::MAX, |buffer| decoder.decode(buffer))
+        decode_all(chunks, usize::MAX, |buffer| decoder.decode(buffer))
     };
     let (replies, error) = decode(&mut [stream].into_iter());
-    let in_pieces = decode(&mut stream.chunks(usize::from(*size) + 1));
-    assert_eq!(in_pieces, (replies.clone(), error));
+    let in_chunks = decode(&mut stream.chunks(usize::from(*size) + 1));
+    assert_eq!(in_chunks, (replies.clone(), error));
     assert!(stream.starts_with(&replies.concat()));
     for reply in &replies {
         let parsed = Value::parse(reply);
@@ -82,13 +82,13 @@ pub(crate) fn reply_decode(input: &[u8]) {
 
 /// Decodes the chunks up to the first error, and checks the size of the undecoded remainder.
 fn decode_all<T>(
-    pieces: &mut dyn Iterator<Item = &[u8]>,
-    max_kept_bytes: usize,
+    chunks: &mut dyn Iterator<Item = &[u8]>,
+    max_buffered_bytes: usize,
     mut decode: impl FnMut(&mut BytesMut) -> Result<Option<T>, ProtocolError>,
 ) -> (Vec<T>, Option<ProtocolError>) {
     let (mut buffer, mut decoded) = (BytesMut::new(), Vec::new());
-    for piece in pieces {
-        buffer.extend_from_slice(piece);
+    for chunk in chunks {
+        buffer.extend_from_slice(chunk);
         loop {
             match decode(&mut buffer) {
                 Ok(Some(item)) => decoded.push(item),
@@ -96,7 +96,7 @@ fn decode_all<T>(
                 Err(error) => return (decoded, Some(error)),
             }
         }
-        assert!(buffer.len() <= max_kept_bytes, "the decoder buffers too many bytes");
+        assert!(buffer.len() <= max_buffered_bytes, "the decoder buffers too many bytes");
     }
     (decoded, None)
 }
@@ -105,9 +105,9 @@ fn decode_all<T>(
 pub(crate) fn value_roundtrip(frame: &[u8]) {
     let Ok(value) = Value::parse(&Bytes::copy_from_slice(frame)) else { return };
     let written = write(&value, Protocol::Resp3);
-    let again = Value::parse(&written).expect("an encoded value can be parsed");
+    let reparsed = Value::parse(&written).expect("an encoded value can be parsed");
     // Compare bytes, because NaN is not equal to itself and RESP3 merges the two nulls of RESP2.
-    assert_eq!(write(&again, Protocol::Resp3), written);
+    assert_eq!(write(&reparsed, Protocol::Resp3), written);
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let written = write(&value, protocol);
         let mut buffer = BytesMut::from(written.as_ref());

@@ -3,9 +3,9 @@
 
 mod administration;
 mod codec;
-mod copies;
 mod documents;
 mod renames;
+mod replication;
 mod scripts;
 
 /// The name of a fuzz target, which also names its corpus directory, and its entry point.
@@ -16,15 +16,15 @@ pub const TARGETS: [Target; 19] = [
     ("administration", administration::requests),
     ("command_decode", codec::command_decode),
     ("command_split", codec::command_split),
-    ("copies_frame", kvnode::fuzzing::copies_frame),
-    ("copies_message", copies::message),
+    ("copies_frame", kvnode::fuzzing::replication_frame),
+    ("copies_message", replication::message),
     ("decisions_file", kvnode::fuzzing::decisions),
     ("dump", commands::fuzz_payload),
     ("handoff_frames", kvnode::fuzzing::frames),
     ("kvcluster", operator::fuzzing::cluster),
     ("record", store::fuzzing::record),
     ("refusal", router::fuzzing::refusal),
-    ("rename", renames::forms),
+    ("rename", renames::round_trip),
     ("reply_decode", codec::reply_decode),
     ("ring_document", documents::ring),
     ("router_http", router::fuzzing::http),

@@ -4,7 +4,7 @@ use renaming::{Intents, Request};
 use resp::Command;
 
 /// Checks that any intents or request that decode also survive a round trip.
-pub(crate) fn forms(bytes: &[u8]) {
+pub(crate) fn round_trip(bytes: &[u8]) {
     if let Some(intents) = Intents::decode(bytes) {
         assert_eq!(Intents::decode(&intents.encode()), Some(intents));
     }

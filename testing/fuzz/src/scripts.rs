@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use bytes::{Bytes, BytesMut};
 use resp::redis::Reply;
 use resp::{Command, CommandDecoder, Decoded, Limits};
-use scripting::{Host, Script, Scripts};
+use scripting::{Host, Interpreter, Script};
 use shard_api::router_protocol::{exec, parse_exec};
 
 /// Passes the input to each Lua library, with its first line as the format or pattern for the rest.
@@ -16,27 +16,27 @@ const READERS: &str = "local all = ARGV[1] pcall(cmsgpack.unpack, all) pcall(cjs
     pcall(string.find, rest, format) pcall(string.gsub, rest, format, format) end return 1";
 
 /// A script host without keys: every command returns null.
-struct Nobody;
+struct EmptyHost;
 
-impl Host for Nobody {
+impl Host for EmptyHost {
     fn call(&mut self, _: Command) -> Result<Reply, String> {
         Ok(Reply::Null)
     }
 }
 
 thread_local! {
-    static SCRIPTS: RefCell<Option<Scripts>> = const { RefCell::new(None) };
+    static SCRIPTS: RefCell<Option<Interpreter>> = const { RefCell::new(None) };
 }
 
 /// Checks that no input makes a library abort the script, except by exceeding a limit.
 pub(crate) fn data(bytes: &[u8]) {
     SCRIPTS.with_borrow_mut(|scripts| {
-        let scripts = scripts.get_or_insert_with(|| Scripts::new().expect("an interpreter"));
+        let scripts = scripts.get_or_insert_with(|| Interpreter::new().expect("an interpreter"));
         let text = Bytes::from_static(READERS.as_bytes());
         let script = Script { text: &text, keys: Vec::new(), arguments: vec![bytes] };
-        let answer = scripts.run(&script, 100, &mut Nobody);
+        let reply = scripts.run(&script, 100, &mut EmptyHost);
         // The input may exceed a limit, for example with a pattern that backtracks.
-        assert!(answer.is_err() || answer == Ok(Reply::Integer(1)), "{answer:?}");
+        assert!(reply.is_err() || reply == Ok(Reply::Integer(1)), "{reply:?}");
     });
 }
 
@@ -45,10 +45,10 @@ pub(crate) fn transaction(bytes: &[u8]) {
     let decoded = CommandDecoder::new(Limits::default()).decode(&mut BytesMut::from(bytes));
     let Ok(Some(Decoded::Command(command))) = decoded else { return };
     let Some(read) = parse_exec(&command) else { return };
-    let again = parse_exec(&exec(&read)).expect("an encoded transaction can be parsed");
-    assert_eq!(again.watched, read.watched);
+    let reparsed = parse_exec(&exec(&read)).expect("an encoded transaction can be parsed");
+    assert_eq!(reparsed.watched, read.watched);
     let words = |commands: &[Command]| -> Vec<Vec<Vec<u8>>> {
         commands.iter().map(|command| command.args().map(<[u8]>::to_vec).collect()).collect()
     };
-    assert_eq!(words(&again.commands), words(&read.commands));
+    assert_eq!(words(&reparsed.commands), words(&read.commands));
 }

@@ -9,7 +9,7 @@ use judge::random::Random;
 use crate::TARGETS;
 
 /// Number of mutated inputs per target.
-const CHANGED: u32 = 10_000;
+const MUTATIONS: u32 = 10_000;
 
 const CORPORA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus");
 
@@ -44,9 +44,9 @@ fn every_target_passes_on_mutated_inputs() {
             .map(|input| fs::read(format!("{directory}/{input}")).unwrap())
             .collect();
         let mut random = Random::new(1);
-        for _ in 0..CHANGED {
+        for _ in 0..MUTATIONS {
             let mut input = random.one_of(&inputs).clone();
-            (0..=random.below(4)).for_each(|_| change(&mut input, &inputs, &mut random));
+            (0..=random.below(4)).for_each(|_| mutate(&mut input, &inputs, &mut random));
             // The test harness shows this output if the target panics.
             println!("{name}: {}", input.escape_ascii());
             target(&input);
@@ -55,20 +55,20 @@ fn every_target_passes_on_mutated_inputs() {
 }
 
 /// Replaces, removes or inserts one byte, or splices in part of another input.
-fn change(input: &mut Vec<u8>, others: &[Vec<u8>], random: &mut Random) {
-    let place = |random: &mut Random, length: usize| {
+fn mutate(input: &mut Vec<u8>, others: &[Vec<u8>], random: &mut Random) {
+    let random_index = |random: &mut Random, length: usize| {
         random.below(u32::try_from(length).unwrap_or(u32::MAX)) as usize
     };
-    let at = place(random, input.len() + 1);
+    let at = random_index(random, input.len() + 1);
     let byte = random.bytes(1)[0];
     match (random.below(4), input.get_mut(at)) {
-        (0, Some(there)) => *there = byte,
+        (0, Some(existing)) => *existing = byte,
         (1, Some(_)) => drop(input.remove(at)),
         (2, _) => input.insert(at, byte),
         _ => {
             let other = random.one_of(others);
-            let start = place(random, other.len() + 1);
-            let end = start + place(random, other.len() - start + 1);
+            let start = random_index(random, other.len() + 1);
+            let end = start + random_index(random, other.len() - start + 1);
             input.splice(at..at, other[start..end].iter().copied());
         }
     }

@@ -12,7 +12,7 @@ use crate::inputs::{self, VALUE, each};
 use crate::{Case, Operation};
 
 /// Bytes reserved before each read, as in shards and routers.
-const ROOM: usize = 16 * 1024;
+const READ_RESERVE_BYTES: usize = 16 * 1024;
 
 pub(crate) const CASES: &[Case] = &[
     Case::short("resp/decode GET", || decode([inputs::get(1)])),
@@ -79,7 +79,7 @@ fn decode_in_two_reads() -> Operation {
 }
 
 fn receive(buffer: &mut BytesMut, bytes: &[u8]) {
-    buffer.reserve(ROOM);
+    buffer.reserve(READ_RESERVE_BYTES);
     buffer.extend_from_slice(bytes);
 }
 
@@ -107,7 +107,7 @@ fn encode_reply(reply: Reply) -> Operation {
 }
 
 fn write(mut encode: impl FnMut(&mut BytesMut) + 'static) -> Operation {
-    let mut out = BytesMut::with_capacity(ROOM);
+    let mut out = BytesMut::with_capacity(READ_RESERVE_BYTES);
     Box::new(move || {
         out.clear();
         encode(&mut out);

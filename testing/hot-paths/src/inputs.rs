@@ -61,9 +61,9 @@ pub(crate) fn mget(n_keys: u32) -> Command {
 }
 
 /// The document of a ring whose shards joined one at a time.
-pub(crate) fn document(n_servers: u128) -> RingDocument {
+pub(crate) fn document(n_shards: u128) -> RingDocument {
     let members: Vec<(String, String)> =
-        (0..n_servers).map(|n| (format!("kv-{n}"), format!("{n:032x}"))).collect();
+        (0..n_shards).map(|n| (format!("kv-{n}"), format!("{n:032x}"))).collect();
     let members = members.iter().map(|(name, incarnation)| (&**name, &**incarnation));
     RingDocument::bootstrap(CLUSTER, Placement::Balanced, VIRTUAL_NODES, members)
         .expect("these members make a ring")

@@ -6,9 +6,9 @@
 
 mod codec;
 mod inputs;
-mod nodes;
 mod rings;
 mod routers;
+mod shards;
 
 use std::fmt;
 
@@ -46,7 +46,7 @@ impl fmt::Display for Case {
 
 /// Returns all cases, grouped by component.
 pub fn cases() -> impl Iterator<Item = Case> {
-    let crates = [codec::CASES, rings::CASES, nodes::CASES, routers::CASES];
+    let crates = [codec::CASES, rings::CASES, shards::CASES, routers::CASES];
     crates.into_iter().flatten().copied()
 }
 

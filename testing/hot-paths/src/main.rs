@@ -2,8 +2,8 @@
 //! instructions. Without arguments it lists the cases.
 
 fn main() {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let [name, n_operations] = words.as_slice() else {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let [name, n_operations] = args.as_slice() else {
         return hot_paths::cases().for_each(|case| println!("{}\t{case}", case.n_operations));
     };
     let case = hot_paths::cases().find(|case| case.name == name).expect("unknown case");

@@ -18,8 +18,8 @@ pub(crate) const CASES: &[Case] = &[
     Case::long("ring/difference of 5 and 6 servers", difference),
 ];
 
-fn ring_of(n_servers: u128) -> Ring {
-    Ring::from_document(&inputs::document(n_servers)).expect("the document describes a ring")
+fn ring_of(n_shards: u128) -> Ring {
+    Ring::from_document(&inputs::document(n_shards)).expect("the document describes a ring")
 }
 
 fn points() -> impl Iterator<Item = Point> {
@@ -31,14 +31,14 @@ fn point(n_bytes: usize) -> Operation {
     Box::new(move || _ = black_box(Point::of(black_box(&key))))
 }
 
-fn owner(n_servers: u128) -> Operation {
-    let ring = ring_of(n_servers);
+fn owner(n_shards: u128) -> Operation {
+    let ring = ring_of(n_shards);
     each(points(), move |point| _ = black_box(ring.owner_index(*point)))
 }
 
 /// The lookup that a shard does to check whether it owns a key.
-fn range(n_servers: u128) -> Operation {
-    let ranges = ring_of(n_servers).assignment().ranges_where(|owner| owner == "kv-0");
+fn range(n_shards: u128) -> Operation {
+    let ranges = ring_of(n_shards).assignment().ranges_where(|owner| owner == "kv-0");
     each(points(), move |point| _ = black_box(ranges.range_of(*point)))
 }
 

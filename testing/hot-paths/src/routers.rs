@@ -7,7 +7,7 @@ use router::hot_paths::{Relay, Round};
 use crate::inputs::{self, N_INPUTS, VALUE, each};
 use crate::{Case, Operation};
 
-const N_SERVERS: u128 = 5;
+const N_SHARDS: u128 = 5;
 
 pub(crate) const CASES: &[Case] = &[
     Case::short("router/find the server of a GET", find),
@@ -23,27 +23,27 @@ pub(crate) const CASES: &[Case] = &[
 ];
 
 fn relay_of() -> Relay {
-    Relay::new(&inputs::document(N_SERVERS).bootstrapped())
+    Relay::new(&inputs::document(N_SHARDS).bootstrapped())
 }
 
 fn find() -> Operation {
     let relay = relay_of();
-    each((0..N_INPUTS).map(inputs::get), move |get| assert!(relay.server_of(get).is_some()))
+    each((0..N_INPUTS).map(inputs::get), move |get| assert!(relay.shard_of(get).is_some()))
 }
 
 /// Each operation relays the next batch of commands as one pipeline.
-fn relay(commands: impl IntoIterator<Item = Command>, at_once: usize) -> Operation {
+fn relay(commands: impl IntoIterator<Item = Command>, batch_size: usize) -> Operation {
     let commands: Vec<Command> = commands.into_iter().collect();
     let mut relay = relay_of();
     let rounds: Vec<Round> = commands
-        .chunks(at_once)
-        .map(|commands| relay.rehearse(inputs::pipeline(commands.iter().cloned()), answer))
+        .chunks(batch_size)
+        .map(|commands| relay.record(inputs::pipeline(commands.iter().cloned()), shard_reply))
         .collect();
     each(rounds, move |round| assert!(relay.run(round)))
 }
 
 /// The reply of a shard on which every key exists.
-fn answer(command: &Command) -> Value {
+fn shard_reply(command: &Command) -> Value {
     let value = || Value::Bulk(Some(VALUE.to_vec().into()));
     match command.name() {
         b"GET" => value(),

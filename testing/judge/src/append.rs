@@ -34,10 +34,10 @@ pub enum Action {
 
 /// An operation whose position in the list is known.
 struct Step<'a> {
-    place: u64,
+    position: u64,
     is_read: bool,
     /// The time by which the operation had certainly taken effect.
-    answered: u64,
+    replied: u64,
     operation: &'a Operation,
 }
 
@@ -47,16 +47,16 @@ struct Step<'a> {
 /// Describes the violation if the history is not linearizable.
 pub fn check(operations: &[Operation]) -> Result<(), String> {
     let list = longest_read(operations)?;
-    let places = places(operations, list)?;
+    let positions = positions(operations, list)?;
     let mut steps = Vec::with_capacity(operations.len());
     let mut uncertain = Vec::new();
     for operation in operations {
-        let (place, is_read, answered) = match &operation.action {
-            Action::Read(tokens) => (tokens.len() as u64, true, operation.answered),
-            Action::Length(length) => (*length, true, operation.answered),
-            Action::Appended(_, length) => (*length, false, operation.answered),
-            Action::Uncertain(token) => match places.get(token) {
-                Some(place) => (*place, false, u64::MAX),
+        let (position, is_read, replied) = match &operation.action {
+            Action::Read(tokens) => (tokens.len() as u64, true, operation.replied),
+            Action::Length(length) => (*length, true, operation.replied),
+            Action::Appended(_, length) => (*length, false, operation.replied),
+            Action::Uncertain(token) => match positions.get(token) {
+                Some(position) => (*position, false, u64::MAX),
                 None => {
                     uncertain.push(operation.called);
                     continue;
@@ -64,9 +64,9 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
             },
             Action::Refused(_) => continue,
         };
-        steps.push(Step { place, is_read, answered, operation });
+        steps.push(Step { position, is_read, replied, operation });
     }
-    steps.sort_by_key(|step| (step.place, step.is_read, step.operation.called));
+    steps.sort_by_key(|step| (step.position, step.is_read, step.operation.called));
     uncertain.sort_unstable();
     require_order(&steps)?;
     require_appended(&steps, &uncertain)
@@ -75,9 +75,9 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
 /// Checks real-time order: no operation completes before an earlier one in the list is called.
 fn require_order(steps: &[Step<'_>]) -> Result<(), String> {
     let mut latest: Option<&Operation> = None;
-    for Step { answered, operation, .. } in steps {
+    for Step { replied, operation, .. } in steps {
         match latest {
-            Some(earlier) if *answered < earlier.called => {
+            Some(earlier) if *replied < earlier.called => {
                 return Err(format!(
                     "{operation:?} completed before {earlier:?} started, but comes later"
                 ));
@@ -96,17 +96,17 @@ fn require_appended(steps: &[Step<'_>], uncertain_calls: &[u64]) -> Result<(), S
     let mut seen_by = BTreeMap::new();
     let mut earliest = u64::MAX;
     for step in steps.iter().rev() {
-        earliest = earliest.min(step.answered);
-        seen_by.insert(step.place, earliest);
+        earliest = earliest.min(step.replied);
+        seen_by.insert(step.position, earliest);
     }
     let mut filled = 0;
     let mut spare = uncertain_calls.iter();
     for step in steps {
-        let seen = seen_by.get(&step.place).copied().unwrap_or(u64::MAX);
-        if !step.is_read && step.place <= filled {
-            return Err(format!("two appends returned position {}", step.place));
+        let seen = seen_by.get(&step.position).copied().unwrap_or(u64::MAX);
+        if !step.is_read && step.position <= filled {
+            return Err(format!("two appends returned position {}", step.position));
         }
-        let missing_to = if step.is_read { step.place } else { step.place - 1 };
+        let missing_to = if step.is_read { step.position } else { step.position - 1 };
         while filled < missing_to {
             filled += 1;
             if spare.next().is_none_or(|called| *called > seen) {
@@ -115,7 +115,7 @@ fn require_appended(steps: &[Step<'_>], uncertain_calls: &[u64]) -> Result<(), S
                 ));
             }
         }
-        filled = filled.max(step.place);
+        filled = filled.max(step.position);
     }
     Ok(())
 }
@@ -134,10 +134,10 @@ fn longest_read(operations: &[Operation]) -> Result<&[Token], String> {
 }
 
 /// Returns each token's 1-based position. Fails if the list contradicts the appends.
-fn places(operations: &[Operation], list: &[Token]) -> Result<BTreeMap<Token, u64>, String> {
-    let mut places = BTreeMap::new();
-    for (token, place) in list.iter().zip(1..) {
-        if places.insert(*token, place).is_some() {
+fn positions(operations: &[Operation], list: &[Token]) -> Result<BTreeMap<Token, u64>, String> {
+    let mut positions = BTreeMap::new();
+    for (token, position) in list.iter().zip(1..) {
+        if positions.insert(*token, position).is_some() {
             return Err(format!("{token:08x} appears twice"));
         }
     }
@@ -146,22 +146,22 @@ fn places(operations: &[Operation], list: &[Token]) -> Result<BTreeMap<Token, u6
     let mut beyond: BTreeMap<u64, Token> = BTreeMap::new();
     for operation in operations {
         match operation.action {
-            Action::Appended(token, place) => {
+            Action::Appended(token, position) => {
                 known.insert(token);
-                let index = usize::try_from(place).unwrap_or(usize::MAX).wrapping_sub(1);
+                let index = usize::try_from(position).unwrap_or(usize::MAX).wrapping_sub(1);
                 let found = match list.get(index) {
                     Some(found) => Some(*found),
-                    None if places.contains_key(&token) || place == 0 => None,
-                    None => Some(*beyond.entry(place).or_insert(token)),
+                    None if positions.contains_key(&token) || position == 0 => None,
+                    None => Some(*beyond.entry(position).or_insert(token)),
                 };
                 if found != Some(token) {
                     return Err(format!(
-                        "{token:08x} was acknowledged at position {place}, which holds {found:08x?}"
+                        "{token:08x} was acknowledged at position {position}, which holds {found:08x?}"
                     ));
                 }
             }
             Action::Uncertain(token) => drop(known.insert(token)),
-            Action::Refused(token) if places.contains_key(&token) => {
+            Action::Refused(token) if positions.contains_key(&token) => {
                 return Err(format!("{token:08x} was read although its append was refused"));
             }
             Action::Refused(_) | Action::Read(_) | Action::Length(_) => {}
@@ -169,7 +169,7 @@ fn places(operations: &[Operation], list: &[Token]) -> Result<BTreeMap<Token, u6
     }
     match list.iter().find(|token| !known.contains(token)) {
         Some(token) => Err(format!("{token:08x} was read but never appended")),
-        None => Ok(places),
+        None => Ok(positions),
     }
 }
 

@@ -15,7 +15,8 @@ pub enum ErrorKind {
     /// `-ERR outcome unknown`: a write that may or may not have been applied.
     OutcomeUnknown,
     /// Any other unexpected reply.
-    Answer,
+    #[serde(rename = "answer")]
+    UnexpectedReply,
     /// The connection failed, broke or timed out.
     Connection,
 }
@@ -23,15 +24,15 @@ pub enum ErrorKind {
 impl ErrorKind {
     /// Classifies an error reply by its prefix.
     #[must_use]
-    pub fn of_answer(text: &str) -> Self {
-        let beginnings = [
+    pub fn from_reply(text: &str) -> Self {
+        let prefixes = [
             ("TRYAGAIN", Self::TryAgain),
             ("LOADING", Self::Loading),
             ("ERR disk full", Self::DiskFull),
             ("ERR outcome unknown", Self::OutcomeUnknown),
         ];
-        let found = beginnings.iter().find(|(beginning, _)| text.starts_with(beginning));
-        found.map_or(Self::Answer, |(_, kind)| *kind)
+        let found = prefixes.iter().find(|(prefix, _)| text.starts_with(prefix));
+        found.map_or(Self::UnexpectedReply, |(_, kind)| *kind)
     }
 
     /// Whether the error guarantees that the command was not applied.
@@ -51,7 +52,8 @@ pub struct ClientError {
     /// When the operation was called, in Unix milliseconds.
     pub called_ms: u64,
     /// When the error arrived, in Unix milliseconds.
-    pub answered_ms: u64,
+    #[serde(rename = "answered_ms")]
+    pub replied_ms: u64,
     /// A description of the operation and its result.
     pub text: String,
 }
@@ -62,9 +64,9 @@ mod tests {
 
     #[test]
     fn errors_are_classified_by_prefix() {
-        assert_eq!(ErrorKind::of_answer("TRYAGAIN kv-1 is down"), ErrorKind::TryAgain);
-        assert_eq!(ErrorKind::of_answer("ERR unknown command"), ErrorKind::Answer);
-        assert!(ErrorKind::of_answer("ERR disk full").is_refusal());
-        assert!(!ErrorKind::of_answer("ERR outcome unknown: x").is_refusal());
+        assert_eq!(ErrorKind::from_reply("TRYAGAIN kv-1 is down"), ErrorKind::TryAgain);
+        assert_eq!(ErrorKind::from_reply("ERR unknown command"), ErrorKind::UnexpectedReply);
+        assert!(ErrorKind::from_reply("ERR disk full").is_refusal());
+        assert!(!ErrorKind::from_reply("ERR outcome unknown: x").is_refusal());
     }
 }

@@ -61,7 +61,7 @@ impl Command {
 #[derive(Debug)]
 pub struct Call {
     group: usize,
-    place: usize,
+    index: usize,
     /// The requests to send, in order. Only the reply to the last one is recorded.
     pub requests: Vec<Vec<String>>,
 }
@@ -70,17 +70,17 @@ pub struct Call {
 struct Operation {
     command: Command,
     called: u64,
-    answered: u64,
-    outcome: Outcome,
+    replied: u64,
+    outcome: CommandOutcome,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Outcome {
+enum CommandOutcome {
     /// The command may take effect at any later time, or never.
     Unknown,
     /// The command must have no effect.
     Refused,
-    Answer(String),
+    Reply(String),
 }
 
 /// The history of all clients. Methods must be called in real-time order.
@@ -103,13 +103,13 @@ impl KeyGroups {
 
     /// Chooses a client's next command and records its call.
     pub fn call(&mut self, random: &mut Random) -> Call {
-        let is_over = |group: &Vec<Operation>| {
-            let is_unknown = |operation: &&Operation| operation.outcome == Outcome::Unknown;
-            let is_given_up = |operation: &&Operation| operation.answered != u64::MAX;
+        let is_full = |group: &Vec<Operation>| {
+            let is_unknown = |operation: &&Operation| operation.outcome == CommandOutcome::Unknown;
+            let is_given_up = |operation: &&Operation| operation.replied != u64::MAX;
             group.len() >= MAX_COMMANDS
                 || group.iter().filter(is_unknown).filter(is_given_up).count() >= MAX_UNKNOWN
         };
-        if self.groups.last().is_none_or(is_over) {
+        if self.groups.last().is_none_or(is_full) {
             self.groups.push(Vec::new());
         }
         let (key, value) = (random.below(KEYS as u32) as usize, 2 * self.time + 1);
@@ -122,24 +122,29 @@ impl KeyGroups {
             7 => Command::SetBoth(value, value + 1),
             _ => Command::Rename(key, other),
         };
-        self.begin(self.groups.len() - 1, command)
+        self.start(self.groups.len() - 1, command)
     }
 
-    /// Returns the number of keys used so far, which bounds the index of [`Self::last_read`].
+    /// Returns the number of keys used so far, which bounds the index of [`Self::final_read`].
     #[must_use]
     pub fn n_keys(&self) -> usize {
         self.groups.len() * KEYS
     }
 
     /// Starts the final read of the key with index `key`.
-    pub fn last_read(&mut self, key: usize) -> Call {
-        self.begin(key / KEYS, Command::Get(key % KEYS))
+    pub fn final_read(&mut self, key: usize) -> Call {
+        self.start(key / KEYS, Command::Get(key % KEYS))
     }
 
-    fn begin(&mut self, group: usize, command: Command) -> Call {
+    fn start(&mut self, group: usize, command: Command) -> Call {
         self.time += 1;
-        let (called, answered) = (self.time, u64::MAX);
-        self.groups[group].push(Operation { command, called, answered, outcome: Outcome::Unknown });
+        let (called, replied) = (self.time, u64::MAX);
+        self.groups[group].push(Operation {
+            command,
+            called,
+            replied,
+            outcome: CommandOutcome::Unknown,
+        });
         let names = Self::names(group);
         let words = |line: String| line.split(' ').map(str::to_owned).collect();
         let [a, b, ..] = &names;
@@ -157,24 +162,26 @@ impl KeyGroups {
                 lines.map(words).collect()
             }
         };
-        Call { group, place: self.groups[group].len() - 1, requests }
+        Call { group, index: self.groups[group].len() - 1, requests }
     }
 
     /// Records a reply, or `None` if the connection broke. Replies are formatted as `OK`, `7`,
     /// `(nil)`, `[7 (nil)]` or `-ERR message`. Returns whether the command is known to have run.
-    pub fn answer(&mut self, call: &Call, answer: Option<&str>) -> bool {
+    pub fn record_reply(&mut self, call: &Call, reply: Option<&str>) -> bool {
         self.time += 1;
-        let error = answer.and_then(|answer| answer.strip_prefix('-'));
-        let outcome = match (answer, error.map(ErrorKind::of_answer)) {
-            (None, _) | (_, Some(ErrorKind::OutcomeUnknown)) => Outcome::Unknown,
-            (_, Some(kind)) if kind.is_refusal() => Outcome::Refused,
+        let error = reply.and_then(|reply| reply.strip_prefix('-'));
+        let outcome = match (reply, error.map(ErrorKind::from_reply)) {
+            (None, _) | (_, Some(ErrorKind::OutcomeUnknown)) => CommandOutcome::Unknown,
+            (_, Some(kind)) if kind.is_refusal() => CommandOutcome::Refused,
             // Returned until a cluster has finished enabling hash tags.
-            _ if error.is_some_and(|error| error.starts_with("CROSSSLOT")) => Outcome::Refused,
-            (Some(answer), _) => Outcome::Answer(answer.to_owned()),
+            _ if error.is_some_and(|error| error.starts_with("CROSSSLOT")) => {
+                CommandOutcome::Refused
+            }
+            (Some(reply), _) => CommandOutcome::Reply(reply.to_owned()),
         };
-        let operation = &mut self.groups[call.group][call.place];
-        (operation.answered, operation.outcome) = (self.time, outcome);
-        matches!(operation.outcome, Outcome::Answer(_))
+        let operation = &mut self.groups[call.group][call.index];
+        (operation.replied, operation.outcome) = (self.time, outcome);
+        matches!(operation.outcome, CommandOutcome::Reply(_))
     }
 
     /// Checks every group, except those with a key for which `is_lost` returns true.
@@ -184,15 +191,15 @@ impl KeyGroups {
     pub fn check(&self, is_lost: impl Fn(&str) -> bool) -> Result<(), String> {
         for (group, operations) in self.groups.iter().enumerate() {
             let matters = |operation: &&Operation| match operation.outcome {
-                Outcome::Refused => false,
-                Outcome::Unknown => !matches!(operation.command, Command::Get(_)),
-                Outcome::Answer(_) => true,
+                CommandOutcome::Refused => false,
+                CommandOutcome::Unknown => !matches!(operation.command, Command::Get(_)),
+                CommandOutcome::Reply(_) => true,
             };
             let operations: Vec<&Operation> = operations.iter().filter(matters).collect();
             let names = Self::names(group);
             let all: Vec<usize> = (0..operations.len()).collect();
             if !names.iter().any(|name| is_lost(name))
-                && !has_order(&operations, &all, State::default(), &mut HashSet::new())
+                && !can_linearize(&operations, &all, State::default(), &mut HashSet::new())
             {
                 let lines = operations.iter().map(|operation| format!("\n  {operation:?}"));
                 return Err(format!(
@@ -206,24 +213,24 @@ impl KeyGroups {
 }
 
 /// Whether the operations at the indexes in `rest` can be linearized starting from `state`.
-fn has_order(
+fn can_linearize(
     operations: &[&Operation],
     rest: &[usize],
     state: State,
     visited: &mut HashSet<(Vec<usize>, State)>,
 ) -> bool {
-    let known = rest.iter().map(|place| operations[*place]);
-    let known = known.filter(|operation| operation.outcome != Outcome::Unknown);
-    let Some(deadline) = known.map(|operation| operation.answered).min() else { return true };
+    let known = rest.iter().map(|index| operations[*index]);
+    let known = known.filter(|operation| operation.outcome != CommandOutcome::Unknown);
+    let Some(deadline) = known.map(|operation| operation.replied).min() else { return true };
     if !visited.insert((rest.to_vec(), state)) {
         return false;
     }
     rest.iter().filter(|next| operations[**next].called < deadline).any(|next| {
         let (Operation { command, outcome, .. }, mut state) = (operations[*next], state);
-        let answer = Outcome::Answer(command.apply(&mut state));
-        let rest: Vec<usize> = rest.iter().copied().filter(|place| place != next).collect();
-        (*outcome == answer || *outcome == Outcome::Unknown)
-            && has_order(operations, &rest, state, visited)
+        let reply = CommandOutcome::Reply(command.apply(&mut state));
+        let rest: Vec<usize> = rest.iter().copied().filter(|index| index != next).collect();
+        (*outcome == reply || *outcome == CommandOutcome::Unknown)
+            && can_linearize(operations, &rest, state, visited)
     })
 }
 
@@ -237,9 +244,9 @@ mod tests {
         history.groups.push(Vec::new());
         for round in rounds {
             let calls: Vec<_> =
-                round.iter().map(|(command, _)| history.begin(0, *command)).collect();
-            for (call, (_, answer)) in calls.iter().zip(*round) {
-                history.answer(call, Some(*answer).filter(|answer| *answer != "?"));
+                round.iter().map(|(command, _)| history.start(0, *command)).collect();
+            for (call, (_, reply)) in calls.iter().zip(*round) {
+                history.record_reply(call, Some(*reply).filter(|reply| *reply != "?"));
             }
         }
         history.check(|_| false).is_ok()
@@ -259,11 +266,11 @@ mod tests {
     #[test]
     fn a_failed_rename_is_atomic() {
         use Command::{Get, Rename, Set};
-        let after = |answer, old, new| {
+        let after = |reply, old, new| {
             let before = [(Set(2, 7), "OK"), (Set(3, 8), "OK")];
             is_linearizable(&[
                 &before,
-                &[(Rename(2, 3), answer)],
+                &[(Rename(2, 3), reply)],
                 &[(Get(3), new)],
                 &[(Get(2), old)],
             ])

@@ -8,12 +8,12 @@ pub struct Operation<A> {
     /// Call time, in nanoseconds on a clock that all clients share. Must be greater than 0.
     pub called: u64,
     /// Reply time, or [`u64::MAX`] if no reply arrived.
-    pub answered: u64,
+    pub replied: u64,
 }
 
 /// Whether the operations are linearizable, by exhaustive search. `apply` returns the state after
 /// an operation, or `None` if the operation's result contradicts the state before it.
-pub fn has_an_order<A: Clone, S>(
+pub fn is_linearizable<A: Clone, S>(
     operations: &[Operation<A>],
     state: &S,
     may_be_missing: impl Fn(&A) -> bool + Copy,
@@ -26,8 +26,8 @@ pub fn has_an_order<A: Clone, S>(
         let mut rest = operations.to_vec();
         let next = rest.remove(index);
         let is_first =
-            rest.iter().all(|other| may_be_missing(&other.action) || other.answered >= next.called);
+            rest.iter().all(|other| may_be_missing(&other.action) || other.replied >= next.called);
         let after = apply(&next.action, state).filter(|_| is_first);
-        after.is_some_and(|after| has_an_order(&rest, &after, may_be_missing, apply))
+        after.is_some_and(|after| is_linearizable(&rest, &after, may_be_missing, apply))
     })
 }

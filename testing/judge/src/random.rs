@@ -42,7 +42,7 @@ impl Random {
     }
 
     /// Picks one element. Panics if the slice is empty.
-    pub fn one_of<'a, T>(&mut self, several: &'a [T]) -> &'a T {
-        &several[self.below(u32::try_from(several.len()).unwrap_or(u32::MAX)) as usize]
+    pub fn one_of<'a, T>(&mut self, choices: &'a [T]) -> &'a T {
+        &choices[self.below(u32::try_from(choices.len()).unwrap_or(u32::MAX)) as usize]
     }
 }

@@ -37,9 +37,9 @@ pub enum Action {
 struct Group {
     value: Value,
     /// The earliest reply time among the group's operations.
-    there: u64,
+    first_reply: u64,
     /// The latest call time among the group's operations.
-    seen: u64,
+    last_call: u64,
 }
 
 /// Checks the operations on one key, given in any order.
@@ -49,11 +49,11 @@ struct Group {
 pub fn check(operations: &[Operation]) -> Result<(), String> {
     let groups = group(operations)?;
     let (mut forward, backward): (Vec<_>, Vec<_>) =
-        groups.into_iter().partition(|group| group.there < group.seen);
-    forward.sort_by_key(|group| group.there);
+        groups.into_iter().partition(|group| group.first_reply < group.last_call);
+    forward.sort_by_key(|group| group.first_reply);
     for pair in forward.windows(2) {
         if let [first, second] = pair
-            && second.there < first.seen
+            && second.first_reply < first.last_call
         {
             return Err(contradiction(first, second));
         }
@@ -61,9 +61,9 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
     for group in &backward {
         // The forward groups are disjoint, so only the last one that starts earlier can contain
         // this group.
-        let before = forward.partition_point(|other| other.there < group.seen);
+        let before = forward.partition_point(|other| other.first_reply < group.last_call);
         if let Some(around) = before.checked_sub(1).and_then(|index| forward.get(index))
-            && group.there < around.seen
+            && group.first_reply < around.last_call
         {
             return Err(contradiction(around, group));
         }
@@ -75,16 +75,17 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
 fn contradiction(first: &Group, second: &Group) -> String {
     format!(
         "value {:x} was seen by an operation called at {}, although {:x} had been written by {}",
-        first.value, first.seen, second.value, second.there
+        first.value, first.last_call, second.value, second.first_reply
     )
 }
 
 fn group(operations: &[Operation]) -> Result<Vec<Group>, String> {
-    let mut groups = BTreeMap::from([(NIL, (Group { value: NIL, there: 0, seen: 0 }, 0))]);
+    let mut groups =
+        BTreeMap::from([(NIL, (Group { value: NIL, first_reply: 0, last_call: 0 }, 0))]);
     let mut refused = Vec::new();
     for operation in operations {
-        let (value, there) = match operation.action {
-            Action::Write(value) => (value, operation.answered),
+        let (value, first_reply) = match operation.action {
+            Action::Write(value) => (value, operation.replied),
             Action::Uncertain(value) => (value, u64::MAX),
             Action::Refused(value) => {
                 refused.push(value);
@@ -92,8 +93,8 @@ fn group(operations: &[Operation]) -> Result<Vec<Group>, String> {
             }
             Action::Read(_) => continue,
         };
-        let seen = operation.called;
-        groups.insert(value, (Group { value, there, seen }, seen));
+        let last_call = operation.called;
+        groups.insert(value, (Group { value, first_reply, last_call }, last_call));
     }
     for operation in operations {
         let Action::Read(value) = operation.action else { continue };
@@ -103,11 +104,11 @@ fn group(operations: &[Operation]) -> Result<Vec<Group>, String> {
         let Some((group, written)) = groups.get_mut(&value) else {
             return Err(format!("a read of a value that was never written: {operation:?}"));
         };
-        if operation.answered < *written {
+        if operation.replied < *written {
             return Err(format!("a read before its write: {operation:?}"));
         }
-        group.there = group.there.min(operation.answered);
-        group.seen = group.seen.max(operation.called);
+        group.first_reply = group.first_reply.min(operation.replied);
+        group.last_call = group.last_call.max(operation.called);
     }
     Ok(groups.into_values().map(|(group, _)| group).collect())
 }

@@ -9,11 +9,11 @@ use crate::scenario::Operation;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
     /// A client's command is executed.
-    Execute { client: usize, node: usize, point: Point, operation: Operation },
+    Execute { client: usize, shard: usize, point: Point, operation: Operation },
     /// A shard syncs its store.
     Sync(usize),
     /// A shard's process crashes. A power loss also discards unsynced writes.
-    Crash { node: usize, loses_power: bool },
+    Crash { shard: usize, loses_power: bool },
     /// A shard's process restarts.
     Restart(usize),
     /// A shard that is not admitted rereads the ring document.
@@ -21,9 +21,9 @@ pub(crate) enum Action {
     /// The n-th request ever sent is delivered.
     Deliver(usize),
     /// A target receives the next frame on the n-th connection.
-    Take(usize),
+    ReceiveFrame(usize),
     /// A source receives the next reply on the n-th connection.
-    Hear(usize),
+    ReceiveReply(usize),
     /// A source takes a step in one of its handoffs.
     Source(usize, HandoffId, SourceAction),
     /// A shard is asked to cancel a handoff.
@@ -39,7 +39,7 @@ pub(crate) enum Action {
     /// A new coordinator takes over with a new term.
     TakeOver,
     /// The user moves on to the next desired membership.
-    Wish,
+    NextMembership,
     /// A volume is lost and replaced with an empty one.
     LoseVolume(usize),
     /// The user accepts the loss of a volume on which no process is running.

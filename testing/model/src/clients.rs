@@ -16,14 +16,14 @@ pub(crate) struct Client {
     /// The client's id in histories. It changes after an operation that gets no reply.
     pub(crate) thread: u8,
     /// The operation in flight.
-    pub(crate) doing: Option<Doing>,
+    pub(crate) in_flight: Option<InFlight>,
 }
 
 /// An operation that has been executed but not yet acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Doing {
+pub(crate) struct InFlight {
     /// The shard that executed the operation.
-    pub(crate) node: usize,
+    pub(crate) shard: usize,
     /// The point of the key.
     pub(crate) point: Point,
     pub(crate) operation: Operation,
@@ -35,18 +35,18 @@ pub(crate) struct Doing {
 
 impl Client {
     pub(crate) fn all(scenario: &Scenario) -> Vec<Self> {
-        let client = |thread| Self { left: scenario.n_operations, thread, doing: None };
+        let client = |thread| Self { left: scenario.n_operations, thread, in_flight: None };
         (0..scenario.n_clients).map(client).collect()
     }
 
     /// Takes the operation in flight if the given shard can now acknowledge it.
-    pub(crate) fn answered(&mut self, node: usize, durable: Version) -> Option<Doing> {
-        self.doing.take_if(|doing| doing.node == node && doing.depends <= durable)
+    pub(crate) fn take_acknowledged(&mut self, shard: usize, durable: Version) -> Option<InFlight> {
+        self.in_flight.take_if(|in_flight| in_flight.shard == shard && in_flight.depends <= durable)
     }
 
     /// Takes the operation in flight if it ran on the given crashed shard. Its outcome is unknown.
-    pub(crate) fn lost(&mut self, node: usize, n_clients: u8) -> Option<Doing> {
-        let lost = self.doing.take_if(|doing| doing.node == node)?;
+    pub(crate) fn take_lost(&mut self, shard: usize, n_clients: u8) -> Option<InFlight> {
+        let lost = self.in_flight.take_if(|in_flight| in_flight.shard == shard)?;
         self.thread += n_clients;
         Some(lost)
     }
@@ -56,7 +56,8 @@ impl Client {
         if are_named {
             return clients.hash(to);
         }
-        let mut alike: Vec<_> = clients.iter().map(|client| (client.left, &client.doing)).collect();
+        let mut alike: Vec<_> =
+            clients.iter().map(|client| (client.left, &client.in_flight)).collect();
         alike.sort_unstable();
         alike.hash(to);
     }

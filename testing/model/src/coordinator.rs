@@ -2,22 +2,24 @@
 //! commit a ring document once every live member has recorded it. A replaced coordinator keeps
 //! running until it notices.
 
-use handoff::{HandoffId, Server};
-use rebalance::{ClusterState, Observed, Plan, PlanInput, Wish, next_document, plan, propose};
+use handoff::{HandoffId, Shard};
+use rebalance::{
+    ClusterState, DesiredState, Observed, Plan, PlanInput, next_document, plan, propose,
+};
 use ring::RingDocument;
-use shard_api::{Change, NodeState, Peers};
+use shard_api::{Change, Peers, ShardState};
 
 use crate::network::Request;
-use crate::scenario::{Scenario, server};
-use crate::world::{Coordinator, Printed, World};
+use crate::scenario::{Scenario, shard_id};
+use crate::world::{Coordinator, Hashed, World};
 
 /// The maximum number of coordinators running at once.
 const MAX_COORDINATORS: usize = 2;
 
 impl World {
     /// Whether the user has accepted the loss of this volume.
-    pub(crate) fn is_accepted(&self, server: &Server) -> bool {
-        self.accepted.contains(server) || server.is_dead_in(&self.document)
+    pub(crate) fn is_accepted(&self, shard_id: &Shard) -> bool {
+        self.accepted.contains(shard_id) || shard_id.is_dead_in(&self.document)
     }
 
     /// Whether every live member has recorded the coordinator's proposal.
@@ -25,9 +27,9 @@ impl World {
         let Some((next, recorders)) = &self.coordinators[coordinator].proposal else {
             return false;
         };
-        recorders.iter().all(|server| {
-            self.nodes.iter().any(|node| {
-                node.decisions.server() == server && node.decisions.ring() == Some(next)
+        recorders.iter().all(|shard_id| {
+            self.shards.iter().any(|shard| {
+                shard.decisions.shard() == shard_id && shard.decisions.ring() == Some(next)
             })
         })
     }
@@ -35,48 +37,53 @@ impl World {
     /// Polls the state of every shard.
     fn observe(&self, scenario: &Scenario) -> Observed {
         let mut observed = Observed::default();
-        for node in self.nodes.iter().take(scenario.n_nodes) {
-            let name = node.decisions.server().name.clone();
-            if node.up {
-                observed.states.insert(name, NodeState::of(&node.decisions, node.admitted));
+        for shard in self.shards.iter().take(scenario.n_shards) {
+            let name = shard.decisions.shard().name.clone();
+            if shard.up {
+                observed.states.insert(name, ShardState::of(&shard.decisions, shard.admitted));
             } else {
-                observed.silent.insert(name, "it is down".to_owned());
+                observed.unreachable.insert(name, "it is down".to_owned());
             }
         }
         observed
     }
 
     /// The current desired state.
-    fn wished(&self, scenario: &Scenario) -> Wish {
-        let members = scenario.wishes[self.wish].iter().map(|node| server(*node, 0).name);
-        Wish { members: members.collect(), accepted: self.accepted.clone(), ..Wish::default() }
+    fn desired(&self, scenario: &Scenario) -> DesiredState {
+        let members =
+            scenario.memberships[self.membership].iter().map(|shard| shard_id(*shard, 0).name);
+        DesiredState {
+            members: members.collect(),
+            accepted: self.accepted.clone(),
+            ..DesiredState::default()
+        }
     }
 
     /// Runs one coordinator round: polls, plans, and either proposes a document or sends requests.
     pub(crate) fn round(&mut self, scenario: &Scenario, coordinator: usize) {
         let document = self.coordinators[coordinator].document.clone();
-        let (observed, wish) = (self.observe(scenario), self.wished(scenario));
-        let (made, n_ids) = self.plan(scenario, &document);
-        if made.state == ClusterState::Superseded {
+        let (observed, desired) = (self.observe(scenario), self.desired(scenario));
+        let (planned, n_ids) = self.plan(scenario, &document);
+        if planned.state == ClusterState::Superseded {
             // The higher term belongs to another coordinator, or was never committed.
             if self.document.term == document.term {
-                self.swap(coordinator, RingDocument { term: made.seen_term + 1, ..document });
+                self.swap(coordinator, RingDocument { term: planned.seen_term + 1, ..document });
             } else {
                 self.coordinators.remove(coordinator);
             }
             return;
         }
-        let next = next_document(&document, &made, &wish, &observed).unwrap_or(None);
+        let next = next_document(&document, &planned, &desired, &observed).unwrap_or(None);
         let term = document.term;
         let proposal = next.and_then(|next| propose(Some(&document), next, term, &observed).ok());
         if let Some((next, recorders)) = &proposal {
-            for server in recorders {
+            for shard_id in recorders {
                 let change = Change::Ring(next.clone());
-                self.add_request(Request::new(term, (server.clone(), change)));
+                self.add_request(Request::new(term, (shard_id.clone(), change)));
             }
         } else {
             self.n_ids = n_ids;
-            for action in &made.actions {
+            for action in &planned.actions {
                 self.request(term, action);
             }
         }
@@ -90,16 +97,16 @@ impl World {
             assignment: &scenario.assignment(document),
             term: document.term,
             observed: &self.observe(scenario),
-            wish: &self.wished(scenario),
+            desired: &self.desired(scenario),
             peers: &Peers::default(),
             parallel_handoffs: usize::MAX,
         };
         let mut n_ids = self.n_ids;
-        let made = plan(&input, &mut || {
+        let planned = plan(&input, &mut || {
             n_ids += 1;
             HandoffId(u128::from(n_ids))
         });
-        (made, n_ids)
+        (planned, n_ids)
     }
 
     pub(crate) fn commit(&mut self, coordinator: usize) {
@@ -114,22 +121,22 @@ impl World {
             self.coordinators.remove(coordinator);
             return;
         }
-        self.accepted.retain(|server| !server.is_dead_in(&next));
+        self.accepted.retain(|shard_id| !shard_id.is_dead_in(&next));
         self.coordinators[coordinator].document = next.clone();
-        self.document = Printed::new(next);
+        self.document = Hashed::new(next);
     }
 
     /// Starts a coordinator with a term above that of the document and of every reachable shard.
     pub(crate) fn take_over(&mut self, scenario: &Scenario) {
-        let nodes = self.nodes.iter().take(scenario.n_nodes).filter(|node| node.up);
-        let seen = nodes.map(|node| node.decisions.term()).max().unwrap_or(0);
+        let shards = self.shards.iter().take(scenario.n_shards).filter(|shard| shard.up);
+        let seen = shards.map(|shard| shard.decisions.term()).max().unwrap_or(0);
         let term = 1 + self.document.term.max(seen);
         let document = RingDocument { term, ..RingDocument::clone(&self.document) };
         if self.coordinators.len() == MAX_COORDINATORS {
             self.coordinators.remove(0);
         }
         self.coordinators.push(Coordinator { document: document.clone(), proposal: None });
-        self.document = Printed::new(document);
+        self.document = Hashed::new(document);
     }
 
     /// Sends the request for `action`. The model has no addresses, so peer updates are skipped.

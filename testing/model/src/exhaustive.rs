@@ -12,7 +12,7 @@ use stateright::{Checker, Model, Property};
 
 use crate::action::Action;
 use crate::scenario::Scenario;
-use crate::shell::Outcome;
+use crate::shell::CheckResult;
 use crate::world::World;
 
 /// More steps than any state needs to converge.
@@ -22,11 +22,11 @@ const MAX_STEPS: usize = 2_000;
 pub(crate) struct Exploration {
     scenario: Scenario,
     /// Fingerprints of states that are known to converge once faults stop.
-    ends_well: Mutex<HashSet<u64>>,
+    converges: Mutex<HashSet<u64>>,
 }
 
 /// The result of a search.
-pub(crate) struct Findings {
+pub(crate) struct SearchResult {
     /// The number of states generated, including duplicates.
     pub(crate) n_states: usize,
     /// The number of distinct states.
@@ -41,19 +41,19 @@ pub(crate) struct Findings {
 }
 
 /// A model that can report which invariant a state violates.
-pub(crate) trait Judged: Model {
+pub(crate) trait CheckedModel: Model {
     /// Checks every invariant.
-    fn judge(&self, world: &Self::State) -> Outcome;
+    fn check(&self, world: &Self::State) -> CheckResult;
 }
 
 /// Visits every reachable state, stopping early at a violation or after `limit`.
-pub(crate) fn search<M>(model: M, limit: Option<Duration>) -> Findings
+pub(crate) fn search<M>(model: M, limit: Option<Duration>) -> SearchResult
 where
-    M: Judged + Send + Sync + 'static,
+    M: CheckedModel + Send + Sync + 'static,
     M::State: Clone + PartialEq + Hash + Send + Sync + 'static,
     M::Action: Clone + PartialEq + Debug,
 {
-    let began = Instant::now();
+    let start = Instant::now();
     // With a single thread, `stateright` would not honour the timeout.
     let n_threads = available_parallelism().map_or(2, |number| number.get().max(2));
     let mut search = model.checker().threads(n_threads);
@@ -61,12 +61,12 @@ where
         search = search.timeout(limit);
     }
     let done = search.spawn_bfs().join();
-    let took = began.elapsed();
+    let took = start.elapsed();
     let counterexample = done.discoveries().into_values().next().and_then(|path| {
-        let violation = done.model().judge(path.last_state()).err()?;
+        let violation = done.model().check(path.last_state()).err()?;
         Some((violation, path.into_actions().iter().map(|action| format!("{action:?}")).collect()))
     });
-    Findings {
+    SearchResult {
         n_states: done.state_count(),
         n_unique: done.unique_state_count(),
         depth: done.max_depth(),
@@ -76,11 +76,11 @@ where
     }
 }
 
-impl Judged for Exploration {
-    fn judge(&self, world: &World) -> Outcome {
+impl CheckedModel for Exploration {
+    fn check(&self, world: &World) -> CheckResult {
         match &world.violation {
             Some(violation) => Err(violation.clone()),
-            None if self.scenario.must_settle => self.check_end(world),
+            None if self.scenario.must_settle => self.check_convergence(world),
             None => Ok(()),
         }
     }
@@ -88,31 +88,32 @@ impl Judged for Exploration {
 
 impl Exploration {
     pub(crate) fn new(scenario: Scenario) -> Self {
-        Self { scenario, ends_well: Mutex::default() }
+        Self { scenario, converges: Mutex::default() }
     }
 
     /// Checks EventuallyDone: the state converges once faults stop.
-    fn check_end(&self, world: &World) -> Outcome {
+    fn check_convergence(&self, world: &World) -> CheckResult {
         let mut passed = Vec::new();
         let mut next = Some(world.without_faults(&self.scenario));
         while let Some(now) = next {
-            let print = fingerprint(&now);
-            if self.ends_well.lock().unwrap_or_else(PoisonError::into_inner).contains(&print) {
+            let fingerprint = hash_of(&now);
+            if self.converges.lock().unwrap_or_else(PoisonError::into_inner).contains(&fingerprint)
+            {
                 break;
             }
-            passed.push(print);
+            passed.push(fingerprint);
             if passed.len() > MAX_STEPS {
                 let detail = format!("no convergence within {MAX_STEPS} steps");
                 return Err(Violation { invariant: "EventuallyDone", detail });
             }
             next = now.settled_further(&self.scenario)?;
         }
-        self.ends_well.lock().unwrap_or_else(PoisonError::into_inner).extend(passed);
+        self.converges.lock().unwrap_or_else(PoisonError::into_inner).extend(passed);
         Ok(())
     }
 }
 
-fn fingerprint(world: &World) -> u64 {
+fn hash_of(world: &World) -> u64 {
     let mut hasher = DefaultHasher::new();
     world.hash(&mut hasher);
     hasher.finish()
@@ -136,7 +137,7 @@ impl Model for Exploration {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![Property::always("every invariant holds", |model: &Self, world| {
-            model.judge(world).is_ok()
+            model.check(world).is_ok()
         })]
     }
 }

@@ -8,9 +8,9 @@ use ring::Point;
 use stateright::semantics::register::{Register, RegisterOp, RegisterRet};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester};
 
-use crate::clients::{Client, Doing};
+use crate::clients::{Client, InFlight};
 use crate::scenario::{FIRST_VERSION, Operation};
-use crate::shell::Outcome;
+use crate::shell::CheckResult;
 
 type Tester = LinearizabilityTester<u8, Register<Option<u64>>>;
 
@@ -28,31 +28,31 @@ impl Histories {
         self.by_key.entry(point).or_insert_with(tester)
     }
 
-    pub(crate) fn invoked(&mut self, client: &Client, doing: &Doing) {
-        let operation = match doing.operation {
+    pub(crate) fn invoked(&mut self, client: &Client, in_flight: &InFlight) {
+        let operation = match in_flight.operation {
             Operation::Read => RegisterOp::Read,
-            Operation::Write => RegisterOp::Write(doing.found.map(|found| found.version)),
+            Operation::Write => RegisterOp::Write(in_flight.found.map(|found| found.version)),
             Operation::Remove => RegisterOp::Write(None),
         };
-        let invoked = self.of(doing.point).on_invoke(client.thread, operation).is_ok();
+        let invoked = self.of(in_flight.point).on_invoke(client.thread, operation).is_ok();
         self.broken |= !invoked;
     }
 
-    pub(crate) fn answered(&mut self, client: &Client, doing: &Doing) {
-        let answer = match doing.operation {
+    pub(crate) fn returned(&mut self, client: &Client, in_flight: &InFlight) {
+        let reply = match in_flight.operation {
             Operation::Read => {
-                let found = doing.found.filter(|found| found.live);
+                let found = in_flight.found.filter(|found| found.live);
                 RegisterRet::ReadOk(found.map(|found| found.version))
             }
             Operation::Write | Operation::Remove => RegisterRet::WriteOk,
         };
-        let tester = self.of(doing.point);
-        let returned = tester.on_return(client.thread, answer).is_ok();
+        let tester = self.of(in_flight.point);
+        let returned = tester.on_return(client.thread, reply).is_ok();
         let has_order = tester.serialized_history().is_some();
         self.broken |= !returned || !has_order;
     }
 
-    pub(crate) fn check(&self) -> Outcome {
+    pub(crate) fn check(&self) -> CheckResult {
         if self.broken {
             let detail = format!("no linearization exists for {:?}", self.by_key);
             return Err(Violation { invariant: "Linearizable", detail });

@@ -10,12 +10,12 @@ mod exhaustive;
 mod history;
 mod judge;
 mod network;
-mod node;
 mod rename;
 mod scenario;
 mod scenarios;
 mod sending;
 mod settle;
+mod shard;
 mod shell;
 mod source;
 mod step;
@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use exhaustive::{Exploration, Findings, search};
+use exhaustive::{Exploration, SearchResult, search};
 
 /// The maximum number of counterexample steps to print.
 const MAX_PRINTED: usize = 200;
@@ -61,19 +61,19 @@ fn main() -> ExitCode {
     let limit = seconds.map(Duration::from_secs);
     let mut results = Vec::new();
     for scenario in scenarios.into_iter().filter(|scenario| is_chosen(scenario.name)) {
-        println!("{}: {}; {:?}", scenario.name, scenario.about, scenario.limits);
+        println!("{}: {}; {:?}", scenario.name, scenario.description, scenario.limits);
         results.push(report(scenario.name, &search(Exploration::new(scenario), limit)));
     }
     for scenario in rename::scenarios().into_iter().filter(|scenario| is_chosen(scenario.name)) {
-        println!("{}: {}", scenario.name, scenario.about);
+        println!("{}: {}", scenario.name, scenario.description);
         results.push(report(scenario.name, &search(scenario, limit)));
     }
-    let is_well = !results.is_empty() && !results.contains(&false);
-    if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let passed = !results.is_empty() && !results.contains(&false);
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Prints the result of a search, and returns whether it passed.
-fn report(name: &str, found: &Findings) -> bool {
+fn report(name: &str, found: &SearchResult) -> bool {
     println!(
         "test {name} ... {}\n  {} states, {} unique, depth {}, {:.1} s",
         if found.is_exhausted { "ok" } else { "FAILED" },

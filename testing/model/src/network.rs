@@ -4,7 +4,7 @@
 //! connection can still arrive after a new one has opened.
 
 use handoff::invariants::Stored;
-use handoff::{Cursor, HandoffId, Head, Server, SourceState, Terms, Version};
+use handoff::{Cursor, HandoffId, HandoffTerms, RequestHeader, Shard, SourceState, Version};
 use ring::Point;
 use shard_api::Change;
 
@@ -16,7 +16,7 @@ const WINDOW: usize = 2;
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Request {
     /// The intended volume. Its name serves as the address.
-    pub(crate) to: Server,
+    pub(crate) to: Shard,
     /// The term of the coordinator that sent it.
     pub(crate) term: u64,
     pub(crate) change: Change,
@@ -25,12 +25,12 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    pub(crate) fn new(term: u64, (to, change): (Server, Change)) -> Self {
+    pub(crate) fn new(term: u64, (to, change): (Shard, Change)) -> Self {
         Self { to, term, change, and_then: None }
     }
 
-    pub(crate) const fn head(&self) -> Head {
-        Head { term: self.term, incarnation: self.to.incarnation }
+    pub(crate) const fn head(&self) -> RequestHeader {
+        RequestHeader { term: self.term, incarnation: self.to.incarnation }
     }
 }
 
@@ -40,7 +40,7 @@ pub(crate) enum Frame {
     /// The first frame on each connection, with the source's state.
     Hello(SourceState),
     /// Records, and the cursor that the stream has reached with them.
-    Piece(Vec<(Point, Stored)>, Option<Cursor>),
+    Chunk(Vec<(Point, Stored)>, Option<Cursor>),
     /// The stream is complete up to this cursor.
     End(Cursor, Version),
     /// Requests an immediate decision.
@@ -53,7 +53,7 @@ pub(crate) enum Frame {
 
 /// A reply from a target to its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Answer {
+pub(crate) enum Reply {
     /// The target has taken ownership through this handoff.
     Yes,
     /// The target has refused the handoff permanently.
@@ -82,13 +82,13 @@ pub(crate) struct Link {
     /// The index of the source shard.
     pub(crate) source: usize,
     /// The identity that the source expects the target to have.
-    pub(crate) target: Server,
+    pub(crate) target: Shard,
     /// The handoff's parameters, as sent in the greeting.
-    pub(crate) terms: Terms,
+    pub(crate) terms: HandoffTerms,
     /// Frames in flight to the target.
     pub(crate) frames: Vec<Frame>,
     /// Replies in flight to the source.
-    pub(crate) answers: Vec<Answer>,
+    pub(crate) replies: Vec<Reply>,
     /// Whether the source's end is open.
     pub(crate) at_source: bool,
     pub(crate) at_target: TargetEnd,
@@ -102,7 +102,7 @@ impl Link {
 
     /// Whether the source would see the connection as closed.
     pub(crate) fn is_dead(&self) -> bool {
-        self.at_target == TargetEnd::Closed && self.answers.is_empty()
+        self.at_target == TargetEnd::Closed && self.replies.is_empty()
     }
 
     /// Whether the window has room for another chunk.
@@ -117,7 +117,7 @@ impl Link {
 
     fn close_source(&mut self) {
         self.at_source = false;
-        self.answers.clear();
+        self.replies.clear();
     }
 
     pub(crate) fn close_target(&mut self) {
@@ -137,7 +137,7 @@ impl Links {
     }
 
     /// The target's current connection for a handoff.
-    pub(crate) fn of_target(&mut self, target: &Server, id: HandoffId) -> Option<&mut Link> {
+    pub(crate) fn of_target(&mut self, target: &Shard, id: HandoffId) -> Option<&mut Link> {
         self.0.iter_mut().find(|link| {
             link.id == id && link.target == *target && link.at_target == TargetEnd::Current
         })
@@ -149,14 +149,14 @@ impl Links {
     }
 
     /// Closes a stopping shard's end of all its connections.
-    pub(crate) fn close_all(&mut self, node: usize, server: &Server) {
-        self.0.iter_mut().filter(|link| link.source == node).for_each(Link::close_source);
-        self.0.iter_mut().filter(|link| link.target == *server).for_each(Link::close_target);
+    pub(crate) fn close_all(&mut self, shard: usize, shard_id: &Shard) {
+        self.0.iter_mut().filter(|link| link.source == shard).for_each(Link::close_source);
+        self.0.iter_mut().filter(|link| link.target == *shard_id).for_each(Link::close_target);
     }
 
     /// Drops connections that will never be read. For each handoff, keeps the newest `n_stale`
     /// closed connections that have unread frames; the frames on older ones are lost.
-    pub(crate) fn forget_read(&mut self, n_stale: usize) {
+    pub(crate) fn drop_unused(&mut self, n_stale: usize) {
         self.0.retain(|link| link.at_source || link.is_unread());
         let mut closed: Vec<HandoffId> = Vec::new();
         self.0.reverse();

@@ -7,10 +7,12 @@
 
 use bytes::Bytes;
 use handoff::invariants::Violation;
-use renaming::{Answer, Attempt, Current, Effect, Failure, Intents, Outcome, Rename, Request};
+use renaming::{
+    Attempt, CurrentRecord, Effect, Intents, Rename, RenameOutcome, Request, StepError, StepReply,
+};
 use stateright::{Model, Property};
 
-use crate::exhaustive::Judged;
+use crate::exhaustive::CheckedModel;
 
 const KEYS: usize = 3;
 /// More recovery rounds than any state needs.
@@ -20,7 +22,7 @@ const MAX_RECOVERIES: usize = 10;
 #[derive(Clone, Debug)]
 pub(crate) struct Renames {
     pub(crate) name: &'static str,
-    pub(crate) about: &'static str,
+    pub(crate) description: &'static str,
     renames: [(u8, u8); 2],
     limits: Limits,
 }
@@ -39,7 +41,7 @@ struct Limits {
 /// Returns all rename scenarios. Keys 0 and 1 exist initially.
 pub(crate) fn scenarios() -> Vec<Renames> {
     let limits = Limits { faults: 2, recoveries: 1, writes: 1 };
-    let scenario = |(name, about, renames)| Renames { name, about, renames, limits };
+    let scenario = |(name, description, renames)| Renames { name, description, renames, limits };
     let scenarios = [
         ("rename-twice", "two clients send the same RENAME", [(0, 1), (0, 1)]),
         ("rename-apart", "two clients give one key different names", [(0, 1), (0, 2)]),
@@ -62,19 +64,19 @@ pub(crate) struct World {
     /// The contents of a single Redis server that renames at the commit point.
     expected: [Option<u8>; KEYS],
     /// For each attempt, whether it has committed and the outcome reported to its client.
-    attempts: [(bool, Option<Outcome>); 2],
+    attempts: [(bool, Option<RenameOutcome>); 2],
     /// The clients' attempts in id order, followed by recoveries.
     routers: Vec<Option<Attempt>>,
     /// Requests that their router has given up on, and that may still arrive.
     late: Vec<Request>,
-    left: Limits,
+    budget: Limits,
     violation: Option<&'static str>,
 }
 
 /// One transition of the model. Integers are indexes into the lists of [`World`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    Answer(usize),
+    Respond(usize),
     Refuse(usize),
     LoseConnection(usize),
     KillRouter(usize),
@@ -83,44 +85,45 @@ pub(crate) enum Action {
     Write(usize, Option<u8>),
 }
 
-fn place(name: &[u8]) -> usize {
+fn key_index(name: &[u8]) -> usize {
     usize::from(name[0])
 }
 
 impl World {
     /// Applies a request on the shard of its key. Returns `None` if the request must wait.
-    fn apply(&mut self, request: &Request) -> Option<Answer> {
-        let key = &mut self.keys[place(request.keys()[0])];
+    fn apply(&mut self, request: &Request) -> Option<StepReply> {
+        let key = &mut self.keys[key_index(request.keys()[0])];
         let record = key.value.map(|value| Bytes::from(vec![value]));
-        match key.intents.apply(request, Current { record, version: 0 }, 0) {
+        match key.intents.apply(request, CurrentRecord { record, version: 0 }, 0) {
             Effect::Wait => return None,
-            Effect::Answer(answer) => return Some(answer),
+            Effect::Reply(reply) => return Some(reply),
             Effect::Delete => key.value = None,
             Effect::Write(record) => {
                 key.value = Some(record[0]);
                 let Rename { id, source, target, .. } = &request.rename;
                 self.attempts[*id as usize].0 = true;
-                self.expected[place(target)] = self.expected[place(source)].take();
+                self.expected[key_index(target)] = self.expected[key_index(source)].take();
             }
         }
-        Some(Answer::Yes)
+        Some(StepReply::Yes)
     }
 
-    fn advance(&mut self, router: usize, result: Result<Answer, Failure>) {
+    fn advance(&mut self, router: usize, result: Result<StepReply, StepError>) {
         let attempt = self.routers[router].take().map(|attempt| attempt.advance(result));
-        if let Some((_, told)) = self.attempts.get_mut(router) {
-            *told = attempt.as_ref().and_then(Attempt::outcome).cloned();
+        if let Some((_, reported)) = self.attempts.get_mut(router) {
+            *reported = attempt.as_ref().and_then(Attempt::outcome).cloned();
         }
         self.routers[router] = attempt.filter(|attempt| attempt.request().is_some());
     }
 
-    fn answer(&mut self, router: usize) -> Option<()> {
+    fn respond(&mut self, router: usize) -> Option<()> {
         let request = self.routers[router].as_ref()?.request()?;
-        let answer = self.apply(&request)?;
-        if answer == Answer::Missing && self.expected[place(&request.rename.source)].is_some() {
+        let reply = self.apply(&request)?;
+        if reply == StepReply::Missing && self.expected[key_index(&request.rename.source)].is_some()
+        {
             self.violation = Some("a key that exists is reported as missing");
         }
-        self.advance(router, Ok(answer));
+        self.advance(router, Ok(reply));
         Some(())
     }
 
@@ -138,9 +141,9 @@ impl World {
         if (0..KEYS).any(|key| !self.is_locked(key) && self.keys[key].value != self.expected[key]) {
             return Err("a readable key differs from a single Redis server's");
         }
-        let is_true = |(has_committed, told): &(bool, Option<Outcome>)| match told {
-            None | Some(Outcome::Failed(Failure::Unknown(_))) => true,
-            Some(outcome) => *has_committed == (*outcome == Outcome::Renamed),
+        let is_true = |(has_committed, reported): &(bool, Option<RenameOutcome>)| match reported {
+            None | Some(RenameOutcome::Failed(StepError::Unknown(_))) => true,
+            Some(outcome) => *has_committed == (*outcome == RenameOutcome::Renamed),
         };
         if self.attempts.iter().all(is_true) { Ok(()) } else { Err("a client got a wrong reply") }
     }
@@ -150,7 +153,7 @@ impl World {
         for _ in 0..MAX_RECOVERIES {
             let Some(rename) = self.unfinished().next().cloned() else { return self.check() };
             self.routers.push(Some(Attempt::recover(rename)));
-            while self.answer(self.routers.len() - 1).is_some() {}
+            while self.respond(self.routers.len() - 1).is_some() {}
         }
         Err("recovery does not finish")
     }
@@ -163,10 +166,10 @@ impl Renames {
     }
 }
 
-impl Judged for Renames {
-    fn judge(&self, world: &World) -> Result<(), Violation> {
-        let judged = world.check().and_then(|()| world.clone().check_recovery());
-        judged.map_err(|detail| Violation { invariant: "AtomicRename", detail: detail.to_owned() })
+impl CheckedModel for Renames {
+    fn check(&self, world: &World) -> Result<(), Violation> {
+        let result = world.check().and_then(|()| world.clone().check_recovery());
+        result.map_err(|detail| Violation { invariant: "AtomicRename", detail: detail.to_owned() })
     }
 }
 
@@ -177,31 +180,31 @@ impl Model for Renames {
     fn init_states(&self) -> Vec<World> {
         let expected = [Some(0), Some(1), None];
         // The keys are on different shards, so the first step does nothing.
-        let begun = |id| Some(Attempt::new(self.rename(id)).advance(Ok(Answer::No)));
+        let started = |id| Some(Attempt::new(self.rename(id)).advance(Ok(StepReply::No)));
         vec![World {
             keys: expected.map(|value| Key { value, ..Key::default() }),
             expected,
             attempts: Default::default(),
-            routers: (0..self.renames.len()).map(begun).collect(),
+            routers: (0..self.renames.len()).map(started).collect(),
             late: Vec::new(),
-            left: self.limits,
+            budget: self.limits,
             violation: None,
         }]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
         for router in (0..world.routers.len()).filter(|router| world.routers[*router].is_some()) {
-            actions.push(Action::Answer(router));
-            if world.left.faults > 0 {
+            actions.push(Action::Respond(router));
+            if world.budget.faults > 0 {
                 let faults = [Action::Refuse, Action::LoseConnection, Action::KillRouter];
                 actions.extend(faults.map(|fault| fault(router)));
             }
         }
         actions.extend((0..world.late.len()).map(Action::ArriveLate));
-        if world.left.recoveries > 0 {
+        if world.budget.recoveries > 0 {
             actions.extend(world.unfinished().map(|rename| Action::Recover(rename.id as usize)));
         }
-        for key in (0..2).filter(|key| world.left.writes > 0 && !world.is_locked(*key)) {
+        for key in (0..2).filter(|key| world.budget.writes > 0 && !world.is_locked(*key)) {
             actions.extend([Action::Write(key, Some(9)), Action::Write(key, None)]);
         }
     }
@@ -209,18 +212,18 @@ impl Model for Renames {
     fn next_state(&self, world: &World, action: Action) -> Option<World> {
         let mut world = world.clone();
         match action {
-            Action::Answer(router) => world.answer(router)?,
+            Action::Respond(router) => world.respond(router)?,
             Action::Refuse(router) => {
-                world.left.faults -= 1;
-                world.advance(router, Err(Failure::Refused(Bytes::new())));
+                world.budget.faults -= 1;
+                world.advance(router, Err(StepError::Refused(Bytes::new())));
             }
             Action::LoseConnection(router) => {
-                world.left.faults -= 1;
+                world.budget.faults -= 1;
                 world.late.extend(world.routers[router].as_ref()?.request());
-                world.advance(router, Err(Failure::Unknown(Bytes::new())));
+                world.advance(router, Err(StepError::Unknown(Bytes::new())));
             }
             Action::KillRouter(router) => {
-                world.left.faults -= 1;
+                world.budget.faults -= 1;
                 world.late.extend(world.routers[router].take()?.request());
             }
             Action::ArriveLate(request) => {
@@ -228,11 +231,11 @@ impl Model for Renames {
                 world.apply(&request)?;
             }
             Action::Recover(id) => {
-                world.left.recoveries -= 1;
+                world.budget.recoveries -= 1;
                 world.routers.push(Some(Attempt::recover(self.rename(id))));
             }
             Action::Write(key, value) => {
-                world.left.writes -= 1;
+                world.budget.writes -= 1;
                 (world.keys[key].value, world.expected[key]) = (value, value);
             }
         }
@@ -241,7 +244,7 @@ impl Model for Renames {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![Property::always("AtomicRename", |model: &Self, world| model.judge(world).is_ok())]
+        vec![Property::always("AtomicRename", |model: &Self, world| model.check(world).is_ok())]
     }
 }
 

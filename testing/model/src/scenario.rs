@@ -1,6 +1,6 @@
 //! Pure. Describes a scenario: the initial ownership, the workload and the fault budget.
 
-use handoff::{ClusterId, Decisions, Incarnation, Server, Version};
+use handoff::{ClusterId, Decisions, Incarnation, Shard, Version};
 use ring::{Placement, Point, RangeMap, RangeSet, RingDocument, RingRange};
 
 /// The cluster id in every scenario.
@@ -9,9 +9,9 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 pub(crate) const FIRST_VERSION: Version = 1;
 
 /// The identity of a shard on its n-th volume.
-pub(crate) fn server(node: usize, volume: usize) -> Server {
-    let incarnation = Incarnation(0x100 * (volume as u128 + 1) + node as u128);
-    Server { name: format!("kv-{node}"), incarnation }
+pub(crate) fn shard_id(shard: usize, volume: usize) -> Shard {
+    let incarnation = Incarnation(0x100 * (volume as u128 + 1) + shard as u128);
+    Shard { name: format!("kv-{shard}"), incarnation }
 }
 
 /// The points from `start` to `last`, inclusive.
@@ -21,7 +21,7 @@ pub(crate) fn ranges(start: u128, last: u128) -> RangeSet {
 
 /// The initial ring document with these members.
 fn first_document(members: impl Iterator<Item = usize>) -> RingDocument {
-    let members = members.map(|node| server(node, 0));
+    let members = members.map(|shard| shard_id(shard, 0));
     let members: Vec<_> = members.map(|one| (one.name, one.incarnation.to_string())).collect();
     let members = members.iter().map(|(name, incarnation)| (&**name, &**incarnation));
     let first = RingDocument::bootstrap(&CLUSTER.to_string(), Placement::Classic, 1, members);
@@ -59,18 +59,18 @@ pub(crate) struct Limits {
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,
     /// A description of what the scenario covers.
-    pub(crate) about: &'static str,
-    pub(crate) n_nodes: usize,
+    pub(crate) description: &'static str,
+    pub(crate) n_shards: usize,
     /// The initial ownership. The owners are the initial members of the ring.
     pub(crate) owned: Vec<(RangeSet, usize)>,
     /// The sequence of desired memberships that the `rebalance` planner works towards. If it is
     /// empty, handoffs are arbitrary: any ranges move from their owner to any shard at any time, at
     /// an epoch above all those recorded so far. The requests may arrive much later.
-    pub(crate) wishes: Vec<Vec<usize>>,
+    pub(crate) memberships: Vec<Vec<usize>>,
     /// Replaces consistent hashing: the possible owners of each range, in order of preference.
     pub(crate) preferred: Vec<(RangeSet, Vec<usize>)>,
     /// The ranges that an arbitrary handoff may move.
-    pub(crate) pieces: Vec<RangeSet>,
+    pub(crate) movable: Vec<RangeSet>,
     /// If not empty, the only handoffs that start, in order, as source, target and ranges.
     pub(crate) script: Vec<(usize, usize, RangeSet)>,
     /// The points that hold a key. Every key exists initially.
@@ -83,7 +83,7 @@ pub(crate) struct Scenario {
     /// Whether every state must converge once faults stop.
     pub(crate) must_settle: bool,
     /// Whether to run `stateright`'s linearizability checker on each key's history.
-    pub(crate) judges_histories: bool,
+    pub(crate) checks_histories: bool,
     /// The number of records per chunk of a scan.
     pub(crate) chunk: usize,
     /// Whether the scan reads a chunk in one step and sends it in a later one.
@@ -106,22 +106,22 @@ pub(crate) enum Operation {
 
 impl Scenario {
     /// A scenario with no ranges, clients or faults.
-    pub(crate) fn empty(name: &'static str, about: &'static str) -> Self {
+    pub(crate) fn empty(name: &'static str, description: &'static str) -> Self {
         Self {
             name,
-            about,
-            n_nodes: 3,
+            description,
+            n_shards: 3,
             owned: Vec::new(),
-            wishes: Vec::new(),
+            memberships: Vec::new(),
             preferred: Vec::new(),
-            pieces: Vec::new(),
+            movable: Vec::new(),
             script: Vec::new(),
             keys: Vec::new(),
             n_clients: 0,
             n_operations: 0,
             operations: vec![Operation::Write, Operation::Remove],
             must_settle: true,
-            judges_histories: false,
+            checks_histories: false,
             chunk: usize::MAX,
             reads_ahead: false,
             stale: 0,
@@ -136,11 +136,11 @@ impl Scenario {
     }
 
     /// The initial ownership state of a shard.
-    pub(crate) fn decisions(&self, node: usize) -> Decisions {
-        let mut decisions = Decisions::new(CLUSTER, server(node, 0));
-        let owned = self.owned.iter().filter(|(_, owner)| *owner == node);
+    pub(crate) fn decisions(&self, shard: usize) -> Decisions {
+        let mut decisions = Decisions::new(CLUSTER, shard_id(shard, 0));
+        let owned = self.owned.iter().filter(|(_, owner)| *owner == shard);
         let owned: RangeSet = owned.flat_map(|(ranges, _)| ranges.iter()).collect();
-        let first = decisions.record_ring(first_document(0..self.n_nodes));
+        let first = decisions.record_ring(first_document(0..self.n_shards));
         let granted = owned.is_empty() || decisions.accept_grant(&owned, 1, 1).is_ok();
         let second = decisions.record_ring(self.document());
         assert!(first.is_ok() && granted && second.is_ok(), "{}", self.name);
@@ -155,7 +155,7 @@ impl Scenario {
     /// The desired owner of each range under `document`.
     pub(crate) fn assignment(&self, document: &RingDocument) -> RangeMap<String> {
         let owned = self.preferred.iter().flat_map(|(ranges, preferred)| {
-            let mut names = preferred.iter().map(|node| server(*node, 0).name);
+            let mut names = preferred.iter().map(|shard| shard_id(*shard, 0).name);
             let owner = names.find(|name| document.member(name).is_some());
             ranges.iter().filter_map(move |range| Some((range, owner.clone()?)))
         });

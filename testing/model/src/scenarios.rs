@@ -53,16 +53,16 @@ pub(crate) fn large() -> Vec<Scenario> {
 }
 
 /// Two shards, and one handoff of a range with a single key while a client writes to it.
-fn pair(name: &'static str, about: &'static str) -> Scenario {
+fn pair(name: &'static str, description: &'static str) -> Scenario {
     Scenario {
-        n_nodes: 2,
+        n_shards: 2,
         owned: vec![(ranges(0, 9), 0)],
         keys: vec![FIRST],
         n_clients: 1,
         n_operations: 1,
         script: vec![(0, 1, ranges(0, 9))],
         limits: Limits { handoffs: 1, ..Limits::default() },
-        ..Scenario::empty(name, about)
+        ..Scenario::empty(name, description)
     }
 }
 
@@ -122,9 +122,9 @@ fn there_and_back() -> Scenario {
 
 fn anywhere() -> Scenario {
     Scenario {
-        n_nodes: 3,
+        n_shards: 3,
         owned: vec![(ranges(0, 4), 0), (ranges(5, 9), 1)],
-        pieces: vec![ranges(0, 4), ranges(5, 9)],
+        movable: vec![ranges(0, 4), ranges(5, 9)],
         script: Vec::new(),
         operations: vec![Operation::Write],
         limits: Limits { handoffs: 2, ..Limits::default() },
@@ -137,7 +137,7 @@ fn anywhere() -> Scenario {
 
 fn histories() -> Scenario {
     Scenario {
-        judges_histories: true,
+        checks_histories: true,
         operations: vec![Operation::Read, Operation::Write, Operation::Remove],
         n_clients: 2,
         limits: Limits { handoffs: 1, power_losses: 1, ..Limits::default() },
@@ -146,22 +146,22 @@ fn histories() -> Scenario {
 }
 
 /// Two shards that own the whole ring, with handoffs planned by a coordinator.
-fn planned(name: &'static str, about: &'static str) -> Scenario {
+fn planned(name: &'static str, description: &'static str) -> Scenario {
     let (low, high) = (ranges(0, 9), ranges(10, u128::MAX));
     Scenario {
-        n_nodes: 2,
+        n_shards: 2,
         owned: vec![(low.clone(), 0), (high.clone(), 1)],
         preferred: vec![(low, vec![0, 1]), (high, vec![1, 0])],
-        ..Scenario::empty(name, about)
+        ..Scenario::empty(name, description)
     }
 }
 
 fn growth() -> Scenario {
     Scenario {
-        n_nodes: 3,
+        n_shards: 3,
         preferred: vec![(ranges(0, 9), vec![2, 0, 1]), (ranges(10, u128::MAX), vec![1, 0, 2])],
         keys: vec![FIRST],
-        wishes: vec![vec![0, 1], vec![0, 1, 2], vec![0, 1]],
+        memberships: vec![vec![0, 1], vec![0, 1, 2], vec![0, 1]],
         limits: Limits { rounds: 3, takeovers: 1, ..Limits::default() },
         ..planned("growth", "a shard joins and is removed again before the rebalance ends")
     }
@@ -169,7 +169,7 @@ fn growth() -> Scenario {
 
 fn leaving() -> Scenario {
     Scenario {
-        wishes: vec![vec![0], vec![0, 1]],
+        memberships: vec![vec![0], vec![0, 1]],
         limits: Limits { rounds: 4, removals: 1, ..Limits::default() },
         ..planned("leaving", "a shard leaves and is added back at any moment")
     }
@@ -177,7 +177,7 @@ fn leaving() -> Scenario {
 
 fn loss() -> Scenario {
     Scenario {
-        wishes: vec![vec![0, 1]],
+        memberships: vec![vec![0, 1]],
         limits: Limits { rounds: 5, volume_losses: 1, returns: 1, ..Limits::default() },
         ..planned("loss", "a volume is lost, is declared lost and then reappears")
     }
@@ -185,7 +185,7 @@ fn loss() -> Scenario {
 
 fn change_after_loss() -> Scenario {
     Scenario {
-        wishes: vec![vec![0, 1], vec![0]],
+        memberships: vec![vec![0, 1], vec![0]],
         must_settle: false,
         limits: Limits { rounds: 6, volume_losses: 1, ..Limits::default() },
         ..planned(
@@ -200,7 +200,7 @@ fn late_receive() -> Scenario {
         must_settle: true,
         limits: Limits { rounds: 2, volume_losses: 1, ..Limits::default() },
         name: "late-receive",
-        about: "a RECEIVE intended for a lost volume reaches its replacement",
+        description: "a RECEIVE intended for a lost volume reaches its replacement",
         ..change_after_loss()
     }
 }

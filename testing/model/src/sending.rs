@@ -20,7 +20,7 @@ pub(crate) struct Sending {
     /// Whether to request a decision from the target at the first opportunity.
     pub(crate) wants_decision: bool,
     /// Whether a decision has been requested on the current connection.
-    pub(crate) has_asked: bool,
+    pub(crate) decision_requested: bool,
 }
 
 /// The progress of the stream on one connection.
@@ -56,7 +56,7 @@ impl Sending {
     pub(crate) fn disconnect(&mut self) {
         self.discard();
         self.stream = None;
-        self.has_asked = false;
+        self.decision_requested = false;
     }
 }
 

@@ -8,8 +8,8 @@ use handoff::{Side, TargetState};
 use ring::RangeMap;
 
 use crate::action::{Action, SourceAction as Do};
-use crate::scenario::{Limits, Scenario, server};
-use crate::shell::Outcome;
+use crate::scenario::{Limits, Scenario, shard_id};
+use crate::shell::CheckResult;
 use crate::world::World;
 
 fn not_done(detail: String) -> Violation {
@@ -21,14 +21,14 @@ impl World {
     /// in flight are lost, and the user has accepted the loss of every lost volume.
     pub(crate) fn without_faults(&self, scenario: &Scenario) -> Self {
         let mut world = self.clone();
-        world.left = Limits::default();
+        world.budget = Limits::default();
         world.requests.clear();
         world.clients.iter_mut().for_each(|client| client.left = 0);
-        for index in scenario.n_nodes..world.nodes.len() {
-            if world.nodes[index].up {
+        for index in scenario.n_shards..world.shards.len() {
+            if world.shards[index].up {
                 world.stop(scenario, index, true);
             }
-            let lost = world.nodes[index].decisions.server().clone();
+            let lost = world.shards[index].decisions.shard().clone();
             if !world.is_accepted(&lost) {
                 world.accepted.insert(lost);
             }
@@ -45,7 +45,7 @@ impl World {
             Some(action) => self
                 .after(scenario, &action)
                 .ok_or_else(|| not_done(format!("{action:?} changes nothing")))?,
-            None if scenario.wishes.is_empty() => self.clone(),
+            None if scenario.memberships.is_empty() => self.clone(),
             None => self.coordinated(scenario)?,
         };
         match &next.violation {
@@ -59,17 +59,17 @@ impl World {
     fn next_fair(&self, scenario: &Scenario) -> Option<Action> {
         let order = |action: &Action| match action {
             Action::Restart(_) => Some(0),
-            Action::ReadRing(node) => {
-                self.nodes[*node].decisions.admit(&self.document).is_ok().then_some(1)
+            Action::ReadRing(shard) => {
+                self.shards[*shard].decisions.admit(&self.document).is_ok().then_some(1)
             }
-            Action::Hear(_) | Action::Take(_) => Some(2),
+            Action::ReceiveReply(_) | Action::ReceiveFrame(_) => Some(2),
             Action::Source(_, _, Do::Hold) => Some(3),
             // Reconnecting to a lost volume would repeat forever without progress.
-            Action::Source(node, id, Do::Connect) => {
-                let peer = &self.nodes[*node].decisions.handoffs()[id].peer;
-                let is_there =
-                    self.nodes.iter().any(|node| node.up && node.decisions.server() == peer);
-                is_there.then_some(4)
+            Action::Source(shard, id, Do::Connect) => {
+                let peer = &self.shards[*shard].decisions.handoffs()[id].peer;
+                let is_reachable =
+                    self.shards.iter().any(|shard| shard.up && shard.decisions.shard() == peer);
+                is_reachable.then_some(4)
             }
             Action::Source(_, _, Do::Send | Do::Read) => Some(5),
             Action::Source(_, _, Do::Drain) => Some(6),
@@ -81,18 +81,18 @@ impl World {
         let actions = self.actions(scenario).into_iter();
         let fair = actions.filter_map(|action| Some((order(&action)?, action)));
         let first = fair.min_by_key(|(order, _)| *order).map(|(_, action)| action);
-        first.or_else(|| self.next_orphan().filter(|_| scenario.wishes.is_empty()))
+        first.or_else(|| self.next_orphan().filter(|_| scenario.memberships.is_empty()))
     }
 
     /// Cancels a handoff that has a target but no source, as the planner would if there were one.
     fn next_orphan(&self) -> Option<Action> {
-        let is_given = |id| self.nodes.iter().any(|node| node.source(id).is_some());
-        self.nodes.iter().find_map(|node| {
-            let mut handoffs = node.decisions.handoffs().iter();
+        let is_given = |id| self.shards.iter().any(|shard| shard.source(id).is_some());
+        self.shards.iter().find_map(|shard| {
+            let mut handoffs = shard.decisions.handoffs().iter();
             let (id, _) = handoffs.find(|(id, handoff)| {
                 handoff.side == Side::Target(TargetState::Receiving) && !is_given(**id)
             })?;
-            Some(Action::Cancel(node.index, *id))
+            Some(Action::Cancel(shard.index, *id))
         })
     }
 
@@ -115,35 +115,37 @@ impl World {
     }
 
     /// Checks that the cluster has reached its desired state and has no work left.
-    fn check_done(&self, scenario: &Scenario) -> Outcome {
-        let nodes = self.nodes.iter().take(scenario.n_nodes);
-        let nodes: Vec<Snapshot<'_>> = nodes
-            .map(|node| Snapshot {
-                decisions: &node.decisions,
-                serving: node.serving(),
-                records: &node.disk.records,
+    fn check_done(&self, scenario: &Scenario) -> CheckResult {
+        let shards = self.shards.iter().take(scenario.n_shards);
+        let shards: Vec<Snapshot<'_>> = shards
+            .map(|shard| Snapshot {
+                decisions: &shard.decisions,
+                serving: shard.serving(),
+                records: &shard.disk.records,
             })
             .collect();
-        let ring = match scenario.wishes.get(self.wish) {
-            Some(wish) => {
-                let wished: BTreeSet<String> =
-                    wish.iter().map(|node| server(*node, 0).name).collect();
+        let ring = match scenario.memberships.get(self.membership) {
+            Some(members) => {
+                let desired_names: BTreeSet<String> =
+                    members.iter().map(|shard| shard_id(*shard, 0).name).collect();
                 let members = self.document.members.iter().map(|member| member.name.clone());
-                if members.collect::<BTreeSet<_>>() != wished || !self.document.leaving.is_empty() {
+                if members.collect::<BTreeSet<_>>() != desired_names
+                    || !self.document.leaving.is_empty()
+                {
                     let (plan, _) = self.plan(scenario, &self.document);
                     return Err(not_done(format!("{:?}; next: {plan:?}", self.document)));
                 }
                 scenario.assignment(&self.document)
             }
             None => {
-                let owned = nodes.iter().flat_map(|node| {
-                    let name = &node.decisions.server().name;
-                    node.decisions.owned().iter().map(|(range, _)| (range, name.clone()))
+                let owned = shards.iter().flat_map(|shard| {
+                    let name = &shard.decisions.shard().name;
+                    shard.decisions.owned().iter().map(|(range, _)| (range, name.clone()))
                 });
                 owned.collect::<RangeMap<String>>()
             }
         };
-        invariants::eventually_done(&nodes, &ring)?;
-        invariants::all_served(&nodes, &scenario.all())
+        invariants::eventually_done(&shards, &ring)?;
+        invariants::all_served(&shards, &scenario.all())
     }
 }

@@ -1,13 +1,13 @@
 //! Pure. The target's end of a handoff stream.
 
 use handoff::invariants::Stored;
-use handoff::{Cursor, Handoff, HandoffId, SourceState, TargetEvent, TargetFacts, TargetState};
+use handoff::{Cursor, Handoff, HandoffId, SourceState, TargetEvent, TargetEventData, TargetState};
 use planted::Bug;
 use ring::Point;
 
 use crate::network::{Frame, TargetEnd};
-use crate::node::name;
-use crate::shell::{Outcome, Shell};
+use crate::shard::name;
+use crate::shell::{CheckResult, Shell};
 
 /// The event for a greeting from a source in `state`.
 const fn event_of(state: SourceState) -> TargetEvent {
@@ -21,21 +21,21 @@ const fn event_of(state: SourceState) -> TargetEvent {
 
 impl Shell<'_> {
     /// Handles the next frame on a connection.
-    pub(crate) fn take(&mut self, index: usize) -> Outcome {
+    pub(crate) fn receive_frame(&mut self, index: usize) -> CheckResult {
         let link = &mut self.links.0[index];
-        let (id, mut facts) = (link.id, TargetFacts::default());
+        let (id, mut facts) = (link.id, TargetEventData::default());
         let event = match link.frames.remove(0) {
             Frame::Hello(state) => self.greet(index, event_of(state)),
-            Frame::Piece(records, claim) => {
+            Frame::Chunk(records, claim) => {
                 self.apply(id, &records, claim);
                 None
             }
             // The connection preserves order, so everything that the cursor covers has arrived.
             Frame::End(cursor, version_clock) => {
                 if self.is_receiving(id) {
-                    self.node.store.notes.insert(id, cursor);
+                    self.shard.store.cursors.insert(id, cursor);
                 }
-                self.node.clock = self.node.clock.max(version_clock);
+                self.shard.clock = self.shard.clock.max(version_clock);
                 facts.version_clock = version_clock;
                 Some(TargetEvent::Reached)
             }
@@ -45,9 +45,9 @@ impl Shell<'_> {
         };
         if let Some(event) = event {
             let terms = self.links.0[index].terms.clone();
-            let answer = self.target(id, &terms, event, &facts)?;
+            let reply = self.target(id, &terms, event, &facts)?;
             let link = &mut self.links.0[index];
-            link.answers.extend(answer.filter(|_| link.at_source));
+            link.replies.extend(reply.filter(|_| link.at_source));
         }
         self.end_target(id);
         Ok(())
@@ -57,22 +57,22 @@ impl Shell<'_> {
     /// dropped. Records received so far are synced before the target reports its cursor.
     fn greet(&mut self, index: usize, event: TargetEvent) -> Option<TargetEvent> {
         let link = &mut self.links.0[index];
-        let (id, is_for_this) = (link.id, link.target == *self.node.decisions.server());
-        let known = self.node.decisions.handoffs().get(&id).and_then(Handoff::target);
+        let (id, is_for_this) = (link.id, link.target == *self.shard.decisions.shard());
+        let known = self.shard.decisions.handoffs().get(&id).and_then(Handoff::target);
         if !is_for_this || !known.is_some_and(TargetState::is_open) {
             link.close_target();
             return is_for_this.then_some(event);
         }
-        if let Some(older) = self.links.of_target(self.node.decisions.server(), id) {
+        if let Some(older) = self.links.of_target(self.shard.decisions.shard(), id) {
             older.close_target();
         }
         self.links.0[index].at_target = TargetEnd::Current;
-        self.node.sync();
+        self.shard.sync();
         Some(event)
     }
 
     fn is_receiving(&self, id: HandoffId) -> bool {
-        let known = self.node.decisions.handoffs().get(&id);
+        let known = self.shard.decisions.handoffs().get(&id);
         known.and_then(Handoff::target) == Some(TargetState::Receiving)
     }
 
@@ -82,24 +82,24 @@ impl Shell<'_> {
             return;
         }
         for (point, stored) in records {
-            let known = self.node.store.records.get(&name(*point));
+            let known = self.shard.store.records.get(&name(*point));
             let is_newer = known.is_none_or(|known| known.version < stored.version);
             if is_newer || planted::is(Bug::DeltaNewestByArrival) {
-                self.node.store.records.insert(name(*point), *stored);
+                self.shard.store.records.insert(name(*point), *stored);
             }
-            self.node.clock = self.node.clock.max(stored.version);
+            self.shard.clock = self.shard.clock.max(stored.version);
         }
         if !self.is_receiving(id) {
             return;
         }
-        let note = self.node.store.notes.entry(id).or_default();
+        let cursor = self.shard.store.cursors.entry(id).or_default();
         if let Some(claim) = claim {
-            *note = claim;
+            *cursor = claim;
         }
         if planted::is(Bug::ConfirmNewestSeen) {
             let newest = records.iter().map(|(_, stored)| stored.version).max().unwrap_or(0);
-            note.point = records.last().map(|(point, _)| *point).or(note.point);
-            note.watermark = note.watermark.max(newest);
+            cursor.point = records.last().map(|(point, _)| *point).or(cursor.point);
+            cursor.watermark = cursor.watermark.max(newest);
         }
     }
 }

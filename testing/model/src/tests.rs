@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use ring::Point;
 
-use crate::exhaustive::{Exploration, Judged as _, search};
+use crate::exhaustive::{CheckedModel as _, Exploration, search};
 use crate::scenario::{Limits, Scenario, ranges};
 use crate::scenarios::small;
 use crate::world::World;
@@ -18,16 +18,16 @@ fn walk(scenario: Scenario, choices: &[usize]) {
         assert!(next.violation.is_none(), "{:?} after {action:?}", next.violation);
         world = next;
     }
-    Exploration::new(scenario).judge(&world).unwrap();
+    Exploration::new(scenario).check(&world).unwrap();
 }
 
 /// A scenario too large to search: many arbitrary handoffs under repeated faults.
 fn storm() -> Scenario {
-    let piece = |start| ranges(start, start + 1);
+    let range = |start| ranges(start, start + 1);
     Scenario {
-        owned: (0..3).map(|node| (ranges(4 * node, 4 * node + 3), node as usize)).collect(),
+        owned: (0..3).map(|shard| (ranges(4 * shard, 4 * shard + 3), shard as usize)).collect(),
         keys: (0..12).map(Point).collect(),
-        pieces: (0..12).step_by(2).map(piece).chain([ranges(0, 3), ranges(4, 11)]).collect(),
+        movable: (0..12).step_by(2).map(range).chain([ranges(0, 3), ranges(4, 11)]).collect(),
         n_clients: 3,
         n_operations: 50,
         chunk: 1,

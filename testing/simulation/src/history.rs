@@ -16,7 +16,7 @@ pub(crate) struct History {
     registers: BTreeMap<String, Vec<Operation>>,
     deleted: BTreeSet<String>,
     expiring: BTreeSet<String>,
-    lasting: BTreeSet<String>,
+    long_lived: BTreeSet<String>,
     lost: RangeSet,
     counters: BTreeMap<String, Vec<append::Operation>>,
     pub(crate) groups: KeyGroups,
@@ -39,57 +39,57 @@ impl History {
     }
 
     /// Records a register operation that started at `called` and completes now.
-    pub(crate) fn note(&mut self, key: &str, action: Action, called: u64) {
+    pub(crate) fn record(&mut self, key: &str, action: Action, called: u64) {
         let now = self.tick();
-        let answered = if matches!(action, Action::Uncertain(_)) { u64::MAX } else { now };
-        let operation = Operation { action, called, answered };
+        let replied = if matches!(action, Action::Uncertain(_)) { u64::MAX } else { now };
+        let operation = Operation { action, called, replied };
         self.registers.entry(key.to_owned()).or_default().push(operation);
         self.n_operations += 1;
     }
 
     /// Records that a key was deleted and will not be written again.
-    pub(crate) fn note_deleted(&mut self, key: &str) {
+    pub(crate) fn record_deleted(&mut self, key: &str) {
         self.deleted.insert(key.to_owned());
         self.n_operations += 1;
     }
 
     /// Records a key with a TTL. If `is_soon`, it expires before the final reads, otherwise long
     /// after.
-    pub(crate) fn note_expiry(&mut self, key: &str, is_soon: bool) {
-        let keys = if is_soon { &mut self.expiring } else { &mut self.lasting };
+    pub(crate) fn record_expiry(&mut self, key: &str, is_soon: bool) {
+        let keys = if is_soon { &mut self.expiring } else { &mut self.long_lived };
         keys.insert(key.to_owned());
         self.n_operations += 1;
     }
 
     /// Returns all keys that were written with a TTL.
     pub(crate) fn with_expiry(&self) -> Vec<String> {
-        self.expiring.iter().chain(&self.lasting).cloned().collect()
+        self.expiring.iter().chain(&self.long_lived).cloned().collect()
     }
 
     /// Checks a key's remaining TTL in the final reads. `None` means that the key does not exist.
-    pub(crate) fn note_life(&mut self, key: &str, left_ms: Option<i64>) {
+    pub(crate) fn record_ttl(&mut self, key: &str, left_ms: Option<i64>) {
         self.n_operations += 1;
-        let is_right = match left_ms {
+        let is_expected = match left_ms {
             None => self.expiring.contains(key),
-            Some(left_ms) => self.lasting.contains(key) && left_ms > 0,
+            Some(left_ms) => self.long_lived.contains(key) && left_ms > 0,
         };
-        if !is_right && !self.is_lost(key) {
+        if !is_expected && !self.is_lost(key) {
             self.violations.push(format!("{key} has {left_ms:?} ms to live"));
         }
     }
 
     /// Records that these ranges were lost with a volume, which exempts their keys from all checks.
-    pub(crate) fn note_lost(&mut self, ranges: &RangeSet) {
+    pub(crate) fn record_lost(&mut self, ranges: &RangeSet) {
         // Each counter has a single writer, so it can be checked before the run ends.
-        self.violations.extend(self.wrong_counters());
+        self.violations.extend(self.counter_violations());
         self.lost = self.lost.union(ranges);
     }
 
     /// Checks both of the key's points, because it may have been moving to its hash tag's slot.
     fn is_lost(&self, key: &str) -> bool {
-        let places = [HashTags::Off, HashTags::On]
+        let points = [HashTags::Off, HashTags::On]
             .map(|hash_tags| KeyHash { hash_tags, database: 0 }.point(key.as_bytes()));
-        places.into_iter().any(|point| self.lost.contains(point))
+        points.into_iter().any(|point| self.lost.contains(point))
     }
 
     pub(crate) fn deleted(&self) -> Vec<String> {
@@ -105,7 +105,7 @@ impl History {
     }
 
     /// Records an existence check. It is a violation if a deleted key exists.
-    pub(crate) fn note_absent(&mut self, key: &str, is_absent: bool) {
+    pub(crate) fn record_absent(&mut self, key: &str, is_absent: bool) {
         self.n_operations += 1;
         if !is_absent && self.deleted.contains(key) && !self.is_lost(key) {
             self.violations.push(format!("NoResurrection: {key} exists after its deletion"));
@@ -114,21 +114,21 @@ impl History {
 
     /// Records a read of a counter, or an increment by the client that owns it. The operation
     /// started at `called` and completes now.
-    pub(crate) fn note_counter(
+    pub(crate) fn record_counter(
         &mut self,
         key: &str,
         called: u64,
         action: impl FnOnce(append::Token) -> append::Action,
     ) {
         let token = append::Token::try_from(self.new_value()).unwrap_or(append::Token::MAX);
-        let operation = append::Operation { action: action(token), called, answered: self.tick() };
+        let operation = append::Operation { action: action(token), called, replied: self.tick() };
         self.counters.entry(key.to_owned()).or_default().push(operation);
         self.n_operations += 1;
     }
 
-    fn wrong_counters(&self) -> Vec<String> {
-        let judged = self.counters.iter().filter(|(key, _)| !self.is_lost(key));
-        let wrong = judged.filter_map(|(key, operations)| {
+    fn counter_violations(&self) -> Vec<String> {
+        let checked = self.counters.iter().filter(|(key, _)| !self.is_lost(key));
+        let wrong = checked.filter_map(|(key, operations)| {
             Some(format!("counter {key}: {}", append::check(operations).err()?))
         });
         wrong.collect()
@@ -136,13 +136,13 @@ impl History {
 
     /// Checks the history and returns all violations.
     pub(crate) fn violations(&self) -> Vec<String> {
-        let judged = self.registers.iter().filter(|(key, _)| !self.is_lost(key));
-        let judged = judged.filter_map(|(key, operations)| {
+        let checked = self.registers.iter().filter(|(key, _)| !self.is_lost(key));
+        let checked = checked.filter_map(|(key, operations)| {
             let violation = register::check(operations).err()?;
             Some(format!("NoLostAck: key {key}: {violation}"))
         });
-        let judged = judged.chain(self.groups.check(|key| self.is_lost(key)).err());
-        self.violations.iter().cloned().chain(judged).chain(self.wrong_counters()).collect()
+        let checked = checked.chain(self.groups.check(|key| self.is_lost(key)).err());
+        self.violations.iter().cloned().chain(checked).chain(self.counter_violations()).collect()
     }
 }
 
@@ -153,11 +153,11 @@ mod tests {
     #[test]
     fn a_deleted_key_must_not_reappear() {
         let mut history = History::default();
-        history.note_absent("d", false);
-        history.note_deleted("d");
-        history.note_absent("d", true);
+        history.record_absent("d", false);
+        history.record_deleted("d");
+        history.record_absent("d", true);
         assert_eq!(history.violations(), Vec::<String>::new());
-        history.note_absent("d", false);
+        history.record_absent("d", false);
         assert_eq!(history.violations().len(), 1);
     }
 }

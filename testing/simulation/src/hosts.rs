@@ -4,7 +4,7 @@ pub(crate) mod client;
 pub(crate) mod coordinator;
 pub(crate) mod directory;
 pub(crate) mod router;
-pub(crate) mod server;
+pub(crate) mod shard;
 
 /// The RESP port of shards and routers.
 pub(crate) const RESP_PORT: u16 = 6379;

@@ -1,12 +1,12 @@
 //! Shell. A deterministic simulation of the real router, shard and coordinator. One seed determines
 //! the network, clocks, disks, random numbers and all injected faults.
 
+mod checks;
 mod clock;
 mod history;
 mod hosts;
-mod judge;
 mod plan;
-mod stage;
+mod shared;
 mod trace;
 mod world;
 

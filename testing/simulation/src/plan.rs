@@ -3,14 +3,14 @@
 use judge::random::Random;
 
 /// Maximum number of shards at any time.
-pub(crate) const MAX_SERVERS: usize = 6;
+pub(crate) const MAX_SHARDS: usize = 6;
 pub(crate) const ROUTERS: usize = 2;
 /// Number of coordinators. One of them is the leader at a time.
 pub(crate) const COORDINATORS: usize = 2;
 /// Maximum offset of a shard's wall clock, in either direction.
-pub(crate) const CLOCK_OFF_MS: u32 = 8_000;
+pub(crate) const MAX_CLOCK_OFFSET_MS: u32 = 8_000;
 /// Possible tick lengths. The cost of a run depends more on its ticks than on its events.
-const TURNS_MS: [u64; 3] = [1, 2, 4];
+const TICKS_MS: [u64; 3] = [1, 2, 4];
 /// The range from which the end of the fault phase is drawn.
 const FAULTS_MS: (u32, u32) = (8_000, 20_000);
 /// Minimum number of scaling events per run.
@@ -20,7 +20,7 @@ const MIN_SCALES: u32 = 3;
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     /// Initial number of shards.
-    pub(crate) servers: usize,
+    pub(crate) shards: usize,
     /// Number of clients, each with one connection.
     pub(crate) clients: usize,
     /// Number of keys that all clients read and write.
@@ -40,7 +40,7 @@ pub(crate) struct Plan {
     /// Maximum simulated delay of blocking work, which applies twice per operation.
     pub(crate) disk_max_us: u64,
     /// Tick length. Each host runs for one tick in turn, and messages are delivered between ticks.
-    pub(crate) turn_ms: u64,
+    pub(crate) tick_ms: u64,
     /// When hash tags are enabled, or `None` if they are enabled from the start.
     pub(crate) hash_tags_at_ms: Option<u64>,
     /// When the fault phase ends.
@@ -52,7 +52,7 @@ pub(crate) struct Plan {
 /// A machine in the simulated network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Host {
-    Server(usize),
+    Shard(usize),
     Router(usize),
     Coordinator(usize),
     Directory,
@@ -62,7 +62,7 @@ pub(crate) enum Host {
 impl Host {
     pub(crate) fn name(self) -> String {
         match self {
-            Self::Server(number) => format!("kv-{number}"),
+            Self::Shard(number) => format!("kv-{number}"),
             Self::Router(number) => format!("router-{number}"),
             Self::Coordinator(number) => format!("coordinator-{number}"),
             Self::Directory => "directory".to_owned(),
@@ -106,92 +106,93 @@ pub(crate) enum Event {
 
 impl Plan {
     pub(crate) fn of(seed: u64) -> Self {
-        let mut dice = Dice(Random::new(seed));
-        let faults_end_ms = dice.between(FAULTS_MS.0, FAULTS_MS.1).into();
+        let mut rng = Rng(Random::new(seed));
+        let faults_end_ms = rng.between(FAULTS_MS.0, FAULTS_MS.1).into();
         let mut plan = Self {
-            servers: dice.between(1, 4) as usize,
-            clients: dice.between(2, 4) as usize,
-            shared_keys: dice.between(4, 40),
-            bulk_keys: dice.between(0, 400),
-            chunk_bytes: dice.between(100, 6_000) as usize,
-            capture_bytes: dice.between(200, 20_000) as usize,
-            virtual_nodes: u16::try_from(dice.between(1, 12)).unwrap_or(1),
-            syncs_always: dice.chance(80),
-            latency_max_ms: dice.between(1, 12).into(),
-            disk_max_us: u64::from(dice.between(0, 20)).pow(3) * 3,
-            turn_ms: 1,
+            shards: rng.between(1, 4) as usize,
+            clients: rng.between(2, 4) as usize,
+            shared_keys: rng.between(4, 40),
+            bulk_keys: rng.between(0, 400),
+            chunk_bytes: rng.between(100, 6_000) as usize,
+            capture_bytes: rng.between(200, 20_000) as usize,
+            virtual_nodes: u16::try_from(rng.between(1, 12)).unwrap_or(1),
+            syncs_always: rng.chance(80),
+            latency_max_ms: rng.between(1, 12).into(),
+            disk_max_us: u64::from(rng.between(0, 20)).pow(3) * 3,
+            tick_ms: 1,
             hash_tags_at_ms: None,
             faults_end_ms,
             events: Vec::new(),
         };
-        plan.add_scales(&mut dice);
-        let n_faults = dice.between(0, 14);
+        plan.add_scales(&mut rng);
+        let n_faults = rng.between(0, 14);
         for _ in 0..n_faults {
-            plan.add_fault(&mut dice);
+            plan.add_fault(&mut rng);
         }
-        if dice.chance(15) {
-            let (at, server) = (plan.some_fault_time(&mut dice), dice.below(plan.servers + 1));
-            let back = at + u64::from(dice.between(50, 2_000));
-            let restart = Event::Restart(Host::Server(server));
-            plan.events.extend([(at, Event::LoseVolume(server)), (back, restart)]);
+        if rng.chance(15) {
+            let (at, shard) = (plan.some_fault_time(&mut rng), rng.below(plan.shards + 1));
+            let back = at + u64::from(rng.between(50, 2_000));
+            let restart = Event::Restart(Host::Shard(shard));
+            plan.events.extend([(at, Event::LoseVolume(shard)), (back, restart)]);
         }
         plan.events.sort_by_key(|(at, _)| *at);
-        plan.turn_ms = TURNS_MS[dice.below(TURNS_MS.len())];
-        plan.hash_tags_at_ms = dice.chance(25).then(|| plan.some_time(&mut dice));
+        plan.tick_ms = TICKS_MS[rng.below(TICKS_MS.len())];
+        plan.hash_tags_at_ms = rng.chance(25).then(|| plan.some_time(&mut rng));
         plan
     }
 
-    fn add_scales(&mut self, dice: &mut Dice) {
-        let n_scales = dice.between(MIN_SCALES, 7);
-        let mut before = self.servers;
+    fn add_scales(&mut self, rng: &mut Rng) {
+        let n_scales = rng.between(MIN_SCALES, 7);
+        let mut before = self.shards;
         for _ in 0..n_scales {
-            let mut servers = dice.between(1, 5) as usize;
-            if servers == before {
-                servers = servers % MAX_SERVERS + 1;
+            let mut shards = rng.between(1, 5) as usize;
+            if shards == before {
+                shards = shards % MAX_SHARDS + 1;
             }
-            before = servers;
-            let at = self.some_time(dice);
-            self.events.push((at, Event::Scale(servers)));
+            before = shards;
+            let at = self.some_time(rng);
+            self.events.push((at, Event::Scale(shards)));
             // Sometimes scale again before this change has finished.
-            if dice.chance(30) {
-                let soon = at + u64::from(dice.between(10, 800));
-                self.events.push((soon, Event::Scale(dice.between(1, 5) as usize)));
+            if rng.chance(30) {
+                let soon = at + u64::from(rng.between(10, 800));
+                self.events.push((soon, Event::Scale(rng.between(1, 5) as usize)));
             }
         }
     }
 
-    fn add_fault(&mut self, dice: &mut Dice) {
-        let at = self.some_fault_time(dice);
-        let length = u64::from(dice.between(50, 4_000));
-        let (host, other) = (Self::some_host(dice), Self::some_host(dice));
-        let server = dice.below(MAX_SERVERS);
-        let events = match dice.between(0, 11) {
+    fn add_fault(&mut self, rng: &mut Rng) {
+        let at = self.some_fault_time(rng);
+        let length = u64::from(rng.between(50, 4_000));
+        let (host, other) = (Self::some_host(rng), Self::some_host(rng));
+        let shard = rng.below(MAX_SHARDS);
+        let events = match rng.between(0, 11) {
             0 | 1 => vec![(at, Event::Kill(host)), (at + length, Event::Restart(host))],
             2 => vec![
-                (at, Event::PowerLoss(server)),
-                (at + length, Event::Restart(Host::Server(server))),
+                (at, Event::PowerLoss(shard)),
+                (at + length, Event::Restart(Host::Shard(shard))),
             ],
             3 => vec![(at, Event::Cut(host, other)), (at + length, Event::Heal)],
             4 => vec![(at, Event::CutOneWay(host, other)), (at + length, Event::Heal)],
             5 => vec![(at, Event::Isolate(host)), (at + length, Event::Heal)],
             6 => vec![(at, Event::Clog(host)), (at + length, Event::Unclog(host))],
-            7 => Self::swizzle(at, length, dice),
+            7 => Self::swizzle(at, length, rng),
             8 => {
                 vec![(at, Event::Failover)]
             }
             9 => {
-                let by = i64::from(dice.between(0, 2 * CLOCK_OFF_MS)) - i64::from(CLOCK_OFF_MS);
-                vec![(at, Event::StepClock(server, by))]
+                let by = i64::from(rng.between(0, 2 * MAX_CLOCK_OFFSET_MS))
+                    - i64::from(MAX_CLOCK_OFFSET_MS);
+                vec![(at, Event::StepClock(shard, by))]
             }
             10 => vec![
-                (at, Event::SlowDisk(u64::from(dice.between(5_000, 300_000)))),
+                (at, Event::SlowDisk(u64::from(rng.between(5_000, 300_000)))),
                 (at + length, Event::SlowDisk(self.disk_max_us)),
             ],
             // All shards lose power at once, as if they shared a machine.
-            _ => (0..MAX_SERVERS)
+            _ => (0..MAX_SHARDS)
                 .flat_map(|one| {
                     let back = at + length + one as u64 * 20;
-                    [(at, Event::PowerLoss(one)), (back, Event::Restart(Host::Server(one)))]
+                    [(at, Event::PowerLoss(one)), (back, Event::Restart(Host::Shard(one)))]
                 })
                 .collect(),
         };
@@ -199,47 +200,47 @@ impl Plan {
     }
 
     /// Clogs several hosts one by one, then unclogs them in random order.
-    fn swizzle(at: u64, length: u64, dice: &mut Dice) -> Vec<(u64, Event)> {
-        let hosts: Vec<Host> = (0..dice.between(2, 5)).map(|_| Self::some_host(dice)).collect();
+    fn swizzle(at: u64, length: u64, rng: &mut Rng) -> Vec<(u64, Event)> {
+        let hosts: Vec<Host> = (0..rng.between(2, 5)).map(|_| Self::some_host(rng)).collect();
         let step = length / (hosts.len() as u64 * 2);
         let mut released = hosts.clone();
         for index in (1..released.len()).rev() {
-            released.swap(index, dice.below(index + 1));
+            released.swap(index, rng.below(index + 1));
         }
         let clogs = hosts.into_iter().map(Event::Clog);
         let all = clogs.chain(released.into_iter().map(Event::Unclog));
         all.enumerate().map(|(index, event)| (at + step * index as u64, event)).collect()
     }
 
-    fn some_time(&self, dice: &mut Dice) -> u64 {
+    fn some_time(&self, rng: &mut Rng) -> u64 {
         // Leave time for the cluster to bootstrap.
-        1_500 + u64::from(dice.between(0, u32::try_from(self.faults_end_ms).unwrap_or(0) - 1_500))
+        1_500 + u64::from(rng.between(0, u32::try_from(self.faults_end_ms).unwrap_or(0) - 1_500))
     }
 
     /// Picks a time for a fault, usually during a rebalance.
-    fn some_fault_time(&self, dice: &mut Dice) -> u64 {
+    fn some_fault_time(&self, rng: &mut Rng) -> u64 {
         let scales = self.events.iter().filter(|(_, event)| matches!(event, Event::Scale(_)));
         let scales: Vec<u64> = scales.map(|(at, _)| *at).collect();
-        match scales.get(dice.below(scales.len())) {
-            Some(at) if dice.chance(70) => at + u64::from(dice.between(0, 1_200)),
-            _ => self.some_time(dice),
+        match scales.get(rng.below(scales.len())) {
+            Some(at) if rng.chance(70) => at + u64::from(rng.between(0, 1_200)),
+            _ => self.some_time(rng),
         }
     }
 
-    fn some_host(dice: &mut Dice) -> Host {
-        match dice.between(0, 9) {
-            0..=6 => Host::Server(dice.below(MAX_SERVERS)),
-            7 => Host::Router(dice.below(ROUTERS)),
-            8 => Host::Coordinator(dice.below(COORDINATORS)),
+    fn some_host(rng: &mut Rng) -> Host {
+        match rng.between(0, 9) {
+            0..=6 => Host::Shard(rng.below(MAX_SHARDS)),
+            7 => Host::Router(rng.below(ROUTERS)),
+            8 => Host::Coordinator(rng.below(COORDINATORS)),
             _ => Host::Directory,
         }
     }
 }
 
 /// The source of the plan's random choices.
-struct Dice(Random);
+struct Rng(Random);
 
-impl Dice {
+impl Rng {
     /// A random number in `low..=high`.
     fn between(&mut self, low: u32, high: u32) -> u32 {
         low + self.0.below(high - low + 1)

@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use serde::Serialize;
-use shard_api::ServerAddresses;
+use shard_api::ShardAddresses;
 use shell::simulation;
 use turmoil::Sim;
 
+use crate::checks;
 use crate::hosts::{self, HTTP_PORT, PEER_PORT, RESP_PORT};
-use crate::judge;
-use crate::plan::{CLOCK_OFF_MS, COORDINATORS, Event, Host, MAX_SERVERS, Plan, ROUTERS};
-use crate::stage::{Request, Stage, Work};
+use crate::plan::{COORDINATORS, Event, Host, MAX_CLOCK_OFFSET_MS, MAX_SHARDS, Plan, ROUTERS};
+use crate::shared::{Phase, Request, Shared};
 use crate::trace::Trace;
 
 /// Time allowed for the cluster to converge after the last fault.
-const REST_MS: u64 = 120_000;
+const CONVERGENCE_TIMEOUT_MS: u64 = 120_000;
 /// Interval between convergence checks.
-const LOOK_MS: u64 = 50;
+const POLL_INTERVAL_MS: u64 = 50;
 /// Time allowed for the final reads.
-const READ_MS: u64 = 300_000;
+const FINAL_READS_TIMEOUT_MS: u64 = 300_000;
 
 /// The summary of one run, printed as JSON.
 #[derive(Debug, Default, Serialize)]
@@ -54,15 +54,15 @@ fn attempt(seed: u64, is_shown: bool, report: &mut Report) -> anyhow::Result<()>
     simulation::set_slowest_disk(Duration::from_micros(plan.disk_max_us));
     // Use tmpfs: the file system is not simulated, so its speed should not matter.
     let root = tempfile::Builder::new().prefix("ringkv-sim").tempdir_in("/dev/shm")?;
-    let stage = Stage::new(plan, Trace::new(is_shown), root.path());
-    let mut world = World::new(Rc::clone(&stage), seed)?;
-    let outcome = world.play(report);
-    let history = stage.history.borrow();
+    let shared = Shared::new(plan, Trace::new(is_shown), root.path());
+    let mut world = World::new(Rc::clone(&shared), seed)?;
+    let outcome = world.run_plan(report);
+    let history = shared.history.borrow();
     report.operations = history.n_operations;
     report.errors = history.n_errors;
     report.simulated_ms = world.now_ms();
-    report.trace = format!("{:016x}", stage.trace.hash());
-    let document = stage.document.borrow().1.clone();
+    report.trace = format!("{:016x}", shared.trace.hash());
+    let document = shared.document.borrow().1.clone();
     report.ring_epoch = document.map_or(0, |document| document.epoch);
     let violations = history.violations();
     if let Some(first) = violations.first() {
@@ -72,49 +72,49 @@ fn attempt(seed: u64, is_shown: bool, report: &mut Report) -> anyhow::Result<()>
 }
 
 struct World<'a> {
-    stage: Rc<Stage>,
+    shared: Rc<Shared>,
     sim: Sim<'a>,
     /// Hosts that have been killed and not yet restarted.
     down: Vec<Host>,
 }
 
 impl World<'_> {
-    fn new(stage: Rc<Stage>, seed: u64) -> anyhow::Result<Self> {
+    fn new(shared: Rc<Shared>, seed: u64) -> anyhow::Result<Self> {
         let sim = turmoil::Builder::new()
             .rng_seed(seed)
-            .tick_duration(Duration::from_millis(stage.plan.turn_ms))
+            .tick_duration(Duration::from_millis(shared.plan.tick_ms))
             .min_message_latency(Duration::ZERO)
-            .max_message_latency(Duration::from_millis(stage.plan.latency_max_ms))
+            .max_message_latency(Duration::from_millis(shared.plan.latency_max_ms))
             .simulation_duration(Duration::from_secs(3_600))
             .tcp_capacity(1_024)
             .build();
-        let mut world = Self { stage, sim, down: Vec::new() };
+        let mut world = Self { shared, sim, down: Vec::new() };
         world.add_hosts()?;
         Ok(world)
     }
 
     fn add_hosts(&mut self) -> anyhow::Result<()> {
-        let stage = Rc::clone(&self.stage);
-        let hosts = all_hosts(stage.plan.clients);
+        let shared = Rc::clone(&self.shared);
+        let hosts = all_hosts(shared.plan.clients);
         for host in &hosts {
             let address = self.sim.lookup(host.name());
-            stage.addresses.borrow_mut().insert(host.name(), address);
+            shared.addresses.borrow_mut().insert(host.name(), address);
         }
-        for number in 0..stage.plan.servers {
-            let name = Host::Server(number).name();
-            stage.new_disk(&name)?;
+        for number in 0..shared.plan.shards {
+            let name = Host::Shard(number).name();
+            shared.new_disk(&name)?;
             self.publish(&name);
         }
         for host in hosts {
-            let stage = Rc::clone(&stage);
+            let shared = Rc::clone(&shared);
             let software = move || -> std::pin::Pin<Box<dyn Future<Output = turmoil::Result>>> {
-                let (stage, name) = (Rc::clone(&stage), host.name());
+                let (shared, name) = (Rc::clone(&shared), host.name());
                 match host {
-                    Host::Server(_) => Box::pin(hosts::server::run(stage, name)),
-                    Host::Router(_) => Box::pin(hosts::router::run(stage, name)),
-                    Host::Coordinator(number) => Box::pin(hosts::coordinator::run(stage, number)),
-                    Host::Directory => Box::pin(hosts::directory::run(stage)),
-                    Host::Client(number) => Box::pin(hosts::client::run(stage, number)),
+                    Host::Shard(_) => Box::pin(hosts::shard::run(shared, name)),
+                    Host::Router(_) => Box::pin(hosts::router::run(shared, name)),
+                    Host::Coordinator(number) => Box::pin(hosts::coordinator::run(shared, number)),
+                    Host::Directory => Box::pin(hosts::directory::run(shared)),
+                    Host::Client(number) => Box::pin(hosts::client::run(shared, number)),
                 }
             };
             self.sim.host(host.name(), software);
@@ -122,61 +122,61 @@ impl World<'_> {
         Ok(())
     }
 
-    fn play(&mut self, report: &mut Report) -> anyhow::Result<()> {
-        let events = self.stage.plan.events.clone();
-        let faults_end_ms = self.stage.plan.faults_end_ms;
+    fn run_plan(&mut self, report: &mut Report) -> anyhow::Result<()> {
+        let events = self.shared.plan.events.clone();
+        let faults_end_ms = self.shared.plan.faults_end_ms;
         for (at_ms, event) in events.into_iter().filter(|(at, _)| *at <= faults_end_ms) {
             while self.now_ms() < at_ms {
                 self.step()?;
             }
             report.scales += u64::from(matches!(event, Event::Scale(_)));
             report.faults += u64::from(!matches!(event, Event::Scale(_)));
-            self.happen(event)?;
+            self.inject(event)?;
         }
-        self.mend();
-        let mended_ms = self.now_ms();
-        let mut next_look_ms = mended_ms;
-        let mut rest = Err(anyhow!("convergence was never checked"));
-        while self.now_ms() < mended_ms + REST_MS {
+        self.heal_all();
+        let healed_ms = self.now_ms();
+        let mut next_poll_ms = healed_ms;
+        let mut convergence = Err(anyhow!("convergence was never checked"));
+        while self.now_ms() < healed_ms + CONVERGENCE_TIMEOUT_MS {
             self.step()?;
-            if self.now_ms() >= next_look_ms {
-                next_look_ms += LOOK_MS;
+            if self.now_ms() >= next_poll_ms {
+                next_poll_ms += POLL_INTERVAL_MS;
                 self.accept_losses();
-                rest = judge::at_rest(&self.stage);
-                if rest.is_ok() {
+                convergence = checks::converged(&self.shared);
+                if convergence.is_ok() {
                     break;
                 }
             }
         }
-        rest.context("EventuallyDone")?;
-        report.rest_ms = self.now_ms() - mended_ms;
-        self.put_clocks_ahead();
-        self.stage.work.set(Work::ReadAll);
-        let until_ms = self.now_ms() + READ_MS;
-        while self.stage.n_finished.get() < self.stage.plan.clients {
+        convergence.context("EventuallyDone")?;
+        report.rest_ms = self.now_ms() - healed_ms;
+        self.advance_clocks();
+        self.shared.phase.set(Phase::ReadAll);
+        let until_ms = self.now_ms() + FINAL_READS_TIMEOUT_MS;
+        while self.shared.n_finished.get() < self.shared.plan.clients {
             self.step()?;
             if self.now_ms() > until_ms {
                 bail!("the clients did not finish the final reads");
             }
         }
-        judge::at_rest(&self.stage).context("EventuallyDone, after the last reads")
+        checks::converged(&self.shared).context("EventuallyDone, after the last reads")
     }
 
     fn now_ms(&self) -> u64 {
         u64::try_from(self.sim.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn say(&self, line: &str) {
-        self.stage.trace.add(self.sim.elapsed().as_millis(), line);
+    fn log(&self, line: &str) {
+        self.shared.trace.add(self.sim.elapsed().as_millis(), line);
     }
 
     fn step(&mut self) -> anyhow::Result<()> {
         self.sim.step().map_err(|error| anyhow!("a host has failed: {error}"))?;
-        let requests = std::mem::take(&mut *self.stage.requests.borrow_mut());
+        let requests = std::mem::take(&mut *self.shared.requests.borrow_mut());
         for request in requests {
             self.serve(request)?;
         }
-        judge::one_owner(&self.stage)
+        checks::one_owner(&self.shared)
     }
 
     /// Manages processes and volumes in place of Kubernetes or the supervisor of `ringkv local`.
@@ -184,26 +184,26 @@ impl World<'_> {
         match request {
             Request::Start(names) => {
                 for name in names {
-                    if self.stage.disks.borrow().contains_key(&name) {
+                    if self.shared.disks.borrow().contains_key(&name) {
                         continue;
                     }
-                    if self.stage.address(&name).is_none() {
+                    if self.shared.address(&name).is_none() {
                         bail!("cannot start {name}: no such host");
                     }
-                    self.say(&format!("{name} gets a volume"));
-                    self.stage.new_disk(&name)?;
+                    self.log(&format!("{name} gets a volume"));
+                    self.shared.new_disk(&name)?;
                     self.publish(&name);
                     self.sim.bounce(name);
                 }
             }
             Request::Remove(name) => {
-                self.say(&format!("{name} is removed"));
-                judge::last_out(&self.stage, &name)?;
-                self.end(&name);
+                self.log(&format!("{name} is removed"));
+                checks::last_out(&self.shared, &name)?;
+                self.forget_process(&name);
                 self.sim.crash(name.as_str());
-                self.stage.disks.borrow_mut().remove(&name);
-                self.stage.directory.send_modify(|servers| {
-                    servers.remove(&name);
+                self.shared.disks.borrow_mut().remove(&name);
+                self.shared.directory.send_modify(|shards| {
+                    shards.remove(&name);
                 });
             }
         }
@@ -211,37 +211,37 @@ impl World<'_> {
     }
 
     fn publish(&self, name: &str) {
-        let Some(address) = self.stage.address(name) else { return };
+        let Some(address) = self.shared.address(name) else { return };
         let at = |port| format!("{address}:{port}");
         let addresses =
-            ServerAddresses { resp: at(RESP_PORT), http: at(HTTP_PORT), peer: at(PEER_PORT) };
-        self.stage.directory.send_modify(|servers| {
-            servers.insert(name.to_owned(), addresses);
+            ShardAddresses { resp: at(RESP_PORT), http: at(HTTP_PORT), peer: at(PEER_PORT) };
+        self.shared.directory.send_modify(|shards| {
+            shards.insert(name.to_owned(), addresses);
         });
     }
 
-    fn end(&self, name: &str) {
-        self.stage.probes.borrow_mut().remove(name);
-        self.stage.serving.borrow_mut().remove(name);
+    fn forget_process(&self, name: &str) {
+        self.shared.probes.borrow_mut().remove(name);
+        self.shared.serving.borrow_mut().remove(name);
     }
 
-    fn happen(&mut self, event: Event) -> anyhow::Result<()> {
-        self.say(&format!("{event:?}"));
+    fn inject(&mut self, event: Event) -> anyhow::Result<()> {
+        self.log(&format!("{event:?}"));
         match event {
-            Event::Scale(servers) => {
-                let names = (0..servers).map(|number| Host::Server(number).name());
-                self.stage.wish.send_replace(names.collect());
+            Event::Scale(shards) => {
+                let names = (0..shards).map(|number| Host::Shard(number).name());
+                self.shared.desired.send_replace(names.collect());
             }
             Event::Kill(host) => self.kill(host, |n_unsynced| n_unsynced)?,
-            Event::PowerLoss(server) => {
-                let loses = self.stage.plan.syncs_always;
-                self.kill(Host::Server(server), |n_unsynced| match loses {
+            Event::PowerLoss(shard) => {
+                let loses = self.shared.plan.syncs_always;
+                self.kill(Host::Shard(shard), |n_unsynced| match loses {
                     true => simulation::next_u64() as usize % (n_unsynced + 1),
                     // Without fsync, losing acknowledged writes is expected, so do not inject it.
                     false => n_unsynced,
                 })?;
             }
-            Event::LoseVolume(server) => self.lose_volume(server)?,
+            Event::LoseVolume(shard) => self.lose_volume(shard)?,
             Event::Restart(host) => self.restart(host),
             Event::Cut(one, other) if one != other => self.sim.partition(one.name(), other.name()),
             Event::CutOneWay(from, to) if from != to => {
@@ -256,8 +256,8 @@ impl World<'_> {
             }
             Event::Heal => self.heal(),
             Event::Failover => self.fail_over(),
-            Event::StepClock(server, offset_ms) => {
-                if let Some(address) = self.stage.address(&Host::Server(server).name()) {
+            Event::StepClock(shard, offset_ms) => {
+                if let Some(address) = self.shared.address(&Host::Shard(shard).name()) {
                     simulation::set_clock_offset(address, offset_ms);
                 }
             }
@@ -273,15 +273,15 @@ impl World<'_> {
         }
         let name = host.name();
         match host {
-            Host::Server(_) => {
-                let Some(disk) = self.stage.disk_after_crash(&name, kept)? else { return Ok(()) };
-                self.end(&name);
+            Host::Shard(_) => {
+                let Some(disk) = self.shared.disk_after_crash(&name, kept)? else { return Ok(()) };
+                self.forget_process(&name);
                 self.sim.crash(name.as_str());
-                self.stage.disks.borrow_mut().insert(name, disk);
+                self.shared.disks.borrow_mut().insert(name, disk);
             }
             Host::Coordinator(number) => {
-                if self.stage.leader.get() == number {
-                    self.stage.coordinator.replace(None);
+                if self.shared.leader.get() == number {
+                    self.shared.coordinator.replace(None);
                 }
                 self.sim.crash(name);
             }
@@ -291,25 +291,25 @@ impl World<'_> {
         Ok(())
     }
 
-    fn lose_volume(&mut self, server: usize) -> anyhow::Result<()> {
-        let name = Host::Server(server).name();
-        let Some(disk) = self.stage.disks.borrow().get(&name).cloned() else { return Ok(()) };
+    fn lose_volume(&mut self, shard: usize) -> anyhow::Result<()> {
+        let name = Host::Shard(shard).name();
+        let Some(disk) = self.shared.disks.borrow().get(&name).cloned() else { return Ok(()) };
         let lost = kvnode::simulated::decisions(disk.engine)?.map(|decisions| {
             let open = decisions.handoffs().values().filter(|handoff| !handoff.side.is_finished());
             open.fold(decisions.owned().ranges(), |ranges, handoff| ranges.union(&handoff.ranges))
         });
-        self.kill(Host::Server(server), |n_unsynced| n_unsynced)?;
-        self.stage.new_disk(&name)?;
-        self.stage.history.borrow_mut().note_lost(&lost.unwrap_or_default());
+        self.kill(Host::Shard(shard), |n_unsynced| n_unsynced)?;
+        self.shared.new_disk(&name)?;
+        self.shared.history.borrow_mut().record_lost(&lost.unwrap_or_default());
         Ok(())
     }
 
     /// Accepts every data loss that the status reports, as an administrator would.
     fn accept_losses(&self) {
-        let Some(coordinator) = self.stage.coordinator.borrow().clone() else { return };
+        let Some(coordinator) = self.shared.coordinator.borrow().clone() else { return };
         for lost in &coordinator.status().lost {
-            if coordinator.accept_data_loss(lost.server.clone()).is_ok() {
-                self.say(&format!("the loss of {} is accepted", lost.server.name));
+            if coordinator.accept_data_loss(lost.shard.clone()).is_ok() {
+                self.log(&format!("the loss of {} is accepted", lost.shard.name));
             }
         }
     }
@@ -322,24 +322,24 @@ impl World<'_> {
     }
 
     fn fail_over(&mut self) {
-        let next = (self.stage.leader.get() + 1) % COORDINATORS;
-        self.stage.leader.set(next);
-        self.stage.coordinator.replace(None);
+        let next = (self.shared.leader.get() + 1) % COORDINATORS;
+        self.shared.leader.set(next);
+        self.shared.coordinator.replace(None);
         self.down.retain(|down| *down != Host::Coordinator(next));
         self.sim.bounce(Host::Coordinator(next).name());
     }
 
     /// Sets all clocks to the maximum offset, so that short TTLs expire whichever clock set them.
-    fn put_clocks_ahead(&self) {
-        for server in 0..MAX_SERVERS {
-            if let Some(address) = self.stage.address(&Host::Server(server).name()) {
-                simulation::set_clock_offset(address, CLOCK_OFF_MS.into());
+    fn advance_clocks(&self) {
+        for shard in 0..MAX_SHARDS {
+            if let Some(address) = self.shared.address(&Host::Shard(shard).name()) {
+                simulation::set_clock_offset(address, MAX_CLOCK_OFFSET_MS.into());
             }
         }
     }
 
     fn each_other(&self, host: Host, act: impl Fn(&Sim<'_>, String, String)) {
-        for other in all_hosts(self.stage.plan.clients) {
+        for other in all_hosts(self.shared.plan.clients) {
             if other != host {
                 act(&self.sim, host.name(), other.name());
             }
@@ -347,7 +347,7 @@ impl World<'_> {
     }
 
     fn heal(&self) {
-        let hosts = all_hosts(self.stage.plan.clients);
+        let hosts = all_hosts(self.shared.plan.clients);
         for (index, one) in hosts.iter().enumerate() {
             for other in hosts.iter().skip(index + 1) {
                 self.sim.repair(one.name(), other.name());
@@ -357,23 +357,23 @@ impl World<'_> {
     }
 
     /// Ends the fault phase: repairs the network, restarts all hosts and restores the disk speed.
-    fn mend(&mut self) {
-        self.say("all faults healed");
+    fn heal_all(&mut self) {
+        self.log("all faults healed");
         self.heal();
         for host in std::mem::take(&mut self.down) {
             self.sim.bounce(host.name());
         }
-        simulation::set_slowest_disk(Duration::from_micros(self.stage.plan.disk_max_us));
+        simulation::set_slowest_disk(Duration::from_micros(self.shared.plan.disk_max_us));
     }
 }
 
 fn all_hosts(clients: usize) -> Vec<Host> {
-    let servers = (0..MAX_SERVERS).map(Host::Server);
+    let shards = (0..MAX_SHARDS).map(Host::Shard);
     let routers = (0..ROUTERS).map(Host::Router);
     let coordinators = (0..COORDINATORS).map(Host::Coordinator);
     let clients = (0..clients).map(Host::Client);
     std::iter::once(Host::Directory)
-        .chain(servers)
+        .chain(shards)
         .chain(routers)
         .chain(coordinators)
         .chain(clients)

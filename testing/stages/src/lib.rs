@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub use build::Build;
-pub use report::{Beside, Report, end_of_log};
+pub use report::{BackgroundStage, Report, log_tail};
 
 /// Prefixes of the environment variables that Cargo sets for the package it runs.
-const OF_PACKAGE: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
+const PACKAGE_VARIABLE_PREFIXES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
 /// Options of a test run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,7 +88,10 @@ pub fn cargo(options: Options, subcommand: &str) -> Command {
     // Do not pass on xtask's own package variables. Build scripts that track them would rerun, and
     // rebuild their dependents, whenever builds alternate between xtask and plain Cargo.
     for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(|name| OF_PACKAGE.iter().any(|of| name.starts_with(of))) {
+        if name
+            .to_str()
+            .is_some_and(|name| PACKAGE_VARIABLE_PREFIXES.iter().any(|of| name.starts_with(of)))
+        {
             command.env_remove(name);
         }
     }

@@ -12,8 +12,8 @@ use crate::processes::output_of;
 ///
 /// # Errors
 /// Fails if a missing package may not or cannot be installed.
-pub fn provide(programs: &[(&str, &str)], may_install: bool) -> anyhow::Result<()> {
-    let missing = programs.iter().filter(|(program, _)| !is_there(program));
+pub fn ensure_installed(programs: &[(&str, &str)], may_install: bool) -> anyhow::Result<()> {
+    let missing = programs.iter().filter(|(program, _)| !exists(program));
     let mut packages: Vec<&str> = missing.map(|(_, package)| *package).collect();
     packages.dedup();
     if packages.is_empty() {
@@ -29,14 +29,14 @@ pub fn provide(programs: &[(&str, &str)], may_install: bool) -> anyhow::Result<(
 
 /// Whether a program or file exists. Also searches /usr/sbin, which is not on every user's `PATH`.
 #[must_use]
-pub fn is_there(program: &str) -> bool {
+pub fn exists(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut directories = std::env::split_paths(&path).chain([Path::new("/usr/sbin").into()]);
     directories.any(|directory| directory.join(program).is_file())
 }
 
 fn is_root() -> bool {
-    Command::new("id").arg("-u").output().is_ok_and(|answer| answer.stdout.trim_ascii() == b"0")
+    Command::new("id").arg("-u").output().is_ok_and(|output| output.stdout.trim_ascii() == b"0")
 }
 
 fn apt_get(words: &str) -> anyhow::Result<()> {

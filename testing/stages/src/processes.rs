@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, ensure};
 
 /// USER_HZ, the unit of times in /proc. It is 100 on all common architectures.
-const TICKS_A_SECOND: f64 = 100.0;
+const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Runs a command and returns its stdout. On failure, the error includes stdout and stderr.
 pub fn output_of(command: &mut Command) -> anyhow::Result<String> {
@@ -14,9 +14,14 @@ pub fn output_of(command: &mut Command) -> anyhow::Result<String> {
     let output = command.stdin(Stdio::null()).output();
     let output = output.with_context(|| format!("cannot start {line}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let (printed, said) = (text(&output.stdout), text(&output.stderr));
-    ensure!(output.status.success(), "{line} failed ({}): {printed}{}", output.status, said.trim());
-    Ok(printed)
+    let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
+    ensure!(
+        output.status.success(),
+        "{line} failed ({}): {stdout}{}",
+        output.status,
+        stderr.trim()
+    );
+    Ok(stdout)
 }
 
 /// Statistics of a running process.
@@ -46,7 +51,7 @@ impl Stat {
         if matches!(fields.first(), None | Some(&"Z" | &"X")) {
             return None;
         }
-        let seconds = |at: usize| Some(fields.get(at)?.parse::<f64>().ok()? / TICKS_A_SECOND);
+        let seconds = |at: usize| Some(fields.get(at)?.parse::<f64>().ok()? / TICKS_PER_SECOND);
         Some(Self {
             parent: fields.get(1)?.parse().ok()?,
             cpu_seconds: seconds(11)? + seconds(12)?,

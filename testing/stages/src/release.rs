@@ -15,7 +15,7 @@ use crate::{Options, Report, cargo, root};
 pub const PACKAGES: [&str; 4] = ["-p", "ringkv", "-p", "e2e"];
 
 /// The Cargo profile of the shipped binary.
-const SHIPPED: &str = "dist";
+const DIST_PROFILE: &str = "dist";
 
 /// Appended to `RUSTFLAGS` to link statically.
 const FLAGS: &str = "-C target-feature=+crt-static";
@@ -34,9 +34,9 @@ pub fn given_or_built(program: Option<&Path>) -> anyhow::Result<PathBuf> {
         }
         None => {
             let mut build = cargo(Options::default(), "build");
-            statically(build.args(["--profile", SHIPPED, "-p", "ringkv", "--bins"]));
+            link_statically(build.args(["--profile", DIST_PROFILE, "-p", "ringkv", "--bins"]));
             Report::default().run("dist build", &mut build)?;
-            Ok(program_of(SHIPPED, "ringkv"))
+            Ok(program_of(DIST_PROFILE, "ringkv"))
         }
     }
 }
@@ -44,10 +44,10 @@ pub fn given_or_built(program: Option<&Path>) -> anyhow::Result<PathBuf> {
 /// Adds the flags of a release build to a Cargo command.
 pub fn release(command: &mut Command) -> &mut Command {
     // Symbols are enough to read a panic. Debug info would slow builds and bloat the images.
-    statically(command.arg("--release").env("CARGO_PROFILE_RELEASE_DEBUG", "false"))
+    link_statically(command.arg("--release").env("CARGO_PROFILE_RELEASE_DEBUG", "false"))
 }
 
-fn statically(command: &mut Command) -> &mut Command {
+fn link_statically(command: &mut Command) -> &mut Command {
     if let Some(target) = target() {
         let flags = env::var("RUSTFLAGS").unwrap_or_default();
         // With an explicit target, the flags do not apply to build scripts and proc macros.

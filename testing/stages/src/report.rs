@@ -16,21 +16,21 @@ const REASON_LINES: usize = 12;
 /// The timings and test results of the stages that have run so far.
 #[derive(Debug)]
 pub struct Report {
-    began: Instant,
+    started_at: Instant,
     stages: Vec<(String, Duration)>,
     test_results: Vec<String>,
 }
 
 /// A stage that runs in the background.
 #[derive(Debug)]
-pub struct Beside {
+pub struct BackgroundStage {
     stage: String,
-    began: Instant,
+    started_at: Instant,
     child: Child,
     log: PathBuf,
 }
 
-impl Drop for Beside {
+impl Drop for BackgroundStage {
     /// Kills the command, which is still running if another stage failed first.
     fn drop(&mut self) {
         let _ = self.child.kill();
@@ -40,7 +40,7 @@ impl Drop for Beside {
 
 impl Default for Report {
     fn default() -> Self {
-        Self { began: Instant::now(), stages: Vec::new(), test_results: Vec::new() }
+        Self { started_at: Instant::now(), stages: Vec::new(), test_results: Vec::new() }
     }
 }
 
@@ -48,7 +48,7 @@ impl Report {
     /// Runs a command as a stage, streaming its output to the terminal.
     pub fn run(&mut self, stage: &str, command: &mut Command) -> anyhow::Result<()> {
         println!("\n==> {stage}: {}", command_line(command));
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut child = command
             .current_dir(crate::root())
             .stdout(Stdio::piped())
@@ -64,7 +64,7 @@ impl Report {
             }
         }
         let status = child.wait().context("cannot wait for the command")?;
-        self.stages.push((stage.to_owned(), began.elapsed()));
+        self.stages.push((stage.to_owned(), started_at.elapsed()));
         if !status.success() {
             self.print_stages();
             bail!("stage \"{stage}\" failed ({status}): {}", command_line(command));
@@ -73,7 +73,11 @@ impl Report {
     }
 
     /// Starts a command as a background stage. Its output goes to a log file.
-    pub fn start_beside(&self, stage: &str, command: &mut Command) -> anyhow::Result<Beside> {
+    pub fn start_in_background(
+        &self,
+        stage: &str,
+        command: &mut Command,
+    ) -> anyhow::Result<BackgroundStage> {
         let log = crate::release::target_directory().join(format!("{stage}.log"));
         println!("\n==> {stage}: running in the background, logging to {}", log.display());
         let file =
@@ -81,15 +85,15 @@ impl Report {
         command.current_dir(crate::root()).stdout(file.try_clone()?).stderr(file);
         let child = command.spawn();
         let child = child.with_context(|| format!("cannot start {}", command_line(command)))?;
-        Ok(Beside { stage: stage.to_owned(), began: Instant::now(), child, log })
+        Ok(BackgroundStage { stage: stage.to_owned(), started_at: Instant::now(), child, log })
     }
 
     /// Waits for a background stage and prints its output.
-    pub fn wait_for(&mut self, mut beside: Beside) -> anyhow::Result<()> {
-        println!("\n==> {}: waiting for it to finish", beside.stage);
-        let status = beside.child.wait().context("cannot wait for the command")?;
-        self.stages.push((beside.stage.clone(), beside.began.elapsed()));
-        let output = fs::read(&beside.log).context("cannot read the output")?;
+    pub fn wait_for(&mut self, mut background: BackgroundStage) -> anyhow::Result<()> {
+        println!("\n==> {}: waiting for it to finish", background.stage);
+        let status = background.child.wait().context("cannot wait for the command")?;
+        self.stages.push((background.stage.clone(), background.started_at.elapsed()));
+        let output = fs::read(&background.log).context("cannot read the output")?;
         for line in String::from_utf8_lossy(&output).lines() {
             println!("{line}");
             if line.starts_with("test result:") {
@@ -99,7 +103,7 @@ impl Report {
         if !status.success() {
             self.print_stages();
             let reasons = reasons(&String::from_utf8_lossy(&output));
-            bail!("stage \"{}\" failed ({status})\n{reasons}", beside.stage);
+            bail!("stage \"{}\" failed ({status})\n{reasons}", background.stage);
         }
         Ok(())
     }
@@ -111,9 +115,9 @@ impl Report {
         function: impl FnOnce() -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         println!("\n==> {stage}");
-        let began = Instant::now();
+        let started_at = Instant::now();
         let result = function();
-        self.stages.push((stage.to_owned(), began.elapsed()));
+        self.stages.push((stage.to_owned(), started_at.elapsed()));
         if result.is_err() {
             self.print_stages();
         }
@@ -134,7 +138,7 @@ impl Report {
         for (stage, took) in &self.stages {
             println!("{:>8.1} s  {stage}", took.as_secs_f64());
         }
-        println!("{:>8.1} s  total", self.began.elapsed().as_secs_f64());
+        println!("{:>8.1} s  total", self.started_at.elapsed().as_secs_f64());
     }
 }
 
@@ -157,7 +161,7 @@ fn reasons(output: &str) -> String {
 
 /// Formats the last lines of a log for an error message. Returns an empty string for `None`.
 #[must_use]
-pub fn end_of_log(log: Option<&Path>) -> String {
+pub fn log_tail(log: Option<&Path>) -> String {
     let Some(path) = log else { return String::new() };
     let text = std::fs::read(path).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);

@@ -8,7 +8,7 @@ const TOLERANCE_PERCENT: u64 = 5;
 const MIN_TOLERANCE: u64 = 2;
 
 /// Compares a count with its budget. Returns a remark to print, as an error if the check fails.
-pub(super) fn judge(counted: u64, budget: Option<u64>) -> Result<String, String> {
+pub(super) fn check_budget(counted: u64, budget: Option<u64>) -> Result<String, String> {
     let budget = budget.ok_or("HAS NO BUDGET")?;
     let tolerance = (budget * TOLERANCE_PERCENT / 100).max(MIN_TOLERANCE);
     if counted > budget + tolerance {
@@ -69,13 +69,14 @@ mod tests {
 
     #[test]
     fn counts_are_compared_with_their_budgets() {
-        let is_kept = |counted, budget| judge(counted, Some(budget)) == Ok(String::new());
-        for (budget, least, most) in [(1_000, 950, 1_050), (20, 18, 22), (1, 0, 3)] {
-            assert!(is_kept(least, budget) && is_kept(most, budget), "{budget}");
-            assert!(judge(most + 1, Some(budget)).is_err(), "{budget}");
+        let is_within_budget =
+            |counted, budget| check_budget(counted, Some(budget)) == Ok(String::new());
+        for (budget, min, max) in [(1_000, 950, 1_050), (20, 18, 22), (1, 0, 3)] {
+            assert!(is_within_budget(min, budget) && is_within_budget(max, budget), "{budget}");
+            assert!(check_budget(max + 1, Some(budget)).is_err(), "{budget}");
         }
-        assert!(judge(949, Some(1_000)).unwrap().contains("store the new one"));
-        assert!(judge(17, Some(20)).unwrap().contains("store the new one"));
-        assert!(judge(7, None).is_err());
+        assert!(check_budget(949, Some(1_000)).unwrap().contains("store the new one"));
+        assert!(check_budget(17, Some(20)).unwrap().contains("store the new one"));
+        assert!(check_budget(7, None).is_err());
     }
 }

@@ -20,11 +20,11 @@ use super::tiers::Tier;
 
 /// A tier that runs longer counts as stuck. Most take seconds, or minutes on a busy machine.
 const TIME_LIMIT: Duration = Duration::from_secs(5 * 60);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The result of running a tier with a planted bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum TierResult {
     /// No test caught the bug.
     Passed,
     /// This test failed.
@@ -33,7 +33,7 @@ pub(crate) enum Outcome {
     TimedOut,
 }
 
-impl fmt::Display for Outcome {
+impl fmt::Display for TierResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Passed => f.write_str("-"),
@@ -48,12 +48,12 @@ pub(crate) fn build(tier: Tier) -> anyhow::Result<Vec<PathBuf>> {
     println!("\n==> build of {tier}");
     let (directory, _) = tier.parts();
     if let Tier::Search(_) = tier {
-        run_to_end(&mut model(Options::default()))?;
+        run_cargo(&mut model(Options::default()))?;
         return Ok(vec![release::program(directory)]);
     }
     let mut command = Build::Test.tests(Options::default(), &["--tests"]);
     command.args(["--no-run", "--message-format", "json"]);
-    let messages = run_to_end(&mut command)?;
+    let messages = run_cargo(&mut command)?;
     let programs = messages.lines().filter_map(|line| test_program(line, directory));
     let programs: Vec<PathBuf> = programs.collect();
     ensure!(!programs.is_empty(), "cargo built no tests for {tier}");
@@ -61,7 +61,7 @@ pub(crate) fn build(tier: Tier) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Runs cargo and returns its standard output.
-fn run_to_end(cargo: &mut Command) -> anyhow::Result<String> {
+fn run_cargo(cargo: &mut Command) -> anyhow::Result<String> {
     let output = cargo.current_dir(root()).stderr(Stdio::inherit()).output();
     let output = output.context("cannot start cargo")?;
     ensure!(output.status.success(), "the build failed");
@@ -79,8 +79,8 @@ fn test_program(message: &str, directory: &str) -> Option<PathBuf> {
 }
 
 /// Runs a tier's executables with the bug enabled, and stops at the first test failure.
-pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<Outcome> {
-    let began = Instant::now();
+pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<TierResult> {
+    let started = Instant::now();
     for program in programs {
         let output = tempfile::tempfile().context("cannot create a temporary file")?;
         let into = || output.try_clone().map(Stdio::from);
@@ -91,30 +91,30 @@ pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<
         command.current_dir(root()).env(VARIABLE, bug.name()).env("RUST_BACKTRACE", "0");
         command.stdin(Stdio::null()).stdout(into()?).stderr(into()?).process_group(0);
         let mut child = command.spawn().with_context(|| format!("cannot start {tier}"))?;
-        let outcome = watch(&mut child, &output, began);
+        let outcome = watch(&mut child, &output, started);
         // Ignore errors: the process may have exited already. Further test failures do not matter.
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
         child.wait()?;
-        if !matches!(outcome, Ok(Outcome::Passed)) {
+        if !matches!(outcome, Ok(TierResult::Passed)) {
             return outcome;
         }
     }
-    Ok(Outcome::Passed)
+    Ok(TierResult::Passed)
 }
 
 /// Waits until the process exits, reports a failed test, or exceeds the time limit.
-fn watch(child: &mut Child, output: &File, began: Instant) -> anyhow::Result<Outcome> {
+fn watch(child: &mut Child, output: &File, started: Instant) -> anyhow::Result<TierResult> {
     loop {
         let status = child.try_wait()?;
-        let (after, text) = (began.elapsed(), read(output)?);
+        let (after, text) = (started.elapsed(), read(output)?);
         if let Some(test) = failed_test(&text) {
-            return Ok(Outcome::Caught { after, test: test.to_owned() });
+            return Ok(TierResult::Caught { after, test: test.to_owned() });
         }
         match status {
-            Some(status) if status.success() => return Ok(Outcome::Passed),
-            Some(status) => return Ok(Outcome::Caught { after, test: status.to_string() }),
-            None if after > TIME_LIMIT => return Ok(Outcome::TimedOut),
-            None => std::thread::sleep(LOOK_EVERY),
+            Some(status) if status.success() => return Ok(TierResult::Passed),
+            Some(status) => return Ok(TierResult::Caught { after, test: status.to_string() }),
+            None if after > TIME_LIMIT => return Ok(TierResult::TimedOut),
+            None => std::thread::sleep(POLL_INTERVAL),
         }
     }
 }
@@ -128,8 +128,8 @@ fn read(output: &File) -> anyhow::Result<String> {
 
 /// Finds the first `test x ... FAILED`. The test's own output may appear before `FAILED`.
 fn failed_test(output: &str) -> Option<&str> {
-    let mut beginnings = output.match_indices("FAILED").map(|(at, _)| &output[..at]);
-    let before = beginnings.find(|text| text.ends_with("... ") || text.ends_with('\n'))?;
+    let mut prefixes = output.match_indices("FAILED").map(|(at, _)| &output[..at]);
+    let before = prefixes.find(|text| text.ends_with("... ") || text.ends_with('\n'))?;
     let line = before.lines().rev().find(|line| line.starts_with("test "))?;
     line.split_whitespace().nth(1)
 }
@@ -143,8 +143,8 @@ mod tests {
         let output = "running 2 tests\ntest a::fine ... ok\ntest a::bad ... FAILED\n\nfailures:\n\n\
             minimal failing input: seed = 0\n";
         assert_eq!(failed_test(output), Some("a::bad"));
-        let with_words = "test a::loud ... what it says\nFAILED\ntest b ... ok\n";
-        assert_eq!(failed_test(with_words), Some("a::loud"));
+        let with_output = "test a::loud ... what it says\nFAILED\ntest b ... ok\n";
+        assert_eq!(failed_test(with_output), Some("a::loud"));
         assert_eq!(failed_test("test a::fine ... it says FAILED\nok\n"), None);
         let message = r#"{"reason":"compiler-artifact","manifest_path":"/a/x/Cargo.toml",
             "profile":{"test":true},"executable":"/a/target/debug/deps/x-1"}"#;

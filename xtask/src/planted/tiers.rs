@@ -43,7 +43,7 @@ pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
         Bug::FenceOnlyFirstNode => &[Unit("rebalance")],
         Bug::AckBeforeFsync => &[Unit("store::tests::pipeline"), Search("stream")],
         Bug::DelNotTransferred => &[Unit("kvnode::executor"), Search("stream")],
-        Bug::DeltaNewestByArrival => &[Unit("store::tests::heads"), Search("overtaken")],
+        Bug::DeltaNewestByArrival => &[Unit("store::tests::headers"), Search("overtaken")],
         Bug::TargetServesOnFirstBatch | Bug::TtlLostInTransfer => &[Unit("kvnode::transfer")],
         Bug::DropWritesDuringCopy
         | Bug::ExecIgnoresWatch

@@ -50,7 +50,7 @@ pub(super) fn run(
         }),
         Installation::Charts => report.call("the charts and the image", || {
             download(files, dir)?;
-            let was_running = cluster::runs(&test_cluster());
+            let was_running = cluster::is_running(&test_cluster());
             cluster::run(&["up".into()])?;
             let result = run_charts(dir);
             if was_running { result } else { result.and(cluster::run(&["down".into()])) }
@@ -96,12 +96,12 @@ fn run_local(program: &Path, dir: &Path) -> anyhow::Result<()> {
 }
 
 fn wait_until_serving(local: &mut Child, address: SocketAddr) -> anyhow::Result<()> {
-    let began = Instant::now();
+    let started = Instant::now();
     while let Err(error) = write_and_read(address) {
         if let Some(status) = local.try_wait()? {
             bail!("ringkv local has exited ({status})");
         }
-        ensure!(began.elapsed() < MAX_START_TIME, "ringkv local is not serving: {error:#}");
+        ensure!(started.elapsed() < MAX_START_TIME, "ringkv local is not serving: {error:#}");
         std::thread::sleep(RETRY_INTERVAL);
     }
     Ok(())

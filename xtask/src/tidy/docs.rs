@@ -1,22 +1,22 @@
 //! Pure. Checks that the xtask tasks and `ringkv` subcommands shown in Markdown files exist.
 
-use super::{File, Findings};
+use super::{File, Violations};
 
-pub(super) fn check(file: &File, files: &[File], findings: &mut Findings) {
+pub(super) fn check(file: &File, files: &[File], violations: &mut Violations) {
     if !file.path.ends_with(".md") {
         return;
     }
     for (number, line) in (1..).zip(file.text.lines()) {
         for task in words_after(line, "cargo xtask ") {
             if !crate::TASKS.iter().any(|(name, ..)| *name == task) {
-                findings.add(file, number, format!("no task `cargo xtask {task}`"));
+                violations.add(file, number, format!("no task `cargo xtask {task}`"));
             }
         }
         let calls =
             ["cargo run --release -- ", "--no-default-features -- ", "$ ringkv ", "`ringkv "];
         for name in calls.iter().flat_map(|call| words_after(line, call)) {
             if !name.is_empty() && !has_subcommand(files, name) {
-                findings.add(file, number, format!("the binary has no command `{name}`"));
+                violations.add(file, number, format!("the binary has no command `{name}`"));
             }
         }
     }

@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{File, Findings};
+use super::{File, Violations};
 
 /// What precedes the target of an inline link or image, in Markdown and in HTML.
 const LINK_OPENERS: [&str; 3] = ["](", " href=\"", " src=\""];
 /// The tests of these rules mention pages that do not exist.
 const EXEMPT: &str = "xtask/src/tidy/tests.rs";
 
-pub(super) fn check(files: &[File], findings: &mut Findings) {
+pub(super) fn check(files: &[File], violations: &mut Violations) {
     let pages = files.iter().filter(|file| file.path.ends_with(".md"));
     let anchors: BTreeMap<&str, _> = pages.map(|page| (&*page.path, anchors(&page.text))).collect();
     for file in files.iter().filter(|file| file.path != EXEMPT) {
@@ -22,11 +22,11 @@ pub(super) fn check(files: &[File], findings: &mut Findings) {
         for (number, target) in targets {
             let (path, anchor) = target.split_once('#').unwrap_or((&target, ""));
             let Some(path) = resolve(&file.path, path).filter(|path| exists(path, files)) else {
-                findings.add(file, number, format!("broken link to {target}: no such file"));
+                violations.add(file, number, format!("broken link to {target}: no such file"));
                 continue;
             };
             if !anchor.is_empty() && anchors.get(&*path).is_some_and(|all| !all.contains(anchor)) {
-                findings.add(file, number, format!("broken link to {target}: no such heading"));
+                violations.add(file, number, format!("broken link to {target}: no such heading"));
             }
         }
     }

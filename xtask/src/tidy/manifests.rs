@@ -1,7 +1,7 @@
 //! Pure. Rules for Cargo.toml files: lints and dependency versions come from the workspace, certain
 //! dependencies are forbidden, and only test builds enable planted bugs.
 
-use super::{File, Findings, PURE_CRATES};
+use super::{File, PURE_CRATES, Violations};
 
 /// Manifests, each with the crates that it must not depend on.
 const FORBIDDEN: [(&str, [&str; 2]); 3] = [
@@ -28,52 +28,53 @@ const PURE_DEPENDENCIES: [&str; 12] = [
 /// The feature that enables planted bugs, split in two so that this file passes its own check.
 const PLANTED_FEATURE: &str = concat!("planted/", "planted");
 /// Path prefixes of the files that may mention that feature.
-const PLANTERS: [&str; 3] = ["xtask/src/planted", "docs/", "testing/simulation/Cargo.toml"];
+const MAY_ENABLE_PLANTED: [&str; 3] =
+    ["xtask/src/planted", "docs/", "testing/simulation/Cargo.toml"];
 
-pub(super) fn check(file: &File, findings: &mut Findings) {
-    check_planted(file, findings);
-    let is_apart = file.text.contains("[workspace]\n");
-    if !file.path.ends_with("/Cargo.toml") || is_apart {
+pub(super) fn check(file: &File, violations: &mut Violations) {
+    check_planted(file, violations);
+    let is_own_workspace = file.text.contains("[workspace]\n");
+    if !file.path.ends_with("/Cargo.toml") || is_own_workspace {
         return;
     }
     if !file.text.contains("[lints]\nworkspace = true") {
-        findings.add(file, 0, "lacks `[lints]` with `workspace = true`");
+        violations.add(file, 0, "lacks `[lints]` with `workspace = true`");
     }
     let is_pure = PURE_CRATES.iter().any(|path| file.path.starts_with(path));
     let is_forbidden =
         |name| FORBIDDEN.iter().any(|(path, names)| *path == file.path && names.contains(&name));
     for (line, name, value) in dependencies(&file.text) {
         if is_forbidden(name) || is_pure && !PURE_DEPENDENCIES.contains(&name) {
-            findings.add(file, line, format!("may not depend on {name}"));
+            violations.add(file, line, format!("may not depend on {name}"));
         }
         if !name.ends_with(".workspace") && !value.contains("workspace = true") {
             let message = format!("{name} does not come from [workspace.dependencies]");
-            findings.add(file, line, message);
+            violations.add(file, line, message);
         }
     }
 }
 
 /// Whether the line is a development dependency of xtask, which only test builds select.
-fn is_for_tests(file: &File, line: &str) -> bool {
-    let for_tests = file.text.split_once("[dev-dependencies]").map_or("", |(_, rest)| rest);
-    file.path == "xtask/Cargo.toml" && for_tests.contains(line)
+fn is_xtask_dev_dependency(file: &File, line: &str) -> bool {
+    let dev_dependencies = file.text.split_once("[dev-dependencies]").map_or("", |(_, rest)| rest);
+    file.path == "xtask/Cargo.toml" && dev_dependencies.contains(line)
 }
 
 /// Checks that only the workspace's test build and `cargo xtask planted` enable planted bugs.
-fn check_planted(file: &File, findings: &mut Findings) {
-    let may_plant = PLANTERS.iter().any(|path| file.path.starts_with(path));
+fn check_planted(file: &File, violations: &mut Violations) {
+    let may_plant = MAY_ENABLE_PLANTED.iter().any(|path| file.path.starts_with(path));
     let is_manifest = file.path.ends_with("Cargo.toml");
     let is_own = file.path == "crates/planted/Cargo.toml";
     for (index, line) in file.text.lines().enumerate() {
-        let asks = line.contains(PLANTED_FEATURE) && !may_plant;
+        let enables_feature = line.contains(PLANTED_FEATURE) && !may_plant;
         let enables = is_manifest
-            && !is_for_tests(file, line)
+            && !is_xtask_dev_dependency(file, line)
             && line.contains("planted")
             && line.contains("features");
         let by_default = is_own && line.trim_start().starts_with("default");
-        if asks || enables || by_default {
+        if enables_feature || enables || by_default {
             let message = "enables planted bugs; only `cargo xtask planted` may do that";
-            findings.add(file, index + 1, message);
+            violations.add(file, index + 1, message);
         }
     }
 }

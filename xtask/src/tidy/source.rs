@@ -1,19 +1,19 @@
 //! Pure. Rules for source files: size limits, names, headers, leftover notes, and the APIs that
 //! pure files must not use.
 
-use super::{File, Findings, PURE_CRATES};
+use super::{File, PURE_CRATES, Violations};
 
 const MAX_FILE_LINES: usize = 500;
 /// Counted from the `fn` line to the closing brace.
 const MAX_FUNCTION_LINES: usize = 70;
 const MAX_LINE_CHARS: usize = 100;
 
-const NAMES_THAT_SAY_NOTHING: [&str; 6] = ["util", "utils", "helper", "helpers", "common", "misc"];
+const VAGUE_NAMES: [&str; 6] = ["util", "utils", "helper", "helpers", "common", "misc"];
 /// Reminders and debugging macros, each split in two so that this file passes its own check.
 const LEFTOVERS: [&str; 4] =
     [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X"), concat!("dbg", "!(")];
 /// APIs with side effects, which only shell files may use.
-const ACTIONS: [&str; 14] = [
+const SIDE_EFFECTS: [&str; 14] = [
     "Instant::now",
     "SystemTime::now",
     "TcpListener",
@@ -33,98 +33,98 @@ const ACTIONS: [&str; 14] = [
 const IMPURE: [&str; 6] =
     ["std::net", "std::env", "std::thread", "std::process", "SystemTime", "Instant"];
 
-pub(super) fn check(file: &File, findings: &mut Findings) {
+pub(super) fn check(file: &File, violations: &mut Violations) {
     for (number, line) in (1..).zip(file.text.lines()) {
         if line.ends_with([' ', '\t']) {
-            findings.add(file, number, "trailing whitespace");
+            violations.add(file, number, "trailing whitespace");
         }
     }
     if !file.text.is_empty() && !file.text.ends_with('\n') {
-        findings.add(file, 0, "missing final line break");
+        violations.add(file, 0, "missing final line break");
     }
     if file.path.ends_with(".rs") {
-        check_lines(file, findings);
-        check_functions(file, findings);
-        check_name(file, findings);
-        check_purity(file, findings);
+        check_lines(file, violations);
+        check_functions(file, violations);
+        check_name(file, violations);
+        check_purity(file, violations);
     }
 }
 
-fn check_lines(file: &File, findings: &mut Findings) {
+fn check_lines(file: &File, violations: &mut Violations) {
     let lines = file.text.lines().count();
     if lines > MAX_FILE_LINES {
-        findings.add(file, 0, format!("{lines} lines; the limit is {MAX_FILE_LINES}"));
+        violations.add(file, 0, format!("{lines} lines; the limit is {MAX_FILE_LINES}"));
     }
     for (number, line) in (1..).zip(file.text.lines()) {
         if line.chars().count() > MAX_LINE_CHARS {
-            findings.add(file, number, format!("longer than {MAX_LINE_CHARS} characters"));
+            violations.add(file, number, format!("longer than {MAX_LINE_CHARS} characters"));
         }
         let mut words = line.split_whitespace().skip_while(|word| word.starts_with("pub"));
         let constant = words.next().filter(|word| *word == "const").and(words.next());
         if let Some(name) = constant.map(|name| name.trim_end_matches(':'))
             && (name.ends_with("_MAX") || name.ends_with("_MIN"))
         {
-            findings.add(file, number, format!("{name}: name limits MAX_... or MIN_..."));
+            violations.add(file, number, format!("{name}: name limits MAX_... or MIN_..."));
         }
         for leftover in LEFTOVERS.iter().filter(|leftover| line.contains(**leftover)) {
-            findings.add(file, number, format!("leftover: {leftover}"));
+            violations.add(file, number, format!("leftover: {leftover}"));
         }
     }
 }
 
 /// Measures functions by their indentation, which rustfmt guarantees.
-fn check_functions(file: &File, findings: &mut Findings) {
+fn check_functions(file: &File, violations: &mut Violations) {
     let lines: Vec<&str> = file.text.lines().collect();
     let indentation = |line: &str| line.len() - line.trim_start().len();
-    for (start, first) in lines.iter().enumerate().filter(|(_, line)| begins_function(line)) {
+    for (start, first) in lines.iter().enumerate().filter(|(_, line)| starts_function(line)) {
         let ends = |line: &&str| {
             line.trim_end().ends_with(['}', ';']) && indentation(line) == indentation(first)
         };
         let length = lines.iter().skip(start).position(ends).map_or(0, |end| end + 1);
         if length > MAX_FUNCTION_LINES {
             let message = format!("function of {length} lines; the limit is {MAX_FUNCTION_LINES}");
-            findings.add(file, start + 1, message);
+            violations.add(file, start + 1, message);
         }
     }
 }
 
-fn begins_function(line: &str) -> bool {
+fn starts_function(line: &str) -> bool {
     let mut words = line.trim_start().split_ascii_whitespace();
     words.find(|word| {
         !(word.starts_with("pub") || ["const", "async", "unsafe", "default"].contains(word))
     }) == Some("fn")
 }
 
-fn check_name(file: &File, findings: &mut Findings) {
+fn check_name(file: &File, violations: &mut Violations) {
     for part in file.path.split('/') {
         let stem = part.strip_suffix(".rs").unwrap_or(part);
-        if NAMES_THAT_SAY_NOTHING.contains(&stem) {
-            findings.add(file, 0, format!("the name `{stem}` is too vague"));
+        if VAGUE_NAMES.contains(&stem) {
+            violations.add(file, 0, format!("the name `{stem}` is too vague"));
         }
     }
     if let Some(module) = file.path.strip_suffix("/mod.rs") {
-        findings.add(file, 0, format!("rename it to {module}.rs"));
+        violations.add(file, 0, format!("rename it to {module}.rs"));
     }
 }
 
 /// Checks that the header declares the file pure or shell, and that pure files have no side
 /// effects.
-fn check_purity(file: &File, findings: &mut Findings) {
+fn check_purity(file: &File, violations: &mut Violations) {
     let is_in_pure_crate = PURE_CRATES.iter().any(|path| file.path.starts_with(path));
     let is_test = file.path.contains("/tests/") || file.path.ends_with("tests.rs");
     let (is_pure, is_shell) =
         (file.text.starts_with("//! Pure."), file.text.starts_with("//! Shell."));
     if !is_pure && !is_shell && !is_test {
-        findings.add(file, 1, "the header must start with `//! Pure.` or `//! Shell.`");
+        violations.add(file, 1, "the header must start with `//! Pure.` or `//! Shell.`");
     }
     if is_shell && is_in_pure_crate {
-        findings.add(file, 1, "shell file in a pure crate");
+        violations.add(file, 1, "shell file in a pure crate");
     }
     let named = if is_in_pure_crate { &IMPURE[..] } else { &[] };
     for (number, line) in (1..).zip(file.text.lines()).filter(|_| is_pure || is_in_pure_crate) {
         let code = line.split("//").next().unwrap_or_default();
-        for word in ACTIONS.iter().chain(named).filter(|word| has_word(code, word)) {
-            findings.add(file, number, format!("{word} in a pure file"));
+        for word in SIDE_EFFECTS.iter().chain(named).filter(|word| has_word(code, word)) {
+            violations.add(file, number, format!("{word} in a pure file"));
         }
     }
 }

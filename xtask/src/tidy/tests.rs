@@ -90,16 +90,20 @@ fn manifests() {
 #[test]
 fn only_test_builds_may_enable_planted_bugs() {
     let manifest = |line: &str| format!("[lints]\nworkspace = true\n\n[dependencies]\n{line}\n");
-    let asks = Some("planted bugs");
+    let enables_feature = Some("planted bugs");
     expect("router/Cargo.toml", &manifest("planted.workspace = true"), None);
     let features = "planted = { workspace = true, features = [\"planted\"] }";
-    expect("router/Cargo.toml", &manifest(features), asks);
+    expect("router/Cargo.toml", &manifest(features), enables_feature);
     let own = |features: &str| format!("[lints]\nworkspace = true\n\n[features]\n{features}\n");
     expect("crates/planted/Cargo.toml", &own("planted = []"), None);
-    expect("crates/planted/Cargo.toml", &own("default = [\"planted\"]\nplanted = []"), asks);
+    expect(
+        "crates/planted/Cargo.toml",
+        &own("default = [\"planted\"]\nplanted = []"),
+        enables_feature,
+    );
     let build = concat!("RUN cargo build --features planted/", "planted\n");
-    expect("Containerfile", build, asks);
-    expect(".ci/run", build, asks);
+    expect("Containerfile", build, enables_feature);
+    expect(".ci/run", build, enables_feature);
     expect("xtask/src/planted.rs", &format!("//! Shell.\n{build}"), None);
 }
 

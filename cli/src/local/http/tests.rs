@@ -10,18 +10,19 @@ use rebalance::{Coordinator, CoordinatorConfig, FileRingStore};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::routes;
-use crate::bars::Console;
 use crate::cluster_client::{ClusterClient, block_on};
+use crate::console::Console;
 use crate::local::cluster_file::ClusterFile;
 use crate::local::controller::Controller;
 use crate::local::data_dir::DataDir;
-use crate::local::fleet::{Fleet, Meeting};
-use crate::local::keeper::Place;
+use crate::local::fleet::{Connectivity, Fleet};
 use crate::local::secrets::Secrets;
+use crate::local::supervised::ProcessMode;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-const FOREIGN: &[u8] = b"POST /add-server HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+const CROSS_ORIGIN_REQUEST: &[u8] =
+    b"POST /add-server HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
     origin: http://example.org\r\ncontent-length: 0\r\n\r\n";
 
 /// Sends the requests in order to a coordinator whose two shards are not running, and checks the
@@ -29,44 +30,56 @@ const FOREIGN: &[u8] = b"POST /add-server HTTP/1.1\r\nhost: localhost\r\nconnect
 fn check(requests: &[(&str, &str, &str, u16, &str)]) -> Vec<String> {
     let directory = tempfile::tempdir().expect("a directory");
     let data = DataDir::open(directory.path()).expect("free");
-    let cluster = ClusterFile { servers: Vec::new(), ..ClusterFile::example() };
+    let cluster = ClusterFile { hosts: Vec::new(), ..ClusterFile::example() };
     block_on(async {
         let store = FileRingStore::new(data.ring_document());
-        let config = CoordinatorConfig::new(ClusterId(7), cluster.wanted.clone());
+        let config = CoordinatorConfig::new(ClusterId(7), cluster.desired.clone());
         let reached_at = Ipv4Addr::LOCALHOST.into();
-        let meeting =
-            Meeting { reached_at, coordinator_url: String::new(), secrets: Secrets::default() };
-        let fleet = Arc::new(Fleet::new(data, cluster, Console::new(), meeting, Place::Apart));
+        let connectivity = Connectivity {
+            reached_at,
+            coordinator_url: String::new(),
+            secrets: Secrets::default(),
+        };
+        let fleet = Arc::new(Fleet::new(
+            data,
+            cluster,
+            Console::new(),
+            connectivity,
+            ProcessMode::ChildProcesses,
+        ));
         let (addresses, directory) = tokio::sync::watch::channel([].into());
         let coordinator =
             Coordinator::start(config, store, directory).await.expect("a coordinator");
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("bound");
-        let api = Arc::new(Controller::new(Arc::clone(&fleet), coordinator, addresses, PATIENCE));
+        let api = Arc::new(Controller::new(Arc::clone(&fleet), coordinator, addresses, TIMEOUT));
         tokio::spawn(async move { axum::serve(listener, routes(api, None)).await });
         let client = ClusterClient::new(&format!("http://{address}"))?;
-        for (method, path, body, status, says) in requests {
+        for (method, path, body, status, expected) in requests {
             let method: Method = method.parse().expect("a method");
             let body = Bytes::copy_from_slice(body.as_bytes());
-            let answer = client.exchange(method.clone(), path, body, PATIENCE).await?;
-            let text = String::from_utf8_lossy(answer.body());
-            assert_eq!(answer.status().as_u16(), *status, "{method} {path}: {text}");
-            assert!(text.contains(says), "{method} {path} does not contain {says:?}: {text}");
+            let response = client.send(method.clone(), path, body, TIMEOUT).await?;
+            let text = String::from_utf8_lossy(response.body());
+            assert_eq!(response.status().as_u16(), *status, "{method} {path}: {text}");
+            assert!(
+                text.contains(expected),
+                "{method} {path} does not contain {expected:?}: {text}"
+            );
         }
         // Cross-origin requests from a browser are always rejected.
-        let mut page = TcpStream::connect(address).await.expect("a connection");
-        page.write_all(FOREIGN).await.expect("sent");
-        let mut answer = Vec::new();
-        page.read_to_end(&mut answer).await.expect("a response");
-        assert!(answer.starts_with(b"HTTP/1.1 403 "), "{}", answer.escape_ascii());
-        Ok(fleet.cluster().wanted)
+        let mut browser = TcpStream::connect(address).await.expect("a connection");
+        browser.write_all(CROSS_ORIGIN_REQUEST).await.expect("sent");
+        let mut response = Vec::new();
+        browser.read_to_end(&mut response).await.expect("a response");
+        assert!(response.starts_with(b"HTTP/1.1 403 "), "{}", response.escape_ascii());
+        Ok(fleet.cluster().desired)
     })
     .expect("responses")
 }
 
 #[test]
 fn rejected_requests_explain_why_and_change_nothing() {
-    let wanted = check(&[
+    let desired = check(&[
         ("POST", "/remove-server", r#"{"name": "kv-77"}"#, 404, "kv-0, kv-1"),
         ("POST", "/remove-server", r#"{"count": 2}"#, 409, "last shard"),
         ("POST", "/remove-server", "{", 400, "not a JSON object"),
@@ -91,12 +104,12 @@ fn rejected_requests_explain_why_and_change_nothing() {
         ("GET", "/no/such/path", "", 404, "/status"),
         ("DELETE", "/status", "", 405, "GET"),
     ]);
-    assert_eq!(wanted, ["kv-0", "kv-1"]);
+    assert_eq!(desired, ["kv-0", "kv-1"]);
 }
 
 #[test]
 fn accepted_changes_are_persisted_and_retarget_each_other() {
-    let wanted = check(&[
+    let desired = check(&[
         ("POST", "/add-server", " \n", 202, r#""joining":["kv-2"]"#),
         ("POST", "/add-server", r#"{"count": 2}"#, 202, r#""joining":["kv-3","kv-4"]"#),
         ("POST", "/remove-server", r#"{"name": "kv-1"}"#, 202, r#""leaving":["kv-1"]"#),
@@ -104,12 +117,12 @@ fn accepted_changes_are_persisted_and_retarget_each_other() {
         ("POST", "/scale", r#"{"servers": 2}"#, 202, r#""leaving":["kv-3"]"#),
         ("POST", "/scale", r#"{"servers": 2}"#, 202, r#""leaving":[]"#),
     ]);
-    assert_eq!(wanted, ["kv-0", "kv-2"]);
+    assert_eq!(desired, ["kv-0", "kv-2"]);
 }
 
 #[test]
 fn replication_needs_three_shards() {
-    let wanted = check(&[
+    let desired = check(&[
         ("POST", "/copies", r#"{"copies": 2}"#, 400, "must be 1 or 3"),
         ("POST", "/copies", r#"{"copies": 3}"#, 409, "`ringkv scale 3`"),
         ("POST", "/add-server", "", 202, "kv-2"),
@@ -120,5 +133,5 @@ fn replication_needs_three_shards() {
         ("POST", "/scale", r#"{"servers": 2}"#, 409, "`ringkv copies 1`"),
         ("POST", "/accept-lost-copies", r#"{"name": "kv-0", "host": "kv-1"}"#, 409, "no surviving"),
     ]);
-    assert_eq!(wanted, ["kv-0", "kv-1", "kv-2"]);
+    assert_eq!(desired, ["kv-0", "kv-1", "kv-2"]);
 }

@@ -11,7 +11,7 @@ pub(crate) struct Scale {
 /// A scale is logarithmic if its largest value exceeds the smallest by more than this factor.
 const LOGARITHMIC_FROM: f64 = 20.0;
 /// The maximum number of tick intervals on a linear scale.
-const MAX_MARKS: f64 = 7.0;
+const MAX_TICKS: f64 = 7.0;
 
 impl Scale {
     /// A linear scale from 0 to slightly above `highest`.
@@ -50,7 +50,7 @@ impl Scale {
     }
 
     /// The position of `value`, from 0 at the low end to 1 at the high end.
-    pub(crate) fn place(&self, value: f64) -> f64 {
+    pub(crate) fn position(&self, value: f64) -> f64 {
         let share = if self.logarithmic {
             (value.max(self.low) / self.low).ln() / (self.high / self.low).ln()
         } else {
@@ -60,12 +60,12 @@ impl Scale {
     }
 
     /// Round values at which to draw ticks.
-    pub(crate) fn marks(&self) -> Vec<f64> {
-        if self.logarithmic { self.logarithmic_marks() } else { self.linear_marks() }
+    pub(crate) fn ticks(&self) -> Vec<f64> {
+        if self.logarithmic { self.logarithmic_ticks() } else { self.linear_ticks() }
     }
 
-    fn linear_marks(&self) -> Vec<f64> {
-        let raw = (self.high - self.low) / MAX_MARKS;
+    fn linear_ticks(&self) -> Vec<f64> {
+        let raw = (self.high - self.low) / MAX_TICKS;
         let power = 10_f64.powf(raw.log10().floor());
         let steps = [1.0, 2.0, 5.0, 10.0].map(|step| step * power);
         let step = steps.into_iter().find(|step| *step >= raw).unwrap_or(raw);
@@ -77,7 +77,7 @@ impl Scale {
     }
 
     /// Ticks at 1, 2 and 5 times each power of ten, or only at the powers if the range is wide.
-    fn logarithmic_marks(&self) -> Vec<f64> {
+    fn logarithmic_ticks(&self) -> Vec<f64> {
         let (first, last) = (self.low.log10().floor(), self.high.log10().ceil());
         let within = |mark: &f64| (self.low..=self.high).contains(mark);
         let powers = (0..=30_u8).map(|n| first + f64::from(n)).take_while(|power| *power <= last);
@@ -91,8 +91,8 @@ impl Scale {
 
 /// Whether the values are so far apart that only a logarithmic scale separates the small ones.
 pub(crate) fn is_wide(values: &[f64]) -> bool {
-    let least = values.iter().copied().filter(|value| *value > 0.0).fold(f64::INFINITY, f64::min);
-    values.iter().any(|value| *value > least * LOGARITHMIC_FROM)
+    let min = values.iter().copied().filter(|value| *value > 0.0).fold(f64::INFINITY, f64::min);
+    values.iter().any(|value| *value > min * LOGARITHMIC_FROM)
 }
 
 /// Formats a number compactly: `15 k`, `20 M`, `0.25`.
@@ -127,11 +127,11 @@ mod tests {
     #[test]
     fn wide_values_are_logarithmic_and_narrow_ones_linear() {
         let narrow = Scale::over(&[1.0, 20.0]);
-        assert!((narrow.place(10.5) - 0.5).abs() < 1e-9);
+        assert!((narrow.position(10.5) - 0.5).abs() < 1e-9);
         let wide = Scale::over(&[1.0, 100.0]);
-        assert!((wide.place(10.0) - 0.5).abs() < 1e-9);
-        assert!((Scale::over(&[5.0]).place(5.0) - 0.5).abs() < 1e-9);
-        assert!(!Scale::over(&[]).marks().is_empty());
+        assert!((wide.position(10.0) - 0.5).abs() < 1e-9);
+        assert!((Scale::over(&[5.0]).position(5.0) - 0.5).abs() < 1e-9);
+        assert!(!Scale::over(&[]).ticks().is_empty());
     }
 
     #[test]
@@ -145,9 +145,9 @@ mod tests {
         #[test]
         fn ticks_are_few_and_within_the_scale(low in 0.001..1e6, factor in 1.0..1e6) {
             for scale in [Scale::over(&[low, low * factor]), Scale::from_zero(low * factor)] {
-                let marks = scale.marks();
+                let marks = scale.ticks();
                 prop_assert!(marks.len() <= 16, "{marks:?}");
-                prop_assert!(marks.iter().all(|mark| (0.0..=1.0).contains(&scale.place(*mark))));
+                prop_assert!(marks.iter().all(|mark| (0.0..=1.0).contains(&scale.position(*mark))));
             }
         }
     }

@@ -23,7 +23,7 @@ pub(super) struct DistributionRow {
 /// Draws at most [`MAX_SERIES`] series.
 pub(crate) fn draw(rows: &[DistributionRow], caption: &str, title: Option<&str>) -> Scene {
     let series = in_order(rows.iter().map(|row| row.series.as_str()));
-    let servers = in_order(rows.iter().map(|row| row.server.as_str()));
+    let shards = in_order(rows.iter().map(|row| row.server.as_str()));
     let keys = |series: &str, server: &str| {
         let found = rows.iter().find(|row| row.series == series && row.server == server);
         found.map_or(0.0, |row| row.keys)
@@ -34,8 +34,8 @@ pub(crate) fn draw(rows: &[DistributionRow], caption: &str, title: Option<&str>)
         .zip(&means)
         .zip(SERIES)
         .map(|((name, mean), colour)| {
-            let most = servers.iter().map(|server| keys(name, server)).fold(0.0, f64::max);
-            let ratio = if *mean > 0.0 { most / mean } else { 0.0 };
+            let max = shards.iter().map(|server| keys(name, server)).fold(0.0, f64::max);
+            let ratio = if *mean > 0.0 { max / mean } else { 0.0 };
             let text = format!("{name} (most: {ratio:.2} × mean)");
             Entry { text, colour, mark: Mark::Area(1.0) }
         })
@@ -47,19 +47,19 @@ pub(crate) fn draw(rows: &[DistributionRow], caption: &str, title: Option<&str>)
     let text = format!("mean: {} keys", texts.join(", "));
     legend.push(Entry { text, colour: BLACK, mark: Mark::Dashes });
     let title = title.unwrap_or("Keys per shard");
-    let (mut scene, panel) = frame::begin(title, caption, &legend);
+    let (mut scene, panel) = frame::new_chart(title, caption, &legend);
     let panel = panel.without_right_axis();
     let highest = rows.iter().map(|row| row.keys).fold(0.0, f64::max);
     let scale = Scale::from_zero(highest * 1.05);
     panel.value_axis(&mut scene, Side::Left, &scale, ("keys", BLACK), axis::short);
     let values = |server: &&str| series.iter().map(|name| keys(name, server)).collect();
-    let bars: Vec<Vec<f64>> = servers.iter().map(values).collect();
+    let bars: Vec<Vec<f64>> = shards.iter().map(values).collect();
     draw_bars(&mut scene, &panel, &scale, &bars);
     for level in levels {
-        dashes(&mut scene, (panel.left, panel.right), panel.y(scale.place(level)), BLACK);
+        dashes(&mut scene, (panel.left, panel.right), panel.y(scale.position(level)), BLACK);
     }
-    panel.names_below(&mut scene, &servers.iter().map(|name| (*name).into()).collect::<Vec<_>>());
-    panel.name_below(&mut scene, "shard");
+    panel.labels_below(&mut scene, &shards.iter().map(|name| (*name).into()).collect::<Vec<_>>());
+    panel.title_below(&mut scene, "shard");
     panel.outline(&mut scene);
     scene
 }
@@ -75,7 +75,7 @@ fn draw_bars(scene: &mut Scene, panel: &Panel, scale: &Scale, groups: &[Vec<f64>
         let left = panel.left + part * (index as f64 + 0.1);
         for ((place, keys), colour) in group.iter().enumerate().zip(SERIES) {
             let x = left + width * place as f64;
-            let top = panel.y(scale.place(*keys));
+            let top = panel.y(scale.position(*keys));
             scene.fill((x + 0.5, top), (x + width - 0.5, panel.bottom), colour, 1.0);
             if is_room {
                 // Put the label at the foot of the bar, where the mean line cannot cross it.

@@ -52,7 +52,7 @@ pub(crate) enum Side {
 }
 
 /// Creates a scene with a title, legend and caption. Returns it with the remaining plot area.
-pub(crate) fn begin(title: &str, caption: &str, entries: &[Entry]) -> (Scene, Panel) {
+pub(crate) fn new_chart(title: &str, caption: &str, entries: &[Entry]) -> (Scene, Panel) {
     let mut scene = Scene::new(WIDTH, HEIGHT);
     let title = fit(title, TITLE_SIZE, WIDTH - 2.0 * EDGE);
     scene.text(&title, (EDGE, 26.0), TITLE_SIZE, Anchor::Start, BLACK);
@@ -136,8 +136,8 @@ impl Panel {
             Side::Right => (self.right, 1.0, Anchor::Start),
         };
         let mut last = f64::INFINITY;
-        for mark in scale.marks() {
-            let y = self.y(scale.place(mark));
+        for mark in scale.ticks() {
+            let y = self.y(scale.position(mark));
             if side == Side::Left {
                 scene.line(&[(self.left, y), (self.right, y)], LIGHT, 1.0);
             }
@@ -152,7 +152,7 @@ impl Panel {
     }
 
     /// Draws ticks below the panel from left to right, omitting labels that would overlap.
-    pub(crate) fn marks_below(&self, scene: &mut Scene, marks: &[(f64, String)]) {
+    pub(crate) fn ticks_below(&self, scene: &mut Scene, marks: &[(f64, String)]) {
         let mut end = f64::NEG_INFINITY;
         for (x, text) in marks {
             scene.line(&[(*x, self.bottom), (*x, self.bottom + 5.0)], GREY, 1.0);
@@ -165,7 +165,7 @@ impl Panel {
     }
 
     /// Draws evenly spaced category labels below the panel, each on up to two lines.
-    pub(crate) fn names_below(&self, scene: &mut Scene, names: &[String]) {
+    pub(crate) fn labels_below(&self, scene: &mut Scene, names: &[String]) {
         let part = (self.right - self.left) / names.len().max(1) as f64;
         let mut x = self.left + part / 2.0;
         for name in names {
@@ -177,15 +177,15 @@ impl Panel {
     }
 
     /// Draws the title of the horizontal axis.
-    pub(crate) fn name_below(&self, scene: &mut Scene, name: &str) {
+    pub(crate) fn title_below(&self, scene: &mut Scene, name: &str) {
         let at = (f64::midpoint(self.left, self.right), self.bottom + 48.0);
         scene.text(name, at, TEXT_SIZE, Anchor::Middle, BLACK);
     }
 }
 
 /// Splits a label into at most two lines, and truncates what still does not fit.
-fn two_lines(name: &str, room: f64) -> Vec<String> {
-    if font::width(name, SMALL_SIZE) <= room {
+fn two_lines(name: &str, available: f64) -> Vec<String> {
+    if font::width(name, SMALL_SIZE) <= available {
         return vec![name.to_owned()];
     }
     let breaks = name.char_indices().filter(|(_, letter)| matches!(letter, ',' | '-' | ' ' | '_'));
@@ -193,21 +193,24 @@ fn two_lines(name: &str, room: f64) -> Vec<String> {
     match breaks.map(|(at, _)| at + 1).min_by_key(|at| at.abs_diff(middle)) {
         Some(at) => {
             let (first, second) = name.split_at(at);
-            vec![fit(first.trim(), SMALL_SIZE, room), fit(second.trim(), SMALL_SIZE, room)]
+            vec![
+                fit(first.trim(), SMALL_SIZE, available),
+                fit(second.trim(), SMALL_SIZE, available),
+            ]
         }
-        None => vec![fit(name, SMALL_SIZE, room)],
+        None => vec![fit(name, SMALL_SIZE, available)],
     }
 }
 
 /// Truncates `text` with an ellipsis if it is wider than the available space.
-fn fit(text: &str, size: f64, room: f64) -> String {
-    if font::width(text, size) <= room {
+fn fit(text: &str, size: f64, available: f64) -> String {
+    if font::width(text, size) <= available {
         return text.to_owned();
     }
     let mut cut = String::new();
     for letter in text.chars() {
         cut.push(letter);
-        if font::width(&format!("{cut}…"), size) > room {
+        if font::width(&format!("{cut}…"), size) > available {
             cut.pop();
             break;
         }
@@ -216,12 +219,12 @@ fn fit(text: &str, size: f64, room: f64) -> String {
 }
 
 /// Wraps `text` at spaces to the available width.
-fn wrap(text: &str, size: f64, room: f64) -> Vec<String> {
+fn wrap(text: &str, size: f64, available: f64) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {
         let Some(line) = lines.last_mut() else { break };
         let longer = if line.is_empty() { word.to_owned() } else { format!("{line} {word}") };
-        if line.is_empty() || font::width(&longer, size) <= room {
+        if line.is_empty() || font::width(&longer, size) <= available {
             *line = longer;
         } else {
             lines.push(word.to_owned());
@@ -229,5 +232,5 @@ fn wrap(text: &str, size: f64, room: f64) -> Vec<String> {
     }
     // Drop separators that ended up at the start or end of a line.
     let bare = |line: &String| line.trim_matches(['·', ' ']).to_owned();
-    lines.iter().map(bare).map(|line| fit(&line, size, room)).collect()
+    lines.iter().map(bare).map(|line| fit(&line, size, available)).collect()
 }

@@ -96,7 +96,7 @@ fn draw<B: DrawingBackend>(scene: &Scene, scale: f64, backend: &mut B) -> anyhow
                 backend.draw_circle(at(*centre), radius, &style, true)
             }
             Shape::Text(text) => {
-                let style = Letters { text, scale };
+                let style = TextStyle { text, scale };
                 backend.draw_text(&text.text, &style, at(text.at))
             }
         };
@@ -129,18 +129,18 @@ impl BackendStyle for Stroke {
     }
 }
 
-struct Letters<'a> {
+struct TextStyle<'a> {
     text: &'a Text,
     scale: f64,
 }
 
-impl Letters<'_> {
+impl TextStyle<'_> {
     fn line(&self) -> Option<Line> {
         Line::new(self.text.size * self.scale)
     }
 }
 
-impl BackendTextStyle for Letters<'_> {
+impl BackendTextStyle for TextStyle<'_> {
     type FontError = Infallible;
 
     fn color(&self) -> BackendColor {

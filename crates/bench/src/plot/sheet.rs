@@ -42,7 +42,7 @@ impl Sheet {
     pub(super) fn parse(text: &str, is_header: impl Fn(&[String]) -> bool) -> anyhow::Result<Self> {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         // Blank out comments instead of removing them, so that errors report the right line number.
-        let lines = text.lines().map(|it| if is_remark(it) || it.is_empty() { " " } else { it });
+        let lines = text.lines().map(|it| if is_comment(it) || it.is_empty() { " " } else { it });
         let table = lines.collect::<Vec<_>>().join("\n");
         let layout = Layout::find(&table, is_header).context(
             "the columns match no chart type: use the output of --csv with a sweep, the output of \
@@ -52,9 +52,9 @@ impl Sheet {
         ensure!(rows.len() <= MAX_ROWS, "the file has more than {MAX_ROWS} rows; split it");
         ensure!(!rows.is_empty(), "the file has no data rows");
         let decimal = number::decimal_mark(rows.iter().flatten());
-        let remarks =
-            text.lines().filter(|it| is_remark(it)).map(|line| remark(line, layout.delimiter));
-        let caption = remarks.collect::<Vec<_>>().join(" ");
+        let comments =
+            text.lines().filter(|it| is_comment(it)).map(|line| comment(line, layout.delimiter));
+        let caption = comments.collect::<Vec<_>>().join(" ");
         let is_ours = layout.delimiter == b',' && !rows.iter().flatten().any(has_comma_number);
         Ok(Self {
             caption,
@@ -88,7 +88,7 @@ impl Sheet {
     }
 }
 
-fn is_remark(line: &str) -> bool {
+fn is_comment(line: &str) -> bool {
     let is_error = ERRORS.iter().any(|error| line.starts_with(error));
     (line.starts_with('#') && !is_error) || line.starts_with("\"# ")
 }
@@ -98,7 +98,7 @@ fn has_comma_number(cell: &str) -> bool {
 }
 
 /// Returns the text of a comment line, without the quotes and empty cells that a spreadsheet adds.
-fn remark(line: &str, delimiter: u8) -> String {
+fn comment(line: &str, delimiter: u8) -> String {
     let unquoted = records(line, delimiter).next().filter(|_| line.starts_with('"'));
     let text = unquoted.as_ref().map_or(line, StringRecord::as_slice);
     text.strip_prefix('#').unwrap_or(text).trim_end_matches(char::from(delimiter)).trim().to_owned()
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn invalid_cells_are_rejected_with_their_line_number() {
-        for (row, says) in [
+        for (row, expected) in [
             ("a;true;1;1.234", "line 4: \"1.234\" in the column p50_us could mean 1.234 or 1234"),
             ("a;true;1,5;1", "line 4: \"1,5\" in the column keys is not a whole number"),
             ("#REF!;#REF!;1;1", "\"#REF!\" in the column preload"),
@@ -235,7 +235,7 @@ mod tests {
         ] {
             let sheet = parse(&format!("# a\nmix;preload;keys;p50_us\n\n{row}")).expect(row);
             let error = sheet.read::<Run>().expect_err(row).to_string();
-            assert!(error.contains(says), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 

@@ -11,7 +11,7 @@ use crate::row::Row;
 /// The margin between the outermost points and the panel's sides, as a fraction of its width.
 const INSET: f64 = 0.05;
 /// The horizontal offset between series in pixels, which keeps their whiskers from overlapping.
-const APART: f64 = 5.0;
+const SERIES_OFFSET: f64 = 5.0;
 
 /// One metric, with its minimum, median and maximum at each point.
 struct Series {
@@ -44,10 +44,10 @@ pub(crate) fn draw(rows: &[Row], variable: &str, title: Option<&str>) -> Scene {
         let side = if one.name == "throughput" { "right" } else { "left" };
         Entry { text: format!("{} ({side})", one.name), colour: one.colour, mark: Mark::Line }
     };
-    let usual = format!("Latency and throughput by {}", name_of(variable));
-    let caption = caption::of_rows(rows, variable);
+    let default = format!("Latency and throughput by {}", name_of(variable));
+    let caption = caption::for_rows(rows, variable);
     let entries = series.each_ref().map(entry);
-    let (mut scene, panel) = frame::begin(title.unwrap_or(&usual), &caption, &entries);
+    let (mut scene, panel) = frame::new_chart(title.unwrap_or(&default), &caption, &entries);
     draw_series(&mut scene, &panel, &points, variable, &series);
     scene
 }
@@ -71,9 +71,10 @@ fn draw_series(
     let name = ("throughput in operations per second", SERIES[2]);
     panel.value_axis(scene, Side::Right, &right, name, axis::short);
     let places = below(scene, panel, points);
-    panel.name_below(scene, name_of(variable));
+    panel.title_below(scene, name_of(variable));
     panel.outline(scene);
-    for (one, (scale, shift)) in series.iter().zip([(&left, -APART), (&left, 0.0), (&right, APART)])
+    for (one, (scale, shift)) in
+        series.iter().zip([(&left, -SERIES_OFFSET), (&left, 0.0), (&right, SERIES_OFFSET)])
     {
         line(scene, panel, one, &places, scale, shift);
     }
@@ -83,15 +84,15 @@ fn draw_series(
 fn below(scene: &mut Scene, panel: &Panel, points: &Points<'_>) -> Vec<f64> {
     let Some(numbers) = &points.numbers else {
         let names: Vec<String> = points.names.iter().map(|name| (*name).to_owned()).collect();
-        panel.names_below(scene, &names);
+        panel.labels_below(scene, &names);
         let share = |index: usize| (index as f64 + 0.5) / names.len() as f64;
         return (0..names.len()).map(|index| panel.x(share(index))).collect();
     };
     let scale = Scale::over(numbers);
-    let place = |number: &f64| panel.x(INSET + (1.0 - 2.0 * INSET) * scale.place(*number));
+    let place = |number: &f64| panel.x(INSET + (1.0 - 2.0 * INSET) * scale.position(*number));
     let places: Vec<f64> = numbers.iter().map(place).collect();
     let texts = points.names.iter().map(|name| (*name).to_owned());
-    panel.marks_below(scene, &places.iter().copied().zip(texts).collect::<Vec<_>>());
+    panel.ticks_below(scene, &places.iter().copied().zip(texts).collect::<Vec<_>>());
     places
 }
 
@@ -103,17 +104,17 @@ fn line(
     scale: &Scale,
     shift: f64,
 ) {
-    let y = |value: f64| panel.y(scale.place(value));
+    let y = |value: f64| panel.y(scale.position(value));
     let medians: Vec<(f64, f64)> = places
         .iter()
         .zip(&series.points)
         .map(|(x, [_, median, _])| (x + shift, y(*median)))
         .collect();
     scene.line(&medians, series.colour, 2.0);
-    for ((x, middle), [least, _, most]) in medians.iter().zip(&series.points) {
+    for ((x, middle), [min, _, max]) in medians.iter().zip(&series.points) {
         scene.dot((*x, *middle), 3.5, series.colour);
-        if most > least {
-            let (top, bottom) = (y(*most), y(*least));
+        if max > min {
+            let (top, bottom) = (y(*max), y(*min));
             scene.line(&[(*x, top), (*x, bottom)], series.colour, 1.0);
             for end in [top, bottom] {
                 scene.line(&[(x - 3.0, end), (x + 3.0, end)], series.colour, 1.0);

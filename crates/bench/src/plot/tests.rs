@@ -105,7 +105,7 @@ fn invalid_input_is_rejected() {
         table::write(&rows.collect::<Vec<_>>()).expect("csv")
     };
     let many = (0..7).map(|n| format!("s{n},kv-0,1\n")).collect::<String>();
-    for (csv, says) in [
+    for (csv, expected) in [
         ("a,b\n1,2\n", "no chart"),
         (&sweeps(&[""]), "no sweep"),
         (&sweeps(&["clients", "mix"]), "several sweeps (clients, mix)"),
@@ -114,7 +114,7 @@ fn invalid_input_is_rejected() {
         ("series,server,keys\na,b,NaN\n", "invalid number"),
         (&format!("series,server,keys\n{many}"), "7 series"),
     ] {
-        let error = draw(csv, None, None, Format::Svg).expect_err(says).to_string();
-        assert!(error.contains(says), "{error}");
+        let error = draw(csv, None, None, Format::Svg).expect_err(expected).to_string();
+        assert!(error.contains(expected), "{error}");
     }
 }

@@ -9,10 +9,10 @@ const SHADE: Colour = SERIES[4];
 const SHADE_OPACITY: f64 = 0.25;
 const ERROR: Colour = (0xc0, 0x00, 0x00);
 /// The vertical gap between the two panels, in pixels.
-const BETWEEN: f64 = 26.0;
+const PANEL_GAP: f64 = 26.0;
 
 /// Extracts one metric from an interval.
-type Figure = fn(&IntervalRow) -> f64;
+type Metric = fn(&IntervalRow) -> f64;
 
 /// Draws the intervals of one run.
 pub(crate) fn draw(rows: &[IntervalRow], caption: &str, title: Option<&str>) -> Scene {
@@ -32,11 +32,11 @@ pub(crate) fn draw(rows: &[IntervalRow], caption: &str, title: Option<&str>) -> 
         legend.push(line(&format!("errors ({errors} in total)"), ERROR));
     }
     let title = title.unwrap_or("Latency and throughput over time");
-    let (mut scene, whole) = frame::begin(title, caption, &legend);
+    let (mut scene, whole) = frame::new_chart(title, caption, &legend);
     let whole = whole.without_right_axis();
     let border = whole.top + (whole.bottom - whole.top) * 0.6;
-    let upper = Panel { bottom: border - BETWEEN / 2.0, ..whole };
-    let lower = Panel { top: border + BETWEEN / 2.0, ..whole };
+    let upper = Panel { bottom: border - PANEL_GAP / 2.0, ..whole };
+    let lower = Panel { top: border + PANEL_GAP / 2.0, ..whole };
     let width = interval(rows);
     let end = rows.last().map_or(1.0, |row| row.seconds + width);
     let time = Scale::between(0.0, end);
@@ -45,10 +45,13 @@ pub(crate) fn draw(rows: &[IntervalRow], caption: &str, title: Option<&str>) -> 
     }
     draw_latencies(&mut scene, &upper, rows, width, &time);
     draw_throughput(&mut scene, &lower, rows, width, &time);
-    let marks: Vec<(f64, String)> =
-        time.marks().iter().map(|mark| (lower.x(time.place(*mark)), axis::short(*mark))).collect();
-    lower.marks_below(&mut scene, &marks);
-    lower.name_below(&mut scene, "time in seconds");
+    let marks: Vec<(f64, String)> = time
+        .ticks()
+        .iter()
+        .map(|mark| (lower.x(time.position(*mark)), axis::short(*mark)))
+        .collect();
+    lower.ticks_below(&mut scene, &marks);
+    lower.title_below(&mut scene, "time in seconds");
     for panel in [&upper, &lower] {
         mark_errors(&mut scene, panel, rows, width, &time);
         panel.outline(&mut scene);
@@ -67,7 +70,7 @@ fn draw_latencies(
     let scale = Scale::logarithmic(&all);
     panel.value_axis(scene, Side::Left, &scale, ("latency", BLACK), axis::time);
     // The maximum is drawn first and wider, so it stays visible where it coincides with p99.
-    let series: [(Colour, f64, Figure); 3] = [
+    let series: [(Colour, f64, Metric); 3] = [
         (SERIES[3], 4.0, |row| row.max_us),
         (SERIES[1], 1.5, |row| row.p99_us),
         (SERIES[0], 1.5, |row| row.p50_us),
@@ -76,8 +79,8 @@ fn draw_latencies(
         // An interval without replies has no latency, so leave a gap in the line.
         for part in rows.split(|row| row.max_us == 0.0).filter(|part| !part.is_empty()) {
             let point = |row: &IntervalRow| {
-                let x = panel.x(time.place(row.seconds + width / 2.0));
-                (x, panel.y(scale.place(value(row))))
+                let x = panel.x(time.position(row.seconds + width / 2.0));
+                (x, panel.y(scale.position(value(row))))
             };
             let points: Vec<(f64, f64)> = part.iter().map(point).collect();
             match points[..] {
@@ -101,8 +104,8 @@ fn draw_throughput(
     let points: Vec<(f64, f64)> = rows
         .iter()
         .map(|row| {
-            let x = panel.x(time.place(row.seconds + width / 2.0));
-            (x, panel.y(scale.place(row.throughput)))
+            let x = panel.x(time.position(row.seconds + width / 2.0));
+            (x, panel.y(scale.position(row.throughput)))
         })
         .collect();
     scene.line(&points, SERIES[2], 1.5);
@@ -112,8 +115,8 @@ fn draw_throughput(
 fn shade(scene: &mut Scene, panel: &Panel, rows: &[IntervalRow], width: f64, time: &Scale) {
     for span in rows.split(|row| row.handoffs == 0) {
         let (Some(first), Some(last)) = (span.first(), span.last()) else { continue };
-        let from = panel.x(time.place(first.seconds));
-        let to = panel.x(time.place(last.seconds + width));
+        let from = panel.x(time.position(first.seconds));
+        let to = panel.x(time.position(last.seconds + width));
         scene.fill((from, panel.top), (to, panel.bottom), SHADE, SHADE_OPACITY);
     }
 }
@@ -121,7 +124,7 @@ fn shade(scene: &mut Scene, panel: &Panel, rows: &[IntervalRow], width: f64, tim
 /// Draws a tick at the bottom of the panel for each interval with errors.
 fn mark_errors(scene: &mut Scene, panel: &Panel, rows: &[IntervalRow], width: f64, time: &Scale) {
     for row in rows.iter().filter(|row| row.errors > 0) {
-        let x = panel.x(time.place(row.seconds + width / 2.0));
+        let x = panel.x(time.position(row.seconds + width / 2.0));
         scene.line(&[(x, panel.bottom - 8.0), (x, panel.bottom)], ERROR, 1.5);
     }
 }

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use super::Workload;
 use crate::plan::tests::plan;
 use crate::tally::{Tally, Violation};
-use crate::values::Pool;
+use crate::values::ValuePool;
 
 const NOW: Duration = Duration::from_micros(70);
 const START: Duration = Duration::from_micros(20);
@@ -14,14 +14,14 @@ const START: Duration = Duration::from_micros(20);
 /// A verifying workload with one client and one key.
 fn workload(mix: &str) -> Workload {
     let plan = plan(&format!("--clients 1 --keys 1 --value-size 100 --verify --mix {mix}"));
-    Workload::new(&plan, 0, Arc::new(Pool::new(1, 100)), 7)
+    Workload::new(&plan, 0, Arc::new(ValuePool::new(1, 100)), 7)
 }
 
 /// Generates a request, feeds in `reply` and returns the encoded request.
 fn exchange(workload: &mut Workload, tally: &mut Tally, reply: &[u8]) -> BytesMut {
     let mut out = BytesMut::new();
     workload.push(&mut out, START);
-    workload.answer(reply, NOW, tally).expect("a request");
+    workload.on_reply(reply, NOW, tally).expect("a request");
     out
 }
 
@@ -41,10 +41,10 @@ fn latency_runs_from_the_start_time_to_the_reply() {
     exchange(&mut workload, &mut tally, b"+OK\r\n");
     let micros = tally.all_latencies().max() / 1_000;
     assert_eq!((micros, workload.in_flight(), tally.bytes_received), (50, 0, 5));
-    assert!(workload.answer(b"+OK\r\n", NOW, &mut tally).is_err(), "no request is in flight");
+    assert!(workload.on_reply(b"+OK\r\n", NOW, &mut tally).is_err(), "no request is in flight");
     workload.push(&mut BytesMut::new(), START);
     workload.mark_sent(NOW);
-    workload.answer(b"+OK\r\n", NOW, &mut tally).expect("a request");
+    workload.on_reply(b"+OK\r\n", NOW, &mut tally).expect("a request");
     assert!(tally.all_latencies().min() < 1_000);
 }
 
@@ -79,7 +79,7 @@ fn errors_and_lost_connections_leave_the_outcome_unknown() {
     exchange(&mut workload, &mut tally, b"+OK\r\n");
     let failed = as_reply(&exchange(&mut workload, &mut tally, b"-READONLY no\r\n"));
     workload.push(&mut BytesMut::new(), START);
-    workload.lose(NOW, &mut tally);
+    workload.fail_in_flight(NOW, &mut tally);
     assert_eq!(tally.errors.kinds.keys().collect::<Vec<_>>(), ["READONLY", "connection"]);
     workload.mix = "read-only".parse().expect("a mix");
     exchange(&mut workload, &mut tally, &failed);

@@ -6,7 +6,7 @@ use judge::random::Random;
 
 use super::disk::Disk;
 use super::group::Group;
-use crate::{Entry, Log as _, LogFault, Message, MessageType, ServerCopy};
+use crate::{Entry, Log as _, LogFault, Message, MessageType, Replica};
 
 const NOW: Duration = Duration::ZERO;
 
@@ -31,11 +31,11 @@ fn append(index: u64, log_term: u64, entries: &[Entry], commit: u64) -> Message 
 }
 
 /// Starts replica 1 and delivers `message`. Returns the applied entries and whether it survived.
-fn live(disk: &Disk, message: Message) -> (Vec<Entry>, bool) {
-    let (mut copy, mut applied) = ServerCopy::start(1, disk.open(), NOW).unwrap();
-    copy.receive(message, NOW).unwrap();
-    while let Some((writing, _)) = copy.begin_write() {
-        let Ok((_, committed)) = copy.end_write(writing, NOW) else { return (applied, false) };
+fn run_replica(disk: &Disk, message: Message) -> (Vec<Entry>, bool) {
+    let (mut replica, mut applied) = Replica::start(1, disk.open(), NOW).unwrap();
+    replica.receive(message, NOW).unwrap();
+    while let Some((pending, _)) = replica.begin_write() {
+        let Ok((_, committed)) = replica.end_write(pending, NOW) else { return (applied, false) };
         applied.extend(committed);
     }
     (applied, true)
@@ -50,13 +50,17 @@ fn a_crash_at_any_write_leaves_no_replaced_entry_committed() {
             disk.store_vote(2, 1).unwrap();
             disk.append(&[entry(1, 2), entry(2, 2), entry(3, 2)]).unwrap();
             disk.crash_after(Some(n_steps));
-            let (_, has_lived) = live(&disk, append(1, 2, &right[1..], 3));
+            let (_, survived) = run_replica(&disk, append(1, 2, &right[1..], 3));
             disk.crash_after(None);
             if seed > 0 {
                 disk.cut_power(&mut Random::new(seed));
             }
-            assert_eq!(live(&disk, append(1, 2, &right[1..], 3)).0, right, "after {n_steps}");
-            if has_lived {
+            assert_eq!(
+                run_replica(&disk, append(1, 2, &right[1..], 3)).0,
+                right,
+                "after {n_steps}"
+            );
+            if survived {
                 break;
             }
         }
@@ -67,21 +71,21 @@ fn a_crash_at_any_write_leaves_no_replaced_entry_committed() {
 /// believes that their logs match. Returns the replica's disk and the index of that entry.
 fn with_replaced_entry(group: &mut Group) -> (Disk, u64) {
     let index = group.leader().propose(b"replaced".to_vec()).unwrap().index;
-    group.said_by(1);
+    group.outgoing(1);
     let mut disk = group.kill(1);
-    group.pass(40);
+    group.tick(40);
     let (to, term) = (group.leader().id(), group.leader().term());
     disk.store_vote(term, 0).unwrap();
     let msg_type = MessageType::MsgAppendResponse;
     group.deliver(vec![Message { msg_type, from: 1, to, term, index, ..Message::default() }]);
     group.leader().propose(b"later".to_vec()).unwrap();
-    group.pass(5);
+    group.tick(5);
     (disk, index)
 }
 
 fn assert_catches_up(mut group: Group, disk: &Disk) {
     group.start_with(1, disk);
-    group.pass(20);
+    group.tick(20);
     assert_eq!(group.faults, []);
     assert_eq!(group.applied[&1], group.applied[&2]);
 }
@@ -106,35 +110,35 @@ fn a_replica_recovers_from_a_power_cut_that_brings_back_a_replaced_entry() {
 fn a_replica_whose_snapshot_holds_a_replaced_entry_stops() {
     let mut group = Group::of_three();
     let (disk, index) = with_replaced_entry(&mut group);
-    disk.write_tables(0, index, group.leader().members());
+    disk.write_snapshot(0, index, group.leader().members());
     disk.compact();
     group.start_with(1, &disk);
-    group.pass(20);
+    group.tick(20);
     assert_eq!(group.faults.first(), Some(&LogFault::Diverged));
 }
 
 #[test]
 fn a_replica_has_not_caught_up_while_it_lacks_what_the_leader_has_committed() {
-    let mut copy = ServerCopy::start(1, Disk::new(&[1, 2, 3]), NOW).unwrap().0;
+    let mut replica = Replica::start(1, Disk::new(&[1, 2, 3]), NOW).unwrap().0;
     for (message, has_caught_up) in [
         (append(0, 0, &[entry(1, 3)], 1), true),
         (append(3, 3, &[], 1), false),
         (append(1, 3, &[entry(2, 3)], 3), false),
         (append(2, 3, &[entry(3, 3)], 3), true),
     ] {
-        copy.receive(message, NOW).unwrap();
-        assert_eq!(copy.has_caught_up(), has_caught_up);
+        replica.receive(message, NOW).unwrap();
+        assert_eq!(replica.has_caught_up(), has_caught_up);
     }
 }
 
 #[test]
 fn a_sole_voter_sends_nothing_before_its_term_is_on_disk() {
     let mut group = Group::new();
-    group.settle(&[1, 2]);
+    group.reconcile_members(&[1, 2]);
     let disk = group.kill(1);
     group.start_with(1, &disk);
-    let (leader, now) = (group.copies.get_mut(&1).unwrap(), group.now);
-    let (writing, early) = leader.begin_write().unwrap();
+    let (leader, now) = (group.replicas.get_mut(&1).unwrap(), group.now);
+    let (pending, early) = leader.begin_write().unwrap();
     assert_eq!(early, []);
-    assert!(!leader.end_write(writing, now).unwrap().0.is_empty());
+    assert!(!leader.end_write(pending, now).unwrap().0.is_empty());
 }

@@ -9,7 +9,7 @@ use judge::random::Random;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
-use crate::{CopyId, LastEntry, Log};
+use crate::{LastEntry, Log, ReplicaId};
 
 /// A handle to a disk. Clones share the same contents.
 #[derive(Clone)]
@@ -22,7 +22,7 @@ struct Files {
     /// How many more writes and syncs succeed.
     crashes_after: Option<u32>,
     /// Always durable.
-    tables: Snapshot,
+    snapshot: Snapshot,
     /// The entry that precedes the first log entry.
     before: LastEntry,
     /// What the process reads.
@@ -78,9 +78,9 @@ impl Files {
 
 impl Disk {
     /// Creates a disk with the group's initial voters.
-    pub(super) fn new(group: &[CopyId]) -> Self {
+    pub(super) fn new(group: &[ReplicaId]) -> Self {
         let mut files = Files::default();
-        files.tables.mut_metadata().mut_conf_state().voters = group.to_vec();
+        files.snapshot.mut_metadata().mut_conf_state().voters = group.to_vec();
         Self(Rc::new(RefCell::new(files)))
     }
 
@@ -127,47 +127,47 @@ impl Disk {
 
     /// The register's value in the snapshot.
     pub(super) fn value(&self) -> u64 {
-        self.0.borrow().tables.data[..].try_into().map(u64::from_be_bytes).unwrap_or_default()
+        self.0.borrow().snapshot.data[..].try_into().map(u64::from_be_bytes).unwrap_or_default()
     }
 
     /// Takes a snapshot of the state applied up to index `applied`.
-    pub(super) fn write_tables(&self, value: u64, applied: u64, members: ConfState) {
+    pub(super) fn write_snapshot(&self, value: u64, applied: u64, members: ConfState) {
         let term = self.term(applied).unwrap();
         let files = &mut *self.0.borrow_mut();
         files.sync_log();
-        files.tables.data = value.to_be_bytes().to_vec().into();
-        let about = files.tables.mut_metadata();
-        (about.index, about.term) = (applied, term);
-        about.set_conf_state(members);
+        files.snapshot.data = value.to_be_bytes().to_vec().into();
+        let metadata = files.snapshot.mut_metadata();
+        (metadata.index, metadata.term) = (applied, term);
+        metadata.set_conf_state(members);
     }
 
     /// Drops the entries that the snapshot covers.
     pub(super) fn compact(&self) {
         let files = &mut *self.0.borrow_mut();
-        let about = files.tables.get_metadata();
-        files.before = (about.term, about.index);
+        let metadata = files.snapshot.get_metadata();
+        files.before = (metadata.term, metadata.index);
         for content in [&mut files.cached, &mut files.durable] {
-            content.log.retain(|entry| entry.index > about.index);
+            content.log.retain(|entry| entry.index > metadata.index);
         }
     }
 }
 
 impl Log for Disk {
-    fn in_tables(&self) -> u64 {
-        self.0.borrow().tables.get_metadata().index
+    fn snapshot_index(&self) -> u64 {
+        self.0.borrow().snapshot.get_metadata().index
     }
 
     fn membership_changes(&self) -> Vec<u64> {
         let files = self.0.borrow();
         let changes = files.cached.log.iter().filter(|it| it.entry_type != EntryType::EntryNormal);
-        changes.map(|entry| entry.index).filter(|index| *index > self.in_tables()).collect()
+        changes.map(|entry| entry.index).filter(|index| *index > self.snapshot_index()).collect()
     }
 
     fn stored_commit(&self) -> u64 {
         self.0.borrow().cached.state.commit
     }
 
-    fn store_vote(&mut self, term: u64, vote: CopyId) -> io::Result<()> {
+    fn store_vote(&mut self, term: u64, vote: ReplicaId) -> io::Result<()> {
         let commit = self.stored_commit();
         self.0.borrow_mut().store(HardState { term, vote, commit, ..HardState::default() })
     }
@@ -195,11 +195,11 @@ impl Log for Disk {
         files.step().map(|()| files.sync_log())
     }
 
-    fn install(&mut self, tables: &Snapshot) -> io::Result<()> {
-        let (files, about) = (&mut *self.0.borrow_mut(), tables.get_metadata());
-        assert!(about.term <= files.durable.state.term, "a snapshot is on disk before its term");
+    fn install(&mut self, snapshot: &Snapshot) -> io::Result<()> {
+        let (files, metadata) = (&mut *self.0.borrow_mut(), snapshot.get_metadata());
+        assert!(metadata.term <= files.durable.state.term, "a snapshot is on disk before its term");
         files.step()?;
-        (files.tables, files.before) = (tables.clone(), (about.term, about.index));
+        (files.snapshot, files.before) = (snapshot.clone(), (metadata.term, metadata.index));
         (files.cached.log, files.durable.log, files.unsynced) = Default::default();
         Ok(())
     }
@@ -208,8 +208,8 @@ impl Log for Disk {
 impl Storage for Disk {
     fn initial_state(&self) -> Result<RaftState> {
         let files = self.0.borrow();
-        let hard_state = HardState { commit: self.in_tables(), ..files.cached.state.clone() };
-        Ok(RaftState::new(hard_state, files.tables.get_metadata().get_conf_state().clone()))
+        let hard_state = HardState { commit: self.snapshot_index(), ..files.cached.state.clone() };
+        Ok(RaftState::new(hard_state, files.snapshot.get_metadata().get_conf_state().clone()))
     }
 
     fn entries(
@@ -241,7 +241,7 @@ impl Storage for Disk {
 
     fn snapshot(&self, index: u64, _to: u64) -> Result<Snapshot> {
         let missing = Error::Store(StorageError::SnapshotTemporarilyUnavailable);
-        let is_new = self.in_tables() >= index.max(1);
-        if is_new { Ok(self.0.borrow().tables.clone()) } else { Err(missing) }
+        let is_new = self.snapshot_index() >= index.max(1);
+        if is_new { Ok(self.0.borrow().snapshot.clone()) } else { Err(missing) }
     }
 }

@@ -11,12 +11,12 @@ enum Fault {
     Crash,
     PowerCutOfAll,
     Pause,
-    PauseAfterQuestion,
+    PauseAfterSend,
     Isolation,
     OneWayPartition,
     PartialPartition,
     LostDisk,
-    HandOver,
+    LeadershipTransfer,
     Move,
 }
 
@@ -38,12 +38,12 @@ impl Profile {
         let some = [
             Crash,
             PowerCutOfAll,
-            PauseAfterQuestion,
+            PauseAfterSend,
             Isolation,
             OneWayPartition,
             PartialPartition,
             LostDisk,
-            HandOver,
+            LeadershipTransfer,
             Move,
         ];
         Self {
@@ -61,33 +61,33 @@ impl World {
         if self.now >= FAULTS_END {
             return;
         }
-        self.plan_within(2_500 * MS, Event::Fault);
-        let any = *self.random.one_of(&self.wanted);
+        self.schedule_within(2_500 * MS, Event::Fault);
+        let any = *self.random.one_of(&self.desired);
         let leader = self.hosts.iter().position(|host| host.leader().is_some());
         let host = leader.filter(|_| self.random.once_in(2)).unwrap_or(any);
-        let lasts = self.duration();
+        let duration = self.duration();
         match *self.random.one_of(&self.profile.faults) {
             Fault::Crash => self.crash(host),
             // Under `everysec`, a power cut on all hosts may lose acknowledged writes.
             Fault::PowerCutOfAll if self.profile.is_everysec => self.crash(host),
             Fault::PowerCutOfAll => (0..N_HOSTS).for_each(|host| self.cut_power(host)),
-            Fault::Pause => self.hosts[host].stands_until = (self.now + lasts).min(FAULTS_END),
-            Fault::PauseAfterQuestion => self.stops_after_question = Some(lasts),
-            Fault::Isolation => self.fail_links(lasts, |from, to| from == host || to == host),
+            Fault::Pause => self.hosts[host].paused_until = (self.now + duration).min(FAULTS_END),
+            Fault::PauseAfterSend => self.pause_after_send = Some(duration),
+            Fault::Isolation => self.fail_links(duration, |from, to| from == host || to == host),
             Fault::OneWayPartition => {
-                let is_deaf = self.random.once_in(2);
-                self.fail_links(lasts, |from, to| host == if is_deaf { to } else { from });
+                let is_inbound = self.random.once_in(2);
+                self.fail_links(duration, |from, to| host == if is_inbound { to } else { from });
             }
             Fault::PartialPartition => {
                 let links = self.random.next();
-                self.fail_links(lasts, |from, to| (links >> (from * N_HOSTS + to)) & 1 == 1);
+                self.fail_links(duration, |from, to| (links >> (from * N_HOSTS + to)) & 1 == 1);
             }
             Fault::LostDisk if self.can_lose_data() => self.replace(host),
             Fault::LostDisk => {}
-            Fault::HandOver => {
-                self.hand_over(host, any);
+            Fault::LeadershipTransfer => {
+                self.transfer_leadership(host, any);
                 // The old leader may never see the outcome of the transfer.
-                self.fail_links(lasts, |from, to| from == host || to == host);
+                self.fail_links(duration, |from, to| from == host || to == host);
             }
             Fault::Move => self.move_group(),
         }
@@ -99,22 +99,22 @@ impl World {
         least + self.random.next() % spread
     }
 
-    fn fail_links(&mut self, lasts: u64, fails: impl Fn(usize, usize) -> bool) {
+    fn fail_links(&mut self, duration: u64, fails: impl Fn(usize, usize) -> bool) {
         let kinds = [Outage::Cut, Outage::Cut, Outage::Stalled, Outage::Erratic];
         let outage = *self.random.one_of(&kinds);
         let links = (0..N_HOSTS).flat_map(|from| (0..N_HOSTS).map(move |to| (from, to)));
         for (from, to) in links.filter(|(from, to)| fails(*from, *to)) {
-            self.network.fail(from, to, outage, self.now + lasts);
+            self.network.fail(from, to, outage, self.now + duration);
         }
     }
 
     /// Sometimes disrupts a candidate's links and resumes paused hosts just as it requests votes.
     pub(super) fn disturb_election(&mut self, host: usize, messages: &[Message]) {
-        let asks = messages.iter().any(|it| it.msg_type == MessageType::MsgRequestVote);
-        if asks && self.profile.has_contested_elections && !self.random.once_in(3) {
+        let requests_votes = messages.iter().any(|it| it.msg_type == MessageType::MsgRequestVote);
+        if requests_votes && self.profile.has_contested_elections && !self.random.once_in(3) {
             let (until, soon) = (self.now + self.duration(), self.now + 400 * MS);
             (0..N_HOSTS).for_each(|to| self.network.fail(host, to, Outage::Erratic, until));
-            self.hosts.iter_mut().for_each(|it| it.stands_until = it.stands_until.min(soon));
+            self.hosts.iter_mut().for_each(|it| it.paused_until = it.paused_until.min(soon));
         }
     }
 
@@ -141,7 +141,7 @@ impl World {
         self.kill(host);
         self.hosts[host].disk.cut_power(&mut self.random);
         if self.profile.is_everysec {
-            self.hosts[host].may_have_forgotten = true;
+            self.hosts[host].may_have_lost_entries = true;
             // Only `everysec` relies on connections not surviving a reboot.
             self.drop_messages_of(self.hosts[host].id);
         }
@@ -150,16 +150,16 @@ impl World {
     /// Kills the process and schedules its restart, half of the time after a very short delay.
     pub(super) fn kill(&mut self, host: usize) {
         self.stop(host);
-        let (lasts, is_quick) = (self.duration(), self.random.once_in(2));
-        self.plan(if is_quick { lasts / 50 } else { lasts }, Event::Start(host));
+        let (duration, is_quick) = (self.duration(), self.random.once_in(2));
+        self.schedule(if is_quick { duration / 50 } else { duration }, Event::Start(host));
     }
 
     /// Whether one replica can safely lose data: the others form a quorum and agree on the voters.
     fn can_lose_data(&self) -> bool {
-        let ids = self.wanted_ids();
+        let ids = self.desired_ids();
         !self.may_have_one_replica()
-            && self.hosts.iter().all(|host| !host.may_have_forgotten)
-            && self.wanted.iter().all(|host| self.hosts[*host].has_voters(&ids))
+            && self.hosts.iter().all(|host| !host.may_have_lost_entries)
+            && self.desired.iter().all(|host| self.hosts[*host].has_voters(&ids))
     }
 
     fn may_have_one_replica(&self) -> bool {
@@ -169,12 +169,12 @@ impl World {
     /// Chooses new hosts for the group. Removed replicas keep running.
     fn move_group(&mut self) {
         let is_one = self.may_have_one_replica() && self.random.once_in(3);
-        self.wanted = (0..N_HOSTS).collect();
-        while self.wanted.len() > if is_one { 1 } else { 3 } {
-            self.wanted.remove(self.random.below(self.wanted.len() as u32) as usize);
+        self.desired = (0..N_HOSTS).collect();
+        while self.desired.len() > if is_one { 1 } else { 3 } {
+            self.desired.remove(self.random.below(self.desired.len() as u32) as usize);
         }
-        for host in self.wanted.clone() {
-            self.plan(0, Event::Start(host));
+        for host in self.desired.clone() {
+            self.schedule(0, Event::Start(host));
         }
     }
 }

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::disk::Disk;
-use crate::{CopyId, Entry, LogFault, Message, ServerCopy, TICK};
+use crate::{Entry, LogFault, Message, Replica, ReplicaId, TICK};
 
 #[derive(Default)]
 pub(super) struct Group {
-    pub(super) copies: BTreeMap<CopyId, ServerCopy<Disk>>,
+    pub(super) replicas: BTreeMap<ReplicaId, Replica<Disk>>,
     pub(super) now: Duration,
     /// The errors that replicas returned for incoming messages.
     pub(super) faults: Vec<LogFault>,
     /// The entries that each replica has applied since it started.
-    pub(super) applied: BTreeMap<CopyId, Vec<Entry>>,
+    pub(super) applied: BTreeMap<ReplicaId, Vec<Entry>>,
 }
 
 impl Group {
@@ -21,7 +21,7 @@ impl Group {
     pub(super) fn new() -> Self {
         let mut group = Self::default();
         group.start(1);
-        group.pass(40);
+        group.tick(40);
         assert_eq!(group.voters(), [1]);
         group
     }
@@ -31,77 +31,77 @@ impl Group {
         let mut group = Self::new();
         group.start(2);
         group.start(3);
-        group.settle(&[1, 2, 3]);
+        group.reconcile_members(&[1, 2, 3]);
         assert_eq!(group.voters(), [1, 2, 3]);
         group
     }
 
-    pub(super) fn start(&mut self, id: CopyId) {
+    pub(super) fn start(&mut self, id: ReplicaId) {
         self.start_with(id, &Disk::new(&[1]));
     }
 
-    pub(super) fn start_with(&mut self, id: CopyId, disk: &Disk) {
-        let (copy, committed) = ServerCopy::start(id, disk.open(), self.now).unwrap();
-        self.copies.insert(id, copy);
+    pub(super) fn start_with(&mut self, id: ReplicaId, disk: &Disk) {
+        let (replica, committed) = Replica::start(id, disk.open(), self.now).unwrap();
+        self.replicas.insert(id, replica);
         self.applied.insert(id, committed);
     }
 
     /// Kills a replica and returns its disk.
-    pub(super) fn kill(&mut self, id: CopyId) -> Disk {
-        self.copies.remove(&id).unwrap().log().clone()
+    pub(super) fn kill(&mut self, id: ReplicaId) -> Disk {
+        self.replicas.remove(&id).unwrap().log().clone()
     }
 
-    pub(super) fn leader(&mut self) -> &mut ServerCopy<Disk> {
-        self.copies.values_mut().find(|copy| copy.leads()).unwrap()
+    pub(super) fn leader(&mut self) -> &mut Replica<Disk> {
+        self.replicas.values_mut().find(|replica| replica.is_leader()).unwrap()
     }
 
-    pub(super) fn voters(&mut self) -> Vec<CopyId> {
+    pub(super) fn voters(&mut self) -> Vec<ReplicaId> {
         self.leader().voters()
     }
 
-    pub(super) fn pass(&mut self, n_ticks: u32) {
+    pub(super) fn tick(&mut self, n_ticks: u32) {
         for _ in 0..n_ticks {
             self.now += TICK;
             let now = self.now;
-            self.copies.values_mut().for_each(|copy| copy.tick(now));
-            while self.talk() {}
+            self.replicas.values_mut().for_each(|replica| replica.tick(now));
+            while self.deliver_all() {}
         }
     }
 
     /// Delivers one round of messages, and returns whether there were any.
-    pub(super) fn talk(&mut self) -> bool {
-        let ids: Vec<_> = self.copies.keys().copied().collect();
-        let messages: Vec<_> = ids.into_iter().flat_map(|id| self.said_by(id)).collect();
+    pub(super) fn deliver_all(&mut self) -> bool {
+        let ids: Vec<_> = self.replicas.keys().copied().collect();
+        let messages: Vec<_> = ids.into_iter().flat_map(|id| self.outgoing(id)).collect();
         let any = !messages.is_empty();
         self.deliver(messages);
         any
     }
 
     /// Completes a replica's pending writes and returns its outgoing messages.
-    pub(super) fn said_by(&mut self, id: CopyId) -> Vec<Message> {
-        let (copy, mut messages) = (self.copies.get_mut(&id).unwrap(), Vec::new());
-        while let Some((writing, sent)) = copy.begin_write() {
+    pub(super) fn outgoing(&mut self, id: ReplicaId) -> Vec<Message> {
+        let (replica, mut messages) = (self.replicas.get_mut(&id).unwrap(), Vec::new());
+        while let Some((pending, sent)) = replica.begin_write() {
             messages.extend(sent);
-            let (sent, committed) = copy.end_write(writing, self.now).unwrap();
+            let (sent, committed) = replica.end_write(pending, self.now).unwrap();
             messages.extend(sent);
             self.applied.entry(id).or_default().extend(committed);
         }
-        copy.pace(messages, self.now)
+        replica.pace(messages, self.now)
     }
 
     pub(super) fn deliver(&mut self, messages: Vec<Message>) {
         for message in messages {
-            if let Some(copy) = self.copies.get_mut(&message.to) {
-                self.faults.extend(copy.receive(message, self.now).err());
+            if let Some(replica) = self.replicas.get_mut(&message.to) {
+                self.faults.extend(replica.receive(message, self.now).err());
             }
         }
     }
 
     /// Drives the membership towards these replicas.
-    pub(super) fn settle(&mut self, copies: &[CopyId]) {
+    pub(super) fn reconcile_members(&mut self, replicas: &[ReplicaId]) {
         for _ in 0..20 {
-            self.leader().settle(copies);
-            self.pass(1);
+            self.leader().reconcile_members(replicas);
+            self.tick(1);
         }
     }
 }

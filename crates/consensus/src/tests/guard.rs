@@ -3,22 +3,22 @@
 use raft::eraftpb::MessageType::{MsgAppend, MsgAppendResponse, MsgRequestVote, MsgSnapshot};
 
 use super::group::Group;
-use crate::guard::MAX_NUMBER;
+use crate::guard::MAX_TERM_OR_INDEX;
 use crate::{ConfState, Entry, Message};
 
 /// A snapshot message from the leader to replica 2.
 fn snapshot(term: u64, entry_term: u64, members: ConfState) -> Message {
     let mut message = Message { msg_type: MsgSnapshot, from: 1, to: 2, term, ..Message::default() };
-    let about = message.mut_snapshot().mut_metadata();
-    (about.index, about.term) = (1_000, entry_term);
-    about.set_conf_state(members);
+    let metadata = message.mut_snapshot().mut_metadata();
+    (metadata.index, metadata.term) = (1_000, entry_term);
+    metadata.set_conf_state(members);
     message
 }
 
 #[test]
 fn invalid_messages_are_ignored() {
     let mut group = Group::of_three();
-    group.pass(5);
+    group.tick(5);
     let (term, last) = (group.leader().term(), group.leader().applied());
     let of = |msg_type, from, to| Message { msg_type, from, to, term, ..Message::default() };
     let members =
@@ -28,7 +28,7 @@ fn invalid_messages_are_ignored() {
     let after_last = Message { index: last, log_term: term, commit: 1_000, ..of(MsgAppend, 1, 2) };
     for message in [
         Message { term: 0, context: forced.into(), ..of(MsgRequestVote, 3, 2) },
-        Message { term: MAX_NUMBER + 1, ..of(MsgAppend, 1, 2) },
+        Message { term: MAX_TERM_OR_INDEX + 1, ..of(MsgAppend, 1, 2) },
         Message { index: 1_000, commit: 1_000, ..of(MsgAppend, 1, 2) },
         Message { entries: vec![of_no_term].into(), ..after_last },
         of(MsgAppend, 0, 2),
@@ -48,18 +48,18 @@ fn invalid_messages_are_ignored() {
         snapshot(term, term, ConfState { auto_leave: true, ..members(&[2], &[]) }),
     ] {
         group.deliver(vec![message.clone()]);
-        assert!(!group.talk(), "{message:?}");
+        assert!(!group.deliver_all(), "{message:?}");
     }
     group.leader().propose(b"entry".to_vec()).unwrap();
-    group.pass(10);
-    assert_eq!((group.copies[&2].term(), group.copies[&2].applied()), (term, last + 1));
+    group.tick(10);
+    assert_eq!((group.replicas[&2].term(), group.replicas[&2].applied()), (term, last + 1));
     assert_eq!(group.faults, []);
 }
 
 #[test]
 fn a_late_rejection_does_not_stall_a_follower() {
     let mut group = Group::of_three();
-    group.pass(5);
+    group.tick(5);
     let (term, last) = (group.leader().term(), group.leader().applied());
     let rejection = |index| Message {
         msg_type: MsgAppendResponse,
@@ -74,7 +74,7 @@ fn a_late_rejection_does_not_stall_a_follower() {
     group.leader().propose(b"entry".to_vec()).unwrap();
     group.deliver(vec![rejection(last + 1), rejection(last)]);
     // Drop everything that the leader has sent so far.
-    group.said_by(1);
-    group.pass(20);
-    assert_eq!(group.copies[&2].applied(), last + 1);
+    group.outgoing(1);
+    group.tick(20);
+    assert_eq!(group.replicas[&2].applied(), last + 1);
 }

@@ -8,17 +8,17 @@ use judge::random::Random;
 use raft::eraftpb::{Entry, EntryType, Message};
 
 use super::disk::Disk;
-use crate::{CopyId, LogFault, Proposed, ServerCopy, StartError, Writing};
+use crate::{LogFault, PendingWrite, Proposal, Replica, ReplicaId, StartError};
 
 /// The rate of the slowest clock, in millionths of real time.
 pub(super) const MIN_CLOCK_RATE: u64 = 950_000;
 
 /// The index of an operation in the history.
-pub(super) type Asked = usize;
+pub(super) type OperationId = usize;
 
 /// The result of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum OpResult {
     /// The write was committed, or the read returned this value.
     Done(u64),
     /// The write was overwritten by another leader's entry and will never commit.
@@ -27,37 +27,37 @@ pub(super) enum Answer {
     Unknown,
 }
 
-pub(super) type Answers = Vec<(Asked, Answer)>;
+pub(super) type OpResults = Vec<(OperationId, OpResult)>;
 
 pub(super) struct Host {
     /// The replica id that belongs to the disk.
-    pub(super) id: CopyId,
+    pub(super) id: ReplicaId,
     pub(super) disk: Disk,
     /// In millionths of real time.
     clock_rate: u64,
     /// `None` while the host is down.
     pub(super) process: Option<Process>,
     /// How many times the process has started.
-    pub(super) life: u32,
+    pub(super) generation: u32,
     /// The host is paused until this time.
-    pub(super) stands_until: u64,
+    pub(super) paused_until: u64,
     /// Set from a power cut under `everysec` until the replica has caught up.
-    pub(super) may_have_forgotten: bool,
+    pub(super) may_have_lost_entries: bool,
 }
 
 pub(super) struct Process {
-    pub(super) copy: ServerCopy<Disk>,
-    writing: Option<Writing>,
+    pub(super) replica: Replica<Disk>,
+    pending: Option<PendingWrite>,
     pub(super) inbox: Vec<Message>,
     /// Applied entries that have not yet been checked against the invariants.
     pub(super) applied: Vec<Entry>,
     value: u64,
-    writes: Vec<(Proposed, Asked)>,
-    reads: Vec<(Duration, Asked)>,
+    writes: Vec<(Proposal, OperationId)>,
+    reads: Vec<(Duration, OperationId)>,
 }
 
 impl Host {
-    pub(super) fn new(id: CopyId, disk: Disk, random: &mut Random) -> Self {
+    pub(super) fn new(id: ReplicaId, disk: Disk, random: &mut Random) -> Self {
         // Clock rates differ by up to 10%.
         let clock_rate = MIN_CLOCK_RATE + u64::from(random.below(100_001));
         Self {
@@ -65,9 +65,9 @@ impl Host {
             disk,
             clock_rate,
             process: None,
-            life: 0,
-            stands_until: 0,
-            may_have_forgotten: false,
+            generation: 0,
+            paused_until: 0,
+            may_have_lost_entries: false,
         }
     }
 
@@ -77,136 +77,140 @@ impl Host {
 
     /// Starts the process. Fails if it crashes during one of its startup writes.
     pub(super) fn start(&mut self, now: u64) -> io::Result<()> {
-        let (copy, committed) = match ServerCopy::start(self.id, self.disk.open(), self.clock(now))
+        let (replica, committed) = match Replica::start(self.id, self.disk.open(), self.clock(now))
         {
             Err(StartError::Write(error)) => return Err(error),
             started => started.unwrap(),
         };
-        let (writing, inbox, applied, writes, reads) = Default::default();
+        let (pending, inbox, applied, writes, reads) = Default::default();
         let value = self.disk.value();
-        let mut process = Process { copy, writing, inbox, applied, value, writes, reads };
+        let mut process = Process { replica, pending, inbox, applied, value, writes, reads };
         committed.into_iter().for_each(|entry| process.apply(entry, &mut Vec::new()));
         self.process = Some(process);
-        self.life += 1;
+        self.generation += 1;
         Ok(())
     }
 
     /// Stops the process and returns the operations that were in flight.
-    pub(super) fn stop(&mut self) -> Vec<Asked> {
+    pub(super) fn stop(&mut self) -> Vec<OperationId> {
         self.disk.crash_after(None);
         let Some(process) = self.process.take() else { return Vec::new() };
-        let writes = process.writes.into_iter().map(|(_, asked)| asked);
-        writes.chain(process.reads.into_iter().map(|(_, asked)| asked)).collect()
+        let writes = process.writes.into_iter().map(|(_, operation_id)| operation_id);
+        writes.chain(process.reads.into_iter().map(|(_, operation_id)| operation_id)).collect()
     }
 
     /// Returns the process, unless it is down, paused or blocked on the disk.
-    pub(super) fn free(&mut self, now: u64) -> Option<&mut Process> {
-        self.process.as_mut().filter(|process| self.stands_until <= now && !process.is_writing())
+    pub(super) fn idle_process(&mut self, now: u64) -> Option<&mut Process> {
+        self.process.as_mut().filter(|process| self.paused_until <= now && !process.is_writing())
     }
 
     /// Returns the replica if it considers itself the leader.
-    pub(super) fn leader(&self) -> Option<&ServerCopy<Disk>> {
-        self.process.as_ref().map(|process| &process.copy).filter(|copy| copy.leads())
+    pub(super) fn leader(&self) -> Option<&Replica<Disk>> {
+        self.process.as_ref().map(|process| &process.replica).filter(|replica| replica.is_leader())
     }
 
     /// Whether the replica is running and has exactly these voters. `ids` must be sorted.
-    pub(super) fn has_voters(&self, ids: &[CopyId]) -> bool {
-        self.process.as_ref().is_some_and(|process| process.copy.voters() == ids)
+    pub(super) fn has_voters(&self, ids: &[ReplicaId]) -> bool {
+        self.process.as_ref().is_some_and(|process| process.replica.voters() == ids)
     }
 
     /// Whether the pending write does more than append normal entries to the end of the log.
     pub(super) fn has_unusual_write(&self) -> bool {
-        let writing = self.process.as_ref().and_then(|process| process.writing.as_ref());
-        writing.is_some_and(|Writing { write, .. }| {
+        let pending = self.process.as_ref().and_then(|process| process.pending.as_ref());
+        pending.is_some_and(|PendingWrite { write, .. }| {
             let last = self.disk.last_entry().1;
             let is_unusual =
                 |it: &Entry| it.index <= last || it.entry_type != EntryType::EntryNormal;
-            write.state.is_some() || write.tables.is_some() || write.entries.iter().any(is_unusual)
+            write.state.is_some()
+                || write.snapshot.is_some()
+                || write.entries.iter().any(is_unusual)
         })
     }
 }
 
 impl Process {
     pub(super) const fn is_writing(&self) -> bool {
-        self.writing.is_some()
+        self.pending.is_some()
     }
 
     /// Whether the pending write installs a snapshot.
-    pub(super) fn is_filled(&self) -> bool {
-        self.writing.as_ref().is_some_and(|writing| writing.write.tables.is_some())
+    pub(super) fn is_installing(&self) -> bool {
+        self.pending.as_ref().is_some_and(|pending| pending.write.snapshot.is_some())
     }
 
     /// Processes queued messages, ticks, and drives the membership towards the desired replicas.
-    pub(super) fn wake(&mut self, now: Duration, wanted: &[CopyId]) -> Result<(), LogFault> {
+    pub(super) fn wake(&mut self, now: Duration, desired: &[ReplicaId]) -> Result<(), LogFault> {
         for message in std::mem::take(&mut self.inbox) {
-            self.copy.receive(message, now)?;
+            self.replica.receive(message, now)?;
         }
-        self.copy.tick(now);
-        if wanted.contains(&self.copy.id()) {
-            self.copy.settle(wanted);
-        } else if self.copy.leads() {
-            let mut followers = self.copy.followers(now).into_iter();
+        self.replica.tick(now);
+        if desired.contains(&self.replica.id()) {
+            self.replica.reconcile_members(desired);
+        } else if self.replica.is_leader() {
+            let mut followers = self.replica.followers(now).into_iter();
             match followers
-                .find(|it| it.votes && it.complete_for.is_some() && wanted.contains(&it.id))
+                .find(|it| it.is_voter && it.in_sync_for.is_some() && desired.contains(&it.id))
             {
-                Some(successor) => self.copy.hand_over(successor.id),
-                None => self.copy.settle(&[wanted, &[self.copy.id()]].concat()),
+                Some(transfer_target) => self.replica.transfer_leadership(transfer_target.id),
+                None => self.replica.reconcile_members(&[desired, &[self.replica.id()]].concat()),
             }
         }
         Ok(())
     }
 
     /// Proposes a write, and returns whether the proposal was accepted.
-    pub(super) fn write(&mut self, value: u64, asked: Asked) -> bool {
-        let proposed = self.copy.propose(value.to_be_bytes().to_vec());
-        self.writes.extend(proposed.map(|proposed| (proposed, asked)));
+    pub(super) fn write(&mut self, value: u64, operation_id: OperationId) -> bool {
+        let proposed = self.replica.propose(value.to_be_bytes().to_vec());
+        self.writes.extend(proposed.map(|proposed| (proposed, operation_id)));
         proposed.is_some()
     }
 
-    pub(super) fn read(&mut self, asked: Asked, now: Duration) -> bool {
-        let leads = self.copy.leads();
-        if leads {
-            self.reads.push((now, asked));
-            if !self.copy.may_answer(now, now) {
-                self.copy.confirm(now);
+    pub(super) fn read(&mut self, operation_id: OperationId, now: Duration) -> bool {
+        let is_leader = self.replica.is_leader();
+        if is_leader {
+            self.reads.push((now, operation_id));
+            if !self.replica.can_serve_read(now, now) {
+                self.replica.confirm_leadership(now);
             }
         }
-        leads
+        is_leader
     }
 
-    pub(super) fn write_tables(&self, disk: &Disk) {
-        disk.write_tables(self.value, self.copy.applied(), self.copy.members());
+    pub(super) fn write_snapshot(&self, disk: &Disk) {
+        disk.write_snapshot(self.value, self.replica.applied(), self.replica.members());
     }
 
     /// Starts the next write, if any, and returns the messages to send immediately.
     pub(super) fn begin_write(&mut self, now: Duration) -> Vec<Message> {
-        let (writing, messages) = self.copy.begin_write().unzip();
-        self.writing = writing.or(self.writing.take());
-        self.copy.pace(messages.unwrap_or_default(), now)
+        let (pending, messages) = self.replica.begin_write().unzip();
+        self.pending = pending.or(self.pending.take());
+        self.replica.pace(messages.unwrap_or_default(), now)
     }
 
     /// Completes the write, unless the process crashes. A snapshot requires a restart afterwards.
-    pub(super) fn end_write(&mut self, now: Duration) -> io::Result<(Vec<Message>, Answers)> {
-        let (writing, mut answers) = (self.writing.take().unwrap(), Vec::new());
-        if writing.write.tables.is_some() {
-            return writing.write.store(self.copy.log()).map(|()| (Vec::new(), answers));
+    pub(super) fn end_write(&mut self, now: Duration) -> io::Result<(Vec<Message>, OpResults)> {
+        let (pending, mut responses) = (self.pending.take().unwrap(), Vec::new());
+        if pending.write.snapshot.is_some() {
+            return pending.write.store(self.replica.log()).map(|()| (Vec::new(), responses));
         }
-        let (messages, committed) = self.copy.end_write(writing, now)?;
-        committed.into_iter().for_each(|entry| self.apply(entry, &mut answers));
-        Ok((self.copy.pace(messages, now), answers))
+        let (messages, committed) = self.replica.end_write(pending, now)?;
+        committed.into_iter().for_each(|entry| self.apply(entry, &mut responses));
+        Ok((self.replica.pace(messages, now), responses))
     }
 
-    fn apply(&mut self, entry: Entry, answers: &mut Answers) {
+    fn apply(&mut self, entry: Entry, responses: &mut OpResults) {
         if entry.entry_type == EntryType::EntryNormal
             && let Ok(value) = entry.data[..].try_into()
         {
             self.value = u64::from_be_bytes(value);
         }
-        self.writes.retain(|(proposed, asked)| {
+        self.writes.retain(|(proposed, operation_id)| {
             if proposed.index == entry.index {
-                let is_it = proposed.term == entry.term;
-                answers
-                    .push((*asked, if is_it { Answer::Done(self.value) } else { Answer::Refused }));
+                let is_own = proposed.term == entry.term;
+                responses.push((
+                    *operation_id,
+                    if is_own { OpResult::Done(self.value) } else { OpResult::Refused },
+                ));
             }
             proposed.index != entry.index
         });
@@ -214,14 +218,18 @@ impl Process {
     }
 
     /// Returns the results that are available without a disk write.
-    pub(super) fn answer(&mut self, now: Duration) -> Answers {
-        if !self.copy.leads() {
-            let writes = self.writes.drain(..).map(|(_, asked)| asked);
-            let reads = self.reads.drain(..).map(|(_, asked)| asked);
-            return writes.chain(reads).map(|asked| (asked, Answer::Unknown)).collect();
+    pub(super) fn poll_results(&mut self, now: Duration) -> OpResults {
+        if !self.replica.is_leader() {
+            let writes = self.writes.drain(..).map(|(_, operation_id)| operation_id);
+            let reads = self.reads.drain(..).map(|(_, operation_id)| operation_id);
+            return writes
+                .chain(reads)
+                .map(|operation_id| (operation_id, OpResult::Unknown))
+                .collect();
         }
-        let (copy, value) = (&self.copy, self.value);
-        let answered = self.reads.extract_if(.., |(came, _)| copy.may_answer(*came, now));
-        answered.map(|(_, asked)| (asked, Answer::Done(value))).collect()
+        let (replica, value) = (&self.replica, self.value);
+        let answered =
+            self.reads.extract_if(.., |(arrived, _)| replica.can_serve_read(*arrived, now));
+        answered.map(|(_, operation_id)| (operation_id, OpResult::Done(value))).collect()
     }
 }

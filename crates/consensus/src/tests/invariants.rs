@@ -7,24 +7,24 @@ use bytes::Bytes;
 use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::host::{Host, MIN_CLOCK_RATE};
-use crate::timing::LEASE;
-use crate::{CopyId, Log as _, decode_message, encode_message};
+use crate::timing::LEASE_DURATION;
+use crate::{Log as _, ReplicaId, decode_message, encode_message};
 
 /// The lease duration on the slowest clock, in microseconds of real time.
-const MAX_LEASE: u64 = LEASE.as_micros() as u64 * 1_000_000 / MIN_CLOCK_RATE;
+const MAX_LEASE: u64 = LEASE_DURATION.as_micros() as u64 * 1_000_000 / MIN_CLOCK_RATE;
 
 #[derive(Default)]
 pub(super) struct Invariants {
     /// The leader of each term.
-    leaders: BTreeMap<u64, CopyId>,
+    leaders: BTreeMap<u64, ReplicaId>,
     /// Every entry that any replica has applied, by index.
     applied: BTreeMap<u64, Entry>,
     /// When each ReadIndex request was first sent, by term and context.
-    questions: BTreeMap<(u64, Bytes), u64>,
+    requests: BTreeMap<(u64, Bytes), u64>,
     /// Until when a lease may depend on each replica's responses.
-    confirmed_until: BTreeMap<CopyId, u64>,
+    confirmed_until: BTreeMap<ReplicaId, u64>,
     /// The terms whose leader has started a leadership transfer.
-    handovers: BTreeSet<u64>,
+    transfers: BTreeSet<u64>,
 }
 
 impl Invariants {
@@ -42,21 +42,21 @@ impl Invariants {
 
     /// Checks that a replica does not vote while a lease may depend on its response, whether or not
     /// that response reached the leader.
-    pub(super) fn check_promise(&mut self, message: &Message, now: u64) {
-        let question = (message.term, message.context.clone());
+    pub(super) fn check_no_vote_during_lease(&mut self, message: &Message, now: u64) {
+        let request = (message.term, message.context.clone());
         match message.msg_type {
             MessageType::MsgHeartbeat if !message.context.is_empty() => {
-                self.questions.entry(question).or_insert(now);
+                self.requests.entry(request).or_insert(now);
             }
             MessageType::MsgHeartbeatResponse if !message.context.is_empty() => {
                 let until = self.confirmed_until.entry(message.from).or_default();
-                *until = (self.questions[&question] + MAX_LEASE).max(*until);
+                *until = (self.requests[&request] + MAX_LEASE).max(*until);
             }
-            MessageType::MsgTimeoutNow => drop(self.handovers.insert(message.term)),
+            MessageType::MsgTimeoutNow => drop(self.transfers.insert(message.term)),
             MessageType::MsgRequestVote | MessageType::MsgRequestVoteResponse => {
                 let is_bound = self.confirmed_until.get(&message.from) > Some(&now);
-                let is_handover = self.handovers.contains(&(message.term - 1));
-                assert!(message.reject || !is_bound || is_handover, "a vote during a lease");
+                let is_transfer = self.transfers.contains(&(message.term - 1));
+                assert!(message.reject || !is_bound || is_transfer, "a vote during a lease");
             }
             _ => {}
         }
@@ -65,17 +65,17 @@ impl Invariants {
     /// Checks that each term has at most one leader, a voter, and no lease outlasts an election.
     pub(super) fn check_leaders(&mut self, hosts: &[Host], now: u64) {
         let leaders = || hosts.iter().filter_map(|host| Some((host, host.leader()?)));
-        for (host, copy) in leaders() {
-            let first = *self.leaders.entry(copy.term()).or_insert(host.id);
+        for (host, replica) in leaders() {
+            let first = *self.leaders.entry(replica.term()).or_insert(host.id);
             assert_eq!(first, host.id, "a term has two leaders");
-            let members = copy.members();
+            let members = replica.members();
             let votes =
                 members.voters.contains(&host.id) || members.voters_outgoing.contains(&host.id);
             assert!(votes, "a removed replica leads");
         }
-        for (host, copy) in leaders() {
-            let is_deposed = self.leaders.range(copy.term() + 1..).next().is_some();
-            let has_lease = copy.answers_until() > Some(host.clock(now));
+        for (host, replica) in leaders() {
+            let is_deposed = self.leaders.range(replica.term() + 1..).next().is_some();
+            let has_lease = replica.lease_expiry() > Some(host.clock(now));
             assert!(!(is_deposed && has_lease), "a leader is elected during the lease of another");
         }
     }
@@ -83,7 +83,7 @@ impl Invariants {
 
 /// Checks that a restarted replica uses a membership whose quorums overlap the latest in its log.
 pub(super) fn check_started(host: &Host) {
-    let applied = host.process.as_ref().map(|process| process.copy.applied());
+    let applied = host.process.as_ref().map(|process| process.replica.applied());
     let changes = host.disk.membership_changes().into_iter();
     let n_unapplied = changes.filter(|index| Some(*index) > applied).count();
     assert!(n_unapplied <= 1, "a replica starts {n_unapplied} membership changes behind");

@@ -3,31 +3,31 @@
 use raft::Storage as _;
 
 use super::group::Group;
-use crate::CopyId;
+use crate::ReplicaId;
 use crate::pacing::{MAX_HELD, MAX_HELD_BYTES};
-use crate::timing::{HEDGE, PACE};
+use crate::timing::{BATCH_INTERVAL, HEDGE_DELAY};
 
 /// A group of three in which replica 2 is the fastest and replica 3 has just received an entry.
 fn busy_group() -> Group {
     let mut group = Group::of_three();
-    group.pass(2);
+    group.tick(2);
     assert_eq!(write(&mut group, 1), [(2, 1), (3, 1)], "an idle group sends entries at once");
     group
 }
 
 /// Proposes an entry of `n_bytes` bytes and returns the result of [`exchange`].
-fn write(group: &mut Group, n_bytes: usize) -> Vec<(CopyId, usize)> {
+fn write(group: &mut Group, n_bytes: usize) -> Vec<(ReplicaId, usize)> {
     group.leader().propose(vec![1; n_bytes]).unwrap();
     exchange(group)
 }
 
 /// Delivers all messages. Returns the recipient and entry count of those that the leader had ready.
-fn exchange(group: &mut Group) -> Vec<(CopyId, usize)> {
-    let messages = group.said_by(1);
+fn exchange(group: &mut Group) -> Vec<(ReplicaId, usize)> {
+    let messages = group.outgoing(1);
     let mut sent: Vec<_> = messages.iter().map(|it| (it.to, it.entries.len())).collect();
     sent.sort_unstable();
     group.deliver(messages);
-    while group.talk() {}
+    while group.deliver_all() {}
     sent
 }
 
@@ -42,11 +42,11 @@ fn one_follower_gets_each_entry_at_once_and_the_other_gets_batches() {
     for _ in 0..5 {
         assert_eq!((write(&mut group, 1), n_uncommitted(&mut group)), (vec![(2, 1)], 0));
     }
-    assert_eq!(group.leader().next_due(), Some(group.now + PACE));
-    group.now += PACE;
+    assert_eq!(group.leader().next_due(), Some(group.now + BATCH_INTERVAL));
+    group.now += BATCH_INTERVAL;
     assert_eq!(exchange(&mut group), [(3, 5)]);
     assert_eq!(group.leader().next_due(), None);
-    let last = |id| group.copies.get_mut(&id).unwrap().log().last_index().unwrap();
+    let last = |id| group.replicas.get_mut(&id).unwrap().log().last_index().unwrap();
     let [first, second, third] = [1, 2, 3].map(last);
     assert_eq!((second, third), (first, first));
 }
@@ -55,11 +55,11 @@ fn one_follower_gets_each_entry_at_once_and_the_other_gets_batches() {
 fn an_unresponsive_follower_delays_only_one_commit() {
     let mut group = busy_group();
     write(&mut group, 1);
-    group.copies.remove(&2);
+    group.replicas.remove(&2);
     write(&mut group, 1);
     assert_eq!(n_uncommitted(&mut group), 1);
-    assert_eq!(group.leader().next_due(), Some(group.now + HEDGE));
-    group.now += HEDGE;
+    assert_eq!(group.leader().next_due(), Some(group.now + HEDGE_DELAY));
+    group.now += HEDGE_DELAY;
     assert_eq!((exchange(&mut group), n_uncommitted(&mut group)), (vec![(3, 2)], 0));
     for _ in 0..3 {
         assert!(write(&mut group, 1).contains(&(3, 1)));
@@ -82,17 +82,17 @@ fn batches_are_limited_in_entries_and_bytes() {
 fn a_transfer_target_gets_held_entries_at_once() {
     let mut group = busy_group();
     write(&mut group, 1);
-    group.leader().hand_over(3);
+    group.leader().transfer_leadership(3);
     exchange(&mut group);
-    assert!(group.copies[&3].leads());
+    assert!(group.replicas[&3].is_leader());
 }
 
 #[test]
 fn nothing_is_held_during_a_membership_change() {
     let mut group = busy_group();
     group.start(4);
-    group.leader().prepare(&[1, 2, 3, 4]);
-    group.pass(10);
+    group.leader().add_learners(&[1, 2, 3, 4]);
+    group.tick(10);
     for _ in 0..3 {
         assert_eq!(write(&mut group, 1), [(2, 1), (3, 1), (4, 1)]);
     }

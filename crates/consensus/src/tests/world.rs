@@ -10,10 +10,10 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::disk::Disk;
 use super::faults::Profile;
-use super::host::{Answer, Answers, Asked, Host};
+use super::host::{Host, OpResult, OpResults, OperationId};
 use super::invariants::{Invariants, check_sent, check_started};
 use super::network::Network;
-use crate::{Amnesia, CopyId, LogFault, copy_id};
+use crate::{LogFault, ReplicaId, VoteGuard, replica_id};
 
 pub(super) const N_HOSTS: usize = 5;
 const N_CLIENTS: usize = 4;
@@ -23,9 +23,9 @@ pub(super) const FAULTS_END: u64 = 20_000 * MS;
 /// The deadline for writes to resume and for all replicas to catch up.
 const END: u64 = FAULTS_END + 20_000 * MS;
 /// The interval between a host's ticks.
-const WAKE_EACH: u64 = 50 * MS;
+const WAKE_INTERVAL: u64 = 50 * MS;
 /// The client timeout.
-const PATIENCE: u64 = 1_500 * MS;
+const CLIENT_TIMEOUT: u64 = 1_500 * MS;
 
 /// History timestamps are finer than a microsecond, so that simultaneous events are ordered.
 const TIME_SCALE: u64 = 1_000_000;
@@ -38,21 +38,21 @@ pub(super) enum Event {
     /// A process ticks.
     Wake {
         host: usize,
-        life: u32,
+        generation: u32,
     },
     Deliver(Message),
     /// A process's disk write completes.
     Written {
         host: usize,
-        life: u32,
+        generation: u32,
     },
     /// A client checks for a timeout or starts a new operation.
     Client(usize),
     Start(usize),
     /// A host compacts its log and takes a snapshot.
-    WriteTables(usize),
+    WriteSnapshot(usize),
     /// A snapshot transfer has succeeded or failed.
-    TablesSent(Message),
+    SnapshotSent(Message),
     Fault,
     /// Ends the run if the group has recovered.
     Finish,
@@ -65,53 +65,53 @@ pub(super) struct World {
     pub(super) profile: Profile,
     events: BinaryHeap<Reverse<(u64, usize)>>,
     /// Scheduled events, indexed by sequence number.
-    planned: Vec<Option<Event>>,
+    scheduled: Vec<Option<Event>>,
     pub(super) hosts: Vec<Host>,
     /// The hosts that should have a replica, sorted.
-    pub(super) wanted: Vec<usize>,
+    pub(super) desired: Vec<usize>,
     pub(super) network: Network,
     invariants: Invariants,
     /// The number of snapshots installed.
-    pub(super) n_filled: usize,
+    pub(super) n_snapshots: usize,
     /// If set, the next leader to send a message is paused for this long.
-    pub(super) stops_after_question: Option<u64>,
+    pub(super) pause_after_send: Option<u64>,
     /// Each client's operation in flight, and its start time.
-    asking: [Option<(Asked, u64)>; N_CLIENTS],
+    in_flight: [Option<(OperationId, u64)>; N_CLIENTS],
     pub(super) history: Vec<Operation>,
     /// The last applied index when the first write issued after the faults was acknowledged.
     recovered_at: Option<u64>,
 }
 
 fn new_disk(profile: &Profile) -> Disk {
-    Disk::new(&[0, 1, 2].map(|host| copy_id(host, 1))).with_everysec(profile.is_everysec)
+    Disk::new(&[0, 1, 2].map(|host| replica_id(host, 1))).with_everysec(profile.is_everysec)
 }
 
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Random::new(seed + 1);
         let profile = Profile::new(&mut random);
-        let host = |host| Host::new(copy_id(host, 1), new_disk(&profile), &mut random);
+        let host = |host| Host::new(replica_id(host, 1), new_disk(&profile), &mut random);
         let mut world = Self {
             now: 1,
             hosts: (0..N_HOSTS as u32).map(host).collect(),
             random,
             profile,
             events: BinaryHeap::new(),
-            planned: Vec::new(),
-            wanted: vec![0, 1, 2],
+            scheduled: Vec::new(),
+            desired: vec![0, 1, 2],
             network: Network::default(),
             invariants: Invariants::default(),
-            n_filled: 0,
-            stops_after_question: None,
-            asking: [None; N_CLIENTS],
+            n_snapshots: 0,
+            pause_after_send: None,
+            in_flight: [None; N_CLIENTS],
             history: Vec::new(),
             recovered_at: None,
         };
-        (0..3).for_each(|host| world.plan(0, Event::Start(host)));
-        (0..N_HOSTS).for_each(|host| world.plan_within(2_000 * MS, Event::WriteTables(host)));
-        (0..N_CLIENTS).for_each(|client| world.plan(0, Event::Client(client)));
-        world.plan(2_000 * MS, Event::Fault);
-        world.plan(FAULTS_END, Event::Finish);
+        (0..3).for_each(|host| world.schedule(0, Event::Start(host)));
+        (0..N_HOSTS).for_each(|host| world.schedule_within(2_000 * MS, Event::WriteSnapshot(host)));
+        (0..N_CLIENTS).for_each(|client| world.schedule(0, Event::Client(client)));
+        world.schedule(2_000 * MS, Event::Fault);
+        world.schedule(FAULTS_END, Event::Finish);
         world
     }
 
@@ -119,8 +119,8 @@ impl World {
     pub(super) fn run(mut self) -> Self {
         while let Some(Reverse((at, number))) = self.events.pop() {
             self.now = at;
-            if let Some(event) = self.planned[number].take() {
-                self.happen(event);
+            if let Some(event) = self.scheduled[number].take() {
+                self.handle(event);
             }
         }
         assert_eq!(register::check(&self.history), Ok(()));
@@ -128,9 +128,9 @@ impl World {
     }
 
     fn finish(&mut self) {
-        let ids = self.wanted_ids();
-        let has_recovered = self.wanted.iter().map(|host| &self.hosts[*host]).all(|host| {
-            let applied = host.process.as_ref().map(|process| process.copy.applied());
+        let ids = self.desired_ids();
+        let has_recovered = self.desired.iter().map(|host| &self.hosts[*host]).all(|host| {
+            let applied = host.process.as_ref().map(|process| process.replica.applied());
             host.has_voters(&ids) && self.recovered_at.is_some_and(|index| applied >= Some(index))
         });
         if has_recovered {
@@ -138,32 +138,32 @@ impl World {
         } else {
             assert!(self.recovered_at.is_some() || self.now < END, "writes do not resume");
             assert!(self.now < END, "a replica does not catch up");
-            self.plan(200 * MS, Event::Finish);
+            self.schedule(200 * MS, Event::Finish);
         }
     }
 
-    pub(super) fn plan(&mut self, after: u64, event: Event) {
-        self.events.push(Reverse((self.now + after, self.planned.len())));
-        self.planned.push(Some(event));
+    pub(super) fn schedule(&mut self, after: u64, event: Event) {
+        self.events.push(Reverse((self.now + after, self.scheduled.len())));
+        self.scheduled.push(Some(event));
     }
 
-    pub(super) fn plan_within(&mut self, latest: u64, event: Event) {
+    pub(super) fn schedule_within(&mut self, latest: u64, event: Event) {
         let after = self.random.next() % latest;
-        self.plan(after, event);
+        self.schedule(after, event);
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Start(host) => self.start(host),
-            Event::Wake { host, life } => {
-                if self.is_alive(host, life) {
-                    self.plan(WAKE_EACH, Event::Wake { host, life });
-                    self.work(host);
+            Event::Wake { host, generation } => {
+                if self.is_alive(host, generation) {
+                    self.schedule(WAKE_INTERVAL, Event::Wake { host, generation });
+                    self.step_host(host);
                 }
             }
-            Event::Written { host, life } if !self.is_alive(host, life) => {}
-            Event::Written { host, life } if self.now < self.hosts[host].stands_until => {
-                self.plan(WAKE_EACH, Event::Written { host, life });
+            Event::Written { host, generation } if !self.is_alive(host, generation) => {}
+            Event::Written { host, generation } if self.now < self.hosts[host].paused_until => {
+                self.schedule(WAKE_INTERVAL, Event::Written { host, generation });
             }
             Event::Written { host, .. } => self.written(host),
             Event::Deliver(message) => {
@@ -172,46 +172,48 @@ impl World {
                     && let Some(process) = &mut self.hosts[host].process
                 {
                     process.inbox.push(message);
-                    self.work(host);
+                    self.step_host(host);
                 }
             }
-            Event::WriteTables(host) => {
-                self.plan_within(2_000 * MS, Event::WriteTables(host));
+            Event::WriteSnapshot(host) => {
+                self.schedule_within(2_000 * MS, Event::WriteSnapshot(host));
                 let disk = self.hosts[host].disk.clone();
                 // After the faults, a snapshot would mask a failure to catch up from the log.
                 if self.now < FAULTS_END {
                     disk.compact();
                 }
-                if let Some(process) = self.hosts[host].free(self.now) {
-                    process.write_tables(&disk);
+                if let Some(process) = self.hosts[host].idle_process(self.now) {
+                    process.write_snapshot(&disk);
                 }
             }
-            Event::TablesSent(message) => {
+            Event::SnapshotSent(message) => {
                 let Some(host) = self.host_of(message.from) else { return };
-                match self.hosts[host].free(self.now) {
+                match self.hosts[host].idle_process(self.now) {
                     // The sender cannot know whether the snapshot was installed.
-                    Some(process) => process.copy.tables_sent(message.to, self.random.once_in(2)),
-                    None => self.plan(WAKE_EACH, Event::TablesSent(message)),
+                    Some(process) => {
+                        process.replica.report_snapshot(message.to, self.random.once_in(2))
+                    }
+                    None => self.schedule(WAKE_INTERVAL, Event::SnapshotSent(message)),
                 }
             }
-            Event::Client(client) => self.ask(client),
+            Event::Client(client) => self.step_client(client),
             Event::Fault => self.fault(),
             Event::Finish => self.finish(),
         }
     }
 
     /// The sorted ids of the desired replicas.
-    pub(super) fn wanted_ids(&self) -> Vec<CopyId> {
-        self.wanted.iter().map(|host| self.hosts[*host].id).collect()
+    pub(super) fn desired_ids(&self) -> Vec<ReplicaId> {
+        self.desired.iter().map(|host| self.hosts[*host].id).collect()
     }
 
     /// Returns `None` if the replica's disk has been replaced.
-    fn host_of(&self, id: CopyId) -> Option<usize> {
+    fn host_of(&self, id: ReplicaId) -> Option<usize> {
         self.hosts.iter().position(|host| host.id == id)
     }
 
-    fn is_alive(&self, host: usize, life: u32) -> bool {
-        self.hosts[host].process.is_some() && self.hosts[host].life == life
+    fn is_alive(&self, host: usize, generation: u32) -> bool {
+        self.hosts[host].process.is_some() && self.hosts[host].generation == generation
     }
 
     fn start(&mut self, host: usize) {
@@ -220,7 +222,7 @@ impl World {
             match self.hosts[host].start(self.now) {
                 Ok(()) => {
                     check_started(&self.hosts[host]);
-                    self.plan(0, Event::Wake { host, life: self.hosts[host].life });
+                    self.schedule(0, Event::Wake { host, generation: self.hosts[host].generation });
                 }
                 Err(error) => self.die(host, &error),
             }
@@ -229,7 +231,9 @@ impl World {
 
     pub(super) fn stop(&mut self, host: usize) {
         let lost = self.hosts[host].stop();
-        self.note(lost.into_iter().map(|asked| (asked, Answer::Unknown)).collect());
+        self.record_results(
+            lost.into_iter().map(|operation_id| (operation_id, OpResult::Unknown)).collect(),
+        );
     }
 
     fn die(&mut self, host: usize, error: &io::Error) {
@@ -241,13 +245,13 @@ impl World {
     pub(super) fn replace(&mut self, host: usize) {
         self.kill(host);
         let host = &mut self.hosts[host];
-        (host.id, host.disk, host.may_have_forgotten) =
+        (host.id, host.disk, host.may_have_lost_entries) =
             (host.id + 1, new_disk(&self.profile), false);
     }
 
     /// Drops all in-flight messages from and to a replica.
-    pub(super) fn drop_messages_of(&mut self, id: CopyId) {
-        for event in &mut self.planned {
+    pub(super) fn drop_messages_of(&mut self, id: ReplicaId) {
+        for event in &mut self.scheduled {
             event.take_if(|it| matches!(it, Event::Deliver(it) if it.from == id || it.to == id));
         }
         for process in self.hosts.iter_mut().filter_map(|host| host.process.as_mut()) {
@@ -257,79 +261,81 @@ impl World {
 
     /// Whether the host may send or receive `message`, given that it may have lost entries.
     fn allows(&mut self, host: usize, message: &Message) -> bool {
-        let Host { id, process: Some(process), may_have_forgotten: true, .. } = &self.hosts[host]
+        let Host { id, process: Some(process), may_have_lost_entries: true, .. } =
+            &self.hosts[host]
         else {
             return true;
         };
-        let members = process.copy.members();
+        let members = process.replica.members();
         let voters = members.voters.into_iter().chain(members.voters_outgoing);
         let voters = voters.filter(|voter| voter != id).collect();
         let logs = self.hosts.iter_mut().filter_map(|other| {
-            other.free(self.now)?;
+            other.idle_process(self.now)?;
             Some((other.id, other.disk.last_entry()))
         });
-        Amnesia { voters, logs: logs.collect() }.allows(message)
+        VoteGuard { voters, logs: logs.collect() }.allows(message)
     }
 
-    pub(super) fn hand_over(&mut self, host: usize, to: usize) {
+    pub(super) fn transfer_leadership(&mut self, host: usize, to: usize) {
         let to = self.hosts[to].id;
-        if let Some(process) = self.hosts[host].free(self.now) {
-            process.copy.hand_over(to);
-            self.go_on(host);
+        if let Some(process) = self.hosts[host].idle_process(self.now) {
+            process.replica.transfer_leadership(to);
+            self.advance(host);
         }
     }
 
     /// Processes the host's input, unless the host is paused or writing.
-    fn work(&mut self, host: usize) {
-        let (now, wanted) = (self.hosts[host].clock(self.now), self.wanted_ids());
-        let Some(process) = self.hosts[host].free(self.now) else { return };
-        if process.copy.has_caught_up() {
-            self.hosts[host].may_have_forgotten = false;
+    fn step_host(&mut self, host: usize) {
+        let (now, desired) = (self.hosts[host].clock(self.now), self.desired_ids());
+        let Some(process) = self.hosts[host].idle_process(self.now) else { return };
+        if process.replica.has_caught_up() {
+            self.hosts[host].may_have_lost_entries = false;
         }
-        match self.hosts[host].process.as_mut().unwrap().wake(now, &wanted) {
-            Ok(()) => self.go_on(host),
-            Err(LogFault::Forgotten) if self.profile.is_everysec => self.replace(host),
+        match self.hosts[host].process.as_mut().unwrap().wake(now, &desired) {
+            Ok(()) => self.advance(host),
+            Err(LogFault::LostEntries) if self.profile.is_everysec => self.replace(host),
             Err(fault) => panic!("{fault}"),
         }
     }
 
     /// Completes the operations that are ready, and starts the next write.
-    fn go_on(&mut self, host: usize) {
-        let (now, life) = (self.hosts[host].clock(self.now), self.hosts[host].life);
+    fn advance(&mut self, host: usize) {
+        let (now, generation) = (self.hosts[host].clock(self.now), self.hosts[host].generation);
         let Some(process) = &mut self.hosts[host].process else { return };
-        let answers = process.answer(now);
+        let responses = process.poll_results(now);
         let messages = process.begin_write(now);
-        let (asks, writes) = (process.copy.leads() && !messages.is_empty(), process.is_writing());
+        let (leader_sends, writes) =
+            (process.replica.is_leader() && !messages.is_empty(), process.is_writing());
         if writes {
             let is_slow = self.now < FAULTS_END && self.random.once_in(300);
             let longest = if is_slow { 3_000 * MS } else { 2 * MS };
-            self.plan_within(longest, Event::Written { host, life });
+            self.schedule_within(longest, Event::Written { host, generation });
         }
-        if let Some(lasts) = self.stops_after_question.take_if(|_| asks) {
-            self.hosts[host].stands_until = (self.now + lasts).min(FAULTS_END);
+        if let Some(duration) = self.pause_after_send.take_if(|_| leader_sends) {
+            self.hosts[host].paused_until = (self.now + duration).min(FAULTS_END);
         }
         self.invariants.check_leaders(&self.hosts, self.now);
         self.send(host, messages);
-        self.note(answers);
+        self.record_results(responses);
     }
 
     fn written(&mut self, host: usize) {
         self.disturb_write(host);
         let now = self.hosts[host].clock(self.now);
         let Some(process) = &mut self.hosts[host].process else { return };
-        let is_filled = process.is_filled();
+        let is_installing = process.is_installing();
         let written = process.end_write(now);
         self.invariants.check_applied(std::mem::take(&mut process.applied));
         match written {
-            Ok(_) if is_filled => {
-                self.n_filled += 1;
+            Ok(_) if is_installing => {
+                self.n_snapshots += 1;
                 self.stop(host);
                 self.start(host);
             }
-            Ok((messages, answers)) => {
+            Ok((messages, responses)) => {
                 self.send(host, messages);
-                self.note(answers);
-                self.work(host);
+                self.record_results(responses);
+                self.step_host(host);
             }
             Err(error) => self.die(host, &error),
         }
@@ -339,75 +345,80 @@ impl World {
         self.disturb_election(host, &messages);
         for message in messages {
             check_sent(&message, &self.hosts[host], self.profile.is_everysec);
-            self.invariants.check_promise(&message, self.now);
+            self.invariants.check_no_vote_during_lease(&message, self.now);
             if message.get_msg_type() == MessageType::MsgSnapshot {
-                self.plan(1_000 * MS, Event::TablesSent(message.clone()));
+                self.schedule(1_000 * MS, Event::SnapshotSent(message.clone()));
             }
             if let Some(to) = self.host_of(message.to)
                 && self.allows(host, &message)
             {
                 for delay in self.network.delays((host, to), self.now, &mut self.random) {
-                    self.plan(delay, Event::Deliver(message.clone()));
+                    self.schedule(delay, Event::Deliver(message.clone()));
                 }
             }
         }
     }
 
-    fn ask(&mut self, client: usize) {
-        self.plan_within(60 * MS, Event::Client(client));
-        if let Some((_, since)) = self.asking[client] {
-            if self.now < since + PATIENCE {
+    fn step_client(&mut self, client: usize) {
+        self.schedule_within(60 * MS, Event::Client(client));
+        if let Some((_, since)) = self.in_flight[client] {
+            if self.now < since + CLIENT_TIMEOUT {
                 return;
             }
-            self.asking[client] = None;
+            self.in_flight[client] = None;
         }
-        let leads =
-            |host: &usize| self.hosts[*host].free(self.now).is_some_and(|it| it.copy.leads());
-        let leaders: Vec<_> = (0..N_HOSTS).filter(leads).collect();
+        let is_leader = |host: &usize| {
+            self.hosts[*host].idle_process(self.now).is_some_and(|it| it.replica.is_leader())
+        };
+        let leaders: Vec<_> = (0..N_HOSTS).filter(is_leader).collect();
         if leaders.is_empty() {
             return;
         }
         // Two replicas may both consider themselves the leader.
         let host = *self.random.one_of(&leaders);
-        let (asked, now) = (self.history.len(), self.hosts[host].clock(self.now));
+        let (operation_id, now) = (self.history.len(), self.hosts[host].clock(self.now));
         let rarity = if self.now < FAULTS_END { self.profile.n_operations_per_write } else { 2 };
         let writes = self.random.once_in(rarity);
-        let value = asked as u64 + 1;
+        let value = operation_id as u64 + 1;
         let Some(process) = &mut self.hosts[host].process else { return };
-        let is_taken = if writes { process.write(value, asked) } else { process.read(asked, now) };
-        if is_taken {
+        let is_accepted = if writes {
+            process.write(value, operation_id)
+        } else {
+            process.read(operation_id, now)
+        };
+        if is_accepted {
             let action = if writes { Action::Uncertain(value) } else { UNREAD };
-            self.history.push(Operation { action, called: self.time(), answered: u64::MAX });
-            self.asking[client] = Some((asked, self.now));
-            self.go_on(host);
+            self.history.push(Operation { action, called: self.time(), replied: u64::MAX });
+            self.in_flight[client] = Some((operation_id, self.now));
+            self.advance(host);
         }
     }
 
     /// A history timestamp that is later than all earlier events.
     fn time(&self) -> u64 {
-        self.now * TIME_SCALE + self.planned.len() as u64 + self.history.len() as u64
+        self.now * TIME_SCALE + self.scheduled.len() as u64 + self.history.len() as u64
     }
 
-    fn note(&mut self, answers: Answers) {
+    fn record_results(&mut self, responses: OpResults) {
         let answered = self.time();
-        for (asked, answer) in answers {
-            let operation = &mut self.history[asked];
+        for (operation_id, response) in responses {
+            let operation = &mut self.history[operation_id];
             let writes = matches!(operation.action, Action::Uncertain(_));
-            match answer {
-                Answer::Done(value) if writes => {
-                    (operation.action, operation.answered) = (Action::Write(value), answered);
+            match response {
+                OpResult::Done(value) if writes => {
+                    (operation.action, operation.replied) = (Action::Write(value), answered);
                     if operation.called > FAULTS_END * TIME_SCALE {
                         self.recovered_at.get_or_insert(self.invariants.last_applied());
                     }
                 }
-                Answer::Done(value) => {
-                    (operation.action, operation.answered) = (Action::Read(value), answered);
+                OpResult::Done(value) => {
+                    (operation.action, operation.replied) = (Action::Read(value), answered);
                 }
-                Answer::Refused => operation.action = Action::Refused(asked as u64 + 1),
-                Answer::Unknown => {}
+                OpResult::Refused => operation.action = Action::Refused(operation_id as u64 + 1),
+                OpResult::Unknown => {}
             }
-            for asking in &mut self.asking {
-                asking.take_if(|(number, _)| *number == asked);
+            for in_flight in &mut self.in_flight {
+                in_flight.take_if(|(number, _)| *number == operation_id);
             }
         }
     }

@@ -13,14 +13,14 @@ use crate::api::TimeLimitLayer;
 pub struct LazyClient {
     /// Overrides the inferred address of the API server.
     url: Option<Uri>,
-    made: OnceCell<Client>,
+    client: OnceCell<Client>,
 }
 
 impl LazyClient {
     /// Creates an unauthenticated client for the API server at `url`, for tests and tools.
     #[must_use]
     pub fn at(url: Uri) -> Self {
-        Self { url: Some(url), made: OnceCell::new() }
+        Self { url: Some(url), client: OnceCell::new() }
     }
 
     /// Returns the client, which is tied to the Tokio runtime that first calls this method.
@@ -35,6 +35,6 @@ impl LazyClient {
             };
             Ok(ClientBuilder::try_from(config)?.with_layer(&TimeLimitLayer::default()).build())
         };
-        self.made.get_or_try_init(make).await
+        self.client.get_or_try_init(make).await
     }
 }

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 
 /// Limit on tracked storage pods: a full ring, plus as many pods that are joining or leaving.
-pub const MAX_SERVER_PODS: usize = 2 * ring::MAX_MEMBERS;
+pub const MAX_STORAGE_PODS: usize = 2 * ring::MAX_MEMBERS;
 
 /// The address and readiness of a storage pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ServerPod {
+pub struct StoragePod {
     /// The pod's IP address.
     pub address: IpAddr,
     /// Whether Kubernetes reports the endpoint as serving.
@@ -22,19 +22,19 @@ pub struct ServerPod {
 /// Orders endpoints with the same hostname, as happens while a pod moves. The highest rank wins.
 type Rank = (bool, bool, bool, bool, Reverse<IpAddr>);
 
-/// Returns the storage pods by name, at most [`MAX_SERVER_PODS`] of them.
+/// Returns the storage pods by name, at most [`MAX_STORAGE_PODS`] of them.
 #[must_use]
-pub fn server_pods(slices: &[Arc<EndpointSlice>]) -> BTreeMap<String, ServerPod> {
-    let mut best: BTreeMap<&str, (Rank, ServerPod)> = BTreeMap::new();
+pub fn storage_pods(slices: &[Arc<EndpointSlice>]) -> BTreeMap<String, StoragePod> {
+    let mut best: BTreeMap<&str, (Rank, StoragePod)> = BTreeMap::new();
     for (name, rank, pod) in slices.iter().flat_map(|slice| &slice.endpoints).filter_map(read) {
-        if best.get(name).map_or(best.len() < MAX_SERVER_PODS, |(known, _)| *known < rank) {
+        if best.get(name).map_or(best.len() < MAX_STORAGE_PODS, |(known, _)| *known < rank) {
             best.insert(name, (rank, pod));
         }
     }
     best.into_iter().map(|(name, (_, pod))| (name.to_owned(), pod)).collect()
 }
 
-fn read(endpoint: &Endpoint) -> Option<(&str, Rank, ServerPod)> {
+fn read(endpoint: &Endpoint) -> Option<(&str, Rank, StoragePod)> {
     let name = endpoint.hostname.as_deref()?;
     let address: IpAddr = endpoint.addresses.first()?.parse().ok()?;
     let conditions = endpoint.conditions.clone().unwrap_or_default();
@@ -42,5 +42,5 @@ fn read(endpoint: &Endpoint) -> Option<(&str, Rank, ServerPod)> {
     let is_serving = conditions.serving.unwrap_or(is_ready);
     let is_terminating = conditions.terminating.unwrap_or(false);
     let rank = (!is_terminating, is_serving, is_ready, address.is_ipv4(), Reverse(address));
-    Some((name, rank, ServerPod { address, is_serving }))
+    Some((name, rank, StoragePod { address, is_serving }))
 }

@@ -37,8 +37,8 @@ pub fn explain(error: &kube::Error, request: &Request<'_>) -> String {
                  {role} in namespace {namespace} must allow it, and the RoleBinding {role} must \
                  bind that Role to this pod's service account; the operator creates both"
             ),
-            404 if is_unknown(status) => {
-                format!("the API server does not serve {resource} (404): {DEFINITION}")
+            404 if is_unknown_resource(status) => {
+                format!("the API server does not serve {resource} (404): {CRD_MISSING_HINT}")
             }
             404 => format!("there is no KvCluster {cluster} (404): it was deleted or renamed"),
             code => format!("the API server returned {code}: {}", status.message),
@@ -53,13 +53,13 @@ pub fn explain(error: &kube::Error, request: &Request<'_>) -> String {
 }
 
 /// The hint shown when the KvCluster CRD is not installed.
-pub const DEFINITION: &str = "the CRD is not installed; install the ringkv chart with \
+pub const CRD_MISSING_HINT: &str = "the CRD is not installed; install the ringkv chart with \
     crds.enabled=true, or run: ringkv crd | kubectl apply --server-side --filename -";
 
 /// Whether a 404 means that the resource type is not served. The 404 for a missing object has the
 /// reason `NotFound`, whereas the 404 for an unknown path is plain text.
 #[must_use]
-pub fn is_unknown(status: &Status) -> bool {
+pub fn is_unknown_resource(status: &Status) -> bool {
     status.code == 404 && status.reason != reason::NOT_FOUND
 }
 
@@ -85,7 +85,7 @@ mod tests {
             kube::Error::Api(Box::new(status))
         };
         let refused = std::io::Error::other("connection refused");
-        for (error, says) in [
+        for (error, expected) in [
             (status(403, "it is forbidden", ""), "get kvclusters"),
             (status(403, "it is forbidden", ""), "Role demo-nodes in namespace apps"),
             (status(401, "Unauthorized", ""), "service account (401)"),
@@ -97,7 +97,7 @@ mod tests {
             (kube::Error::ReadEvents(refused), "is unreachable: connection refused"),
         ] {
             let text = explain(&error, &request);
-            assert!(text.contains(says), "{text} does not contain {says:?}");
+            assert!(text.contains(expected), "{text} does not contain {expected:?}");
         }
     }
 }

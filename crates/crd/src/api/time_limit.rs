@@ -14,12 +14,12 @@ use tower::{BoxError, Layer, Service};
 
 /// Timeout from sending a request to the last byte of the response, including the client's retries.
 /// For a watch it covers only the response headers; the caller must detect an idle stream.
-pub const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request timed out. It may still have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no response within {} s", .0.as_secs_f32())]
-pub struct Unanswered(pub Duration);
+pub struct RequestTimedOut(pub Duration);
 
 /// Wraps a client's service in a [`TimeLimit`].
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +27,7 @@ pub struct TimeLimitLayer(Duration);
 
 impl Default for TimeLimitLayer {
     fn default() -> Self {
-        Self(ANSWER_WITHIN)
+        Self(REQUEST_TIMEOUT)
     }
 }
 
@@ -39,7 +39,7 @@ impl<S> Layer<S> for TimeLimitLayer {
     }
 }
 
-/// A service that fails with [`Unanswered`] if the inner service does not respond in time.
+/// A service that fails with [`RequestTimedOut`] if the inner service does not respond in time.
 #[derive(Clone, Debug)]
 pub struct TimeLimit<S> {
     inner: S,
@@ -62,10 +62,10 @@ where
     fn call(&mut self, request: Request<Q>) -> Self::Future {
         let query = request.uri().query().unwrap_or_default();
         let is_watch = query.split('&').any(|one| one == "watch=true");
-        let answer = self.inner.call(request);
+        let response = self.inner.call(request);
         let limit = self.limit;
-        let whole = async move {
-            let (head, body) = answer.await.map_err(Into::into)?.into_parts();
+        let complete = async move {
+            let (head, body) = response.await.map_err(Into::into)?.into_parts();
             let body = if is_watch {
                 Either::Left(body)
             } else {
@@ -74,9 +74,9 @@ where
             Ok(Response::from_parts(head, body))
         };
         Box::pin(async move {
-            tokio::time::timeout(limit, whole)
+            tokio::time::timeout(limit, complete)
                 .await
-                .unwrap_or_else(|_| Err(Unanswered(limit).into()))
+                .unwrap_or_else(|_| Err(RequestTimedOut(limit).into()))
         })
     }
 }
@@ -97,9 +97,9 @@ mod tests {
     const LIMIT: Duration = Duration::from_millis(20);
 
     /// A client of an API server that either never responds or never finishes the response body.
-    fn client(answers: bool) -> Client {
+    fn client(responds: bool) -> Client {
         let service = service_fn(move |_: Request<kube::client::Body>| async move {
-            if !answers {
+            if !responds {
                 std::future::pending::<()>().await;
             }
             let line = Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"{}\n")));
@@ -115,10 +115,10 @@ mod tests {
 
     #[tokio::test]
     async fn missing_response_and_endless_body_time_out() {
-        for answers in [false, true] {
-            let result = client(answers).request_text(get("/api/v1/pods")).await;
+        for responds in [false, true] {
+            let result = client(responds).request_text(get("/api/v1/pods")).await;
             let Err(Error::Service(error)) = result else { panic!("{result:?}") };
-            assert_eq!(error.downcast_ref(), Some(&Unanswered(LIMIT)));
+            assert_eq!(error.downcast_ref(), Some(&RequestTimedOut(LIMIT)));
         }
     }
 

@@ -6,10 +6,10 @@ use crate::{AcceptedLoss, ConditionType, KvCluster, KvClusterSpec, KvClusterStat
 #[test]
 fn selectors_and_pvc_names_derive_from_the_cluster_name() {
     let selector = "app.kubernetes.io/component=node,ringkv.dev/cluster=demo";
-    assert_eq!(Names("demo").selector_text(Component::Node), selector);
-    assert_eq!(Names("demo").server_of_claim("data-demo-2"), Some("demo-2"));
+    assert_eq!(Names("demo").selector_text(Component::Storage), selector);
+    assert_eq!(Names("demo").shard_of_pvc("data-demo-2"), Some("demo-2"));
     for other in ["data-demo", "data-demo-x", "data-demo-02", "data-other-1", "cache-demo-1"] {
-        assert_eq!(Names("demo").server_of_claim(other), None, "{other}");
+        assert_eq!(Names("demo").shard_of_pvc(other), None, "{other}");
     }
 }
 
@@ -28,8 +28,8 @@ fn data_loss_annotation_is_parsed() {
         cluster.metadata.annotations = Some([annotation].into());
         cluster.accepted_losses()
     };
-    let loss = |server: &str| AcceptedLoss {
-        server: server.to_owned(),
+    let loss = |shard: &str| AcceptedLoss {
+        shard: shard.to_owned(),
         incarnation: id.parse().expect("an incarnation"),
     };
     assert_eq!(parsed(""), Ok(vec![]));

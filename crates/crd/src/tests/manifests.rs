@@ -12,7 +12,7 @@ use serde_json::Value;
 
 pub(super) struct Manifest {
     pub(super) file: String,
-    pub(super) says: String,
+    pub(super) expected: String,
     /// The documents with defaults applied, as the API server validates them.
     pub(super) documents: Vec<Value>,
 }
@@ -38,12 +38,12 @@ pub(super) fn manifests(folder: &str) -> Vec<Manifest> {
     let read = |entry: std::io::Result<fs::DirEntry>| {
         let path = entry.expect("readable").path();
         let text = fs::read_to_string(&path).expect("text");
-        let says = text.lines().next().and_then(|first| first.strip_prefix("# "));
+        let expected = text.lines().next().and_then(|first| first.strip_prefix("# "));
         let documents: Vec<Value> = serde_saphyr::from_multiple(&text).expect("YAML");
         assert!(!documents.is_empty(), "{path:?}");
         Manifest {
             file: path.display().to_string(),
-            says: says.expect("the first line is a comment").to_owned(),
+            expected: expected.expect("the first line is a comment").to_owned(),
             documents: documents.iter().map(|one| apply_defaults(&schema, one)).collect(),
         }
     };

@@ -3,32 +3,32 @@
 use kube::core::cel::Validator;
 use serde_json::Value;
 
-use super::bounds;
+use super::constraints;
 use super::manifests::{Manifest, find, manifests, schema};
 
 /// Returns the validation errors of each document. Like the API server, it skips the CEL rules if
 /// the document already violates the schema.
-fn refusals(schema: &Value, manifest: &Manifest) -> Vec<Vec<String>> {
+fn rejections(schema: &Value, manifest: &Manifest) -> Vec<Vec<String>> {
     let mut previous = None;
-    let refusals = manifest.documents.iter().map(|document| {
-        let mut refusals = bounds::violations(schema, document);
-        if refusals.is_empty()
+    let rejections = manifest.documents.iter().map(|document| {
+        let mut rejections = constraints::violations(schema, document);
+        if rejections.is_empty()
             && let Err(errors) = Validator::new().validate(schema, document, previous)
         {
-            refusals.extend(errors.into_iter().map(|error| error.message));
+            rejections.extend(errors.into_iter().map(|error| error.message));
         }
         previous = Some(document);
-        refusals
+        rejections
     });
-    refusals.collect()
+    rejections.collect()
 }
 
 #[test]
 fn good_manifests_are_accepted() {
     let schema = schema();
     for manifest in manifests("good") {
-        let refusals = refusals(&schema, &manifest).concat();
-        assert!(refusals.is_empty(), "{}: {refusals:?}", manifest.file);
+        let rejections = rejections(&schema, &manifest).concat();
+        assert!(rejections.is_empty(), "{}: {rejections:?}", manifest.file);
     }
 }
 
@@ -36,11 +36,11 @@ fn good_manifests_are_accepted() {
 fn bad_manifests_fail_with_exactly_the_expected_error() {
     let schema = schema();
     for manifest in manifests("bad") {
-        let mut refusals = refusals(&schema, &manifest);
-        let last = refusals.pop().expect("a document");
-        assert!(refusals.concat().is_empty(), "{}: {refusals:?}", manifest.file);
-        let is_told = last.len() == 1 && last[0].contains(&manifest.says);
-        assert!(is_told, "{}, {}: {last:?}", manifest.file, manifest.says);
+        let mut rejections = rejections(&schema, &manifest);
+        let last = rejections.pop().expect("a document");
+        assert!(rejections.concat().is_empty(), "{}: {rejections:?}", manifest.file);
+        let is_expected = last.len() == 1 && last[0].contains(&manifest.expected);
+        assert!(is_expected, "{}, {}: {last:?}", manifest.file, manifest.expected);
     }
 }
 
@@ -53,7 +53,7 @@ fn every_rule_has_a_bad_manifest() {
     assert!(rules.len() > 30, "{}", rules.len());
     for rule in rules {
         let message = rule["message"].as_str().expect("a message");
-        assert!(bad.iter().any(|manifest| message.contains(&manifest.says)), "{message}");
+        assert!(bad.iter().any(|manifest| message.contains(&manifest.expected)), "{message}");
         assert!(!message.contains('\n'), "the API server rejects line breaks: {message}");
     }
 }

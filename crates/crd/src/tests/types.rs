@@ -3,7 +3,7 @@
 use kube::core::cel::{apply_defaults, validate_cel};
 use serde_json::{Value, json};
 
-use super::bounds;
+use super::constraints;
 use super::manifests::{find, manifests, schema};
 use crate::KvCluster;
 
@@ -14,7 +14,7 @@ fn valid_manifests_round_trip() {
         for document in &manifest.documents {
             let cluster: KvCluster = serde_json::from_value(document.clone()).expect("readable");
             let written = serde_json::to_value(&cluster).expect("JSON");
-            let violations = bounds::violations(&schema, &written);
+            let violations = constraints::violations(&schema, &written);
             assert!(violations.is_empty(), "{}: {violations:?}", manifest.file);
             validate_cel(&cluster).expect("accepted");
             let again: KvCluster =

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{MAX_FULL, Shared};
+use super::{MAX_IMMUTABLE, Shared};
 use crate::StoreError;
 use crate::memtable::Key;
-use crate::tables::Pass;
+use crate::tables::ReclaimPass;
 
 /// The pause after an estimate is at least this many times as long as the estimate took.
 const PAUSE_FACTOR: u32 = 50;
@@ -28,7 +28,7 @@ const BACKOFF_INTERVALS: u32 = 12;
 pub(super) struct Collector {
     next_estimate: Instant,
     /// Set during a collection, which waits until the memtables before this WAL number are flushed.
-    journal: Option<u64>,
+    wal_number: Option<u64>,
     /// Whether the collection has needed more than one step.
     is_incremental: bool,
 }
@@ -36,7 +36,7 @@ pub(super) struct Collector {
 impl Collector {
     pub(super) fn new(shared: &Shared) -> Self {
         let next_estimate = Instant::now() + shared.config.garbage_interval;
-        Self { next_estimate, journal: None, is_incremental: false }
+        Self { next_estimate, wal_number: None, is_incremental: false }
     }
 
     /// When [`Collector::step`] is due even if no table has changed.
@@ -52,7 +52,11 @@ impl Collector {
     }
 
     /// Runs the next step of garbage collection. Returns whether the SSTs may have changed.
-    pub(super) fn step(&mut self, shared: &Shared, pass: &mut Pass) -> Result<bool, StoreError> {
+    pub(super) fn step(
+        &mut self,
+        shared: &Shared,
+        pass: &mut ReclaimPass,
+    ) -> Result<bool, StoreError> {
         let stepped = self.try_step(shared, pass);
         if stepped.is_err() {
             self.back_off(shared);
@@ -60,19 +64,19 @@ impl Collector {
         match stepped {
             // Regular compaction may not need the corrupt SST, so it can continue.
             Err(error) if !error.is_fatal() => {
-                shared.read_failures.note(&error);
+                shared.read_failures.record(&error);
                 Ok(false)
             }
             stepped => stepped,
         }
     }
 
-    fn try_step(&mut self, shared: &Shared, pass: &mut Pass) -> Result<bool, StoreError> {
+    fn try_step(&mut self, shared: &Shared, pass: &mut ReclaimPass) -> Result<bool, StoreError> {
         if self.next_estimate <= Instant::now() {
-            shared.remove_released_journals()?;
+            shared.remove_released_wals()?;
             self.estimate(shared)?;
         }
-        if self.journal.is_none_or(|journal| shared.oldest_memtable() < journal) {
+        if self.wal_number.is_none_or(|wal_number| shared.oldest_memtable() < wal_number) {
             return Ok(false);
         }
         let max_bytes = shared.reserve.free_bytes()? / FREE_SPACE_SHARES;
@@ -81,32 +85,32 @@ impl Collector {
         } else if self.is_incremental {
             self.back_off(shared);
         } else {
-            self.journal = None;
+            self.wal_number = None;
         }
         Ok(true)
     }
 
     /// Estimates the garbage, and starts or stops a collection accordingly.
     fn estimate(&mut self, shared: &Shared) -> Result<(), StoreError> {
-        let began = Instant::now();
-        let garbage = shared.tables.garbage(|table, key| {
+        let started = Instant::now();
+        let garbage = shared.tables.garbage(|cf, key| {
             let key = Key::new(key);
-            shared.memtables.read().newest_first().any(|memtable| memtable.contains(table, &key))
+            shared.memtables.read().newest_first().any(|memtable| memtable.contains(cf, &key))
         })?;
-        let pause = shared.config.garbage_interval.max(began.elapsed() * PAUSE_FACTOR);
+        let pause = shared.config.garbage_interval.max(started.elapsed() * PAUSE_FACTOR);
         self.next_estimate = Instant::now() + pause;
         let since_full_memtable = shared.work.lock().filled_at.map(|at| at.elapsed());
         if !garbage.is_worth_collecting(&shared.config, since_full_memtable) {
-            self.journal = None;
-        } else if self.journal.is_none() {
+            self.wal_number = None;
+        } else if self.wal_number.is_none() {
             tracing::debug!(?garbage, "collecting garbage");
-            (self.journal, self.is_incremental) = (shared.flush_active()?, false);
+            (self.wal_number, self.is_incremental) = (shared.flush_active()?, false);
         }
         Ok(())
     }
 
     fn back_off(&mut self, shared: &Shared) {
-        self.journal = None;
+        self.wal_number = None;
         self.next_estimate = Instant::now() + shared.config.garbage_interval * BACKOFF_INTERVALS;
     }
 }
@@ -115,30 +119,30 @@ impl Shared {
     /// Returns the WAL number of the oldest unflushed memtable.
     fn oldest_memtable(&self) -> u64 {
         let memtables = self.memtables.read();
-        memtables.full.back().unwrap_or(&memtables.active).journal
+        memtables.immutable.back().unwrap_or(&memtables.active).wal_number
     }
 
     /// Queues the active memtable for flushing unless it is empty, and returns the WAL number that
     /// is active afterwards. Returns `None` if commits are stalled or about to stall.
     fn flush_active(&self) -> Result<Option<u64>, StoreError> {
-        let Some(mut log) = self.log.try_lock_for(MAX_LOG_WAIT) else { return Ok(None) };
+        let Some(mut wal) = self.wal.try_lock_for(MAX_LOG_WAIT) else { return Ok(None) };
         let memtables = self.memtables.read();
         if memtables.active.n_bytes() == 0 {
-            return Ok(Some(memtables.active.journal));
+            return Ok(Some(memtables.active.wal_number));
         }
-        if memtables.full.len() + 1 >= MAX_FULL {
+        if memtables.immutable.len() + 1 >= MAX_IMMUTABLE {
             return Ok(None);
         }
         drop(memtables);
-        Ok(Some(self.begin_memtable(&mut log)?.journal))
+        Ok(Some(self.rotate_memtable(&mut wal)?.wal_number))
     }
 
     /// WAL files that were retained for a lagging replica would otherwise remain until the next
     /// flush, which never happens in an idle store.
-    fn remove_released_journals(&self) -> Result<(), StoreError> {
-        let kept = self.kept_journals.load(Ordering::Relaxed);
+    fn remove_released_wals(&self) -> Result<(), StoreError> {
+        let kept = self.first_retained_wal.load(Ordering::Relaxed);
         if kept != u64::MAX {
-            self.remove_journals(kept.min(self.oldest_memtable()))?;
+            self.remove_wals(kept.min(self.oldest_memtable()))?;
         }
         Ok(())
     }

@@ -8,23 +8,23 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{MAX_FULL, Shared, Work};
+use super::{BackgroundState, MAX_IMMUTABLE, Shared};
 use crate::StoreError;
 
 /// Minimum interval between early flushes of deletions.
-const FLUSH_PAUSE: Duration = Duration::from_secs(5);
+const FLUSH_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before retrying a flush or compaction that ran out of space.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Shared {
     /// Implements [`Engine::manage_space`](super::Engine::manage_space).
     pub(super) fn manage_space(&self, is_full: bool) -> Result<(), StoreError> {
         self.reserve.maintain()?;
         let mut is_due = false;
-        self.tell(|work| {
-            work.is_uncompacted |= is_full && !work.is_full;
-            work.is_full = is_full;
-            is_due = is_full && work.flushed_at.is_none_or(|at| at.elapsed() >= FLUSH_PAUSE);
+        self.notify(|work| {
+            work.needs_compaction |= is_full && !work.is_disk_full;
+            work.is_disk_full = is_full;
+            is_due = is_full && work.flushed_at.is_none_or(|at| at.elapsed() >= FLUSH_INTERVAL);
         });
         if is_due && self.flush_removals()? {
             self.work.lock().flushed_at = Some(Instant::now());
@@ -35,12 +35,12 @@ impl Shared {
     /// Queues the active memtable for flushing if it contains a deletion and the flush queue has
     /// room. Returns whether it did.
     fn flush_removals(&self) -> Result<bool, StoreError> {
-        let mut log = self.log.lock();
+        let mut wal = self.wal.lock();
         let memtables = self.memtables.read();
-        let is_due = memtables.full.len() < MAX_FULL && memtables.active.has_removals();
+        let is_due = memtables.immutable.len() < MAX_IMMUTABLE && memtables.active.has_removals();
         drop(memtables);
         if is_due {
-            self.begin_memtable(&mut log)?;
+            self.rotate_memtable(&mut wal)?;
         }
         Ok(is_due)
     }
@@ -53,10 +53,14 @@ impl Shared {
     ) -> Result<Option<T>, StoreError> {
         match written {
             Err(error) if error.is_no_space() => {
-                if !self.reserve.give_up() {
+                if !self.reserve.release() {
                     tracing::warn!(%error, "no space for a flush or compaction; retrying");
-                    let goes_on = |work: &mut Work| work.stopped.is_none();
-                    self.changed.wait_while_for(&mut self.work.lock(), goes_on, RETRY_PAUSE);
+                    let should_continue = |work: &mut BackgroundState| work.stopped.is_none();
+                    self.changed.wait_while_for(
+                        &mut self.work.lock(),
+                        should_continue,
+                        RETRY_DELAY,
+                    );
                 }
                 Ok(None)
             }

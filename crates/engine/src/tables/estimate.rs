@@ -9,7 +9,7 @@ use super::{NEWEST, Tables};
 use crate::garbage::Garbage;
 use crate::row_cache::Lookup;
 use crate::table_list::read_error;
-use crate::{StoreError, Table};
+use crate::{ColumnFamily, StoreError};
 
 /// Number of samples across all trees. The standard error is below 5 percentage points.
 const SAMPLES: u64 = 128;
@@ -19,12 +19,12 @@ impl Tables {
     /// returns whether a memtable has a newer entry for a key.
     pub(in super::super) fn garbage(
         &self,
-        is_in_memory: impl Fn(Table, &[u8]) -> bool,
+        is_in_memory: impl Fn(ColumnFamily, &[u8]) -> bool,
     ) -> Result<Garbage, StoreError> {
         let step = (self.n_bytes() / SAMPLES).max(1);
         let samples_before = |offset: u64| (offset + step / 2) / step;
         let mut garbage = Garbage::default();
-        for (kind, tree) in Table::ALL.into_iter().zip(&self.trees) {
+        for (cf, tree) in ColumnFamily::ALL.into_iter().zip(&self.trees) {
             let version = tree.lsm.current_version();
             let newest_first: Vec<_> = version.iter_tables().collect();
             for (n_newer, table) in newest_first.iter().enumerate() {
@@ -39,8 +39,8 @@ impl Tables {
                     offset = end;
                     let key = &block.end_key()[..];
                     if n_samples > 0
-                        && (is_in_memory(kind, key)
-                            || is_dead(Lookup::new(kind, key), table, &newest_first[..n_newer])?)
+                        && (is_in_memory(cf, key)
+                            || is_dead(Lookup::new(cf, key), table, &newest_first[..n_newer])?)
                     {
                         garbage.dead_bytes += n_samples * step;
                     }

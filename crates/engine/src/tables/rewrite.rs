@@ -13,7 +13,7 @@ use lsm_tree::{AbstractTree as _, InternalValue, KeyRange, UserKey};
 
 use super::blocks::data_blocks;
 use super::{NEWEST, Tables, Tree};
-use crate::{StoreError, Table};
+use crate::{ColumnFamily, StoreError};
 
 /// An SST is rewritten if at least one in this many bytes is dead.
 const MAX_BYTES_PER_DEAD: u64 = 32;
@@ -22,10 +22,10 @@ const MAX_KEY_BYTES: usize = u16::MAX as usize;
 
 /// The progress of reclaiming space.
 #[derive(Debug, Default)]
-pub(in super::super) struct Pass {
+pub(in super::super) struct ReclaimPass {
     /// Whether the middle levels are being drained, between two passes over the last level.
     pub(super) is_draining: bool,
-    trees: [TreePass; Table::ALL.len()],
+    trees: [TreePass; ColumnFamily::ALL.len()],
 }
 
 /// One pass over the tables of a tree's last level.
@@ -35,12 +35,12 @@ struct TreePass {
     done: Option<UserKey>,
     /// The manifest number at the start of the pass. If it differs at the end, another pass
     /// follows, because new deletions may affect SSTs that were already processed.
-    began: Option<u64>,
+    started: Option<u64>,
 }
 
 /// The result of processing one SST.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rewritten {
+pub(super) enum RewriteOutcome {
     /// The SST was replaced by a smaller copy, or dropped if all of it was dead.
     Replaced,
     /// The SST was left unchanged.
@@ -53,32 +53,35 @@ pub(super) enum Rewritten {
 
 impl Tables {
     /// Continues the pass until an SST is replaced or needs a compaction, or the pass ends.
-    pub(super) fn rewrite_next(&self, pass: &mut Pass) -> Result<Rewritten, StoreError> {
-        for table in [Table::Records, Table::Expiry, Table::Heads] {
-            let (tree, pass) = (&self.trees[table as usize], &mut pass.trees[table as usize]);
+    pub(super) fn rewrite_next(
+        &self,
+        pass: &mut ReclaimPass,
+    ) -> Result<RewriteOutcome, StoreError> {
+        for cf in [ColumnFamily::Records, ColumnFamily::Expiry, ColumnFamily::Headers] {
+            let (tree, pass) = (&self.trees[cf as usize], &mut pass.trees[cf as usize]);
             loop {
                 // No flush may run between finding the dead entries and dropping them.
-                match self.compact_alone(tree, || rewrite_after(tree, pass))? {
-                    Rewritten::Kept => {}
-                    Rewritten::End => break,
+                match self.compact_exclusively(tree, || rewrite_after(tree, pass))? {
+                    RewriteOutcome::Kept => {}
+                    RewriteOutcome::End => break,
                     other => return Ok(other),
                 }
             }
         }
-        Ok(Rewritten::End)
+        Ok(RewriteOutcome::End)
     }
 }
 
-fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<Rewritten> {
+fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOutcome> {
     let levels = tree.lsm.current_version();
     let last = levels.level_count().saturating_sub(1);
     // The copy passes through level 0, which must otherwise be empty.
     let is_free = levels.level(0).is_some_and(|first| first.is_empty());
-    if !is_free || pass.done.is_none() && pass.began == Some(levels.id()) {
-        return Ok(Rewritten::End);
+    if !is_free || pass.done.is_none() && pass.started == Some(levels.id()) {
+        return Ok(RewriteOutcome::End);
     }
     if pass.done.is_none() {
-        pass.began = Some(levels.id());
+        pass.started = Some(levels.id());
     }
     let tables = |level: usize| levels.level(level).into_iter().flat_map(|level| level.iter());
     let is_next = |table: &&lsm_tree::Table| {
@@ -86,14 +89,14 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<Rewritten
     };
     let Some(old) = tables(last).flat_map(|run| run.iter()).find(is_next) else {
         pass.done = None;
-        return Ok(Rewritten::Kept);
+        return Ok(RewriteOutcome::Kept);
     };
     let range = &old.metadata.key_range;
     pass.done = Some(range.max().clone());
     let newer = (0..last).flat_map(tables).flat_map(|run| run.iter());
-    let Some(dead) = keys_within(newer, range)? else { return Ok(Rewritten::Mergeable) };
-    if range.max().len() == MAX_KEY_BYTES || !is_worth_it(old, &dead)? {
-        return Ok(Rewritten::Kept);
+    let Some(dead) = keys_within(newer, range)? else { return Ok(RewriteOutcome::Mergeable) };
+    if range.max().len() == MAX_KEY_BYTES || !is_worth_rewriting(old, &dead)? {
+        return Ok(RewriteOutcome::Kept);
     }
 
     let is_left =
@@ -107,7 +110,7 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<Rewritten
         let copy = tree.lsm.flush_to_tables(left.chain([Ok(end)]))?;
         let copy = copy.map(|(tables, _)| tables).unwrap_or_default();
         if copy.len() != 1 {
-            return Ok(Rewritten::Kept);
+            return Ok(RewriteOutcome::Kept);
         }
         tree.lsm.register_tables(&copy, None, None, &[], NEWEST)?;
     }
@@ -116,8 +119,8 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<Rewritten
     // a copy, this step is needed to release the old SST.
     let last = u8::try_from(last).unwrap_or(u8::MAX);
     tree.lsm.compact(Arc::new(MoveDown(0, last)), NEWEST)?;
-    tree.renew();
-    Ok(Rewritten::Replaced)
+    tree.refresh();
+    Ok(RewriteOutcome::Replaced)
 }
 
 /// Collects the keys that `tables` have in `range`. Returns `None` if an SST lies entirely within
@@ -141,7 +144,7 @@ fn keys_within<'a>(
 }
 
 /// Whether enough of an SST is dead to rewrite it. Avoids reading the data if the index suffices.
-fn is_worth_it(table: &lsm_tree::Table, dead: &HashSet<UserKey>) -> lsm_tree::Result<bool> {
+fn is_worth_rewriting(table: &lsm_tree::Table, dead: &HashSet<UserKey>) -> lsm_tree::Result<bool> {
     // A table of tombstones may have been moved here unmerged. One tombstone ends every copy.
     let n_tombstones = table.tombstone_count().saturating_sub(1);
     let n_dead = dead.len() as u64 + n_tombstones;

@@ -7,8 +7,9 @@ use super::*;
 #[test]
 fn a_background_failure_is_reported_before_the_next_commit() {
     let dir = tempfile::tempdir().unwrap();
-    let (told, failures) = mpsc::channel();
-    let on_failure: OnFailure = Arc::new(move |error| told.send(error.to_string()).unwrap());
+    let (reported_errors, failures) = mpsc::channel();
+    let on_failure: OnFailure =
+        Arc::new(move |error| reported_errors.send(error.to_string()).unwrap());
     let engine = DiskEngine::open(dir.path(), SMALL, &on_failure).unwrap();
     fs::remove_dir_all(dir.path().join("1/tables")).unwrap();
     let is_first_memtable = || numbers(dir.path()).unwrap().len() == 1;
@@ -24,12 +25,12 @@ fn a_background_failure_is_reported_before_the_next_commit() {
 /// A replica replays only the entries after the flushed position.
 #[test]
 fn a_partial_flush_does_not_advance_the_flushed_position() {
-    for table in [Table::Records, Table::Expiry, Table::Heads] {
+    for cf in [ColumnFamily::Records, ColumnFamily::Expiry, ColumnFamily::Headers] {
         let ((dir, tables), memtable) = (new_tables(), Memtable::new(0));
-        memtable.apply(&[Change::Put(table, "key".into(), "value".into())]);
-        memtable.complete_up_to(Position { index: 1, term: 1 });
-        fs::remove_dir_all(dir.path().join(table.dir()).join("tables")).unwrap();
-        tables.write_out(&memtable, false).unwrap_err();
-        assert_eq!(tables.get(Table::Meta, memtable::POSITION_KEY).unwrap(), None, "{table:?}");
+        memtable.apply(&[Change::Put(cf, "key".into(), "value".into())]);
+        memtable.seal(Position { index: 1, term: 1 });
+        fs::remove_dir_all(dir.path().join(cf.dir()).join("tables")).unwrap();
+        tables.flush_memtable(&memtable, false).unwrap_err();
+        assert_eq!(tables.get(ColumnFamily::Meta, memtable::POSITION_KEY).unwrap(), None, "{cf:?}");
     }
 }

@@ -5,10 +5,10 @@ use proptest::prelude::*;
 use super::super::frame::*;
 use super::*;
 
-const HEAD: Head = Head {
+const HEADER: WalHeader = WalHeader {
     format: FORMAT,
     number: 7,
-    before: Before { number: 5, end: 900, is_on_disk: true },
+    before: PreviousFile { number: 5, end: 900, is_synced: true },
     salt: 0xfeed,
 };
 const FIRST: Position = Position { term: 3, index: 1 << 40 };
@@ -16,8 +16,8 @@ const FIRST: Position = Position { term: 3, index: 1 << 40 };
 fn changes() -> Vec<Change> {
     vec![
         put("key", "value"),
-        Change::Remove(Table::Expiry, Bytes::from_static(b"gone")),
-        Change::Put(Table::Meta, Bytes::from_static(b"m"), Bytes::new()),
+        Change::Remove(ColumnFamily::Expiry, Bytes::from_static(b"gone")),
+        Change::Put(ColumnFamily::Meta, Bytes::from_static(b"m"), Bytes::new()),
     ]
 }
 
@@ -25,71 +25,71 @@ fn last_change() -> Vec<Change> {
     vec![put("last", "")]
 }
 
-fn journal() -> Vec<u8> {
-    let (mut journal, mut frame) = (HEAD.encode(), Vec::new());
-    encode_frame(|body| encode_changes(&changes(), body), FIRST, 0, HEAD.salt, &mut frame);
-    journal.append(&mut frame);
+fn wal() -> Vec<u8> {
+    let (mut wal, mut frame) = (HEADER.encode(), Vec::new());
+    encode_frame(|body| encode_changes(&changes(), body), FIRST, 0, HEADER.salt, &mut frame);
+    wal.append(&mut frame);
     encode_frame(
         |body| encode_changes(&last_change(), body),
         FIRST.next(),
-        journal.len() as u64,
-        HEAD.salt,
+        wal.len() as u64,
+        HEADER.salt,
         &mut frame,
     );
-    journal.append(&mut frame);
-    journal
+    wal.append(&mut frame);
+    wal
 }
 
-fn read(journal: &'static [u8]) -> (Head, [Frame<'static>; 2]) {
-    let head = Head::decode(journal).unwrap();
-    let first = Frame::read(&journal[HEAD_BYTES..], &head).unwrap();
-    let last = Frame::read(&journal[HEAD_BYTES + first.len()..], &head).unwrap();
+fn read(wal: &'static [u8]) -> (WalHeader, [Frame<'static>; 2]) {
+    let header = WalHeader::decode(wal).unwrap();
+    let first = Frame::read(&wal[HEADER_BYTES..], &header).unwrap();
+    let last = Frame::read(&wal[HEADER_BYTES + first.len()..], &header).unwrap();
     let bodies = [first, last].map(|frame| Bytes::copy_from_slice(frame.body));
     assert_eq!(bodies.map(|body| decode_changes(body).unwrap()), [changes(), last_change()]);
-    assert_eq!((first.on_disk, last.on_disk), (0, (HEAD_BYTES + first.len()) as u64));
-    let other = Head { salt: 0, ..head };
-    assert_eq!(Frame::read(&journal[HEAD_BYTES..], &other), None, "wrong salt");
-    (head, [first, last])
+    assert_eq!((first.synced_bytes, last.synced_bytes), (0, (HEADER_BYTES + first.len()) as u64));
+    let other = WalHeader { salt: 0, ..header };
+    assert_eq!(Frame::read(&wal[HEADER_BYTES..], &other), None, "wrong salt");
+    (header, [first, last])
 }
 
 #[test]
 fn the_encoding_matches_the_format_2_fixture() {
-    let written = journal();
+    let written = wal();
     let fixture = include_bytes!("../fixtures/journal-v2.bin");
     assert!(written == fixture, "{}", written.escape_ascii());
-    let (head, frames) = read(fixture);
-    assert_eq!(head, HEAD);
+    let (header, frames) = read(fixture);
+    assert_eq!(header, HEADER);
     assert_eq!(frames.map(|frame| frame.position), [FIRST, FIRST.next()]);
 }
 
 #[test]
 fn format_1_is_still_readable() {
-    let (head, frames) = read(include_bytes!("../fixtures/journal-v1.bin"));
-    assert_eq!(head, Head { format: 1, ..HEAD });
+    let (header, frames) = read(include_bytes!("../fixtures/journal-v1.bin"));
+    assert_eq!(header, WalHeader { format: 1, ..HEADER });
     assert_eq!(frames.map(|frame| frame.position), [Position::default(); 2]);
 }
 
 #[test]
 fn a_truncated_or_corrupt_header_is_rejected() {
-    let bytes = HEAD.encode();
-    assert_eq!(bytes.len(), HEAD_BYTES);
-    assert_eq!(Head::decode(&bytes[..HEAD_BYTES - 1]), Err(HeadError::Missing));
-    assert_eq!(Head::decode(&[0; HEAD_BYTES]), Err(HeadError::Missing));
-    for bit in 0..HEAD_BYTES * 8 {
+    let bytes = HEADER.encode();
+    assert_eq!(bytes.len(), HEADER_BYTES);
+    assert_eq!(WalHeader::decode(&bytes[..HEADER_BYTES - 1]), Err(WalHeaderError::Missing));
+    assert_eq!(WalHeader::decode(&[0; HEADER_BYTES]), Err(WalHeaderError::Missing));
+    for bit in 0..HEADER_BYTES * 8 {
         let mut damaged = bytes.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);
-        assert_eq!(Head::decode(&damaged), Err(HeadError::Damaged), "bit {bit}");
+        assert_eq!(WalHeader::decode(&damaged), Err(WalHeaderError::Damaged), "bit {bit}");
     }
 }
 
 #[test]
 fn only_complete_frames_with_the_right_salt_are_found_after_corruption() {
-    let journal = journal();
-    let second = journal.len() as u64 - 40 - 11;
-    assert_eq!(most_on_disk(&journal[HEAD_BYTES + 1..], &HEAD), second);
-    let other = Head { salt: HEAD.salt + 1, ..HEAD };
-    assert_eq!(most_on_disk(&journal[HEAD_BYTES + 1..], &other), 0, "wrong salt");
-    assert_eq!(most_on_disk(&journal[..journal.len() - 1], &HEAD), 0, "truncated");
+    let wal = wal();
+    let second = wal.len() as u64 - 40 - 11;
+    assert_eq!(max_synced_bytes(&wal[HEADER_BYTES + 1..], &HEADER), second);
+    let other = WalHeader { salt: HEADER.salt + 1, ..HEADER };
+    assert_eq!(max_synced_bytes(&wal[HEADER_BYTES + 1..], &other), 0, "wrong salt");
+    assert_eq!(max_synced_bytes(&wal[..wal.len() - 1], &HEADER), 0, "truncated");
 }
 
 proptest! {
@@ -97,11 +97,11 @@ proptest! {
     fn arbitrary_bytes_round_trip_or_are_rejected_without_panicking(body: Vec<u8>) {
         if let Some(changes) = decode_changes(Bytes::from(body.clone())) {
             let mut frame = Vec::new();
-            encode_frame(|body| encode_changes(&changes, body), FIRST, 0, HEAD.salt, &mut frame);
-            let read = Frame::read(&frame, &HEAD).map(|frame| Bytes::copy_from_slice(frame.body));
+            encode_frame(|body| encode_changes(&changes, body), FIRST, 0, HEADER.salt, &mut frame);
+            let read = Frame::read(&frame, &HEADER).map(|frame| Bytes::copy_from_slice(frame.body));
             prop_assert_eq!(read.and_then(decode_changes), Some(changes));
         }
-        most_on_disk(&body, &HEAD);
+        max_synced_bytes(&body, &HEADER);
         seems_synced(&body);
     }
 }

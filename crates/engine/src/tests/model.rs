@@ -73,7 +73,7 @@ proptest! {
                     let expected: Vec<&str> =
                         model.range::<str, _>(range).map(|(key, _)| key.as_str()).collect();
                     let (from, to) = (range.0.map(str::as_bytes), range.1.map(str::as_bytes));
-                    let found = engine.scan(Table::Records, from, to).map(|entry| entry.unwrap().0);
+                    let found = engine.scan(ColumnFamily::Records, from, to).map(|entry| entry.unwrap().0);
                     prop_assert_eq!(found.collect::<Vec<_>>(), expected);
                 }
                 Step::Reopen => {
@@ -82,7 +82,7 @@ proptest! {
                 }
             }
             for key in (0..192).map(key) {
-                let found = engine.get(Table::Records, key.as_bytes()).unwrap();
+                let found = engine.get(ColumnFamily::Records, key.as_bytes()).unwrap();
                 prop_assert_eq!(found.as_deref(), model.get(&key).map(String::as_bytes));
             }
         }
@@ -97,12 +97,15 @@ fn readers_see_every_commit_during_flushes() {
     for n in 0..5_000_u32 {
         let (key, earlier) = (format!("{n:05}"), format!("{:05}", n / 2));
         engine.commit(&[put(&key, &value)], false).unwrap();
-        assert!(engine.get(Table::Records, earlier.as_bytes()).unwrap().is_some(), "{earlier}");
+        assert!(
+            engine.get(ColumnFamily::Records, earlier.as_bytes()).unwrap().is_some(),
+            "{earlier}"
+        );
         if n % 250 == 0 {
             assert_eq!(all(&engine).len(), n as usize + 1);
         }
     }
-    assert!(engine.work_bytes() > 0 && disk_bytes(dir.path()) > 1_500_000);
+    assert!(engine.headroom_bytes() > 0 && disk_bytes(dir.path()) > 1_500_000);
 }
 
 #[test]
@@ -112,9 +115,9 @@ fn a_parallel_flush_produces_one_sorted_run() {
     for value in ["old", "new"] {
         let memtable = Memtable::new(0);
         memtable.apply(&keys.clone().map(|key| put(&key, value)).collect::<Vec<_>>());
-        tables.write_out(&memtable, true).unwrap();
+        tables.flush_memtable(&memtable, true).unwrap();
     }
-    assert_eq!(tables.n_unsorted(), 2);
+    assert_eq!(tables.n_l0_runs(), 2);
     let found: Vec<_> = all_of(&tables).collect();
     assert!(found.iter().all(|(key, _)| key.is_unique()), "keys must not pin their blocks");
     let expected: Vec<_> = keys.map(|key| (key.into(), "new".into())).collect();
@@ -125,25 +128,25 @@ fn a_parallel_flush_produces_one_sorted_run() {
 fn overlapping(n_tables: u64, keys: &[&str], value: &str) -> (TempDir, Tables) {
     let (dir, tables) = new_tables();
     let changes: Vec<_> = keys.iter().map(|key| put(key, value)).collect();
-    (0..n_tables).for_each(|_| write_out(&tables, &changes));
+    (0..n_tables).for_each(|_| flush_memtable(&tables, &changes));
     (dir, tables)
 }
 
 #[test]
 fn a_row_stays_cached_until_a_flush_or_compaction_replaces_it() {
     let (_dir, tables) = new_tables();
-    let read = || tables.get(Table::Records, b"key").unwrap();
+    let read = || tables.get(ColumnFamily::Records, b"key").unwrap();
     for (change, value) in
         [(put("key", "1"), Some("1")), (put("key", "2"), Some("2")), (remove("key"), None)]
     {
-        write_out(&tables, &[change]);
+        flush_memtable(&tables, &[change]);
         let first = read();
         assert_eq!(first.as_deref(), value.map(str::as_bytes));
-        write_out(&tables, &[put("a", ""), put("z", "")]);
+        flush_memtable(&tables, &[put("a", ""), put("z", "")]);
         assert_eq!(read().map(|it| it.as_ptr()), first.as_ref().map(|it| it.as_ptr()));
     }
     // Compaction drops both the tombstone and the SST of the value that is still cached.
-    let mut pass = tables::Pass::default();
+    let mut pass = tables::ReclaimPass::default();
     while tables.reclaim(&mut pass).unwrap() {}
     assert_eq!(read(), None);
 }
@@ -155,7 +158,7 @@ fn a_memtable_counts_the_newest_value_of_a_key() {
     let n_bytes = memtable.n_bytes();
     for value in ["one", "two", "three", ""] {
         memtable.apply(&[put("key", value)]);
-        let found = memtable.get(Table::Records, &memtable::Key::new(b"key"));
+        let found = memtable.get(ColumnFamily::Records, &memtable::Key::new(b"key"));
         assert_eq!(found, Some(Some(value.into())));
         assert_eq!(memtable.n_bytes(), n_bytes + value.len() as u64);
     }
@@ -171,13 +174,13 @@ fn a_scan_pins_compacted_ssts_until_it_is_dropped() {
     drop(found);
     let n_bytes = disk_bytes(dir.path());
     assert!(n_bytes < 2 * tables.n_bytes(), "{n_bytes} of {}", tables.n_bytes());
-    assert!(tables.get(Table::Records, b"a").unwrap().is_some());
+    assert!(tables.get(ColumnFamily::Records, b"a").unwrap().is_some());
 }
 
 #[test]
 fn a_level_0_backlog_at_startup_does_not_block_writes() {
     let (dir, tables) = overlapping(30, &["first", "last"], "v");
-    assert!(tables.n_unsorted() >= 20, "{}", tables.n_unsorted());
+    assert!(tables.n_l0_runs() >= 20, "{}", tables.n_l0_runs());
     drop(tables);
     let engine = open(dir.path());
     let value = "v".repeat(1_000);
@@ -194,5 +197,5 @@ fn overwriting_one_key_rotates_the_wal() {
     for _ in 0..1_000 {
         engine.commit(&[put("key", &value)], false).unwrap();
     }
-    assert!(disk_bytes(dir.path()) < 3 * SMALL.journal_bytes);
+    assert!(disk_bytes(dir.path()) < 3 * SMALL.wal_bytes);
 }

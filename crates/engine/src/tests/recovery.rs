@@ -2,10 +2,10 @@
 
 use std::time::SystemTime;
 
-use super::super::frame::{Before, HEAD_BYTES, Position};
-use super::super::journal::Log;
+use super::super::frame::{HEADER_BYTES, Position, PreviousFile};
 use super::super::last_sync::LastSync;
-use super::super::recovery::{Reader, Recovered, recover};
+use super::super::recovery::{Recovered, WalReader, recover};
+use super::super::wal::Wal;
 use super::*;
 use crate::StoreError;
 
@@ -26,17 +26,17 @@ struct Written {
 /// `shape` has one word per WAL file and one letter per commit: `s` is synced, `u` is not.
 fn written(shape: &str) -> Written {
     let dir = tempfile::tempdir().unwrap();
-    let mut log = Log::begin(dir.path(), 0, Before::default(), Position::default()).unwrap();
-    let (mut ends, mut n_synced, mut journal) = (Vec::new(), 0, 0);
+    let mut wal = Wal::create(dir.path(), 0, PreviousFile::default(), Position::default()).unwrap();
+    let (mut ends, mut n_synced, mut wal_number) = (Vec::new(), 0, 0);
     for letter in shape.chars() {
         if letter == ' ' {
-            journal = log.begin_next().unwrap();
+            wal_number = wal.rotate().unwrap();
             continue;
         }
-        log.append(&[put(&format!("{:03}", ends.len()), "value")], false).unwrap();
-        ends.push((journal, log.n_bytes()));
+        wal.append(&[put(&format!("{:03}", ends.len()), "value")], false).unwrap();
+        ends.push((wal_number, wal.n_bytes()));
         if letter == 's' {
-            log.sync_changes().unwrap();
+            wal.sync_changes().unwrap();
             n_synced = ends.len();
         }
     }
@@ -51,8 +51,9 @@ impl Written {
             recovered => recovered.unwrap(),
         };
         let keys = recovered.memtables.iter().flat_map(|memtable| {
-            memtable
-                .with_entries(Table::Records, |entries| entries.keys().cloned().collect::<Vec<_>>())
+            memtable.with_entries(ColumnFamily::Records, |entries| {
+                entries.keys().cloned().collect::<Vec<_>>()
+            })
         });
         let keys: Vec<_> = keys.map(|key| key.bytes.escape_ascii().to_string()).collect();
         assert_eq!(keys, (0..keys.len()).map(|n| format!("{n:03}")).collect::<Vec<_>>());
@@ -77,9 +78,9 @@ impl Written {
 
     /// Truncates the WAL file at the start of this commit.
     fn cut(&self, commit: usize) {
-        let (journal, _) = self.ends[commit];
-        let before = self.ends[..commit].last().filter(|(before, _)| *before == journal);
-        let begin = before.map_or(HEAD_BYTES as u64, |(_, end)| *end);
+        let (wal_number, _) = self.ends[commit];
+        let before = self.ends[..commit].last().filter(|(before, _)| *before == wal_number);
+        let begin = before.map_or(HEADER_BYTES as u64, |(_, end)| *end);
         fs::File::options().write(true).open(self.path(commit)).unwrap().set_len(begin).unwrap();
     }
 }
@@ -123,54 +124,54 @@ fn losing_a_synced_commit_fails_recovery() {
 #[test]
 fn a_missing_header_discards_the_file_unless_it_was_synced() {
     let lost = written("uu uu");
-    lost.wipe(0, 0..HEAD_BYTES);
+    lost.wipe(0, 0..HEADER_BYTES);
     assert_eq!(lost.recovered(), Ok(0));
     assert_eq!(numbers(lost.dir.path()).unwrap(), [0; 0]);
     let synced = written("su");
-    synced.wipe(0, 0..HEAD_BYTES);
+    synced.wipe(0, 0..HEADER_BYTES);
     assert!(synced.recovered().unwrap_err().contains("header was synced but is missing"));
 }
 
 /// Whether recovery rewrites the first WAL file. Its contents must not change.
-fn is_written_again(dir: &Path) -> bool {
+fn is_rewritten(dir: &Path) -> bool {
     let path = path_of(dir, 0);
-    let sound = fs::read(&path).unwrap();
+    let intact = fs::read(&path).unwrap();
     let file = fs::File::options().write(true).open(&path).unwrap();
     file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
     recover_in(dir).unwrap();
-    assert_eq!(fs::read(path).unwrap(), sound);
+    assert_eq!(fs::read(path).unwrap(), intact);
     file.metadata().unwrap().modified().unwrap() != SystemTime::UNIX_EPOCH
 }
 
 #[test]
 fn recovery_rewrites_commits_that_may_be_only_in_the_page_cache() {
     for shape in ["u", "su", "u u", "sus"] {
-        assert!(is_written_again(written(shape).dir.path()), "{shape}");
+        assert!(is_rewritten(written(shape).dir.path()), "{shape}");
     }
     let (dir, engine) = new_engine();
     engine.commit(&[put("key", "value")], true).unwrap();
     drop(engine);
-    assert!(!is_written_again(dir.path()), "the whole file is known to be synced");
+    assert!(!is_rewritten(dir.path()), "the whole file is known to be synced");
 }
 
 #[test]
 fn the_wal_is_synced_before_a_write_stall() {
     let dir = tempfile::tempdir().unwrap();
     let engine = DiskEngine::without_threads(dir.path(), SMALL).unwrap();
-    while engine.is_calm() {
+    while engine.can_commit_now() {
         engine.commit(&[put("key", &"x".repeat(1_000))], false).unwrap();
     }
     let newest = path_of(dir.path(), *numbers(dir.path()).unwrap().last().unwrap());
-    let says_on_disk = || {
+    let is_recorded_as_synced = || {
         let synced = LastSync::open(dir.path()).unwrap().last();
-        let mut reader = Reader::new(fs::read(&newest).unwrap().into(), synced).unwrap();
+        let mut reader = WalReader::new(fs::read(&newest).unwrap().into(), synced).unwrap();
         reader.by_ref().for_each(drop);
-        reader.follows_what_was_on_disk()
+        reader.proves_earlier_files_synced()
     };
-    assert!(!says_on_disk());
+    assert!(!is_recorded_as_synced());
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| engine.commit(&[put("key", "last")], false));
-        let is_on_disk = comes_true(says_on_disk);
+        let is_on_disk = eventually(is_recorded_as_synced);
         engine.shared.fail(&StoreError::Stopped("the end of the test".to_owned()));
         assert!(
             waiting.join().unwrap().is_err() && is_on_disk,
@@ -188,7 +189,7 @@ fn file_numbers_continue_and_empty_files_are_deleted() {
     assert_eq!(recovered.last, Position { term: 0, index: 3 });
     assert_eq!(numbers(written.dir.path()).unwrap(), [0, 1]);
     fs::rename(written.path(0), path_of(written.dir.path(), 5)).unwrap();
-    assert!(refusal(written.dir.path()).contains("belongs to WAL file 0"));
+    assert!(open_error_message(written.dir.path()).contains("belongs to WAL file 0"));
 }
 
 /// Returns a cleanly closed store with ten commits, and the contents of its WAL file.
@@ -198,31 +199,31 @@ fn closed() -> (TempDir, Vec<u8>) {
         engine.commit(&[put("key", &format!("value {n}"))], false).unwrap();
     }
     drop(engine);
-    let journal = fs::read(path_of(dir.path(), 0)).unwrap();
-    (dir, journal)
+    let wal = fs::read(path_of(dir.path(), 0)).unwrap();
+    (dir, wal)
 }
 
 #[test]
 fn corruption_anywhere_in_the_wal_of_a_closed_store_is_detected() {
-    let (dir, sound) = closed();
-    for at in (0..sound.len()).step_by(7) {
-        let mut damaged = sound.clone();
+    let (dir, intact) = closed();
+    for at in (0..intact.len()).step_by(7) {
+        let mut damaged = intact.clone();
         damaged[at] ^= 1 << (at % 8);
-        for damaged in [&damaged[..], &sound[..at]] {
+        for damaged in [&damaged[..], &intact[..at]] {
             fs::write(path_of(dir.path(), 0), damaged).unwrap();
-            assert!(refusal(dir.path()).contains("restore"), "{at}");
+            assert!(open_error_message(dir.path()).contains("restore"), "{at}");
         }
     }
     fs::remove_file(path_of(dir.path(), 0)).unwrap();
-    assert!(refusal(dir.path()).contains("ends at commit 0, but commit 10 was synced"));
+    assert!(open_error_message(dir.path()).contains("ends at commit 0, but commit 10 was synced"));
 }
 
 #[test]
 fn a_store_opens_with_a_corrupt_sync_marker() {
     let (dir, _) = closed();
     let path = dir.path().join("SYNCED");
-    for word in [&b""[..], b"short", &[0; 20]] {
-        fs::write(&path, word).unwrap();
+    for marker in [&b""[..], b"short", &[0; 20]] {
+        fs::write(&path, marker).unwrap();
         assert_eq!(all(&open(dir.path())), [("key".into(), "value 9".into())]);
     }
 }

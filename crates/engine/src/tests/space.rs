@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::super::frame::Position;
 use super::super::reserve::Reserve;
-use super::super::tables::Pass;
+use super::super::tables::ReclaimPass;
 use super::*;
 
 const RESERVE_BYTES: u64 = 1 << 20;
@@ -49,7 +49,7 @@ fn deleted_data_is_reclaimed_on_a_full_volume() {
     for n in 0..90 {
         engine.commit(&[remove(&key(n))], false).unwrap();
     }
-    let is_reclaimed = comes_true(|| {
+    let is_reclaimed = eventually(|| {
         engine.manage_space(true).unwrap();
         disk_bytes(dir.path()) <= before / 5
     });
@@ -62,19 +62,19 @@ fn deletions_at_any_step_of_a_pass_are_reclaimed() {
     let value = "v".repeat(3_000);
     let keys = |every| (0..240).step_by(every).map(|number| format!("{number:03}"));
     for n_steps in 1.. {
-        let ((_dir, tables), mut pass) = (new_tables(), Pass::default());
+        let ((_dir, tables), mut pass) = (new_tables(), ReclaimPass::default());
         for some in keys(1).collect::<Vec<_>>().chunks(40) {
-            write_out(&tables, &some.iter().map(|key| put(key, &value)).collect::<Vec<_>>());
+            flush_memtable(&tables, &some.iter().map(|key| put(key, &value)).collect::<Vec<_>>());
             while tables.reclaim(&mut pass).unwrap() {}
         }
         let before = tables.n_bytes();
-        write_out(&tables, &keys(8).map(|key| remove(&key)).collect::<Vec<_>>());
-        let is_under_way = (0..n_steps).all(|_| tables.reclaim(&mut pass).unwrap());
-        write_out(&tables, &keys(2).map(|key| remove(&key)).collect::<Vec<_>>());
+        flush_memtable(&tables, &keys(8).map(|key| remove(&key)).collect::<Vec<_>>());
+        let is_in_progress = (0..n_steps).all(|_| tables.reclaim(&mut pass).unwrap());
+        flush_memtable(&tables, &keys(2).map(|key| remove(&key)).collect::<Vec<_>>());
         while tables.reclaim(&mut pass).unwrap() {}
         let after = tables.n_bytes();
         assert!(after < before * 11 / 20, "{after} of {before}, after {n_steps} steps");
-        if !is_under_way {
+        if !is_in_progress {
             return assert!(n_steps > 3, "a pass has several steps");
         }
     }
@@ -113,7 +113,10 @@ fn an_idle_store_reclaims_deleted_and_overwritten_data() {
     ] {
         for restarts in [false, true] {
             let (dir, tables) = new_tables();
-            write_out(&tables, &Vec::from_iter((0..n_keys).map(|n| put_sized(n, value_bytes))));
+            flush_memtable(
+                &tables,
+                &Vec::from_iter((0..n_keys).map(|n| put_sized(n, value_bytes))),
+            );
             while tables.compact(false).unwrap() {}
             drop(tables);
             let before = table_bytes(dir.path());
@@ -125,7 +128,7 @@ fn an_idle_store_reclaims_deleted_and_overwritten_data() {
                 drop(engine);
                 engine = start(EAGER);
             }
-            let is_freed = comes_true(|| table_bytes(dir.path()) <= before * percent / 100);
+            let is_freed = eventually(|| table_bytes(dir.path()) <= before * percent / 100);
             assert!(is_freed, "{n_keys} keys: {} of {before}", table_bytes(dir.path()));
             assert_eq!(all(&engine), expected);
         }
@@ -135,31 +138,35 @@ fn an_idle_store_reclaims_deleted_and_overwritten_data() {
 #[test]
 fn an_idle_follower_deletes_dead_ssts_and_released_wal_files() {
     let dir = tempfile::tempdir().unwrap();
-    let (engine, _) = DiskEngine::open_copied(dir.path(), EAGER, &no_failure(), |_| false).unwrap();
+    let (engine, _) =
+        DiskEngine::open_replica(dir.path(), EAGER, &no_failure(), |_| false).unwrap();
     let at = |index| Position { index, term: 1 };
     engine.apply(&Vec::from_iter((0..50).map(|n| put_sized(n, 5_000))), at(1)).unwrap();
     engine.flush(at(1)).unwrap();
     engine.apply(&Vec::from_iter((0..50).map(|n| remove(&hashed(n)))), at(2)).unwrap();
-    assert!(comes_true(|| table_bytes(dir.path()) == 0));
-    assert_eq!(engine.in_tables().unwrap(), at(2));
+    assert!(eventually(|| table_bytes(dir.path()) == 0));
+    assert_eq!(engine.flushed_position().unwrap(), at(2));
     assert_eq!(numbers(dir.path()).unwrap(), [0, 1, 2]);
-    engine.keep_journals(1);
-    assert!(comes_true(|| numbers(dir.path()).unwrap() == [1, 2]));
+    engine.retain_wals_from(1);
+    assert!(eventually(|| numbers(dir.path()).unwrap() == [1, 2]));
 }
 
 #[test]
 fn the_estimate_weighs_entries_by_their_size() {
     let (_dir, tables) = new_tables();
     let size = |number| if number < 4 { 50_000 } else { 90 };
-    write_out(&tables, &Vec::from_iter((0..2_000).map(|number| put_sized(number, size(number)))));
+    flush_memtable(
+        &tables,
+        &Vec::from_iter((0..2_000).map(|number| put_sized(number, size(number)))),
+    );
     let percent = || {
         let garbage = tables.garbage(|_, _| false).unwrap();
         garbage.dead_bytes * 100 / garbage.total_bytes
     };
     assert_eq!(percent(), 0);
-    write_out(&tables, &Vec::from_iter((0..4).map(|number| remove(&hashed(number)))));
+    flush_memtable(&tables, &Vec::from_iter((0..4).map(|number| remove(&hashed(number)))));
     assert!((43..=55).contains(&percent()), "{}", percent());
-    assert!(!tables.collect(&mut Pass::default(), u64::MAX).unwrap());
+    assert!(!tables.collect(&mut ReclaimPass::default(), u64::MAX).unwrap());
     assert_eq!(percent(), 0, "nothing is left to start another collection");
 }
 
@@ -172,11 +179,14 @@ fn incremental_collection_of_a_large_store_terminates() {
         let size = |number| if number < 40 { 30_000 } else { 130 };
         for first in 0..40 {
             let numbers = (first..N_KEYS).step_by(40);
-            write_out(&tables, &Vec::from_iter(numbers.map(|n| put_sized(n, size(n)))));
+            flush_memtable(&tables, &Vec::from_iter(numbers.map(|n| put_sized(n, size(n)))));
             while tables.compact(false).unwrap() {}
         }
-        let (before, mut pass) = (tables.n_bytes(), Pass::default());
-        write_out(&tables, &Vec::from_iter((0..n_deleted).map(|number| remove(&hashed(number)))));
+        let (before, mut pass) = (tables.n_bytes(), ReclaimPass::default());
+        flush_memtable(
+            &tables,
+            &Vec::from_iter((0..n_deleted).map(|number| remove(&hashed(number)))),
+        );
         let n_steps = (0..5_000).position(|_| !tables.collect(&mut pass, 0).unwrap());
         assert!(n_steps.is_some_and(|n_steps| n_steps > 1), "{n_steps:?}");
         assert!(tables.n_bytes() <= before * percent / 100, "{} of {before}", tables.n_bytes());
@@ -188,7 +198,7 @@ fn incremental_collection_of_a_large_store_terminates() {
 #[test]
 fn writes_and_restarts_between_the_steps_of_a_collection_lose_nothing() {
     const N_KEYS: u32 = 2_000;
-    let ((dir, mut tables), mut pass) = (new_tables(), Pass::default());
+    let ((dir, mut tables), mut pass) = (new_tables(), ReclaimPass::default());
     let mut model = BTreeMap::new();
     for round in 0..90_u32 {
         // The store grows to several levels, then loses most keys, then grows again.
@@ -205,14 +215,14 @@ fn writes_and_restarts_between_the_steps_of_a_collection_lose_nothing() {
                 model.insert(Bytes::from(key), Bytes::from(value));
             }
         }
-        write_out(&tables, &changes);
+        flush_memtable(&tables, &changes);
         while tables.compact(false).unwrap() {}
         if round >= 40 {
             (0..round % 25).all(|_| tables.collect(&mut pass, 0).unwrap());
         }
         if round % 7 == 6 {
             drop(tables);
-            (tables, pass) = (Tables::open(dir.path(), SMALL).unwrap(), Pass::default());
+            (tables, pass) = (Tables::open(dir.path(), SMALL).unwrap(), ReclaimPass::default());
             assert!(all_of(&tables).eq(model.clone()), "after round {round}");
         }
     }
@@ -223,7 +233,7 @@ type Step = (Vec<(u8, bool)>, bool);
 
 fn check_reclaiming(steps: &[Step]) {
     let (dir, mut tables) = new_tables();
-    let (mut model, mut pass) = (BTreeMap::new(), Pass::default());
+    let (mut model, mut pass) = (BTreeMap::new(), ReclaimPass::default());
     for (number, (keys, reclaims)) in steps.iter().enumerate() {
         let mut changes = Vec::new();
         for (key, is_put) in keys {
@@ -234,7 +244,7 @@ fn check_reclaiming(steps: &[Step]) {
                 model.insert(Bytes::from(key), Bytes::from(value));
             }
         }
-        write_out(&tables, &changes);
+        flush_memtable(&tables, &changes);
         if *reclaims {
             match number % 3 {
                 0 => while tables.reclaim(&mut pass).unwrap() {},
@@ -252,7 +262,7 @@ fn check_reclaiming(steps: &[Step]) {
         }
         assert!(all_of(&tables).collect::<BTreeMap<_, _>>() == model, "after step {number}");
         for key in (0..64).map(|n| format!("{n:02}")) {
-            let found = tables.get(Table::Records, key.as_bytes()).unwrap();
+            let found = tables.get(ColumnFamily::Records, key.as_bytes()).unwrap();
             assert_eq!(found.as_ref(), model.get(key.as_bytes()));
         }
     }

@@ -10,9 +10,9 @@ fn key(n: u32) -> String {
 }
 
 /// Writes all keys in an order that spreads each memtable over the whole key range.
-fn fill(engine: &DiskEngine, life: u32) {
+fn fill(engine: &DiskEngine, round: u32) {
     for n in (0..N_KEYS).map(|n| n * 7 % N_KEYS) {
-        engine.commit(&[put(&key(n), &format!("{life} {n:0200}"))], false).unwrap();
+        engine.commit(&[put(&key(n), &format!("{round} {n:0200}"))], false).unwrap();
     }
 }
 
@@ -28,10 +28,10 @@ fn compacted() -> TempDir {
     for first in 0..8 {
         let keys = (first..N_KEYS).step_by(8);
         let changes = keys.map(|n| put(&key(n), &format!("{n:0200}")));
-        write_out(&tables, &changes.collect::<Vec<_>>());
+        flush_memtable(&tables, &changes.collect::<Vec<_>>());
     }
     while tables.compact(false).unwrap() {}
-    assert_eq!(tables.n_unsorted(), 0);
+    assert_eq!(tables.n_l0_runs(), 0);
     dir
 }
 
@@ -42,7 +42,7 @@ fn a_corrupt_block_fails_its_reads_but_does_not_block_writes() {
     let engine = open(dir.path());
     let read = |engine: &DiskEngine| {
         let found: Vec<_> =
-            (0..N_KEYS).map(|n| engine.get(Table::Records, key(n).as_bytes())).collect();
+            (0..N_KEYS).map(|n| engine.get(ColumnFamily::Records, key(n).as_bytes())).collect();
         let (right, wrong): (Vec<_>, Vec<_>) = found.into_iter().partition(Result::is_ok);
         assert!(right.into_iter().all(|found| found.unwrap().is_some()));
         wrong.into_iter().map(Result::unwrap_err).collect::<Vec<StoreError>>()
@@ -57,8 +57,8 @@ fn a_corrupt_block_fails_its_reads_but_does_not_block_writes() {
     assert!(failures.last().unwrap().contains("check the disk"));
 
     // Write far more than level 0 can hold.
-    for life in 10..18 {
-        fill(&engine, life);
+    for round in 10..18 {
+        fill(&engine, round);
     }
     assert_eq!(read(&engine).len(), 0, "every key was overwritten");
     let n_files = table_files(dir.path()).len();
@@ -76,13 +76,13 @@ fn a_read_that_hits_an_io_error_can_succeed_later() {
         fs::rename(path(from), path(to)).unwrap();
     };
     moved("tables", "elsewhere");
-    let error = engine.get(Table::Records, key(7).as_bytes()).unwrap_err();
+    let error = engine.get(ColumnFamily::Records, key(7).as_bytes()).unwrap_err();
     assert!(matches!(error, StoreError::Unreadable { .. }), "{error}");
-    let mut all = engine.scan(Table::Records, Bound::Unbounded, Bound::Unbounded);
+    let mut all = engine.scan(ColumnFamily::Records, Bound::Unbounded, Bound::Unbounded);
     assert!(matches!(all.next(), Some(Err(StoreError::Unreadable { .. }))));
     engine.commit(&[put("other", "value")], true).unwrap();
     moved("elsewhere", "tables");
-    assert!(engine.get(Table::Records, key(7).as_bytes()).unwrap().is_some());
+    assert!(engine.get(ColumnFamily::Records, key(7).as_bytes()).unwrap().is_some());
     assert_eq!(super::all(&engine).len(), N_KEYS as usize + 1);
 }
 
@@ -97,9 +97,9 @@ fn opening_a_tree_names_the_corrupt_file() {
     let (n_table, n_list) = (length(&table), length(&list));
     let current = dir.path().join("1/current");
     // Covers the SST's metadata block, its TOC (which starts with a length), and its trailer.
-    let places = (n_table - 500..n_table).step_by(19).map(|at| (&table, at));
-    let places = places.chain((0..n_list).step_by(20).map(|at| (&list, at)));
-    for (path, at) in places.chain((0..25).map(|at| (&current, at))) {
+    let offsets = (n_table - 500..n_table).step_by(19).map(|at| (&table, at));
+    let offsets = offsets.chain((0..n_list).step_by(20).map(|at| (&list, at)));
+    for (path, at) in offsets.chain((0..25).map(|at| (&current, at))) {
         flip(path, at);
         let text = match try_open(dir.path()) {
             Ok(_) => panic!("{}, byte {at}: the corrupt store was opened", path.display()),
@@ -110,7 +110,7 @@ fn opening_a_tree_names_the_corrupt_file() {
         flip(path, at);
     }
     fs::remove_file(&table).unwrap();
-    assert!(refusal(dir.path()).contains(table.to_str().unwrap()));
+    assert!(open_error_message(dir.path()).contains(table.to_str().unwrap()));
 }
 
 #[test]
@@ -120,11 +120,11 @@ fn writes_continue_with_an_unreadable_level_0_sst_until_the_level_is_full() {
     drop(engine);
     flip(table_files(dir.path()).last().unwrap(), 100);
     let engine = open(dir.path());
-    let changes = (1..60).flat_map(|life| (0..N_KEYS).map(move |n| (life, n * 7 % N_KEYS)));
-    let mut taken =
-        changes.map(|(life, n)| engine.commit(&[put(&key(n), &format!("{life} {n:0200}"))], false));
+    let changes = (1..60).flat_map(|round| (0..N_KEYS).map(move |n| (round, n * 7 % N_KEYS)));
+    let mut taken = changes
+        .map(|(round, n)| engine.commit(&[put(&key(n), &format!("{round} {n:0200}"))], false));
     let n_taken = taken.by_ref().position(|taken| taken.is_err()).unwrap();
     let why = taken.next().unwrap().unwrap_err().to_string();
     assert!(n_taken > 10 * N_KEYS as usize && why.contains("level 0 is full"), "{n_taken}: {why}");
-    assert!(engine.get(Table::Records, key(7).as_bytes()).unwrap().is_some());
+    assert!(engine.get(ColumnFamily::Records, key(7).as_bytes()).unwrap().is_some());
 }

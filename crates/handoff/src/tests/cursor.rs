@@ -2,7 +2,9 @@
 
 use ring::Point;
 
-use crate::{Cursor, FREEZE_DOUBLING_MS, FREEZE_HEARD_MS, FREEZE_OUTSTANDING_BYTES, StreamStatus};
+use crate::{
+    Cursor, FREEZE_DOUBLING_MS, FREEZE_OUTSTANDING_BYTES, FREEZE_SILENCE_MS, StreamStatus,
+};
 
 #[test]
 fn a_resumed_stream_sends_what_the_target_may_lack() {
@@ -23,11 +25,11 @@ fn a_freeze_requires_a_finished_scan_a_small_backlog_and_a_live_target() {
     let ready = StreamStatus {
         scan_done_ms: Some(0),
         outstanding_bytes: FREEZE_OUTSTANDING_BYTES,
-        heard_ms_ago: FREEZE_HEARD_MS - 1,
+        target_silent_ms: FREEZE_SILENCE_MS - 1,
     };
     assert!(ready.may_freeze());
     assert!(!StreamStatus { scan_done_ms: None, ..ready }.may_freeze());
-    assert!(!StreamStatus { heard_ms_ago: FREEZE_HEARD_MS, ..ready }.may_freeze());
+    assert!(!StreamStatus { target_silent_ms: FREEZE_SILENCE_MS, ..ready }.may_freeze());
     let behind = StreamStatus { outstanding_bytes: FREEZE_OUTSTANDING_BYTES + 1, ..ready };
     assert!(!behind.may_freeze());
     let waited = StreamStatus { scan_done_ms: Some(FREEZE_DOUBLING_MS), ..behind };

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioExecutor;
 use super::connector::Connector;
 
 /// The maximum size of a response body.
-pub const MAX_ANSWER_BYTES: usize = 64 << 20;
+pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a request got no response. The request may still have taken effect.
@@ -68,14 +68,15 @@ impl HttpClient {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
         let exchange = async {
-            let answer = self.client.request(request).await.map_err(|error| unreachable(&error))?;
-            let (head, body) = answer.into_parts();
-            let body = Limited::new(body, MAX_ANSWER_BYTES).collect().await;
+            let response =
+                self.client.request(request).await.map_err(|error| unreachable(&error))?;
+            let (head, body) = response.into_parts();
+            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
             let body = body.map_err(|error| unreachable(&*error))?.to_bytes();
             Ok(Response::from_parts(head, body))
         };
-        let answered = tokio::time::timeout(timeout, exchange).await;
-        answered.unwrap_or(Err(HttpError::Timeout(timeout)))
+        let result = tokio::time::timeout(timeout, exchange).await;
+        result.unwrap_or(Err(HttpError::Timeout(timeout)))
     }
 }
 

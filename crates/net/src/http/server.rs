@@ -17,32 +17,32 @@ use crate::{BoundedListener, TcpListener};
 const MAX_CONNECTIONS: usize = 4_096;
 /// Timeout for request headers, including the idle time before them. It exceeds the clients' idle
 /// timeouts, so that a connection is not closed just as it is being reused.
-const MAX_HEAD_WAIT: Duration = Duration::from_secs(75);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// Serves until `stop` completes, then waits for the requests in flight.
 pub async fn serve(listener: TcpListener, routes: Router, stop: impl Future<Output = ()>) {
-    serve_some(listener, routes, stop, max_connections(), protocol(MAX_HEAD_WAIT)).await;
+    serve_with_limits(listener, routes, stop, max_connections(), protocol(HEADER_TIMEOUT)).await;
 }
 
 /// Like [`serve`], but executes a request that has arrived even if its client closes the connection
 /// without waiting for the response.
 pub async fn serve_writes(listener: TcpListener, routes: Router, stop: impl Future<Output = ()>) {
-    let mut http = protocol(MAX_HEAD_WAIT);
+    let mut http = protocol(HEADER_TIMEOUT);
     http.half_close(true);
-    serve_some(listener, routes, stop, max_connections(), http).await;
+    serve_with_limits(listener, routes, stop, max_connections(), http).await;
 }
 
 fn max_connections() -> usize {
     open_files::at_most(MAX_CONNECTIONS, Purpose::Requests)
 }
 
-fn protocol(max_head_wait: Duration) -> http1::Builder {
+fn protocol(header_timeout: Duration) -> http1::Builder {
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(max_head_wait);
+    http.timer(TokioTimer::new()).header_read_timeout(header_timeout);
     http
 }
 
-async fn serve_some(
+async fn serve_with_limits(
     listener: TcpListener,
     routes: Router,
     stop: impl Future<Output = ()>,
@@ -83,14 +83,20 @@ mod tests {
 
     async fn start(
         max_connections: usize,
-        max_head_wait: Duration,
+        header_timeout: Duration,
     ) -> (SocketAddr, shell::drain::Drain) {
         let (drain, token) = shell::drain::channel();
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound");
         let routes = Router::new().route("/", get(async || "here\n"));
         let stop = async move { token.signaled().await };
-        tokio::spawn(serve_some(listener, routes, stop, max_connections, protocol(max_head_wait)));
+        tokio::spawn(serve_with_limits(
+            listener,
+            routes,
+            stop,
+            max_connections,
+            protocol(header_timeout),
+        ));
         (address, drain)
     }
 
@@ -98,24 +104,24 @@ mod tests {
     async fn exchange(address: SocketAddr, bytes: &[u8]) -> String {
         let mut stream = TcpStream::connect(address).await.expect("a connection");
         stream.write_all(bytes).await.expect("sent");
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer).await;
-        String::from_utf8(answer).expect("text")
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response).await;
+        String::from_utf8(response).expect("text")
     }
 
     #[tokio::test]
     async fn a_header_timeout_closes_the_connection() {
         let (address, _drain) = start(9, Duration::from_millis(10)).await;
         for head in [&b""[..], b"GET / HTTP/1.1\r\nx-slow: "] {
-            let answer = exchange(address, head).await;
-            assert!(!answer.contains("200"), "{answer}");
+            let response = exchange(address, head).await;
+            assert!(!response.contains("200"), "{response}");
         }
         assert!(exchange(address, REQUEST).await.ends_with("here\n"));
     }
 
     #[tokio::test]
     async fn connections_are_bounded() {
-        let (address, _drain) = start(1, MAX_HEAD_WAIT).await;
+        let (address, _drain) = start(1, HEADER_TIMEOUT).await;
         let mut first = TcpStream::connect(address).await.expect("a connection");
         first.write_all(b"GET / HTTP/1.1\r\nhost: here\r\n\r\n").await.expect("sent");
         let mut byte = [0];

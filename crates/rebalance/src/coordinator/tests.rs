@@ -4,29 +4,32 @@ use handoff::MAX_TERM;
 use ring::{Phase, RingDocument};
 
 use super::*;
-use crate::status::{ClusterState, ServerRole};
+use crate::status::{ClusterState, ShardRole};
 use crate::tests::world::{CLUSTER, Fault};
 
-mod nodes;
+mod shards;
 
-use nodes::Nodes;
+use shards::TestCluster;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until the cluster has converged on the desired members.
 async fn settled(coordinator: &Coordinator) -> Arc<Status> {
     let is_settled = |status: &Status| {
-        let members = status.servers.iter().filter(|one| one.role == ServerRole::Member);
+        let members = status.shards.iter().filter(|one| one.role == ShardRole::Member);
         let members: BTreeSet<String> = members.map(|one| one.name.clone()).collect();
-        let wanted = coordinator.shared.wish.borrow().members.iter().cloned().collect();
-        status.state == ClusterState::Converged && members == wanted
+        let desired = coordinator.shared.desired.borrow().members.iter().cloned().collect();
+        status.state == ClusterState::Converged && members == desired
     };
     status_with(coordinator, is_settled).await
 }
 
-async fn status_with(coordinator: &Coordinator, fits: impl Fn(&Status) -> bool) -> Arc<Status> {
+async fn status_with(
+    coordinator: &Coordinator,
+    predicate: impl Fn(&Status) -> bool,
+) -> Arc<Status> {
     let mut status = coordinator.watch_status();
-    let found = tokio::time::timeout(PATIENCE, status.wait_for(|status| fits(status))).await;
+    let found = tokio::time::timeout(TIMEOUT, status.wait_for(|status| predicate(status))).await;
     match found {
         Ok(status) => Arc::clone(&status.unwrap()),
         Err(_) => panic!("timed out waiting for the status: {:#?}", coordinator.status()),
@@ -34,83 +37,84 @@ async fn status_with(coordinator: &Coordinator, fits: impl Fn(&Status) -> bool) 
 }
 
 /// Starts a bootstrapped cluster of shards named `kv-0`, `kv-1`, and so on.
-async fn cluster(servers: usize) -> (Nodes, Coordinator) {
-    let nodes = Nodes::new();
-    let names: Vec<String> = (0..servers).map(|number| format!("kv-{number}")).collect();
+async fn cluster(shard_count: usize) -> (TestCluster, Coordinator) {
+    let shards = TestCluster::new();
+    let names: Vec<String> = (0..shard_count).map(|number| format!("kv-{number}")).collect();
     for name in &names {
-        nodes.start(name).await;
+        shards.start(name).await;
     }
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let coordinator = nodes.coordinator(&names).await;
+    let coordinator = shards.coordinator(&names).await;
     settled(&coordinator).await;
-    (nodes, coordinator)
+    (shards, coordinator)
 }
 
 #[tokio::test]
 async fn the_ring_is_created_once_all_initial_members_respond() {
-    let nodes = Nodes::new();
-    nodes.start("kv-0").await;
-    let coordinator = nodes.coordinator(&["kv-0", "kv-1"]).await;
+    let shards = TestCluster::new();
+    shards.start("kv-0").await;
+    let coordinator = shards.coordinator(&["kv-0", "kv-1"]).await;
     let waiting = status_with(&coordinator, |status| !status.reasons.is_empty()).await;
     assert!(waiting.reasons[0].contains("kv-1"), "{:?}", waiting.reasons);
     assert_eq!(waiting.epoch, 0);
 
-    nodes.start("kv-1").await;
+    shards.start("kv-1").await;
     let status = settled(&coordinator).await;
-    assert_eq!(nodes.world().document.phase, Phase::Bootstrapped);
-    assert_eq!(status.servers.len(), 2);
-    assert!(status.servers.iter().all(|one| one.ready && one.role == ServerRole::Member));
+    assert_eq!(shards.world().document.phase, Phase::Bootstrapped);
+    assert_eq!(status.shards.len(), 2);
+    assert!(status.shards.iter().all(|one| one.ready && one.role == ShardRole::Member));
     assert_eq!(status.rebalance, None);
     let membership = coordinator.watch_membership().borrow().clone().unwrap();
-    assert_eq!(membership.document, nodes.world().document);
-    assert_eq!(membership.servers.len(), 2);
+    assert_eq!(membership.document, shards.world().document);
+    assert_eq!(membership.shards.len(), 2);
 }
 
 #[tokio::test]
 async fn shards_can_be_added_and_removed() {
-    let (nodes, coordinator) = cluster(3).await;
-    nodes.scale(&coordinator, 5).await.unwrap();
+    let (shards, coordinator) = cluster(3).await;
+    shards.scale(&coordinator, 5).await.unwrap();
     let status = settled(&coordinator).await;
     let last = status.last_rebalance.clone().unwrap();
     assert_eq!((last.from, last.to), (3, 5));
     assert!(last.pairs.iter().all(|pair| pair.target == "kv-3" || pair.target == "kv-4"));
     assert_eq!(last.keys_moved, last.keys_total);
 
-    coordinator.remove_server(Some("kv-1")).unwrap();
+    coordinator.remove_shard(Some("kv-1")).unwrap();
     let status = settled(&coordinator).await;
     let last = status.last_rebalance.clone().unwrap();
     assert_eq!((last.from, last.to), (5, 4));
     assert!(last.pairs.iter().all(|pair| pair.source == "kv-1"));
 
     let mut removable = coordinator.watch_removable();
-    let names = tokio::time::timeout(PATIENCE, removable.wait_for(|names| !names.is_empty()));
+    let names = tokio::time::timeout(TIMEOUT, removable.wait_for(|names| !names.is_empty()));
     assert_eq!(names.await.unwrap().unwrap().iter().collect::<Vec<_>>(), ["kv-1"]);
     assert!(!coordinator.claim_removal("kv-2"), "it is a member");
     assert!(coordinator.claim_removal("kv-1"));
-    assert!(!coordinator.watch_wanted().borrow().contains("kv-1"));
-    assert!(matches!(coordinator.add_server(Some("kv-1")), Err(ChangeError::BeingRemoved(_))));
-    nodes.remove("kv-1");
-    status_with(&coordinator, |status| status.servers.len() == 4).await;
-    coordinator.add_server(Some("kv-1")).unwrap();
-    nodes.start_wanted(&coordinator).await;
-    assert_eq!(settled(&coordinator).await.servers.len(), 5);
+    assert!(!coordinator.watch_desired_shards().borrow().contains("kv-1"));
+    assert!(matches!(coordinator.add_shard(Some("kv-1")), Err(ChangeError::BeingRemoved(_))));
+    shards.remove("kv-1");
+    status_with(&coordinator, |status| status.shards.len() == 4).await;
+    coordinator.add_shard(Some("kv-1")).unwrap();
+    shards.start_desired(&coordinator).await;
+    assert_eq!(settled(&coordinator).await.shards.len(), 5);
 }
 
 #[tokio::test]
 async fn the_status_is_not_converged_once_a_change_is_accepted() {
-    let (_nodes, coordinator) = cluster(3).await;
-    coordinator.set_replicas(3).unwrap();
-    coordinator.remove_server(Some("kv-9")).unwrap_err();
+    let (_shards, coordinator) = cluster(3).await;
+    coordinator.set_shard_count(3).unwrap();
+    coordinator.remove_shard(Some("kv-9")).unwrap_err();
     assert_eq!(coordinator.status().state, ClusterState::Converged, "nothing has changed");
 
-    let (old_status, old_wish) = (coordinator.status(), coordinator.shared.wish.borrow().clone());
-    coordinator.set_replicas(2).unwrap();
+    let (old_status, old_desired) =
+        (coordinator.status(), coordinator.shared.desired.borrow().clone());
+    coordinator.set_shard_count(2).unwrap();
     assert_eq!(coordinator.status().state, ClusterState::Moving);
     // Simulate a round that started before the change.
-    coordinator.shared.publish_status(Status::clone(&old_status), &old_wish);
+    coordinator.shared.publish_status(Status::clone(&old_status), &old_desired);
     assert_eq!(coordinator.status().state, ClusterState::Moving);
     let status = status_with(&coordinator, |it| it.state == ClusterState::Converged).await;
-    assert_eq!(status.servers.iter().filter(|it| it.role == ServerRole::Member).count(), 2);
+    assert_eq!(status.shards.iter().filter(|it| it.role == ShardRole::Member).count(), 2);
 
     coordinator.add_hash_tags();
     assert_eq!(coordinator.status().state, ClusterState::Moving);
@@ -119,82 +123,82 @@ async fn the_status_is_not_converged_once_a_change_is_accepted() {
 
 #[tokio::test]
 async fn nothing_is_written_once_converged() {
-    let (nodes, coordinator) = cluster(2).await;
-    let before = nodes.world().nodes.clone();
+    let (shards, coordinator) = cluster(2).await;
+    let before = shards.world().shards.clone();
     let mut status = coordinator.watch_status();
     status.mark_unchanged();
-    nodes.world().down.insert("kv-0".to_owned());
+    shards.world().down.insert("kv-0".to_owned());
     status_with(&coordinator, |status| status.state == ClusterState::Blocked).await;
-    nodes.world().down.clear();
+    shards.world().down.clear();
     settled(&coordinator).await;
-    assert_eq!(nodes.world().nodes, before);
+    assert_eq!(shards.world().shards, before);
 }
 
 #[tokio::test]
 async fn a_new_coordinator_resumes_an_interrupted_rebalance() {
-    let (nodes, coordinator) = cluster(3).await;
-    nodes.scale(&coordinator, 6).await.unwrap();
+    let (shards, coordinator) = cluster(3).await;
+    shards.scale(&coordinator, 6).await.unwrap();
     status_with(&coordinator, |status| status.rebalance.is_some()).await;
     drop(coordinator);
 
-    let coordinator = nodes.coordinator(&[]).await;
+    let coordinator = shards.coordinator(&[]).await;
     let status = settled(&coordinator).await;
-    assert_eq!(status.servers.len(), 6);
-    assert_eq!(nodes.world().document.term, 2);
+    assert_eq!(status.shards.len(), 6);
+    assert_eq!(shards.world().document.term, 2);
 }
 
 #[tokio::test]
 async fn a_coordinator_that_is_superseded_stops() {
-    let (nodes, first) = cluster(2).await;
-    let second = nodes.coordinator(&[]).await;
+    let (shards, first) = cluster(2).await;
+    let second = shards.coordinator(&[]).await;
     settled(&second).await;
     let status = status_with(&first, |one| one.state == ClusterState::Superseded).await;
     assert!(status.reasons[0].contains("another coordinator"), "{:?}", status.reasons);
-    nodes.scale(&second, 3).await.unwrap();
+    shards.scale(&second, 3).await.unwrap();
     settled(&second).await;
 }
 
 #[tokio::test]
 async fn a_coordinator_stops_if_the_stored_document_was_replaced() {
-    let (nodes, first) = cluster(2).await;
-    nodes.world().document.term += 5;
-    nodes.scale(&first, 3).await.unwrap();
+    let (shards, first) = cluster(2).await;
+    shards.world().document.term += 5;
+    shards.scale(&first, 3).await.unwrap();
     let status = status_with(&first, |one| one.state == ClusterState::Superseded).await;
     assert!(status.reasons[0].contains("changed by another coordinator"), "{:?}", status.reasons);
-    assert_eq!(nodes.world().document.members.len(), 2);
+    assert_eq!(shards.world().document.members.len(), 2);
 
-    let second = nodes.coordinator(&[]).await;
-    nodes.scale(&second, 3).await.unwrap();
-    assert_eq!(settled(&second).await.servers.len(), 3);
+    let second = shards.coordinator(&[]).await;
+    shards.scale(&second, 3).await.unwrap();
+    assert_eq!(settled(&second).await.shards.len(), 3);
 }
 
 #[tokio::test]
 async fn a_coordinator_cannot_start_after_the_maximum_term() {
-    let (nodes, coordinator) = cluster(2).await;
+    let (shards, coordinator) = cluster(2).await;
     drop(coordinator);
-    nodes.world().document.term = MAX_TERM - 1;
-    let last = nodes.coordinator(&[]).await;
+    shards.world().document.term = MAX_TERM - 1;
+    let last = shards.coordinator(&[]).await;
     settled(&last).await;
     drop(last);
-    let coordinator = nodes.coordinator(&[]).await;
+    let coordinator = shards.coordinator(&[]).await;
     let status = status_with(&coordinator, |status| !status.reasons.is_empty()).await;
     assert!(status.reasons[0].contains("the maximum is"), "{:?}", status.reasons);
-    assert_eq!(nodes.world().document.term, MAX_TERM);
+    assert_eq!(shards.world().document.term, MAX_TERM);
 }
 
 #[tokio::test]
 async fn a_preview_counts_and_moves_nothing() {
-    let (nodes, coordinator) = cluster(2).await;
-    let before = nodes.world().document.clone();
+    let (shards, coordinator) = cluster(2).await;
+    let before = shards.world().document.clone();
     let preview = coordinator.preview(4).await.unwrap();
     assert_eq!((preview.from, preview.to), (2, 4));
     assert_eq!(preview.joining, ["kv-2", "kv-3"]);
     assert_eq!(preview.moves.len(), 4);
     assert!(preview.keys > 40_000 && preview.keys < 60_000, "{}", preview.keys);
     assert!(preview.refused.is_empty(), "{:?}", preview.refused);
-    assert!(matches!(coordinator.preview(0).await, Err(ChangeError::Replicas(0))));
+    assert!(matches!(coordinator.preview(0).await, Err(ChangeError::InvalidShardCount(0))));
 
-    nodes.world().disk_free_bytes = 1_000;
+    shards.world().disk_free_bytes = 1_000;
     status_with(&coordinator, |status| status.state == ClusterState::Converged).await;
     // Previews use the free space from the last poll, so wait for the next one.
     let refused = async {
@@ -206,128 +210,128 @@ async fn a_preview_counts_and_moves_nothing() {
             tokio::task::yield_now().await;
         }
     };
-    let refused = tokio::time::timeout(PATIENCE, refused).await.unwrap();
+    let refused = tokio::time::timeout(TIMEOUT, refused).await.unwrap();
     assert!(refused[0].contains("kv-0 would receive"), "{refused:?}");
-    assert_eq!(nodes.world().document, before);
+    assert_eq!(shards.world().document, before);
 }
 
 #[tokio::test]
 async fn a_change_waits_until_its_targets_have_free_space() {
-    let (nodes, coordinator) = cluster(2).await;
-    nodes.world().disk_free_bytes = 1_000;
-    nodes.scale(&coordinator, 3).await.unwrap();
+    let (shards, coordinator) = cluster(2).await;
+    shards.world().disk_free_bytes = 1_000;
+    shards.scale(&coordinator, 3).await.unwrap();
     let is_refused =
         |status: &Status| status.reasons.iter().any(|reason| reason.contains("kv-2 would receive"));
     status_with(&coordinator, is_refused).await;
-    assert_eq!(nodes.world().document.members.len(), 2);
-    coordinator.set_replicas(2).unwrap();
+    assert_eq!(shards.world().document.members.len(), 2);
+    coordinator.set_shard_count(2).unwrap();
     settled(&coordinator).await;
 }
 
 #[tokio::test]
 async fn a_full_disk_blocks_even_an_empty_handoff() {
-    let (nodes, coordinator) = cluster(2).await;
-    nodes.world().n_keys = 0.0;
-    nodes.world().disk_free_bytes = 0;
-    nodes.scale(&coordinator, 3).await.unwrap();
+    let (shards, coordinator) = cluster(2).await;
+    shards.world().n_keys = 0.0;
+    shards.world().disk_free_bytes = 0;
+    shards.scale(&coordinator, 3).await.unwrap();
     let is_refused =
         |status: &Status| status.reasons.iter().any(|reason| reason.contains("kv-2 would receive"));
     status_with(&coordinator, is_refused).await;
-    nodes.world().disk_free_bytes = 1;
+    shards.world().disk_free_bytes = 1;
     settled(&coordinator).await;
 }
 
 #[tokio::test]
 async fn a_change_proceeds_after_a_count_times_out() {
-    let (nodes, coordinator) = cluster(2).await;
-    nodes.world().counts_lost = 1;
-    nodes.scale(&coordinator, 3).await.unwrap();
+    let (shards, coordinator) = cluster(2).await;
+    shards.world().counts_lost = 1;
+    shards.scale(&coordinator, 3).await.unwrap();
     settled(&coordinator).await;
-    assert_eq!(nodes.world().document.members.len(), 3);
-    assert_eq!(nodes.world().counts_lost, 0, "a count was requested");
+    assert_eq!(shards.world().document.members.len(), 3);
+    assert_eq!(shards.world().counts_lost, 0, "a count was requested");
 }
 
 #[tokio::test]
 async fn a_lost_document_is_rebuilt_from_the_shards() {
-    let (nodes, coordinator) = cluster(3).await;
+    let (shards, coordinator) = cluster(3).await;
     drop(coordinator);
-    let before = nodes.world().document.clone();
-    nodes.world().commits = 0;
-    let coordinator = nodes.coordinator(&["kv-0", "kv-1", "kv-2"]).await;
+    let before = shards.world().document.clone();
+    shards.world().commits = 0;
+    let coordinator = shards.coordinator(&["kv-0", "kv-1", "kv-2"]).await;
     settled(&coordinator).await;
-    assert_eq!(nodes.world().document.members, before.members);
-    assert_eq!(nodes.world().document.phase, Phase::Bootstrapped);
+    assert_eq!(shards.world().document.members, before.members);
+    assert_eq!(shards.world().document.phase, Phase::Bootstrapped);
 }
 
 #[tokio::test]
 async fn a_rebuild_ignores_a_document_that_only_one_shard_recorded() {
-    let (nodes, coordinator) = cluster(3).await;
+    let (shards, coordinator) = cluster(3).await;
     drop(coordinator);
-    let before = nodes.world().document.clone();
+    let before = shards.world().document.clone();
     let proposed = before.with_member_removed("kv-2").unwrap();
-    nodes.world().nodes.get_mut("kv-0").unwrap().record_ring(proposed).unwrap();
-    nodes.world().commits = 0;
-    let coordinator = nodes.coordinator(&["kv-0", "kv-1", "kv-2"]).await;
+    shards.world().shards.get_mut("kv-0").unwrap().record_ring(proposed).unwrap();
+    shards.world().commits = 0;
+    let coordinator = shards.coordinator(&["kv-0", "kv-1", "kv-2"]).await;
     settled(&coordinator).await;
-    assert_eq!(nodes.world().document.members, before.members);
+    assert_eq!(shards.world().document.members, before.members);
 }
 
 #[tokio::test]
 async fn a_document_of_another_cluster_is_refused() {
-    let (nodes, coordinator) = cluster(1).await;
+    let (shards, coordinator) = cluster(1).await;
     drop(coordinator);
-    nodes.world().document.cluster = "f".repeat(32);
-    let (config, store) = (CoordinatorConfig::new(CLUSTER, vec![]), nodes.store());
-    let error = Coordinator::start(config, store, nodes.directory()).await.err().unwrap();
+    shards.world().document.cluster = "f".repeat(32);
+    let (config, store) = (CoordinatorConfig::new(CLUSTER, vec![]), shards.store());
+    let error = Coordinator::start(config, store, shards.directory()).await.err().unwrap();
     assert!(error.to_string().contains("belongs to cluster ffff"), "{error}");
 }
 
 #[tokio::test]
 async fn a_loss_is_accepted_by_name_and_incarnation() {
-    let (nodes, coordinator) = cluster(3).await;
-    let server = nodes.world().nodes["kv-1"].server().clone();
-    let early = coordinator.accept_data_loss(server.clone());
+    let (shards, coordinator) = cluster(3).await;
+    let shard = shards.world().shards["kv-1"].shard().clone();
+    let early = coordinator.accept_data_loss(shard.clone());
     assert!(matches!(early, Err(ChangeError::NotLost { .. })));
 
-    nodes.world().fault(Fault::Wiped("kv-1".to_owned()));
+    shards.world().fault(Fault::Wiped("kv-1".to_owned()));
     let status = status_with(&coordinator, |one| one.state == ClusterState::Lost).await;
-    assert_eq!(status.lost[0].server, server);
-    coordinator.accept_data_loss(server).unwrap();
-    let is_made_good =
+    assert_eq!(status.lost[0].shard, shard);
+    coordinator.accept_data_loss(shard).unwrap();
+    let is_recovered =
         |status: &Status| status.state == ClusterState::Converged && status.lost.is_empty();
-    status_with(&coordinator, is_made_good).await;
-    assert!(nodes.world().document.dead[0].settled);
+    status_with(&coordinator, is_recovered).await;
+    assert!(shards.world().document.dead[0].settled);
 }
 
 #[tokio::test]
 async fn a_pending_change_does_not_block_accepting_a_loss() {
-    let (nodes, coordinator) = cluster(3).await;
-    let server = nodes.world().nodes["kv-1"].server().clone();
-    nodes.world().fault(Fault::Wiped("kv-1".to_owned()));
+    let (shards, coordinator) = cluster(3).await;
+    let shard = shards.world().shards["kv-1"].shard().clone();
+    shards.world().fault(Fault::Wiped("kv-1".to_owned()));
     status_with(&coordinator, |one| one.state == ClusterState::Lost).await;
-    nodes.scale(&coordinator, 4).await.unwrap();
+    shards.scale(&coordinator, 4).await.unwrap();
     let waits = |status: &Status| status.reasons.iter().any(|one| one.contains("different volume"));
     status_with(&coordinator, waits).await;
-    let epoch = nodes.world().document.epoch;
-    let recorded = nodes.world().nodes["kv-0"].ring_epoch();
+    let epoch = shards.world().document.epoch;
+    let recorded = shards.world().shards["kv-0"].ring_epoch();
     assert_eq!(recorded, epoch, "no shard records an uncommittable document");
 
     // Simulate a coordinator that crashed during a commit.
-    let request = RingDocument { epoch: epoch + 1, ..nodes.world().document.clone() };
-    nodes.world().nodes.get_mut("kv-0").unwrap().record_ring(request).unwrap();
-    coordinator.accept_data_loss(server).unwrap();
-    let is_made_good =
-        |status: &Status| status.state == ClusterState::Converged && status.servers.len() == 4;
-    let status = status_with(&coordinator, is_made_good).await;
+    let request = RingDocument { epoch: epoch + 1, ..shards.world().document.clone() };
+    shards.world().shards.get_mut("kv-0").unwrap().record_ring(request).unwrap();
+    coordinator.accept_data_loss(shard).unwrap();
+    let is_recovered =
+        |status: &Status| status.state == ClusterState::Converged && status.shards.len() == 4;
+    let status = status_with(&coordinator, is_recovered).await;
     assert!(status.lost.is_empty());
-    assert!(nodes.world().document.epoch > epoch + 1);
+    assert!(shards.world().document.epoch > epoch + 1);
 }
 
 #[tokio::test]
 async fn keys_are_counted_on_demand() {
-    let (_nodes, coordinator) = cluster(2).await;
-    assert_eq!(coordinator.status().servers[0].keys, 0);
+    let (_shards, coordinator) = cluster(2).await;
+    assert_eq!(coordinator.status().shards[0].keys, 0);
     let status = coordinator.status_counted(Duration::ZERO).await;
-    let keys: u64 = status.servers.iter().map(|server| server.keys).sum();
+    let keys: u64 = status.shards.iter().map(|shard| shard.keys).sum();
     assert!((99_990..=100_000).contains(&keys), "{keys}");
 }

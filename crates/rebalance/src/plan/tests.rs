@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use handoff::{Decisions, Incarnation, Refusal};
+use handoff::{Decisions, Incarnation, OwnershipError};
 use proptest::prelude::*;
 use ring::{HashTags, RangeSet};
 
@@ -36,10 +36,10 @@ fn run_until_converged(world: &mut World, limit: usize) -> Plan {
         world.observe();
         let plan = world.plan();
         check_plan(world, &plan);
-        if plan.state == ClusterState::Converged && !world.wishes_something() {
+        if plan.state == ClusterState::Converged && !world.has_pending_change() {
             return plan;
         }
-        world.carry_out(&plan);
+        world.execute(&plan);
         world.progress();
         world.check_invariants();
     }
@@ -47,8 +47,8 @@ fn run_until_converged(world: &mut World, limit: usize) -> Plan {
     panic!("not converged: {:?} {:?}\n{:?}", plan.state, plan.reasons, plan.actions);
 }
 
-fn bootstrapped(servers: usize, seed: u64) -> World {
-    let mut world = World::new(servers, seed);
+fn bootstrapped(shards: usize, seed: u64) -> World {
+    let mut world = World::new(shards, seed);
     run_until_converged(&mut world, 200);
     world
 }
@@ -57,14 +57,14 @@ fn bootstrapped(servers: usize, seed: u64) -> World {
 fn new_shards_wait_for_the_current_part_of_a_hash_tag_migration() {
     let mut world = World::with_hash_tags(false, 3, 9);
     run_until_converged(&mut world, 200);
-    world.wish.hash_tags = true;
+    world.desired.hash_tags = true;
     let mut seen = Vec::new();
     for round in 0.. {
         assert!(round < 9_000, "{:?}", world.document.tag_migration);
         world.observe();
         let (plan, before) = (world.plan(), world.document.clone());
         let is_moving = before.hash_tags().moving().is_some();
-        world.carry_out(&plan);
+        world.execute(&plan);
         world.progress();
         world.check_invariants();
         if world.document.members.len() != before.members.len() {
@@ -72,7 +72,7 @@ fn new_shards_wait_for_the_current_part_of_a_hash_tag_migration() {
             seen.push(before.hash_tags().share());
         }
         if is_moving && seen.is_empty() {
-            world.wish_members(5);
+            world.scale_to(5);
         }
         if plan.state == ClusterState::Converged && world.document == before {
             break;
@@ -86,11 +86,11 @@ fn new_shards_wait_for_the_current_part_of_a_hash_tag_migration() {
 fn started_handoffs_match_the_ring_diff() {
     let mut world = bootstrapped(3, 2);
     let before = world.ownership();
-    world.wish_members(5);
+    world.scale_to(5);
     while world.commits < 3 {
         world.observe();
         let plan = world.plan();
-        world.carry_out(&plan);
+        world.execute(&plan);
     }
     let mut moves = Vec::new();
     for _ in 0..20 {
@@ -104,7 +104,7 @@ fn started_handoffs_match_the_ring_diff() {
             }),
             _ => None,
         }));
-        world.carry_out(&plan);
+        world.execute(&plan);
     }
     moves.sort_by(|a, b| (&a.source, &a.target).cmp(&(&b.source, &b.target)));
     moves.dedup(); // Lost requests are planned again.
@@ -115,14 +115,14 @@ fn started_handoffs_match_the_ring_diff() {
 fn a_scale_down_can_be_cancelled_halfway() {
     let mut world = bootstrapped(5, 3);
     let before = world.ownership();
-    world.wish_members(3);
+    world.scale_to(3);
     for _ in 0..6 {
         world.observe();
         let plan = world.plan();
-        world.carry_out(&plan);
+        world.execute(&plan);
     }
     assert!(world.n_open() > 0);
-    world.wish_members(5);
+    world.scale_to(5);
     run_until_converged(&mut world, 400);
     assert_eq!(world.ownership(), before);
 }
@@ -130,14 +130,14 @@ fn a_scale_down_can_be_cancelled_halfway() {
 #[test]
 fn leavers_retire_and_leave_the_document() {
     let mut world = bootstrapped(4, 4);
-    world.wish_members(2);
+    world.scale_to(2);
     run_until_converged(&mut world, 400);
     assert!(world.document.leaving.is_empty());
     for name in ["kv-2", "kv-3"] {
-        assert!(world.nodes[name].retired().is_some(), "{name}");
-        assert!(world.nodes[name].owned().is_empty(), "{name}");
-        let asked_to_record = world.nodes[name].ring_epoch() == world.document.epoch;
-        assert!(!asked_to_record, "{name} is about to stop and needs no update");
+        assert!(world.shards[name].retired().is_some(), "{name}");
+        assert!(world.shards[name].owned().is_empty(), "{name}");
+        let has_latest_ring = world.shards[name].ring_epoch() == world.document.epoch;
+        assert!(!has_latest_ring, "{name} is about to stop and needs no update");
     }
 }
 
@@ -145,12 +145,12 @@ fn leavers_retire_and_leave_the_document() {
 fn a_retired_shard_can_rejoin_while_it_still_exists() {
     let mut world = bootstrapped(3, 12);
     let before = world.ownership();
-    world.wish_members(2);
+    world.scale_to(2);
     run_until_converged(&mut world, 400);
-    assert!(world.nodes["kv-2"].retired().is_some());
-    world.wish_members(3);
+    assert!(world.shards["kv-2"].retired().is_some());
+    world.scale_to(3);
     run_until_converged(&mut world, 400);
-    assert!(world.nodes["kv-2"].retired().is_none());
+    assert!(world.shards["kv-2"].retired().is_none());
     assert_eq!(world.ownership(), before);
 }
 
@@ -162,25 +162,25 @@ fn an_unreachable_shard_is_not_reported_lost() {
     let plan = world.plan();
     assert_eq!(plan.state, ClusterState::Blocked);
     assert!(plan.lost.is_empty() && plan.actions.is_empty());
-    assert!(plan.reasons.iter().any(|why| why.contains("kv-1")), "{:?}", plan.reasons);
+    assert!(plan.reasons.iter().any(|reason| reason.contains("kv-1")), "{:?}", plan.reasons);
 }
 
 #[test]
 fn a_lost_volume_is_reassigned_only_after_the_loss_is_accepted() {
     let mut world = bootstrapped(3, 6);
-    let lost = world.nodes["kv-1"].server().clone();
-    let ranges = world.nodes["kv-1"].owned().ranges();
+    let lost = world.shards["kv-1"].shard().clone();
+    let ranges = world.shards["kv-1"].owned().ranges();
     world.fault(Fault::Wiped("kv-1".into()));
     for _ in 0..5 {
         world.observe();
         let plan = world.plan();
         assert_eq!(plan.state, ClusterState::Lost);
         assert_eq!(plan.lost.len(), 1);
-        assert_eq!((&plan.lost[0].server, &plan.lost[0].ranges), (&lost, &ranges));
+        assert_eq!((&plan.lost[0].shard, &plan.lost[0].ranges), (&lost, &ranges));
         assert!(
-            !plan.actions.iter().any(|one| matches!(one, Action::Ask(_, Change::Grant { .. })))
+            !plan.actions.iter().any(|one| matches!(one, Action::Send(_, Change::Grant { .. })))
         );
-        world.carry_out(&plan);
+        world.execute(&plan);
     }
     world.accept(lost.clone());
     run_until_converged(&mut world, 200);
@@ -196,27 +196,27 @@ fn a_lost_volume_is_reassigned_only_after_the_loss_is_accepted() {
 #[test]
 fn lost_ranges_are_attributed_through_handoff_records() {
     let mut world = bootstrapped(2, 7);
-    world.wish_members(3);
+    world.scale_to(3);
     run_until_converged(&mut world, 400);
-    let newest = world.nodes["kv-2"].server().clone();
-    let ranges = world.nodes["kv-2"].owned().ranges();
+    let newest = world.shards["kv-2"].shard().clone();
+    let ranges = world.shards["kv-2"].owned().ranges();
     world.fault(Fault::Wiped("kv-2".into()));
     world.observe();
     let plan = world.plan();
-    assert_eq!(plan.lost.iter().map(|lost| &lost.server).collect::<Vec<_>>(), [&newest]);
+    assert_eq!(plan.lost.iter().map(|lost| &lost.shard).collect::<Vec<_>>(), [&newest]);
     assert_eq!(plan.lost[0].ranges, ranges);
 }
 
 #[test]
 fn a_frozen_source_with_a_lost_target_waits_for_the_loss_to_be_accepted() {
     let mut world = bootstrapped(2, 8);
-    world.wish_members(3);
+    world.scale_to(3);
     world.run_until(|world| world.freeze_one());
-    let target = world.nodes["kv-2"].server().clone();
+    let target = world.shards["kv-2"].shard().clone();
     world.fault(Fault::Wiped("kv-2".into()));
     world.observe();
     let plan = world.plan();
-    assert_eq!(plan.lost.iter().map(|lost| &lost.server).collect::<Vec<_>>(), [&target]);
+    assert_eq!(plan.lost.iter().map(|lost| &lost.shard).collect::<Vec<_>>(), [&target]);
     assert!(plan.lost[0].share > 0.0);
     world.accept(target);
     run_until_converged(&mut world, 400);
@@ -225,9 +225,9 @@ fn a_frozen_source_with_a_lost_target_waits_for_the_loss_to_be_accepted() {
 #[test]
 fn a_higher_term_supersedes_the_coordinator() {
     let mut world = bootstrapped(2, 9);
-    let incarnation = world.nodes["kv-0"].server().incarnation;
-    let head = handoff::Head { term: 99, incarnation };
-    world.nodes.get_mut("kv-0").unwrap().take_head(head).unwrap();
+    let incarnation = world.shards["kv-0"].shard().incarnation;
+    let head = handoff::RequestHeader { term: 99, incarnation };
+    world.shards.get_mut("kv-0").unwrap().accept_header(head).unwrap();
     world.observe();
     let plan = world.plan();
     assert_eq!((plan.state, plan.seen_term), (ClusterState::Superseded, 99));
@@ -237,57 +237,63 @@ fn a_higher_term_supersedes_the_coordinator() {
 #[test]
 fn a_replacement_volume_rejects_requests_for_its_predecessor() {
     let mut world = bootstrapped(2, 14);
-    world.wish_members(3);
-    let mut asked = Vec::new();
-    while !asked.contains(&"receive") {
+    world.scale_to(3);
+    let mut requested = Vec::new();
+    while !requested.contains(&"receive") {
         world.observe();
         let plan = world.plan();
-        let successor = Server { name: "kv-2".to_owned(), incarnation: Incarnation(0xee) };
+        let successor = Shard { name: "kv-2".to_owned(), incarnation: Incarnation(0xee) };
         let successor = Decisions::new(CLUSTER, successor);
-        let now = world.nodes.insert("kv-2".to_owned(), successor.clone()).unwrap();
+        let now = world.shards.insert("kv-2".to_owned(), successor.clone()).unwrap();
         for action in &plan.actions {
-            let (server, change) = action.request();
-            if server == *now.server() {
-                asked.push(change.name());
-                let refused = world.ask(&server, change);
-                assert!(matches!(refused, Err(Refusal::OtherIncarnation { .. })), "{action:?}");
+            let (shard, change) = action.request();
+            if shard == *now.shard() {
+                requested.push(change.name());
+                let refused = world.send(&shard, change);
+                assert!(
+                    matches!(refused, Err(OwnershipError::OtherIncarnation { .. })),
+                    "{action:?}"
+                );
             }
         }
-        assert_eq!(world.nodes.insert("kv-2".to_owned(), now), Some(successor));
-        world.carry_out(&plan);
+        assert_eq!(world.shards.insert("kv-2".to_owned(), now), Some(successor));
+        world.execute(&plan);
     }
 }
 
 #[test]
 fn a_rolled_back_volume_is_not_sent_the_current_ring() {
     let mut world = bootstrapped(2, 15);
-    let old = world.nodes["kv-1"].clone();
-    world.wish_members(3);
+    let old = world.shards["kv-1"].clone();
+    world.scale_to(3);
     run_until_converged(&mut world, 400);
-    world.nodes.insert("kv-1".to_owned(), old.clone());
-    world.wish_members(4);
+    world.shards.insert("kv-1".to_owned(), old.clone());
+    world.scale_to(4);
     for _ in 0..5 {
         world.observe();
         let plan = world.plan();
-        assert!(plan.reasons.iter().any(|why| why.contains("has been rolled back")), "{plan:?}");
-        world.carry_out(&plan);
-        assert_eq!(world.nodes["kv-1"].ring_epoch(), old.ring_epoch());
-        assert!(world.nodes["kv-1"].admit(&world.document).is_err());
+        assert!(
+            plan.reasons.iter().any(|reason| reason.contains("has been rolled back")),
+            "{plan:?}"
+        );
+        world.execute(&plan);
+        assert_eq!(world.shards["kv-1"].ring_epoch(), old.ring_epoch());
+        assert!(world.shards["kv-1"].admit(&world.document).is_err());
     }
     assert_eq!(world.document.members.len(), 3);
 
     // Once the volume is wiped, this is an ordinary loss.
     world.fault(Fault::Wiped("kv-1".into()));
     world.observe();
-    assert_eq!(world.plan().lost[0].server, *old.server());
-    world.accept(old.server().clone());
+    assert_eq!(world.plan().lost[0].shard, *old.shard());
+    world.accept(old.shard().clone());
     run_until_converged(&mut world, 400);
 }
 
 #[test]
 fn a_handoff_that_only_its_target_accepted_is_resumed() {
     let mut world = bootstrapped(2, 10);
-    world.wish_members(3);
+    world.scale_to(3);
     // RECEIVE is recorded, GIVE is not: the coordinator died in between.
     world.run_until(|world| world.receive_only());
     world.observe();
@@ -300,7 +306,7 @@ fn a_handoff_that_only_its_target_accepted_is_resumed() {
 #[test]
 fn a_handoff_is_cancelled_if_its_source_has_used_the_epoch() {
     let mut world = bootstrapped(2, 13);
-    world.wish_members(3);
+    world.scale_to(3);
     world.run_until(|world| world.receive_only());
     world.observe();
     let plan = world.plan();
@@ -310,12 +316,13 @@ fn a_handoff_is_cancelled_if_its_source_has_used_the_epoch() {
     });
     let late = given.unwrap();
     // Before the RECEIVE arrived, the source started and dropped another handoff at the same epoch.
-    let other = Server { name: "kv-9".to_owned(), ..late.target.clone() };
-    let terms = handoff::Terms { peer: other, ranges: late.ranges.clone(), epoch: late.epoch };
-    let source = world.nodes.get_mut(&late.source.name).unwrap();
-    let (id, facts) = (HandoffId(0xff), handoff::SourceFacts::default());
+    let other = Shard { name: "kv-9".to_owned(), ..late.target.clone() };
+    let terms =
+        handoff::HandoffTerms { peer: other, ranges: late.ranges.clone(), epoch: late.epoch };
+    let source = world.shards.get_mut(&late.source.name).unwrap();
+    let (id, data) = (HandoffId(0xff), handoff::SourceEventData::default());
     source.accept_give(id, &terms).unwrap();
-    source.source_event(id, handoff::SourceEvent::No, &facts).unwrap();
+    source.source_event(id, handoff::SourceEvent::No, &data).unwrap();
     run_until_converged(&mut world, 400);
 }
 
@@ -327,9 +334,9 @@ proptest! {
     ) {
         let mut world = bootstrapped(3, seed);
         for (members, rounds, leave_from_the_middle) in steps {
-            world.wish_members(members);
+            world.scale_to(members);
             if leave_from_the_middle {
-                world.wish_middle_gone();
+                world.remove_middle_member();
             }
             for _ in 0..rounds {
                 world.random_fault();
@@ -337,7 +344,7 @@ proptest! {
                 let plan = world.plan();
                 check_plan(&world, &plan);
                 assert!(plan.lost.is_empty(), "nothing is lost: {:?}", plan.lost);
-                world.carry_out(&plan);
+                world.execute(&plan);
                 world.progress();
                 world.check_invariants();
             }
@@ -347,7 +354,7 @@ proptest! {
         prop_assert!(plan.actions.is_empty() && plan.commit.is_none());
         prop_assert_eq!(world.ownership(), world.assignment.clone());
         let members: Vec<_> = world.document.members.iter().map(|one| &one.name).collect();
-        let wished: BTreeSet<_> = world.wish.members.iter().collect();
-        prop_assert_eq!(members.into_iter().collect::<BTreeSet<_>>(), wished);
+        let desired: BTreeSet<_> = world.desired.members.iter().collect();
+        prop_assert_eq!(members.into_iter().collect::<BTreeSet<_>>(), desired);
     }
 }

@@ -15,15 +15,15 @@ fn plan(world: &mut World, progress: &mut Progress, now_ms: &mut u64) -> Plan {
 
 /// Runs rounds until the cluster converges, and returns the progress reported after each.
 fn follow(world: &mut World, progress: &mut Progress, now_ms: &mut u64) -> Vec<Rebalance> {
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for _ in 0..400 {
         let plan = plan(world, progress, now_ms);
-        let done = plan.state == ClusterState::Converged && !world.wishes_something();
-        told.extend(progress.current(*now_ms));
+        let done = plan.state == ClusterState::Converged && !world.has_pending_change();
+        reported.extend(progress.current(*now_ms));
         if done {
-            return told;
+            return reported;
         }
-        world.carry_out(&plan);
+        world.execute(&plan);
         world.progress();
     }
     panic!("not converged");
@@ -35,9 +35,9 @@ fn a_rebalance_is_tracked_from_its_first_handoff_to_its_last() {
     follow(&mut world, &mut progress, &mut now);
     assert_eq!(progress.last(), None, "the first ring moves nothing");
 
-    world.wish_members(5);
-    let told = follow(&mut world, &mut progress, &mut now);
-    assert!(told.iter().all(|change| change.from == 3 && change.to == 5));
+    world.scale_to(5);
+    let reported = follow(&mut world, &mut progress, &mut now);
+    assert!(reported.iter().all(|change| change.from == 3 && change.to == 5));
     assert_eq!(progress.current(now), None);
     let last = progress.last().unwrap();
     let done = last.handoffs.iter().filter(|one| one.state == HandoffState::Done);
@@ -47,21 +47,21 @@ fn a_rebalance_is_tracked_from_its_first_handoff_to_its_last() {
     assert!(last.pairs.iter().all(|pair| pair.target == "kv-3" || pair.target == "kv-4"));
     assert!(last.duration_ms > 0);
     let all = last.handoffs.len();
-    assert!(told.iter().all(|change| change.handoffs.len() + change.handoffs_waiting == all));
-    assert!(told.iter().any(|change| change.handoffs_waiting > 0), "some handoffs are queued");
+    assert!(reported.iter().all(|change| change.handoffs.len() + change.handoffs_waiting == all));
+    assert!(reported.iter().any(|change| change.handoffs_waiting > 0), "some handoffs are queued");
 }
 
 #[test]
 fn rejected_handoffs_are_not_counted() {
     let (mut world, mut progress, mut now) = (World::new(3, 11), Progress::default(), 0);
     follow(&mut world, &mut progress, &mut now);
-    world.wish_members(5);
+    world.scale_to(5);
     let mut n_refused = 0;
     while n_refused < 10 {
         let plan = plan(&mut world, &mut progress, &mut now);
         let starts = plan.actions.iter().filter(|one| matches!(one, Action::Start(_))).count();
         if starts == 0 {
-            world.carry_out(&plan);
+            world.execute(&plan);
         }
         n_refused += starts;
     }
@@ -84,18 +84,18 @@ fn uncounted_ranges_are_estimated_from_their_share_of_the_ring() {
         epoch: 2,
         handoffs: BTreeMap::new(),
         next: 0,
-        waiting: Waiting { handoffs: 1, arc_share: 0.25 },
+        waiting: Waiting { handoffs: 1, ring_share: 0.25 },
     };
     for n in [0, 1] {
         let id = HandoffId(n);
         let [source, target] = ["kv-0", "kv-1"]
-            .map(|name| Server { name: name.to_owned(), incarnation: Incarnation(0) });
+            .map(|name| Shard { name: name.to_owned(), incarnation: Incarnation(0) });
         let handoff = Handoff { id, source, target, ranges: quarter(n), epoch: 2 };
-        running.begin(&handoff);
+        running.track(&handoff);
     }
     assert_eq!(running.summary(0).keys_total, 0, "nothing is counted yet");
     let (_, counted) = running.handoffs.get_mut(&HandoffId(0)).unwrap();
     (counted.keys_total, counted.bytes_total) = (1_000, 50_000);
-    let told = running.summary(0);
-    assert_eq!((told.keys_total, told.bytes_total), (3_000, 150_000));
+    let reported = running.summary(0);
+    assert_eq!((reported.keys_total, reported.bytes_total), (3_000, 150_000));
 }

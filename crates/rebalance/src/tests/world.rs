@@ -4,17 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use handoff::{
-    ClusterId, Decisions, HandoffId, Incarnation, Refusal, Server, SourceEvent, SourceFacts,
+    ClusterId, Decisions, HandoffId, Incarnation, OwnershipError, Shard, SourceEvent,
+    SourceEventData,
 };
 use ring::{Placement, RangeMap, RangeSet, Ring, RingDocument};
-use shard_api::{Change, NodeState, Peers, Request};
+use shard_api::{Change, Peers, Request, ShardState};
 
 use crate::CoordinatorConfig;
 use crate::action::{Action, Handoff, Plan};
-use crate::change::{first_document, next_document, propose, wished_document};
+use crate::change::{desired_document, first_document, next_document, propose};
+use crate::desired::DesiredState;
 use crate::plan::{PlanInput, plan};
 use crate::view::{Observed, View};
-use crate::wish::Wish;
 
 mod exchange;
 
@@ -31,16 +32,16 @@ pub(crate) enum Fault {
 pub(crate) struct World {
     pub(crate) document: RingDocument,
     pub(crate) assignment: RangeMap<String>,
-    pub(crate) nodes: BTreeMap<String, Decisions>,
+    pub(crate) shards: BTreeMap<String, Decisions>,
     pub(crate) down: BTreeSet<String>,
     pub(crate) observed: Observed,
-    pub(crate) wish: Wish,
+    pub(crate) desired: DesiredState,
     pub(crate) commits: usize,
     peers: Peers,
-    pub(crate) told_peers: BTreeMap<String, BTreeMap<String, String>>,
+    pub(crate) known_peers: BTreeMap<String, BTreeMap<String, String>>,
     /// Ranges of wiped volumes, which may temporarily have no owner.
     accepted: RangeSet,
-    drawn: u128,
+    last_id: u128,
     random: u64,
     pub(crate) disk_free_bytes: u64,
     /// The number of keys in the whole ring.
@@ -64,15 +65,15 @@ impl World {
             )
             .unwrap(),
             assignment: RangeMap::default(),
-            nodes: BTreeMap::new(),
+            shards: BTreeMap::new(),
             down: BTreeSet::new(),
             observed: Observed::default(),
-            wish: Wish::default(),
+            desired: DesiredState::default(),
             commits: 0,
             peers: Peers::default(),
-            told_peers: BTreeMap::new(),
+            known_peers: BTreeMap::new(),
             accepted: RangeSet::default(),
-            drawn: 0,
+            last_id: 0,
             random: seed | 1,
             disk_free_bytes: 1 << 40,
             n_keys: 100_000.0,
@@ -88,15 +89,15 @@ impl World {
     }
 
     /// Creates shards and a first ring document. No ranges are granted yet.
-    pub(crate) fn new(servers: usize, seed: u64) -> Self {
-        Self::with_hash_tags(true, servers, seed)
+    pub(crate) fn new(shards: usize, seed: u64) -> Self {
+        Self::with_hash_tags(true, shards, seed)
     }
 
-    pub(crate) fn with_hash_tags(hash_tags: bool, servers: usize, seed: u64) -> Self {
+    pub(crate) fn with_hash_tags(hash_tags: bool, shards: usize, seed: u64) -> Self {
         let mut world = Self::empty(seed);
-        world.wish_members(servers);
+        world.scale_to(shards);
         world.observe();
-        let members = world.wish.members.clone();
+        let members = world.desired.members.clone();
         let config = CoordinatorConfig {
             virtual_nodes: 8,
             hash_tags,
@@ -108,31 +109,31 @@ impl World {
     }
 
     /// Sets the desired number of shards, and starts those that do not exist.
-    pub(crate) fn wish_members(&mut self, count: usize) {
-        if self.wish.members.is_empty() {
-            self.wish.members.push("kv-0".to_owned());
+    pub(crate) fn scale_to(&mut self, count: usize) {
+        if self.desired.members.is_empty() {
+            self.desired.members.push("kv-0".to_owned());
         }
-        self.wish.scale(count, "kv").unwrap();
-        for name in self.wish.servers() {
+        self.desired.scale(count, "kv").unwrap();
+        for name in self.desired.shards() {
             self.start(&name);
         }
     }
 
     /// Requests the removal of the middle member, unless it is the only one.
-    pub(crate) fn wish_middle_gone(&mut self) {
-        let middle = self.wish.members[self.wish.members.len() / 2].clone();
-        let _ = self.wish.remove(Some(&middle));
+    pub(crate) fn remove_middle_member(&mut self) {
+        let middle = self.desired.members[self.desired.members.len() / 2].clone();
+        let _ = self.desired.remove(Some(&middle));
     }
 
-    pub(crate) fn accept(&mut self, server: Server) {
-        self.wish.accepted.insert(server);
+    pub(crate) fn accept(&mut self, shard: Shard) {
+        self.desired.accepted.insert(shard);
     }
 
     pub(crate) fn start(&mut self, name: &str) {
-        if !self.nodes.contains_key(name) {
-            let incarnation = Incarnation(self.draw());
-            let server = Server { name: name.to_owned(), incarnation };
-            self.nodes.insert(name.to_owned(), Decisions::new(CLUSTER, server));
+        if !self.shards.contains_key(name) {
+            let incarnation = Incarnation(self.new_id());
+            let shard = Shard { name: name.to_owned(), incarnation };
+            self.shards.insert(name.to_owned(), Decisions::new(CLUSTER, shard));
             self.peers.addresses.insert(name.to_owned(), format!("{name}:1"));
         }
     }
@@ -143,9 +144,9 @@ impl World {
                 self.down.insert(name);
             }
             Fault::Wiped(name) => {
-                self.accepted = self.accepted.union(&self.nodes[&name].owned().ranges());
-                self.nodes.remove(&name);
-                self.told_peers.remove(&name);
+                self.accepted = self.accepted.union(&self.shards[&name].owned().ranges());
+                self.shards.remove(&name);
+                self.known_peers.remove(&name);
                 self.start(&name);
             }
         }
@@ -153,9 +154,9 @@ impl World {
 
     /// Crashes or restarts a random shard. Its recorded state survives.
     pub(crate) fn random_fault(&mut self) {
-        let names: Vec<String> = self.nodes.keys().cloned().collect();
-        let name = names[self.below(names.len())].clone();
-        match self.below(4) {
+        let names: Vec<String> = self.shards.keys().cloned().collect();
+        let name = names[self.random_below(names.len())].clone();
+        match self.random_below(4) {
             0 => {
                 self.down.insert(name);
             }
@@ -173,38 +174,38 @@ impl World {
     /// Polls the shards one at a time, advancing handoffs in between.
     pub(crate) fn observe(&mut self) {
         let mut observed = Observed::default();
-        let mut names: Vec<String> = self.nodes.keys().cloned().collect();
-        if self.below(2) == 0 {
+        let mut names: Vec<String> = self.shards.keys().cloned().collect();
+        if self.random_below(2) == 0 {
             names.reverse();
         }
         for name in names {
-            self.look_at(&name, &mut observed);
+            self.poll_shard(&name, &mut observed);
             self.progress();
         }
         self.observed = observed;
     }
 
-    fn look_at(&self, name: &str, observed: &mut Observed) {
+    fn poll_shard(&self, name: &str, observed: &mut Observed) {
         if self.down.contains(name) {
-            observed.silent.insert(name.to_owned(), "it is down".to_owned());
+            observed.unreachable.insert(name.to_owned(), "it is down".to_owned());
         } else {
             observed.states.insert(name.to_owned(), self.state_of(name));
         }
     }
 
     /// Returns the state that the named shard reports.
-    pub(crate) fn state_of(&self, name: &str) -> NodeState {
-        let node = &self.nodes[name];
-        let admission = node.admit(&self.document);
-        let mut state = NodeState::of(node, admission.is_ok());
+    pub(crate) fn state_of(&self, name: &str) -> ShardState {
+        let shard = &self.shards[name];
+        let admission = shard.admit(&self.document);
+        let mut state = ShardState::of(shard, admission.is_ok());
         for status in &mut state.handoffs {
             (status.keys_moved, status.keys_total) = (10, 12);
             (status.bytes_moved, status.bytes_total) = (1_000, 1_200);
         }
-        NodeState {
+        ShardState {
             admission_error: admission.err().map(|error| error.to_string()),
             disk_free_bytes: self.disk_free_bytes,
-            peers: self.told_peers.get(name).cloned().unwrap_or_default(),
+            peers: self.known_peers.get(name).cloned().unwrap_or_default(),
             ..state
         }
     }
@@ -215,30 +216,30 @@ impl World {
             assignment: &self.assignment,
             term: Self::TERM,
             observed: &self.observed,
-            wish: &self.wish,
+            desired: &self.desired,
             peers: &self.peers,
             parallel_handoffs: Self::PARALLEL,
         };
-        let drawn = &mut self.drawn;
+        let last_id = &mut self.last_id;
         plan(&input, &mut || {
-            *drawn += 1;
-            HandoffId(*drawn)
+            *last_id += 1;
+            HandoffId(*last_id)
         })
     }
 
     /// Whether the ring document differs from the desired state.
-    pub(crate) fn wishes_something(&self) -> bool {
-        wished_document(&self.document, &self.wish, &self.observed) != Ok(None)
+    pub(crate) fn has_pending_change(&self) -> bool {
+        desired_document(&self.document, &self.desired, &self.observed) != Ok(None)
     }
 
     /// Executes the plan's actions and then its commit, dropping some requests at random.
-    pub(crate) fn carry_out(&mut self, plan: &Plan) {
+    pub(crate) fn execute(&mut self, plan: &Plan) {
         for action in &plan.actions {
-            if self.below(8) != 0 {
+            if self.random_below(8) != 0 {
                 self.request(action);
             }
         }
-        let next = next_document(&self.document, plan, &self.wish, &self.observed);
+        let next = next_document(&self.document, plan, &self.desired, &self.observed);
         if let Some(next) = next.unwrap_or_default().or_else(|| plan.after_tags.clone()) {
             self.commit(next);
         }
@@ -246,17 +247,17 @@ impl World {
 
     fn commit(&mut self, next: RingDocument) {
         let mut now = Observed::default();
-        self.nodes.keys().for_each(|name| self.look_at(name, &mut now));
+        self.shards.keys().for_each(|name| self.poll_shard(name, &mut now));
         let proposed = propose(Some(&self.document), next, Self::TERM, &now);
         let Ok((next, recorders)) = proposed else { return };
-        for server in recorders {
-            self.ask(&server, Change::Ring(next.clone())).unwrap();
+        for shard in recorders {
+            self.send(&shard, Change::Ring(next.clone())).unwrap();
             // Simulate a coordinator crash before the commit.
-            if self.below(16) == 0 {
+            if self.random_below(16) == 0 {
                 return;
             }
         }
-        self.wish.accepted.retain(|server| !server.is_dead_in(&next));
+        self.desired.accepted.retain(|shard| !shard.is_dead_in(&next));
         self.adopt(next);
     }
 
@@ -267,71 +268,71 @@ impl World {
     }
 
     fn request(&mut self, action: &Action) {
-        let (server, change) = action.request();
-        if self.down.contains(&server.name) {
+        let (shard, change) = action.request();
+        if self.down.contains(&shard.name) {
             return;
         }
-        let asked = self.ask(&server, change);
+        let result = self.send(&shard, change);
         match action {
-            Action::Start(handoff) if asked.is_ok() && self.below(8) != 0 => {
+            Action::Start(handoff) if result.is_ok() && self.random_below(8) != 0 => {
                 self.request(&Action::Give(handoff.clone()));
             }
             // The planner must never plan one of these requests if it would be rejected.
-            Action::Ask(_, Change::Term | Change::Ring(_) | Change::Grant { .. }) => {
-                assert_eq!(asked, Ok(()), "{action:?}");
+            Action::Send(_, Change::Term | Change::Ring(_) | Change::Grant { .. }) => {
+                assert_eq!(result, Ok(()), "{action:?}");
             }
             _ => {}
         }
     }
 
     /// Sends a request to the shard's address, where a different volume may be running by now.
-    pub(crate) fn ask(&mut self, server: &Server, change: Change) -> Result<(), Refusal> {
-        let request = Request { term: Self::TERM, incarnation: server.incarnation, change };
-        self.answer(&server.name, request)
+    pub(crate) fn send(&mut self, shard: &Shard, change: Change) -> Result<(), OwnershipError> {
+        let request = Request { term: Self::TERM, incarnation: shard.incarnation, change };
+        self.handle(&shard.name, request)
     }
 
     /// Handles a request as the named shard.
-    pub(crate) fn answer(&mut self, name: &str, request: Request) -> Result<(), Refusal> {
+    pub(crate) fn handle(&mut self, name: &str, request: Request) -> Result<(), OwnershipError> {
         let document = self.document.clone();
-        let node = self.nodes.get_mut(name).unwrap();
-        node.take_head(request.head())?;
+        let shard = self.shards.get_mut(name).unwrap();
+        shard.accept_header(request.header())?;
         match request.change {
             Change::Term => {}
             Change::Ring(next) => {
-                node.record_ring(next)?;
-                node.observe_committed(&document);
+                shard.record_ring(next)?;
+                shard.observe_committed(&document);
             }
             Change::Grant { ranges, epoch, ring_epoch } => {
-                node.accept_grant(&ranges, epoch, ring_epoch)?;
+                shard.accept_grant(&ranges, epoch, ring_epoch)?;
             }
-            Change::Fence { ranges, epoch } => drop(node.fence(&ranges, epoch)?),
-            Change::Receive { id, terms } => drop(node.accept_receive(id, &terms)?),
-            Change::Give { id, terms } => drop(node.accept_give(id, &terms)?),
+            Change::Fence { ranges, epoch } => drop(shard.fence(&ranges, epoch)?),
+            Change::Receive { id, terms } => drop(shard.accept_receive(id, &terms)?),
+            Change::Give { id, terms } => drop(shard.accept_give(id, &terms)?),
             Change::Cancel { id } => {
-                node.check_cancel(id)?;
+                shard.check_cancel(id)?;
                 self.cancel(name, id);
             }
-            Change::Retire { ring_epoch } => drop(node.retire(ring_epoch)?),
+            Change::Retire { ring_epoch } => drop(shard.retire(ring_epoch)?),
             Change::Peers(peers) => {
-                self.told_peers.insert(name.to_owned(), peers.addresses);
+                self.known_peers.insert(name.to_owned(), peers.addresses);
             }
         }
         Ok(())
     }
 
-    fn node_up(&mut self, name: &str) -> Option<&mut Decisions> {
-        if self.down.contains(name) { None } else { self.nodes.get_mut(name) }
+    fn shard_up(&mut self, name: &str) -> Option<&mut Decisions> {
+        if self.down.contains(name) { None } else { self.shards.get_mut(name) }
     }
 
     /// Checks OneOwner, and that every point has an owner on some volume.
     pub(crate) fn check_invariants(&self) {
         let mut served = RangeSet::default();
         let mut owned = RangeSet::default();
-        for node in self.nodes.values() {
-            let serving = node.serving();
+        for shard in self.shards.values() {
+            let serving = shard.serving();
             assert!(served.intersection(&serving).is_empty(), "two owners");
             served = served.union(&serving);
-            owned = owned.union(&node.owned().ranges());
+            owned = owned.union(&shard.owned().ranges());
         }
         if self.document.phase == ring::Phase::Bootstrapped {
             assert!(
@@ -359,7 +360,7 @@ impl World {
                 return;
             }
             plan.actions.retain(|one| !matches!(one, Action::Start(_)));
-            self.carry_out(&plan);
+            self.execute(&plan);
         }
         panic!("the condition was never met");
     }
@@ -368,18 +369,18 @@ impl World {
     pub(crate) fn receive_only(&mut self) -> bool {
         let Some(handoff) = self.planned_start() else { return false };
         let (target, receive) = handoff.receive();
-        self.ask(&target, receive).is_ok()
+        self.send(&target, receive).is_ok()
     }
 
     /// Runs one planned handoff until its source is frozen.
     pub(crate) fn freeze_one(&mut self) -> bool {
         let Some(handoff) = self.planned_start() else { return false };
-        for (server, change) in [handoff.receive(), handoff.give()] {
-            self.ask(&server, change).unwrap();
+        for (shard, change) in [handoff.receive(), handoff.give()] {
+            self.send(&shard, change).unwrap();
         }
-        let source = self.nodes.get_mut(&handoff.source.name).unwrap();
-        let facts = SourceFacts::default();
-        source.source_event(handoff.id, SourceEvent::CaughtUp, &facts).unwrap();
+        let source = self.shards.get_mut(&handoff.source.name).unwrap();
+        let data = SourceEventData::default();
+        source.source_event(handoff.id, SourceEvent::CaughtUp, &data).unwrap();
         true
     }
 
@@ -390,16 +391,16 @@ impl World {
         })
     }
 
-    fn draw(&mut self) -> u128 {
-        self.drawn += 1;
-        self.drawn
+    fn new_id(&mut self) -> u128 {
+        self.last_id += 1;
+        self.last_id
     }
 
     /// Returns a random number below the given limit (xorshift).
-    fn below(&mut self, bound: usize) -> usize {
+    fn random_below(&mut self, limit: usize) -> usize {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
-        usize::try_from(self.random >> 16).unwrap_or(0) % bound
+        usize::try_from(self.random >> 16).unwrap_or(0) % limit
     }
 }

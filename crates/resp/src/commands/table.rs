@@ -181,24 +181,24 @@ commands! {
     Restore "restore" -4 [1 1 1] Write One "2.6.0"
         "Creates a key from the serialized representation of a value."
         "key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ count]";
-    RingkvCount "ringkv.count" 4 [0 0 0] Node One "7.0.0" "Counts keys in a part of a range." "";
-    RingkvExec "ringkv.exec" -2 [0 0 0] Node One "7.0.0" "Runs commands atomically." "";
-    RingkvFlush "ringkv.flush" -4 [0 0 0] Node One "7.0.0" "Removes keys in a part of a range." "";
+    RingkvCount "ringkv.count" 4 [0 0 0] Internal One "7.0.0" "Counts keys in a part of a range." "";
+    RingkvExec "ringkv.exec" -2 [0 0 0] Internal One "7.0.0" "Runs commands atomically." "";
+    RingkvFlush "ringkv.flush" -4 [0 0 0] Internal One "7.0.0" "Removes keys in a part of a range." "";
     RingkvGet "ringkv.get" 2 [1 1 1] Read One "7.0.0"
         "Returns the value, version and time to live of a key." "key";
-    RingkvHello "ringkv.hello" -5 [0 0 0] Node One "7.0.0" "Identifies the client as a router."
+    RingkvHello "ringkv.hello" -5 [0 0 0] Internal One "7.0.0" "Identifies the client as a router."
         "";
-    RingkvIn "ringkv.in" -3 [0 0 0] Node One "7.0.0" "Runs a command in another database." "";
+    RingkvIn "ringkv.in" -3 [0 0 0] Internal One "7.0.0" "Runs a command in another database." "";
     RingkvPut "ringkv.put" -3 [1 1 1] Write One "7.0.0"
         "Sets the value of a key, optionally conditional on its current version."
         "key value [IFNONE|IFMATCH version] [PX milliseconds] [OLD]";
     RingkvRemove "ringkv.remove" -2 [1 1 1] Write One "7.0.0"
         "Deletes a key, optionally conditional on its current version." "key [IFMATCH version]";
-    RingkvRename "ringkv.rename" -5 [0 0 0] Node One "7.0.0" "Runs one step of a RENAME." "";
-    RingkvResume "ringkv.resume" 3 [0 0 0] Node One "7.0.0"
+    RingkvRename "ringkv.rename" -5 [0 0 0] Internal One "7.0.0" "Runs one step of a RENAME." "";
+    RingkvResume "ringkv.resume" 3 [0 0 0] Internal One "7.0.0"
         "Resumes this connection's commands on a range that was refused." "";
-    RingkvScan "ringkv.scan" -4 [0 0 0] Node One "7.0.0" "Returns keys in a part of a range." "";
-    RingkvWatch "ringkv.watch" 2 [0 0 0] Node One "7.0.0"
+    RingkvScan "ringkv.scan" -4 [0 0 0] Internal One "7.0.0" "Returns keys in a part of a range." "";
+    RingkvWatch "ringkv.watch" 2 [0 0 0] Internal One "7.0.0"
         "Waits until the ranges that the shard serves differ from the caller's view." "";
     Role "role" 1 [0 0 0] Server One "2.8.12" "Returns the replication role." "";
     Scan "scan" -2 [0 0 0] Range One "2.8.0" "Iterates over the key names."

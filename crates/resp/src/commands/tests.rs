@@ -19,7 +19,7 @@ fn the_table_is_sorted_and_lookup_ignores_case() {
 
 #[test]
 fn arity_is_exact_or_a_minimum() {
-    let takes = |name: &[u8], words| lookup(name).is_some_and(|spec| spec.takes(words));
+    let takes = |name: &[u8], words| lookup(name).is_some_and(|spec| spec.accepts_arg_count(words));
     assert!(!takes(b"get", 1) && takes(b"get", 2) && !takes(b"get", 3));
     assert!(!takes(b"set", 2) && takes(b"set", 3) && takes(b"set", 9));
     assert!(takes(b"mset", 3) && !takes(b"mset", 4) && takes(b"msetnx", 5));
@@ -30,8 +30,8 @@ fn keys_are_found() {
     let check = |line: &str, expected: &[usize]| {
         let command = Command::new(&line.split(' ').collect::<Vec<_>>());
         let spec = lookup(command.name());
-        let places: Vec<_> = spec.into_iter().flat_map(|s| s.key_places(&command)).collect();
-        assert_eq!(places, expected, "{line}");
+        let positions: Vec<_> = spec.into_iter().flat_map(|s| s.key_positions(&command)).collect();
+        assert_eq!(positions, expected, "{line}");
     };
     check("get a", &[1]);
     check("set a b ex 1", &[1]);

@@ -50,7 +50,7 @@ fn argument(text: &str) -> Reply {
     let inside = |open, close| body.strip_prefix(open)?.strip_suffix(close);
     let optional = inside('[', ']');
     let flags = [("optional", optional.is_some()), ("multiple", single.is_some())];
-    let flags: Vec<_> = flags.into_iter().filter(|(_, is_so)| *is_so).collect();
+    let flags: Vec<_> = flags.into_iter().filter(|(_, is_set)| *is_set).collect();
     let body = optional.or_else(|| inside('(', ')')).unwrap_or(body);
     let mut fields = match split(body, '|').collect::<Vec<_>>().as_slice() {
         [_] | [] => words(body),
@@ -116,7 +116,7 @@ mod tests {
     use crate::commands::{COMMANDS, CommandSpec, Id, Kind};
 
     /// The minimum number of arguments that `syntax` allows.
-    fn least(syntax: &str) -> usize {
+    fn min_args(syntax: &str) -> usize {
         let parts = split(syntax, ' ').filter(|part| !part.starts_with('['));
         let words = |part: &str| match part.trim_end_matches("...").strip_prefix('(') {
             Some(inside) if !inside.contains('|') => inside.split(' ').count(),
@@ -128,10 +128,10 @@ mod tests {
     #[test]
     fn each_syntax_matches_the_arity_of_its_command() {
         // QUIT accepts any arguments.
-        let public = |spec: &&CommandSpec| spec.kind != Kind::Node && spec.id != Id::Quit;
+        let public = |spec: &&CommandSpec| spec.kind != Kind::Internal && spec.id != Id::Quit;
         for spec in COMMANDS.iter().filter(public) {
             let syntax = spec.syntax;
-            assert_eq!(1 + least(syntax), spec.arity.unsigned_abs() as usize, "{}", spec.name);
+            assert_eq!(1 + min_args(syntax), spec.arity.unsigned_abs() as usize, "{}", spec.name);
             let is_open = syntax.contains(['[']) || syntax.contains("...");
             assert_eq!(is_open, spec.arity < 0, "{}", spec.name);
         }

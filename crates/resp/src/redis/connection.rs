@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::transaction::State;
 use super::{
-    NOT_AN_INTEGER, Outcome, REDIS_VERSION, Reply, SYNTAX_ERROR, Transaction, Watched,
+    CommandResult, NOT_AN_INTEGER, REDIS_VERSION, Reply, SYNTAX_ERROR, Transaction, WatchedKey,
     parse_integer,
 };
 
@@ -17,8 +17,8 @@ pub const DATABASES: u8 = 16;
 
 /// Limits on the argument count and size before a client authenticates. They match Redis' limits or
 /// are slightly higher.
-const MAX_ARGS_BEFORE_PASSWORD: usize = 16;
-const MAX_BULK_BYTES_BEFORE_PASSWORD: usize = 16 << 10;
+const MAX_ARGS_BEFORE_AUTH: usize = 16;
+const MAX_BULK_BYTES_BEFORE_AUTH: usize = 16 << 10;
 
 /// The error for a client that has not authenticated.
 pub const NO_PASSWORD: &str = "NOAUTH Authentication required.";
@@ -48,11 +48,11 @@ HELP
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PasswordCheck {
     /// The password is correct.
-    Right,
+    Correct,
     /// The password is incorrect.
-    Wrong,
+    Incorrect,
     /// The configured password cannot be read at the moment.
-    Unknown,
+    Unavailable,
 }
 
 /// Whether the client may run commands.
@@ -67,10 +67,10 @@ enum Access {
 }
 
 /// Tightens `limits` for an unauthenticated client, leaving enough room for AUTH and HELLO.
-pub fn limits_before_password(limits: Limits) -> Limits {
+pub fn limits_before_auth(limits: Limits) -> Limits {
     Limits {
-        max_args: limits.max_args.min(MAX_ARGS_BEFORE_PASSWORD),
-        max_bulk_bytes: limits.max_bulk_bytes.min(MAX_BULK_BYTES_BEFORE_PASSWORD),
+        max_args: limits.max_args.min(MAX_ARGS_BEFORE_AUTH),
+        max_bulk_bytes: limits.max_bulk_bytes.min(MAX_BULK_BYTES_BEFORE_AUTH),
         ..limits
     }
 }
@@ -123,7 +123,7 @@ impl Session {
     }
 
     /// Whether an unauthenticated client may run this command.
-    pub const fn is_for_all(id: Id) -> bool {
+    pub const fn is_allowed_without_auth(id: Id) -> bool {
         matches!(id, Id::Auth | Id::Hello | Id::Quit | Id::Reset)
     }
 
@@ -135,24 +135,24 @@ impl Session {
 
     /// Rejects or queues a command while the session is restricted, and returns the reply. Returns
     /// `None` if the command should be handled normally.
-    pub fn hold_back(&mut self, command: &Command) -> Option<Reply> {
+    pub fn intercept(&mut self, command: &Command) -> Option<Reply> {
         let spec = lookup(command.name());
         if !self.is_locked() {
             return self.transaction.queue(spec, command);
         }
-        let spec = spec.filter(|spec| spec.takes(command.len()))?;
-        (!Self::is_for_all(spec.id)).then(|| Reply::Error(NO_PASSWORD.into()))
+        let spec = spec.filter(|spec| spec.accepts_arg_count(command.len()))?;
+        (!Self::is_allowed_without_auth(spec.id)).then(|| Reply::Error(NO_PASSWORD.into()))
     }
 
     /// If `command` is the EXEC of a valid transaction, ends the transaction and returns it.
     pub fn end_transaction(&mut self, command: &Command) -> Option<Transaction> {
-        let is_sound = matches!(self.transaction.state, State::Queueing) && !self.is_locked();
-        let ends = is_sound && command.name_is("EXEC") && command.len() == 1;
+        let is_valid = matches!(self.transaction.state, State::Queueing) && !self.is_locked();
+        let ends = is_valid && command.name_is("EXEC") && command.len() == 1;
         ends.then(|| std::mem::take(&mut self.transaction))
     }
 
     /// Records the current versions of the keys of a WATCH, and returns the reply.
-    pub fn watch(&mut self, versions: impl IntoIterator<Item = Watched>) -> Reply {
+    pub fn watch(&mut self, versions: impl IntoIterator<Item = WatchedKey>) -> Reply {
         self.transaction
             .watch(versions)
             .map_or_else(|text| Reply::Error(text.into()), |()| Reply::Ok)
@@ -160,7 +160,7 @@ impl Session {
 
     /// Records that the decoder rejected a command, which aborts any open transaction.
     pub fn refuse_command(&mut self) {
-        self.transaction.refuse();
+        self.transaction.abort();
     }
 
     /// The size of the watched keys and queued commands, in bytes.
@@ -197,7 +197,7 @@ impl Session {
     }
 
     /// Switches to `database`, even if clients cannot SELECT it.
-    pub const fn enter(&mut self, database: u8) {
+    pub const fn set_database(&mut self, database: u8) {
         self.database = database;
     }
 
@@ -208,17 +208,17 @@ impl Session {
 
     /// Executes a command of kind `Connection`. The caller must close the connection after QUIT.
     /// `check` verifies passwords if authentication is required.
-    pub fn answer(
+    pub fn execute(
         &mut self,
         id: Id,
         command: &Command,
         now_ms: u64,
         check: impl FnOnce(&[u8]) -> PasswordCheck,
-    ) -> Outcome {
-        if self.is_locked() && !Self::is_for_all(id) {
+    ) -> CommandResult {
+        if self.is_locked() && !Self::is_allowed_without_auth(id) {
             return Err(NO_PASSWORD.into());
         }
-        let arg = |place| command.arg(place).unwrap_or_default();
+        let arg = |position| command.arg(position).unwrap_or_default();
         match id {
             Id::Ping => match command.len() {
                 1 => Ok(Reply::Simple("PONG")),
@@ -253,7 +253,7 @@ impl Session {
         }
     }
 
-    fn select(&mut self, word: &[u8]) -> Outcome {
+    fn select(&mut self, word: &[u8]) -> CommandResult {
         let database = parse_database(word)?;
         if database != self.database && !self.transaction.watched.is_empty() {
             return Err("ERR keys of another database are watched; send UNWATCH first".into());
@@ -262,8 +262,12 @@ impl Session {
         Ok(Reply::Ok)
     }
 
-    fn auth(&mut self, command: &Command, check: impl FnOnce(&[u8]) -> PasswordCheck) -> Outcome {
-        let arg = |place| command.arg(place).unwrap_or_default();
+    fn auth(
+        &mut self,
+        command: &Command,
+        check: impl FnOnce(&[u8]) -> PasswordCheck,
+    ) -> CommandResult {
+        let arg = |position| command.arg(position).unwrap_or_default();
         match command.len() {
             2 if self.access == Access::Open => {
                 Err("ERR AUTH <password> called without any password configured for the default \
@@ -290,18 +294,22 @@ impl Session {
             return Ok(());
         }
         match check(password) {
-            PasswordCheck::Right => {
+            PasswordCheck::Correct => {
                 self.access = Access::Unlocked;
                 Ok(())
             }
-            PasswordCheck::Wrong => Err(WRONG_PASSWORD.into()),
-            PasswordCheck::Unknown => {
+            PasswordCheck::Incorrect => Err(WRONG_PASSWORD.into()),
+            PasswordCheck::Unavailable => {
                 Err("ERR the password cannot be checked now; see the server log".into())
             }
         }
     }
 
-    fn hello(&mut self, command: &Command, check: impl FnOnce(&[u8]) -> PasswordCheck) -> Outcome {
+    fn hello(
+        &mut self,
+        command: &Command,
+        check: impl FnOnce(&[u8]) -> PasswordCheck,
+    ) -> CommandResult {
         let protocol = match command.arg(1).map(parse_integer) {
             None => self.protocol,
             Some(Some(2)) => Protocol::Resp2,
@@ -349,11 +357,11 @@ impl Session {
         ]))
     }
 
-    fn client(&mut self, command: &Command, now_ms: u64) -> Outcome {
+    fn client(&mut self, command: &Command, now_ms: u64) -> CommandResult {
         let subcommand = command.arg(1).unwrap_or_default().to_ascii_lowercase();
         let words = command.len();
-        let arg = |place| command.arg(place).unwrap_or_default();
-        let on_off = |place| is_keyword(arg(place), "ON") || is_keyword(arg(place), "OFF");
+        let arg = |position| command.arg(position).unwrap_or_default();
+        let on_off = |position| is_keyword(arg(position), "ON") || is_keyword(arg(position), "OFF");
         match (subcommand.as_slice(), words) {
             (b"id", 2) => Ok(Reply::Integer(i64::try_from(self.id).unwrap_or(i64::MAX))),
             (b"getname", 2) if self.name.is_empty() => Ok(Reply::Null),
@@ -378,14 +386,14 @@ impl Session {
         }
     }
 
-    fn set_name(&mut self, name: &[u8]) -> Outcome {
+    fn set_name(&mut self, name: &[u8]) -> CommandResult {
         check_printable(name, "Client names")?;
         self.name = Bytes::copy_from_slice(name);
         Ok(Reply::Ok)
     }
 
-    fn set_info(&mut self, option: &[u8], value: &[u8]) -> Outcome {
-        let place = if is_keyword(option, "LIB-NAME") {
+    fn set_info(&mut self, option: &[u8], value: &[u8]) -> CommandResult {
+        let field = if is_keyword(option, "LIB-NAME") {
             &mut self.library_name
         } else if is_keyword(option, "LIB-VER") {
             &mut self.library_version
@@ -394,7 +402,7 @@ impl Session {
             return Err(format!("ERR Unrecognized option '{option}'").into());
         };
         check_printable(value, "lib-name and lib-ver")?;
-        *place = Bytes::copy_from_slice(value);
+        *field = Bytes::copy_from_slice(value);
         Ok(Reply::Ok)
     }
 

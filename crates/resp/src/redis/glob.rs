@@ -40,7 +40,7 @@ impl Glob {
             // A class may be as long as the rest of the pattern.
             let steps = if pattern.starts_with(b"[") { pattern.len() } else { 1 };
             self.steps_left.set(self.steps_left.get().checked_sub(steps).ok_or(TOO_EXPENSIVE)?);
-            let fitting = match (pattern, rest) {
+            let matched = match (pattern, rest) {
                 ([b'*', after @ ..], _) => {
                     retry = Some((after, rest));
                     Some((after, rest))
@@ -49,7 +49,7 @@ impl Glob {
                 (_, []) => return Ok(false),
                 (_, [byte, others @ ..]) => take_one(pattern, *byte).map(|after| (after, others)),
             };
-            (pattern, rest) = match (fitting, retry) {
+            (pattern, rest) = match (matched, retry) {
                 (Some(next), _) => next,
                 (None, Some((after, [_, from @ ..]))) => {
                     retry = Some((after, from));
@@ -74,8 +74,8 @@ fn take_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
 
 /// Returns the pattern after a character class if the class accepts `byte`. The last parameter is
 /// false for a negated class. An unclosed class extends to the end of the pattern.
-fn take_class(mut class: &[u8], byte: u8, wished: bool) -> Option<&[u8]> {
-    let mut holds = false;
+fn take_class(mut class: &[u8], byte: u8, expected: bool) -> Option<&[u8]> {
+    let mut contains = false;
     loop {
         let (low, high, after) = match class {
             [] => break,
@@ -87,8 +87,8 @@ fn take_class(mut class: &[u8], byte: u8, wished: bool) -> Option<&[u8]> {
             [one, b'-', other, after @ ..] => (one.min(other), one.max(other), after),
             [one, after @ ..] => (one, one, after),
         };
-        holds |= (*low..=*high).contains(&byte);
+        contains |= (*low..=*high).contains(&byte);
         class = after;
     }
-    (holds == wished).then_some(class)
+    (contains == expected).then_some(class)
 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::{Command, is_keyword};
 
-use super::facts::Facts;
+use super::server_info::ServerInfo;
 use super::{DATABASES, REDIS_VERSION, Reply};
 
 /// Section, name and value.
@@ -55,22 +55,24 @@ const SECTIONS: [&str; 9] = [
     "Keyspace",
 ];
 
-pub(super) fn info(command: &Command, facts: &Facts) -> Reply {
+pub(super) fn info(command: &Command, server_info: &ServerInfo) -> Reply {
     let every = ["all", "default", "everything"];
-    let is_wanted = |section: &&str| {
+    let is_requested = |section: &&str| {
         let names = |word: &[u8]| {
             is_keyword(word, section) || every.iter().any(|name| is_keyword(word, name))
         };
         command.len() == 1 || command.args().skip(1).any(names)
     };
-    let common = [measured_lines(facts), process_lines(facts), constant_lines()].concat();
+    let common =
+        [measured_lines(server_info), process_lines(server_info), constant_lines()].concat();
     let mut text = String::new();
-    for section in SECTIONS.iter().filter(|section| is_wanted(section)) {
+    for section in SECTIONS.iter().filter(|section| is_requested(section)) {
         let gap = if text.is_empty() { "" } else { "\r\n" };
         let _ = write!(text, "{gap}# {section}\r\n");
         let lines = common.iter().filter(|(of, ..)| of == section);
         let lines = lines.map(|(_, name, value)| (name, value));
-        let own = facts.own.iter().filter(|(of, _)| of.eq_ignore_ascii_case(section));
+        let own =
+            server_info.extra_fields.iter().filter(|(of, _)| of.eq_ignore_ascii_case(section));
         let own = own.flat_map(|(_, lines)| lines).map(|(name, value)| (name, value));
         for (name, value) in lines.chain(own) {
             let _ = write!(text, "{name}:{value}\r\n");
@@ -79,51 +81,51 @@ pub(super) fn info(command: &Command, facts: &Facts) -> Reply {
     Reply::Verbatim(text)
 }
 
-fn measured_lines(facts: &Facts) -> Vec<Line> {
-    let peak_bytes = facts.sampler.peak_stored_bytes.max(facts.stored_bytes);
+fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {
+    let peak_bytes = server_info.sampler.peak_stored_bytes.max(server_info.stored_bytes);
     let mut lines = vec![
         ("Server", "redis_version", REDIS_VERSION.to_owned()),
         ("Server", "redis_mode", "standalone".to_owned()),
         ("Server", "ringkv_version", env!("CARGO_PKG_VERSION").to_owned()),
         ("Server", "arch_bits", usize::BITS.to_string()),
-        ("Server", "process_id", facts.process_id.to_string()),
-        ("Server", "tcp_port", facts.port.to_string()),
-        ("Server", "server_time_usec", facts.unix_micros.to_string()),
-        ("Server", "uptime_in_seconds", facts.uptime_seconds.to_string()),
-        ("Server", "uptime_in_days", (facts.uptime_seconds / 86_400).to_string()),
-        ("Clients", "connected_clients", facts.connected_clients.to_string()),
-        ("Clients", "maxclients", facts.max_clients.to_string()),
-        ("Memory", "used_memory", facts.stored_bytes.to_string()),
-        ("Memory", "used_memory_human", in_units(facts.stored_bytes)),
+        ("Server", "process_id", server_info.process_id.to_string()),
+        ("Server", "tcp_port", server_info.port.to_string()),
+        ("Server", "server_time_usec", server_info.unix_micros.to_string()),
+        ("Server", "uptime_in_seconds", server_info.uptime_seconds.to_string()),
+        ("Server", "uptime_in_days", (server_info.uptime_seconds / 86_400).to_string()),
+        ("Clients", "connected_clients", server_info.connected_clients.to_string()),
+        ("Clients", "maxclients", server_info.max_clients.to_string()),
+        ("Memory", "used_memory", server_info.stored_bytes.to_string()),
+        ("Memory", "used_memory_human", human_size(server_info.stored_bytes)),
         ("Memory", "used_memory_peak", peak_bytes.to_string()),
-        ("Memory", "used_memory_peak_human", in_units(peak_bytes)),
-        ("Memory", "used_memory_dataset", facts.stored_bytes.to_string()),
-        ("Persistence", "loading", u8::from(facts.is_loading).to_string()),
-        ("Stats", "total_connections_received", facts.total_connections.to_string()),
-        ("Stats", "total_commands_processed", facts.total_commands.to_string()),
-        ("Stats", "instantaneous_ops_per_sec", facts.sampler.commands_per_second.to_string()),
-        ("Stats", "rejected_connections", facts.rejected_connections.to_string()),
-        ("Stats", "evicted_clients", facts.evicted_clients.to_string()),
-        ("Stats", "expired_keys", facts.expired_keys.to_string()),
-        ("Stats", "keyspace_hits", facts.keyspace_hits.to_string()),
-        ("Stats", "keyspace_misses", facts.keyspace_misses.to_string()),
+        ("Memory", "used_memory_peak_human", human_size(peak_bytes)),
+        ("Memory", "used_memory_dataset", server_info.stored_bytes.to_string()),
+        ("Persistence", "loading", u8::from(server_info.is_loading).to_string()),
+        ("Stats", "total_connections_received", server_info.total_connections.to_string()),
+        ("Stats", "total_commands_processed", server_info.total_commands.to_string()),
+        ("Stats", "instantaneous_ops_per_sec", server_info.sampler.commands_per_second.to_string()),
+        ("Stats", "rejected_connections", server_info.rejected_connections.to_string()),
+        ("Stats", "evicted_clients", server_info.evicted_clients.to_string()),
+        ("Stats", "expired_keys", server_info.expired_keys.to_string()),
+        ("Stats", "keyspace_hits", server_info.keyspace_hits.to_string()),
+        ("Stats", "keyspace_misses", server_info.keyspace_misses.to_string()),
         ("Replication", "role", "master".to_owned()),
-        ("Replication", "connected_slaves", facts.followers.to_string()),
+        ("Replication", "connected_slaves", server_info.followers.to_string()),
     ];
-    for (database, (keys, expiring)) in &facts.keyspace {
+    for (database, (keys, expiring)) in &server_info.keyspace {
         let name = DATABASE_NAMES.get(usize::from(*database)).copied().unwrap_or("db");
         lines.push(("Keyspace", name, format!("keys={keys},expires={expiring},avg_ttl=0")));
     }
     lines
 }
 
-fn process_lines(facts: &Facts) -> Vec<Line> {
-    let Some(usage) = facts.process_usage.and_then(|read| read()) else { return Vec::new() };
+fn process_lines(server_info: &ServerInfo) -> Vec<Line> {
+    let Some(usage) = server_info.process_usage.and_then(|read| read()) else { return Vec::new() };
     vec![
         ("Memory", "used_memory_rss", usage.resident_bytes.to_string()),
-        ("Memory", "used_memory_rss_human", in_units(usage.resident_bytes)),
+        ("Memory", "used_memory_rss_human", human_size(usage.resident_bytes)),
         ("Memory", "total_system_memory", usage.system_bytes.to_string()),
-        ("Memory", "total_system_memory_human", in_units(usage.system_bytes)),
+        ("Memory", "total_system_memory_human", human_size(usage.system_bytes)),
         ("CPU", "used_cpu_sys", format!("{:.6}", usage.system_time.as_secs_f64())),
         ("CPU", "used_cpu_user", format!("{:.6}", usage.user_time.as_secs_f64())),
     ]
@@ -139,7 +141,7 @@ const DATABASE_NAMES: [&str; DATABASES as usize] = [
 ];
 
 /// Formats a size in Redis' human-readable form, such as `1.50K`.
-fn in_units(bytes: u64) -> String {
+fn human_size(bytes: u64) -> String {
     let units = [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
     match units.into_iter().find(|(bits, _)| bytes >> bits > 0) {
         Some((bits, unit)) => format!("{:.2}{unit}", bytes as f64 / (1_u64 << bits) as f64),

@@ -25,7 +25,7 @@ impl ScanOptions {
     ///
     /// # Errors
     /// Fails if [`Glob::matches`] does.
-    pub fn fit(&self, key: &[u8], kind: &str) -> Result<bool, &'static str> {
+    pub fn matches(&self, key: &[u8], kind: &str) -> Result<bool, &'static str> {
         if self.kind.is_some_and(|wanted| wanted != kind) {
             return Ok(false);
         }

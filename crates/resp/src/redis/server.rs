@@ -6,27 +6,32 @@ use crate::commands::{
 };
 
 use super::arguments::arguments;
-use super::facts::{Facts, Lines};
 use super::info::info;
+use super::server_info::{InfoFields, ServerInfo};
 use super::{
-    DATABASES, Glob, MAX_SLOW_COMMANDS, NOT_AN_INTEGER, Outcome, Reply, SLOW, parse_integer,
+    CommandResult, DATABASES, Glob, MAX_SLOW_COMMANDS, NOT_AN_INTEGER, Reply, SLOW_THRESHOLD,
+    parse_integer,
 };
 
 /// Maximum size of a CONFIG GET command, since each pattern is matched against every setting.
 const MAX_CONFIG_GET_BYTES: usize = 16 << 10;
 
 /// Executes a command of kind `Server`.
-pub fn answer_about_server(id: Id, command: &Command, facts: &Facts) -> Outcome {
+pub fn execute_server_command(
+    id: Id,
+    command: &Command,
+    server_info: &ServerInfo,
+) -> CommandResult {
     match id {
-        Id::Info => Ok(info(command, facts)),
-        Id::Config => config(command, facts),
-        Id::Command => about_commands(command),
-        Id::Acl => only(command, "whoami", Reply::text("default")),
-        Id::Module => only(command, "list", Reply::Array(Vec::new())),
+        Id::Info => Ok(info(command, server_info)),
+        Id::Config => config(command, server_info),
+        Id::Command => execute_command_introspection(command),
+        Id::Acl => single_subcommand(command, "whoami", Reply::text("default")),
+        Id::Module => single_subcommand(command, "list", Reply::Array(Vec::new())),
         Id::Role => Ok(role()),
-        Id::Wait => wait(command, facts),
+        Id::Wait => wait(command, server_info),
         Id::Time => {
-            let parts = [facts.unix_micros / 1_000_000, facts.unix_micros % 1_000_000];
+            let parts = [server_info.unix_micros / 1_000_000, server_info.unix_micros % 1_000_000];
             Ok(Reply::Array(parts.map(|part| Reply::text(part.to_string())).to_vec()))
         }
         other => Err(format!("ERR {other:?} is not a server command").into()),
@@ -34,7 +39,7 @@ pub fn answer_about_server(id: Id, command: &Command, facts: &Facts) -> Outcome 
 }
 
 /// Handles a command that has a single subcommand besides HELP.
-fn only(command: &Command, subcommand: &str, reply: Reply) -> Outcome {
+fn single_subcommand(command: &Command, subcommand: &str, reply: Reply) -> CommandResult {
     let name = String::from_utf8_lossy(command.name()).to_ascii_lowercase();
     let is_known = command.arg_is(1, subcommand);
     if command.arg_is(1, "help") {
@@ -52,13 +57,13 @@ fn only(command: &Command, subcommand: &str, reply: Reply) -> Outcome {
 /// Replies immediately. A write is acknowledged only after a quorum has it, and replies stay in
 /// order, so the count holds for all earlier writes by the time the client sees it. Nothing beyond
 /// a quorum is ever guaranteed, so waiting would not raise the count.
-fn wait(command: &Command, facts: &Facts) -> Outcome {
-    let integer = |place| command.arg(place).and_then(parse_integer);
+fn wait(command: &Command, server_info: &ServerInfo) -> CommandResult {
+    let integer = |position| command.arg(position).and_then(parse_integer);
     integer(1).ok_or(NOT_AN_INTEGER)?;
     if integer(2).ok_or("ERR timeout is not an integer or out of range")? < 0 {
         return Err("ERR timeout is negative".into());
     }
-    Ok(Reply::Integer(facts.quorum_followers.into()))
+    Ok(Reply::Integer(server_info.quorum_followers.into()))
 }
 
 /// Followers are not listed, because clients would try to read from them.
@@ -66,7 +71,7 @@ fn role() -> Reply {
     Reply::Array(vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())])
 }
 
-fn config(command: &Command, facts: &Facts) -> Outcome {
+fn config(command: &Command, server_info: &ServerInfo) -> CommandResult {
     let subcommand = command.arg(1).unwrap_or_default().to_ascii_lowercase();
     match (subcommand.as_slice(), command.len()) {
         (b"get", 3..) if command.raw().len() > MAX_CONFIG_GET_BYTES => {
@@ -75,7 +80,7 @@ fn config(command: &Command, facts: &Facts) -> Outcome {
         (b"get", 3..) => {
             let patterns: Vec<_> =
                 command.args().skip(2).map(|word| Glob::new(&word.to_ascii_lowercase())).collect();
-            let settings = settings(facts).into_iter();
+            let settings = settings(server_info).into_iter();
             let chosen = settings.filter(|(name, _)| {
                 patterns.iter().any(|glob| glob.matches(name.as_bytes()) == Ok(true))
             });
@@ -95,18 +100,18 @@ fn config(command: &Command, facts: &Facts) -> Outcome {
 }
 
 /// The settings that CONFIG GET reports, sorted by name.
-fn settings(facts: &Facts) -> Lines {
-    let fsync = facts.appendfsync.map(|word| ("appendfsync", word.to_owned()));
+fn settings(server_info: &ServerInfo) -> InfoFields {
+    let fsync = server_info.appendfsync.map(|word| ("appendfsync", word.to_owned()));
     let others = [
         ("appendonly", "yes".to_owned()),
         ("databases", DATABASES.to_string()),
-        ("maxclients", facts.max_clients.to_string()),
+        ("maxclients", server_info.max_clients.to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory-policy", "noeviction".to_owned()),
-        ("port", facts.port.to_string()),
-        ("proto-max-bulk-len", facts.max_value_bytes.to_string()),
+        ("port", server_info.port.to_string()),
+        ("proto-max-bulk-len", server_info.max_value_bytes.to_string()),
         ("save", String::new()),
-        ("slowlog-log-slower-than", SLOW.as_micros().to_string()),
+        ("slowlog-log-slower-than", SLOW_THRESHOLD.as_micros().to_string()),
         ("slowlog-max-len", MAX_SLOW_COMMANDS.to_string()),
         ("timeout", "0".to_owned()),
     ];
@@ -115,14 +120,14 @@ fn settings(facts: &Facts) -> Lines {
 
 /// Internal commands between routers and shards are hidden from clients.
 fn is_public(spec: &CommandSpec) -> bool {
-    spec.kind != Kind::Node
+    spec.kind != Kind::Internal
 }
 
 fn public() -> impl Iterator<Item = &'static CommandSpec> {
     COMMANDS.iter().filter(|spec| is_public(spec))
 }
 
-fn about_commands(command: &Command) -> Outcome {
+fn execute_command_introspection(command: &Command) -> CommandResult {
     let Some(word) = command.arg(1) else {
         return Ok(Reply::Array(public().map(describe).collect()));
     };
@@ -146,12 +151,14 @@ fn about_commands(command: &Command) -> Outcome {
     }
 }
 
-fn keys_of(command: &Command) -> Outcome {
+fn keys_of(command: &Command) -> CommandResult {
     let spec = command.arg(2).and_then(lookup).ok_or("ERR Invalid command specified")?;
-    let asked = command.part(2..command.len()).filter(|asked| spec.has_arity(asked.len()));
-    let asked = asked.ok_or("ERR Invalid number of arguments specified for command")?;
-    let keys: Vec<_> =
-        spec.key_places(&asked).map(|place| Reply::value(asked.arg_bytes(place))).collect();
+    let inner = command.slice(2..command.len()).filter(|inner| spec.has_arity(inner.len()));
+    let inner = inner.ok_or("ERR Invalid number of arguments specified for command")?;
+    let keys: Vec<_> = spec
+        .key_positions(&inner)
+        .map(|position| Reply::value(inner.arg_bytes(position)))
+        .collect();
     if keys.is_empty() {
         return Err("ERR The command has no key arguments".into());
     }
@@ -165,7 +172,7 @@ fn describe(spec: &CommandSpec) -> Reply {
         Kind::Write => &["write", "denyoom", "fast"],
         Kind::Range => &["readonly"],
         Kind::Connection | Kind::Server => &["loading", "stale", "fast"],
-        Kind::Node => &["admin"],
+        Kind::Internal => &["admin"],
     };
     let empty = || Reply::Array(Vec::new());
     Reply::Array(vec![
@@ -185,7 +192,7 @@ fn describe(spec: &CommandSpec) -> Reply {
 fn document(spec: &CommandSpec) -> (Reply, Reply) {
     let group = match spec.kind {
         Kind::Connection => "connection",
-        Kind::Server | Kind::Node => "server",
+        Kind::Server | Kind::Internal => "server",
         Kind::Read | Kind::Write | Kind::Range => "generic",
     };
     let pair = |name: &str, value: &str| (Reply::text(name), Reply::text(value));

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Outcome, Reply, parse_integer};
+use super::{CommandResult, Reply, parse_integer};
 use crate::Command;
 use crate::commands::{arity_error, unknown_subcommand_error};
 
 /// Commands that take at least this long are logged. Matches Redis' default.
-pub const SLOW: Duration = Duration::from_millis(10);
+pub const SLOW_THRESHOLD: Duration = Duration::from_millis(10);
 /// Maximum number of entries in the slow log.
 pub const MAX_SLOW_COMMANDS: usize = 128;
 /// Limits on the number of arguments stored per entry, and on the size of each.
 const MAX_WORDS: usize = 32;
 const MAX_WORD_BYTES: usize = 128;
 /// The number of entries that SLOWLOG GET returns without a count.
-const TOLD: usize = 10;
+const DEFAULT_COUNT: usize = 10;
 
 const HELP: &str = "\
 SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
@@ -44,9 +44,9 @@ pub struct SlowCommand {
     /// The connection ID, and the command's sequence number on that connection.
     pub id: (u64, u64),
     /// When the command finished, as time since the Unix epoch.
-    pub ended: Duration,
+    pub finished_at: Duration,
     /// How long the command took.
-    pub took: Duration,
+    pub duration: Duration,
     /// The command as the client sent it.
     pub command: Command,
     /// The client's address.
@@ -57,25 +57,26 @@ pub struct SlowCommand {
 
 impl SlowLog {
     /// Records a command, truncating long ones. Parts of a split command merge into one entry.
-    pub fn note(&mut self, slow: SlowCommand) {
+    pub fn record(&mut self, slow: SlowCommand) {
         if let Some((_, known)) = self.latest.iter_mut().find(|(_, known)| known.id == slow.id) {
-            let began = known.ended.saturating_sub(known.took);
-            (known.took, known.ended) = (slow.ended.saturating_sub(began), slow.ended);
+            let started_at = known.finished_at.saturating_sub(known.duration);
+            (known.duration, known.finished_at) =
+                (slow.finished_at.saturating_sub(started_at), slow.finished_at);
             return;
         }
-        let command = shortened(&slow.command);
+        let command = truncated(&slow.command);
         self.latest.push_front((self.next, SlowCommand { command, ..slow }));
         self.latest.truncate(MAX_SLOW_COMMANDS);
         self.next += 1;
     }
 
     /// Executes a SLOWLOG command.
-    pub fn answer(&mut self, command: &Command) -> Outcome {
+    pub fn execute(&mut self, command: &Command) -> CommandResult {
         let subcommand = command.arg(1).unwrap_or_default().to_ascii_lowercase();
         match (subcommand.as_slice(), command.len()) {
             (b"get", 2 | 3) => {
                 let count = match command.arg(2).map(parse_integer) {
-                    None => TOLD,
+                    None => DEFAULT_COUNT,
                     Some(Some(-1)) => usize::MAX,
                     Some(count) => count
                         .and_then(|count| usize::try_from(count).ok())
@@ -102,11 +103,12 @@ impl SlowLog {
 
 fn describe((number, slow): &(u64, SlowCommand)) -> Reply {
     let integer = |number: u128| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
-    let words = (0..slow.command.len()).map(|place| Reply::value(slow.command.arg_bytes(place)));
+    let words =
+        (0..slow.command.len()).map(|position| Reply::value(slow.command.arg_bytes(position)));
     Reply::Array(vec![
         integer((*number).into()),
-        integer(slow.ended.as_secs().into()),
-        integer(slow.took.as_micros()),
+        integer(slow.finished_at.as_secs().into()),
+        integer(slow.duration.as_micros()),
         Reply::Array(words.collect()),
         Reply::text(slow.client.clone()),
         Reply::Bulk(slow.client_name.clone()),
@@ -114,7 +116,7 @@ fn describe((number, slow): &(u64, SlowCommand)) -> Reply {
 }
 
 /// Truncates a command as Redis does, noting how many arguments and bytes were omitted.
-fn shortened(command: &Command) -> Command {
+fn truncated(command: &Command) -> Command {
     let n_shown = if command.len() > MAX_WORDS { MAX_WORDS - 1 } else { MAX_WORDS };
     let mut words: Vec<Vec<u8>> = command
         .args()
@@ -142,10 +144,10 @@ mod tests {
         let mut n_commands = 0;
         let mut note = |words: &[&str]| {
             n_commands += 1;
-            log.note(SlowCommand {
+            log.record(SlowCommand {
                 id: (1, n_commands),
-                ended: Duration::from_secs(7),
-                took: Duration::from_micros(12_345),
+                finished_at: Duration::from_secs(7),
+                duration: Duration::from_micros(12_345),
                 command: Command::new(words),
                 client: "1.2.3.4:5".to_owned(),
                 client_name: Bytes::from_static(b"me"),
@@ -154,31 +156,31 @@ mod tests {
         (0..200).for_each(|_| note(&["GET", "k"]));
         note(&["SET", &"k".repeat(130), "v"]);
         note(&["DEL"; 40]);
-        let mut ask = |line: &str| {
+        let mut send = |line: &str| {
             let command = Command::new(&line.split(' ').collect::<Vec<_>>());
-            log.answer(&command).unwrap_or_else(Reply::Error)
+            log.execute(&command).unwrap_or_else(Reply::Error)
         };
-        assert_eq!(ask("SLOWLOG LEN"), Reply::Integer(128));
-        let Reply::Array(latest) = ask("slowlog get 2") else { panic!("expected an array") };
+        assert_eq!(send("SLOWLOG LEN"), Reply::Integer(128));
+        let Reply::Array(latest) = send("slowlog get 2") else { panic!("expected an array") };
         let text = format!("{latest:?}");
         for part in ["201", "12345", "(9 more arguments)", "1.2.3.4:5", "(2 more bytes)", "200"] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        let length = |reply| if let Reply::Array(told) = reply { told.len() } else { 0 };
-        assert_eq!((length(ask("SLOWLOG GET")), length(ask("SLOWLOG GET -1"))), (10, 128));
+        let length = |reply| if let Reply::Array(entries) = reply { entries.len() } else { 0 };
+        assert_eq!((length(send("SLOWLOG GET")), length(send("SLOWLOG GET -1"))), (10, 128));
         for wrong in ["SLOWLOG GET -2", "SLOWLOG GET x", "SLOWLOG LEN 1", "SLOWLOG NONE"] {
-            assert!(matches!(ask(wrong), Reply::Error(_)), "{wrong}");
+            assert!(matches!(send(wrong), Reply::Error(_)), "{wrong}");
         }
         let (_, latest) = log.latest.front().cloned().unwrap();
-        log.note(SlowCommand { ended: Duration::from_secs(8), ..latest });
-        let latest = format!("{:?}", log.answer(&Command::new(&["SLOWLOG", "GET", "1"])));
+        log.record(SlowCommand { finished_at: Duration::from_secs(8), ..latest });
+        let latest = format!("{:?}", log.execute(&Command::new(&["SLOWLOG", "GET", "1"])));
         assert!(latest.contains("1012345"), "the second part adds one second: {latest}");
-        let mut ask = |line: &str| {
+        let mut send = |line: &str| {
             let command = Command::new(&line.split(' ').collect::<Vec<_>>());
-            log.answer(&command).unwrap_or_else(Reply::Error)
+            log.execute(&command).unwrap_or_else(Reply::Error)
         };
-        assert_eq!(ask("SLOWLOG LEN"), Reply::Integer(128));
-        assert_eq!(ask("SLOWLOG RESET"), Reply::Ok);
-        assert_eq!(ask("SLOWLOG LEN"), Reply::Integer(0));
+        assert_eq!(send("SLOWLOG LEN"), Reply::Integer(128));
+        assert_eq!(send("SLOWLOG RESET"), Reply::Ok);
+        assert_eq!(send("SLOWLOG LEN"), Reply::Integer(0));
     }
 }

@@ -18,7 +18,7 @@ fn command(line: &str) -> Command {
 }
 
 /// Encodes a reply on one line, with spaces in place of CRLF.
-fn sent(reply: &Reply, protocol: Protocol) -> String {
+fn encoded(reply: &Reply, protocol: Protocol) -> String {
     let mut out = BytesMut::new();
     reply.encode(&mut out, protocol);
     String::from_utf8_lossy(&out).trim_end().replace("\r\n", " ")

@@ -18,7 +18,7 @@ const MAX_WATCHED_KEYS: usize = 4_096;
 
 /// A watched key and its version at the time of WATCH.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Watched {
+pub struct WatchedKey {
     /// The key.
     pub key: Bytes,
     /// The key's version. For a missing key, the shard returns a negative token instead.
@@ -29,7 +29,7 @@ pub struct Watched {
 #[derive(Clone, Debug, Default)]
 pub struct Transaction {
     /// The transaction runs only if all of these keys still have the recorded version.
-    pub watched: Vec<Watched>,
+    pub watched: Vec<WatchedKey>,
     /// The queued commands, in order.
     pub commands: Vec<Command>,
     pub(super) state: State,
@@ -44,12 +44,12 @@ pub(super) enum State {
     /// Inside MULTI, queueing commands.
     Queueing,
     /// Inside MULTI, but a command was rejected, so EXEC will fail.
-    Broken,
+    Aborted,
 }
 
 impl Transaction {
     /// Creates a transaction from watched keys and commands.
-    pub fn new(watched: Vec<Watched>, commands: Vec<Command>) -> Self {
+    pub fn new(watched: Vec<WatchedKey>, commands: Vec<Command>) -> Self {
         Self { watched, commands, ..Self::default() }
     }
 
@@ -79,9 +79,9 @@ impl Transaction {
     }
 
     /// Aborts the open transaction, if any, because a command was rejected.
-    pub(super) fn refuse(&mut self) {
+    pub(super) fn abort(&mut self) {
         if self.state != State::None {
-            *self = Self { state: State::Broken, ..Self::default() };
+            *self = Self { state: State::Aborted, ..Self::default() };
         }
     }
 
@@ -97,10 +97,10 @@ impl Transaction {
     /// Records the current versions of keys. A key that is already watched keeps its first version.
     pub(super) fn watch(
         &mut self,
-        versions: impl IntoIterator<Item = Watched>,
+        versions: impl IntoIterator<Item = WatchedKey>,
     ) -> Result<(), &'static str> {
         let mut seen = BTreeSet::new();
-        for Watched { key, version } in versions {
+        for WatchedKey { key, version } in versions {
             // The set avoids repeated linear searches if the command names a key many times.
             if !seen.insert(key.clone()) || self.watched.iter().any(|watched| watched.key == key) {
                 continue;
@@ -109,7 +109,7 @@ impl Transaction {
                 return Err("ERR too many keys are watched; send UNWATCH first");
             }
             self.n_bytes += key.len();
-            self.watched.push(Watched { key: Bytes::copy_from_slice(&key), version });
+            self.watched.push(WatchedKey { key: Bytes::copy_from_slice(&key), version });
         }
         Ok(())
     }
@@ -118,21 +118,21 @@ impl Transaction {
     /// should handle it normally: either it is never queued, like EXEC, or it is unknown or has the
     /// wrong arity, which aborts the transaction.
     pub(super) fn queue(&mut self, spec: Option<&CommandSpec>, command: &Command) -> Option<Reply> {
-        let spec = spec.filter(|spec| spec.takes(command.len()));
+        let spec = spec.filter(|spec| spec.accepts_arg_count(command.len()));
         if spec.is_some_and(|spec| spec.id == Id::Watch) {
             return Some(Reply::Error("ERR WATCH inside MULTI is not allowed".into()));
         }
-        let refusal: Cow<'static, str> = match spec {
-            Some(spec) if is_answered_at_once(spec.id) => return None,
+        let rejection: Cow<'static, str> = match spec {
+            Some(spec) if is_never_queued(spec.id) => return None,
             None => {
-                self.refuse();
+                self.abort();
                 return None;
             }
             Some(spec) if !may_be_queued(spec) => {
                 format!("ERR '{}' is not allowed in a transaction", spec.name).into()
             }
             Some(spec) if let Err(error) = spec.check_keys(command) => error.into(),
-            Some(_) if self.state == State::Broken => return Some(Reply::Simple("QUEUED")),
+            Some(_) if self.state == State::Aborted => return Some(Reply::Simple("QUEUED")),
             Some(_) if self.commands.len() >= MAX_QUEUED_COMMANDS => {
                 format!("ERR a transaction is limited to {MAX_QUEUED_COMMANDS} commands").into()
             }
@@ -145,12 +145,12 @@ impl Transaction {
                 return Some(Reply::Simple("QUEUED"));
             }
         };
-        self.refuse();
-        Some(Reply::Error(refusal))
+        self.abort();
+        Some(Reply::Error(rejection))
     }
 }
 
-const fn is_answered_at_once(id: Id) -> bool {
+const fn is_never_queued(id: Id) -> bool {
     matches!(id, Id::Multi | Id::Exec | Id::Discard | Id::Quit | Id::Reset)
 }
 

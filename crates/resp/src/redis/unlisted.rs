@@ -11,7 +11,7 @@ const HTTP: &str = "ERR this port speaks the Redis protocol, not HTTP; closing t
 #[derive(Clone, Debug, PartialEq)]
 pub enum Unlisted {
     /// Send this reply.
-    Answer(Reply),
+    Reply(Reply),
     /// Send this reply and close the connection without reading further input, because a malicious
     /// web page may have made a browser send it.
     Close(Reply),
@@ -19,11 +19,11 @@ pub enum Unlisted {
 
 impl Session {
     /// Decides how to respond to a command that is not in the table.
-    pub fn answer_unlisted(&self, command: &Command) -> Unlisted {
+    pub fn handle_unlisted(&self, command: &Command) -> Unlisted {
         if command.name_is("POST") || command.name_is("HOST:") {
             return Unlisted::Close(Reply::Error(HTTP.into()));
         }
         let error = unknown_command_error(command.name(), command.args().skip(1));
-        Unlisted::Answer(Reply::Error(error.into()))
+        Unlisted::Reply(Reply::Error(error.into()))
     }
 }

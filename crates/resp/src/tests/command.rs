@@ -2,21 +2,21 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::pieces::{self, SMALL};
-use crate::{Command, CommandDecoder, Decoded, Limits, ProtocolError, Refusal, encode};
+use super::chunked::{self, SMALL};
+use crate::{Command, CommandDecoder, Decoded, LimitExceeded, Limits, ProtocolError, encode};
 
 /// The commands decoded from a stream, and the error that ended it, if any.
-type Outcome = (Vec<Decoded>, Option<ProtocolError>);
+type DecodeResult = (Vec<Decoded>, Option<ProtocolError>);
 
-fn decode_pieces<'a>(limits: Limits, pieces: impl IntoIterator<Item = &'a [u8]>) -> Outcome {
+fn decode_chunks<'a>(limits: Limits, pieces: impl IntoIterator<Item = &'a [u8]>) -> DecodeResult {
     let mut decoder = CommandDecoder::new(limits);
-    pieces::decode(|buffer| decoder.decode(buffer), pieces)
+    chunked::decode(|buffer| decoder.decode(buffer), pieces)
 }
 
 /// Decodes `stream` at once, and checks that decoding it byte by byte gives the same result.
-fn decode_all(limits: Limits, stream: &[u8]) -> Outcome {
-    let whole = decode_pieces(limits, [stream]);
-    assert_eq!(decode_pieces(limits, stream.chunks(1)), whole, "byte by byte");
+fn decode_all(limits: Limits, stream: &[u8]) -> DecodeResult {
+    let whole = decode_chunks(limits, [stream]);
+    assert_eq!(decode_chunks(limits, stream.chunks(1)), whole, "byte by byte");
     whole
 }
 
@@ -35,9 +35,9 @@ fn check_error(stream: &[u8], text: &str) {
     assert_eq!(error.map(|error| error.to_string()).as_deref(), Some(text));
 }
 
-fn check_small(stream: &[u8], refusal: Refusal) {
+fn check_small(stream: &[u8], rejection: LimitExceeded) {
     let stream = [stream, b"PING\r\n"].concat();
-    let expected = (vec![Decoded::Refused(refusal), command(&[b"PING"])], None);
+    let expected = (vec![Decoded::Rejected(rejection), command(&[b"PING"])], None);
     assert_eq!(decode_all(SMALL, &stream), expected);
 }
 
@@ -99,16 +99,16 @@ fn malformed_frames() {
 
 #[test]
 fn limits_are_exact() {
-    let at_bound = b"*4\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n$10\r\n0123456789\r\n";
+    let at_limit = b"*4\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n$10\r\n0123456789\r\n";
     let expected = command(&[b"a", b"b", b"c", b"0123456789"]);
-    assert_eq!(decode_all(SMALL, at_bound), (vec![expected], None));
+    assert_eq!(decode_all(SMALL, at_limit), (vec![expected], None));
     check_small(
         b"*5\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n$1\r\nd\r\n$1\r\ne\r\n",
-        Refusal::TooManyArguments { count: 5, limit: 4 },
+        LimitExceeded::TooManyArguments { count: 5, limit: 4 },
     );
     check_small(
         b"*3\r\n$1\r\na\r\n$11\r\n0123456789a\r\n$1\r\nb\r\n",
-        Refusal::ArgumentTooLarge { bytes: 11, limit: 10 },
+        LimitExceeded::ArgumentTooLarge { bytes: 11, limit: 10 },
     );
     let ten = b"$10\r\n0123456789\r\n";
     let frame_of_64 = [b"*4\r\n", &ten[..], ten, ten, b"$3\r\nabc\r\n"].concat();
@@ -118,19 +118,19 @@ fn limits_are_exact() {
     assert_eq!(decoded, (vec![expected], None));
     check_small(
         &[b"*4\r\n", &ten[..], ten, ten, b"$4\r\nabcd\r\n"].concat(),
-        Refusal::CommandTooLarge { limit: 64 },
+        LimitExceeded::CommandTooLarge { limit: 64 },
     );
 }
 
 #[test]
 fn inline_limits() {
-    check_small(b"a b c d e\r\n", Refusal::TooManyArguments { count: 5, limit: 4 });
-    check_small(b"a 0123456789a\n", Refusal::ArgumentTooLarge { bytes: 11, limit: 10 });
+    check_small(b"a b c d e\r\n", LimitExceeded::TooManyArguments { count: 5, limit: 4 });
+    check_small(b"a 0123456789a\n", LimitExceeded::ArgumentTooLarge { bytes: 11, limit: 10 });
     let spaces = |count| [&vec![b' '; count][..], b"\r\n"].concat();
     assert_eq!(decode_all(SMALL, &spaces(32)), (vec![], None));
     assert_eq!(decode_all(SMALL, &spaces(33)), (vec![], Some(ProtocolError::InlineTooLarge)));
     let tight = Limits { max_command_bytes: 13, ..SMALL };
-    let refused = Decoded::Refused(Refusal::CommandTooLarge { limit: 13 });
+    let refused = Decoded::Rejected(LimitExceeded::CommandTooLarge { limit: 13 });
     assert_eq!(decode_all(tight, b"PING\n"), (vec![refused], None));
 }
 
@@ -138,18 +138,19 @@ fn inline_limits() {
 fn a_refused_command_is_dropped_as_it_arrives() {
     let mut decoder = CommandDecoder::new(Limits::default());
     let mut buffer = BytesMut::from(&b"*2\r\n$3\r\nGET\r\n$536870912\r\n"[..]);
-    let piece = vec![b'x'; 64 * 1024];
+    let chunk = vec![b'x'; 64 * 1024];
     let mut left = 512 * 1024 * 1024;
     while left > 0 {
-        buffer.extend_from_slice(&piece);
-        left -= piece.len();
+        buffer.extend_from_slice(&chunk);
+        left -= chunk.len();
         assert_eq!(decoder.decode(&mut buffer), Ok(None));
         assert_eq!(buffer.len(), 0);
-        assert!(buffer.capacity() <= 4 * piece.len());
+        assert!(buffer.capacity() <= 4 * chunk.len());
     }
     buffer.extend_from_slice(b"\r\n");
-    let refusal = Refusal::ArgumentTooLarge { bytes: 512 * 1024 * 1024, limit: 16 * 1024 * 1024 };
-    assert_eq!(decoder.decode(&mut buffer), Ok(Some(Decoded::Refused(refusal))));
+    let rejection =
+        LimitExceeded::ArgumentTooLarge { bytes: 512 * 1024 * 1024, limit: 16 * 1024 * 1024 };
+    assert_eq!(decoder.decode(&mut buffer), Ok(Some(Decoded::Rejected(rejection))));
 }
 
 #[test]
@@ -166,12 +167,12 @@ fn declared_sizes_do_not_allocate() {
 fn missing_counts_the_rest_of_the_argument() {
     let mut decoder = CommandDecoder::new(Limits::default());
     let mut buffer = BytesMut::from(&b"*1\r\n$1000"[..]);
-    assert_eq!(decoder.missing(&buffer), 0);
+    assert_eq!(decoder.missing_bytes(&buffer), 0);
     assert_eq!(decoder.decode(&mut buffer), Ok(None));
-    assert_eq!(decoder.missing(&buffer), 0);
+    assert_eq!(decoder.missing_bytes(&buffer), 0);
     buffer.extend_from_slice(b"\r\nabc");
     assert_eq!(decoder.decode(&mut buffer), Ok(None));
-    assert_eq!(decoder.missing(&buffer), 999);
+    assert_eq!(decoder.missing_bytes(&buffer), 999);
 }
 
 #[test]
@@ -202,13 +203,13 @@ fn arguments_are_slices_of_the_buffer() {
 
 #[test]
 fn only_a_serialized_value_may_slightly_exceed_the_limit() {
-    let is_taken = |name: &str, n_bytes: usize| {
+    let is_accepted = |name: &str, n_bytes: usize| {
         let command = crate::Command::new(&[name, "key", "0", &"x".repeat(n_bytes)]);
         let mut decoder = crate::CommandDecoder::new(Limits::for_values(100));
         let decoded = decoder.decode(&mut command.raw().as_ref().into());
         matches!(decoded, Ok(Some(crate::Decoded::Command(_))))
     };
     let most = 100 + crate::MAX_PAYLOAD_OVERHEAD_BYTES;
-    assert!(is_taken("restore", most) && !is_taken("restore", most + 1));
-    assert!(is_taken("SETEX", 100) && !is_taken("SETEX", 101));
+    assert!(is_accepted("restore", most) && !is_accepted("restore", most + 1));
+    assert!(is_accepted("SETEX", 100) && !is_accepted("SETEX", 101));
 }

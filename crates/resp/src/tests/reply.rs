@@ -2,19 +2,19 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::pieces::{self, SMALL};
+use super::chunked::{self, SMALL};
 use crate::{Limits, ProtocolError, ReplyDecoder};
 
-type Outcome = (Vec<Bytes>, Option<ProtocolError>);
+type DecodeResult = (Vec<Bytes>, Option<ProtocolError>);
 
-fn decode_pieces<'a>(limits: Limits, pieces: impl IntoIterator<Item = &'a [u8]>) -> Outcome {
+fn decode_chunks<'a>(limits: Limits, pieces: impl IntoIterator<Item = &'a [u8]>) -> DecodeResult {
     let mut decoder = ReplyDecoder::new(limits);
-    pieces::decode(|buffer| decoder.decode(buffer), pieces)
+    chunked::decode(|buffer| decoder.decode(buffer), pieces)
 }
 
-fn decode_all(limits: Limits, stream: &[u8]) -> Outcome {
-    let whole = decode_pieces(limits, [stream]);
-    assert_eq!(decode_pieces(limits, stream.chunks(1)), whole, "byte by byte");
+fn decode_all(limits: Limits, stream: &[u8]) -> DecodeResult {
+    let whole = decode_chunks(limits, [stream]);
+    assert_eq!(decode_chunks(limits, stream.chunks(1)), whole, "byte by byte");
     whole
 }
 

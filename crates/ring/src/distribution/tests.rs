@@ -12,9 +12,9 @@ fn distribution(placement: Placement, keys: u64) -> Distribution {
 #[test]
 fn five_shards_share_ten_thousand_keys_evenly() {
     let balanced = distribution(Placement::Balanced, 10_000);
-    assert_eq!(balanced.servers.len(), 5);
-    assert_eq!(balanced.servers.iter().map(|server| server.keys).sum::<u64>(), 10_000);
-    let shares: f64 = balanced.servers.iter().map(|server| server.arc_share).sum();
+    assert_eq!(balanced.shards.len(), 5);
+    assert_eq!(balanced.shards.iter().map(|shard| shard.keys).sum::<u64>(), 10_000);
+    let shares: f64 = balanced.shards.iter().map(|shard| shard.ring_share).sum();
     assert!((shares - 1.0).abs() < 1e-9);
     assert!(balanced.max_over_mean <= 1.03, "{}", balanced.max_over_mean);
     assert!(balanced.keys_max_over_mean <= 1.06, "{}", balanced.keys_max_over_mean);

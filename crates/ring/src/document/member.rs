@@ -41,7 +41,7 @@ mod salts {
 
 /// A shard whose volume has been declared lost.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct DeadServer {
+pub struct DeadShard {
     /// The shard's name.
     pub name: String,
     /// The incarnation of the lost volume, as 32 hexadecimal digits.

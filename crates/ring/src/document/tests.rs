@@ -14,9 +14,9 @@ fn incarnation(number: usize) -> String {
     format!("{number:032x}")
 }
 
-fn sample(servers: usize) -> RingDocument {
+fn sample(shards: usize) -> RingDocument {
     let members: Vec<(String, String)> =
-        (0..servers).map(|number| (format!("kv-{number}"), incarnation(number))).collect();
+        (0..shards).map(|number| (format!("kv-{number}"), incarnation(number))).collect();
     let members = members.iter().map(|(name, incarnation)| (&**name, &**incarnation));
     RingDocument::bootstrap(CLUSTER, Placement::Balanced, 10, members).unwrap()
 }
@@ -104,7 +104,7 @@ fn invalid_documents_are_rejected() {
     check_invalid(|document| document.members[0].salts.clear(), "10 salts, each below 8; it has 0");
     check_invalid(|document| document.members[0].salts[0] = CANDIDATES, "salts");
     check_invalid(|document| document.placement = Placement::Classic, "salts");
-    let dead = DeadServer { name: "kv-1".into(), incarnation: incarnation(1), settled: false };
+    let dead = DeadShard { name: "kv-1".into(), incarnation: incarnation(1), settled: false };
     check_invalid(|document| document.dead.push(dead), "declared lost");
 }
 
@@ -172,9 +172,9 @@ fn a_shard_that_is_still_leaving_rejoins_with_its_old_tokens() {
     assert_eq!(back.members.last(), Some(&before.members[1]));
     assert!(back.leaving.is_empty());
 
-    let anew = left.with_member_added("kv-1", OTHER).unwrap();
-    assert_ne!(anew.members[4].salts, before.members[1].salts);
-    assert_eq!(anew.leaving, left.leaving);
+    let recreated = left.with_member_added("kv-1", OTHER).unwrap();
+    assert_ne!(recreated.members[4].salts, before.members[1].salts);
+    assert_eq!(recreated.leaving, left.leaving);
 
     let retired = left.with_leaver_retired("kv-1", CLUSTER).unwrap();
     assert!(retired.leaving.is_empty());

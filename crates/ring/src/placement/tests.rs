@@ -20,9 +20,9 @@ fn ring_of(prefix: &str, count: usize, placement: Placement) -> RingDocument {
 #[test]
 fn balanced_rings_are_even_at_every_size() {
     for prefix in ["kv", "demo"] {
-        for servers in [2, 3, 5, 7, 15, 30] {
-            let ratio = ratio(&ring_of(prefix, servers, Placement::Balanced));
-            assert!(ratio <= 1.03, "{prefix} {servers}: {ratio}");
+        for shards in [2, 3, 5, 7, 15, 30] {
+            let ratio = ratio(&ring_of(prefix, shards, Placement::Balanced));
+            assert!(ratio <= 1.03, "{prefix} {shards}: {ratio}");
         }
     }
 }

@@ -111,6 +111,6 @@ fn a_point_that_equals_a_token_belongs_to_the_next_one() {
 fn the_earlier_member_owns_a_duplicate_token() {
     let both = named_tokens(&[(10, 1), (10, 0), (20, 1)]);
     assert_eq!(both.owner(Point(9)), "n0");
-    let alone = named_tokens(&[(10, 1), (20, 1)]);
-    assert_eq!(alone.owner(Point(9)), "n1");
+    let unique = named_tokens(&[(10, 1), (20, 1)]);
+    assert_eq!(unique.owner(Point(9)), "n1");
 }

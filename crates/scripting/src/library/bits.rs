@@ -1,7 +1,7 @@
 //! Pure. The `bit` library: bitwise operations on the low 32 bits of numbers.
 
 use super::{Call, Library};
-use crate::failure::Failure;
+use crate::failure::LibraryError;
 
 /// Adding this rounds a number and leaves its low 32 bits at the end of the mantissa.
 const ROUNDER: f64 = (3_u64 << 51) as f64;
@@ -41,6 +41,6 @@ pub(super) fn install(bit: &Library<'_>) -> mlua::Result<()> {
     })
 }
 
-fn bits(call: &Call<'_>, position: usize) -> Result<i32, Failure> {
+fn bits(call: &Call<'_>, position: usize) -> Result<i32, LibraryError> {
     Ok((call.number(position)? + ROUNDER).to_bits() as i32)
 }

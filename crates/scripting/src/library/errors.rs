@@ -12,7 +12,7 @@ use crate::source::CHUNK_NAME;
 pub(super) const PRELUDE: &str = "@prelude";
 /// The stack level of the function that raised the error. Above it are the prelude's message
 /// handler and [`record`].
-const RAISER: usize = 2;
+const RAISER_LEVEL: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Frame {
@@ -20,7 +20,7 @@ enum Frame {
     Prelude,
     Script,
     /// A frame that a tail call removed from the stack.
-    Lost,
+    TailCall,
 }
 
 /// Records an error before the stack unwinds: its `value`, and the `location` in the script that
@@ -69,7 +69,7 @@ impl Stack<'_> {
     fn frame(&self, level: usize) -> Option<Frame> {
         self.lua.inspect_stack(level, |debug| match debug.source() {
             source if source.what == "C" => Frame::C,
-            source if source.what == "tail" => Frame::Lost,
+            source if source.what == "tail" => Frame::TailCall,
             source if source.source.as_deref() == Some(PRELUDE) => Frame::Prelude,
             _ => Frame::Script,
         })
@@ -80,7 +80,7 @@ impl Stack<'_> {
         let line_text = |line: Option<usize>| line.map_or("?".into(), |line| line.to_string());
         match self.frame(level)? {
             Frame::C | Frame::Prelude => None,
-            Frame::Lost => {
+            Frame::TailCall => {
                 let short = CHUNK_NAME.trim_start_matches('@');
                 Some((CHUNK_NAME.into(), short.into(), line_text(self.tail_call_line)))
             }
@@ -95,7 +95,7 @@ impl Stack<'_> {
 
     /// The innermost position in the script, as `@user_script:1`.
     fn script_location(&self) -> String {
-        let mut levels = (RAISER..).take_while(|level| self.frame(*level).is_some());
+        let mut levels = (RAISER_LEVEL..).take_while(|level| self.frame(*level).is_some());
         match levels.find_map(|level| self.position(level)) {
             Some((name, _, line)) => format!("{name}:{line}"),
             None => format!("{CHUNK_NAME}:?"),
@@ -104,10 +104,11 @@ impl Stack<'_> {
 
     /// Rewrites a prelude error as if it came from a C function that the script called.
     fn reword(&self, message: &[u8], names: &Table) -> mlua::Result<Vec<u8>> {
-        let levels = (RAISER + 1..).take_while(|level| self.frame(*level) == Some(Frame::Prelude));
+        let levels =
+            (RAISER_LEVEL + 1..).take_while(|level| self.frame(*level) == Some(Frame::Prelude));
         // Lua adds no position to errors that its core raises inside a C function.
         let is_from_core =
-            self.frame(RAISER) != Some(Frame::C) || message.starts_with(b"table index is ");
+            self.frame(RAISER_LEVEL) != Some(Frame::C) || message.starts_with(b"table index is ");
         let Some(outermost) = levels.last().filter(|_| !is_from_core) else {
             return Ok(message.to_vec());
         };
@@ -133,7 +134,7 @@ impl Stack<'_> {
             (debug.function(), called.name.map(String::from), called.name_what == Some("method"))
         });
         let (name, is_method) = match callee {
-            Some((function, ..)) if self.frame(level + 1) == Some(Frame::Lost) => {
+            Some((function, ..)) if self.frame(level + 1) == Some(Frame::TailCall) => {
                 (names.raw_get(function)?, false)
             }
             Some((_, name, is_method)) => (name, is_method),

@@ -7,7 +7,7 @@ use mlua::{IntoLua, Lua, Value};
 
 use super::{Call, Library};
 use crate::convert::c_string;
-use crate::failure::Failure;
+use crate::failure::LibraryError;
 use crate::number::LUA_DIGITS;
 
 /// The values of a switch setting, by index. Only `encode_invalid_numbers` accepts the third.
@@ -101,17 +101,17 @@ fn settings(lua: &Lua) -> Settings {
     lua.app_data_ref().map_or(DEFAULTS, |settings| *settings)
 }
 
-fn only_argument<'a, 'b>(call: &'a Call<'b>) -> Result<&'a Call<'b>, Failure> {
+fn only_argument<'a, 'b>(call: &'a Call<'b>) -> Result<&'a Call<'b>, LibraryError> {
     match call.arguments.len() {
         1 => Ok(call),
-        _ => Err(Failure::bad_argument(1, "expected 1 argument")),
+        _ => Err(LibraryError::bad_argument(1, "expected 1 argument")),
     }
 }
 
 /// Changes the settings whose arguments are not nil, and returns all of them.
-fn configure(call: &Call<'_>, parameters: &[Parameter]) -> Result<mlua::MultiValue, Failure> {
+fn configure(call: &Call<'_>, parameters: &[Parameter]) -> Result<mlua::MultiValue, LibraryError> {
     if call.arguments.len() > parameters.len() {
-        return Err(Failure::bad_argument(parameters.len() + 1, "found too many arguments"));
+        return Err(LibraryError::bad_argument(parameters.len() + 1, "found too many arguments"));
     }
     let (mut settings, mut results) = (settings(call.lua), mlua::MultiValue::new());
     for (position, (field, domain)) in (1..).zip(parameters) {
@@ -128,12 +128,12 @@ fn configure(call: &Call<'_>, parameters: &[Parameter]) -> Result<mlua::MultiVal
     Ok(results)
 }
 
-fn parse_setting(call: &Call<'_>, position: usize, domain: Domain) -> Result<i32, Failure> {
+fn parse_setting(call: &Call<'_>, position: usize, domain: Domain) -> Result<i32, LibraryError> {
     match (domain, call.value(position)) {
         (Domain::Integers(min, max), _) => {
             let value = Some(call.integer(position)? as i32).filter(|it| (min..=max).contains(it));
             let reason = || format!("expected integer between {min} and {max}");
-            value.ok_or_else(|| Failure::bad_argument(1, reason()))
+            value.ok_or_else(|| LibraryError::bad_argument(1, reason()))
         }
         (Domain::Switch(_), Value::Boolean(value)) => Ok((*value).into()),
         (Domain::Switch(n_values), _) => {
@@ -142,7 +142,9 @@ fn parse_setting(call: &Call<'_>, position: usize, domain: Domain) -> Result<i32
             let name = c_string(&name);
             let value = (0..).zip(SWITCH).take(n_values).find(|(_, it)| it.as_bytes() == name);
             let reason = || [b"invalid option '", name, b"'"].concat();
-            value.map(|(value, _)| value).ok_or_else(|| Failure::bad_argument(position, reason()))
+            value
+                .map(|(value, _)| value)
+                .ok_or_else(|| LibraryError::bad_argument(position, reason()))
         }
     }
 }

@@ -3,10 +3,10 @@
 use mlua::{MultiValue, Table, Value};
 
 use super::{Call, Library};
-use crate::bounds::{Bounds, Buffer};
 use crate::convert::entries;
-use crate::failure::{Abort, Failure};
+use crate::failure::{Abort, LibraryError};
 use crate::limits::MAX_NESTING;
+use crate::meter::{Buffer, Meter};
 use crate::number::{as_number, to_i64};
 
 /// Tables deeper than this are packed as nil, as in Redis.
@@ -17,10 +17,10 @@ const MISSING: &str = "Missing bytes in input.";
 pub(super) fn install(cmsgpack: &Library<'_>) -> mlua::Result<()> {
     cmsgpack.add("pack", |call| {
         if call.arguments.is_empty() {
-            return Err(Failure::bad_argument(0, "MessagePack pack needs input."));
+            return Err(LibraryError::bad_argument(0, "MessagePack pack needs input."));
         }
         call.build_string(|out| {
-            Ok(call.arguments.iter().try_for_each(|value| write(out, value, 0, call.bounds))?)
+            Ok(call.arguments.iter().try_for_each(|value| write(out, value, 0, call.meter))?)
         })
     })?;
     cmsgpack.add("unpack", |call| unpack(call, 0, 0))?;
@@ -73,7 +73,7 @@ fn write_float(out: &mut Buffer<'_>, number: f64) -> Result<(), Abort> {
     write_number(out, head, whole.cast_unsigned(), n_bytes)
 }
 
-fn write(out: &mut Buffer<'_>, value: &Value, depth: usize, bounds: &Bounds) -> Result<(), Abort> {
+fn write(out: &mut Buffer<'_>, value: &Value, depth: usize, meter: &Meter) -> Result<(), Abort> {
     match (value, as_number(value)) {
         (_, Some(number)) => write_float(out, number),
         (Value::Boolean(value), _) => out.push(&[0xc2 + u8::from(*value)]),
@@ -82,7 +82,7 @@ fn write(out: &mut Buffer<'_>, value: &Value, depth: usize, bounds: &Bounds) -> 
             out.push(&text.as_bytes())
         }
         (Value::Table(table), _) if depth < MAX_PACKED_DEPTH => {
-            write_table(out, table, depth + 1, bounds)
+            write_table(out, table, depth + 1, meter)
         }
         _ => out.push(&[0xc0]),
     }
@@ -93,40 +93,42 @@ fn write_table(
     out: &mut Buffer<'_>,
     table: &Table,
     depth: usize,
-    bounds: &Bounds,
+    meter: &Meter,
 ) -> Result<(), Abort> {
     let (mut n_values, mut highest) = (0, Some(0));
-    for pair in entries(table, bounds)? {
-        bounds.charge(0)?;
+    for pair in entries(table, meter)? {
+        meter.charge(0)?;
         let index = pair?.0.as_usize().filter(|index| *index > 0);
         highest = highest.zip(index).map(|(highest, index)| index.max(highest));
         n_values += 1;
     }
     if highest == Some(n_values) {
         write_length(out, n_values, (0x90, 15), [0, 0xdc, 0xdd])?;
-        return (1..=n_values).try_for_each(|at| write(out, &table.raw_get(at)?, depth, bounds));
+        return (1..=n_values).try_for_each(|at| write(out, &table.raw_get(at)?, depth, meter));
     }
     write_length(out, n_values, (0x80, 15), [0, 0xde, 0xdf])?;
-    entries(table, bounds)?.try_for_each(|pair| {
+    entries(table, meter)?.try_for_each(|pair| {
         let (key, value) = pair?;
-        write(out, &key, depth, bounds)?;
-        write(out, &value, depth, bounds)
+        write(out, &key, depth, meter)?;
+        write(out, &value, depth, meter)
     })
 }
 
 /// Returns the next offset (-1 at the end), followed by up to `limit` values read from `offset`. If
 /// both arguments are 0, returns all values and no offset.
-fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<MultiValue, Failure> {
+fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<MultiValue, LibraryError> {
     let bytes = call.string(1)?;
     let bytes = bytes.as_bytes();
     let (shown_offset, length) = (offset as i32, bytes.len());
     let (Ok(limit), Ok(offset)) = (usize::try_from(limit), usize::try_from(offset)) else {
-        return Err(Failure::error(format!(
+        return Err(LibraryError::error(format!(
             "Invalid request to unpack with offset of {shown_offset} and limit of {length}."
         )));
     };
     let rest = bytes.get(offset..).ok_or_else(|| {
-        Failure::error(format!("Start offset {shown_offset} greater than input length {length}."))
+        LibraryError::error(format!(
+            "Start offset {shown_offset} greater than input length {length}."
+        ))
     })?;
     let takes_all = (limit, offset) == (0, 0);
     let (mut reader, mut values) = (Reader { call, rest }, MultiValue::new());
@@ -154,7 +156,7 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Keeps its stack frame small, so that the deepest value fits on the stack.
-    fn value(&mut self, depth: usize) -> Result<Value, Failure> {
+    fn value(&mut self, depth: usize) -> Result<Value, LibraryError> {
         let (table, length, is_map) = match self.item(depth)? {
             Item::Scalar(value) => return Ok(value),
             Item::Table { table, length, is_map } => (table, length, is_map),
@@ -166,8 +168,8 @@ impl<'a> Reader<'a> {
         Ok(Value::Table(table))
     }
 
-    fn item(&mut self, depth: usize) -> Result<Item, Failure> {
-        self.call.bounds.charge(0)?;
+    fn item(&mut self, depth: usize) -> Result<Item, LibraryError> {
+        self.call.meter.charge(0)?;
         if depth > MAX_NESTING {
             return Err(Abort::Nesting.into());
         }
@@ -180,7 +182,7 @@ impl<'a> Reader<'a> {
         Ok(Item::Table { table: self.call.lua.create_table()?, length, is_map })
     }
 
-    fn scalar(&mut self, head: u8) -> Result<Value, Failure> {
+    fn scalar(&mut self, head: u8) -> Result<Value, LibraryError> {
         let length = match head {
             0xc0 => return Ok(Value::Nil),
             0xc2 | 0xc3 => return Ok(Value::Boolean(head == 0xc3)),
@@ -191,7 +193,7 @@ impl<'a> Reader<'a> {
         Ok(self.call.new_string(self.take(length as usize)?)?)
     }
 
-    fn float(&mut self, head: u8) -> Result<f64, Failure> {
+    fn float(&mut self, head: u8) -> Result<f64, LibraryError> {
         Ok(match head {
             0x00..=0x7f | 0xe0..=0xff => head.cast_signed().into(),
             0xca => f32::from_bits(self.number(4)? as u32).into(),
@@ -202,24 +204,24 @@ impl<'a> Reader<'a> {
             0xd2 => (self.number(4)? as i32).into(),
             // Redis reads both as signed.
             0xcf | 0xd3 => self.number(8)?.cast_signed() as f64,
-            _ => return Err(Failure::error(BAD)),
+            _ => return Err(LibraryError::error(BAD)),
         })
     }
 
-    fn take(&mut self, n_bytes: usize) -> Result<&'a [u8], Failure> {
-        self.rest.split_off(..n_bytes).ok_or_else(|| Failure::error(MISSING))
+    fn take(&mut self, n_bytes: usize) -> Result<&'a [u8], LibraryError> {
+        self.rest.split_off(..n_bytes).ok_or_else(|| LibraryError::error(MISSING))
     }
 
     /// Reads a big-endian number of `n_bytes` bytes.
-    fn number(&mut self, n_bytes: usize) -> Result<u64, Failure> {
+    fn number(&mut self, n_bytes: usize) -> Result<u64, LibraryError> {
         Ok(self.take(n_bytes)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 }
 
-fn insert(table: &Table, key: Value, value: Value) -> Result<(), Failure> {
+fn insert(table: &Table, key: Value, value: Value) -> Result<(), LibraryError> {
     match key {
-        Value::Nil => Err(Failure::error("table index is nil")),
-        Value::Number(number) if number.is_nan() => Err(Failure::error("table index is NaN")),
+        Value::Nil => Err(LibraryError::error("table index is nil")),
+        Value::Number(number) if number.is_nan() => Err(LibraryError::error("table index is NaN")),
         key => Ok(table.raw_set(key, value)?),
     }
 }

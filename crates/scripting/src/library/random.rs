@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use shell::rng::{OsRng, Rng};
 
 use super::{Call, Library};
-use crate::failure::Failure;
+use crate::failure::LibraryError;
 
 const MULTIPLIER: u64 = 0x5_DEEC_E66D;
 const INCREMENT: u64 = 0xB;
@@ -35,15 +35,15 @@ pub(super) fn install(math: &Library<'_>) -> mlua::Result<()> {
 }
 
 /// Maps a fraction in `[0, 1)` to the interval given by the arguments.
-fn scale(call: &Call<'_>, fraction: f64) -> Result<f64, Failure> {
+fn scale(call: &Call<'_>, fraction: f64) -> Result<f64, LibraryError> {
     let (low, high) = match call.arguments.len() {
         0 => return Ok(fraction),
         1 => (1, call.integer(1)? as i32),
         2 => (call.integer(1)? as i32, call.integer(2)? as i32),
-        _ => return Err(Failure::error("wrong number of arguments")),
+        _ => return Err(LibraryError::error("wrong number of arguments")),
     };
     if low > high {
-        return Err(Failure::bad_argument(call.arguments.len(), "interval is empty"));
+        return Err(LibraryError::bad_argument(call.arguments.len(), "interval is empty"));
     }
     let width = high.wrapping_sub(low).wrapping_add(1);
     Ok((fraction * f64::from(width)).floor() + f64::from(low))

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use mlua::{Lua, Table, Value, Variadic};
 use resp::Command;
 use resp::commands::{Kind, lookup};
-use resp::redis::{Reply, script_name};
+use resp::redis::{Reply, script_sha};
 
 use super::{Call, Library};
 use crate::Host;
-use crate::bounds::Bounds;
 use crate::convert::{c_string, to_lua};
-use crate::failure::{Abort, Failure};
+use crate::failure::{Abort, LibraryError};
 use crate::limits::MAX_BUFFER_BYTES;
+use crate::meter::Meter;
 use crate::number::{EXACT_DIGITS, as_number, number_text};
 
 const NO_ARGUMENTS: &str = "ERR Please specify at least one argument for this redis lib call";
-const ODD_ARGUMENT: &str = "ERR Lua redis lib command arguments must be strings or integers";
+const INVALID_ARGUMENT: &str = "ERR Lua redis lib command arguments must be strings or integers";
 /// Log messages from scripts are truncated to this length.
 const MAX_LOGGED_BYTES: usize = 1_024;
 /// Approximate memory overhead per command argument.
@@ -26,8 +26,8 @@ pub(super) fn install(internal: &Library<'_>) -> mlua::Result<()> {
     internal.add("error_text", error_text)?;
     internal.add("sha1hex", |call| {
         let text = call.string(1)?;
-        call.bounds.charge(text.as_bytes().len())?;
-        Ok(script_name(&text.as_bytes()))
+        call.meter.charge(text.as_bytes().len())?;
+        Ok(script_sha(&text.as_bytes()))
     })?;
     internal.add("is_data_command", |call| {
         let spec = lookup(&call.string(1)?.as_bytes());
@@ -43,7 +43,7 @@ pub(super) fn install(internal: &Library<'_>) -> mlua::Result<()> {
 }
 
 /// Builds the text for `redis.error_reply`. The first word is the code, unless it is the only word.
-fn error_text(call: &Call<'_>) -> Result<mlua::String, Failure> {
+fn error_text(call: &Call<'_>) -> Result<mlua::String, LibraryError> {
     let text = call.string(1)?;
     let text = text.as_bytes();
     let text = c_string(text.strip_prefix(b"-").unwrap_or(&text));
@@ -65,32 +65,32 @@ type Request = (bool, usize, Option<Table>, Variadic<Value>);
 /// because the prelude can build that table faster than Rust can.
 pub(crate) fn call_host(
     lua: &Lua,
-    bounds: &Arc<Bounds>,
+    meter: &Arc<Meter>,
     host: &mut dyn Host,
     (is_resp3, n_words, many, few): Request,
 ) -> mlua::Result<(Value, bool)> {
     let command = match many {
-        Some(many) => command((1..=n_words).map(|index| many.raw_get(index)), bounds)?,
-        None => command(few.into_iter().map(Ok), bounds)?,
+        Some(many) => command((1..=n_words).map(|index| many.raw_get(index)), meter)?,
+        None => command(few.into_iter().map(Ok), meter)?,
     };
     let Some(command) = command.filter(|_| n_words > 0) else {
-        let text = if n_words == 0 { NO_ARGUMENTS } else { ODD_ARGUMENT };
+        let text = if n_words == 0 { NO_ARGUMENTS } else { INVALID_ARGUMENT };
         return Ok((Value::Table(lua.create_table_from([("err", text)])?), true));
     };
     let reply = host.call(command).map_err(Abort::Host)?;
-    bounds.check_time()?;
+    meter.check_time()?;
     if matches!(reply, Reply::Ok) {
         return Ok((Value::Boolean(true), false));
     }
-    let value = to_lua(lua, bounds, &reply, is_resp3)?;
-    bounds.adjust_hook(lua)?;
+    let value = to_lua(lua, meter, &reply, is_resp3)?;
+    meter.adjust_hook(lua)?;
     Ok((value, matches!(reply, Reply::Error(_))))
 }
 
 /// Builds a command from Lua values. Returns `None` if one is neither a string nor a number.
 fn command(
     values: impl Iterator<Item = mlua::Result<Value>>,
-    bounds: &Bounds,
+    meter: &Meter,
 ) -> Result<Option<Command>, Abort> {
     let (mut words, mut n_bytes) = (Vec::new(), 0);
     let mut push = |word: &[u8]| {
@@ -99,7 +99,7 @@ fn command(
             return Err(Abort::Memory);
         }
         words.push(word.to_vec());
-        bounds.charge(word.len())
+        meter.charge(word.len())
     };
     for value in values {
         let value = value?;

@@ -3,10 +3,10 @@
 use mlua::{MultiValue, Value};
 
 use super::{Call, Library};
-use crate::bounds::Buffer;
 use crate::convert::c_string;
-use crate::failure::{Abort, Failure};
+use crate::failure::{Abort, LibraryError};
 use crate::limits::MAX_BUFFER_BYTES;
+use crate::meter::Buffer;
 use crate::pattern::{Capture, Matcher};
 
 /// The start and end offsets of a match.
@@ -24,7 +24,7 @@ pub(super) fn install(string: &Library<'_>, internal: &Library<'_>) -> mlua::Res
     internal.add("next_match", next_match)
 }
 
-fn repeat(call: &Call<'_>) -> Result<Value, Failure> {
+fn repeat(call: &Call<'_>) -> Result<Value, LibraryError> {
     let text = call.string(1)?;
     let n_times = usize::try_from(call.integer(2)? as i32).unwrap_or(0);
     if text.as_bytes().len() * n_times > MAX_BUFFER_BYTES {
@@ -34,7 +34,7 @@ fn repeat(call: &Call<'_>) -> Result<Value, Failure> {
 }
 
 /// Implements `string.match`, and `string.find`, which also returns the position of the match.
-fn search(call: &Call<'_>, is_find: bool) -> Result<MultiValue, Failure> {
+fn search(call: &Call<'_>, is_find: bool) -> Result<MultiValue, LibraryError> {
     let (text, pattern, from) = (call.string(1)?, call.string(2)?, call.integer_or(3, 1)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
     let length = text.len() as i64;
@@ -49,7 +49,7 @@ fn search(call: &Call<'_>, is_find: bool) -> Result<MultiValue, Failure> {
         let span = found.map(|start| (from + start, from + start + pattern.len()));
         return Ok(span.map_or_else(nothing, |span| positions(span).into_iter().collect()));
     }
-    let mut matcher = Matcher::new(&text, &pattern, call.bounds);
+    let mut matcher = Matcher::new(&text, &pattern, call.meter);
     let Some(span) = matcher.find(from)? else { return Ok(nothing()) };
     let mut values = MultiValue::new();
     if is_find {
@@ -63,10 +63,10 @@ fn search(call: &Call<'_>, is_find: bool) -> Result<MultiValue, Failure> {
 
 /// Takes a text, a pattern and a 0-based offset. Returns the start and end offsets of the next
 /// match followed by its captures, or nothing if there is no match.
-fn next_match(call: &Call<'_>) -> Result<MultiValue, Failure> {
+fn next_match(call: &Call<'_>) -> Result<MultiValue, LibraryError> {
     let (text, pattern) = (call.string(1)?, call.string(2)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-    let (mut matcher, mut values) = (Matcher::new(&text, &pattern, call.bounds), MultiValue::new());
+    let (mut matcher, mut values) = (Matcher::new(&text, &pattern, call.meter), MultiValue::new());
     if let Some((start, end)) = matcher.find(call.integer(3)? as usize)? {
         values.extend([start, end].map(|at| Value::Integer(at as i64)));
         push_captures(call, &mut values, &text, &matcher.captures, (start, end))?;
@@ -80,7 +80,7 @@ fn push_captures(
     text: &[u8],
     captures: &[Capture],
     span: Span,
-) -> Result<(), Failure> {
+) -> Result<(), LibraryError> {
     for index in 0..captures.len().max(1) {
         values.push_back(match captured(text, captures, span, index)? {
             Captured::Text(text) => call.new_string(text)?,
@@ -101,19 +101,19 @@ fn captured<'a>(
     captures: &[Capture],
     whole: Span,
     index: usize,
-) -> Result<Captured<'a>, Failure> {
+) -> Result<Captured<'a>, LibraryError> {
     let (start, end) = match captures.get(index) {
         Some(Capture::Text(start, end)) => (*start, *end),
         Some(Capture::Position(position)) => return Ok(Captured::Position(*position)),
-        Some(Capture::Open(_)) => return Err(Failure::error("unfinished capture")),
+        Some(Capture::Open(_)) => return Err(LibraryError::error("unfinished capture")),
         None if index == 0 => whole,
-        None => return Err(Failure::error("invalid capture index")),
+        None => return Err(LibraryError::error("invalid capture index")),
     };
     Ok(Captured::Text(text.get(start..end).unwrap_or_default()))
 }
 
 /// Returns the text, the pattern and the maximum number of replacements for `string.gsub`.
-fn gsub_arguments(call: &Call<'_>) -> Result<(mlua::String, mlua::String, i32), Failure> {
+fn gsub_arguments(call: &Call<'_>) -> Result<(mlua::String, mlua::String, i32), LibraryError> {
     let (text, pattern) = (call.string(1)?, call.string(2)?);
     let max = call.integer_or(4, i32::MAX.into())? as i32;
     let is_anchored = pattern.as_bytes().starts_with(b"^");
@@ -121,13 +121,13 @@ fn gsub_arguments(call: &Call<'_>) -> Result<(mlua::String, mlua::String, i32), 
 }
 
 /// `string.gsub` with a string as the replacement.
-fn substitute(call: &Call<'_>) -> Result<(mlua::String, i32), Failure> {
+fn substitute(call: &Call<'_>) -> Result<(mlua::String, i32), LibraryError> {
     let (text, pattern, max) = gsub_arguments(call)?;
     let template = call.lua.coerce_string(call.value(3).clone())?;
     let template =
-        template.ok_or_else(|| Failure::bad_argument(3, "string/function/table expected"))?;
+        template.ok_or_else(|| LibraryError::bad_argument(3, "string/function/table expected"))?;
     let (text, pattern, template) = (text.as_bytes(), pattern.as_bytes(), template.as_bytes());
-    let (mut matcher, mut n_matches) = (Matcher::new(&text, &pattern, call.bounds), 0);
+    let (mut matcher, mut n_matches) = (Matcher::new(&text, &pattern, call.meter), 0);
     let result = call.build_string(|out| {
         let (mut from, mut copied) = (0, 0);
         while n_matches < max
@@ -150,7 +150,7 @@ fn expand(
     text: &[u8],
     captures: &[Capture],
     (start, end): Span,
-) -> Result<(), Failure> {
+) -> Result<(), LibraryError> {
     while let Some(percent) = memchr::memchr(b'%', template) {
         let (before, escape) = template.split_at(percent);
         out.push(before)?;

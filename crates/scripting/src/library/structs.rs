@@ -3,9 +3,9 @@
 use mlua::{MultiValue, Value};
 
 use super::{Call, Library};
-use crate::bounds::{Bounds, Buffer};
 use crate::convert::c_string;
-use crate::failure::Failure;
+use crate::failure::LibraryError;
+use crate::meter::{Buffer, Meter};
 use crate::number::to_u64;
 
 const MAX_INTEGER_BYTES: usize = 32;
@@ -39,17 +39,17 @@ enum Item {
 /// Parses a format string one option at a time.
 struct Format<'a> {
     rest: &'a [u8],
-    bounds: &'a Bounds,
-    is_little: bool,
+    meter: &'a Meter,
+    is_little_endian: bool,
     alignment: usize,
 }
 
 impl<'a> Format<'a> {
-    fn new(text: &'a [u8], bounds: &'a Bounds) -> Self {
-        Self { rest: c_string(text), bounds, is_little: true, alignment: 1 }
+    fn new(text: &'a [u8], meter: &'a Meter) -> Self {
+        Self { rest: c_string(text), meter, is_little_endian: true, alignment: 1 }
     }
 
-    fn number(&mut self, default: usize) -> Result<usize, Failure> {
+    fn number(&mut self, default: usize) -> Result<usize, LibraryError> {
         let n_digits = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         let (digits, rest) = self.rest.split_at(n_digits);
         self.rest = rest;
@@ -57,12 +57,12 @@ impl<'a> Format<'a> {
             return Ok(default);
         }
         let number = str::from_utf8(digits).ok().and_then(|digits| digits.parse::<i32>().ok());
-        number.map(|it| it as usize).ok_or_else(|| Failure::error("integral size overflow"))
+        number.map(|it| it as usize).ok_or_else(|| LibraryError::error("integral size overflow"))
     }
 
     /// Returns the next option and its size in bytes.
-    fn next(&mut self) -> Result<Option<(Item, usize)>, Failure> {
-        self.bounds.charge(0)?;
+    fn next(&mut self) -> Result<Option<(Item, usize)>, LibraryError> {
+        self.meter.charge(0)?;
         let Some(&option) = self.rest.split_off_first() else { return Ok(None) };
         let integer = Item::Integer { is_signed: option.is_ascii_lowercase() };
         Ok(Some(match option {
@@ -72,7 +72,7 @@ impl<'a> Format<'a> {
             b'i' | b'I' => match self.number(4)? {
                 size @ ..=MAX_INTEGER_BYTES => (integer, size),
                 size => {
-                    return Err(Failure::error(format!(
+                    return Err(LibraryError::error(format!(
                         "integral size {size} is larger than limit of {MAX_INTEGER_BYTES}"
                     )));
                 }
@@ -87,19 +87,21 @@ impl<'a> Format<'a> {
     }
 
     /// Applies an option that sets the byte order or the alignment.
-    fn control(&mut self, option: u8) -> Result<(), Failure> {
+    fn control(&mut self, option: u8) -> Result<(), LibraryError> {
         match option {
             b' ' => {}
-            b'<' | b'>' => self.is_little = option == b'<',
+            b'<' | b'>' => self.is_little_endian = option == b'<',
             b'!' => match self.number(NATIVE_ALIGNMENT)? {
                 alignment if alignment.is_power_of_two() => self.alignment = alignment,
                 other => {
-                    return Err(Failure::error(format!("alignment {other} is not a power of 2")));
+                    return Err(LibraryError::error(format!(
+                        "alignment {other} is not a power of 2"
+                    )));
                 }
             },
             _ => {
                 let reason = [b"invalid format option '", &[option][..], b"'"].concat();
-                return Err(Failure::bad_argument(1, reason));
+                return Err(LibraryError::bad_argument(1, reason));
             }
         }
         Ok(())
@@ -119,7 +121,7 @@ impl<'a> Format<'a> {
     fn encode(&self, bits: u64, size: usize) -> Vec<u8> {
         let mut bytes = bits.to_le_bytes().to_vec();
         bytes.resize(size, 0);
-        if !self.is_little {
+        if !self.is_little_endian {
             bytes.reverse();
         }
         bytes
@@ -128,21 +130,28 @@ impl<'a> Format<'a> {
     /// Decodes the low 64 bits of a number.
     fn decode(&self, bytes: &[u8]) -> u64 {
         let append = |bits: u64, byte: &u8| bits << 8 | u64::from(*byte);
-        if self.is_little { bytes.iter().rfold(0, append) } else { bytes.iter().fold(0, append) }
+        if self.is_little_endian {
+            bytes.iter().rfold(0, append)
+        } else {
+            bytes.iter().fold(0, append)
+        }
     }
 }
 
-fn pack(call: &Call<'_>, out: &mut Buffer<'_>) -> Result<(), Failure> {
+fn pack(call: &Call<'_>, out: &mut Buffer<'_>) -> Result<(), LibraryError> {
     let format = call.string(1)?;
     let format = format.as_bytes();
-    let (mut format, mut position) = (Format::new(&format, call.bounds), 1);
+    let (mut format, mut position) = (Format::new(&format, call.meter), 1);
     while let Some((item, size)) = format.next()? {
         out.push(&vec![0; format.gap(item, size, out.as_bytes().len())])?;
         let is_string = matches!(item, Item::String | Item::Characters);
         position += usize::from(!matches!(item, Item::Padding | Item::Control(_)));
         if position > call.arguments.len() {
             let expected = if is_string { "string" } else { "number" };
-            return Err(Failure::bad_argument(position, format!("{expected} expected, got nil")));
+            return Err(LibraryError::bad_argument(
+                position,
+                format!("{expected} expected, got nil"),
+            ));
         }
         let bits = match item {
             Item::Integer { .. } => to_u64(call.number(position)?),
@@ -153,9 +162,9 @@ fn pack(call: &Call<'_>, out: &mut Buffer<'_>) -> Result<(), Failure> {
                 let text = call.string(position)?;
                 let text = text.as_bytes();
                 let text = if size == 0 { Some(&*text) } else { text.get(..size) };
-                out.push(
-                    text.ok_or_else(|| Failure::bad_argument(position + 1, "string too short"))?,
-                )?;
+                out.push(text.ok_or_else(|| {
+                    LibraryError::bad_argument(position + 1, "string too short")
+                })?)?;
                 out.push(if item == Item::String { b"\0" } else { b"" })?;
                 continue;
             }
@@ -169,24 +178,24 @@ fn pack(call: &Call<'_>, out: &mut Buffer<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn unpack(call: &Call<'_>) -> Result<MultiValue, Failure> {
+fn unpack(call: &Call<'_>) -> Result<MultiValue, LibraryError> {
     let (format, bytes) = (call.string(1)?, call.string(2)?);
     let (format, bytes) = (format.as_bytes(), bytes.as_bytes());
-    let mut format = Format::new(&format, call.bounds);
+    let mut format = Format::new(&format, call.meter);
     let offset = (call.integer_or(3, 1)? as usize).checked_sub(1);
     let mut offset =
-        offset.ok_or_else(|| Failure::bad_argument(3, "offset must be 1 or greater"))?;
+        offset.ok_or_else(|| LibraryError::bad_argument(3, "offset must be 1 or greater"))?;
     let mut values = MultiValue::new();
-    let too_short = || Failure::bad_argument(2, "data string too short");
+    let too_short = || LibraryError::bad_argument(2, "data string too short");
     while let Some((item, mut size)) = format.next()? {
         offset = offset.wrapping_add(format.gap(item, size, offset));
         let rest = bytes.get(offset..).ok_or_else(too_short)?;
         if item == Item::Characters && size == 0 {
             let previous = call.to_number(&values.pop_back().unwrap_or(Value::Nil))?;
-            let missing = || Failure::error("format 'c0' needs a previous size");
+            let missing = || LibraryError::error("format 'c0' needs a previous size");
             size = to_u64(previous.ok_or_else(missing)?) as usize;
         } else if item == Item::String {
-            let missing = || Failure::error("unfinished string in data");
+            let missing = || LibraryError::error("unfinished string in data");
             size = memchr::memchr(0, rest).ok_or_else(missing)? + 1;
         }
         let found = rest.get(..size).ok_or_else(too_short)?;
@@ -221,11 +230,12 @@ fn integer(bits: u64, size: usize, is_signed: bool) -> f64 {
     (if bits & sign == 0 { bits } else { bits | sign }).cast_signed() as f64
 }
 
-fn size(call: &Call<'_>) -> Result<usize, Failure> {
+fn size(call: &Call<'_>) -> Result<usize, LibraryError> {
     let format = call.string(1)?;
     let format = format.as_bytes();
-    let (mut format, mut total) = (Format::new(&format, call.bounds), 0);
-    let not_fixed = |name| Failure::bad_argument(1, format!("option '{name}' has no fixed size"));
+    let (mut format, mut total) = (Format::new(&format, call.meter), 0);
+    let not_fixed =
+        |name| LibraryError::bad_argument(1, format!("option '{name}' has no fixed size"));
     while let Some((item, size)) = format.next()? {
         match item {
             Item::String => return Err(not_fixed("s")),

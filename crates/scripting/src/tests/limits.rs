@@ -5,10 +5,10 @@ use bytes::Bytes;
 use resp::Command;
 use resp::redis::Reply;
 
-use super::{Asked, check, run, run_in, scripts};
-use crate::bounds::{Bounds, Timer};
+use super::{RecordingHost, check, run, run_in, scripts};
 use crate::failure::Abort;
 use crate::limits::MAX_NESTING;
+use crate::meter::{Meter, Timer};
 use crate::{Host, MAX_MEMORY_BYTES, Script};
 
 /// Lua code that sets `s` to an 8 MiB string in a few instructions.
@@ -110,7 +110,7 @@ fn keys_arguments_and_replies_count_as_memory() {
     let run = |text: &'static str, keys: &[&[u8]], arguments: &[&[u8]]| {
         let script =
             Script { text: &text.into(), keys: keys.to_vec(), arguments: arguments.to_vec() };
-        scripts().run(&script, usize::MAX, &mut Asked::default())
+        scripts().run(&script, usize::MAX, &mut RecordingHost::default())
     };
     assert_eq!(run("return 1", &long[..2], &long[2..]), Err(Abort::Memory.into_text()));
     assert_eq!(run("return #ARGV[1] / 2^20", &[], &long[..1]), Ok(Reply::Integer(16)));
@@ -165,7 +165,7 @@ fn long_lists_shift_like_short_ones() {
 #[test]
 fn the_hook_runs_more_often_while_memory_is_large() {
     /// A host that replies with the current hook interval, in instructions.
-    struct Probe(Arc<Bounds>);
+    struct Probe(Arc<Meter>);
 
     impl Host for Probe {
         fn call(&mut self, _: Command) -> Result<Reply, String> {
@@ -177,7 +177,7 @@ fn the_hook_runs_more_often_while_memory_is_large() {
     let mut interval_after = |code: &str| {
         let text = Bytes::from(format!("{code} return redis.call('PROBE')"));
         let script = Script { text: &text, keys: Vec::new(), arguments: Vec::new() };
-        let mut probe = Probe(Arc::clone(&scripts.bounds));
+        let mut probe = Probe(Arc::clone(&scripts.meter));
         match scripts.run(&script, 100, &mut probe) {
             Ok(Reply::Integer(interval)) => interval,
             other => panic!("{other:?}"),
@@ -208,7 +208,7 @@ fn replies_are_limited() {
     let nested = |depth| format!("local t = 1 for n = 1, {depth} do t = {{t}} end return t");
     let text = Bytes::from(nested(25));
     let script = Script { text: &text, keys: Vec::new(), arguments: Vec::new() };
-    let reply = scripts().run(&script, usize::MAX, &mut Asked::default());
+    let reply = scripts().run(&script, usize::MAX, &mut RecordingHost::default());
     assert_eq!(reply, Err(Abort::ReplyDepth.into_text()));
     assert_eq!(run(&nested(24)), format!("{}:1{}", "[".repeat(24), "]".repeat(24)));
     for reply in [

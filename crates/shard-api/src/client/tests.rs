@@ -10,7 +10,7 @@ const BODY_END: &[u8] = br#"9","change":"term"}"#;
 
 /// Sends `POST /change` to a server that returns the given response. Returns the result, with the
 /// address in any error replaced by `ADDRESS`, and the request that was sent.
-async fn ask(client: NodeClient, answer: &str) -> (Result<(), String>, String) {
+async fn exchange(client: ShardClient, response: &str) -> (Result<(), String>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let request = Request { term: 7, incarnation: Incarnation(9), change: Change::Term };
@@ -20,7 +20,7 @@ async fn ask(client: NodeClient, answer: &str) -> (Result<(), String>, String) {
         while !sent.ends_with(BODY_END) {
             assert!(connection.read_buf(&mut sent).await.unwrap() > 0);
         }
-        connection.write_all(answer.as_bytes()).await.unwrap();
+        connection.write_all(response.as_bytes()).await.unwrap();
         (String::from_utf8(sent).unwrap(), connection)
     };
     let (result, (sent, _connection)) = tokio::join!(client.change(&address, &request), server);
@@ -30,9 +30,9 @@ async fn ask(client: NodeClient, answer: &str) -> (Result<(), String>, String) {
 #[tokio::test]
 async fn the_token_is_sent_with_every_request() {
     let token = Secret::new(b"t0ken").unwrap();
-    let client = NodeClient::new(Duration::from_secs(1)).with_token(None).with_token(Some(&token));
+    let client = ShardClient::new(Duration::from_secs(1)).with_token(None).with_token(Some(&token));
     assert!(!format!("{client:?}").contains("t0ken"));
-    let (result, sent) = ask(client, "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}").await;
+    let (result, sent) = exchange(client, "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}").await;
     result.unwrap();
     assert!(sent.starts_with("POST /admin/v1/change HTTP/1.1\r\n"), "{sent}");
     assert!(sent.contains("host: 127.0.0.1:"), "{sent}");
@@ -42,27 +42,27 @@ async fn the_token_is_sent_with_every_request() {
 #[tokio::test]
 async fn errors_name_the_address_and_the_cause() {
     let problem = r#"{"status":409,"title":"old term","detail":"a higher one has been seen"}"#;
-    let not_understood = "ADDRESS sent an invalid response: ";
+    let invalid_response = "ADDRESS sent an invalid response: ";
     for (status, body, expected) in [
         ("409 Conflict", problem, "old term: a higher one has been seen"),
-        ("200 OK", "hello", not_understood),
-        ("404 Not Found", "hello", not_understood),
+        ("200 OK", "hello", invalid_response),
+        ("404 Not Found", "hello", invalid_response),
     ] {
-        let answer = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let (result, _) = ask(NodeClient::new(Duration::from_secs(5)), &answer).await;
+        let response = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        let (result, _) = exchange(ShardClient::new(Duration::from_secs(5)), &response).await;
         let error = result.unwrap_err();
         assert!(error.starts_with(expected), "{error}");
     }
-    let (result, _) = ask(NodeClient::new(Duration::from_secs(5)), "+PONG\r\n").await;
-    let expected = "ADDRESS is not reachable: what answers there does not speak HTTP";
+    let (result, _) = exchange(ShardClient::new(Duration::from_secs(5)), "+PONG\r\n").await;
+    let expected = "ADDRESS is not reachable: the server does not speak HTTP";
     assert!(result.as_ref().is_err_and(|error| error.starts_with(expected)), "{result:?}");
-    let (result, _) = ask(NodeClient::new(Duration::from_millis(200)), "").await;
-    assert_eq!(result.unwrap_err(), "ADDRESS is not reachable: no answer within 200 ms");
+    let (result, _) = exchange(ShardClient::new(Duration::from_millis(200)), "").await;
+    assert_eq!(result.unwrap_err(), "ADDRESS is not reachable: no response within 200 ms");
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     drop(listener);
-    let error = NodeClient::new(Duration::from_secs(5)).state(&address).await.unwrap_err();
+    let error = ShardClient::new(Duration::from_secs(5)).state(&address).await.unwrap_err();
     assert!(error.to_string().contains("refused"), "{error}");
 }
 
@@ -70,7 +70,7 @@ async fn errors_name_the_address_and_the_cause() {
 async fn a_count_that_makes_no_progress_fails() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let counted = Counted { rest: RangeSet::full(), ..Counted::default() };
+    let counted = CountResponse { rest: RangeSet::full(), ..CountResponse::default() };
     let body = serde_json::to_string(&counted).unwrap();
     let server = async {
         let (mut connection, _) = listener.accept().await.unwrap();
@@ -82,7 +82,7 @@ async fn a_count_that_makes_no_progress_fails() {
         connection.write_all((head + &body).as_bytes()).await.unwrap();
         connection
     };
-    let client = NodeClient::new(Duration::from_secs(5));
+    let client = ShardClient::new(Duration::from_secs(5));
     let (result, _connection) = tokio::join!(client.count(&address, RangeSet::full()), server);
     let error = result.unwrap_err().to_string();
     assert!(error.ends_with("is not making progress"), "{error}");

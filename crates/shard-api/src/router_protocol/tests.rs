@@ -15,8 +15,8 @@ fn range() -> RingRange {
 }
 
 fn text(command: &Command) -> String {
-    let words: Vec<_> = command.args().map(String::from_utf8_lossy).collect();
-    words.join(" ")
+    let args: Vec<_> = command.args().map(String::from_utf8_lossy).collect();
+    args.join(" ")
 }
 
 fn sent(reply: &Reply) -> Bytes {
@@ -38,13 +38,13 @@ fn handshakes_round_trip() {
         assert_eq!(Hello::parse(&hello.command()), Some(hello));
     }
     for other in ["2 ROUTER c i", "1 NODE c i", "1 ROUTER c"] {
-        let words: Vec<&str> = ["RINGKV.HELLO"].into_iter().chain(other.split(' ')).collect();
-        assert_eq!(Hello::parse(&Command::new(&words)), None, "{other}");
+        let args: Vec<&str> = ["RINGKV.HELLO"].into_iter().chain(other.split(' ')).collect();
+        assert_eq!(Hello::parse(&Command::new(&args)), None, "{other}");
     }
-    for (answers_after_fsync, expected) in [(false, "+OK\r\n"), (true, "+OK ALWAYS\r\n")] {
-        let reply = sent(&Welcome { answers_after_fsync }.reply());
+    for (replies_after_fsync, expected) in [(false, "+OK\r\n"), (true, "+OK ALWAYS\r\n")] {
+        let reply = sent(&Welcome { replies_after_fsync }.reply());
         assert_eq!(reply, expected);
-        assert_eq!(Welcome::parse(&reply), Some(Welcome { answers_after_fsync }));
+        assert_eq!(Welcome::parse(&reply), Some(Welcome { replies_after_fsync }));
     }
     assert_eq!(Welcome::parse(b"-WRONGNODE this is kv-1\r\n"), None);
 }
@@ -53,17 +53,20 @@ fn handshakes_round_trip() {
 fn refusals_are_distinguished_from_ordinary_replies() {
     let owner = Some("kv-1".to_owned());
     for (refusal, expected) in [
-        (Refusal::Loading("no ring yet".to_owned()), "LOADING no ring yet".to_owned()),
-        (Refusal::Frozen(range()), format!("FROZEN {LOW} {HIGH}")),
-        (Refusal::Moved { range: range(), epoch: 7, owner }, format!("MOVED {LOW} {HIGH} 7 kv-1")),
+        (RangeRefusal::Loading("no ring yet".to_owned()), "LOADING no ring yet".to_owned()),
+        (RangeRefusal::Frozen(range()), format!("FROZEN {LOW} {HIGH}")),
         (
-            Refusal::Moved { range: range(), epoch: 0, owner: None },
+            RangeRefusal::Moved { range: range(), epoch: 7, owner },
+            format!("MOVED {LOW} {HIGH} 7 kv-1"),
+        ),
+        (
+            RangeRefusal::Moved { range: range(), epoch: 0, owner: None },
             format!("MOVED {LOW} {HIGH} 0 ?"),
         ),
     ] {
         assert_eq!(refusal.text_for_router(), expected);
         let reply = sent(&Reply::Error(refusal.text_for_router()));
-        assert_eq!(Refusal::parse(&reply), Some(refusal));
+        assert_eq!(RangeRefusal::parse(&reply), Some(refusal));
     }
     for reply in [
         "-MOVED key belongs to kv-1; connect to the router\r\n",
@@ -73,7 +76,7 @@ fn refusals_are_distinguished_from_ordinary_replies() {
         "-\r\n",
         "",
     ] {
-        assert_eq!(Refusal::parse(reply.as_bytes()), None, "{reply:?}");
+        assert_eq!(RangeRefusal::parse(reply.as_bytes()), None, "{reply:?}");
     }
 }
 
@@ -82,17 +85,17 @@ fn chunk_and_resume_commands_round_trip() {
     assert_eq!(text(&resume(range())), format!("RINGKV.RESUME {LOW} {HIGH}"));
     assert_eq!(parse_range(&resume(range())), Ok(range()));
     let options = [Bytes::from("MATCH"), Bytes::from("a*")];
-    let scan = piece("RINGKV.SCAN", range(), 5, &options);
+    let scan = chunk("RINGKV.SCAN", range(), 5, &options);
     assert_eq!(text(&scan), format!("RINGKV.SCAN {LOW} {HIGH} 5 MATCH a*"));
-    assert_eq!(parse_piece(&scan), Ok((range(), 5)));
-    assert_eq!(scan.arg(PIECE_OPTIONS), Some(&b"MATCH"[..]));
+    assert_eq!(parse_chunk(&scan), Ok((range(), 5)));
+    assert_eq!(scan.arg(CHUNK_OPTIONS), Some(&b"MATCH"[..]));
     for (next, found) in [(None, Reply::Integer(3)), (Some(Point(0x20)), Reply::Array(vec![]))] {
         let value = Value::parse(&sent(&found)).unwrap();
         let reply = Value::parse(&sent(&Reply::Array(vec![next_reply(next), found])));
-        assert_eq!(parse_piece_reply(reply.unwrap()), Some((next, value)));
+        assert_eq!(parse_chunk_reply(reply.unwrap()), Some((next, value)));
     }
     for other in ["+OK\r\n", "*1\r\n$-1\r\n", "*2\r\n$1\r\nx\r\n:1\r\n"] {
-        assert_eq!(parse_piece_reply(Value::parse(&other.into()).unwrap()), None, "{other:?}");
+        assert_eq!(parse_chunk_reply(Value::parse(&other.into()).unwrap()), None, "{other:?}");
     }
 }
 
@@ -100,21 +103,21 @@ fn chunk_and_resume_commands_round_trip() {
 fn the_view_has_a_stable_wire_format() {
     assert_eq!(text(&watch(7)), "RINGKV.WATCH 7");
     assert_eq!(parse_watch(&watch(7)), Some(7));
-    let server = Server { name: "kv-1".to_owned(), incarnation: Incarnation(2) };
+    let shard = Shard { name: "kv-1".to_owned(), incarnation: Incarnation(2) };
     let ranges = RangeMap::from_iter([(range(), Claim { epoch: 3, frozen: true })]);
-    let view = NodeView {
+    let view = ShardView {
         abandoned_renames: Vec::new(),
-        server,
+        shard,
         view: 7,
         ring_epoch: 4,
         admitted: true,
         ranges,
-        takes_databases: true,
+        supports_databases: true,
         stored: Stored::default(),
         lookups: Lookups::default(),
         replication: Replication::default(),
     };
-    let form = json!({
+    let wire_form = json!({
         "server": { "name": "kv-1", "incarnation": format!("{:032x}", 2) },
         "view": 7, "ring_epoch": 4, "admitted": true,
         "arcs": [{ "start": LOW, "last": HIGH, "value": { "epoch": 3, "frozen": true } }],
@@ -122,6 +125,6 @@ fn the_view_has_a_stable_wire_format() {
         "lookups": { "hits": 0, "misses": 0, "expired": 0 },
         "replication": { "followers": 0, "quorum_followers": 0 },
     });
-    assert_eq!(serde_json::to_value(&view).unwrap(), form);
-    assert_eq!(serde_json::from_value::<NodeView>(form).unwrap(), view);
+    assert_eq!(serde_json::to_value(&view).unwrap(), wire_form);
+    assert_eq!(serde_json::from_value::<ShardView>(wire_form).unwrap(), view);
 }

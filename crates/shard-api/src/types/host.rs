@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use handoff::{ClusterId, Incarnation};
 use serde::{Deserialize, Serialize};
 
-use super::copy::CopyState;
+use super::replica::ReplicaState;
 
 /// The response to `GET /host`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,28 +19,30 @@ pub struct HostState {
     /// The host's name, which is also the name of its own shard.
     pub name: String,
     /// The replicas on its volume, by shard name.
-    pub copies: BTreeMap<String, HostedCopy>,
+    #[serde(rename = "copies")]
+    pub replicas: BTreeMap<String, HostedReplica>,
 }
 
 /// One replica on a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HostedCopy {
+pub struct HostedReplica {
     /// The shard's incarnation, as listed in the ring document.
     pub incarnation: Incarnation,
     /// The replica group's ID; a newer group of the same shard has a higher ID. `None` for an
     /// unreplicated shard, which is then the only shard on this host.
     pub group: Option<u64>,
     /// Where it listens. All are 0 until `ringkv local` has allocated them.
-    pub ports: CopyPorts,
+    pub ports: ReplicaPorts,
     /// The configuration most recently requested since the host started.
-    pub wish: CopyWish,
+    #[serde(rename = "wish")]
+    pub desired: DesiredMembership,
     /// The state that a group member reports; `None` while it is unreachable.
-    pub state: Option<CopyState>,
+    pub state: Option<ReplicaState>,
 }
 
 /// The ports of a replica. Only a leader listens on `resp` and `peer`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyPorts {
+pub struct ReplicaPorts {
     /// For RESP connections from routers.
     pub resp: u16,
     /// For the admin API.
@@ -48,7 +50,8 @@ pub struct CopyPorts {
     /// For handoffs.
     pub peer: u16,
     /// For Raft traffic; 0 for an unreplicated shard.
-    pub copy: u16,
+    #[serde(rename = "copy")]
+    pub raft: u16,
 }
 
 /// `POST /replica-ports` of `ringkv local`: a host requests the ports for one of its replicas.
@@ -63,55 +66,61 @@ pub struct PortRequest {
 /// The address of each host's HTTP port, by host name.
 pub type HostAddresses = BTreeMap<String, SocketAddr>;
 
-/// The part of a [`crate::Roster`] that a host cannot discover by itself.
+/// The part of a [`crate::Membership`] that a host cannot discover by itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the fields are documented on the membership type")]
-pub struct CopyWish {
+pub struct DesiredMembership {
     pub version: u64,
-    pub wanted: Vec<String>,
+    #[serde(rename = "wanted")]
+    pub voters: Vec<String>,
     pub max_bytes_per_second: Option<u64>,
 }
 
 /// The body of `POST /host`: a command for one replica. Its effect is durable before the response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HostOrder {
+pub struct HostCommand {
     /// The name of the intended host, which guards against reused pod addresses.
     pub host: String,
     /// The name of the shard that the replica belongs to.
-    pub server: String,
-    /// The [`HostedCopy::identity`] that the sender observed on this host. The host rejects the
+    #[serde(rename = "server")]
+    pub shard: String,
+    /// The [`HostedReplica::identity`] that the sender observed on this host. The host rejects the
     /// command if the replica has changed since.
-    pub seen: Option<(Incarnation, Option<u64>)>,
+    #[serde(rename = "seen")]
+    pub expected: Option<(Incarnation, Option<u64>)>,
     /// The operation to perform.
-    pub task: HostTask,
+    #[serde(rename = "task")]
+    pub operation: HostOperation,
 }
 
-/// The operation that a [`HostOrder`] requests.
+/// The operation that a [`HostCommand`] requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum HostTask {
+pub enum HostOperation {
     /// Make the replica the sole member of a new group with this ID. If the host has no replica,
     /// this creates a new shard.
-    Found(u64),
+    #[serde(rename = "found")]
+    Bootstrap(u64),
     /// Start an empty replica of the shard with this incarnation, in the group with this ID.
     Join(Incarnation, u64),
     /// Pass this configuration on to the replica.
-    Wish(CopyWish),
+    #[serde(rename = "wish")]
+    Configure(DesiredMembership),
     /// Stop and delete the replica. An unreplicated shard that owns keys is set aside instead.
     Discard,
     /// Run the host's own shard unreplicated.
     Dissolve,
 }
 
-impl CopyPorts {
+impl ReplicaPorts {
     /// All four ports, in the order of the fields.
     #[must_use]
     pub const fn all(self) -> [u16; 4] {
-        [self.resp, self.http, self.peer, self.copy]
+        [self.resp, self.http, self.peer, self.raft]
     }
 }
 
-impl HostedCopy {
+impl HostedReplica {
     /// Returns the incarnation and group ID, which are equal for all replicas that share a log.
     #[must_use]
     pub const fn identity(&self) -> (Incarnation, Option<u64>) {
@@ -121,13 +130,13 @@ impl HostedCopy {
     /// Returns the group ID and term, which order leaders from oldest to newest. Returns `None` if
     /// the replica is unreplicated or unreachable.
     #[must_use]
-    pub fn reign(&self) -> Option<(u64, u64)> {
+    pub fn group_and_term(&self) -> Option<(u64, u64)> {
         Some((self.group?, self.state.as_ref()?.term))
     }
 
     /// Whether the replica claims to lead its shard. Always true for an unreplicated shard.
     #[must_use]
-    pub fn acts(&self) -> bool {
-        self.group.is_none() || self.state.as_ref().is_some_and(|state| state.leads)
+    pub fn is_leader(&self) -> bool {
+        self.group.is_none() || self.state.as_ref().is_some_and(|state| state.is_leader)
     }
 }

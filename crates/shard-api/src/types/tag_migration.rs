@@ -32,7 +32,7 @@ pub enum TagStep {
 
 /// The response to a [`TagRequest`], sent once its changes are durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TagAnswer {
+pub struct TagResponse {
     /// The records found.
     pub records: Vec<TaggedRecord>,
     /// The point to continue from; `None` if the scan is complete.

@@ -5,25 +5,25 @@ use serde_json::json;
 
 use super::*;
 
-fn check(change: Change, form: &serde_json::Value) {
+fn check(change: Change, wire_form: &serde_json::Value) {
     let incarnation = Incarnation(0x1c);
     let name = change.name();
     let request = Request { term: 7, incarnation, change };
     let text = format!("{:032x}", 0x1c);
-    let expected = json!({ "term": 7, "incarnation": text, "change": form });
+    let expected = json!({ "term": 7, "incarnation": text, "change": wire_form });
     assert_eq!(serde_json::to_value(&request).unwrap(), expected, "{name}");
     let read: Request = serde_json::from_value(expected).unwrap();
     assert_eq!(read, request);
-    assert_eq!(read.head(), Head { term: 7, incarnation });
-    let tag = form.as_object().and_then(|object| object.keys().next().map(String::as_str));
-    assert_eq!(tag.or(form.as_str()), Some(name));
+    assert_eq!(read.header(), RequestHeader { term: 7, incarnation });
+    let tag = wire_form.as_object().and_then(|object| object.keys().next().map(String::as_str));
+    assert_eq!(tag.or(wire_form.as_str()), Some(name));
 }
 
 #[test]
 fn each_change_has_a_stable_wire_format() {
-    let peer = Server { name: "kv-1".to_owned(), incarnation: Incarnation(2) };
+    let peer = Shard { name: "kv-1".to_owned(), incarnation: Incarnation(2) };
     let (id, ranges) = (HandoffId(3), RangeSet::from_iter([RingRange::FULL]));
-    let terms = Terms { peer, ranges: ranges.clone(), epoch: 4 };
+    let terms = HandoffTerms { peer, ranges: ranges.clone(), epoch: 4 };
     let text = |number: u128| format!("{number:032x}");
     let ranges_form = json!([{ "start": text(0), "last": text(u128::MAX) }]);
     let peer_form = json!({ "name": "kv-1", "incarnation": text(2) });
@@ -32,21 +32,22 @@ fn each_change_has_a_stable_wire_format() {
     check(Change::Term, &json!("term"));
     let members = [("kv-0", &*text(1))];
     let document = RingDocument::bootstrap(&text(1), Placement::Classic, 4, members).unwrap();
-    let form = serde_json::to_value(&document).unwrap();
-    check(Change::Ring(document), &json!({ "ring": form }));
-    let form = json!({ "grant": { "arcs": ranges_form, "epoch": 5, "ring_epoch": 6 } });
-    check(Change::Grant { ranges: ranges.clone(), epoch: 5, ring_epoch: 6 }, &form);
-    let form = json!({ "fence": { "arcs": ranges_form, "epoch": 5 } });
-    check(Change::Fence { ranges, epoch: 5 }, &form);
-    let form = json!({ "receive": { "id": text(3), "terms": terms_form } });
-    check(Change::Receive { id, terms: terms.clone() }, &form);
-    let form = json!({ "give": { "id": text(3), "terms": terms_form } });
-    check(Change::Give { id, terms }, &form);
+    let wire_form = serde_json::to_value(&document).unwrap();
+    check(Change::Ring(document), &json!({ "ring": wire_form }));
+    let wire_form = json!({ "grant": { "arcs": ranges_form, "epoch": 5, "ring_epoch": 6 } });
+    check(Change::Grant { ranges: ranges.clone(), epoch: 5, ring_epoch: 6 }, &wire_form);
+    let wire_form = json!({ "fence": { "arcs": ranges_form, "epoch": 5 } });
+    check(Change::Fence { ranges, epoch: 5 }, &wire_form);
+    let wire_form = json!({ "receive": { "id": text(3), "terms": terms_form } });
+    check(Change::Receive { id, terms: terms.clone() }, &wire_form);
+    let wire_form = json!({ "give": { "id": text(3), "terms": terms_form } });
+    check(Change::Give { id, terms }, &wire_form);
     check(Change::Cancel { id }, &json!({ "cancel": { "id": text(3) } }));
     check(Change::Retire { ring_epoch: 6 }, &json!({ "retire": { "ring_epoch": 6 } }));
     let addresses = BTreeMap::from([("kv-1".to_owned(), "h:1".to_owned())]);
-    let form = json!({ "peers": { "addresses": { "kv-1": "h:1" }, "max_bytes_per_second": 8 } });
-    check(Change::Peers(Peers { addresses, max_bytes_per_second: Some(8) }), &form);
+    let wire_form =
+        json!({ "peers": { "addresses": { "kv-1": "h:1" }, "max_bytes_per_second": 8 } });
+    check(Change::Peers(Peers { addresses, max_bytes_per_second: Some(8) }), &wire_form);
 }
 
 #[test]
@@ -69,11 +70,11 @@ fn a_partial_count_is_extrapolated_by_its_share_of_the_ring() {
     let ranges = |last: u128| RangeSet::from_iter(RingRange::new(Point(0), Point(last)));
     let all = ranges((1 << 100) - 1);
     let count = Count { keys: 30, bytes: 3_000, records: 40 };
-    let whole = Counted { count, rest: RangeSet::default() };
+    let whole = CountResponse { count, rest: RangeSet::default() };
     assert_eq!(whole.extrapolated(&all), count);
-    let quarter = Counted { count, rest: all.subtract(&ranges((1 << 98) - 1)) };
+    let quarter = CountResponse { count, rest: all.subtract(&ranges((1 << 98) - 1)) };
     let expected = Count { keys: 120, bytes: 12_000, records: 160 };
     assert_eq!(quarter.extrapolated(&all), expected);
-    let nothing = Counted { count: Count::default(), rest: all.clone() };
+    let nothing = CountResponse { count: Count::default(), rest: all.clone() };
     assert_eq!(nothing.extrapolated(&all), Count::default());
 }

@@ -8,7 +8,7 @@ const fn us(n: u64) -> Duration {
 fn a_commit_waits_for_all_writers_or_half_the_previous_duration() {
     let now = Instant::now();
     let rest = |n_writes, took, n_queued, later| {
-        GroupCommit::after(n_writes, took, false, now)?.rest(n_queued, now + later)
+        GroupCommit::after(n_writes, took, false, now)?.remaining(n_queued, now + later)
     };
     assert_eq!(rest(5, us(400), 4, us(0)), Some(us(200)));
     assert_eq!(rest(5, us(400), 4, us(199)), Some(us(1)));
@@ -23,5 +23,5 @@ fn a_commit_waits_for_all_writers_or_half_the_previous_duration() {
 fn a_replicated_commit_waits_longer() {
     let now = Instant::now();
     let group = GroupCommit::after(2, Duration::from_secs(1), true, now).unwrap();
-    assert_eq!(group.rest(1, now), Some(Duration::from_millis(4)));
+    assert_eq!(group.remaining(1, now), Some(Duration::from_millis(4)));
 }

@@ -8,13 +8,13 @@ use shell::clock::TestClock;
 use super::*;
 
 /// A shard's data directory, store and wall clock.
-struct Place {
+struct Fixture {
     dir: tempfile::TempDir,
     store: Store,
     wall: Arc<TestClock>,
 }
 
-impl Place {
+impl Fixture {
     fn new() -> Self {
         let (_, store) = new_memory_store(Durability::Always);
         Self { dir: tempfile::tempdir().unwrap(), store, wall: Arc::default() }
@@ -25,7 +25,7 @@ impl Place {
     }
 
     fn limit(&self) -> Option<Bytes> {
-        self.store.fact(Fact::VersionLimit).unwrap()
+        self.store.get_meta(MetaKey::VersionLimit).unwrap()
     }
 }
 
@@ -56,11 +56,11 @@ proptest! {
     fn versions_grow_across_restarts_and_steps_of_the_wall_clock(
         steps in prop::collection::vec(step(), 1..40),
     ) {
-        let place = Place::new();
-        let (mut clock, mut highest) = (place.open(), 0);
+        let fixture = Fixture::new();
+        let (mut clock, mut highest) = (fixture.open(), 0);
         for step in steps {
             match step {
-                Step::Wall(unix_ms) => place.wall.set(unix_ms),
+                Step::Wall(unix_ms) => fixture.wall.set(unix_ms),
                 Step::Next => {
                     let version = clock.next_version();
                     prop_assert!(version > highest, "{version} is not above {highest}");
@@ -70,7 +70,7 @@ proptest! {
                     clock.observe(version).unwrap();
                     highest = highest.max(version);
                 }
-                Step::Restart => clock = place.open(),
+                Step::Restart => clock = fixture.open(),
                 Step::ReserveAhead => clock.reserve_ahead(),
             }
             prop_assert!(clock.last_version() >= highest);
@@ -80,10 +80,10 @@ proptest! {
 
 #[test]
 fn expiry_time_follows_the_wall_clock_backwards_but_versions_do_not() {
-    let place = Place::new();
-    let wall = &place.wall;
+    let fixture = Fixture::new();
+    let wall = &fixture.wall;
     wall.set(9_000_000);
-    let clock = place.open();
+    let clock = fixture.open();
     let (version, before_ms) = (clock.next_version(), clock.expiry_now());
     assert_eq!((version >> 16, before_ms), (9_000_000, 9_000_000));
     wall.set(1_000_000);
@@ -92,14 +92,14 @@ fn expiry_time_follows_the_wall_clock_backwards_but_versions_do_not() {
     wall.set(1_060_000);
     assert_eq!(clock.expiry_now(), 1_060_000);
     assert!(clock.next_version() > version);
-    let clock = place.open();
+    let clock = fixture.open();
     assert_eq!(clock.expiry_now(), 1_060_000);
     assert!(clock.next_version() > version + 1);
 }
 
 #[test]
 fn a_far_future_version_is_accepted_and_an_implausible_one_rejected() {
-    let clock = Place::new().open();
+    let clock = Fixture::new().open();
     let far = ((1 << 47) - 1) << 16;
     clock.observe(far).unwrap();
     assert_eq!(clock.next_version(), far + 1);
@@ -109,45 +109,45 @@ fn a_far_future_version_is_accepted_and_an_implausible_one_rejected() {
 
 #[test]
 fn without_a_limit_the_clock_starts_above_the_stored_versions() {
-    let place = Place::new();
-    place.store.commit(&[Op::Put(RecordKey::new(b"k"), record(123 << 16, "v"))]).unwrap();
-    assert_eq!(place.open().next_version(), (123 << 16) + 1);
+    let fixture = Fixture::new();
+    fixture.store.commit(&[Op::Put(RecordKey::new(b"k"), record(123 << 16, "v"))]).unwrap();
+    assert_eq!(fixture.open().next_version(), (123 << 16) + 1);
 }
 
 /// Every released format must remain readable.
 #[test]
 fn the_limit_is_migrated_from_the_legacy_clock_file() {
-    let place = Place::new();
-    let path = place.dir.path().join("clock");
+    let fixture = Fixture::new();
+    let path = fixture.dir.path().join("clock");
     std::fs::write(&path, include_bytes!("../fixtures/clock-v1.bin")).unwrap();
-    let clock = place.open();
+    let clock = fixture.open();
     assert_eq!(clock.expiry_now(), 0, "the time in the file is ignored");
     assert_eq!(clock.next_version(), 0x0102_0304_0506_0709);
     assert!(!path.exists());
-    assert!(place.open().next_version() > 0x0102_0304_0506_0709);
+    assert!(fixture.open().next_version() > 0x0102_0304_0506_0709);
 
-    let place = Place::new();
-    std::fs::write(place.dir.path().join("clock"), [1; 21]).unwrap();
-    assert!(place.open().next_version() > 0, "a corrupt file is ignored");
+    let fixture = Fixture::new();
+    std::fs::write(fixture.dir.path().join("clock"), [1; 21]).unwrap();
+    assert!(fixture.open().next_version() > 0, "a corrupt file is ignored");
 }
 
 #[test]
 fn versions_are_reserved_before_they_are_needed() {
-    let place = Place::new();
-    let clock = place.open();
+    let fixture = Fixture::new();
+    let clock = fixture.open();
     for (passed_ms, is_written) in [(4_000, false), (2_000, true), (4_000, false)] {
-        place.wall.pass(passed_ms);
-        let before = place.limit();
+        fixture.wall.advance(passed_ms);
+        let before = fixture.limit();
         clock.next_version();
-        assert_eq!(place.limit(), before, "issuing a version must not write to disk");
+        assert_eq!(fixture.limit(), before, "issuing a version must not write to disk");
         clock.reserve_ahead();
-        assert_eq!(place.limit() != before, is_written);
+        assert_eq!(fixture.limit() != before, is_written);
     }
 }
 
 #[test]
 fn threads_never_get_the_same_version() {
-    let clock = Place::new().open();
+    let clock = Fixture::new().open();
     let versions: BTreeSet<u64> = std::thread::scope(|scope| {
         let threads = [(); 4].map(|()| scope.spawn(|| [(); 500].map(|()| clock.next_version())));
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()

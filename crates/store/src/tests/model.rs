@@ -42,12 +42,12 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 /// Storage on which a store can be reopened.
-enum Place {
+enum Backend {
     Memory(Arc<FaultyEngine>),
     Disk(tempfile::TempDir),
 }
 
-impl Place {
+impl Backend {
     fn open(&self, durability: Durability) -> Store {
         match self {
             Self::Memory(engine) => memory_store(engine, durability),
@@ -59,25 +59,25 @@ impl Place {
     fn hold(&self, holds: bool) {
         if let Self::Memory(engine) = self {
             engine.faults().is_busy = holds;
-            if holds { engine.hold() } else { engine.let_go() }
+            if holds { engine.hold() } else { engine.resume() }
         }
     }
 }
 
 /// Resumes commits on drop, so that a failed test does not hang.
-struct LetGo<'a>(&'a Place);
+struct ResumeOnDrop<'a>(&'a Backend);
 
-impl Drop for LetGo<'_> {
+impl Drop for ResumeOnDrop<'_> {
     fn drop(&mut self) {
         self.0.hold(false);
     }
 }
 
 /// Runs each step with its own version, and compares every result with the model.
-fn check(place: &Place, durability: Durability, steps: &[Step]) {
-    let mut store = place.open(durability);
+fn check(backend: &Backend, durability: Durability, steps: &[Step]) {
+    let mut store = backend.open(durability);
     let mut writer = store.writer().unwrap();
-    let _let_go = LetGo(place);
+    let _resume = ResumeOnDrop(backend);
     let mut model = Model::new();
     for (version, step) in (1_u64..).zip(steps) {
         match step {
@@ -93,9 +93,9 @@ fn check(place: &Place, durability: Durability, steps: &[Step]) {
                 let Some(record) = model.get_mut(&key(*n)).filter(|r| r.value.is_some()) else {
                     continue;
                 };
-                let former_ms = record.expiry_ms;
+                let previous_expiry_ms = record.expiry_ms;
                 (record.version, record.expiry_ms) = (version, expiry.map(u64::from));
-                writer.write(Op::PutHead(key(*n), record.encode(), former_ms));
+                writer.write(Op::PutHeader(key(*n), record.encode(), previous_expiry_ms));
             }
             Step::Tombstone(n) => {
                 writer.write(Op::Put(key(*n), tombstone(version).encode()));
@@ -114,30 +114,30 @@ fn check(place: &Place, durability: Durability, steps: &[Step]) {
                 let (a, b) = (key(*a).point(), key(*b).point());
                 check_scan(&mut writer, &model, a, b, after.map(key).as_ref());
             }
-            Step::Seal => drop(writer.seal(Patience::None)),
-            Step::Hold(holds) => place.hold(*holds),
+            Step::Seal => drop(writer.seal(BlockingLimit::None)),
+            Step::Hold(holds) => backend.hold(*holds),
             Step::Sync => {
-                place.hold(false);
-                writer.seal(Patience::None);
+                backend.hold(false);
+                writer.seal(BlockingLimit::None);
                 store.sync().unwrap();
                 assert_eq!(store.durable(), writer.last_batch());
                 assert_eq!(all(&store), model);
             }
             Step::Reopen => {
-                place.hold(false);
-                writer.seal(Patience::None);
+                backend.hold(false);
+                writer.seal(BlockingLimit::None);
                 drop((writer, store));
-                store = place.open(durability);
+                store = backend.open(durability);
                 writer = store.writer().unwrap();
             }
         }
     }
-    place.hold(false);
-    writer.seal(Patience::None);
+    backend.hold(false);
+    writer.seal(BlockingLimit::None);
     store.sync().unwrap();
     check_expiries(&store, &model);
-    for head in store.engine.scan(Table::Heads, Bound::Unbounded, Bound::Unbounded) {
-        let key = RecordKey::from_raw(head.unwrap().0).unwrap();
+    for header in store.engine.scan(ColumnFamily::Headers, Bound::Unbounded, Bound::Unbounded) {
+        let key = RecordKey::from_raw(header.unwrap().0).unwrap();
         assert!(model.contains_key(&key), "a header is removed with its record");
     }
 }
@@ -169,7 +169,7 @@ fn check_expiries(store: &Store, model: &Model) {
         assert_eq!(found.iter().collect::<Vec<_>>(), expected, "at {now_ms}");
     }
     let n_expiring = model.values().filter(|record| record.expiry_ms.is_some()).count();
-    let n_left = n_entries(store, Table::Expiry);
+    let n_left = n_entries(store, ColumnFamily::Expiry);
     assert_eq!(n_left, n_expiring, "stale entries are dropped when they are due");
 }
 
@@ -182,7 +182,7 @@ proptest! {
 
     #[test]
     fn in_memory(steps in steps(), always: bool) {
-        check(&Place::Memory(Arc::default()), durability(always), &steps);
+        check(&Backend::Memory(Arc::default()), durability(always), &steps);
     }
 }
 
@@ -191,7 +191,7 @@ proptest! {
 
     #[test]
     fn on_disk(steps in steps(), always: bool) {
-        check(&Place::Disk(tempfile::tempdir().unwrap()), durability(always), &steps);
+        check(&Backend::Disk(tempfile::tempdir().unwrap()), durability(always), &steps);
     }
 }
 
@@ -206,7 +206,7 @@ fn scans_include_the_ends_of_the_ring() {
     for (n_keys, key) in (1..).zip(&ends) {
         writer.write(Op::Put(key.clone(), record(1, "")));
         assert_eq!(keys(&mut writer, None), ends[..n_keys]);
-        writer.seal(Patience::None);
+        writer.seal(BlockingLimit::None);
     }
     assert_eq!(keys(&mut writer, Some(&ends[0])), ends[1..]);
 }
@@ -216,13 +216,13 @@ fn a_scan_depends_on_pending_removals_too() {
     let (engine, store) = new_memory_store(Durability::Always);
     let mut writer = store.writer().unwrap();
     writer.write(Op::Put(RecordKey::new(b"a"), record(1, "")));
-    writer.seal(Patience::None);
+    writer.seal(BlockingLimit::None);
     store.sync().unwrap();
     engine.hold();
     writer.write(Op::Remove(RecordKey::new(b"a")));
-    writer.seal(Patience::None);
+    writer.seal(BlockingLimit::None);
     let mut scan = writer.scan_from(RingRange::FULL, None);
     assert!(scan.next().is_none());
     assert_eq!(scan.depends_on(), 2);
-    engine.let_go();
+    engine.resume();
 }

@@ -8,11 +8,11 @@ fn open(dir: &Path) -> Result<Store, OpenError> {
     Store::open(dir, StoreConfig::small(Durability::Always))
 }
 
-fn refusal(dir: &Path) -> String {
+fn open_error_message(dir: &Path) -> String {
     open(dir).err().unwrap().to_string()
 }
 
-fn made() -> tempfile::TempDir {
+fn created() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()).unwrap());
     dir
@@ -28,7 +28,7 @@ fn a_store_can_be_reopened_but_not_opened_twice() {
     let path = dir.path().join("made/on/the/way");
     let store = open(&path).unwrap();
     put(&store);
-    assert!(refusal(&path).contains("stop that process first"));
+    assert!(open_error_message(&path).contains("stop that process first"));
     drop(store);
     assert_eq!(all(&open(&path).unwrap()).len(), 1);
 }
@@ -37,25 +37,25 @@ fn a_store_can_be_reopened_but_not_opened_twice() {
 fn foreign_directories_are_rejected_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("letter.txt"), "dear").unwrap();
-    let text = refusal(dir.path());
+    let text = open_error_message(dir.path());
     assert!(text.contains("letter.txt") && text.contains("choose an empty directory"), "{text}");
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     for (dir, format, expected) in [
         (tempfile::tempdir().unwrap(), "rocksdb\n", "is not a ringkv store"),
-        (made(), "ringkv store 9\n", "use the version of ringkv that wrote it"),
-        (made(), "ringkv stone 3\n", "FORMAT is damaged"),
-        (made(), "ringkv store 7\n", "FORMAT is damaged"),
-        (made(), "", "FORMAT is damaged"),
+        (created(), "ringkv store 9\n", "use the version of ringkv that wrote it"),
+        (created(), "ringkv stone 3\n", "FORMAT is damaged"),
+        (created(), "ringkv store 7\n", "FORMAT is damaged"),
+        (created(), "", "FORMAT is damaged"),
     ] {
         fs::write(dir.path().join("FORMAT"), format).unwrap();
-        let text = refusal(dir.path());
+        let text = open_error_message(dir.path());
         assert!(text.contains(expected), "{text}");
     }
 }
 
 #[test]
 fn an_interrupted_creation_is_redone() {
-    let dir = made();
+    let dir = created();
     fs::remove_file(dir.path().join("FORMAT")).unwrap();
     fs::remove_file(dir.path().join("engine/1/current")).unwrap();
     fs::write(dir.path().join("CREATING"), "").unwrap();
@@ -88,11 +88,11 @@ fn stray_files_are_not_treated_as_corruption() {
 
 #[test]
 fn missing_engine_files_are_reported_instead_of_recreated() {
-    let dir = made();
+    let dir = created();
     fs::remove_file(dir.path().join("engine/1/current")).unwrap();
-    assert!(refusal(dir.path()).contains("is damaged"));
+    assert!(open_error_message(dir.path()).contains("is damaged"));
     fs::remove_dir_all(dir.path().join("engine")).unwrap();
-    assert!(refusal(dir.path()).contains("is damaged"));
+    assert!(open_error_message(dir.path()).contains("is damaged"));
 }
 
 #[test]

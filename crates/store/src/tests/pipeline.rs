@@ -7,7 +7,7 @@ const BOTH: [Durability; 2] = [Durability::Always, Durability::EverySec];
 /// Seals a batch that writes `version` to the test key.
 fn write(writer: &mut Writer, version: u64) {
     writer.write(Op::Put(RecordKey::new(b"a"), record(version, "value")));
-    writer.seal(Patience::None);
+    writer.seal(BlockingLimit::None);
 }
 
 /// Returns the version that the writer reads, and the batch that the read depends on.
@@ -21,14 +21,14 @@ fn always_releases_after_the_fsync_and_merges_what_is_queued() {
     let (engine, store) = new_memory_store(Durability::Always);
     let mut writer = store.writer().unwrap();
     assert!(store.writer().is_none(), "one writer only");
-    writer.seal(Patience::None);
+    writer.seal(BlockingLimit::None);
     assert_eq!((writer.open_batch(), writer.last_batch()), (1, 0), "an empty batch is not sealed");
     engine.hold();
     (1..=9).for_each(|version| write(&mut writer, version));
     assert_eq!((store.released(), store.durable(), writer.open_batch()), (0, 0, 10));
     assert_eq!(seen(&mut writer), (9, 9));
     assert_eq!(store.get(&RecordKey::new(b"a")).unwrap(), None);
-    engine.let_go();
+    engine.resume();
     wait_for(9, store.released_watch());
     assert_eq!((store.durable(), engine.n_unsynced()), (9, 0));
     assert!(engine.faults().n_syncs <= 2, "the first batch, then all others together");
@@ -41,18 +41,18 @@ fn the_writer_syncs_inline_only_if_allowed_and_nothing_else_would_block() {
     let config = StoreConfig::small(Durability::Always);
     let store = Store::without_thread(Arc::clone(&engine) as _, config);
     let mut writer = store.writer().unwrap();
-    for (no, patience, is_busy, is_full, is_at_once) in [
-        (1, Patience::OneFsync, false, false, true),
-        (2, Patience::None, false, false, false),
-        (3, Patience::OneFsync, true, false, false),
-        (4, Patience::OneFsync, false, true, false),
-        (5, Patience::OneFsync, false, false, true),
+    for (no, blocking, is_busy, is_full, is_inline) in [
+        (1, BlockingLimit::OneFsync, false, false, true),
+        (2, BlockingLimit::None, false, false, false),
+        (3, BlockingLimit::OneFsync, true, false, false),
+        (4, BlockingLimit::OneFsync, false, true, false),
+        (5, BlockingLimit::OneFsync, false, false, true),
     ] {
         engine.faults().is_busy = is_busy;
         engine.faults().is_full = is_full;
         writer.write(Op::Put(RecordKey::new(b"a"), record(no, "value")));
-        writer.seal(patience);
-        assert_eq!(store.released() == no, is_at_once, "batch {no}");
+        writer.seal(blocking);
+        assert_eq!(store.released() == no, is_inline, "batch {no}");
         engine.faults().is_full = false;
         store.step();
         assert_eq!((store.released(), store.durable(), engine.n_unsynced()), (no, no, 0));
@@ -64,19 +64,19 @@ fn the_writer_proposes_inline_and_later_commits_wait_for_replication() {
     for durability in BOTH {
         let engine = Arc::new(FaultyEngine::default());
         engine.lease.get_or_init(Arc::default);
-        engine.faults().has_slow_copies = true;
+        engine.faults().defers_commits = true;
         let store = memory_store(&engine, durability);
         let mut writer = store.writer().unwrap();
         (1..=3).for_each(|version| write(&mut writer, version));
         store.request_sync();
         std::thread::scope(|scope| {
-            scope.spawn(|| store.record(Fact::Decisions, "all".into()).unwrap());
+            scope.spawn(|| store.put_meta(MetaKey::Decisions, "all".into()).unwrap());
             assert_eq!((store.released(), store.durable(), seen(&mut writer)), (0, 0, (3, 3)));
-            assert!(engine.agree(), "the first batch needs no committer");
+            assert!(engine.complete_commit(), "the first batch needs no committer");
         });
         assert_eq!((store.durable(), engine.n_unsynced(), seen(&mut writer)), (3, 0, (3, 0)));
         write(&mut writer, 4);
-        engine.agree();
+        engine.complete_commit();
         wait_for(4, store.released_watch());
     }
 }
@@ -107,7 +107,7 @@ fn a_busy_engine_never_makes_the_data_thread_wait() {
     write(&mut writer, 6);
     assert_eq!(store.released(), 0, "batches keep their order");
     store.request_sync();
-    engine.let_go();
+    engine.resume();
     wait_for(6, store.released_watch());
     assert_eq!(seen(&mut writer).0, 6);
 }
@@ -125,7 +125,7 @@ fn queued_batches_commit_while_a_sync_is_in_progress() {
         wait_for(version, store.released_watch());
     }
     assert_eq!((store.durable(), engine.faults().n_syncs), (0, 0));
-    engine.let_go();
+    engine.resume();
     store.sync().unwrap();
     assert_eq!((store.durable(), engine.n_unsynced()), (100, 0));
 }
@@ -153,7 +153,7 @@ fn a_failed_commit_is_reported_and_nothing_is_released_after() {
         assert!(error.is_fatal(), "{error}");
         assert_eq!((store.released(), store.durable()), (0, 0));
         drop((writer, store));
-        assert_eq!(engine.faults().told, ["storage failed: injected failure"]);
+        assert_eq!(engine.faults().reported_errors, ["storage failed: injected failure"]);
     }
 }
 
@@ -173,11 +173,11 @@ fn dropping_the_last_handle_syncs_everything() {
 fn writing_metadata_syncs_all_earlier_commits() {
     for durability in BOTH {
         let (engine, store) = new_memory_store(durability);
-        assert_eq!(store.fact(Fact::Decisions).unwrap(), None);
+        assert_eq!(store.get_meta(MetaKey::Decisions).unwrap(), None);
         write(&mut store.writer().unwrap(), 1);
-        store.record(Fact::Decisions, "all".into()).unwrap();
+        store.put_meta(MetaKey::Decisions, "all".into()).unwrap();
         let store = memory_store(&engine.after_crash(0), durability);
-        let found = store.fact(Fact::Decisions).unwrap();
+        let found = store.get_meta(MetaKey::Decisions).unwrap();
         assert_eq!((found.as_deref(), all(&store).len()), (Some(&b"all"[..]), 1));
     }
 }
@@ -195,9 +195,9 @@ fn a_large_write_triggers_an_immediate_free_space_check() {
     };
     assert!(is_noticed(reserve / 8), "the key takes the write over the threshold");
     // On a slow machine the cached result may expire, which also triggers a check.
-    let began = std::time::Instant::now();
+    let started = std::time::Instant::now();
     let is_noticed = is_noticed(reserve / 8 - 1_024);
-    assert!(!is_noticed || began.elapsed().as_millis() >= 250);
+    assert!(!is_noticed || started.elapsed().as_millis() >= 250);
 }
 
 #[test]
@@ -221,6 +221,6 @@ fn a_full_volume_stalls_writes_but_not_reads() {
         engine.faults().is_full = false;
         wait_for(3, store.released_watch());
         assert_eq!(seen(&mut writer), (3, 0));
-        assert!(engine.faults().told.is_empty());
+        assert!(engine.faults().reported_errors.is_empty());
     }
 }

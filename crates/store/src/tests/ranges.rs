@@ -14,10 +14,10 @@ fn half() -> RangeSet {
 }
 
 fn count(store: &Store, ranges: &RangeSet, now_ms: u64) -> Count {
-    store.count_some(ranges, now_ms, u64::MAX, |_, _| {}).unwrap().count
+    store.count_chunk(ranges, now_ms, u64::MAX, |_, _| {}).unwrap().count
 }
 
-fn delete(store: &Store, ranges: &RangeSet, max_version: u64, kind: TrimKind) -> Trimmed {
+fn delete(store: &Store, ranges: &RangeSet, max_version: u64, kind: TrimKind) -> TrimProgress {
     store.delete_ranges(ranges, max_version, kind, |_| true).unwrap()
 }
 
@@ -43,15 +43,15 @@ fn counting_in_chunks_gives_the_same_total() {
     let whole = count(&store, &ranges, 0);
     assert_eq!(whole.records + count(&store, &ranges.complement(), 0).records, 100);
     for records_max in [0, 1, 7, whole.records - 1, whole.records, whole.records + 1] {
-        let (mut total, mut rest, mut n_pieces) = (Count::default(), ranges.clone(), 0);
+        let (mut total, mut rest, mut n_chunks) = (Count::default(), ranges.clone(), 0);
         while !rest.is_empty() {
-            let piece = store.count_some(&rest, 0, records_max, |_, _| {}).unwrap();
-            assert!(piece.count.records <= records_max.max(1), "{records_max}: {piece:?}");
-            assert!(rest.covers(&piece.rest) && rest != piece.rest);
-            total += piece.count;
-            (rest, n_pieces) = (piece.rest, n_pieces + 1);
+            let chunk = store.count_chunk(&rest, 0, records_max, |_, _| {}).unwrap();
+            assert!(chunk.count.records <= records_max.max(1), "{records_max}: {chunk:?}");
+            assert!(rest.covers(&chunk.rest) && rest != chunk.rest);
+            total += chunk.count;
+            (rest, n_chunks) = (chunk.rest, n_chunks + 1);
         }
-        assert_eq!((total, n_pieces), (whole, whole.records.div_ceil(records_max.max(1))));
+        assert_eq!((total, n_chunks), (whole, whole.records.div_ceil(records_max.max(1))));
     }
 }
 
@@ -63,12 +63,12 @@ fn a_deletion_is_bounded_by_range_and_version_and_can_stop() {
     let newer = RecordKey::new(b"0");
     store.commit(&[Op::Put(newer.clone(), record(8, "new"))]).unwrap();
 
-    let mut n_pieces = 0;
-    let goes_on = |_: &Trimmed| {
-        n_pieces += 1;
-        n_pieces < 2
+    let mut n_chunks = 0;
+    let should_continue = |_: &TrimProgress| {
+        n_chunks += 1;
+        n_chunks < 2
     };
-    let stopped = store.delete_ranges(&half(), 7, TrimKind::Records, goes_on).unwrap();
+    let stopped = store.delete_ranges(&half(), 7, TrimKind::Records, should_continue).unwrap();
     assert!(!stopped.is_finished && stopped.n_records < 1_000, "{stopped:?}");
 
     let rest = delete(&store, &half(), 7, TrimKind::Records);
@@ -79,7 +79,10 @@ fn a_deletion_is_bounded_by_range_and_version_and_can_stop() {
 
     delete(&store, &RangeSet::full(), 7, TrimKind::Records);
     assert_eq!(all(&store).len(), 1);
-    assert!(n_entries(&store, Table::Expiry) <= 1, "index entries are deleted with their records");
+    assert!(
+        n_entries(&store, ColumnFamily::Expiry) <= 1,
+        "index entries are deleted with their records"
+    );
 }
 
 #[test]
@@ -139,7 +142,7 @@ proptest! {
             let highest = records.iter().map(|(_, record)| record.version).max();
             prop_assert_eq!(applied.max_version, highest.unwrap_or(0));
             for (key, record) in records {
-                if model.get(&key).is_none_or(|there| there.version < record.version) {
+                if model.get(&key).is_none_or(|stored| stored.version < record.version) {
                     model.insert(key, record);
                 }
             }
@@ -153,12 +156,12 @@ proptest! {
 #[test]
 fn damaged_records_are_not_applied() {
     let (engine, store) = new_memory_store(Durability::EverySec);
-    let sound = (RecordKey::new(b"a"), record(1, "v"));
+    let intact = (RecordKey::new(b"a"), record(1, "v"));
     let damaged = (RecordKey::new(b"b"), Bytes::from_static(b"\x09"));
-    assert!(apply(&store, &[sound.clone(), damaged]).is_err());
+    assert!(apply(&store, &[intact.clone(), damaged]).is_err());
     assert!(all(&store).is_empty());
     engine.damage(RecordKey::new(b"a").as_bytes(), b"?").unwrap();
-    apply(&store, &[sound]).unwrap();
+    apply(&store, &[intact]).unwrap();
     assert_eq!(all(&store).len(), 1, "valid records replace damaged ones");
 }
 
@@ -167,16 +170,16 @@ fn a_note_is_committed_with_each_chunk_of_records() {
     let (_engine, store) = new_memory_store(Durability::EverySec);
     let records: Vec<_> = keys(150).map(|key| (key, record(7, "value"))).collect();
     let name = Bytes::from_static(b"name");
-    let mut says = Vec::new();
-    let noted = |applied: &Applied, is_last: bool| {
-        says.push((applied.n_new_keys, is_last));
+    let mut calls = Vec::new();
+    let noted = |applied: &ApplyStats, is_last: bool| {
+        calls.push((applied.n_new_keys, is_last));
         Some((name.clone(), Bytes::from(applied.n_new_keys.to_string())))
     };
-    let applied = store.apply_noting(&records, noted).unwrap();
+    let applied = store.apply_with_note(&records, noted).unwrap();
     assert_eq!(applied.n_newer_bytes, 10 * 6 + 90 * 7 + 50 * 8);
-    assert_eq!(says, [(64, false), (128, false), (150, true)]);
+    assert_eq!(calls, [(64, false), (128, false), (150, true)]);
     assert_eq!(store.note(&name).unwrap().as_deref(), Some(&b"150"[..]));
-    store.apply_noting(&[], |_, _| Some((name.clone(), Bytes::new()))).unwrap();
+    store.apply_with_note(&[], |_, _| Some((name.clone(), Bytes::new()))).unwrap();
     assert_eq!(store.note(&name).unwrap().as_deref(), Some(&b""[..]));
     store.remove_note(&name).unwrap();
     assert_eq!(store.note(&name).unwrap(), None);

@@ -77,11 +77,11 @@ proptest! {
             value: value.map(Bytes::from),
         };
         let bytes = record.encode();
-        let head = RecordHead::decode(&bytes).unwrap();
-        prop_assert_eq!((head.version, head.expiry_ms), (record.version, record.expiry_ms));
+        let header = RecordHeader::decode(&bytes).unwrap();
+        prop_assert_eq!((header.version, header.expiry_ms), (record.version, record.expiry_ms));
         let expiry_ms = record.expiry_ms.unwrap_or(u64::MAX);
-        prop_assert_eq!(head.is_live(expiry_ms - 1), record.value.is_some());
-        prop_assert!(record.expiry_ms.is_none() || !head.is_live(expiry_ms));
+        prop_assert_eq!(header.is_live(expiry_ms - 1), record.value.is_some());
+        prop_assert!(record.expiry_ms.is_none() || !header.is_live(expiry_ms));
         prop_assert_eq!(Record::decode(bytes).unwrap(), record);
     }
 

@@ -15,7 +15,7 @@ fn keys_come_due_in_order_at_their_exact_expiry() {
         [(9, 5, &[][..]), (10, 5, &[1]), (30, 2, &[1, 2]), (u64::MAX, 5, &[1, 2, 0])]
     {
         let keys = due_keys.iter().map(|n: &usize| keys[*n].clone()).collect();
-        assert_eq!(due(&store, now_ms, limit), Due { keys, has_more: limit == 2 });
+        assert_eq!(due(&store, now_ms, limit), ExpiredKeys { keys, has_more: limit == 2 });
     }
 }
 
@@ -37,18 +37,18 @@ fn the_longest_key_expires_too() {
     put(&store, &key, 5);
     assert_eq!(due(&store, 5, 1).keys, std::slice::from_ref(&key));
     store.commit(&[Op::Remove(key)]).unwrap();
-    assert_eq!(due(&store, 5, 1), Due { keys: vec![], has_more: true });
-    assert_eq!(due(&store, 5, 1), Due::default());
+    assert_eq!(due(&store, 5, 1), ExpiredKeys { keys: vec![], has_more: true });
+    assert_eq!(due(&store, 5, 1), ExpiredKeys::default());
 }
 
 #[test]
 fn a_damaged_record_does_not_stop_the_sweep() {
     let (engine, store) = new_memory_store(Durability::EverySec);
-    let (damaged, sound) = (RecordKey::new(b"damaged"), RecordKey::new(b"sound"));
+    let (damaged, intact) = (RecordKey::new(b"damaged"), RecordKey::new(b"sound"));
     put(&store, &damaged, 1);
-    put(&store, &sound, 2);
+    put(&store, &intact, 2);
     engine.damage(RecordKey::new(b"damaged").as_bytes(), b"?").unwrap();
-    assert_eq!(due(&store, 9, 9).keys, [sound]);
+    assert_eq!(due(&store, 9, 9).keys, [intact]);
     let error = store.get(&damaged).unwrap_err();
     assert!(!error.is_fatal() && error.to_string().contains("damaged"), "{error}");
 }
@@ -65,5 +65,5 @@ fn stale_entries_are_pruned_early_once_they_are_numerous() {
     store.commit(&Vec::from_iter(keys[1..].iter().cloned().map(Op::Remove))).unwrap();
     assert!(sweeper.is_mostly_stale(1) && !sweeper.is_mostly_stale(2));
     while sweeper.prune(1_000).unwrap() {}
-    assert_eq!(due(&store, 1 << 50, 2), Due { keys: keys[..1].to_vec(), has_more: false });
+    assert_eq!(due(&store, 1 << 50, 2), ExpiredKeys { keys: keys[..1].to_vec(), has_more: false });
 }

@@ -4,7 +4,7 @@ use super::*;
 fn queue(batches: &[BatchNo], limit_bytes: usize) -> CaptureQueue {
     let queue = CaptureQueue::new(limit_bytes);
     for (batch, version) in batches.iter().copied().zip(1..) {
-        queue.push(Captured {
+        queue.push(CapturedWrite {
             batch,
             version,
             key: RecordKey::new(&version.to_be_bytes()),
@@ -37,7 +37,7 @@ fn consecutive_writes_to_a_key_in_one_batch_are_collapsed() {
     let queue = CaptureQueue::new(1 << 20);
     for version in 1..=1_000 {
         let (key, record) = (RecordKey::new(b"key"), "record".into());
-        queue.push(Captured { batch: 1 + version / 1_000, version, key, record });
+        queue.push(CapturedWrite { batch: 1 + version / 1_000, version, key, record });
     }
     let versions: Vec<u64> =
         queue.drain_durable(2, usize::MAX).iter().map(|entry| entry.version).collect();

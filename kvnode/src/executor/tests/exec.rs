@@ -1,9 +1,9 @@
 use super::*;
 
 #[track_caller]
-fn check(bench: &mut Bench, exchange: &[(&str, &str)]) {
+fn check(fixture: &mut Fixture, exchange: &[(&str, &str)]) {
     for (line, expected) in exchange {
-        assert_eq!(bench.ask(line), *expected, "{line}");
+        assert_eq!(fixture.call(line), *expected, "{line}");
     }
 }
 
@@ -11,9 +11,9 @@ fn check(bench: &mut Bench, exchange: &[(&str, &str)]) {
 fn a_transaction_is_atomic() {
     let replies =
         "[OK, ERR value is not an integer or out of range, 2, \"hello\", [\"2\", (nil)], OK]";
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     check(
-        &mut bench,
+        &mut fixture,
         &[
             ("MULTI", "OK"),
             ("SET a 1", "QUEUED"),
@@ -28,10 +28,10 @@ fn a_transaction_is_atomic() {
             ("EXEC", "[]"),
         ],
     );
-    let batch = bench.batch_of("GET a");
-    bench.settle();
-    check(&mut bench, &[("MULTI", "OK"), ("SET a 3", "QUEUED"), ("SET b 3", "QUEUED")]);
-    assert_eq!(bench.batch_of("EXEC"), batch + 1, "all writes are in one batch");
+    let batch = fixture.batch_of("GET a");
+    fixture.sync();
+    check(&mut fixture, &[("MULTI", "OK"), ("SET a 3", "QUEUED"), ("SET b 3", "QUEUED")]);
+    assert_eq!(fixture.batch_of("EXEC"), batch + 1, "all writes are in one batch");
 }
 
 #[test]
@@ -44,45 +44,44 @@ fn changing_a_watched_key_aborts_the_transaction() {
         ("DEL k", "null"),
         ("SET new v", "null"),
     ] {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         check(
-            &mut bench,
+            &mut fixture,
             &[("SET k v", "OK"), ("WATCH k", "OK"), ("WATCH new k", "OK"), ("MULTI", "OK")],
         );
         // Another client makes the change, through a router.
-        bench.ask_as_router(change);
-        check(&mut bench, &[("SET done 1", "QUEUED")]);
-        let (reply, _) = answer_of(bench.run("EXEC"));
+        fixture.call_as_router(change);
+        check(&mut fixture, &[("SET done 1", "QUEUED")]);
+        let (reply, _) = reply_of(fixture.run("EXEC"));
         let is_done = reply != Reply::NullArray;
         assert_eq!(if is_done { show(&reply) } else { "null".to_owned() }, expected, "{change}");
-        check(&mut bench, &[("EXISTS done", if is_done { "1" } else { "0" })]);
+        check(&mut fixture, &[("EXISTS done", if is_done { "1" } else { "0" })]);
         // EXEC has cleared the watched keys.
-        check(&mut bench, &[("SET k w", "OK"), ("MULTI", "OK"), ("GET k", "QUEUED")]);
-        check(&mut bench, &[("EXEC", "[\"w\"]")]);
+        check(&mut fixture, &[("SET k w", "OK"), ("MULTI", "OK"), ("GET k", "QUEUED")]);
+        check(&mut fixture, &[("EXEC", "[\"w\"]")]);
     }
 }
 
 #[test]
 fn a_transaction_waits_until_all_its_commands_can_run() {
-    let mut bench = Bench::new();
-    bench.publish(&frozen("k"));
+    let mut fixture = Fixture::new();
+    fixture.publish(&frozen("k"));
     let range = range_text(range_of("k"));
     for transaction in ["RINGKV.EXEC 0 3 SET other v 2 GET k", "RINGKV.EXEC 1 k 0 3 SET other v"] {
-        assert_eq!(bench.ask_as_router(transaction), format!("FROZEN {range}"));
+        assert_eq!(fixture.call_as_router(transaction), format!("FROZEN {range}"));
     }
-    check(&mut bench, &[("MULTI", "OK"), ("SET other v", "QUEUED"), ("GET k", "QUEUED")]);
-    assert!(matches!(bench.run("EXEC"), Verdict::Hold(Hold::Segments(_))));
-    check(&mut bench, &[("EXISTS other", "0")]);
+    check(&mut fixture, &[("MULTI", "OK"), ("SET other v", "QUEUED"), ("GET k", "QUEUED")]);
+    assert!(matches!(fixture.run("EXEC"), CommandOutcome::Hold(Hold::RangeTable(_))));
+    check(&mut fixture, &[("EXISTS other", "0")]);
 }
 
 #[test]
 fn a_malformed_exec_is_rejected() {
-    let mut bench = Bench::new();
-    for words in
-        ["", "x", "1 k", "0 9 GET k", "0 0", "0 1 GET", "0 2 SCAN 0", "0 -1 GET", "0 2 GET"]
+    let mut fixture = Fixture::new();
+    for args in ["", "x", "1 k", "0 9 GET k", "0 0", "0 1 GET", "0 2 SCAN 0", "0 -1 GET", "0 2 GET"]
     {
-        let reply = bench.ask_as_router(&format!("RINGKV.EXEC {words}"));
-        assert!(reply.starts_with("ERR RINGKV.EXEC takes"), "{words}: {reply}");
+        let reply = fixture.call_as_router(&format!("RINGKV.EXEC {args}"));
+        assert!(reply.starts_with("ERR RINGKV.EXEC takes"), "{args}: {reply}");
     }
 }
 
@@ -98,30 +97,30 @@ fn creating_and_deleting_a_watched_key_aborts_the_transaction() {
         (&["EVAL redis.call('SET','k',1)redis.call('DEL','k') 1 k"], true),
         (&["SET other v", "DEL other", "DEL k", "EXPIRE k 1", "WATCH k"], false),
     ] {
-        let mut bench = Bench::new();
-        check(&mut bench, &[("WATCH k", "OK"), ("MULTI", "OK"), ("PING", "QUEUED")]);
+        let mut fixture = Fixture::new();
+        check(&mut fixture, &[("WATCH k", "OK"), ("MULTI", "OK"), ("PING", "QUEUED")]);
         for change in changes {
-            bench.ask_as_router(change);
+            fixture.call_as_router(change);
         }
-        bench.time.pass(10);
-        assert_eq!(bench.reply("EXEC") == Reply::NullArray, is_aborted, "{changes:?}");
+        fixture.time.advance(10);
+        assert_eq!(fixture.reply("EXEC") == Reply::NullArray, is_aborted, "{changes:?}");
     }
 }
 
 #[test]
 fn a_missing_key_counts_as_changed_after_a_restart_or_a_handoff() {
-    let mut bench = Bench::new();
-    let exec = |bench: &mut Bench, watched: &str| {
+    let mut fixture = Fixture::new();
+    let exec = |fixture: &mut Fixture, watched: &str| {
         let token = watched.trim_matches(['[', ']']);
-        answer_of(bench.run_as_router(&format!("RINGKV.EXEC 1 k {token}"))).0 != Reply::NullArray
+        reply_of(fixture.run_as_router(&format!("RINGKV.EXEC 1 k {token}"))).0 != Reply::NullArray
     };
-    let watched = bench.ask_as_router("WATCH k");
-    bench.publish(&without("other"));
-    assert!(exec(&mut bench, &watched));
-    assert!(!exec(&mut Bench::new(), &watched));
-    bench.publish(&without("k"));
-    bench.publish(&serving());
-    assert!(!exec(&mut bench, &watched));
+    let watched = fixture.call_as_router("WATCH k");
+    fixture.publish(&without("other"));
+    assert!(exec(&mut fixture, &watched));
+    assert!(!exec(&mut Fixture::new(), &watched));
+    fixture.publish(&without("k"));
+    fixture.publish(&serving());
+    assert!(!exec(&mut fixture, &watched));
 }
 
 #[test]
@@ -138,48 +137,48 @@ fn every_limit_aborts_a_whole_transaction_or_script() {
         (|_| (), "GET t", "damaged"),
     ];
     for (tighten, command, reasons) in cases {
-        let mut bench = Bench::new();
-        bench.ask("SETRANGE {t}k 4999 x");
-        bench.damage(b"t", b"no record");
-        tighten(bench.limits());
+        let mut fixture = Fixture::new();
+        fixture.call("SETRANGE {t}k 4999 x");
+        fixture.damage(b"t", b"no record");
+        tighten(fixture.limits());
         let call = command.replace(' ', "','");
         let script = format!(
             "EVAL redis.call('SET',KEYS[1],1)return{{pcall(redis.pcall,'{call}')}} 1 {{t}}first"
         );
-        check(&mut bench, &[("MULTI", "OK"), ("SET {t}first 1", "QUEUED"), (command, "QUEUED")]);
+        check(&mut fixture, &[("MULTI", "OK"), ("SET {t}first 1", "QUEUED"), (command, "QUEUED")]);
         for (line, code) in [("EXEC", "EXECABORT "), (&script, "ERR ")] {
-            let reply = bench.ask(line);
+            let reply = fixture.call(line);
             let has_reason = reasons.split('|').any(|reason| reply.contains(reason));
             assert!(reply.starts_with(code) && has_reason, "{line}: {reply:.200}");
-            check(&mut bench, &[("EXISTS {t}first {t}l {t}h", "0")]);
+            check(&mut fixture, &[("EXISTS {t}first {t}l {t}h", "0")]);
         }
     }
 }
 
 #[test]
 fn an_aborted_script_aborts_its_transaction() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let script = "EVAL redis.call('SET',KEYS[1],1)redis.call('LPUSH',KEYS[1],1) 1 b";
-    check(&mut bench, &[("MULTI", "OK"), ("SET a 1", "QUEUED"), (script, "QUEUED")]);
-    assert!(bench.ask("EXEC").starts_with("EXECABORT "));
-    check(&mut bench, &[("EXISTS a b", "0")]);
+    check(&mut fixture, &[("MULTI", "OK"), ("SET a 1", "QUEUED"), (script, "QUEUED")]);
+    assert!(fixture.call("EXEC").starts_with("EXECABORT "));
+    check(&mut fixture, &[("EXISTS a b", "0")]);
 }
 
 #[test]
 fn a_plain_command_that_exceeds_the_time_limit_changes_nothing() {
-    let mut bench = Bench::new();
-    check(&mut bench, &[("SETRANGE a 99999 x", "100000"), ("SETRANGE b 99999 x", "100000")]);
-    bench.limits().max_transaction_time = Duration::ZERO;
-    assert!(bench.ask("DEL a b").contains("ran for too long"));
-    check(&mut bench, &[("EXISTS a", "1")]);
+    let mut fixture = Fixture::new();
+    check(&mut fixture, &[("SETRANGE a 99999 x", "100000"), ("SETRANGE b 99999 x", "100000")]);
+    fixture.limits().max_transaction_time = Duration::ZERO;
+    assert!(fixture.call("DEL a b").contains("ran for too long"));
+    check(&mut fixture, &[("EXISTS a", "1")]);
 }
 
 #[test]
 fn staged_writes_are_captured_in_version_order() {
-    let mut bench = Bench::new();
-    let queue = bench.open_capture(RangeSet::full(), 1 << 20);
+    let mut fixture = Fixture::new();
+    let queue = fixture.open_capture(RangeSet::full(), 1 << 20);
     let sets: String = (0..20).map(|n| format!(" 3 SET k{} v", n % 15)).collect();
-    bench.ask_as_router(&format!("RINGKV.EXEC 0{sets}"));
+    fixture.call_as_router(&format!("RINGKV.EXEC 0{sets}"));
     let captured = queue.drain_durable(BatchNo::MAX, usize::MAX);
     assert_eq!(captured.len(), 15);
     assert!(captured.is_sorted_by_key(|write| write.version));

@@ -4,36 +4,36 @@ use super::*;
 
 #[test]
 fn every_reply_waits_for_the_write_it_depends_on() {
-    let mut bench = Bench::new();
-    bench.ask("SET clean v");
-    bench.settle();
-    assert_eq!(bench.batch_of("SET k v"), 2);
-    assert_eq!(bench.executor.released(), 1);
+    let mut fixture = Fixture::new();
+    fixture.call("SET clean v");
+    fixture.sync();
+    assert_eq!(fixture.batch_of("SET k v"), 2);
+    assert_eq!(fixture.executor.released(), 1);
     for line in ["GET k", "SET k w NX", "EXISTS k", "GETRANGE k 5 9", "MGET clean k", "INCR k"] {
-        assert_eq!(bench.batch_of(line), 2, "{line}");
+        assert_eq!(fixture.batch_of(line), 2, "{line}");
     }
-    bench.executor.seal(Patience::None);
-    bench.ask("DEL gone");
-    assert_eq!(bench.batch_of("SET other v"), 3);
+    fixture.executor.seal(BlockingLimit::None);
+    fixture.call("DEL gone");
+    assert_eq!(fixture.batch_of("SET other v"), 3);
     for line in ["GET clean", "DEL never", "PING", "GET a b", "NONSENSE"] {
-        assert_eq!(bench.batch_of(line), 0, "{line}");
+        assert_eq!(fixture.batch_of(line), 0, "{line}");
     }
-    bench.settle();
-    assert_eq!(bench.executor.released(), 3);
+    fixture.sync();
+    assert_eq!(fixture.executor.released(), 3);
     for line in ["GET k", "GET other", "SET k w NX"] {
-        assert_eq!(bench.batch_of(line), 0, "{line}");
+        assert_eq!(fixture.batch_of(line), 0, "{line}");
     }
     for line in ["DEL k", "GET k", "DEL k"] {
-        assert_eq!(bench.batch_of(line), 4, "replies also wait for removals: {line}");
+        assert_eq!(fixture.batch_of(line), 4, "replies also wait for removals: {line}");
     }
 }
 
 #[test]
 fn commands_are_validated() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let fits = "k".repeat(MAX_KEY_BYTES);
     let set = |key: &str| format!("SET {key} v");
-    for (line, begin) in [
+    for (line, prefix) in [
         ("GET", "ERR wrong number of arguments for 'get' command"),
         ("WHAT a", "ERR unknown command 'WHAT', with args beginning with: 'a' "),
         ("RENAME a b", "CROSSSLOT "),
@@ -43,47 +43,47 @@ fn commands_are_validated() {
         (&set(&fits), "OK"),
         (&set(&(fits + "k")), "ERR key of 65520 bytes is over the limit of 65519 bytes"),
     ] {
-        let answer = bench.ask(line);
-        assert!(answer.starts_with(begin), "{answer}");
+        let reply = fixture.call(line);
+        assert!(reply.starts_with(prefix), "{reply}");
     }
 }
 
 #[test]
 fn a_full_disk_rejects_only_growing_writes() {
-    let mut bench = Bench::new();
-    bench.ask("SET k v");
-    bench.settle();
-    bench.engine.faults().free_bytes = Some(0);
-    let mut bench = Bench::on(Arc::clone(&bench.engine), START_MS);
+    let mut fixture = Fixture::new();
+    fixture.call("SET k v");
+    fixture.sync();
+    fixture.engine.faults().free_bytes = Some(0);
+    let mut fixture = Fixture::on(Arc::clone(&fixture.engine), START_MS);
     for line in ["SET l v", "APPEND k v", "INCR n", "MSET k w", "RINGKV.PUT k v"] {
-        assert!(bench.ask(line).starts_with("ERR disk full: "), "{line}");
+        assert!(fixture.call(line).starts_with("ERR disk full: "), "{line}");
     }
-    for (line, answer) in [("GET k", "\"v\""), ("PEXPIRE k 100000", "1"), ("DEL k", "1")] {
-        assert_eq!(bench.ask(line), answer);
+    for (line, reply) in [("GET k", "\"v\""), ("PEXPIRE k 100000", "1"), ("DEL k", "1")] {
+        assert_eq!(fixture.call(line), reply);
     }
 }
 
 #[test]
 fn a_damaged_record_returns_an_error() {
-    let mut bench = Bench::new();
-    bench.ask("SET k v");
-    bench.settle();
-    bench.damage(b"k", b"garbage");
+    let mut fixture = Fixture::new();
+    fixture.call("SET k v");
+    fixture.sync();
+    fixture.damage(b"k", b"garbage");
     for line in ["GET k", "INCR k", "DEL k"] {
-        let text = bench.ask(line);
+        let text = fixture.call(line);
         assert!(text.starts_with("ERR stored data is damaged"), "{line}: {text}");
     }
-    assert_eq!(bench.ask("SET k w"), "OK", "overwriting repairs the record");
-    assert_eq!(bench.ask("GET k"), "\"w\"");
+    assert_eq!(fixture.call("SET k w"), "OK", "overwriting repairs the record");
+    assert_eq!(fixture.call("GET k"), "\"w\"");
 }
 
 #[test]
 fn commands_wait_while_the_commit_backlog_is_full() {
-    let mut bench = Bench::new();
-    bench.limits().max_pending_bytes = 1;
-    assert_eq!(bench.ask("SET k v"), "OK");
-    assert!(matches!(bench.run("SET k w"), Verdict::Hold(Hold::Backlog)));
-    assert!(matches!(bench.run_as_router("GET k"), Verdict::Hold(Hold::Backlog)));
-    bench.settle();
-    assert_eq!(bench.ask("GET k"), "\"v\"");
+    let mut fixture = Fixture::new();
+    fixture.limits().max_pending_bytes = 1;
+    assert_eq!(fixture.call("SET k v"), "OK");
+    assert!(matches!(fixture.run("SET k w"), CommandOutcome::Hold(Hold::Backlog)));
+    assert!(matches!(fixture.run_as_router("GET k"), CommandOutcome::Hold(Hold::Backlog)));
+    fixture.sync();
+    assert_eq!(fixture.call("GET k"), "\"v\"");
 }

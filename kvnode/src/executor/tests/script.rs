@@ -1,45 +1,45 @@
 use super::*;
 
 /// Runs a script on key `k` for a client.
-fn eval(bench: &mut Bench, text: &str, arguments: &[&str]) -> String {
-    let words = ["EVAL", text, "1", "k"].into_iter().chain(arguments.iter().copied());
-    let command = Command::new(&words.collect::<Vec<_>>());
-    let verdict = bench.executor.execute(&mut bench.client, &command, Facts::default);
-    show(&answer_of(verdict).0)
+fn eval(fixture: &mut Fixture, text: &str, arguments: &[&str]) -> String {
+    let args = ["EVAL", text, "1", "k"].into_iter().chain(arguments.iter().copied());
+    let command = Command::new(&args.collect::<Vec<_>>());
+    let outcome = fixture.executor.execute(&mut fixture.client, &command, ServerInfo::default);
+    show(&reply_of(outcome).0)
 }
 
 #[test]
 fn only_the_owner_releases_a_lock() {
     let release = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) \
         else return 0 end";
-    let mut bench = Bench::new();
-    assert_eq!(bench.ask("SET k mine"), "OK");
-    assert_eq!(eval(&mut bench, release, &["other"]), "0");
-    assert_eq!(eval(&mut bench, release, &["mine"]), "1");
-    assert_eq!(bench.ask("GET k"), "(nil)");
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.call("SET k mine"), "OK");
+    assert_eq!(eval(&mut fixture, release, &["other"]), "0");
+    assert_eq!(eval(&mut fixture, release, &["mine"]), "1");
+    assert_eq!(fixture.call("GET k"), "(nil)");
 }
 
 #[test]
 fn a_script_reads_its_own_writes_and_commits_atomically() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let text = "redis.call('SET', KEYS[1], 'a', 'PX', 5000) redis.call('APPEND', KEYS[1], 'b') \
         return {redis.call('GET', KEYS[1]), redis.call('PTTL', KEYS[1])}";
-    assert_eq!(eval(&mut bench, text, &[]), "[\"ab\", 5000]");
+    assert_eq!(eval(&mut fixture, text, &[]), "[\"ab\", 5000]");
     let text = "redis.call('PERSIST', KEYS[1]) return redis.call('TTL', KEYS[1])";
-    assert_eq!(eval(&mut bench, text, &[]), "-1");
-    assert_eq!(bench.ask("GET k"), "\"ab\"");
+    assert_eq!(eval(&mut fixture, text, &[]), "-1");
+    assert_eq!(fixture.call("GET k"), "\"ab\"");
     // As in Redis, an error raised by the script does not roll back its writes.
-    let caught = eval(&mut bench, "redis.call('SET', KEYS[1], 'c') error('later')", &[]);
+    let caught = eval(&mut fixture, "redis.call('SET', KEYS[1], 'c') error('later')", &[]);
     assert!(caught.starts_with("ERR user_script:1: later"), "{caught}");
-    assert_eq!(bench.ask("GET k"), "\"c\"");
-    let ended = eval(&mut bench, "redis.call('DEL', KEYS[1]) while true do end", &[]);
+    assert_eq!(fixture.call("GET k"), "\"c\"");
+    let ended = eval(&mut fixture, "redis.call('DEL', KEYS[1]) while true do end", &[]);
     assert!(ended.starts_with("ERR the script ran for too long"), "{ended}");
-    assert_eq!(bench.ask("GET k"), "\"c\"");
+    assert_eq!(fixture.call("GET k"), "\"c\"");
 }
 
 #[test]
 fn a_script_is_restricted_to_key_commands_in_one_slot() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     for (text, expected) in [
         (
             "return redis.call('GET', 'other')",
@@ -59,7 +59,7 @@ fn a_script_is_restricted_to_key_commands_in_one_slot() {
         // Without the ERR prefix, a router would retry the script.
         ("return {err = 'LOADING soon'}", "ERR LOADING soon"),
     ] {
-        let reply = eval(&mut bench, text, &[]);
+        let reply = eval(&mut fixture, text, &[]);
         assert!(reply.starts_with(expected), "{text}: {reply}");
     }
     for (line, expected) in [
@@ -84,55 +84,55 @@ fn a_script_is_restricted_to_key_commands_in_one_slot() {
         ("INCR n", "QUEUED"),
         ("EXEC", "[[1], 2]"),
     ] {
-        let reply = bench.ask(line);
+        let reply = fixture.call(line);
         assert!(reply.starts_with(expected), "{line}: {reply}");
     }
 }
 
 #[test]
 fn shebang_flags_are_enforced_and_caught_errors_are_strings() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let write = "redis.call('SET', KEYS[1], 'x')";
-    let refused = eval(&mut bench, &format!("#!lua flags=no-writes\n{write}"), &[]);
+    let refused = eval(&mut fixture, &format!("#!lua flags=no-writes\n{write}"), &[]);
     assert!(refused.starts_with("ERR Write commands are not allowed"), "{refused}");
-    let refused = eval(&mut bench, &format!("#!lua flags=fast\n{write}"), &[]);
+    let refused = eval(&mut fixture, &format!("#!lua flags=fast\n{write}"), &[]);
     assert_eq!(refused, "ERR Unexpected flag in script shebang: fast");
-    assert_eq!(eval(&mut bench, &format!("#!lua flags=allow-oom\n{write}"), &[]), "(nil)");
+    assert_eq!(eval(&mut fixture, &format!("#!lua flags=allow-oom\n{write}"), &[]), "(nil)");
     let text = "local _, error = pcall(redis.call, 'INCR', KEYS[1]) return 'failed: ' .. error";
     let expected = "\"failed: ERR value is not an integer or out of range\"";
-    assert_eq!(eval(&mut bench, text, &[]), expected);
+    assert_eq!(eval(&mut fixture, text, &[]), expected);
 }
 
 #[test]
 fn a_script_waits_until_all_of_its_keys_are_served() {
-    let mut bench = Bench::new();
-    assert_eq!(bench.ask("MSET {t}a 1 {t}b 2"), "OK");
-    let mut segments = serving();
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.call("MSET {t}a 1 {t}b 2"), "OK");
+    let mut range_table = serving();
     let point = KeyHash { hash_tags: HashTags::On, database: 0 }.point(b"{t}b");
     let range = RingRange::new(point, point).expect("one point");
-    segments.ranges.insert(range, Claim { epoch: 1, frozen: true });
-    bench.publish(&segments);
+    range_table.ranges.insert(range, Claim { epoch: 1, frozen: true });
+    fixture.publish(&range_table);
     let line = "EVAL return(redis.call('INCR',KEYS[2])) 2 {t}a {t}b";
-    assert!(matches!(bench.run(line), Verdict::Hold(Hold::Segments(_))));
-    bench.publish(&serving());
-    assert_eq!(bench.ask(line), "3");
+    assert!(matches!(fixture.run(line), CommandOutcome::Hold(Hold::RangeTable(_))));
+    fixture.publish(&serving());
+    assert_eq!(fixture.call(line), "3");
 }
 
 #[test]
 fn a_full_disk_allows_only_scripts_that_do_not_grow_the_data() {
-    let mut bench = Bench::new();
-    assert_eq!(bench.ask("SET k v"), "OK");
-    bench.settle();
-    bench.engine.faults().free_bytes = Some(0);
-    let mut bench = Bench::on(Arc::clone(&bench.engine), START_MS);
-    let refused = eval(&mut bench, "return redis.call('SET', KEYS[1], 'w')", &[]);
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.call("SET k v"), "OK");
+    fixture.sync();
+    fixture.engine.faults().free_bytes = Some(0);
+    let mut fixture = Fixture::on(Arc::clone(&fixture.engine), START_MS);
+    let refused = eval(&mut fixture, "return redis.call('SET', KEYS[1], 'w')", &[]);
     assert!(refused.starts_with("ERR disk full"), "{refused}");
-    assert_eq!(eval(&mut bench, "return redis.call('DEL', KEYS[1])", &[]), "1");
+    assert_eq!(eval(&mut fixture, "return redis.call('DEL', KEYS[1])", &[]), "1");
 }
 
 #[test]
 fn a_script_loads_only_the_keys_that_it_uses() {
-    let mut bench = Bench::new();
-    bench.damage(b"t", b"no record");
-    assert_eq!(bench.ask("EVAL return(redis.call('INCR',KEYS[2])) 2 t {t}n"), "1");
+    let mut fixture = Fixture::new();
+    fixture.damage(b"t", b"no record");
+    assert_eq!(fixture.call("EVAL return(redis.call('INCR',KEYS[2])) 2 t {t}n"), "1");
 }

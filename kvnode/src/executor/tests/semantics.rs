@@ -5,7 +5,7 @@ macro_rules! scripts {
     ($($name:ident $script:literal)*) => {
         $(#[test]
         fn $name() {
-            super::check(&mut super::Bench::at(1_000_000), $script);
+            super::check(&mut super::Fixture::at(1_000_000), $script);
         })*
     };
 }
@@ -19,7 +19,7 @@ mod number;
 mod string;
 mod versioned;
 
-use super::{Bench, Reply};
+use super::{Fixture, Reply};
 
 /// Formats a reply as `OK`, `(nil)`, `3`, `"bytes"` or `[1, (nil)]`. Errors start with their code.
 pub(super) fn show(reply: &Reply) -> String {
@@ -38,13 +38,13 @@ pub(super) fn show(reply: &Reply) -> String {
 }
 
 /// Runs lines of the form `command -> reply`. A line `+n` advances the clock by n milliseconds.
-fn check(bench: &mut Bench, script: &str) {
+fn check(fixture: &mut Fixture, script: &str) {
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if let Some(ms) = line.strip_prefix('+') {
-            bench.time.pass(ms.parse().expect("milliseconds"));
+            fixture.time.advance(ms.parse().expect("milliseconds"));
             continue;
         }
         let (sent, expected) = line.split_once(" -> ").expect("command -> reply");
-        assert_eq!(bench.ask(sent), expected, "{sent}");
+        assert_eq!(fixture.call(sent), expected, "{sent}");
     }
 }

@@ -1,6 +1,6 @@
 //! Shell. The ownership actor's handling of coordinator requests.
 
-use handoff::{Acceptance, Epoch, HandoffId, Refusal, Terms, TrimKind, Version};
+use handoff::{Acceptance, Epoch, HandoffId, HandoffTerms, OwnershipError, TrimKind, Version};
 use ring::RangeSet;
 use shard_api::{Change, Request};
 
@@ -17,7 +17,7 @@ pub(super) struct Preparation {
 /// The decision to make once the ranges are empty.
 #[derive(Clone, Debug, PartialEq)]
 enum Purpose {
-    Receive(HandoffId, Terms),
+    Receive(HandoffId, HandoffTerms),
     Grant { ranges: RangeSet, epoch: Epoch, ring_epoch: Epoch },
 }
 
@@ -34,15 +34,15 @@ impl Preparation {
 impl Purpose {
     const fn ranges(&self) -> &RangeSet {
         match self {
-            Self::Receive(_, Terms { ranges, .. }) | Self::Grant { ranges, .. } => ranges,
+            Self::Receive(_, HandoffTerms { ranges, .. }) | Self::Grant { ranges, .. } => ranges,
         }
     }
 }
 
 impl Actor {
     pub(super) async fn change(&mut self, request: Request, reply: Reply<()>) {
-        if let Err(refusal) = self.decisions.take_head(request.head()) {
-            return self.answer(reply, Err(refusal.into()));
+        if let Err(refusal) = self.decisions.accept_header(request.header()) {
+            return self.defer_reply(reply, Err(refusal.into()));
         }
         let change = request.change;
         tracing::debug!(term = request.term, change = change.name(), "coordinator request");
@@ -50,9 +50,9 @@ impl Actor {
             self.end_retirement().await;
         }
         match self.decide(change) {
-            Ok(None) => self.answer(reply, Ok(())),
+            Ok(None) => self.defer_reply(reply, Ok(())),
             Ok(Some(purpose)) => self.prepare(purpose, reply),
-            Err(refusal) => self.answer(reply, Err(refusal.into())),
+            Err(refusal) => self.defer_reply(reply, Err(refusal.into())),
         }
     }
 
@@ -66,7 +66,7 @@ impl Actor {
     }
 
     /// Applies the change, or returns it as a [`Purpose`] if its ranges must be emptied first.
-    fn decide(&mut self, change: Change) -> Result<Option<Purpose>, Refusal> {
+    fn decide(&mut self, change: Change) -> Result<Option<Purpose>, OwnershipError> {
         match change {
             Change::Term => {}
             Change::Peers(peers) => {
@@ -83,7 +83,7 @@ impl Actor {
             Change::Ring(document) => {
                 self.decisions.record_ring(document)?;
                 self.env.read_ring.notify_one();
-                self.then(|actor, _| actor.tell_dead());
+                self.defer(|actor, _| actor.notify_dead_peers());
             }
             Change::Fence { ranges, epoch } => {
                 self.check_unprepared(&ranges)?;
@@ -99,7 +99,7 @@ impl Actor {
             }
             Change::Cancel { id } => {
                 self.decisions.check_cancel(id)?;
-                self.env.drivers.tell(id, DriverCommand::Cancel);
+                self.env.drivers.send_command(id, DriverCommand::Cancel);
             }
             Change::Receive { id, terms } => {
                 let acceptance = self.decisions.check_receive(id, &terms)?;
@@ -117,7 +117,7 @@ impl Actor {
 
     fn start_accepted(&mut self, id: HandoffId, acceptance: Acceptance) {
         if acceptance == Acceptance::New {
-            self.then(move |actor, _| actor.start_driver(id));
+            self.defer(move |actor, _| actor.start_driver(id));
         }
     }
 
@@ -130,7 +130,7 @@ impl Actor {
         }
         let ranges = purpose.ranges().clone();
         if let Err(refusal) = self.check_unprepared(&ranges) {
-            return self.answer(reply, Err(refusal.into()));
+            return self.defer_reply(reply, Err(refusal.into()));
         }
         let trim = self.trims.stop(&ranges);
         self.preparations.push(Preparation { purpose, replies: vec![reply] });
@@ -144,7 +144,7 @@ impl Actor {
                 move || store.delete_ranges(&ranges, Version::MAX, TrimKind::Records, |_| true)
             });
             let emptied = emptied.await.map(|_| ()).map_err(|error| error.to_string());
-            ownership.tell(Message::Prepared { ranges, emptied }).await;
+            ownership.notify(Message::Prepared { ranges, emptied }).await;
         });
     }
 
@@ -161,11 +161,11 @@ impl Actor {
             }
         };
         for reply in replies {
-            self.answer(reply, result.clone());
+            self.defer_reply(reply, result.clone());
         }
     }
 
-    fn decide_prepared(&mut self, purpose: Purpose) -> Result<(), Refusal> {
+    fn decide_prepared(&mut self, purpose: Purpose) -> Result<(), OwnershipError> {
         match purpose {
             Purpose::Receive(id, terms) => {
                 let acceptance = self.decisions.accept_receive(id, &terms)?;
@@ -178,9 +178,9 @@ impl Actor {
         Ok(())
     }
 
-    fn check_unprepared(&self, ranges: &RangeSet) -> Result<(), Refusal> {
+    fn check_unprepared(&self, ranges: &RangeSet) -> Result<(), OwnershipError> {
         let mut others = self.preparations.iter();
         let overlaps = others.any(|other| !other.ranges().intersection(ranges).is_empty());
-        if overlaps { Err(Refusal::Preparing) } else { Ok(()) }
+        if overlaps { Err(OwnershipError::Preparing) } else { Ok(()) }
     }
 }

@@ -3,11 +3,11 @@
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-use engine::{Change, Engine, Table, encode_changes};
+use engine::{Change, ColumnFamily, Engine, encode_changes};
 use serde::{Deserialize, Serialize};
 use store::StoreError;
 
-/// Key in [`Table::Meta`] that marks an audit entry. Never stored in the tables. The value is the
+/// Key in [`ColumnFamily::Meta`] that marks an audit entry. Never stored in the tables. The value is the
 /// upper halves of the first and last points, big-endian.
 pub(super) const AUDIT_KEY: &[u8] = b"audit";
 /// The size of an audited part if records are spread evenly, and the limit on how much of one is
@@ -29,7 +29,7 @@ pub(super) fn entry(next: &mut u64, n_bytes: u64) -> Vec<u8> {
     let last = next.saturating_add(u64::MAX / (n_bytes / PART_BYTES + 1));
     let first = std::mem::replace(next, last.wrapping_add(1));
     let (part, mut entry) = ([first, last].map(u64::to_be_bytes).concat(), Vec::new());
-    encode_changes(&[Change::Put(Table::Meta, AUDIT_KEY.into(), part.into())], &mut entry);
+    encode_changes(&[Change::Put(ColumnFamily::Meta, AUDIT_KEY.into(), part.into())], &mut entry);
     entry
 }
 
@@ -43,7 +43,7 @@ pub(super) fn checksum(engine: &dyn Engine, part: &[u8]) -> Result<u32, StoreErr
     let end = end.as_ref().map_or(Unbounded, |end| Excluded(&end[..]));
     let (mut sum, mut n_bytes) = (crc32fast::Hasher::new(), 0);
     let scan = |table| engine.scan(table, Included(first), end);
-    for found in scan(Table::Heads).chain(scan(Table::Records)) {
+    for found in scan(ColumnFamily::Headers).chain(scan(ColumnFamily::Records)) {
         let (key, value) = found?;
         sum.update(&key);
         sum.update(&value);

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use engine::durable_file::{if_there, sync_dir};
+use engine::durable_file::{if_exists, sync_dir};
 use engine::format::{self, ENGINE_DIR};
 use shell::clock::{Clock as _, SystemClock};
 use store::OpenError;
 
-use super::remembered::{Content, Remembered};
-use crate::config::Seat;
+use super::metadata::{Content, ReplicaMetadata};
+use crate::config::ReplicaAssignment;
 
 /// Holds a snapshot while it is being received.
 pub(super) const INCOMING_DIR: &str = "incoming";
@@ -18,34 +18,36 @@ pub(super) const NEXT_ENGINE_DIR: &str = "engine.next";
 
 /// What a store directory holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Holds {
+pub(crate) enum DirectoryKind {
     /// No store.
     Nothing,
     /// A replica that is waiting for its first snapshot.
-    EmptyCopy,
+    EmptyReplica,
     /// A replica with data.
-    Copy(Seat),
+    Replica(ReplicaAssignment),
     /// An unreplicated store.
-    Alone,
+    Unreplicated,
 }
 
 /// Inspects the directory without modifying it.
-pub(crate) fn holds(dir: &Path) -> Result<Holds, OpenError> {
-    Ok(match Remembered::load(dir)? {
-        Some(Remembered { content: Content::Empty, .. }) => Holds::EmptyCopy,
-        Some(Remembered { seat, .. }) => Holds::Copy(seat),
-        None if format::is_finished(dir) => Holds::Alone,
-        None => Holds::Nothing,
+pub(crate) fn inspect(dir: &Path) -> Result<DirectoryKind, OpenError> {
+    Ok(match ReplicaMetadata::load(dir)? {
+        Some(ReplicaMetadata { content: Content::Empty, .. }) => DirectoryKind::EmptyReplica,
+        Some(ReplicaMetadata { assignment, .. }) => DirectoryKind::Replica(assignment),
+        None if format::is_finished(dir) => DirectoryKind::Unreplicated,
+        None => DirectoryKind::Nothing,
     })
 }
 
 /// Deletes the replica of `group`. Any other data may be irreplaceable, so it is renamed instead,
 /// and its new path is returned.
 pub(crate) fn discard(dir: &Path, group: u64) -> io::Result<Option<PathBuf>> {
-    match holds(dir) {
-        Ok(Holds::Nothing) => Ok(None),
-        Ok(Holds::EmptyCopy) => remove(dir).map(|()| None),
-        Ok(Holds::Copy(seat)) if seat.group == group => remove(dir).map(|()| None),
+    match inspect(dir) {
+        Ok(DirectoryKind::Nothing) => Ok(None),
+        Ok(DirectoryKind::EmptyReplica) => remove(dir).map(|()| None),
+        Ok(DirectoryKind::Replica(assignment)) if assignment.group == group => {
+            remove(dir).map(|()| None)
+        }
         _ => {
             let aside = dir.with_extension(format!("aside-{}", SystemClock::new().unix_ms()));
             fs::rename(dir, &aside).map(|()| Some(aside))
@@ -55,19 +57,19 @@ pub(crate) fn discard(dir: &Path, group: u64) -> io::Result<Option<PathBuf>> {
 
 pub(super) fn remove(dir: &Path) -> io::Result<()> {
     let gone = dir.with_extension("gone");
-    if_there(fs::remove_dir_all(&gone))?;
+    if_exists(fs::remove_dir_all(&gone))?;
     fs::rename(dir, &gone)?;
     fs::remove_dir_all(gone)
 }
 
 /// Installs a complete snapshot, if there is one, and removes incomplete ones.
-pub(super) fn finish_filling(dir: &Path) -> io::Result<()> {
-    if_there(fs::remove_dir_all(dir.join(INCOMING_DIR)))?;
+pub(super) fn install_pending_snapshot(dir: &Path) -> io::Result<()> {
+    if_exists(fs::remove_dir_all(dir.join(INCOMING_DIR)))?;
     let (next, engine) = (dir.join(NEXT_ENGINE_DIR), dir.join(ENGINE_DIR));
     if next.try_exists()? {
         // The snapshot must be durable before the old files are deleted.
         sync_dir(dir)?;
-        if_there(fs::remove_dir_all(&engine))?;
+        if_exists(fs::remove_dir_all(&engine))?;
         fs::rename(next, engine)?;
     }
     // Always sync: the process may have crashed after renaming its vote into place, before syncing.

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{
-    ConfState, CopyId, Entry, EntryType, GetEntriesContext, HardState, Log, RaftError, RaftResult,
-    RaftState, Snapshot, Storage, StorageError, Trouble,
+    ConfState, Entry, EntryType, GetEntriesContext, HardState, HealthIssue, Log, RaftError,
+    RaftResult, RaftState, ReplicaId, Snapshot, Storage, StorageError,
 };
 use engine::durable_file::sync_dir;
-use engine::format::{self, ENGINE_DIR, Use};
+use engine::format::{self, ENGINE_DIR, StoreMode};
 use engine::{
-    Change, DiskEngine, Engine as _, Logged, OnFailure, Position, Staging, Table, decode_changes,
-    fatal, is_no_space, require_tables,
+    Change, CheckpointStaging, ColumnFamily, DiskEngine, Engine as _, OnFailure, Position,
+    RecoveredLog, decode_changes, fatal, is_no_space, require_column_families,
 };
 use planted::Bug;
 use shell::rng::{OsRng, Rng as _};
@@ -23,30 +23,30 @@ use store::{Durability, OpenError, StoreConfig, StoreError};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::audit::{self, AUDIT_KEY, Digest};
-use super::directory::{self, Holds, INCOMING_DIR, NEXT_ENGINE_DIR, holds};
-use super::entries::{Entries, barrier, body_of, entry_of, is_membership_change};
-use super::files::CopyFiles;
-use super::leader::{CopiedEngine, Proposal};
-use super::power_cut;
-use super::remembered::{Content, Remembered};
-use crate::config::Seat;
+use super::directory::{self, DirectoryKind, INCOMING_DIR, NEXT_ENGINE_DIR, inspect};
+use super::entries::{LogEntries, barrier, decode_entry, encode_entry, is_membership_change};
+use super::files::SnapshotFiles;
+use super::leader::{Proposal, ReplicatedEngine};
+use super::metadata::{Content, ReplicaMetadata};
+use super::power_loss;
+use crate::config::ReplicaAssignment;
 
-/// Key of the group's Raft configuration in [`Table::Meta`].
+/// Key of the group's Raft configuration in [`ColumnFamily::Meta`].
 const MEMBERS_KEY: &[u8] = b"members";
 /// Older WAL files that are retained for peers that fall behind.
-const N_KEPT_JOURNALS: u64 = 4;
+const RETAINED_WAL_FILES: u64 = 4;
 /// WAL files retained for a snapshot's receiver. A larger store retains up to its own size.
-const N_HELD_JOURNALS: u64 = 64;
+const SNAPSHOT_WAL_FILES: u64 = 64;
 const NO_SPACE_RETRY: Duration = Duration::from_millis(200);
 const MAX_APPLIED_BYTES: u64 = 16 << 20;
 
 /// The durable state of one replica: its Raft log, its term and vote, and the applied data.
-pub(crate) struct CopyDisk {
+pub(crate) struct ReplicaStorage {
     engine: Arc<DiskEngine>,
     config: StoreConfig,
     dir: PathBuf,
-    remembered: Remembered,
-    entries: Entries,
+    metadata: ReplicaMetadata,
+    entries: LogEntries,
     /// The position and configuration that the tables held at startup.
     in_tables: (Position, ConfState),
     /// The indexes of the membership changes that were in the log but not the tables at startup.
@@ -54,70 +54,75 @@ pub(crate) struct CopyDisk {
     /// The last applied position and the configuration at that position.
     applied: (Position, ConfState),
     /// The snapshot index of each replica that is catching up. Later entries are retained for it.
-    held: RefCell<BTreeMap<CopyId, u64>>,
+    snapshot_holds: RefCell<BTreeMap<ReplicaId, u64>>,
     /// A received snapshot that raft-rs has yet to accept or reject.
-    pub(crate) staged: Option<Staging>,
+    pub(crate) staged: Option<CheckpointStaging>,
     /// The result of the latest audit.
     pub(crate) digest: Option<Digest>,
     /// Audits up to this index are skipped: after a crash, the tables may already hold changes from
     /// later entries in that range, which would cause false mismatches.
-    replays_until: u64,
+    replay_end: u64,
     /// The upper half of the point at which the next audit starts.
     next_audit: u64,
     barrier: Vec<u8>,
 }
 
-impl CopyDisk {
+impl ReplicaStorage {
     /// Bootstraps a group with the unreplicated store in `dir` as its only voter.
-    pub(crate) fn found(
+    pub(crate) fn bootstrap(
         dir: &Path,
-        seat: Seat,
+        assignment: ReplicaAssignment,
         config: StoreConfig,
         on_failure: &OnFailure,
     ) -> Result<(), OpenError> {
-        let remembered = Remembered::new(seat.draw_id(), seat, Content::Whole);
+        let metadata =
+            ReplicaMetadata::new(assignment.new_replica_id(), assignment, Content::Initialized);
         let engine = DiskEngine::open(&dir.join(ENGINE_DIR), config, on_failure)?;
-        let members = ConfState { voters: vec![remembered.copy], ..ConfState::default() };
+        let members = ConfState { voters: vec![metadata.replica], ..ConfState::default() };
         engine
             .commit(&[members_change(&members)], true)
             // Flush at term 1, because Raft takes term 0 to mean an empty log.
             .and_then(|()| engine.flush(Position { term: 1, ..engine.last_position() }))
             .map_err(to_io)
-            .and_then(|()| remembered.store(dir))
+            .and_then(|()| metadata.store(dir))
             .map_err(|error| OpenError::from_io(dir, error))
     }
 
     /// Opens the replica of this group and host, or creates an empty one if there is none.
     pub(crate) fn join(
         dir: &Path,
-        seat: &Seat,
+        assignment: &ReplicaAssignment,
         config: StoreConfig,
         on_failure: &OnFailure,
     ) -> Result<Self, OpenError> {
         let io_error = |error| OpenError::from_io(dir, error);
         let misplaced =
             |found: &str| Err(OpenError::Misplaced { path: dir.into(), found: found.into() });
-        let mut id = seat.draw_id();
-        match holds(dir)? {
-            Holds::Copy(found) if found == *seat => return Self::open(dir, config, on_failure),
-            Holds::Copy(found) if found.group == seat.group => {
+        let mut id = assignment.new_replica_id();
+        match inspect(dir)? {
+            DirectoryKind::Replica(found) if found == *assignment => {
+                return Self::open(dir, config, on_failure);
+            }
+            DirectoryKind::Replica(found) if found.group == assignment.group => {
                 return misplaced(&format!("the replica of host {}", found.host));
             }
-            Holds::Copy(_) => {
+            DirectoryKind::Replica(_) => {
                 return misplaced("a replica of another cluster, shard or former group");
             }
-            Holds::Alone => return misplaced("an unreplicated store"),
-            Holds::EmptyCopy => {
+            DirectoryKind::Unreplicated => return misplaced("an unreplicated store"),
+            DirectoryKind::EmptyReplica => {
                 if planted::is(Bug::EmptiedCopyKeepsName) {
-                    id = Remembered::load(dir)?.map_or(id, |former| former.copy);
+                    id = ReplicaMetadata::load(dir)?.map_or(id, |previous| previous.replica);
                 }
                 // The previous replica may have acknowledged entries that are now lost.
                 directory::remove(dir).map_err(io_error)?;
             }
-            Holds::Nothing => {}
+            DirectoryKind::Nothing => {}
         }
-        format::prepare(dir, Use::Copied)?;
-        Remembered::new(id, seat.clone(), Content::Empty).store(dir).map_err(io_error)?;
+        format::prepare(dir, StoreMode::Replicated)?;
+        ReplicaMetadata::new(id, assignment.clone(), Content::Empty)
+            .store(dir)
+            .map_err(io_error)?;
         Self::open(dir, config, on_failure)
     }
 
@@ -127,35 +132,35 @@ impl CopyDisk {
         config: StoreConfig,
         on_failure: &OnFailure,
     ) -> Result<Self, OpenError> {
-        let remembered = Remembered::load(dir)?;
-        let remembered =
-            remembered.ok_or_else(|| OpenError::damaged(dir, "it holds no replica"))?;
-        directory::finish_filling(dir).map_err(|error| OpenError::from_io(dir, error))?;
-        let (found, engine_dir) = (format::prepare(dir, Use::Copied)?, dir.join(ENGINE_DIR));
-        require_tables(&engine_dir, found.tables)?;
-        let (engine, Logged { in_tables, entries, marked }) =
-            DiskEngine::open_copied(&engine_dir, config, on_failure, is_membership_change)?;
+        let metadata = ReplicaMetadata::load(dir)?;
+        let metadata = metadata.ok_or_else(|| OpenError::damaged(dir, "it holds no replica"))?;
+        directory::install_pending_snapshot(dir).map_err(|error| OpenError::from_io(dir, error))?;
+        let (found, engine_dir) =
+            (format::prepare(dir, StoreMode::Replicated)?, dir.join(ENGINE_DIR));
+        require_column_families(&engine_dir, found.column_families)?;
+        let (engine, RecoveredLog { flushed_position, entries, marked }) =
+            DiskEngine::open_replica(&engine_dir, config, on_failure, is_membership_change)?;
         if !found.is_newest {
-            format::finish_creation(dir, Use::Copied)?;
+            format::finish_creation(dir, StoreMode::Replicated)?;
         }
-        let entries = Entries::recovered(in_tables, entries);
-        let membership_changes = entries.still_there(marked, in_tables.index);
-        let members = engine.get(Table::Meta, MEMBERS_KEY);
+        let entries = LogEntries::recovered(flushed_position, entries);
+        let membership_changes = entries.surviving_indexes(marked, flushed_position.index);
+        let members = engine.get(ColumnFamily::Meta, MEMBERS_KEY);
         let members = members.map_err(|it| OpenError::damaged(dir, it.to_string()))?;
         let members = members.map(consensus::decode_members).transpose();
         let members = members.map_err(|it| OpenError::damaged(dir, it.to_string()))?;
-        let in_tables = (in_tables, members.unwrap_or_default());
+        let in_tables = (flushed_position, members.unwrap_or_default());
         Ok(Self {
             engine: Arc::new(engine),
             config,
             dir: dir.to_owned(),
-            remembered,
-            replays_until: entries.last_index(),
+            metadata,
+            replay_end: entries.last_index(),
             entries,
             applied: in_tables.clone(),
             in_tables,
             membership_changes,
-            held: RefCell::default(),
+            snapshot_holds: RefCell::default(),
             staged: None,
             digest: None,
             next_audit: OsRng.next_u64(),
@@ -163,13 +168,13 @@ impl CopyDisk {
         })
     }
 
-    pub(crate) const fn id(&self) -> CopyId {
-        self.remembered.copy
+    pub(crate) const fn id(&self) -> ReplicaId {
+        self.metadata.replica
     }
 
     /// Applies the entire log and converts the directory to an unreplicated store, which the caller
     /// must then reopen.
-    pub(crate) fn become_alone(&mut self) -> io::Result<()> {
+    pub(crate) fn convert_to_unreplicated(&mut self) -> io::Result<()> {
         let last = self.entries.last_index();
         while self.applied.0.index < last {
             let next = self.applied.0.index + 1;
@@ -178,10 +183,10 @@ impl CopyDisk {
             let entries = entries.map_err(io::Error::other)?;
             self.apply(&entries, None).map_err(to_io)?;
         }
-        self.engine.keep_journals(u64::MAX);
+        self.engine.retain_wals_from(u64::MAX);
         self.engine.flush(self.applied.0).map_err(to_io)?;
-        format::finish_creation(&self.dir, Use::Alone).map_err(io::Error::other)?;
-        Remembered::remove(&self.dir)
+        format::finish_creation(&self.dir, StoreMode::Unreplicated).map_err(io::Error::other)?;
+        ReplicaMetadata::remove(&self.dir)
     }
 
     /// The term and index of the last log entry.
@@ -192,26 +197,26 @@ impl CopyDisk {
 
     /// Whether the replica has yet to receive its first snapshot.
     pub(crate) fn is_empty(&self) -> bool {
-        self.remembered.content == Content::Empty
+        self.metadata.content == Content::Empty
     }
 
     /// Marks the replica as empty, so that the next start deletes its data and generates a new ID.
-    pub(crate) fn forget(&mut self) -> io::Result<()> {
-        self.remembered.content = Content::Empty;
-        self.remembered.store(&self.dir)
+    pub(crate) fn mark_empty(&mut self) -> io::Result<()> {
+        self.metadata.content = Content::Empty;
+        self.metadata.store(&self.dir)
     }
 
     /// Creates the engine that the shard uses while this replica is the leader.
-    pub(crate) fn engine(&self, proposals: UnboundedSender<Proposal>) -> CopiedEngine {
+    pub(crate) fn engine(&self, proposals: UnboundedSender<Proposal>) -> ReplicatedEngine {
         let (disk, durability) = (Arc::clone(&self.engine), self.config.durability);
-        let (lease, reads, free_elsewhere) = Default::default();
-        CopiedEngine { disk, durability, proposals, lease, reads, free_elsewhere }
+        let (lease, reads, peer_free_bytes) = Default::default();
+        ReplicatedEngine { disk, durability, proposals, lease, reads, peer_free_bytes }
     }
 
     /// Returns a handle for sending and receiving snapshots.
-    pub(crate) fn files(&self) -> CopyFiles {
+    pub(crate) fn files(&self) -> SnapshotFiles {
         let (engine, incoming) = (Arc::clone(&self.engine), self.dir.join(INCOMING_DIR));
-        CopyFiles { engine, incoming, reserve_bytes: self.config.disk_reserve_bytes }
+        SnapshotFiles { engine, incoming, reserve_bytes: self.config.disk_reserve_bytes }
     }
 
     /// Returns an audit entry, which makes every replica checksum the next part of the ring.
@@ -220,34 +225,34 @@ impl CopyDisk {
     }
 
     /// Reclaims space if the volume is full. Returns the free bytes and any problem with the disk.
-    pub(crate) fn maintain(&self) -> Result<(u64, Option<Trouble>), StoreError> {
+    pub(crate) fn maintain(&self) -> Result<(u64, Option<HealthIssue>), StoreError> {
         let free_bytes = self.engine.free_bytes()?;
-        let is_full = free_bytes < self.config.disk_reserve_bytes + self.engine.work_bytes();
+        let is_full = free_bytes < self.config.disk_reserve_bytes + self.engine.headroom_bytes();
         match self.engine.manage_space(is_full) {
             Err(error) if error.is_no_space() => {}
             managed => managed?,
         }
         let is_unreadable = self.engine.read_failures().count().get() > 0;
-        let trouble = is_unreadable.then_some(Trouble::Unreadable);
-        Ok((free_bytes, trouble.or(is_full.then_some(Trouble::DiskFull))))
+        let health_issue = is_unreadable.then_some(HealthIssue::Unreadable);
+        Ok((free_bytes, health_issue.or(is_full.then_some(HealthIssue::DiskFull))))
     }
 
     /// Whether a power loss may have destroyed entries that this replica acknowledged.
-    pub(crate) fn may_have_forgotten(&self) -> io::Result<bool> {
-        power_cut::has_happened(&self.dir)
+    pub(crate) fn may_have_lost_entries(&self) -> io::Result<bool> {
+        power_loss::is_detected(&self.dir)
     }
 
     /// Syncs the log and records that no acknowledged entry is missing. Under `everysec`, this also
     /// arms the detection of a later power loss.
-    pub(crate) fn vouch(&self) -> io::Result<()> {
+    pub(crate) fn mark_intact(&self) -> io::Result<()> {
         self.engine.sync().map_err(to_io)?;
-        power_cut::expect(&self.dir, self.config.durability)
+        power_loss::update_marker(&self.dir, self.config.durability)
     }
 
     /// Syncs the log and records a clean shutdown.
     pub(crate) fn close(&self) -> io::Result<()> {
         self.engine.sync().map_err(to_io)?;
-        power_cut::expect(&self.dir, Durability::Always)
+        power_loss::update_marker(&self.dir, Durability::Always)
     }
 
     /// Applies committed entries. If they change the configuration, `members` is the final one.
@@ -260,14 +265,14 @@ impl CopyDisk {
         let mut changes = Vec::new();
         for entry in committed.iter().filter(|it| it.entry_type == EntryType::EntryNormal) {
             if !entry.data.is_empty() && *entry.data != self.barrier {
-                let made = decode_changes(entry.data.clone());
+                let decoded = decode_changes(entry.data.clone());
                 let unknown = || StoreError::Corrupt("a log entry cannot be decoded".into());
-                let made = made.ok_or_else(unknown)?;
-                match &made[..] {
-                    [Change::Put(Table::Meta, key, part)] if key == AUDIT_KEY => {
-                        self.take_digest(entry.index, part, &mut changes)?;
+                let decoded = decoded.ok_or_else(unknown)?;
+                match &decoded[..] {
+                    [Change::Put(ColumnFamily::Meta, key, part)] if key == AUDIT_KEY => {
+                        self.compute_digest(entry.index, part, &mut changes)?;
                     }
-                    _ => changes.extend(made),
+                    _ => changes.extend(decoded),
                 }
             }
         }
@@ -280,13 +285,13 @@ impl CopyDisk {
     }
 
     /// Applies the changes that precede the audit at `index`, then computes its checksum.
-    fn take_digest(
+    fn compute_digest(
         &mut self,
         index: u64,
         part: &[u8],
         before: &mut Vec<Change>,
     ) -> Result<(), StoreError> {
-        if index > self.replays_until {
+        if index > self.replay_end {
             // The position advances only with the last entry, atomically with the configuration.
             self.engine.apply(&std::mem::take(before), self.applied.0)?;
             // The engine has already recorded any read failure.
@@ -298,32 +303,35 @@ impl CopyDisk {
 
     /// Discards the WAL files that are no longer needed. Entries after a snapshot are retained for
     /// as long as its receiver is among the lagging replicas.
-    pub(crate) fn let_go(&mut self, lag: &[CopyId]) -> Result<(), StoreError> {
+    pub(crate) fn compact(&mut self, lagging: &[ReplicaId]) -> Result<(), StoreError> {
         let in_tables =
-            self.engine.in_tables().map_err(|it| StoreError::Corrupt(it.to_string()))?;
-        let journal_of = |index| self.entries.place(index).map(|(_, place)| place.journal);
-        let Some(newest) = journal_of(self.entries.last_index()) else { return Ok(()) };
-        let mut first = journal_of(in_tables.index + 1).unwrap_or(newest);
-        first = first.min(newest.saturating_sub(N_KEPT_JOURNALS));
-        let held = self.held.get_mut();
-        held.retain(|copy, _| lag.contains(copy));
-        if let Some(held) = held.values().filter_map(|index| journal_of(*index + 1)).min() {
-            let most = N_HELD_JOURNALS.max(self.engine.n_bytes() / self.config.memtable_bytes);
-            first = first.min(held.max(newest.saturating_sub(most)));
+            self.engine.flushed_position().map_err(|it| StoreError::Corrupt(it.to_string()))?;
+        let wal_file_of =
+            |index| self.entries.location(index).map(|(_, location)| location.wal_number);
+        let Some(newest) = wal_file_of(self.entries.last_index()) else { return Ok(()) };
+        let mut first = wal_file_of(in_tables.index + 1).unwrap_or(newest);
+        first = first.min(newest.saturating_sub(RETAINED_WAL_FILES));
+        let held = self.snapshot_holds.get_mut();
+        held.retain(|replica, _| lagging.contains(replica));
+        if let Some(held) = held.values().filter_map(|index| wal_file_of(*index + 1)).min() {
+            let max_files =
+                SNAPSHOT_WAL_FILES.max(self.engine.n_bytes() / self.config.memtable_bytes);
+            first = first.min(held.max(newest.saturating_sub(max_files)));
         }
-        self.entries.forget_before(first);
-        self.engine.keep_journals(first);
+        self.entries.compact_before(first);
+        self.engine.retain_wals_from(first);
         Ok(())
     }
 
-    fn log(&mut self, entry: Entry, syncs: bool) -> io::Result<()> {
-        let (position, body) = (Position { index: entry.index, term: entry.term }, body_of(&entry));
-        let mut is_told = false;
-        let place = loop {
+    fn append_entry(&mut self, entry: Entry, syncs: bool) -> io::Result<()> {
+        let (position, body) =
+            (Position { index: entry.index, term: entry.term }, encode_entry(&entry));
+        let mut is_logged = false;
+        let location = loop {
             match self.engine.log_entry(position, &body, syncs) {
                 // This blocks the Raft loop, so the other replicas continue without this one.
                 Err(StoreError::Io(error)) if is_no_space(&error) => {
-                    if !std::mem::replace(&mut is_told, true) {
+                    if !std::mem::replace(&mut is_logged, true) {
                         tracing::warn!(%error, "no space for the Raft log; retrying");
                     }
                     std::thread::sleep(NO_SPACE_RETRY);
@@ -336,13 +344,13 @@ impl CopyDisk {
                 .apply(&decode_changes(body).unwrap_or_default(), position)
                 .map_err(to_io)?;
         }
-        self.entries.push(entry, place);
+        self.entries.push(entry, location);
         Ok(())
     }
 }
 
 fn members_change(members: &ConfState) -> Change {
-    Change::Put(Table::Meta, MEMBERS_KEY.into(), consensus::encode_members(members).into())
+    Change::Put(ColumnFamily::Meta, MEMBERS_KEY.into(), consensus::encode_members(members).into())
 }
 
 fn to_io(error: StoreError) -> io::Error {
@@ -352,8 +360,8 @@ fn to_io(error: StoreError) -> io::Error {
     }
 }
 
-impl Log for CopyDisk {
-    fn in_tables(&self) -> u64 {
+impl Log for ReplicaStorage {
+    fn snapshot_index(&self) -> u64 {
         self.in_tables.0.index
     }
 
@@ -362,24 +370,24 @@ impl Log for CopyDisk {
     }
 
     fn stored_commit(&self) -> u64 {
-        self.remembered.committed
+        self.metadata.committed
     }
 
-    fn store_vote(&mut self, term: u64, vote: CopyId) -> io::Result<()> {
-        (self.remembered.term, self.remembered.vote) = (term, vote);
-        self.remembered.store(&self.dir)
+    fn store_vote(&mut self, term: u64, vote: ReplicaId) -> io::Result<()> {
+        (self.metadata.term, self.metadata.vote) = (term, vote);
+        self.metadata.store(&self.dir)
     }
 
     fn store_commit(&mut self, index: u64) -> io::Result<()> {
-        self.remembered.committed = index;
-        self.remembered.store(&self.dir)
+        self.metadata.committed = index;
+        self.metadata.store(&self.dir)
     }
 
     fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
         let syncs = self.config.durability == Durability::Always
             || entries.iter().any(|entry| *entry.data == self.barrier);
         for entry in entries {
-            self.log(entry.clone(), syncs)?;
+            self.append_entry(entry.clone(), syncs)?;
         }
         if syncs { self.sync() } else { Ok(()) }
     }
@@ -392,18 +400,18 @@ impl Log for CopyDisk {
     /// last applied position, so the snapshot's metadata is not needed.
     fn install(&mut self, _: &Snapshot) -> io::Result<()> {
         let staged = self.staged.take().ok_or_else(|| io::Error::other("no snapshot is staged"))?;
-        staged.keep_as(&self.dir.join(NEXT_ENGINE_DIR))?;
+        staged.persist(&self.dir.join(NEXT_ENGINE_DIR))?;
         sync_dir(&self.dir)?;
-        self.remembered.content = Content::Whole;
-        self.remembered.store(&self.dir)
+        self.metadata.content = Content::Initialized;
+        self.metadata.store(&self.dir)
     }
 }
 
-impl Storage for CopyDisk {
+impl Storage for ReplicaStorage {
     fn initial_state(&self) -> RaftResult<RaftState> {
-        let Remembered { term, vote, .. } = self.remembered;
+        let ReplicaMetadata { term, vote, .. } = self.metadata;
         let last = self.entries.last_index();
-        let commit = if planted::is(Bug::TailCountsAtStart) { last } else { self.in_tables() };
+        let commit = if planted::is(Bug::TailCountsAtStart) { last } else { self.snapshot_index() };
         let hard_state = HardState { term, vote, commit, ..HardState::default() };
         Ok(RaftState { hard_state, conf_state: self.in_tables.1.clone() })
     }
@@ -421,17 +429,18 @@ impl Storage for CopyDisk {
             let entry = match self.entries.recent(index) {
                 Some(entry) => entry.clone(),
                 None => {
-                    let place = self.entries.place(index);
-                    let (term, place) = place.ok_or(RaftError::Store(StorageError::Compacted))?;
-                    let body = self.engine.read_entry(place).map_err(|error| {
+                    let location = self.entries.location(index);
+                    let (term, location) =
+                        location.ok_or(RaftError::Store(StorageError::Compacted))?;
+                    let body = self.engine.read_entry(location).map_err(|error| {
                         // raft-rs panics on any other error. The peer gets a snapshot instead.
                         if !context.can_async() {
                             fatal(&error);
                         }
-                        self.engine.read_failures().note(&error);
+                        self.engine.read_failures().record(&error);
                         RaftError::Store(StorageError::Compacted)
                     })?;
-                    entry_of(Position { index, term }, body)
+                    decode_entry(Position { index, term }, body)
                 }
             };
             n_bytes += entry.data.len() as u64;
@@ -444,9 +453,9 @@ impl Storage for CopyDisk {
     }
 
     fn term(&self, index: u64) -> RaftResult<u64> {
-        let is_gone = index < self.entries.first_index();
-        let why = if is_gone { StorageError::Compacted } else { StorageError::Unavailable };
-        self.entries.term(index).ok_or(RaftError::Store(why))
+        let is_compacted = index < self.entries.first_index();
+        let reason = if is_compacted { StorageError::Compacted } else { StorageError::Unavailable };
+        self.entries.term(index).ok_or(RaftError::Store(reason))
     }
 
     fn first_index(&self) -> RaftResult<u64> {
@@ -463,11 +472,11 @@ impl Storage for CopyDisk {
         if position.index < index {
             return Err(RaftError::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
-        self.held.borrow_mut().insert(to, position.index);
-        let mut tables = Snapshot::default();
-        let about = tables.mut_metadata();
-        (about.index, about.term) = (position.index, position.term);
-        about.set_conf_state(members.clone());
-        Ok(tables)
+        self.snapshot_holds.borrow_mut().insert(to, position.index);
+        let mut snapshot = Snapshot::default();
+        let metadata = snapshot.mut_metadata();
+        (metadata.index, metadata.term) = (position.index, position.term);
+        metadata.set_conf_state(members.clone());
+        Ok(snapshot)
     }
 }

@@ -3,54 +3,54 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use consensus::{Entry, EntryType};
-use engine::{Change, Place, Position, Table, decode_changes, encode_changes};
+use engine::{Change, ColumnFamily, FrameLocation, Position, decode_changes, encode_changes};
 
 /// Size of the entry cache, which serves followers that are nearly up to date.
 const MAX_RECENT_BYTES: usize = 4 << 20;
-/// Key in [`Table::Meta`] that marks an entry as a membership change. Never stored in the tables.
+/// Key in [`ColumnFamily::Meta`] that marks an entry as a membership change. Never stored in the tables.
 const CHANGE_KEY: &[u8] = b"change of members";
-/// Key in [`Table::Meta`] that marks a barrier, which forces a log sync. Never stored in the
+/// Key in [`ColumnFamily::Meta`] that marks a barrier, which forces a log sync. Never stored in the
 /// tables.
 const BARRIER_KEY: &[u8] = b"barrier";
 
 /// The contiguous range of entries that the log holds.
 #[derive(Debug)]
-pub(super) struct Entries {
+pub(super) struct LogEntries {
     /// The position that precedes the first entry.
     before: Position,
     /// The term and WAL location of each entry.
-    places: VecDeque<(u64, Place)>,
+    locations: VecDeque<(u64, FrameLocation)>,
     /// The cached suffix of the log.
     recent: VecDeque<Entry>,
     n_recent_bytes: usize,
 }
 
-impl Entries {
+impl LogEntries {
     /// An empty log that continues after this position.
     pub(super) const fn after(before: Position) -> Self {
-        Self { before, places: VecDeque::new(), recent: VecDeque::new(), n_recent_bytes: 0 }
+        Self { before, locations: VecDeque::new(), recent: VecDeque::new(), n_recent_bytes: 0 }
     }
 
     /// Rebuilds the index from the WAL's entries, in write order. They must include every entry
     /// that the tables lack.
-    pub(super) fn recovered(in_tables: Position, written: Vec<(Position, Place)>) -> Self {
+    pub(super) fn recovered(in_tables: Position, written: Vec<(Position, FrameLocation)>) -> Self {
         let mut entries = Self::after(in_tables);
-        for (position, place) in written {
-            if position.index == in_tables.index + 1 && !entries.reach(position.index) {
+        for (position, location) in written {
+            if position.index == in_tables.index + 1 && !entries.is_contiguous(position.index) {
                 entries = Self::after(in_tables);
             }
-            if entries.reach(position.index) {
+            if entries.is_contiguous(position.index) {
                 entries.truncate(position.index);
-                entries.places.push_back((position.term, place));
+                entries.locations.push_back((position.term, location));
             } else {
                 entries = Self::after(position);
             }
         }
-        if entries.reach(in_tables.index + 1) { entries } else { Self::after(in_tables) }
+        if entries.is_contiguous(in_tables.index + 1) { entries } else { Self::after(in_tables) }
     }
 
     /// Whether an entry with this index would leave no gap.
-    fn reach(&self, index: u64) -> bool {
+    fn is_contiguous(&self, index: u64) -> bool {
         (self.first_index()..=self.last_index() + 1).contains(&index)
     }
 
@@ -59,7 +59,7 @@ impl Entries {
     }
 
     pub(super) fn last_index(&self) -> u64 {
-        self.before.index + self.places.len() as u64
+        self.before.index + self.locations.len() as u64
     }
 
     /// The term of an entry. Also known for the index that precedes the first entry.
@@ -67,21 +67,21 @@ impl Entries {
         if index == self.before.index {
             return Some(self.before.term);
         }
-        self.place(index).map(|(term, _)| term)
+        self.location(index).map(|(term, _)| term)
     }
 
     /// The term and WAL location of an entry.
-    pub(super) fn place(&self, index: u64) -> Option<(u64, Place)> {
-        let place = usize::try_from(index.checked_sub(self.first_index())?).ok()?;
-        self.places.get(place).copied()
+    pub(super) fn location(&self, index: u64) -> Option<(u64, FrameLocation)> {
+        let offset = usize::try_from(index.checked_sub(self.first_index())?).ok()?;
+        self.locations.get(offset).copied()
     }
 
     /// The indexes, ascending, of the given entries that follow `after` and were not overwritten.
-    pub(super) fn still_there(&self, written: Vec<Position>, after: u64) -> Vec<u64> {
-        let is_there = |it: &Position| it.index > after && self.term(it.index) == Some(it.term);
+    pub(super) fn surviving_indexes(&self, written: Vec<Position>, after: u64) -> Vec<u64> {
+        let survives = |it: &Position| it.index > after && self.term(it.index) == Some(it.term);
         // A later leader can write an overwritten entry again, so there may be duplicates.
         let indexes: BTreeSet<_> =
-            written.into_iter().filter(is_there).map(|it| it.index).collect();
+            written.into_iter().filter(survives).map(|it| it.index).collect();
         indexes.into_iter().collect()
     }
 
@@ -91,9 +91,9 @@ impl Entries {
     }
 
     /// Appends an entry, replacing all entries at or after its index.
-    pub(super) fn push(&mut self, entry: Entry, place: Place) {
+    pub(super) fn push(&mut self, entry: Entry, location: FrameLocation) {
         self.truncate(entry.index);
-        self.places.push_back((entry.term, place));
+        self.locations.push_back((entry.term, location));
         self.n_recent_bytes += n_bytes(&entry);
         self.recent.push_back(entry);
         while self.n_recent_bytes > MAX_RECENT_BYTES
@@ -105,18 +105,18 @@ impl Entries {
 
     fn truncate(&mut self, index: u64) {
         let n_kept = index.saturating_sub(self.first_index());
-        self.places.truncate(usize::try_from(n_kept).unwrap_or(usize::MAX));
+        self.locations.truncate(usize::try_from(n_kept).unwrap_or(usize::MAX));
         while self.recent.back().is_some_and(|last| last.index >= index) {
             self.n_recent_bytes -= self.recent.pop_back().map_or(0, |last| n_bytes(&last));
         }
     }
 
     /// Drops the entries that are in WAL files older than the given one.
-    pub(super) fn forget_before(&mut self, journal: u64) {
-        while let Some((term, place)) = self.places.front().copied()
-            && place.journal < journal
+    pub(super) fn compact_before(&mut self, wal_file: u64) {
+        while let Some((term, location)) = self.locations.front().copied()
+            && location.wal_number < wal_file
         {
-            self.places.pop_front();
+            self.locations.pop_front();
             self.before = Position { index: self.before.index + 1, term };
         }
         while self.recent.front().is_some_and(|first| first.index <= self.before.index) {
@@ -132,32 +132,32 @@ fn n_bytes(entry: &Entry) -> usize {
 /// Encodes a barrier entry, which changes no data. See [`BARRIER_KEY`].
 pub(super) fn barrier() -> Vec<u8> {
     let mut entry = Vec::new();
-    encode_changes(&[Change::Remove(Table::Meta, BARRIER_KEY.into())], &mut entry);
+    encode_changes(&[Change::Remove(ColumnFamily::Meta, BARRIER_KEY.into())], &mut entry);
     entry
 }
 
 /// Encodes an entry as the body of a WAL frame.
-pub(super) fn body_of(entry: &Entry) -> bytes::Bytes {
+pub(super) fn encode_entry(entry: &Entry) -> bytes::Bytes {
     if entry.get_entry_type() == EntryType::EntryNormal {
         return entry.data.clone();
     }
     let mut body = Vec::new();
-    let change = Change::Put(Table::Meta, CHANGE_KEY.into(), entry.context.clone());
+    let change = Change::Put(ColumnFamily::Meta, CHANGE_KEY.into(), entry.context.clone());
     encode_changes(&[change], &mut body);
     body.into()
 }
 
 /// Whether a WAL frame with these changes holds a membership change.
 pub(super) fn is_membership_change(changes: &[Change]) -> bool {
-    matches!(changes, [Change::Put(Table::Meta, key, _)] if key == CHANGE_KEY)
+    matches!(changes, [Change::Put(ColumnFamily::Meta, key, _)] if key == CHANGE_KEY)
 }
 
 /// Decodes an entry from the body of its WAL frame.
-pub(super) fn entry_of(position: Position, body: bytes::Bytes) -> Entry {
+pub(super) fn decode_entry(position: Position, body: bytes::Bytes) -> Entry {
     let Position { index, term } = position;
     let mut entry = Entry { index, term, ..Entry::default() };
-    if body.first() == Some(&(Table::Meta as u8))
-        && let Some([Change::Put(Table::Meta, key, context)]) =
+    if body.first() == Some(&(ColumnFamily::Meta as u8))
+        && let Some([Change::Put(ColumnFamily::Meta, key, context)]) =
             decode_changes(body.clone()).as_deref()
         && key == CHANGE_KEY
     {
@@ -173,16 +173,16 @@ pub(super) fn entry_of(position: Position, body: bytes::Bytes) -> Entry {
 mod tests {
     use super::*;
 
-    fn at(journal: u64) -> Place {
-        Place { journal, at: 0, n_bytes: 1 }
+    fn at(wal_file: u64) -> FrameLocation {
+        FrameLocation { wal_number: wal_file, offset: 0, n_bytes: 1 }
     }
 
-    fn written(positions: &[(u64, u64)]) -> Vec<(Position, Place)> {
+    fn written(positions: &[(u64, u64)]) -> Vec<(Position, FrameLocation)> {
         let positions = positions.iter().map(|&(index, term)| Position { index, term });
-        positions.zip(0..).map(|(position, journal)| (position, at(journal))).collect()
+        positions.zip(0..).map(|(position, wal_file)| (position, at(wal_file))).collect()
     }
 
-    fn terms(entries: &Entries) -> Vec<(u64, Option<u64>)> {
+    fn terms(entries: &LogEntries) -> Vec<(u64, Option<u64>)> {
         let indexes = entries.first_index() - 1..=entries.last_index();
         indexes.map(|index| (index, entries.term(index))).collect()
     }
@@ -191,7 +191,7 @@ mod tests {
     fn recovery_lets_later_entries_overwrite_earlier_ones() {
         let tables = Position { index: 4, term: 1 };
         let recovered =
-            |positions: &[(u64, u64)]| terms(&Entries::recovered(tables, written(positions)));
+            |positions: &[(u64, u64)]| terms(&LogEntries::recovered(tables, written(positions)));
         assert_eq!(recovered(&[]), [(4, Some(1))]);
         assert_eq!(
             recovered(&[(5, 1), (6, 1), (6, 2)]),
@@ -209,12 +209,12 @@ mod tests {
 
     #[test]
     fn compaction_keeps_the_term_of_the_last_dropped_entry() {
-        let mut entries = Entries::after(Position::default());
+        let mut entries = LogEntries::after(Position::default());
         for index in 1..=4 {
             let entry = Entry { index, term: index, ..Entry::default() };
             entries.push(entry, at(index / 2));
         }
-        entries.forget_before(2);
+        entries.compact_before(2);
         assert_eq!(terms(&entries), [(3, Some(3)), (4, Some(4))]);
         assert!(entries.recent(3).is_none() && entries.recent(4).is_some());
         entries.push(Entry { index: 4, term: 9, ..Entry::default() }, at(3));
@@ -227,12 +227,12 @@ mod tests {
         change.set_entry_type(EntryType::EntryConfChangeV2);
         change.context = b"members".to_vec().into();
         let mut data = Vec::new();
-        encode_changes(&[Change::Remove(Table::Records, b"k"[..].into())], &mut data);
+        encode_changes(&[Change::Remove(ColumnFamily::Records, b"k"[..].into())], &mut data);
         let normal = Entry { index: 3, term: 1, data: data.into(), ..Entry::default() };
         let empty = Entry { index: 4, term: 2, ..Entry::default() };
         for entry in [change, normal, empty] {
             let position = Position { index: entry.index, term: entry.term };
-            assert_eq!(entry_of(position, body_of(&entry)), entry);
+            assert_eq!(decode_entry(position, encode_entry(&entry)), entry);
         }
     }
 }

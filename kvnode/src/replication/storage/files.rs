@@ -4,19 +4,19 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use engine::{Checkpoint, DiskEngine, Engine as _, Piece, Staging};
+use engine::{Checkpoint, CheckpointChunk, CheckpointStaging, DiskEngine, Engine as _};
 use shell::rng::{OsRng, Rng as _};
 use store::StoreError;
 
-/// A handle that any thread may use. All methods except [`CopyFiles::n_bytes`] block on I/O.
+/// A handle that any thread may use. All methods except [`SnapshotFiles::n_bytes`] block on I/O.
 #[derive(Clone)]
-pub(crate) struct CopyFiles {
+pub(crate) struct SnapshotFiles {
     pub(super) engine: Arc<DiskEngine>,
     pub(super) incoming: PathBuf,
     pub(super) reserve_bytes: u64,
 }
 
-impl CopyFiles {
+impl SnapshotFiles {
     /// The approximate size of a checkpoint.
     pub(crate) fn n_bytes(&self) -> u64 {
         self.engine.n_bytes()
@@ -28,13 +28,16 @@ impl CopyFiles {
     }
 
     /// Reads the checkpoint's next chunk. Returns `None` after the last one.
-    pub(crate) fn read(&self, checkpoint: &mut Checkpoint) -> Result<Option<Piece>, StoreError> {
-        checkpoint.next_piece().inspect_err(|error| self.engine.read_failures().note(error))
+    pub(crate) fn read(
+        &self,
+        checkpoint: &mut Checkpoint,
+    ) -> Result<Option<CheckpointChunk>, StoreError> {
+        checkpoint.next_chunk().inspect_err(|error| self.engine.read_failures().record(error))
     }
 
     /// Creates a staging directory for a snapshot of this size. The snapshot must fit next to the
     /// existing data, which stays valid until the transfer is complete.
-    pub(crate) fn stage(&self, n_bytes: u64) -> io::Result<Staging> {
+    pub(crate) fn stage(&self, n_bytes: u64) -> io::Result<CheckpointStaging> {
         let free = self.engine.free_bytes().map_err(io::Error::other)?;
         let left = free.saturating_sub(self.reserve_bytes);
         if left < n_bytes {
@@ -42,6 +45,6 @@ impl CopyFiles {
                 format!("snapshot needs {n_bytes} bytes, {left} are free; enlarge the volume");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
-        Staging::new(self.incoming.join(OsRng.next_u64().to_string()))
+        CheckpointStaging::new(self.incoming.join(OsRng.next_u64().to_string()))
     }
 }

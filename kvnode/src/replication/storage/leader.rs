@@ -7,7 +7,7 @@ use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
 use engine::{
-    Change, DiskEngine, Engine, Lease, OnCommit, ReadFailures, Scan, Table, encode_changes,
+    Change, ColumnFamily, DiskEngine, Engine, Lease, OnCommit, ReadFailures, Scan, encode_changes,
 };
 use parking_lot::Mutex;
 use planted::Bug;
@@ -25,42 +25,42 @@ pub(crate) struct Proposal {
 }
 
 /// An [`Engine`] that reads from the local disk and writes through Raft.
-pub(crate) struct CopiedEngine {
+pub(crate) struct ReplicatedEngine {
     pub(super) disk: Arc<DiskEngine>,
     pub(super) durability: Durability,
     pub(super) proposals: UnboundedSender<Proposal>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) reads: ReadWatch,
     /// The free bytes that the other connected voters have reported.
-    pub(crate) free_elsewhere: Mutex<Vec<u64>>,
+    pub(crate) peer_free_bytes: Mutex<Vec<u64>>,
 }
 
-impl CopiedEngine {
+impl ReplicatedEngine {
     fn propose(&self, entry: Vec<u8>, mut done: OnCommit) -> Result<(), StoreError> {
         if planted::is(Bug::AnswerBeforeCommit) {
             std::mem::replace(&mut done, Box::new(|| ()))();
         }
-        self.proposals.send(Proposal { entry, done }).map_err(|_| ended())
+        self.proposals.send(Proposal { entry, done }).map_err(|_| stopped_error())
     }
 }
 
 /// Starts a commit and blocks until its callback has run.
-fn wait_for(begin: impl FnOnce(OnCommit) -> Result<(), StoreError>) -> Result<(), StoreError> {
+fn wait_for(start: impl FnOnce(OnCommit) -> Result<(), StoreError>) -> Result<(), StoreError> {
     let (done, is_done) = sync_channel(1);
-    begin(Box::new(move || done.send(()).unwrap_or_default()))?;
-    is_done.recv().map_err(|_| ended())
+    start(Box::new(move || done.send(()).unwrap_or_default()))?;
+    is_done.recv().map_err(|_| stopped_error())
 }
 
-fn ended() -> StoreError {
+fn stopped_error() -> StoreError {
     StoreError::Stopped("the replica has stopped".to_owned())
 }
 
-impl Engine for CopiedEngine {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.reads.during(|| self.disk.get(table, key))
+impl Engine for ReplicatedEngine {
+    fn get(&self, table: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.reads.track(|| self.disk.get(table, key))
     }
 
-    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+    fn scan(&self, table: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
         self.disk.scan(table, from, to)
     }
 
@@ -88,22 +88,22 @@ impl Engine for CopiedEngine {
         }
     }
 
-    fn is_calm(&self) -> bool {
-        self.disk.is_calm()
+    fn can_commit_now(&self) -> bool {
+        self.disk.can_commit_now()
     }
 
     fn lease(&self) -> Option<&Arc<Lease>> {
         Some(&self.lease)
     }
 
-    fn work_bytes(&self) -> u64 {
-        self.disk.work_bytes()
+    fn headroom_bytes(&self) -> u64 {
+        self.disk.headroom_bytes()
     }
 
     /// The space available on a quorum. One full disk of three therefore rejects no writes, while
     /// two reject them before they can stall the group.
     fn free_bytes(&self) -> Result<u64, StoreError> {
-        let mut all = self.free_elsewhere.lock().clone();
+        let mut all = self.peer_free_bytes.lock().clone();
         all.push(self.disk.free_bytes()?);
         all.sort_unstable();
         Ok(all[(all.len() - 1) / 2])

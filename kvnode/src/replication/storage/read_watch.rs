@@ -7,34 +7,34 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 #[derive(Debug, Default)]
 pub(crate) struct ReadWatch {
     is_odd: AtomicBool,
-    n_begun: [AtomicU64; 2],
-    n_ended: [AtomicU64; 2],
-    n_looks: AtomicU32,
+    n_started: [AtomicU64; 2],
+    n_finished: [AtomicU64; 2],
+    n_polls: AtomicU32,
 }
 
 impl ReadWatch {
-    pub(super) fn during<T>(&self, read: impl FnOnce() -> T) -> T {
+    pub(super) fn track<T>(&self, read: impl FnOnce() -> T) -> T {
         let generation = usize::from(self.is_odd.load(Relaxed));
-        self.n_begun[generation].fetch_add(1, Relaxed);
+        self.n_started[generation].fetch_add(1, Relaxed);
         let found = read();
-        self.n_ended[generation].fetch_add(1, Relaxed);
+        self.n_finished[generation].fetch_add(1, Relaxed);
         found
     }
 
     /// The number of reads started so far.
     pub(crate) fn count(&self) -> u64 {
-        self.n_begun.iter().map(|begun| begun.load(Relaxed)).sum()
+        self.n_started.iter().map(|started| started.load(Relaxed)).sum()
     }
 
     /// A lower bound on how many earlier polls the oldest read has outlasted. Only one thread may
     /// call this.
-    pub(crate) fn look(&self) -> u32 {
+    pub(crate) fn poll(&self) -> u32 {
         let older = usize::from(!self.is_odd.load(Relaxed));
-        if self.n_ended[older].load(Relaxed) < self.n_begun[older].load(Relaxed) {
-            return self.n_looks.fetch_add(1, Relaxed) + 1;
+        if self.n_finished[older].load(Relaxed) < self.n_started[older].load(Relaxed) {
+            return self.n_polls.fetch_add(1, Relaxed) + 1;
         }
         self.is_odd.fetch_not(Relaxed);
-        self.n_looks.store(0, Relaxed);
+        self.n_polls.store(0, Relaxed);
         0
     }
 }
@@ -46,9 +46,9 @@ mod tests {
     #[test]
     fn one_long_read_is_distinguished_from_many_short_ones() {
         let watch = ReadWatch::default();
-        let short_ones = || [(); 4].map(|()| watch.during(|| watch.look()));
+        let short_ones = || [(); 4].map(|()| watch.track(|| watch.poll()));
         assert_eq!(short_ones(), [0; 4]);
-        assert_eq!(watch.during(short_ones), [0, 1, 2, 3]);
-        assert_eq!((watch.look(), watch.count()), (0, 9));
+        assert_eq!(watch.track(short_ones), [0, 1, 2, 3]);
+        assert_eq!((watch.poll(), watch.count()), (0, 9));
     }
 }

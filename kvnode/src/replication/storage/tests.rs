@@ -7,23 +7,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{
-    Entry, EntryType, Log as _, Message, MessageType, ServerCopy, Storage as _, TICK, Trouble,
+    Entry, EntryType, HealthIssue, Log as _, Message, MessageType, Replica, Storage as _, TICK,
 };
-use engine::{Change, Engine as _, OnFailure, Table, encode_changes};
+use engine::{Change, ColumnFamily, Engine as _, OnFailure, encode_changes};
 use ring::RingRange;
 use shell::clock::TestClock;
 use store::{Durability, HybridClock, Kind, Op, Record, RecordKey, Store, StoreConfig, StoreError};
 
 use super::*;
-use crate::config::Seat;
-use crate::tests::former_directory::copy_directory;
+use crate::config::ReplicaAssignment;
+use crate::tests::legacy_directory::copy_directory;
 
 type Model = BTreeMap<RecordKey, Record>;
 
 /// Sizes at which a few writes fill a memtable.
 const SMALL: StoreConfig = StoreConfig {
     memtable_bytes: 20_000,
-    journal_bytes: 1 << 20,
+    wal_bytes: 1 << 20,
     disk_reserve_bytes: 0,
     ..StoreConfig::small(Durability::Always)
 };
@@ -32,42 +32,42 @@ fn on_failure() -> OnFailure {
     Arc::new(|error| eprintln!("{error}"))
 }
 
-fn seat(group: u64, host: &str) -> Seat {
-    Seat { group, host: host.to_owned() }
+fn assignment(group: u64, host: &str) -> ReplicaAssignment {
+    ReplicaAssignment { group, host: host.to_owned() }
 }
 
-fn open(dir: &Path) -> CopyDisk {
-    CopyDisk::open(dir, SMALL, &on_failure()).unwrap()
+fn open(dir: &Path) -> ReplicaStorage {
+    ReplicaStorage::open(dir, SMALL, &on_failure()).unwrap()
 }
 
-fn join(dir: &Path) -> CopyDisk {
-    CopyDisk::join(dir, &seat(1, "b"), SMALL, &on_failure()).unwrap()
+fn join(dir: &Path) -> ReplicaStorage {
+    ReplicaStorage::join(dir, &assignment(1, "b"), SMALL, &on_failure()).unwrap()
 }
 
 /// Bootstraps a group from the store in `dir` and opens its replica.
-fn found(dir: &Path) -> CopyDisk {
-    CopyDisk::found(dir, seat(1, "a"), SMALL, &on_failure()).unwrap();
+fn bootstrap(dir: &Path) -> ReplicaStorage {
+    ReplicaStorage::bootstrap(dir, assignment(1, "a"), SMALL, &on_failure()).unwrap();
     open(dir)
 }
 
 /// Creates a single-voter group that holds one record.
-fn alone(dir: &Path) {
+fn create_group(dir: &Path) {
     Store::open(dir, SMALL).unwrap().commit(&[put(0)]).unwrap();
-    found(dir);
+    bootstrap(dir);
 }
 
 fn entry_of(op: &Op) -> Vec<u8> {
     let (key, record) = (op.key().as_bytes().clone(), op.record().unwrap().clone());
     let mut entry = Vec::new();
-    encode_changes(&[Change::Put(Table::Records, key, record)], &mut entry);
+    encode_changes(&[Change::Put(ColumnFamily::Records, key, record)], &mut entry);
     entry
 }
 
 /// Transfers a snapshot into the receiver's staging directory.
-fn stage(from: &CopyDisk, to: &mut CopyDisk) -> Result<(), StoreError> {
+fn stage(from: &ReplicaStorage, to: &mut ReplicaStorage) -> Result<(), StoreError> {
     let (mut checkpoint, mut staging) = (from.files().checkpoint()?, to.files().stage(0)?);
-    while let Some(piece) = from.files().read(&mut checkpoint)? {
-        staging.add(piece)?;
+    while let Some(chunk) = from.files().read(&mut checkpoint)? {
+        staging.add(chunk)?;
     }
     staging.finish()?;
     to.staged = Some(staging);
@@ -75,7 +75,7 @@ fn stage(from: &CopyDisk, to: &mut CopyDisk) -> Result<(), StoreError> {
 }
 
 /// Installs a snapshot on the replica in `dir`, and reopens it.
-fn fill(from: &CopyDisk, dir: &Path) -> CopyDisk {
+fn install_snapshot(from: &ReplicaStorage, dir: &Path) -> ReplicaStorage {
     let mut to = join(dir);
     stage(from, &mut to).unwrap();
     to.install(&from.snapshot(0, to.id()).unwrap()).unwrap();
@@ -95,14 +95,14 @@ fn all(store: &Store) -> Model {
 }
 
 /// The records that the shard would see on this replica.
-fn content(disk: &CopyDisk) -> Model {
+fn content(disk: &ReplicaStorage) -> Model {
     let engine = disk.engine(tokio::sync::mpsc::unbounded_channel().0);
     all(&Store::without_thread(Arc::new(engine), SMALL))
 }
 
 /// A single-voter group.
 struct Group {
-    copy: ServerCopy<CopyDisk>,
+    replica: Replica<ReplicaStorage>,
     now: Duration,
 }
 
@@ -110,28 +110,28 @@ impl Group {
     /// Starts the replica and runs it until it is the leader and has applied its log.
     fn start(dir: &Path) -> Self {
         let disk = open(dir);
-        let (mut copy, committed) = ServerCopy::start(disk.id(), disk, Duration::ZERO).unwrap();
-        let members = copy.members_after(&committed);
-        copy.log().apply(&committed, members).unwrap();
-        let mut group = Self { copy, now: Duration::ZERO };
-        while !group.copy.may_answer(group.now, group.now) {
+        let (mut replica, committed) = Replica::start(disk.id(), disk, Duration::ZERO).unwrap();
+        let members = replica.members_after(&committed);
+        replica.log().apply(&committed, members).unwrap();
+        let mut group = Self { replica, now: Duration::ZERO };
+        while !group.replica.can_serve_read(group.now, group.now) {
             group.now += TICK;
-            group.copy.tick(group.now);
+            group.replica.tick(group.now);
             group.write();
         }
         group
     }
 
     fn write(&mut self) {
-        while let Some((writing, _)) = self.copy.begin_write() {
-            let (_, committed) = self.copy.end_write(writing, self.now).unwrap();
-            let members = self.copy.members_after(&committed);
-            self.copy.log().apply(&committed, members).unwrap();
+        while let Some((pending, _)) = self.replica.begin_write() {
+            let (_, committed) = self.replica.end_write(pending, self.now).unwrap();
+            let members = self.replica.members_after(&committed);
+            self.replica.log().apply(&committed, members).unwrap();
         }
     }
 
     fn commit(&mut self, op: &Op) {
-        self.copy.propose(entry_of(op)).unwrap();
+        self.replica.propose(entry_of(op)).unwrap();
         self.write();
     }
 }
@@ -139,32 +139,32 @@ impl Group {
 #[test]
 fn an_unreplicated_store_bootstraps_a_group() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(holds(dir.path()).unwrap(), Holds::Nothing);
+    assert_eq!(inspect(dir.path()).unwrap(), DirectoryKind::Nothing);
     Store::open(dir.path(), SMALL).unwrap().commit(&[put(0)]).unwrap();
-    assert_eq!(holds(dir.path()).unwrap(), Holds::Alone);
+    assert_eq!(inspect(dir.path()).unwrap(), DirectoryKind::Unreplicated);
     let before = all(&Store::open(dir.path(), SMALL).unwrap());
-    assert_eq!(content(&found(dir.path())), before);
-    assert_eq!(holds(dir.path()).unwrap(), Holds::Copy(seat(1, "a")));
+    assert_eq!(content(&bootstrap(dir.path())), before);
+    assert_eq!(inspect(dir.path()).unwrap(), DirectoryKind::Replica(assignment(1, "a")));
     let refusal = Store::open(dir.path(), SMALL).err().unwrap().to_string();
-    assert!(refusal.contains("one of several copies"), "{refusal}");
+    assert!(refusal.contains("belongs to a replicated shard"), "{refusal}");
 }
 
 #[test]
 fn committed_entries_survive_restarts() {
     let dir = tempfile::tempdir().unwrap();
-    alone(dir.path());
+    create_group(dir.path());
     let (mut n_records, mut first_index) = (1, 0);
     for _start in 0..6 {
         let mut group = Group::start(dir.path());
-        assert_eq!(content(group.copy.log()).len(), n_records);
+        assert_eq!(content(group.replica.log()).len(), n_records);
         for _ in 0..150 {
             group.commit(&put(u32::try_from(n_records).unwrap()));
             n_records += 1;
-            group.copy.log().let_go(&[]).unwrap();
+            group.replica.log().compact(&[]).unwrap();
         }
-        assert_eq!(content(group.copy.log()).len(), n_records);
-        assert!(group.copy.log().first_index().unwrap() >= first_index);
-        first_index = group.copy.log().first_index().unwrap();
+        assert_eq!(content(group.replica.log()).len(), n_records);
+        assert!(group.replica.log().first_index().unwrap() >= first_index);
+        first_index = group.replica.log().first_index().unwrap();
     }
     assert!(first_index > 300, "the log should have been compacted: {first_index}");
 }
@@ -172,15 +172,15 @@ fn committed_entries_survive_restarts() {
 #[test]
 fn an_empty_wal_file_between_others_survives_restarts() {
     let dir = tempfile::tempdir().unwrap();
-    alone(dir.path());
+    create_group(dir.path());
     let mut group = Group::start(dir.path());
-    for _new_copy in 0..2 {
-        group.copy.log().files().checkpoint().unwrap();
+    for _new_replica in 0..2 {
+        group.replica.log().files().checkpoint().unwrap();
     }
     group.commit(&put(1));
     drop(group);
     for _start in 0..2 {
-        assert_eq!(content(Group::start(dir.path()).copy.log()).len(), 2);
+        assert_eq!(content(Group::start(dir.path()).replica.log()).len(), 2);
     }
 }
 
@@ -195,7 +195,7 @@ fn stores_in_older_formats_lose_nothing_as_replicas() {
             std::fs::create_dir_all(dir.path().join("engine/4/tables")).unwrap();
         }
         let before = all(&Store::open(dir.path(), SMALL).unwrap());
-        found(dir.path()).become_alone().unwrap();
+        bootstrap(dir.path()).convert_to_unreplicated().unwrap();
         assert_eq!(all(&Store::open(dir.path(), SMALL).unwrap()), before, "{fixture}");
     }
 }
@@ -217,21 +217,21 @@ fn a_replica_in_format_8_opens_with_all_its_data() {
             (op.key().clone(), Record::decode(op.record().unwrap().clone()).unwrap())
         })
         .collect();
-    assert_eq!(content(group.copy.log()), expected);
+    assert_eq!(content(group.replica.log()), expected);
 }
 
 #[test]
 fn a_later_leader_overwrites_uncommitted_entries() {
     let dir = tempfile::tempdir().unwrap();
-    alone(dir.path());
+    create_group(dir.path());
     let mut disk = open(dir.path());
     let before = disk.last_index().unwrap();
-    let entry = |place: u64, term| Entry { index: before + place, term, ..Entry::default() };
+    let entry = |offset: u64, term| Entry { index: before + offset, term, ..Entry::default() };
     disk.append(&[entry(1, 2), entry(2, 2), entry(3, 2)]).unwrap();
     disk.append(&[entry(2, 3)]).unwrap();
     for _start in 0..2 {
         assert_eq!(disk.last_index().unwrap(), before + 2);
-        let terms = [0, 1, 2].map(|place| disk.term(before + place).unwrap());
+        let terms = [0, 1, 2].map(|offset| disk.term(before + offset).unwrap());
         assert_eq!(terms, [1, 2, 3]);
         // The appended entries do not count as committed, even after a restart.
         assert_eq!(disk.initial_state().unwrap().hard_state.commit, before);
@@ -242,7 +242,7 @@ fn a_later_leader_overwrites_uncommitted_entries() {
         drop(disk);
         disk = open(dir.path());
     }
-    disk.become_alone().unwrap();
+    disk.convert_to_unreplicated().unwrap();
     drop(disk);
     assert_eq!(all(&Store::open(dir.path(), SMALL).unwrap()).len(), 1);
 }
@@ -250,9 +250,10 @@ fn a_later_leader_overwrites_uncommitted_entries() {
 #[test]
 fn a_commit_index_stored_before_its_entries_is_harmless() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    alone(dir.path());
+    create_group(dir.path());
     let leader = open(dir.path());
-    let (mut disk, before) = (fill(&leader, other.path()), leader.last_index().unwrap());
+    let (mut disk, before) =
+        (install_snapshot(&leader, other.path()), leader.last_index().unwrap());
     let index = before + 1;
     let entry = |term, n| Entry { index, term, data: entry_of(&put(n)).into(), ..Entry::default() };
     disk.append(&[entry(2, 1)]).unwrap();
@@ -261,12 +262,12 @@ fn a_commit_index_stored_before_its_entries_is_harmless() {
     drop(disk);
 
     let (disk, now) = (open(other.path()), Duration::ZERO);
-    let (mut copy, committed) = ServerCopy::start(disk.id(), disk, now).unwrap();
+    let (mut replica, committed) = Replica::start(disk.id(), disk, now).unwrap();
     assert!(committed.is_empty(), "{committed:?}");
     let append = Message {
         msg_type: MessageType::MsgAppend,
         from: leader.id(),
-        to: copy.id(),
+        to: replica.id(),
         term: 3,
         index: before,
         log_term: 1,
@@ -274,20 +275,20 @@ fn a_commit_index_stored_before_its_entries_is_harmless() {
         entries: vec![entry(3, 2)].into(),
         ..Message::default()
     };
-    copy.receive(append, now).unwrap();
-    let (writing, _) = copy.begin_write().unwrap();
-    assert_eq!(copy.end_write(writing, now).unwrap().1, [entry(3, 2)]);
+    replica.receive(append, now).unwrap();
+    let (pending, _) = replica.begin_write().unwrap();
+    assert_eq!(replica.end_write(pending, now).unwrap().1, [entry(3, 2)]);
 }
 
 #[test]
 fn startup_finds_the_membership_changes_that_remain_in_the_log() {
     use EntryType::{EntryConfChangeV2 as Members, EntryNormal as Normal};
     let dir = tempfile::tempdir().unwrap();
-    alone(dir.path());
+    create_group(dir.path());
     let mut disk = open(dir.path());
     let before = disk.last_index().unwrap();
-    let entry = |place: u64, term, entry_type| Entry {
-        index: before + place,
+    let entry = |offset: u64, term, entry_type| Entry {
+        index: before + offset,
         term,
         entry_type,
         ..Entry::default()
@@ -307,7 +308,7 @@ fn startup_finds_the_membership_changes_that_remain_in_the_log() {
 #[test]
 fn tables_hold_no_uncommitted_entries() {
     let dir = tempfile::tempdir().unwrap();
-    alone(dir.path());
+    create_group(dir.path());
     let mut disk = open(dir.path());
     let (index, data) = (disk.last_index().unwrap() + 1, entry_of(&put(1)).into());
     disk.append(&[Entry { index, term: 2, data, ..Entry::default() }]).unwrap();
@@ -320,12 +321,12 @@ fn tables_hold_no_uncommitted_entries() {
 #[test]
 fn a_snapshot_is_installed_completely_or_not_at_all() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    alone(dir.path());
+    create_group(dir.path());
     let (mut group, mut ids) = (Group::start(dir.path()), Vec::new());
     for round in 0..2 {
         (1..100).for_each(|n| group.commit(&put(100 * round + n)));
         let (applied, members, leader) =
-            (group.copy.applied(), group.copy.members(), group.copy.log());
+            (group.replica.applied(), group.replica.members(), group.replica.log());
         let mut killed = join(other.path());
         let before = content(&killed);
         stage(leader, &mut killed).unwrap();
@@ -335,10 +336,10 @@ fn a_snapshot_is_installed_completely_or_not_at_all() {
         assert_eq!(content(&join(other.path())), before);
         assert!(!other.path().join("incoming").exists());
 
-        let disk = fill(leader, other.path());
+        let disk = install_snapshot(leader, other.path());
         assert_eq!(content(&disk), content(leader));
         assert_eq!(
-            (disk.in_tables(), disk.initial_state().unwrap().conf_state),
+            (disk.snapshot_index(), disk.initial_state().unwrap().conf_state),
             (applied, members)
         );
         ids.push(disk.id());
@@ -351,7 +352,7 @@ fn a_snapshot_is_installed_completely_or_not_at_all() {
 #[test]
 fn corruption_does_not_spread_through_a_snapshot() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    alone(dir.path());
+    create_group(dir.path());
     let disk = open(dir.path());
     let table = std::fs::read_dir(dir.path().join("engine/1/tables")).unwrap().next();
     let table = table.unwrap().unwrap().path();
@@ -360,48 +361,50 @@ fn corruption_does_not_spread_through_a_snapshot() {
     std::fs::write(table, bytes).unwrap();
     let error = stage(&disk, &mut join(other.path())).unwrap_err();
     assert!(matches!(error, StoreError::Unreadable { .. }), "{error}");
-    assert_eq!(disk.maintain().unwrap().1, Some(Trouble::Unreadable));
+    assert_eq!(disk.maintain().unwrap().1, Some(HealthIssue::Unreadable));
 }
 
 #[test]
 fn unreadable_entries_are_reported_as_compacted() {
     let dir = tempfile::tempdir().unwrap();
-    alone(dir.path());
+    create_group(dir.path());
     Group::start(dir.path()).commit(&put(1));
     let disk = open(dir.path());
     let files = std::fs::read_dir(dir.path().join("engine")).unwrap().map(|it| it.unwrap().path());
-    for journal in files.filter(|path| path.extension().is_some_and(|it| it == "jnl")) {
-        std::fs::write(journal, "").unwrap();
+    for wal_file in files.filter(|path| path.extension().is_some_and(|it| it == "jnl")) {
+        std::fs::write(wal_file, "").unwrap();
     }
     let last = disk.last_index().unwrap();
     let read = disk.entries(last, last + 1, None, consensus::GetEntriesContext::empty(true));
     assert_eq!(read, Err(consensus::StorageError::Compacted.into()));
-    assert_eq!(disk.maintain().unwrap().1, Some(Trouble::Unreadable));
+    assert_eq!(disk.maintain().unwrap().1, Some(HealthIssue::Unreadable));
 }
 
 #[test]
 fn a_misplaced_directory_is_refused_but_never_deleted() {
     let host = tempfile::tempdir().unwrap();
     let dir = host.path().join("store");
-    let refusal =
-        |seat| CopyDisk::join(&dir, &seat, SMALL, &on_failure()).err().unwrap().to_string();
+    let refusal = |assignment| {
+        ReplicaStorage::join(&dir, &assignment, SMALL, &on_failure()).err().unwrap().to_string()
+    };
     drop(Store::open(&dir, SMALL).unwrap());
-    assert!(refusal(seat(1, "a")).contains("an unreplicated store"));
-    found(&dir);
-    assert!(refusal(seat(2, "a")).contains("another cluster"));
-    assert!(refusal(seat(1, "b")).contains("the replica of host a"));
-    let aside = discard_copy(&dir, 2).unwrap().unwrap();
-    assert_eq!(holds(&aside).unwrap(), Holds::Copy(seat(1, "a")));
-    assert_eq!(discard_copy(&aside, 1).unwrap(), None);
+    assert!(refusal(assignment(1, "a")).contains("an unreplicated store"));
+    bootstrap(&dir);
+    assert!(refusal(assignment(2, "a")).contains("another cluster"));
+    assert!(refusal(assignment(1, "b")).contains("the replica of host a"));
+    let aside = discard_replica(&dir, 2).unwrap().unwrap();
+    assert_eq!(inspect(&aside).unwrap(), DirectoryKind::Replica(assignment(1, "a")));
+    assert_eq!(discard_replica(&aside, 1).unwrap(), None);
     assert_eq!(std::fs::read_dir(host.path()).unwrap().count(), 0);
 }
 
 #[test]
 fn audits_detect_a_differing_record() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    alone(dir.path());
+    create_group(dir.path());
     let mut leader = open(dir.path());
-    let (mut follower, mut index) = (fill(&leader, other.path()), leader.last_index().unwrap());
+    let (mut follower, mut index) =
+        (install_snapshot(&leader, other.path()), leader.last_index().unwrap());
     for (keys, differ) in [([1, 1], false), ([2, 3], true)] {
         let mut is_found = false;
         // The first part starts at a random point. The second covers all of this small store.
@@ -426,16 +429,16 @@ fn audits_detect_a_differing_record() {
 #[test]
 fn the_next_leader_assigns_higher_versions_even_if_its_clock_is_behind() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    alone(dir.path());
+    create_group(dir.path());
     let first = open(dir.path());
-    let second = fill(&first, other.path());
+    let second = install_snapshot(&first, other.path());
     let mut disks = [first, second];
     let versions = [(0, 2_000_000), (1, 1_000_000)].map(|(leader, unix_ms)| {
         let (proposals, mut proposed) = tokio::sync::mpsc::unbounded_channel();
         let store = Store::without_thread(Arc::new(disks[leader].engine(proposals)), SMALL);
         let (wall, dir) = (Arc::new(TestClock::default()), dir.path().to_owned());
-        wall.set_ahead(unix_ms);
-        let server = std::thread::spawn(move || {
+        wall.set_skew(unix_ms);
+        let shard = std::thread::spawn(move || {
             HybridClock::open(&dir, &store, wall).unwrap().next_version()
         });
         while let Some(Proposal { entry, done }) = proposed.blocking_recv() {
@@ -443,7 +446,7 @@ fn the_next_leader_assigns_higher_versions_even_if_its_clock_is_behind() {
             disks.iter_mut().for_each(|disk| disk.apply(&committed, None).unwrap());
             done();
         }
-        server.join().unwrap()
+        shard.join().unwrap()
     });
     assert!(versions[0] < versions[1], "{versions:?}");
 }
@@ -451,10 +454,10 @@ fn the_next_leader_assigns_higher_versions_even_if_its_clock_is_behind() {
 #[test]
 fn free_space_is_what_a_quorum_has() {
     let dir = tempfile::tempdir().unwrap();
-    alone(dir.path());
+    create_group(dir.path());
     let engine = open(dir.path()).engine(tokio::sync::mpsc::unbounded_channel().0);
     for (others, expected) in [(vec![0, 7], 7), (vec![0], 0), (vec![u64::MAX; 2], u64::MAX)] {
-        *engine.free_elsewhere.lock() = others;
+        *engine.peer_free_bytes.lock() = others;
         assert_eq!(engine.free_bytes().unwrap(), expected);
     }
 }
@@ -462,15 +465,15 @@ fn free_space_is_what_a_quorum_has() {
 #[test]
 fn a_commit_completes_only_when_its_proposal_does() {
     let dir = tempfile::tempdir().unwrap();
-    alone(dir.path());
+    create_group(dir.path());
     let (proposals, mut proposed) = tokio::sync::mpsc::unbounded_channel();
     let engine = open(dir.path()).engine(proposals);
-    let changes = [Change::Remove(Table::Records, b"key"[..].into())];
-    let mut commit = |answers: bool| {
+    let changes = [Change::Remove(ColumnFamily::Records, b"key"[..].into())];
+    let mut commit = |commits: bool| {
         std::thread::scope(|scope| {
             let committing = scope.spawn(|| engine.commit(&changes, false));
             let Proposal { done, .. } = proposed.blocking_recv().unwrap();
-            if answers {
+            if commits {
                 done();
             } else {
                 drop(done);

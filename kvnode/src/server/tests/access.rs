@@ -8,7 +8,7 @@ use crate::Access;
 use crate::config::Config;
 
 /// Configures a server with a password file that contains `secret`.
-fn guarded(token: Option<&str>) -> (Config, TempDir) {
+fn with_password(token: Option<&str>) -> (Config, TempDir) {
     let dir = TempDir::new().expect("a directory");
     let path = dir.path().join("password");
     fs::write(&path, "secret\n").expect("written");
@@ -19,7 +19,7 @@ fn guarded(token: Option<&str>) -> (Config, TempDir) {
 
 #[test]
 fn a_client_must_authenticate_first() {
-    let (config, _dir) = guarded(None);
+    let (config, _dir) = with_password(None);
     with_server(config, async |server| {
         let long = format!("SET k {}", "x".repeat(17 << 10));
         let exchange = [
@@ -49,13 +49,13 @@ fn a_client_must_authenticate_first() {
         server.connect().await.check(&exchange).await;
         let mut pipelined = server.connect().await;
         pipelined.send(&["GET k", "AUTH default secret", &long, "GET none"]).await;
-        pipelined.hears(&["-NOAUTH", "+OK", "+OK", "$nil"]).await;
+        pipelined.expect_replies(&["-NOAUTH", "+OK", "+OK", "$nil"]).await;
     });
 }
 
 #[test]
 fn a_changed_password_applies_to_new_logins() {
-    let (config, dir) = guarded(None);
+    let (config, dir) = with_password(None);
     let path = dir.path().join("password");
     with_server(config, async |server| {
         let mut client = server.connect().await;
@@ -74,7 +74,7 @@ fn a_changed_password_applies_to_new_logins() {
 
 #[test]
 fn a_router_authenticates_with_its_token() {
-    let (config, _dir) = guarded(Some("t0ken"));
+    let (config, _dir) = with_password(Some("t0ken"));
     with_server(config, async |server| {
         let hello = &server.hello;
         let exchange = [

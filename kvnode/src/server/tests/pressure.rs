@@ -13,7 +13,7 @@ const N_COMMANDS: usize = 20_000;
 const LONG: usize = 1_000;
 
 /// Returns a client, the expected reply to each command, and a long encoded pipeline.
-async fn begin(server: &Harness) -> (Client, String, Vec<u8>) {
+async fn setup(server: &Harness) -> (Client, String, Vec<u8>) {
     let (mut client, key) = (server.connect().await, "x".repeat(LONG));
     client.check(&[(&format!("SET {key} {key}"), "+OK")]).await;
     let get = Command::new(&["GET", &key]);
@@ -23,11 +23,11 @@ async fn begin(server: &Harness) -> (Client, String, Vec<u8>) {
 #[test]
 fn a_client_may_send_everything_before_it_reads() {
     with_server(config(), async |server| {
-        let (mut client, reply, commands) = begin(server).await;
+        let (mut client, reply, commands) = setup(server).await;
         client.write(&commands).await;
         client.stream.shutdown().await.expect("the write half is closed");
-        client.hears(&vec![reply; N_COMMANDS]).await;
-        client.hears(&["closed"]).await;
+        client.expect_replies(&vec![reply; N_COMMANDS]).await;
+        client.expect_replies(&["closed"]).await;
     });
 }
 
@@ -36,7 +36,7 @@ fn a_client_that_keeps_sending_without_reading_is_disconnected() {
     let unread_wait = Duration::from_millis(100);
     let config = Config { ahead_bytes_max: 100_000, unread_wait, ..config() };
     with_server(config, async |server| {
-        let (mut client, _, commands) = begin(server).await;
+        let (mut client, _, commands) = setup(server).await;
         while client.stream.write_all(&commands).await.is_ok() {}
         assert_eq!(server.metrics.disconnected.get(), 1);
         server.connect().await.check(&[("PING", "+PONG")]).await;
@@ -47,14 +47,14 @@ fn a_client_that_keeps_sending_without_reading_is_disconnected() {
 fn clients_share_one_memory_budget() {
     let config = Config { clients_bytes_max: 12_000_000, ..config() };
     with_server(config, async |server| {
-        let (mut greedy, _, commands) = begin(server).await;
-        let (mut modest, reply, _) = begin(server).await;
+        let (mut greedy, _, commands) = setup(server).await;
+        let (mut modest, reply, _) = setup(server).await;
         let few = &commands[..commands.len() / 4];
         modest.write(few).await;
         // Each client stays below its own limit, but together they exceed the shared budget.
         while greedy.stream.write_all(few).await.is_ok() {}
         assert_eq!(server.metrics.disconnected.get(), 1);
-        modest.hears(&vec![reply; N_COMMANDS / 4]).await;
+        modest.expect_replies(&vec![reply; N_COMMANDS / 4]).await;
     });
 }
 
@@ -66,7 +66,7 @@ fn a_slow_reader_does_not_block_other_clients() {
         other.check(&[(&format!("SET k {value}"), "+OK")]).await;
         lazy.send(&["GET k"; 64]).await;
         other.check(&[("STRLEN k", ":1048576")]).await;
-        lazy.hears(&vec![format!("${value}"); 64]).await;
+        lazy.expect_replies(&vec![format!("${value}"); 64]).await;
     });
 }
 
@@ -76,9 +76,9 @@ fn excess_connections_and_invalid_input_are_rejected() {
         let (mut client, mut other) = (server.connect().await, server.connect().await);
         client.check(&[("PING", "+PONG")]).await;
         other.check(&[("PING", "+PONG")]).await;
-        server.connect().await.hears(&["-max number of clients reached", "closed"]).await;
+        server.connect().await.expect_replies(&["-max number of clients reached", "closed"]).await;
         other.write(b"*1\r\n!4\r\nPING\r\n").await;
-        other.hears(&["-Protocol error", "closed"]).await;
+        other.expect_replies(&["-Protocol error", "closed"]).await;
         let long = format!("SET k {}", "x".repeat((1 << 20) + 1));
         client.check(&[(&long, "-over the limit"), ("GET k", "$nil")]).await;
     });

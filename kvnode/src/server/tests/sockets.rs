@@ -18,7 +18,7 @@ fn pipelines_are_answered_in_order() {
                 replies.extend(["+OK".to_owned(), format!("${n}"), format!(":{}", n + 1)]);
             }
             client.send(&lines).await;
-            client.hears(&replies).await;
+            client.expect_replies(&replies).await;
             client.check(&[("DBSIZE", ":2001")]).await;
         });
     }
@@ -33,12 +33,12 @@ fn no_reply_is_sent_before_its_write_is_durable() {
         writer.send(&["SET k v"]).await;
         // Reads of the written key wait for the fsync. Reads of other keys do not.
         reader.send(&["GET clean", "GET k", "GET clean"]).await;
-        reader.hears(&["$v"]).await;
-        reader.hears_nothing_for(50).await;
-        writer.hears_nothing_for(1).await;
-        server.engine.let_go();
-        writer.hears(&["+OK"]).await;
-        reader.hears(&["$v", "$v"]).await;
+        reader.expect_replies(&["$v"]).await;
+        reader.expect_silence(50).await;
+        writer.expect_silence(1).await;
+        server.engine.resume();
+        writer.expect_replies(&["+OK"]).await;
+        reader.expect_replies(&["$v", "$v"]).await;
     });
 }
 
@@ -51,13 +51,13 @@ fn a_frozen_key_holds_one_connection_until_it_is_decided() {
         server.wait_for_commands(1).await;
         other.check(&[("SET l v", "+OK"), ("GET l", "$v")]).await;
         server.publish(serving()).await;
-        held.hears(&["+OK", "$v"]).await;
+        held.expect_replies(&["+OK", "$v"]).await;
 
         server.publish(frozen("k")).await;
         held.send(&["SET k w"]).await;
         other.check(&[("PING", "+PONG")]).await;
         server.publish(without("k")).await;
-        held.hears(&["-MOVED key belongs to another shard"]).await;
+        held.expect_replies(&["-MOVED key belongs to another shard"]).await;
     });
 }
 
@@ -72,11 +72,11 @@ fn commands_wait_for_a_slow_disk() {
             other.send(&[&line]).await;
         }
         other.send(&["STRLEN k"]).await;
-        other.hears_nothing_for(20).await;
-        server.engine.let_go();
-        client.hears(&["+OK"; 9]).await;
-        other.hears(&["+OK"; 9]).await;
-        other.hears(&[":1048576"]).await;
+        other.expect_silence(20).await;
+        server.engine.resume();
+        client.expect_replies(&["+OK"; 9]).await;
+        other.expect_replies(&["+OK"; 9]).await;
+        other.expect_replies(&[":1048576"]).await;
     });
 }
 
@@ -100,21 +100,21 @@ fn commands_over_all_keys() {
         let mut client = server.connect().await;
         client.check(&[("RANDOMKEY", "$nil")]).await;
         client.send(&(0..1_500).map(|n| format!("SET k{n} v")).collect::<Vec<_>>()).await;
-        client.hears(&["+OK"; 1_500]).await;
+        client.expect_replies(&["+OK"; 1_500]).await;
         // Split the ring into many ranges, some of them empty.
-        let mut segments = serving();
+        let mut range_table = serving();
         for n in 0..40_u128 {
             let range = ring::RingRange::new(ring::Point(n << 100), ring::Point((n << 100) | 7));
             let state = shard_api::Claim { epoch: 2, frozen: false };
-            segments.ranges.insert(range.expect("a range"), state);
+            range_table.ranges.insert(range.expect("a range"), state);
         }
-        server.publish(segments).await;
+        server.publish(range_table).await;
         client.check(&[("DBSIZE", ":1500"), ("RANDOMKEY", "~$k")]).await;
-        let found = client.ask("KEYS k1??").await;
+        let found = client.call("KEYS k1??").await;
         assert_eq!(found.as_slice().expect("keys").len(), 100);
         let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
         loop {
-            let reply = client.ask(&format!("SCAN {cursor} COUNT 100 MATCH k*")).await;
+            let reply = client.call(&format!("SCAN {cursor} COUNT 100 MATCH k*")).await;
             let Some([Value::Bulk(Some(next)), Value::Array(Some(some))]) = reply.as_slice() else {
                 panic!("{reply:?}")
             };
@@ -138,7 +138,7 @@ fn an_http_request_closes_the_connection_before_its_body_runs() {
         for (method, replies) in [("POST", &["-", "closed"][..]), ("PUT", &["-", "-", "closed"])] {
             let mut browser = server.connect().await;
             browser.send(&[&format!("{method} / HTTP/1.1"), "Host: x", "SET k v"]).await;
-            browser.hears(replies).await;
+            browser.expect_replies(replies).await;
         }
         server.connect().await.check(&[("GET k", "$nil")]).await;
     });
@@ -169,9 +169,9 @@ fn connection_and_server_commands() {
             ("QUIT", "+OK"),
         ];
         let mut client = server.connect().await;
-        assert!(matches!(client.ask("COMMAND COUNT").await, Value::Integer(50..)));
+        assert!(matches!(client.call("COMMAND COUNT").await, Value::Integer(50..)));
         client.check(&exchange).await;
-        client.hears(&["closed"]).await;
+        client.expect_replies(&["closed"]).await;
     });
 }
 
@@ -179,10 +179,10 @@ fn connection_and_server_commands() {
 fn watch_replies_when_the_view_changes() {
     with_server(config(), async |server| {
         let mut client = server.connect().await;
-        let view = |value: Value| -> shard_api::NodeView {
+        let view = |value: Value| -> shard_api::ShardView {
             serde_json::from_slice(value.as_bytes().expect("text")).expect("a view")
         };
-        let first = view(client.ask("RINGKV.WATCH 0").await);
+        let first = view(client.call("RINGKV.WATCH 0").await);
         assert!(first.admitted);
         let watch = format!("RINGKV.WATCH {}", first.view);
         client.send(&[&watch]).await;
@@ -191,7 +191,7 @@ fn watch_replies_when_the_view_changes() {
         let mut second = view(client.receive().await.expect("a view"));
         while second.view == first.view {
             // A slow machine may see a heartbeat first.
-            second = view(client.ask(&watch).await);
+            second = view(client.call(&watch).await);
         }
         assert_eq!(second.view, first.view + 1);
         assert_eq!(second.ranges.len(), 2);
@@ -226,11 +226,11 @@ fn a_rename_step_replies_after_fsync_in_any_durability_mode() {
         server.engine.faults().holds_syncs = true;
         client.check(&[("SET a v", "+OK")]).await;
         client.send(&["RINGKV.RENAME b a 1 OPEN", "GET a"]).await;
-        client.hears_nothing_for(50).await;
-        server.engine.let_go();
-        client.hears(&[":1", "$v"]).await;
+        client.expect_silence(50).await;
+        server.engine.resume();
+        client.expect_replies(&[":1", "$v"]).await;
         server.engine.faults().holds_syncs = true;
         client.check(&[("SET a w", "+OK")]).await;
-        server.engine.let_go();
+        server.engine.resume();
     });
 }

@@ -23,27 +23,27 @@ fn store_with_an_unsynced_record() -> (Arc<FaultyEngine>, Store) {
     (engine, store)
 }
 
-async fn first_piece(store: &Store, durable: Version) -> Piece {
+async fn first_chunk(store: &Store, durable: Version) -> Chunk {
     let ranges = RingRange::FULL.into();
-    let mut pieces = start(store.clone(), ranges, Cursor::default(), durable, 1 << 20);
-    pieces.recv().await.unwrap().unwrap()
+    let mut chunks = start(store.clone(), ranges, Cursor::default(), durable, 1 << 20);
+    chunks.recv().await.unwrap().unwrap()
 }
 
 /// Otherwise the target could resurrect a write that the source lost.
 #[tokio::test]
 async fn chunk_is_synced_before_it_is_sent() {
     let (engine, store) = store_with_an_unsynced_record();
-    let piece = first_piece(&store, VERSION - 1).await;
-    assert_eq!((piece.records.len(), engine.n_unsynced()), (1, 0));
+    let chunk = first_chunk(&store, VERSION - 1).await;
+    assert_eq!((chunk.records.len(), engine.n_unsynced()), (1, 0));
 }
 
 #[tokio::test]
 async fn durable_records_need_no_sync() {
     let (engine, store) = store_with_an_unsynced_record();
     engine.hold();
-    let piece = first_piece(&store, VERSION).await;
-    assert_eq!(piece.records.len(), 1);
-    engine.let_go();
+    let chunk = first_chunk(&store, VERSION).await;
+    assert_eq!(chunk.records.len(), 1);
+    engine.resume();
 }
 
 /// Without its expiries and tombstones, the target would keep or resurrect dead keys.
@@ -61,7 +61,7 @@ async fn records_are_sent_as_they_are_stored() {
         let put = Op::Put(RecordKey::new(&key[..]), record.encode());
         store.commit(&[put]).unwrap();
     }
-    let sent = first_piece(&store, 9).await.records;
+    let sent = first_chunk(&store, 9).await.records;
     assert_eq!(sent.len(), 3);
     for (key, record) in stored {
         assert!(sent.contains(&(RecordKey::new(key), record.encode())), "{record:?}");
@@ -85,13 +85,13 @@ async fn small_chunks_cover_every_record_exactly_once() {
     keys.sort();
     for chunk_bytes in [1, 200] {
         let ranges = RingRange::FULL.into();
-        let mut pieces = start(store.clone(), ranges, Cursor::default(), VERSION, chunk_bytes);
-        let (mut sent, mut n_pieces) = (Vec::new(), 0);
-        while let Some(piece) = pieces.recv().await {
-            n_pieces += 1;
-            sent.extend(piece.unwrap().records.into_iter().map(|(key, _)| key));
+        let mut chunks = start(store.clone(), ranges, Cursor::default(), VERSION, chunk_bytes);
+        let (mut sent, mut n_chunks) = (Vec::new(), 0);
+        while let Some(chunk) = chunks.recv().await {
+            n_chunks += 1;
+            sent.extend(chunk.unwrap().records.into_iter().map(|(key, _)| key));
         }
         assert_eq!(sent, keys);
-        assert!(n_pieces > 10, "{n_pieces}");
+        assert!(n_chunks > 10, "{n_chunks}");
     }
 }

@@ -75,7 +75,7 @@ impl Capture {
         if context.control.send(ControlRequest::CloseCapture { id, closed }).is_ok() {
             let _ = is_closed.await;
         }
-        context.ownership.tell(Message::CaptureClosed(id)).await;
+        context.ownership.notify(Message::CaptureClosed(id)).await;
     }
 }
 

@@ -16,7 +16,7 @@ use super::{Driver, MIN_BACKOFF, capture};
 use crate::executor::CaptureQueue;
 use crate::ownership::{ChangeError, SourceOutcome};
 use crate::store_work;
-use crate::transfer::scan::{self, Piece};
+use crate::transfer::scan::{self, Chunk};
 use crate::transfer::throttle::Throttle;
 use crate::transfer::wire::{End, ToSource, ToTarget};
 
@@ -24,28 +24,28 @@ use crate::transfer::wire::{End, ToSource, ToTarget};
 const TICK: Duration = Duration::from_millis(20);
 /// During the scan, captured writes are batched for up to this long. Nothing waits for them yet,
 /// and batching saves frames and syncs on both sides.
-const GATHERED_FOR: Duration = Duration::from_millis(100);
+const CAPTURE_BATCH_DELAY: Duration = Duration::from_millis(100);
 /// Batch size at which captured writes are sent early.
-const GATHERED_BYTES: usize = 1 << 20;
+const CAPTURE_BATCH_BYTES: usize = 1 << 20;
 
 /// The state of one connection.
 struct Session {
     link: Link,
-    heard_at: Instant,
+    last_frame_at: Instant,
     sent_bytes: u64,
     confirmed_bytes: u64,
     stream: Option<Stream>,
     /// When captured writes were last sent.
     captured_at: Instant,
     /// Whether the target has been asked to decide immediately.
-    has_asked: bool,
+    decision_requested: bool,
 }
 
 /// The state of the scan that is being sent.
 struct Stream {
-    pieces: mpsc::Receiver<anyhow::Result<Piece>>,
+    chunks: mpsc::Receiver<anyhow::Result<Chunk>>,
     /// A chunk that has been read and is waiting for the throttle.
-    next: Option<anyhow::Result<Piece>>,
+    next: Option<anyhow::Result<Chunk>>,
     from: Cursor,
     /// Every write up to this version is covered by the scan, or was captured and sent.
     watermark: Version,
@@ -72,7 +72,7 @@ impl Session {
 
     /// Sends a watermark for everything sent so far, unless the scan has yet to reach the point
     /// from which the stream resumed.
-    fn claim(&self) {
+    fn send_watermark(&self) {
         if let Some(Stream { from, watermark, passed: Some(point), .. }) = self.stream
             && from.point.is_none_or(|passed| point >= passed)
         {
@@ -80,29 +80,29 @@ impl Session {
         }
     }
 
-    fn scans(&self) -> bool {
+    fn is_scanning(&self) -> bool {
         self.stream.as_ref().is_some_and(|stream| stream.done_at.is_none())
     }
 
     /// Returns whether `n_bytes` of captured writes should be sent now.
-    fn sends_captured(&self, n_bytes: usize) -> bool {
+    fn should_send_captured(&self, n_bytes: usize) -> bool {
         self.stream.is_some()
-            && (!self.scans() || have_gathered(n_bytes, self.captured_at.elapsed()))
+            && (!self.is_scanning() || is_batch_ready(n_bytes, self.captured_at.elapsed()))
     }
 }
 
-fn have_gathered(n_bytes: usize, gathered_for: Duration) -> bool {
-    n_bytes >= GATHERED_BYTES || gathered_for >= GATHERED_FOR
+fn is_batch_ready(n_bytes: usize, age: Duration) -> bool {
+    n_bytes >= CAPTURE_BATCH_BYTES || age >= CAPTURE_BATCH_DELAY
 }
 
 /// Returns the scan's next chunk as soon as the throttle, if any, allows it.
-async fn next_piece(
+async fn next_chunk(
     stream: Option<&mut Stream>,
     throttle: Option<&Throttle>,
-) -> Option<anyhow::Result<Piece>> {
+) -> Option<anyhow::Result<Chunk>> {
     let Some(stream) = stream else { return std::future::pending().await };
     if stream.next.is_none() {
-        stream.next = Some(stream.pieces.recv().await?);
+        stream.next = Some(stream.chunks.recv().await?);
     }
     // Wait last, so that no other handoff passes the throttle before this chunk is charged.
     if let Some(throttle) = throttle {
@@ -129,17 +129,17 @@ impl Driver {
         let now = Instant::now();
         let mut session = Session {
             link,
-            heard_at: now,
+            last_frame_at: now,
             sent_bytes: 0,
             confirmed_bytes: 0,
             stream: None,
             captured_at: now,
-            has_asked: false,
+            decision_requested: false,
         };
         if let Some(token) = &context.token {
             session.send(&ToTarget::Token(token.clone()));
         }
-        session.send(&self.greeting());
+        session.send(&self.hello());
         let mut durable = context.store.durable_watch();
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -150,31 +150,31 @@ impl Driver {
             }
             let queue = self.capture.as_ref().map(capture::Capture::queue);
             let n_captured_bytes = queue.as_ref().map_or(0, |queue| queue.len_bytes());
-            let sends_captured = session.sends_captured(n_captured_bytes);
+            let should_send_captured = session.should_send_captured(n_captured_bytes);
             let has_room = session.unconfirmed_bytes() < context.limits.window_bytes;
-            let scans = session.scans();
+            let scans = session.is_scanning();
             // Do not throttle a frozen scan, because writes are waiting for it.
             let throttle = (self.state == SourceState::Copying).then_some(&context.throttle);
             tokio::select! {
                 biased;
                 Some(command) = self.commands.recv() => {
-                    let outcome = self.obey(command).await?;
+                    let outcome = self.handle_command(command).await?;
                     self.perform(&mut session, outcome.effects);
                 }
                 frame = session.link.next() => {
-                    session.heard_at = Instant::now();
+                    session.last_frame_at = Instant::now();
                     let frame = ToSource::decode(frame?).map_err(LinkError::from)?;
-                    self.hear(&mut session, frame).await?;
+                    self.handle_frame(&mut session, frame).await?;
                 }
                 () = next_captured(queue.as_deref(), &mut durable),
-                    if has_room && sends_captured => {}
-                piece = next_piece(session.stream.as_mut(), throttle), if has_room && scans => {
-                    self.send_piece(&mut session, piece)?;
+                    if has_room && should_send_captured => {}
+                chunk = next_chunk(session.stream.as_mut(), throttle), if has_room && scans => {
+                    self.send_chunk(&mut session, chunk)?;
                 }
                 _ = ticks.tick() => {
                     let has_moved = self.address().is_some_and(|now| Some(now) != address);
                     anyhow::ensure!(!has_moved, "the target's address has changed");
-                    if sends_captured && n_captured_bytes > 0 {
+                    if should_send_captured && n_captured_bytes > 0 {
                         context.store.request_sync();
                     }
                     self.tick(&mut session).await?;
@@ -189,10 +189,10 @@ impl Driver {
     fn perform(&mut self, session: &mut Session, effects: &[SourceEffect]) {
         for effect in effects {
             match effect {
-                SourceEffect::TellGiven => session.send(&ToTarget::Given),
-                SourceEffect::TellDropped => session.send(&ToTarget::Dropped),
-                SourceEffect::AskDecide => {
-                    session.has_asked = true;
+                SourceEffect::SendGiven => session.send(&ToTarget::Given),
+                SourceEffect::SendDropped => session.send(&ToTarget::Dropped),
+                SourceEffect::RequestDecision => {
+                    session.decision_requested = true;
                     session.send(&ToTarget::DecideNow);
                 }
                 // Already handled when the outcome was applied.
@@ -201,7 +201,7 @@ impl Driver {
         }
     }
 
-    async fn hear(&mut self, session: &mut Session, frame: ToSource) -> anyhow::Result<()> {
+    async fn handle_frame(&mut self, session: &mut Session, frame: ToSource) -> anyhow::Result<()> {
         let event = match frame {
             ToSource::Confirm { received_bytes, moved, .. } => {
                 session.confirmed_bytes = received_bytes;
@@ -238,7 +238,7 @@ impl Driver {
         let base = match (self.state, &mut self.capture) {
             (SourceState::Copying, Some(capture)) => capture.base().await,
             (SourceState::Frozen, _) if self.wants_decision => {
-                self.perform(session, &[SourceEffect::AskDecide]);
+                self.perform(session, &[SourceEffect::RequestDecision]);
                 return Ok(());
             }
             (SourceState::Frozen, capture) => {
@@ -252,7 +252,7 @@ impl Driver {
         store_work::durable(&self.context.store, base.batch).await;
         let (store, ranges) = (context.store.clone(), self.terms.ranges.clone());
         session.stream = Some(Stream {
-            pieces: scan::start(store, ranges, from, base.version, context.limits.chunk_bytes),
+            chunks: scan::start(store, ranges, from, base.version, context.limits.chunk_bytes),
             next: None,
             from,
             watermark: base.version,
@@ -269,14 +269,14 @@ impl Driver {
             return Ok(());
         };
         let queue = capture.queue();
-        if !session.sends_captured(queue.len_bytes()) {
+        if !session.should_send_captured(queue.len_bytes()) {
             return Ok(());
         }
         while self.send_durable(session, &queue) {
             let stream = session.stream.as_mut().filter(|_| self.context.throttle.is_ready());
-            let next = |it: &mut Stream| it.next.take().or_else(|| it.pieces.try_recv().ok());
-            if let Some(piece) = stream.and_then(next) {
-                self.send_piece(session, Some(piece))?;
+            let next = |it: &mut Stream| it.next.take().or_else(|| it.chunks.try_recv().ok());
+            if let Some(chunk) = stream.and_then(next) {
+                self.send_chunk(session, Some(chunk))?;
             }
         }
         Ok(())
@@ -299,29 +299,29 @@ impl Driver {
         if let Some(stream) = &mut session.stream {
             stream.watermark = stream.watermark.max(last);
         }
-        session.claim();
+        session.send_watermark();
         true
     }
 
-    fn send_piece(
+    fn send_chunk(
         &mut self,
         session: &mut Session,
-        piece: Option<anyhow::Result<Piece>>,
+        chunk: Option<anyhow::Result<Chunk>>,
     ) -> anyhow::Result<()> {
-        let piece = piece.context("the scan ended early")??;
-        if !piece.records.is_empty() {
-            let n_bytes = session.send_records(piece.records);
+        let chunk = chunk.context("the scan ended early")??;
+        if !chunk.records.is_empty() {
+            let n_bytes = session.send_records(chunk.records);
             if self.state == SourceState::Copying {
-                self.context.throttle.charge_scan(n_bytes, piece.reading);
+                self.context.throttle.charge_scan(n_bytes, chunk.reading);
             }
             self.context.metrics.bytes_streamed.inc_by(n_bytes);
         }
         if let Some(stream) = &mut session.stream {
-            stream.passed = piece.passed.or(stream.passed);
-            stream.done_at = piece.is_last.then(Instant::now);
+            stream.passed = chunk.passed.or(stream.passed);
+            stream.done_at = chunk.is_last.then(Instant::now);
         }
-        session.claim();
-        if piece.is_last && self.state == SourceState::Frozen {
+        session.send_watermark();
+        if chunk.is_last && self.state == SourceState::Frozen {
             self.send_end(session);
         }
         Ok(())
@@ -337,7 +337,7 @@ impl Driver {
         let status = StreamStatus {
             scan_done_ms: stream.done_at.map(since),
             outstanding_bytes: waiting + session.unconfirmed_bytes(),
-            heard_ms_ago: since(session.heard_at),
+            target_silent_ms: since(session.last_frame_at),
         };
         status.may_freeze()
     }
@@ -345,7 +345,7 @@ impl Driver {
     /// Step 3 of the protocol: writes to the ranges wait from here until the target decides.
     async fn freeze(&mut self, session: &mut Session) -> anyhow::Result<()> {
         let outcome = self.record_freeze(session).await?;
-        let outcome = self.follow(SourceEvent::CaughtUp, outcome).await;
+        let outcome = self.apply_outcome(SourceEvent::CaughtUp, outcome).await;
         self.frozen_batch = outcome.batch;
         store_work::durable(&self.context.store, outcome.batch).await;
         if let Some(capture) = &self.capture {
@@ -387,7 +387,7 @@ impl Driver {
 
     async fn tick(&mut self, session: &mut Session) -> anyhow::Result<()> {
         let limits = self.context.limits;
-        if session.heard_at.elapsed() > limits.silence_limit {
+        if session.last_frame_at.elapsed() > limits.silence_limit {
             return Err(anyhow!("the target stopped responding"));
         }
         if session.stream.is_none() {
@@ -396,7 +396,7 @@ impl Driver {
         let total = self.progress.lock().total;
         session.send(&ToTarget::Heartbeat { total });
         let is_late = self.frozen_at.is_some_and(|at| at.elapsed() > limits.pause_limit);
-        if is_late && !session.has_asked {
+        if is_late && !session.decision_requested {
             let outcome = self.event(SourceEvent::PauseLimit).await?;
             self.perform(session, outcome.effects);
         }
@@ -410,9 +410,9 @@ mod tests {
 
     #[test]
     fn captured_writes_are_batched_by_size_or_age() {
-        let soon = GATHERED_FOR.saturating_sub(Duration::from_nanos(1));
-        assert!(!have_gathered(GATHERED_BYTES - 1, soon));
-        assert!(have_gathered(GATHERED_BYTES, Duration::ZERO));
-        assert!(have_gathered(0, GATHERED_FOR));
+        let soon = CAPTURE_BATCH_DELAY.saturating_sub(Duration::from_nanos(1));
+        assert!(!is_batch_ready(CAPTURE_BATCH_BYTES - 1, soon));
+        assert!(is_batch_ready(CAPTURE_BATCH_BYTES, Duration::ZERO));
+        assert!(is_batch_ready(0, CAPTURE_BATCH_DELAY));
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use handoff::{Cursor, Moved, TargetEvent, TargetFacts, TargetState};
+use handoff::{Cursor, Moved, TargetEvent, TargetEventData, TargetState};
 use net::link::{LENGTH_BYTES, Link, LinkError};
 use planted::Bug;
 use ring::{Point, RangeSet};
@@ -43,7 +43,7 @@ pub(super) struct Connection {
     /// Whether data has arrived since the latest sync started.
     is_unconfirmed: bool,
     pub(super) syncing: Option<Syncing>,
-    heard_at: Instant,
+    last_frame_at: Instant,
     confirmed_at: Instant,
 }
 
@@ -73,7 +73,7 @@ impl Connection {
             synced_bytes: 0,
             is_unconfirmed: false,
             syncing: None,
-            heard_at: now,
+            last_frame_at: now,
             confirmed_at: now,
         }
     }
@@ -82,7 +82,7 @@ impl Connection {
     pub(super) fn confirm_at(&self) -> Option<Instant> {
         let is_scanned = self.claimed.point >= self.last;
         let at = if is_scanned {
-            (self.heard_at + IDLE).min(self.confirmed_at + CONFIRM_EVERY)
+            (self.last_frame_at + IDLE).min(self.confirmed_at + CONFIRM_EVERY)
         } else {
             confirm_scan_at(self.received_bytes - self.synced_bytes, self.confirmed_at)
         };
@@ -112,25 +112,28 @@ pub(super) async fn synced(syncing: &mut Option<Syncing>) -> anyhow::Result<Conf
 
 impl Driver {
     /// Handles one frame from the source.
-    pub(super) async fn take(&mut self, frame: Result<Bytes, LinkError>) -> anyhow::Result<()> {
+    pub(super) async fn handle_frame(
+        &mut self,
+        frame: Result<Bytes, LinkError>,
+    ) -> anyhow::Result<()> {
         let frame = frame?;
         let n_bytes = (LENGTH_BYTES + frame.len()) as u64;
         let Some(connection) = &mut self.connection else { return Ok(()) };
-        connection.heard_at = Instant::now();
+        connection.last_frame_at = Instant::now();
         let is_receiving = self.state == TargetState::Receiving;
         let event = match ToTarget::decode(frame).map_err(LinkError::from)? {
             ToTarget::Token(_) | ToTarget::Hello(_) => bail!("unexpected second handshake"),
             ToTarget::Chunk(records) => {
                 connection.received_bytes += n_bytes;
                 if is_receiving {
-                    self.keep(records)?;
+                    self.buffer_records(records)?;
                 }
-                return self.work_off().await;
+                return self.flush_if_due().await;
             }
             ToTarget::Watermark(cursor) => {
                 connection.claimed = cursor;
                 connection.is_unconfirmed = is_receiving;
-                return self.work_off().await;
+                return self.flush_if_due().await;
             }
             ToTarget::Heartbeat { total } => {
                 self.progress.lock().total = total;
@@ -138,17 +141,17 @@ impl Driver {
                     let (received, received_bytes) = (self.received, connection.received_bytes);
                     connection.send_confirmation(Confirmation { received, received_bytes });
                 }
-                return self.work_off().await;
+                return self.flush_if_due().await;
             }
             ToTarget::End(end) => return self.end(end).await,
             ToTarget::DecideNow => TargetEvent::DecideNow,
             ToTarget::Given => TargetEvent::Given,
             ToTarget::Dropped => TargetEvent::Dropped,
         };
-        self.decide(event, TargetFacts::default()).await
+        self.decide(event, TargetEventData::default()).await
     }
 
-    fn keep(&mut self, records: Vec<(RecordKey, Bytes)>) -> anyhow::Result<()> {
+    fn buffer_records(&mut self, records: Vec<(RecordKey, Bytes)>) -> anyhow::Result<()> {
         let Some(connection) = &mut self.connection else { return Ok(()) };
         for (key, record) in &records {
             let is_inside = self.terms.ranges.contains(key.point());
@@ -163,10 +166,10 @@ impl Driver {
     }
 
     /// Starts a sync if a confirmation is due, or applies the buffered records if there are enough.
-    async fn work_off(&mut self) -> anyhow::Result<()> {
+    async fn flush_if_due(&mut self) -> anyhow::Result<()> {
         let Some(connection) = &self.connection else { return Ok(()) };
         if connection.confirm_at().is_some_and(|at| at <= Instant::now()) {
-            return self.begin_sync().await;
+            return self.start_sync().await;
         }
         if connection.n_bytes >= APPLY_BYTES {
             return self.apply().await;
@@ -189,7 +192,7 @@ impl Driver {
         let (store, name, before) = (self.context.store.clone(), self.note_name(), self.received);
         let work = store_work::run(move || {
             let mut received = before;
-            let applied = store.apply_noting(&records, |applied, is_last| {
+            let applied = store.apply_with_note(&records, |applied, is_last| {
                 let keys = before.moved.keys.saturating_add_signed(applied.n_new_keys);
                 let bytes = before.moved.bytes + applied.n_newer_bytes;
                 let cursor = if is_last { cursor } else { before.cursor };
@@ -206,7 +209,7 @@ impl Driver {
     }
 
     /// Applies the buffered records and starts syncing them.
-    pub(super) async fn begin_sync(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn start_sync(&mut self) -> anyhow::Result<()> {
         self.apply().await?;
         let Some(connection) = &mut self.connection else { return Ok(()) };
         let (store, received_bytes) = (self.context.store.clone(), connection.received_bytes);
@@ -229,7 +232,7 @@ impl Driver {
         }
         self.progress.lock().error = None;
         if planted::is(Bug::TargetServesOnFirstBatch) && self.received.moved.keys > 0 {
-            self.decide(TargetEvent::Reached, TargetFacts::default()).await?;
+            self.decide(TargetEvent::Reached, TargetEventData::default()).await?;
         }
         Ok(())
     }
@@ -245,9 +248,9 @@ impl Driver {
             ensure!(reached, "END arrived before the stream was complete");
         }
         let moved = self.received.moved;
-        let facts = TargetFacts { version_clock: end.version_clock, moved };
+        let data = TargetEventData { version_clock: end.version_clock, moved };
         let before = self.state;
-        self.decide(TargetEvent::Reached, facts).await?;
+        self.decide(TargetEvent::Reached, data).await?;
         if before == TargetState::Receiving {
             self.context.metrics.keys_received.inc_by(moved.keys);
             self.context.metrics.bytes_received.inc_by(moved.bytes);

@@ -16,12 +16,12 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 struct Chaos {
     cluster: Cluster,
-    dice: Vec<u64>,
+    random_values: Vec<u64>,
 }
 
 impl Chaos {
     fn below(&mut self, bound: usize) -> usize {
-        let drawn = self.dice.pop().unwrap_or(0);
+        let drawn = self.random_values.pop().unwrap_or(0);
         usize::try_from(drawn % bound as u64).unwrap()
     }
 
@@ -29,7 +29,7 @@ impl Chaos {
         NAMES[self.below(NAMES.len())]
     }
 
-    fn begin(&mut self) {
+    fn start_handoff(&mut self) {
         let (source, target) = (self.name(), self.name());
         let low = Point(u128::from(OsRng.next_u64()) << 64);
         let half: RangeSet = RingRange::new(low, Point::MAX).into_iter().collect();
@@ -40,9 +40,9 @@ impl Chaos {
         }
         let highest = NAMES.map(|name| self.cluster.state(name).highest_epoch);
         let (id, epoch) = (HandoffId(OsRng.next_u128()), highest.iter().max().unwrap() + 1);
-        if self.cluster.receive(target, id, terms(giver.server, &ranges, epoch)).is_ok() {
+        if self.cluster.receive(target, id, terms(giver.shard, &ranges, epoch)).is_ok() {
             // Rejected if some of the ranges are already moving, which orphans the target.
-            let _ = self.cluster.give(source, id, terms(receiver.server, &ranges, epoch));
+            let _ = self.cluster.give(source, id, terms(receiver.shard, &ranges, epoch));
         }
     }
 
@@ -65,7 +65,7 @@ impl Chaos {
             for state in &states {
                 for open in state.handoffs.iter().filter(|side| side.phase == Phase::Receiving) {
                     if !sides().any(|side| side.id == open.id && side.role == Role::Source) {
-                        let _ = self.cluster.cancel(&state.server.name, open.id);
+                        let _ = self.cluster.cancel(&state.shard.name, open.id);
                     }
                 }
             }
@@ -78,15 +78,15 @@ fn survives(durability: Durability) {
     const N_STEPS: usize = 150;
     let cluster = Cluster::of(&NAMES, durability);
     let (client, stop) = (cluster.client(), AtomicBool::new(false));
-    let dice = (0..N_STEPS * 4).map(|_| OsRng.next_u64()).collect();
-    println!("random values: {dice:?}");
-    let mut chaos = Chaos { cluster, dice };
+    let random_values = (0..N_STEPS * 4).map(|_| OsRng.next_u64()).collect();
+    println!("random values: {random_values:?}");
+    let mut chaos = Chaos { cluster, random_values };
     let known = std::thread::scope(|scope| {
         let writer = scope.spawn(|| write("key", client, &stop));
         for _ in 0..N_STEPS {
             let what = chaos.below(8);
             match what {
-                0..4 => chaos.begin(),
+                0..4 => chaos.start_handoff(),
                 4 => chaos.cancel(),
                 5 => {
                     let name = chaos.name();

@@ -6,11 +6,11 @@ use ring::RangeSet;
 use shard_api::{Change, Phase, Secret};
 use store::Durability;
 
-use super::writer::{Known, check_all, write};
+use super::writer::{PossibleValues, check_all, write};
 use crate::tests::client::Client;
-use crate::tests::cluster::{Cluster, PATIENCE};
+use crate::tests::cluster::{Cluster, TEST_TIMEOUT};
 
-fn fill(client: &mut Client, n_keys: usize) -> Known {
+fn fill(client: &mut Client, n_keys: usize) -> PossibleValues {
     let set = |n| {
         let (key, value) = (format!("key-{n}"), format!("value-{n}"));
         client.set(&key, &value);
@@ -24,7 +24,7 @@ fn grows_and_shrinks(durability: Durability) {
     let n_keys = if durability == Durability::Always { 300 } else { 2_000 };
     let mut known = fill(&mut cluster.client(), n_keys);
     cluster.start("c");
-    let c = cluster.server("c").incarnation.to_string();
+    let c = cluster.shard("c").incarnation.to_string();
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let writers = ["one", "other"].map(|name| {
@@ -32,7 +32,7 @@ fn grows_and_shrinks(durability: Durability) {
             scope.spawn(move || write(name, client, stop))
         });
         cluster.commit(&cluster.document().with_member_added("c", &c).unwrap());
-        cluster.tell_peers();
+        cluster.send_peers();
         cluster.wait_for("c", |state| state.admitted);
         cluster.converge();
         cluster.commit(&cluster.document().with_member_removed("a").unwrap());
@@ -68,11 +68,11 @@ fn a_ring_grows_and_shrinks_under_writes() {
 #[test]
 fn handoff_with_a_token_moves_exactly_the_reassigned_keys() {
     let token = Secret::new(b"t0ken").unwrap();
-    let cluster = Cluster::guarded(&["a", "b"], Durability::EverySec, Some(token));
+    let cluster = Cluster::with_token(&["a", "b"], Durability::EverySec, Some(token));
     fill(&mut cluster.client(), 1_000);
     let ranges = cluster.state("a").owned.ranges();
     let n_keys = cluster.count("a", &ranges).keys;
-    let id = cluster.hand_over("a", "b", &ranges);
+    let id = cluster.start_handoff("a", "b", &ranges);
     cluster.wait_until_quiet();
     let (given, owned) = (cluster.handoff("a", id).unwrap(), cluster.handoff("b", id).unwrap());
     assert_eq!((given.phase, owned.phase), (Phase::Given, Phase::Owned));
@@ -84,16 +84,16 @@ fn handoff_with_a_token_moves_exactly_the_reassigned_keys() {
 fn trimming_is_delayed_unless_the_shard_is_leaving() {
     let mut cluster = Cluster::of(&["a", "b"], Durability::EverySec);
     fill(&mut cluster.client(), 1_000);
-    cluster.trim_delay = 100 * PATIENCE;
+    cluster.trim_delay = 100 * TEST_TIMEOUT;
     cluster.restart("a");
     let ranges = cluster.wait_for("a", |state| state.admitted).owned.ranges();
     let first: RangeSet = ranges.iter().take(1).collect();
     let n_records = cluster.count("a", &first).records;
     assert!(n_records > 0);
-    cluster.hand_over("a", "b", &first);
+    cluster.start_handoff("a", "b", &first);
     cluster.wait_until_quiet();
     assert_eq!(cluster.count("a", &first).records, n_records);
-    cluster.hand_over("a", "b", &ranges.subtract(&first));
+    cluster.start_handoff("a", "b", &ranges.subtract(&first));
     cluster.wait_until_quiet();
     cluster.wait_until_clean(1_000);
 }
@@ -104,9 +104,9 @@ fn a_cancelled_handoff_leaves_everything_at_the_source() {
     let mut client = cluster.client();
     let mut known = fill(&mut client, 1_000);
     let ranges = cluster.state("a").owned.ranges();
-    let hide_b = || cluster.tell_peers_but(|peers| drop(peers.remove("b")));
+    let hide_b = || cluster.send_peers_with(|peers| drop(peers.remove("b")));
     hide_b();
-    let id = cluster.hand_over("a", "b", &ranges);
+    let id = cluster.start_handoff("a", "b", &ranges);
     for n in 0..100 {
         // Deleting during a handoff leaves tombstones.
         let key = format!("key-{n}");
@@ -115,7 +115,7 @@ fn a_cancelled_handoff_leaves_everything_at_the_source() {
     }
     cluster.cancel("a", id).unwrap();
     cluster.wait_for("a", |state| state.handoffs.iter().any(|h| h.phase == Phase::Dropped));
-    cluster.tell_peers();
+    cluster.send_peers();
     cluster.wait_until_quiet();
     assert_eq!(cluster.handoff("b", id).unwrap().phase, Phase::Refused);
     assert_eq!(cluster.state("a").owned.ranges(), ranges);
@@ -124,13 +124,13 @@ fn a_cancelled_handoff_leaves_everything_at_the_source() {
 
     // The target can cancel too, and the source then drops the handoff.
     hide_b();
-    let id = cluster.hand_over("a", "b", &ranges);
+    let id = cluster.start_handoff("a", "b", &ranges);
     cluster.cancel("b", id).unwrap();
-    cluster.tell_peers();
+    cluster.send_peers();
     cluster.wait_until_quiet();
     assert_eq!(cluster.handoff("a", id).unwrap().phase, Phase::Dropped);
 
-    let id = cluster.hand_over("a", "b", &ranges);
+    let id = cluster.start_handoff("a", "b", &ranges);
     cluster.wait_until_quiet();
     assert!(cluster.cancel("a", id).is_err(), "already decided");
     assert!(cluster.state("a").owned.is_empty());
@@ -145,10 +145,10 @@ fn handoff_resumes_after_either_side_crashes() {
     let known = fill(&mut cluster.client(), 3_000);
     // Slow enough for the crashes to interrupt the stream.
     cluster.max_bytes_per_second = Some(400_000);
-    cluster.tell_peers();
+    cluster.send_peers();
     let ranges = cluster.state("a").owned.ranges();
     let n_keys = cluster.count("a", &ranges).keys;
-    let id = cluster.hand_over("a", "b", &ranges);
+    let id = cluster.start_handoff("a", "b", &ranges);
     for name in ["b", "a", "b", "a"] {
         let before = cluster.handoff("b", id).unwrap().keys_moved;
         cluster.wait_for("b", |state| {
@@ -157,7 +157,7 @@ fn handoff_resumes_after_either_side_crashes() {
         cluster.restart(name);
     }
     cluster.max_bytes_per_second = None;
-    cluster.tell_peers();
+    cluster.send_peers();
     cluster.wait_until_quiet();
     assert_eq!(cluster.handoff("b", id).unwrap().keys_moved, n_keys);
     assert!(cluster.state("a").owned.is_empty());

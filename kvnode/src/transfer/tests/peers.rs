@@ -7,7 +7,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use handoff::{HandoffId, Incarnation, Server, Terms};
+use handoff::{HandoffId, HandoffTerms, Incarnation, Shard};
 use net::link::{LENGTH_BYTES, MAX_FRAME_BYTES, frame_len};
 use ring::RangeSet;
 
@@ -16,13 +16,13 @@ use crate::tests::cluster::terms;
 const ID: HandoffId = HandoffId(7);
 const EPOCH: u64 = 5;
 
-fn stranger() -> Server {
-    Server { name: "x".to_owned(), incarnation: Incarnation(0x99) }
+fn fake_peer() -> Shard {
+    Shard { name: "x".to_owned(), incarnation: Incarnation(0x99) }
 }
 
 /// Returns the terms of a handoff with the scripted peer.
-fn with_stranger(ranges: &RangeSet) -> Terms {
-    terms(stranger(), ranges, EPOCH)
+fn fake_peer_terms(ranges: &RangeSet) -> HandoffTerms {
+    terms(fake_peer(), ranges, EPOCH)
 }
 
 /// The test's end of a connection.
@@ -50,10 +50,10 @@ impl Peer {
                 self.buffer.advance(LENGTH_BYTES);
                 return Some(self.buffer.split_to(length).freeze());
             }
-            let mut piece = [0; 65_536];
-            match self.stream.read(&mut piece) {
+            let mut chunk = [0; 65_536];
+            match self.stream.read(&mut chunk) {
                 Ok(0) | Err(_) => return None,
-                Ok(n_read) => self.buffer.extend_from_slice(&piece[..n_read]),
+                Ok(n_read) => self.buffer.extend_from_slice(&chunk[..n_read]),
             }
         }
     }

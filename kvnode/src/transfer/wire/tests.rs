@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use handoff::{Incarnation, Server};
+use handoff::{Incarnation, Shard};
 use net::link::MAX_FRAME_BYTES;
 use proptest::prelude::*;
 use ring::RingRange;
@@ -12,21 +12,21 @@ use super::*;
 /// The released encoding of every version 1 frame. Never change existing lines.
 const FIXTURE: &str = include_str!("../fixtures/wire-v1.txt");
 
-fn server(name: &str, incarnation: u128) -> Server {
-    Server { name: name.to_owned(), incarnation: Incarnation(incarnation) }
+fn shard(name: &str, incarnation: u128) -> Shard {
+    Shard { name: name.to_owned(), incarnation: Incarnation(incarnation) }
 }
 
 fn cursor() -> Cursor {
     Cursor { point: Some(Point(0x0102)), watermark: 0x0304 }
 }
 
-fn hello(source: &str, target: &str, n_ranges: u128, standing: Standing) -> ToTarget {
+fn hello(source: &str, target: &str, n_ranges: u128, standing: SourceStatus) -> ToTarget {
     let ranges = (0..n_ranges).filter_map(|n| RingRange::new(Point(5 + 4 * n), Point(6 + 4 * n)));
     ToTarget::Hello(Box::new(Hello {
         id: HandoffId(1),
         cluster: ClusterId(2),
-        source: server(source, 3),
-        target: server(target, 4),
+        source: shard(source, 3),
+        target: shard(target, 4),
         ranges: ranges.collect(),
         epoch: 7,
         standing,
@@ -39,7 +39,7 @@ fn to_target() -> Vec<(&'static str, ToTarget)> {
         (RecordKey::with_point(Point(10), b""), Bytes::new()),
     ];
     vec![
-        ("hello", hello("kv-0", "kv-1", 1, Standing::Frozen)),
+        ("hello", hello("kv-0", "kv-1", 1, SourceStatus::Frozen)),
         ("chunk", ToTarget::Chunk(records)),
         ("watermark", ToTarget::Watermark(cursor())),
         ("watermark at the start", ToTarget::Watermark(Cursor::default())),
@@ -109,19 +109,19 @@ fn a_frame_of_another_version_or_kind_is_refused() {
 
 #[test]
 fn hello_has_bounded_names_and_ranges() {
-    let is_taken = |hello: ToTarget| ToTarget::decode(content(&hello.encode())).is_ok();
-    let hello = |source: &str, target: &str, n| hello(source, target, n, Standing::Copying);
+    let is_accepted = |hello: ToTarget| ToTarget::decode(content(&hello.encode())).is_ok();
+    let hello = |source: &str, target: &str, n| hello(source, target, n, SourceStatus::Copying);
     let n_ranges = |n: usize| hello("kv-0", "kv-1", n as u128);
-    assert!(is_taken(n_ranges(MAX_RANGES)));
-    assert!(!is_taken(n_ranges(MAX_RANGES + 1)));
-    assert!(!is_taken(n_ranges(0)));
+    assert!(is_accepted(n_ranges(MAX_RANGES)));
+    assert!(!is_accepted(n_ranges(MAX_RANGES + 1)));
+    assert!(!is_accepted(n_ranges(0)));
     assert!(n_ranges(MAX_RANGES).encode().len() <= MAX_SHORT_FRAME_BYTES);
-    for (length, fits) in
+    for (length, is_valid) in
         [(0, false), (1, true), (MAX_NAME_BYTES, true), (MAX_NAME_BYTES + 1, false)]
     {
         let name = "k".repeat(length);
-        assert_eq!(is_taken(hello(&name, "kv-1", 1)), fits, "{length}");
-        assert_eq!(is_taken(hello("kv-0", &name, 1)), fits, "{length}");
+        assert_eq!(is_accepted(hello(&name, "kv-1", 1)), is_valid, "{length}");
+        assert_eq!(is_accepted(hello("kv-0", &name, 1)), is_valid, "{length}");
     }
 }
 

@@ -11,10 +11,10 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 
 use super::world::{Power, World};
-use crate::facts::Health;
+use crate::observed::NodeHealth;
 use crate::plan::Step;
 use crate::planner::Planner;
-use crate::tests::{Case, server};
+use crate::tests::{Case, pod_name};
 
 /// `replaceAfterSeconds`; a tick is a second.
 const AFTER: u64 = 10;
@@ -86,7 +86,7 @@ impl Run {
             Fault::DeleteNode(_) => {}
             Fault::AddNode => nodes.push(Power::On),
             Fault::BreakPod(pod) => {
-                self.world.slots.get_mut(&server(pod)).unwrap().is_broken ^= true;
+                self.world.slots.get_mut(&pod_name(pod)).unwrap().is_broken ^= true;
             }
             Fault::RestartOperator => self.planner = Planner::new(&self.status),
         }
@@ -95,36 +95,36 @@ impl Run {
     /// Advances the world by one second, and runs the pure steps of a reconcile against it.
     fn tick(&mut self) {
         self.world.advance();
-        self.note_history();
+        self.record_history();
         let now = Duration::from_secs(self.world.tick);
         let wall = Time(Timestamp::UNIX_EPOCH + now);
         let mut case = self.case.clone();
         self.world.describe(&mut case);
-        case.view(|observed| {
+        case.view(|base| {
             let planner = &mut self.planner;
-            planner.observe_hosts(self.world.hosts(), observed.facts, observed.document, now);
-            let (placed, commands) = planner.place_replicas(observed, &[], || 1);
-            let room = observed.facts.nodes_with_room.clone();
-            let facts =
-                planner.review_volumes(observed.with(&placed), room, &self.status, now, &wall);
-            let view = observed.with(&facts);
+            planner.observe_hosts(self.world.hosts(), base.observed, base.document, now);
+            let (placed, commands) = planner.place_replicas(base, &[], || 1);
+            let room = base.observed.nodes_with_room.clone();
+            let observed =
+                planner.review_volumes(base.with(&placed), room, &self.status, now, &wall);
+            let view = base.with(&observed);
             let plan = view.plan();
             plan.steps.iter().for_each(|step| self.take(step, &wall));
-            commands.into_iter().for_each(|command| self.world.obey(command));
+            commands.into_iter().for_each(|command| self.world.execute(command));
             self.status = self.planner.status(view, &plan, false, self.status.clone(), &wall);
         });
     }
 
     fn take(&mut self, step: &Step<'_>, wall: &Time) {
-        if let Step::GiveUpClaim { server, cause, .. } = step {
-            self.judge(server, wall);
+        if let Step::DiscardPvc { pod_name, cause, .. } = step {
+            self.check_deletion(pod_name, wall);
             self.deletions.insert(cause.reason());
         }
         self.world.take(step);
         self.planner.healer.moved.extend(step.moves());
     }
 
-    fn note_history(&mut self) {
+    fn record_history(&mut self) {
         let world = &self.world;
         if world.groups().any(|pods| pods.iter().filter(|pod| world.runs(pod)).count() < 2) {
             self.last_outage = world.tick;
@@ -138,7 +138,7 @@ impl Run {
     }
 
     /// Checks a PVC deletion against the rule of ADR 22, using the true state of the world.
-    fn judge(&self, pod: &str, wall: &Time) {
+    fn check_deletion(&self, pod: &str, wall: &Time) {
         let (world, slot) = (&self.world, &self.world.slots[pod]);
         assert_eq!(self.case.cluster.spec.pvc_retention_policy.when_replaced, PvcRetention::Delete);
         let mut announced = self.status.volume_replacements.iter();
@@ -152,8 +152,9 @@ impl Run {
             other != pod
                 && world.groups().any(|it| it.contains(&other) && it.iter().any(|it| *it == pod))
         };
-        let is_useful =
-            |node| world.health(node) == Some(Health::Ready) && !world.pods_on(node).any(is_peer);
+        let is_useful = |node| {
+            world.health(node) == Some(NodeHealth::Ready) && !world.pods_on(node).any(is_peer)
+        };
         let has_destination = (0..world.nodes.len()).any(is_useful);
         if world.tick > self.last_reachable[pod] + AFTER {
             let is_gone = world.is_node_bound && world.nodes[slot.home.unwrap()] == Power::Deleted;
@@ -165,7 +166,7 @@ impl Run {
         }
     }
 
-    fn is_apart(&self) -> bool {
+    fn is_spread(&self) -> bool {
         self.world.groups().all(|pods| {
             let nodes = pods.iter().filter_map(|pod| self.world.slots[*pod].node);
             nodes.collect::<BTreeSet<_>>().len() == 3
@@ -174,7 +175,7 @@ impl Run {
 
     fn is_converged(&self) -> bool {
         let is = |of, value| self.status.condition(of).is_some_and(|it| it.status == value);
-        is(ConditionType::Ready, "True") && is(ConditionType::Degraded, "False") && self.is_apart()
+        is(ConditionType::Ready, "True") && is(ConditionType::Degraded, "False") && self.is_spread()
     }
 
     /// Ends all faults, and adds nodes until there are three.

@@ -3,16 +3,19 @@
 use std::collections::BTreeMap;
 
 use handoff::Incarnation;
-use shard_api::{CopyState, CopyWish, Host, HostOrder, HostTask, HostedCopy, Hosts, Standing};
+use shard_api::{
+    DesiredMembership, Host, HostCommand, HostOperation, HostedReplica, Hosts, ReplicaState,
+    SyncState,
+};
 
-use crate::facts::{Health, VolumeFacts};
-use crate::plan::{Replacement, Step};
-use crate::tests::{Case, HOSTNAME, at_rest, server, volume_on};
+use crate::observed::{NodeHealth, ObservedVolume};
+use crate::plan::{PodReplacement, Step};
+use crate::tests::{Case, HOSTNAME, pod_name, stable_cluster, volume_on};
 
 /// Ticks until Kubernetes notices that a node is off.
 const NOTICED_AFTER: u64 = 3;
 /// Ticks that a snapshot transfer takes.
-const FILL_TICKS: u64 = 4;
+const SNAPSHOT_TICKS: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Power {
@@ -30,9 +33,9 @@ pub(super) struct Slot {
     pub(super) home: Option<usize>,
     /// Its container does not start, as with a mistyped image.
     pub(super) is_broken: bool,
-    is_pod_ending: bool,
-    is_claim_ending: bool,
-    claim_uid: u64,
+    is_pod_terminating: bool,
+    is_pvc_terminating: bool,
+    pvc_uid: u64,
     /// By shard.
     pub(super) replicas: BTreeMap<String, Replica>,
 }
@@ -40,8 +43,8 @@ pub(super) struct Slot {
 #[derive(Debug, Default)]
 pub(super) struct Replica {
     id: u64,
-    ticks_to_fill: u64,
-    wish: CopyWish,
+    ticks_to_sync: u64,
+    desired: DesiredMembership,
 }
 
 #[derive(Debug)]
@@ -58,18 +61,18 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(n_pods: i32, n_nodes: usize, is_node_bound: bool) -> Self {
         let (nodes, voters) = (vec![Power::On; n_nodes], BTreeMap::new());
-        let slots = (0..n_pods).map(|number| (server(number), Slot::default())).collect();
+        let slots = (0..n_pods).map(|number| (pod_name(number), Slot::default())).collect();
         let mut world = Self { tick: 0, is_node_bound, nodes, slots, voters, last_id: 0 };
         for (shard, next) in (0..n_pods).flat_map(|shard| (0..3).map(move |next| (shard, next))) {
-            let id = world.add_replica(&server((shard + next) % n_pods), &server(shard), 0);
-            world.voters.entry(server(shard)).or_default().push(id);
+            let id = world.add_replica(&pod_name((shard + next) % n_pods), &pod_name(shard), 0);
+            world.voters.entry(pod_name(shard)).or_default().push(id);
         }
         world
     }
 
-    fn add_replica(&mut self, pod: &str, shard: &str, ticks_to_fill: u64) -> u64 {
+    fn add_replica(&mut self, pod: &str, shard: &str, ticks_to_sync: u64) -> u64 {
         self.last_id += 1;
-        let replica = Replica { id: self.last_id, ticks_to_fill, ..Replica::default() };
+        let replica = Replica { id: self.last_id, ticks_to_sync, ..Replica::default() };
         self.slots.get_mut(pod).unwrap().replicas.insert(shard.to_owned(), replica);
         self.last_id
     }
@@ -108,11 +111,11 @@ impl World {
             let emptiest = ready.min_by_key(|node| self.pods_on(*node).count());
             let slot = self.slots.get_mut(pod).unwrap();
             match slot.node.map(|node| self.nodes[node]) {
-                Some(Power::On) if !slot.is_pod_ending => {}
+                Some(Power::On) if !slot.is_pod_terminating => {}
                 Some(Power::OffSince(_)) => {}
-                Some(_) => (slot.node, slot.is_pod_ending) = (None, false),
-                None if slot.is_claim_ending => {
-                    *slot = Slot { claim_uid: self.tick, ..Slot::default() }
+                Some(_) => (slot.node, slot.is_pod_terminating) = (None, false),
+                None if slot.is_pvc_terminating => {
+                    *slot = Slot { pvc_uid: self.tick, ..Slot::default() }
                 }
                 None => {
                     slot.node = match slot.home.filter(|_| self.is_node_bound) {
@@ -125,12 +128,12 @@ impl World {
         }
         for shard in &pods {
             let Some(leader) = self.leader(shard) else { continue };
-            let wanted = self.slots[leader].replicas[shard].wish.wanted.clone();
+            let desired = self.slots[leader].replicas[shard].desired.voters.clone();
             let mut ids = Vec::new();
-            for pod in wanted.iter().filter(|pod| self.runs(pod)).collect::<Vec<_>>() {
+            for pod in desired.iter().filter(|pod| self.runs(pod)).collect::<Vec<_>>() {
                 if let Some(replica) = self.slots.get_mut(pod).unwrap().replicas.get_mut(shard) {
-                    replica.ticks_to_fill = replica.ticks_to_fill.saturating_sub(1);
-                    ids.extend((replica.ticks_to_fill == 0).then_some(replica.id));
+                    replica.ticks_to_sync = replica.ticks_to_sync.saturating_sub(1);
+                    ids.extend((replica.ticks_to_sync == 0).then_some(replica.id));
                 }
             }
             if ids.len() == 3 {
@@ -146,94 +149,96 @@ impl World {
             let followers =
                 self.slots.iter().filter(|(other, _)| *other != pod && self.runs(other));
             let followers = followers.filter_map(|(other, slot)| {
-                let is_filled = slot.replicas.get(shard)?.ticks_to_fill == 0;
-                Some((other.clone(), if is_filled { Standing::Complete } else { Standing::Empty }))
+                let is_synced = slot.replicas.get(shard)?.ticks_to_sync == 0;
+                Some((other.clone(), if is_synced { SyncState::InSync } else { SyncState::Empty }))
             });
-            let state = CopyState {
-                roster: replica.wish.version,
-                copy: replica.id,
-                leads: self.leader(shard) == Some(pod),
-                has_data: replica.ticks_to_fill == 0,
+            let state = ReplicaState {
+                membership_version: replica.desired.version,
+                replica_id: replica.id,
+                is_leader: self.leader(shard) == Some(pod),
+                has_data: replica.ticks_to_sync == 0,
                 voters: self.voters[shard].clone(),
                 followers: followers.collect(),
-                ..CopyState::default()
+                ..ReplicaState::default()
             };
             let incarnation = Incarnation(shard.trim_start_matches("demo-").parse().unwrap());
-            let (ports, wish) = (shard_api::CopyPorts::default(), replica.wish.clone());
-            HostedCopy { incarnation, group: Some(1), ports, wish, state: Some(state) }
+            let (ports, desired) = (shard_api::ReplicaPorts::default(), replica.desired.clone());
+            HostedReplica { incarnation, group: Some(1), ports, desired, state: Some(state) }
         };
         let running = self.slots.iter().filter(|(pod, _)| self.runs(pod));
         let hosts = running.map(|(pod, slot)| {
-            let copies =
+            let replicas =
                 slot.replicas.iter().map(|(shard, it)| (shard.clone(), hosted(pod, shard, it)));
             let address = ([10, 0, 0, 1], 1).into();
-            (pod.clone(), Host { address, answers: true, copies: copies.collect() })
+            (pod.clone(), Host { address, is_reachable: true, replicas: replicas.collect() })
         });
         Hosts(hosts.collect())
     }
 
     /// The health that the Node object reports, if it exists.
-    pub(super) fn health(&self, node: usize) -> Option<Health> {
+    pub(super) fn health(&self, node: usize) -> Option<NodeHealth> {
         match self.nodes[node] {
-            Power::OffSince(tick) if self.tick > tick + NOTICED_AFTER => Some(Health::Unreachable),
-            Power::On | Power::OffSince(_) => Some(Health::Ready),
+            Power::OffSince(tick) if self.tick > tick + NOTICED_AFTER => {
+                Some(NodeHealth::Unreachable)
+            }
+            Power::On | Power::OffSince(_) => Some(NodeHealth::Ready),
             Power::Deleted => None,
         }
     }
 
     /// Overwrites a stable cluster with what the API server and the coordinator would report.
     pub(super) fn describe(&self, case: &mut Case) {
-        case.machines().clear();
+        case.nodes().clear();
         for number in 0..self.nodes.len() {
             if let Some(health) = self.health(number) {
-                case.add_machine(&format!("m{number}")).health = health;
+                case.add_node(&format!("m{number}")).health = health;
             }
         }
         for (name, slot) in &self.slots {
             let pod = case.pod(name);
-            (pod.is_ready, pod.is_terminating) = (self.runs(name), slot.is_pod_ending);
-            pod.machine = slot.node.map(|node| format!("m{node}"));
-            let claim = case.claim(name);
-            (claim.is_bound, claim.is_terminating) = (slot.home.is_some(), slot.is_claim_ending);
-            claim.uid = slot.claim_uid.to_string();
+            (pod.is_ready, pod.is_terminating) = (self.runs(name), slot.is_pod_terminating);
+            pod.node_name = slot.node.map(|node| format!("m{node}"));
+            let pvc = case.pvc(name);
+            (pvc.is_bound, pvc.is_terminating) = (slot.home.is_some(), slot.is_pvc_terminating);
+            pvc.uid = slot.pvc_uid.to_string();
             let home = slot.home.filter(|_| self.is_node_bound);
-            let volume =
-                home.map_or_else(VolumeFacts::default, |it| volume_on(HOSTNAME, &format!("m{it}")));
-            case.facts.volumes.insert(name.clone(), volume);
-            case.server(name).ready = self.leader(name).is_some();
+            let volume = home
+                .map_or_else(ObservedVolume::default, |it| volume_on(HOSTNAME, &format!("m{it}")));
+            case.observed.volumes.insert(name.clone(), volume);
+            case.shard_status(name).ready = self.leader(name).is_some();
         }
     }
 
     pub(super) fn case(&self) -> Case {
-        let mut case = at_rest(self.slots.len().try_into().unwrap());
-        case.cluster.copies = 3;
+        let mut case = stable_cluster(self.slots.len().try_into().unwrap());
+        case.cluster.replication_factor = 3;
         case
     }
 
-    pub(super) fn obey(&mut self, HostOrder { host, server, task, .. }: HostOrder) {
+    pub(super) fn execute(&mut self, HostCommand { host, shard, operation, .. }: HostCommand) {
         let replicas = &mut self.slots.get_mut(&host).unwrap().replicas;
-        match task {
-            HostTask::Join(..) => _ = self.add_replica(&host, &server, FILL_TICKS),
-            HostTask::Wish(wish) => {
-                replicas.get_mut(&server).into_iter().for_each(|it| it.wish = wish.clone());
+        match operation {
+            HostOperation::Join(..) => _ = self.add_replica(&host, &shard, SNAPSHOT_TICKS),
+            HostOperation::Configure(wish) => {
+                replicas.get_mut(&shard).into_iter().for_each(|it| it.desired = wish.clone());
             }
-            HostTask::Discard => {
-                let id = replicas.remove(&server).unwrap().id;
-                assert!(!self.voters[&server].contains(&id), "a voter of {server} is discarded");
+            HostOperation::Discard => {
+                let id = replicas.remove(&shard).unwrap().id;
+                assert!(!self.voters[&shard].contains(&id), "a voter of {shard} is discarded");
             }
-            task => panic!("{task:?} for {server} on {host}"),
+            task => panic!("{task:?} for {shard} on {host}"),
         }
     }
 
     pub(super) fn take(&mut self, step: &Step<'_>) {
         match step {
-            Step::GiveUpClaim { server, .. } => {
-                self.slots.get_mut(*server).unwrap().is_claim_ending = true;
+            Step::DiscardPvc { pod_name, .. } => {
+                self.slots.get_mut(*pod_name).unwrap().is_pvc_terminating = true;
             }
-            Step::ReplacePod { server, why, .. } => {
-                let slot = self.slots.get_mut(*server).unwrap();
-                slot.node = slot.node.filter(|_| *why != Replacement::Stranded);
-                slot.is_pod_ending = slot.node.is_some();
+            Step::ReplacePod { pod_name, why, .. } => {
+                let slot = self.slots.get_mut(*pod_name).unwrap();
+                slot.node = slot.node.filter(|_| *why != PodReplacement::Stranded);
+                slot.is_pod_terminating = slot.node.is_some();
             }
             step => panic!("{step}"),
         }

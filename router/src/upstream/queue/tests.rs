@@ -30,7 +30,7 @@ impl Case {
     }
 
     /// Receives one reply, which optionally refuses a range.
-    fn answer(&mut self, refused: Option<RingRange>) {
+    fn on_reply(&mut self, refused: Option<RingRange>) {
         let (_, number) = self.queue.pop().expect("a pending request");
         if let Some(range) = refused {
             self.queue.refused(range, number);
@@ -49,17 +49,17 @@ impl Case {
 fn a_refused_range_is_blocked_until_earlier_requests_have_replies() {
     let mut case = Case::new();
     case.push(3);
-    case.answer(Some(range(10, 20)));
+    case.on_reply(Some(range(10, 20)));
     assert!(case.queue.blocks_point(Point(10)) && case.queue.blocks_point(Point(20)));
     assert!(!case.queue.blocks_point(Point(9)) && !case.queue.blocks_point(Point(21)));
     assert!(case.queue.blocks_range(&range(0, 10)) && !case.queue.blocks_range(&range(21, 30)));
     assert_eq!(case.resumed(), 0);
     // This request predates the refusal, so its own refusal adds no barrier.
-    case.answer(Some(range(10, 20)));
+    case.on_reply(Some(range(10, 20)));
     // A request for another range, sent after the refusal, does not delay the resume.
     case.push(1);
     assert_eq!(case.resumed(), 0);
-    case.answer(None);
+    case.on_reply(None);
     assert_eq!(case.resumed(), 1);
     assert!(!case.queue.blocks_point(Point(10)));
     assert_eq!(case.resumed(), 0);
@@ -69,11 +69,11 @@ fn a_refused_range_is_blocked_until_earlier_requests_have_replies() {
 fn a_refusal_after_resuming_blocks_again() {
     let mut case = Case::new();
     case.push(1);
-    case.answer(Some(range(10, 20)));
+    case.on_reply(Some(range(10, 20)));
     assert_eq!(case.resumed(), 1);
     case.push(1);
-    case.answer(None);
-    case.answer(Some(range(10, 20)));
+    case.on_reply(None);
+    case.on_reply(Some(range(10, 20)));
     assert!(case.queue.blocks_point(Point(15)));
     assert_eq!(case.resumed(), 1);
 }
@@ -82,12 +82,12 @@ fn a_refusal_after_resuming_blocks_again() {
 fn each_refused_range_has_its_own_barrier() {
     let mut case = Case::new();
     case.push(2);
-    case.answer(Some(range(10, 20)));
+    case.on_reply(Some(range(10, 20)));
     case.push(1);
-    case.answer(Some(range(10, 30)));
+    case.on_reply(Some(range(10, 30)));
     assert_eq!(case.resumed(), 1, "the first range");
     assert!(case.queue.blocks_point(Point(15)), "the second range still blocks it");
-    case.answer(None);
+    case.on_reply(None);
     assert_eq!(case.resumed(), 1);
     assert!(!case.queue.blocks_point(Point(15)));
 }
@@ -113,7 +113,7 @@ fn requests_pending_at_bye_were_not_applied() {
     let mut case = Case::new();
     case.push(3);
     case.queue.wrote(2 * frame().len(), case.now);
-    case.answer(None);
+    case.on_reply(None);
     case.queue.end();
     assert!(case.queue.is_over());
     let lost = case.queue.take_lost(case.now);
@@ -134,7 +134,7 @@ fn requests_expire_while_disconnected() {
     assert_eq!(case.queue.silent_since(), Some(begin));
     case.queue.wrote(frame().len(), case.now);
     assert_eq!(case.queue.silent_since(), Some(case.now));
-    case.answer(None);
+    case.on_reply(None);
     assert_eq!(case.queue.silent_since(), None);
 }
 

@@ -5,14 +5,14 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{Reply, SYNTAX_ERROR};
 use ring::Point;
-use shard_api::router_protocol::{next_reply, parse_exec, parse_piece};
+use shard_api::router_protocol::{next_reply, parse_chunk, parse_exec};
 
 use super::State;
 
 pub(super) fn run(state: &mut State, spec: &CommandSpec, command: &Command) -> Reply {
-    let word = |place: usize| command.arg_bytes(place).unwrap_or_default();
-    let key = |place| (Point::of(&word(place)), word(place));
-    let keys: Vec<(Point, Bytes)> = spec.key_places(command).map(key).collect();
+    let word = |position: usize| command.arg_bytes(position).unwrap_or_default();
+    let key = |position| (Point::of(&word(position)), word(position));
+    let keys: Vec<(Point, Bytes)> = spec.key_positions(command).map(key).collect();
     let records = &mut state.records;
     match (spec.id, &keys[..]) {
         (Id::Get, [key]) => Reply::value(records.get(key).cloned()),
@@ -41,11 +41,11 @@ pub(super) fn run(state: &mut State, spec: &CommandSpec, command: &Command) -> R
         (Id::Ping, _) => Reply::Simple("PONG"),
         (Id::RingkvExec, _) => run_transaction(state, command),
         (Id::RingkvScan | Id::RingkvCount | Id::RingkvFlush, _) => {
-            let (range, limit) = parse_piece(command).expect("a chunk");
+            let (range, limit) = parse_chunk(command).expect("a chunk");
             let mut inside = records.keys().filter(|(point, _)| range.contains(*point)).cloned();
             let found: Vec<(Point, Bytes)> = inside.by_ref().take(limit).collect();
             let next = next_reply(inside.next().map(|(point, _)| point));
-            let answer = match spec.id {
+            let result = match spec.id {
                 Id::RingkvScan => {
                     Reply::Array(found.into_iter().map(|(_, key)| Reply::Bulk(key)).collect())
                 }
@@ -54,7 +54,7 @@ pub(super) fn run(state: &mut State, spec: &CommandSpec, command: &Command) -> R
                 }
                 _ => Reply::count(found.len()),
             };
-            Reply::Array(vec![next, answer])
+            Reply::Array(vec![next, result])
         }
         (Id::RingkvGet | Id::RingkvPut | Id::RingkvRemove, [key]) => {
             run_versioned(state, spec.id, key, command)
@@ -81,8 +81,8 @@ fn run_transaction(state: &mut State, command: &Command) -> Reply {
 fn run_versioned(state: &mut State, id: Id, key: &(Point, Bytes), command: &Command) -> Reply {
     let old = state.records.get(key).cloned();
     let current = old.as_ref().map_or(Reply::Null, |value| Reply::count(value.len()));
-    let place = |word: &str| (2..command.len()).find(|place| command.arg_is(*place, word));
-    let matches = match (place("IFMATCH"), place("IFNONE"), &old) {
+    let position = |word: &str| (2..command.len()).find(|position| command.arg_is(*position, word));
+    let matches = match (position("IFMATCH"), position("IFNONE"), &old) {
         (Some(at), _, Some(old)) => command.arg_is(at + 1, &old.len().to_string()),
         (Some(_), _, None) | (_, Some(_), Some(_)) => false,
         _ => true,
@@ -92,15 +92,15 @@ fn run_versioned(state: &mut State, id: Id, key: &(Point, Bytes), command: &Comm
         (Id::RingkvGet, Some(old)) => {
             Reply::Array(vec![Reply::Bulk(old), current, Reply::Integer(1_500)])
         }
-        (Id::RingkvPut, _) if place("OLD").is_some() && state.is_former => {
+        (Id::RingkvPut, _) if position("OLD").is_some() && state.is_old_release => {
             Reply::Error(SYNTAX_ERROR.into())
         }
         (Id::RingkvPut, _) if matches => {
             let value = command.arg_bytes(2).unwrap_or_default();
-            let mut answer = vec![Reply::Integer(1), Reply::count(value.len())];
-            answer.extend(place("OLD").map(|_| current));
+            let mut result = vec![Reply::Integer(1), Reply::count(value.len())];
+            result.extend(position("OLD").map(|_| current));
             state.records.insert(key.clone(), value);
-            Reply::Array(answer)
+            Reply::Array(result)
         }
         (Id::RingkvRemove, Some(_)) if matches => {
             state.records.remove(key);

@@ -18,7 +18,7 @@ const MANY_CONNECTIONS: u32 = 50;
 pub(crate) const NUTCRACKER: &str = "nutcracker";
 pub(crate) const DIRECT: &str = "direct";
 pub(crate) const BEFORE: &str = "before";
-pub(crate) const ONE_COPY: &str = "one copy";
+pub(crate) const UNREPLICATED: &str = "one copy";
 pub(crate) const ETCD: &str = "etcd";
 pub(crate) const REDIS: &str = "redis";
 pub(crate) const SHARDED_REDIS: &str = "sharded redis";
@@ -114,7 +114,7 @@ impl Cell {
     }
 
     /// Number of requests in flight across all connections.
-    pub(crate) fn at_once(&self) -> u64 {
+    pub(crate) fn in_flight(&self) -> u64 {
         u64::from(self.connections) * u64::from(self.pipeline)
     }
 
@@ -124,7 +124,7 @@ impl Cell {
             (NUTCRACKER, ..) => self.goals(durability)[0],
             (DIRECT, ..) => self.goals(durability)[1],
             (BEFORE, ..) => Some(0.97),
-            (ONE_COPY, _, Kind::Get) => Some(0.95),
+            (UNREPLICATED, _, Kind::Get) => Some(0.95),
             (ETCD, Durability::Always, Kind::SafeSet) => Some(3.0),
             (REDIS | SHARDED_REDIS, Durability::Always, Kind::SafeSet) => Some(1.0),
             _ => None,
@@ -207,8 +207,8 @@ mod tests {
             ("safe-set,50,1,16", ETCD, Some(3.0)),
             ("safe-set,50,1,16", REDIS, Some(1.0)),
             ("safe-set,1,1,16", SHARDED_REDIS, Some(1.0)),
-            ("safe-set,50,1,16", ONE_COPY, None),
-            ("get,50,1,16", ONE_COPY, Some(0.95)),
+            ("safe-set,50,1,16", UNREPLICATED, None),
+            ("get,50,1,16", UNREPLICATED, Some(0.95)),
             ("multi,1,1,16", BEFORE, Some(0.97)),
         ] {
             let goal = cell.parse::<Cell>().unwrap().goal(Durability::Always, side);

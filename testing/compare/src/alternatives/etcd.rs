@@ -11,10 +11,10 @@ use anyhow::{Context, bail, ensure};
 
 use super::programs::Server;
 use crate::processes::{Process, free_ports, wait_until};
-use frames::Head;
+use frames::FrameKind;
 
-const ELECTED_WITHIN: Duration = Duration::from_secs(60);
-const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Starts three members with default settings.
 pub(crate) fn members(directory: &Path) -> anyhow::Result<Vec<Server>> {
@@ -25,13 +25,13 @@ pub(crate) fn members(directory: &Path) -> anyhow::Result<Vec<Server>> {
     let mut members = Vec::new();
     for (port, peer) in clients.iter().zip(peers) {
         let (name, client, peer) = (format!("etcd-{peer}"), url(port), url(peer));
-        let words = format!(
+        let args = format!(
             "--name {name} --data-dir data --initial-cluster {} \
              --listen-client-urls {client} --advertise-client-urls {client} \
              --listen-peer-urls {peer} --initial-advertise-peer-urls {peer}",
             all.join(",")
         );
-        let process = Process::start(&name, directory, "etcd", words.split(' '))?;
+        let process = Process::start(&name, directory, "etcd", args.split(' '))?;
         members.push(Server { process, port: *port });
     }
     Ok(members)
@@ -40,14 +40,14 @@ pub(crate) fn members(directory: &Path) -> anyhow::Result<Vec<Server>> {
 /// Waits for an election and returns the leader's port. Followers would forward each Put.
 pub(crate) fn leader(ports: &[u16]) -> anyhow::Result<u16> {
     let mut leader = None;
-    wait_until("an etcd leader", ELECTED_WITHIN, || {
-        leader = ports.iter().copied().find(|port| leads(*port).unwrap_or(false));
+    wait_until("an etcd leader", ELECTION_TIMEOUT, || {
+        leader = ports.iter().copied().find(|port| is_leader(*port).unwrap_or(false));
         Ok(leader.is_some())
     })?;
     leader.context("etcd has no leader")
 }
 
-fn leads(port: u16) -> io::Result<bool> {
+fn is_leader(port: u16) -> io::Result<bool> {
     let mut stream = connect(port)?;
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
     Ok(io::read_to_string(stream)?.contains("\netcd_server_is_leader 1\n"))
@@ -56,8 +56,8 @@ fn leads(port: u16) -> io::Result<bool> {
 fn connect(port: u16) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(ANSWERS_WITHIN))?;
-    stream.set_write_timeout(Some(ANSWERS_WITHIN))?;
+    stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+    stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
     Ok(stream)
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn open(port: u16) -> anyhow::Result<Self> {
         let stream = connect(port).context("cannot connect to etcd")?;
-        Ok(Self { stream: BufReader::new(stream), unsent: frames::greeting() })
+        Ok(Self { stream: BufReader::new(stream), unsent: frames::preface() })
     }
 
     /// Sends `count` calls encoded by [`frames::put`] and waits until all have succeeded.
@@ -79,24 +79,24 @@ impl Client {
         self.unsent.extend_from_slice(calls);
         self.stream.get_mut().write_all(&self.unsent)?;
         self.unsent.clear();
-        let (mut answered, mut ended) = (0, 0);
+        let (mut responses, mut ended) = (0, 0);
         while ended < count {
             let mut head = [0; 9];
             self.stream.read_exact(&mut head).context("no response from etcd")?;
-            let (head, length) = Head::parse(head);
+            let (head, length) = FrameKind::parse(head);
             let mut payload = vec![0; length];
             self.stream.read_exact(&mut payload)?;
             match head {
-                Head::Answer => answered += 1,
-                Head::End => ended += 1,
-                Head::Settings => self.unsent.extend(frames::settings_taken()),
-                Head::Ping => self.unsent.extend(frames::pong(&payload)),
-                Head::Reset => bail!("etcd reset the call: {}", payload.escape_ascii()),
-                Head::Other => {}
+                FrameKind::Data => responses += 1,
+                FrameKind::Trailers => ended += 1,
+                FrameKind::Settings => self.unsent.extend(frames::settings_ack()),
+                FrameKind::Ping => self.unsent.extend(frames::pong(&payload)),
+                FrameKind::Reset => bail!("etcd reset the call: {}", payload.escape_ascii()),
+                FrameKind::Other => {}
             }
         }
         // A failed call ends without a response message.
-        ensure!(answered == count, "etcd accepted {answered} of {count} Puts");
+        ensure!(responses == count, "etcd accepted {responses} of {count} Puts");
         Ok(())
     }
 }

@@ -7,17 +7,17 @@ use anyhow::Context;
 use clap::Args;
 
 use super::cell::{BEFORE, DIRECT, Durability, NUTCRACKER};
-use super::measuring::{Measuring, Side};
+use super::measurement::{MeasureOptions, Side};
 use super::programs::{nutcracker, pids, redis_servers};
-use super::safe_sets::Protocol;
-use super::{Findings, Setup};
+use super::replicated_writes::Protocol;
+use super::{Report, Setup};
 
-const SERVERS: usize = 5;
+const SHARDS: usize = 5;
 
 #[derive(Debug, Args)]
-pub(crate) struct WholePath {
+pub(crate) struct EndToEndBenchmark {
     #[command(flatten)]
-    measuring: Measuring,
+    measuring: MeasureOptions,
     /// Measure only this durability mode
     #[arg(long)]
     durability: Option<Durability>,
@@ -29,25 +29,25 @@ pub(crate) struct WholePath {
     before: Option<PathBuf>,
 }
 
-impl WholePath {
+impl EndToEndBenchmark {
     /// Measures every cell in each selected durability mode.
-    pub(crate) fn run(&self, setup: &Setup<'_>, findings: &mut Findings) -> anyhow::Result<()> {
+    pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
         for durability in [Durability::Everysec, Durability::Always] {
             if self.durability.is_some_and(|only| only != durability) {
                 continue;
             }
             let directory = tempfile::tempdir_in(setup.directory)?;
             let setup = Setup { directory: directory.path(), ..*setup };
-            let cluster = setup.cluster(SERVERS, durability, self.apart)?;
+            let cluster = setup.cluster(SHARDS, durability, self.apart)?;
             if let Some(file) = &self.before {
                 let program = &file.canonicalize().with_context(|| file.display().to_string())?;
                 let other = Setup { program, directory: &setup.directory.join(BEFORE), ..setup };
-                let before = other.cluster(SERVERS, durability, self.apart)?;
+                let before = other.cluster(SHARDS, durability, self.apart)?;
                 let sides = [Side::of("ringkv", &cluster), Side::of(BEFORE, &before)];
-                self.measuring.run(&sides, durability, &setup, findings)?;
+                self.measuring.run(&sides, durability, &setup, report)?;
                 continue;
             }
-            let servers = redis_servers(SERVERS + 1, setup.directory, durability, "")?;
+            let servers = redis_servers(SHARDS + 1, setup.directory, durability, "")?;
             let (alone, servers) = servers.split_first().context("no server")?;
             let proxy = nutcracker(setup.directory, servers)?;
             let sides = [
@@ -56,20 +56,20 @@ impl WholePath {
                     name: NUTCRACKER,
                     protocol: Protocol::Plain,
                     port: proxy.port,
-                    front: vec![proxy.process.id()],
-                    servers: pids(servers),
+                    proxy_pids: vec![proxy.process.id()],
+                    storage_pids: pids(servers),
                     script_ports: servers.iter().map(|server| server.port).collect(),
                 },
                 Side {
                     name: DIRECT,
                     protocol: Protocol::Plain,
                     port: alone.port,
-                    front: Vec::new(),
-                    servers: vec![alone.process.id()],
+                    proxy_pids: Vec::new(),
+                    storage_pids: vec![alone.process.id()],
                     script_ports: vec![alone.port],
                 },
             ];
-            self.measuring.run(&sides, durability, &setup, findings)?;
+            self.measuring.run(&sides, durability, &setup, report)?;
         }
         Ok(())
     }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::cell::Durability;
 use crate::processes::{Process, free_ports};
-use crate::redis_client::answers;
+use crate::redis_client::is_responding;
 
 /// Timeout from process start to the first reply.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running server or proxy.
 pub(crate) struct Server {
@@ -28,17 +28,17 @@ pub(crate) fn redis_servers(
     count: usize,
     directory: &Path,
     durability: Durability,
-    more: &str,
+    extra_flags: &str,
 ) -> anyhow::Result<Vec<Server>> {
     let start = |index| {
         let [port, bus] = free_ports()?;
-        let mut words = format!("--bind 127.0.0.1 --port {port} --cluster-port {bus} {more}");
+        let mut args = format!("--bind 127.0.0.1 --port {port} --cluster-port {bus} {extra_flags}");
         if durability != Durability::Memory {
-            words.push_str(&format!(" --appendonly yes --appendfsync {}", durability.name()));
+            args.push_str(&format!(" --appendonly yes --appendfsync {}", durability.name()));
         }
-        let words = words.split_whitespace().chain(["--save", ""]);
+        let args = args.split_whitespace().chain(["--save", ""]);
         let name = format!("redis-{index}");
-        ready(Process::start(&name, directory, "redis-server", words)?, port)
+        ready(Process::start(&name, directory, "redis-server", args)?, port)
     };
     (0..count).map(start).collect()
 }
@@ -56,12 +56,12 @@ pub(crate) fn nutcracker(directory: &Path, servers: &[Server]) -> anyhow::Result
         config.push_str(&format!("   - 127.0.0.1:{}:1 kv-{index}\n", server.port));
     }
     fs::write(directory.join("nutcracker.yml"), config)?;
-    let words = format!("-c ../nutcracker.yml -a 127.0.0.1 -s {stats} -o nutcracker.log -p pid");
-    ready(Process::start("nutcracker", directory, "nutcracker", words.split(' '))?, port)
+    let args = format!("-c ../nutcracker.yml -a 127.0.0.1 -s {stats} -o nutcracker.log -p pid");
+    ready(Process::start("nutcracker", directory, "nutcracker", args.split(' '))?, port)
 }
 
 /// Waits until the process replies to PING.
 pub(crate) fn ready(mut process: Process, port: u16) -> anyhow::Result<Server> {
-    process.wait_ready(READY_WITHIN, |_| answers(port))?;
+    process.wait_ready(READY_TIMEOUT, |_| is_responding(port))?;
     Ok(Server { process, port })
 }

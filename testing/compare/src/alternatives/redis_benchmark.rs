@@ -10,7 +10,7 @@ const MAX_REQUESTS: u64 = 50_000_000;
 
 /// Throughput and latency of one run.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq)]
-pub(crate) struct Outcome {
+pub(crate) struct BenchmarkResult {
     #[serde(rename = "rps")]
     pub(crate) per_second: f64,
     #[serde(rename = "p50_latency_ms")]
@@ -23,7 +23,7 @@ pub(crate) struct Outcome {
 pub(crate) fn arguments(cell: &Cell, port: u16, requests: u64, keys: u64, name: &str) -> String {
     let Cell { kind, connections, pipeline, value_bytes } = cell;
     let test = match kind.script() {
-        Some((_, words)) => format!("EVALSHA {name} 1 {words}"),
+        Some((_, args)) => format!("EVALSHA {name} 1 {args}"),
         None => format!("-t {}", if *kind == Kind::Set { "set" } else { "get" }),
     };
     format!(
@@ -33,11 +33,12 @@ pub(crate) fn arguments(cell: &Cell, port: u16, requests: u64, keys: u64, name: 
 }
 
 /// Parses the single CSV record that follows the header.
-pub(crate) fn parse(text: &str) -> anyhow::Result<Outcome> {
+pub(crate) fn parse(text: &str) -> anyhow::Result<BenchmarkResult> {
     let lines = text.lines().filter(|line| line.starts_with('"'));
     let lines: String = lines.flat_map(|line| [line, "\n"]).collect();
     let mut outcomes = csv::Reader::from_reader(lines.as_bytes()).into_deserialize();
-    let outcome: Outcome = outcomes.next().context("redis-benchmark printed no result")??;
+    let outcome: BenchmarkResult =
+        outcomes.next().context("redis-benchmark printed no result")??;
     let figures = [outcome.per_second, outcome.p50_ms, outcome.p99_ms];
     ensure!(figures.iter().all(|it| it.is_finite() && *it >= 0.0), "invalid result: {outcome:?}");
     Ok(outcome)
@@ -47,8 +48,8 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<Outcome> {
 /// sides get the same count, so it is based on the geometric mean of their rates.
 pub(crate) fn requests_for(seconds: f64, per_second: &[f64], cell: &Cell) -> u64 {
     let sum: f64 = per_second.iter().map(|rate| rate.ln()).sum();
-    let wanted = (sum / per_second.len() as f64).exp() * seconds;
-    (wanted.round() as u64).clamp(MIN_REQUESTS, MAX_REQUESTS).next_multiple_of(cell.at_once())
+    let requests = (sum / per_second.len() as f64).exp() * seconds;
+    (requests.round() as u64).clamp(MIN_REQUESTS, MAX_REQUESTS).next_multiple_of(cell.in_flight())
 }
 
 #[cfg(test)]
@@ -62,7 +63,7 @@ mod tests {
 
     #[test]
     fn columns_are_parsed_by_name() {
-        let expected = Outcome { per_second: 79_365.08, p50_ms: 0.287, p99_ms: 3.583 };
+        let expected = BenchmarkResult { per_second: 79_365.08, p50_ms: 0.287, p99_ms: 3.583 };
         let warned = format!("WARNING: Could not fetch server CONFIG\n{SET}");
         assert_eq!(parse(&warned).unwrap(), expected);
         let (names, _) = SET.split_once('\n').unwrap();
@@ -90,9 +91,9 @@ mod tests {
 
     #[test]
     fn builds_the_command_line_for_a_cell() {
-        let words = arguments(&"get-beside-set,1,16,256".parse().unwrap(), 7, 1_000, 99, "");
-        assert!(words.ends_with("-c 1 -P 16 -d 256 -r 99 -n 1000 -t get"), "{words}");
-        let words = arguments(&"release,1,1,16".parse().unwrap(), 7, 1_000, 99, "5e");
-        assert!(words.ends_with(" EVALSHA 5e 1 key:__rand_int__ token"), "{words}");
+        let args = arguments(&"get-beside-set,1,16,256".parse().unwrap(), 7, 1_000, 99, "");
+        assert!(args.ends_with("-c 1 -P 16 -d 256 -r 99 -n 1000 -t get"), "{args}");
+        let args = arguments(&"release,1,1,16".parse().unwrap(), 7, 1_000, 99, "5e");
+        assert!(args.ends_with(" EVALSHA 5e 1 key:__rand_int__ token"), "{args}");
     }
 }

@@ -6,7 +6,7 @@ use crate::rounds::{Rounds, Spread};
 use crate::table::{markdown, number};
 
 /// CPU utilization at which the client may be the bottleneck.
-const BUSY: f64 = 0.9;
+const BUSY_CLIENT_SHARE: f64 = 0.9;
 
 /// Measurements of one side in one round.
 #[derive(Clone, Copy, Debug)]
@@ -16,9 +16,9 @@ pub(crate) struct Sample {
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
     /// CPU time used by the router or proxy.
-    pub(crate) front_cpu_seconds: f64,
+    pub(crate) proxy_cpu_seconds: f64,
     /// CPU time used by the shards or storage servers.
-    pub(crate) servers_cpu_seconds: f64,
+    pub(crate) storage_cpu_seconds: f64,
     /// CPU used by all idle sides together, as a fraction of one core.
     pub(crate) idle_share: f64,
     /// CPU used by the client, as a fraction of one core.
@@ -31,7 +31,7 @@ pub(crate) struct Row {
     pub(crate) durability: Durability,
     pub(crate) cell: Cell,
     /// The shard count, if the comparison varies it.
-    pub(crate) servers: Option<usize>,
+    pub(crate) shards: Option<usize>,
     /// Requests per round.
     pub(crate) requests: u64,
     pub(crate) rounds: Rounds<Sample>,
@@ -40,7 +40,7 @@ pub(crate) struct Row {
 impl Row {
     /// The row's display name.
     pub(crate) fn name(&self) -> String {
-        let servers = self.servers.map(|servers| format!(", {servers} servers"));
+        let servers = self.shards.map(|servers| format!(", {servers} servers"));
         format!("{} {}{}", self.durability.name(), self.cell, servers.unwrap_or_default())
     }
 
@@ -58,15 +58,16 @@ impl Row {
     pub(crate) fn goals(&self) -> Vec<Figure> {
         let figures = self.sides().skip(1).filter_map(|(side, name)| {
             let goal = self.cell.goal(self.durability, name)?;
-            let what = format!("{}, ringkv ÷ {name}", self.name());
-            Some(Figure::new(what, self.ratio(side).median, Goal::AtLeast(goal)))
+            let label = format!("{}, ringkv ÷ {name}", self.name());
+            Some(Figure::new(label, self.ratio(side).median, Goal::AtLeast(goal)))
         });
         figures.collect()
     }
 
     /// Lists the sides on which the client may have been the bottleneck.
-    pub(crate) fn held_back(&self) -> Vec<String> {
-        let is_busy = |side| self.rounds.median(side, |sample| sample.client_share) >= BUSY;
+    pub(crate) fn client_bound_sides(&self) -> Vec<String> {
+        let is_busy =
+            |side| self.rounds.median(side, |sample| sample.client_share) >= BUSY_CLIENT_SHARE;
         let busy = self.sides().filter(|(side, _)| is_busy(*side));
         busy.map(|(_, name)| format!("{} on {name}", self.name())).collect()
     }
@@ -83,15 +84,15 @@ impl Row {
             number(median(|sample| sample.per_second)),
             number(median(|sample| sample.p50_ms)),
             number(median(|sample| sample.p99_ms)),
-            number(median(|sample| sample.front_cpu_seconds) / millions),
-            number(median(|sample| sample.servers_cpu_seconds) / millions),
+            number(median(|sample| sample.proxy_cpu_seconds) / millions),
+            number(median(|sample| sample.storage_cpu_seconds) / millions),
         ]
     }
 }
 
 /// Formats the results as a Markdown table with one row per side.
 pub(crate) fn table(rows: &[Row]) -> String {
-    let heads = [
+    let headers = [
         "cell",
         "side",
         "ringkv ÷ side (min, max)",
@@ -102,7 +103,7 @@ pub(crate) fn table(rows: &[Row]) -> String {
         "storage",
     ];
     let lines = rows.iter().flat_map(|row| row.sides().map(|(side, name)| row.line(side, name)));
-    markdown(heads, &lines.collect::<Vec<_>>())
+    markdown(headers, &lines.collect::<Vec<_>>())
 }
 
 /// CPU used by the idle sides across all samples, as a fraction of one core.
@@ -128,14 +129,14 @@ mod tests {
                     per_second: *per_second,
                     p50_ms: 0.5,
                     p99_ms: 2.0,
-                    front_cpu_seconds: 1.0,
-                    servers_cpu_seconds: 3.0,
+                    proxy_cpu_seconds: 1.0,
+                    storage_cpu_seconds: 3.0,
                     idle_share: 0.01,
                     client_share: *client_share,
                 })
             });
         let (durability, cell) = (Durability::Everysec, cell.parse().unwrap());
-        Row { durability, cell, servers: None, requests: 500_000, rounds: rounds.unwrap() }
+        Row { durability, cell, shards: None, requests: 500_000, rounds: rounds.unwrap() }
     }
 
     #[test]
@@ -144,7 +145,7 @@ mod tests {
         let row = row("get,1,1,16", 9.0, 10.0);
         let expected = "everysec get,1,1,16, ringkv ÷ nutcracker: 0.90, goal at least 1.00";
         assert_eq!(missed(&row.goals()), [expected]);
-        assert_eq!(row.held_back(), ["everysec get,1,1,16 on nutcracker"]);
+        assert_eq!(row.client_bound_sides(), ["everysec get,1,1,16 on nutcracker"]);
         assert_eq!(idle_share(&[row]).max, 0.01);
     }
 

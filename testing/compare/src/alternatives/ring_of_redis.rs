@@ -15,24 +15,24 @@ pub(crate) const FLAGS: &str =
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 const VIRTUAL_NODES: u16 = 100;
 
-fn document(servers: usize) -> anyhow::Result<RingDocument> {
-    let members: Vec<_> = (0..servers).map(|n| (format!("kv-{n}"), format!("{n:032x}"))).collect();
+fn document(shards: usize) -> anyhow::Result<RingDocument> {
+    let members: Vec<_> = (0..shards).map(|n| (format!("kv-{n}"), format!("{n:032x}"))).collect();
     let members = members.iter().map(|(name, incarnation)| (&**name, &**incarnation));
     let document = RingDocument::bootstrap(CLUSTER, Placement::Balanced, VIRTUAL_NODES, members)?;
     Ok(document.bootstrapped())
 }
 
 /// Returns the ownership view that each shard should report.
-pub(crate) fn claims(servers: usize) -> anyhow::Result<Vec<Value>> {
-    let document = document(servers)?;
+pub(crate) fn claims(shards: usize) -> anyhow::Result<Vec<Value>> {
+    let document = document(shards)?;
     let ring = Ring::from_document(&document)?;
     let claims = document.members.iter().map(|member| {
         let claim = json!({ "epoch": 1, "frozen": false });
         let ranges = ring.assignment().ranges_where(|owner| *owner == member.name);
         let ranges: RangeMap<Value> = ranges.iter().map(|range| (range, claim.clone())).collect();
-        let server = json!({ "name": member.name, "incarnation": member.incarnation });
+        let shard = json!({ "name": member.name, "incarnation": member.incarnation });
         json!({
-            "server": server,
+            "server": shard,
             "view": 1,
             "ring_epoch": document.epoch,
             "admitted": true,
@@ -45,29 +45,29 @@ pub(crate) fn claims(servers: usize) -> anyhow::Result<Vec<Value>> {
 /// Returns the coordinator's response for shards on these loopback ports. Only RESP is served.
 pub(crate) fn membership(ports: &[u16]) -> anyhow::Result<Value> {
     let document = document(ports.len())?;
-    let servers = document.members.iter().zip(ports).map(|(member, port)| {
+    let shards = document.members.iter().zip(ports).map(|(member, port)| {
         let address = format!("127.0.0.1:{port}");
         (member.name.clone(), json!({ "resp": address, "http": address, "peer": address }))
     });
-    let servers: Map<String, Value> = servers.collect();
-    Ok(json!({ "generation": 1, "document": document, "servers": servers }))
+    let shards: Map<String, Value> = shards.collect();
+    Ok(json!({ "generation": 1, "document": document, "servers": shards }))
 }
 
 #[cfg(test)]
 mod tests {
-    use shard_api::{Membership, NodeView};
+    use shard_api::{RingMembership, ShardView};
 
     use super::*;
 
     #[test]
     fn the_documents_parse_and_cover_the_whole_ring() {
-        let membership: Membership =
+        let membership: RingMembership =
             serde_json::from_value(membership(&[7, 8]).unwrap()).expect("a membership");
-        assert_eq!(membership.servers["kv-1"].resp, "127.0.0.1:8");
+        assert_eq!(membership.shards["kv-1"].resp, "127.0.0.1:8");
         let mut owned = ring::RangeSet::default();
         for claims in claims(2).unwrap() {
-            let view: NodeView = serde_json::from_value(claims).expect("a view");
-            assert!(membership.document.lists(&view.server.name));
+            let view: ShardView = serde_json::from_value(claims).expect("a view");
+            assert!(membership.document.lists(&view.shard.name));
             owned = owned.union(&view.ranges.ranges());
         }
         assert_eq!(owned, ring::RangeSet::full());

@@ -16,21 +16,21 @@ use anyhow::Context;
 use clap::Args;
 
 use super::cell::{DIRECT, Durability, NUTCRACKER};
-use super::measuring::{Measuring, Side};
+use super::measurement::{MeasureOptions, Side};
 use super::programs::{Server, nutcracker, pids, ready, redis_servers};
+use super::replicated_writes::Protocol;
 use super::ring_of_redis::{FLAGS, claims, membership};
-use super::safe_sets::Protocol;
-use super::{Findings, Setup};
+use super::{Report, Setup};
 use crate::processes::{Process, free_ports};
 use crate::redis_client::Connection;
 
 /// How long a long poll is held. The ring never changes.
-const HELD: Duration = Duration::from_secs(1);
+const LONG_POLL_DURATION: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
-pub(crate) struct RouterAlone {
+pub(crate) struct RouterBenchmark {
     #[command(flatten)]
-    measuring: Measuring,
+    measuring: MeasureOptions,
     /// Number of redis-servers; the direct side uses only one, so with 1 all sides do the same work
     #[arg(long, value_name = "N", default_value = "5")]
     servers: NonZeroU16,
@@ -39,9 +39,9 @@ pub(crate) struct RouterAlone {
     router_threads: Option<u16>,
 }
 
-impl RouterAlone {
+impl RouterBenchmark {
     /// Measures every cell.
-    pub(crate) fn run(&self, setup: &Setup<'_>, findings: &mut Findings) -> anyhow::Result<()> {
+    pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
         let (directory, durability) = (setup.directory, Durability::Memory);
         let servers = redis_servers(self.servers.get().into(), directory, durability, FLAGS)?;
         let ports: Vec<u16> = servers.iter().map(|server| server.port).collect();
@@ -50,12 +50,12 @@ impl RouterAlone {
         }
         let router = self.router(setup, coordinator(&ports)?)?;
         let proxy = nutcracker(directory, &servers)?;
-        let side = |name, port, front| Side {
+        let side = |name, port, proxy_pids| Side {
             name,
             port,
             protocol: Protocol::Plain,
-            front,
-            servers: pids(&servers),
+            proxy_pids,
+            storage_pids: pids(&servers),
             script_ports: ports.clone(),
         };
         let sides = [
@@ -63,19 +63,19 @@ impl RouterAlone {
             side(NUTCRACKER, proxy.port, vec![proxy.process.id()]),
             side(DIRECT, *ports.first().context("no server")?, Vec::new()),
         ];
-        self.measuring.run(&sides, durability, setup, findings)
+        self.measuring.run(&sides, durability, setup, report)
     }
 
     fn router(&self, setup: &Setup<'_>, coordinator: u16) -> anyhow::Result<Server> {
         let [port, http] = free_ports()?;
-        let mut words = format!(
+        let mut args = format!(
             "router --resp 127.0.0.1:{port} --http 127.0.0.1:{http} \
              --coordinator http://127.0.0.1:{coordinator}"
         );
         if let Some(threads) = self.router_threads {
-            words.push_str(&format!(" --threads {threads}"));
+            args.push_str(&format!(" --threads {threads}"));
         }
-        ready(Process::start("router", setup.directory, setup.program, words.split(' '))?, port)
+        ready(Process::start("router", setup.directory, setup.program, args.split(' '))?, port)
     }
 }
 
@@ -90,7 +90,7 @@ fn coordinator(servers: &[u16]) -> anyhow::Result<u16> {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
             if request.iter().any(|line| line.contains("/membership?after=")) {
-                thread::sleep(HELD);
+                thread::sleep(LONG_POLL_DURATION);
             }
             let length = body.len();
             let head = format!("content-length: {length}\r\nconnection: close");

@@ -7,7 +7,7 @@ use std::{process, thread};
 use anyhow::{anyhow, ensure};
 
 use super::cell::Cell;
-use super::redis_benchmark::Outcome;
+use super::redis_benchmark::BenchmarkResult;
 use crate::processes::cpu_seconds;
 use crate::redis_client::Connection;
 use crate::redis_client::protocol::{Random, command, key, value};
@@ -19,18 +19,18 @@ pub(crate) fn benchmark(
     port: u16,
     requests: u64,
     keys: u64,
-) -> anyhow::Result<(Outcome, f64)> {
-    let client = |seed| move || client(cell, port, requests / cell.at_once(), keys, Random(seed));
-    together(cell, (0..cell.connections.into()).map(client).collect())
+) -> anyhow::Result<(BenchmarkResult, f64)> {
+    let client = |seed| move || client(cell, port, requests / cell.in_flight(), keys, Random(seed));
+    run_clients(cell, (0..cell.connections.into()).map(client).collect())
 }
 
 /// Runs the clients concurrently and aggregates the pipeline latencies that they return. Also
 /// returns their CPU time in seconds.
-pub(crate) fn together(
+pub(crate) fn run_clients(
     cell: &Cell,
     clients: Vec<impl FnOnce() -> anyhow::Result<Vec<Duration>> + Send>,
-) -> anyhow::Result<(Outcome, f64)> {
-    let (before, began) = (cpu_seconds(&[process::id()])?, Instant::now());
+) -> anyhow::Result<(BenchmarkResult, f64)> {
+    let (before, started) = (cpu_seconds(&[process::id()])?, Instant::now());
     let latencies = thread::scope(|scope| {
         let clients: Vec<_> = clients.into_iter().map(|client| scope.spawn(client)).collect();
         let mut latencies = Vec::new();
@@ -39,11 +39,14 @@ pub(crate) fn together(
         }
         anyhow::Ok(latencies)
     });
-    let (mut latencies, seconds) = (latencies?, began.elapsed().as_secs_f64());
+    let (mut latencies, seconds) = (latencies?, started.elapsed().as_secs_f64());
     let used = cpu_seconds(&[process::id()])? - before;
     let per_second = latencies.len() as f64 * f64::from(cell.pipeline) / seconds;
     let mut milliseconds = |share| percentile(&mut latencies, share).as_secs_f64() * 1e3;
-    Ok((Outcome { per_second, p50_ms: milliseconds(0.5), p99_ms: milliseconds(0.99) }, used))
+    Ok((
+        BenchmarkResult { per_second, p50_ms: milliseconds(0.5), p99_ms: milliseconds(0.99) },
+        used,
+    ))
 }
 
 fn client(
@@ -61,26 +64,26 @@ fn client(
             .collect();
         let exchanges: Vec<_> = chosen.iter().map(|(key, value)| exchange(key, value)).collect();
         let commands: Vec<u8> = exchanges.iter().flat_map(|(sent, _)| sent).copied().collect();
-        let began = Instant::now();
+        let started = Instant::now();
         connection.send(&commands)?;
         for ((key, _), (_, expected)) in chosen.iter().zip(&exchanges) {
             for expected in expected {
                 let reply = connection.reply()?;
-                let is_it = matches!(&reply, Ok(Some(reply)) if expected == reply);
-                ensure!(is_it, "unexpected reply for {key}: {reply:?}");
+                let is_expected = matches!(&reply, Ok(Some(reply)) if expected == reply);
+                ensure!(is_expected, "unexpected reply for {key}: {reply:?}");
             }
         }
-        latencies.push(began.elapsed());
+        latencies.push(started.elapsed());
     }
     Ok(latencies)
 }
 
 /// Returns the encoded transaction for a key and the expected replies.
 fn exchange(key: &str, value: &[u8]) -> (Vec<u8>, [Vec<u8>; 6]) {
-    let copy = format!("{{{key}}}:copy");
-    let set = command(&[b"SET", copy.as_bytes(), value]);
+    let tagged_key = format!("{{{key}}}:copy");
+    let set = command(&[b"SET", tagged_key.as_bytes(), value]);
     let get = command(&[b"GET", key.as_bytes()]);
     let sent = [command(&[b"MULTI"]), set, get, command(&[b"EXEC"])].concat();
-    let answers = [&b"OK"[..], b"QUEUED", b"QUEUED", b"2", b"OK", value];
-    (sent, answers.map(<[u8]>::to_vec))
+    let replies = [&b"OK"[..], b"QUEUED", b"QUEUED", b"2", b"OK", value];
+    (sent, replies.map(<[u8]>::to_vec))
 }

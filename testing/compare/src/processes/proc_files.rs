@@ -3,15 +3,15 @@
 /// Resident memory from /proc/PID/status, including the executable's pages.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Memory {
-    pub(crate) now_mib: f64,
+    pub(crate) resident_mib: f64,
     /// Peak since the process started.
-    pub(crate) most_mib: f64,
+    pub(crate) peak_mib: f64,
 }
 
 impl Memory {
     /// Returns `None` if a field is missing, as it is for a process that has exited.
     pub(crate) fn parse(status: &str) -> Option<Self> {
-        Some(Self { now_mib: mib(status, "VmRSS:")?, most_mib: mib(status, "VmHWM:")? })
+        Some(Self { resident_mib: mib(status, "VmRSS:")?, peak_mib: mib(status, "VmHWM:")? })
     }
 }
 
@@ -28,7 +28,7 @@ mod tests {
     #[test]
     fn converts_kilobytes_to_mib() {
         let status = "Name:\tx\nVmHWM:\t    2048 kB\nVmRSS:\t    1024 kB\n";
-        assert_eq!(Memory::parse(status), Some(Memory { now_mib: 1.0, most_mib: 2.0 }));
+        assert_eq!(Memory::parse(status), Some(Memory { resident_mib: 1.0, peak_mib: 2.0 }));
         assert_eq!(Memory::parse("VmRSS:\t1 kB\n"), None);
     }
 }

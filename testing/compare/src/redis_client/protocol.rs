@@ -8,9 +8,9 @@ pub(crate) const SLOTS: u16 = 16_384;
 pub(crate) const KEY_BYTES: u64 = 16;
 
 /// Encodes a command as a RESP array.
-pub(crate) fn command(words: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
+pub(crate) fn command(args: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
+    for word in args {
         bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
         bytes.extend_from_slice(word);
         bytes.extend_from_slice(b"\r\n");
@@ -26,8 +26,8 @@ pub(crate) fn key(number: u64) -> String {
 /// Returns an incompressible value determined by `number`.
 pub(crate) fn value(number: u64, bytes: u32) -> Vec<u8> {
     let mut random = Random(number);
-    let words = (0..bytes.div_ceil(8)).flat_map(|_| random.next().to_le_bytes());
-    words.take(bytes as usize).collect()
+    let args = (0..bytes.div_ceil(8)).flat_map(|_| random.next().to_le_bytes());
+    args.take(bytes as usize).collect()
 }
 
 /// A seeded SplitMix64 pseudorandom number generator.
@@ -70,7 +70,7 @@ impl Owners {
     }
 
     /// Records a slot's new owner.
-    pub(crate) fn learn(&mut self, slot: u16, port: u16) {
+    pub(crate) fn set_owner(&mut self, slot: u16, port: u16) {
         if let Some(owner) = self.0.get_mut(usize::from(slot)) {
             *owner = port;
         }
@@ -94,9 +94,9 @@ pub(crate) enum Redirection {
 impl Redirection {
     /// Parses an error reply. Returns `None` if it is not a redirection.
     pub(crate) fn parse(error: &str) -> Option<Self> {
-        let mut words = error.split(' ');
-        let (code, slot) = (words.next()?, words.next()?.parse().ok()?);
-        let port = words.next()?.rsplit_once(':')?.1.parse().ok()?;
+        let mut args = error.split(' ');
+        let (code, slot) = (args.next()?, args.next()?.parse().ok()?);
+        let port = args.next()?.rsplit_once(':')?.1.parse().ok()?;
         match code {
             "MOVED" => Some(Self::Moved(slot, port)),
             "ASK" => Some(Self::Ask(port)),
@@ -130,7 +130,7 @@ mod tests {
         let begins = |port: u16| owners.0.iter().position(|owner| *owner == port);
         assert_eq!([1, 2, 3].map(begins), [Some(0), Some(5_461), Some(10_923)]);
         assert_eq!((owners.0.len(), owners.port("foo")), (usize::from(SLOTS), 3));
-        owners.learn(12_182, 4);
+        owners.set_owner(12_182, 4);
         assert_eq!(owners.port("foo"), 4);
         assert_eq!(Owners::of(&[7]).ports(), [7]);
     }

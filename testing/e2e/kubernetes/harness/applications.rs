@@ -1,5 +1,5 @@
 //! Shell. Sample applications that use redis-py, go-redis and Jedis, configured as
-//! docs/kubernetes.md recommends. Each one repeatedly writes a new key, reads it back, and prints
+//! docs/clients.md recommends. Each one repeatedly writes a new key, reads it back, and prints
 //! `ok`, `error: …` or `wrong: …`. When its stdin closes, it verifies all its keys again.
 
 use std::io::{BufRead as _, BufReader};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 
-use super::cluster::SETTLED_WITHIN;
+use super::cluster::SETTLE_TIMEOUT;
 use super::settings::Settings;
 
 const COMMANDS: [(&str, &str, &[&str]); 3] = [
@@ -18,7 +18,7 @@ const COMMANDS: [(&str, &str, &[&str]); 3] = [
     ("Jedis", "java", &["-XX:TieredStopAtLevel=1", "-cp", ".:target/dependency/*", "Application"]),
 ];
 /// Enough keys to reach every shard.
-const KEYS_A_LAP: usize = 60;
+const KEYS_PER_LAP: usize = 60;
 
 /// The three running applications.
 pub(crate) struct Applications(Vec<Application>);
@@ -59,15 +59,15 @@ impl Applications {
     /// Waits until each application has written enough new keys to reach every shard. Returns what
     /// they observed since the previous lap.
     pub(crate) fn lap(&mut self) -> anyhow::Result<Lap> {
-        let (began, mut lap) = (Instant::now(), Lap::default());
+        let (started_at, mut lap) = (Instant::now(), Lap::default());
         for Application { name, lines, last_ok, .. } in &mut self.0 {
             let (mut n_keys, mut longest) = (0, Duration::ZERO);
-            while n_keys < KEYS_A_LAP {
-                let next = lines.recv_timeout(SETTLED_WITHIN.saturating_sub(began.elapsed()));
+            while n_keys < KEYS_PER_LAP {
+                let next = lines.recv_timeout(SETTLE_TIMEOUT.saturating_sub(started_at.elapsed()));
                 match next.with_context(|| format!("{name} is stuck: {:?}", lap.errors.last()))? {
                     (at, line) if line == "ok" => {
                         longest = longest.max(at - std::mem::replace(last_ok, at));
-                        n_keys += usize::from(at > began);
+                        n_keys += usize::from(at > started_at);
                     }
                     (_, line) if line.starts_with("error") => {
                         lap.errors.push(format!("{name} {line}"));

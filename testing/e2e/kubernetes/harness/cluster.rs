@@ -15,11 +15,11 @@ use super::settings::Settings;
 use super::wait;
 
 /// Time for a new cluster to become available, as the README promises.
-pub(crate) const AVAILABLE_WITHIN: Duration = Duration::from_secs(60);
+pub(crate) const AVAILABLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for a change to complete, including the delays that scenarios inject.
-pub(crate) const SETTLED_WITHIN: Duration = Duration::from_secs(180);
+pub(crate) const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Time for an event to be recorded.
-const RECORDED_WITHIN: Duration = Duration::from_secs(30);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A KvCluster under test.
 #[derive(Clone, Debug)]
@@ -33,9 +33,9 @@ impl Cluster {
     /// Creates a cluster and waits until it is available and settled.
     pub(crate) fn start(namespace: &Namespace, name: &str, spec: &Value) -> anyhow::Result<Self> {
         let cluster = Self::apply(namespace, name, spec)?;
-        cluster.wait_condition("Available", "True", AVAILABLE_WITHIN)?;
-        let servers = spec["replicas"].as_u64().unwrap_or(3);
-        cluster.wait_settled(usize::try_from(servers)?)?;
+        cluster.wait_condition("Available", "True", AVAILABLE_TIMEOUT)?;
+        let shards = spec["replicas"].as_u64().unwrap_or(3);
+        cluster.wait_settled(usize::try_from(shards)?)?;
         Ok(cluster)
     }
 
@@ -98,19 +98,19 @@ impl Cluster {
         status: &str,
         limit: Duration,
     ) -> anyhow::Result<Value> {
-        let is_so = |resource: &Value| has_condition(resource, kind, status);
-        self.wait(&format!("condition {kind} is {status}"), limit, is_so)
+        let is_met = |resource: &Value| has_condition(resource, kind, status);
+        self.wait(&format!("condition {kind} is {status}"), limit, is_met)
     }
 
     /// Waits until the cluster matches its spec, has the given number of ready storage pods, and is
     /// not rebalancing. Replicas may share a node, which the `Spread` condition reports.
-    pub(crate) fn wait_settled(&self, servers: usize) -> anyhow::Result<Value> {
-        let what = format!("the cluster settles with {servers} shards");
-        self.wait(&what, SETTLED_WITHIN, |resource| {
+    pub(crate) fn wait_settled(&self, shards: usize) -> anyhow::Result<Value> {
+        let what = format!("the cluster settles with {shards} shards");
+        self.wait(&what, SETTLE_TIMEOUT, |resource| {
             let status = &resource["status"];
             status["observedGeneration"] == resource["metadata"]["generation"]
-                && status["replicas"] == servers
-                && status["readyReplicas"] == servers
+                && status["replicas"] == shards
+                && status["readyReplicas"] == shards
                 && has_condition(resource, "Available", "True")
                 && has_condition(resource, "Progressing", "False")
                 && has_condition(resource, "Rebalancing", "False")
@@ -120,8 +120,8 @@ impl Cluster {
     }
 
     /// Waits until a rebalance has moved some keys.
-    pub(crate) fn wait_moving(&self) -> anyhow::Result<Value> {
-        self.wait("keys are moving", SETTLED_WITHIN, |resource| {
+    pub(crate) fn wait_rebalancing(&self) -> anyhow::Result<Value> {
+        self.wait("keys are moving", SETTLE_TIMEOUT, |resource| {
             resource["status"]["rebalance"]["keysMoved"].as_u64() > Some(0)
         })
     }
@@ -147,17 +147,17 @@ impl Cluster {
     }
 
     /// Returns the name of the shard, and of its storage pod, with this ordinal.
-    pub(crate) fn server(&self, ordinal: usize) -> String {
+    pub(crate) fn shard(&self, ordinal: usize) -> String {
         format!("{}-{ordinal}", self.name)
     }
 
     /// Waits until a pod has been replaced by a ready pod of the same name.
     pub(crate) fn wait_replaced(&self, before: &Value) -> anyhow::Result<Value> {
         let name = pod::name(before);
-        wait::until(&format!("pod {name} is replaced"), SETTLED_WITHIN, || {
+        wait::until(&format!("pod {name} is replaced"), SETTLE_TIMEOUT, || {
             let found = self.pod(name)?;
-            let is_another = found["metadata"]["uid"] != before["metadata"]["uid"];
-            ensure!(is_another && is_ready(&found), "{}", found["status"]);
+            let is_replaced = found["metadata"]["uid"] != before["metadata"]["uid"];
+            ensure!(is_replaced && is_ready(&found), "{}", found["status"]);
             Ok(found)
         })
     }
@@ -165,14 +165,14 @@ impl Cluster {
     /// Waits until all routers are ready.
     pub(crate) fn wait_routers(&self) -> anyhow::Result<()> {
         let name = format!("{}-router", self.name);
-        wait::until("the routers are ready", SETTLED_WITHIN, || {
+        wait::until("the routers are ready", SETTLE_TIMEOUT, || {
             let found = self.kubectl.get(&["deployment", &name])?;
-            let (wanted, status) = (&found["spec"]["replicas"], &found["status"]);
-            let is_whole = status["readyReplicas"] == *wanted
-                && status["replicas"] == *wanted
-                && status["updatedReplicas"] == *wanted
+            let (desired, status) = (&found["spec"]["replicas"], &found["status"]);
+            let is_rolled_out = status["readyReplicas"] == *desired
+                && status["replicas"] == *desired
+                && status["updatedReplicas"] == *desired
                 && status["observedGeneration"] == found["metadata"]["generation"];
-            ensure!(is_whole, "{status}");
+            ensure!(is_rolled_out, "{status}");
             Ok(())
         })
     }
@@ -183,22 +183,22 @@ impl Cluster {
     }
 
     /// Returns the UIDs of the cluster's PVCs by name, excluding those being deleted.
-    pub(crate) fn claims(&self) -> anyhow::Result<BTreeMap<String, String>> {
-        let claims = self.kubectl.list(&["persistentvolumeclaims", &self.selector()])?;
-        let live = claims.iter().filter(|claim| claim["metadata"]["deletionTimestamp"].is_null());
-        Ok(live.map(|claim| (pod::name(claim).to_owned(), pod::uid(claim).to_owned())).collect())
+    pub(crate) fn pvcs(&self) -> anyhow::Result<BTreeMap<String, String>> {
+        let pvcs = self.kubectl.list(&["persistentvolumeclaims", &self.selector()])?;
+        let live = pvcs.iter().filter(|pvc| pvc["metadata"]["deletionTimestamp"].is_null());
+        Ok(live.map(|pvc| (pod::name(pvc).to_owned(), pod::uid(pvc).to_owned())).collect())
     }
 
     /// Waits until the cluster's PVCs are exactly those of the pods with these ordinals.
-    pub(crate) fn wait_claims(&self, ordinals: Range<usize>) -> anyhow::Result<()> {
-        let claim = |ordinal| format!("data-{}", self.server(ordinal));
-        let wanted: BTreeSet<String> = ordinals.map(claim).collect();
-        wait::until(&format!("the PVCs are {wanted:?}"), SETTLED_WITHIN, || {
-            let claims = self.kubectl.list(&["persistentvolumeclaims"])?;
-            let names = claims.iter().map(|claim| pod::name(claim).to_owned());
+    pub(crate) fn wait_pvcs(&self, ordinals: Range<usize>) -> anyhow::Result<()> {
+        let pvc = |ordinal| format!("data-{}", self.shard(ordinal));
+        let desired: BTreeSet<String> = ordinals.map(pvc).collect();
+        wait::until(&format!("the PVCs are {desired:?}"), SETTLE_TIMEOUT, || {
+            let pvcs = self.kubectl.list(&["persistentvolumeclaims"])?;
+            let names = pvcs.iter().map(|pvc| pod::name(pvc).to_owned());
             let own = names.filter(|name| name.starts_with(&format!("data-{}-", self.name)));
             let found: BTreeSet<String> = own.collect();
-            ensure!(found == wanted, "{found:?}");
+            ensure!(found == desired, "{found:?}");
             Ok(())
         })
     }
@@ -218,7 +218,7 @@ impl Cluster {
     /// Waits for a `Warning` event about the cluster with this reason.
     pub(crate) fn wait_warning(&self, reason: &str) -> anyhow::Result<()> {
         let selector = format!("involvedObject.name={},type=Warning,reason={reason}", self.name);
-        wait::until(&format!("a {reason} warning is recorded"), RECORDED_WITHIN, || {
+        wait::until(&format!("a {reason} warning is recorded"), EVENT_TIMEOUT, || {
             let found = self.kubectl.list(&["events", "--field-selector", &selector])?;
             ensure!(!found.is_empty(), "{:#?}", self.events()?);
             Ok(())

@@ -12,7 +12,7 @@ use tokio::process::Command;
 use super::cluster::Cluster;
 
 /// Time for kubectl to start listening.
-const REACHED_WITHIN: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Cluster {
     /// Sends commands over one connection to a router, and returns the replies as text.
@@ -24,22 +24,22 @@ impl Cluster {
             let mut forward = Command::from(forward);
             forward.stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
             let _forward = forward.spawn().context("cannot start kubectl")?;
-            let client = wait::until("the port is forwarded", REACHED_WITHIN, async || {
+            let client = wait::until("the port is forwarded", CONNECT_TIMEOUT, async || {
                 Client::connect(&address).await
             });
-            let (mut client, mut answers) = (client.await?, Vec::new());
+            let (mut client, mut replies) = (client.await?, Vec::new());
             for command in commands.iter().map(AsRef::as_ref) {
-                answers.push(client.words(command).await.with_context(|| command.to_owned())?);
+                replies.push(client.words(command).await.with_context(|| command.to_owned())?);
             }
-            Ok(answers)
+            Ok(replies)
         })
     }
 
     /// Sends each command and checks its reply.
-    pub(crate) fn require_answers(&self, expected: &[(&str, &str)]) -> anyhow::Result<()> {
+    pub(crate) fn require_replies(&self, expected: &[(&str, &str)]) -> anyhow::Result<()> {
         let (commands, expected): (Vec<&str>, Vec<&str>) = expected.iter().copied().unzip();
-        let answers = self.redis(&commands)?;
-        ensure!(answers == expected, "{}: {commands:?} returned {answers:?}", self.name);
+        let replies = self.redis(&commands)?;
+        ensure!(replies == expected, "{}: {commands:?} returned {replies:?}", self.name);
         Ok(())
     }
 }

@@ -4,11 +4,11 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use super::kubectl::{Outcome, run};
+use super::kubectl::{CommandOutput, run};
 use super::settings::{Settings, root};
 
 /// Runs Helm in the repository root and returns its output, even if it fails.
-pub(crate) fn output(settings: &Settings, arguments: &[&str]) -> anyhow::Result<Outcome> {
+pub(crate) fn output(settings: &Settings, arguments: &[&str]) -> anyhow::Result<CommandOutput> {
     run(Command::new(&settings.helm).args(arguments).current_dir(root()), None)
 }
 

@@ -16,7 +16,7 @@ const ARGUMENTS_SHOWN: usize = 200;
 
 /// What a program printed, and whether it succeeded.
 #[derive(Clone, Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct CommandOutput {
     pub(crate) succeeded: bool,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
@@ -54,7 +54,7 @@ impl Kubectl {
         &self,
         arguments: &[&str],
         input: Option<&str>,
-    ) -> anyhow::Result<Outcome> {
+    ) -> anyhow::Result<CommandOutput> {
         run(&mut self.command(arguments), input)
     }
 
@@ -129,7 +129,7 @@ fn shown(arguments: &[&str]) -> String {
 }
 
 /// Runs a program to completion, with optional stdin.
-pub(crate) fn run(command: &mut Command, input: Option<&str>) -> anyhow::Result<Outcome> {
+pub(crate) fn run(command: &mut Command, input: Option<&str>) -> anyhow::Result<CommandOutput> {
     let name = command.get_program().to_string_lossy().into_owned();
     command.stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() });
     let mut child = command
@@ -142,7 +142,7 @@ pub(crate) fn run(command: &mut Command, input: Option<&str>) -> anyhow::Result<
     }
     let output = child.wait_with_output().with_context(|| format!("cannot wait for {name}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    Ok(Outcome {
+    Ok(CommandOutput {
         succeeded: output.status.success(),
         stdout: text(&output.stdout),
         stderr: text(&output.stderr),

@@ -13,9 +13,9 @@ use super::cluster::Cluster;
 use super::wait;
 
 /// Time for the pod to start and write every key.
-const WORKING_WITHIN: Duration = Duration::from_secs(90);
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time for the load generator to read every key and check the history.
-const JUDGED_WITHIN: Duration = Duration::from_secs(120);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The load generator stops by itself after this time, which limits a scenario's duration.
 const MAX_SECONDS: u32 = 1_800;
 /// How long after an outage errors are still attributed to it. Busy nodes keep routing connections
@@ -55,7 +55,7 @@ impl Load {
         cluster.kubectl.apply(&manifest(cluster, settings, node)?)?;
         let rings = vec![cluster.owners()?];
         let load = Self { cluster: cluster.clone(), outages: Vec::new(), rings };
-        wait::until("the load is running", WORKING_WITHIN, || {
+        wait::until("the load is running", START_TIMEOUT, || {
             let text = load.log()?;
             ensure!(text.contains(WORKING), "{text}");
             Ok(())
@@ -64,13 +64,13 @@ impl Load {
     }
 
     /// Records the current ring. Errors are matched to shards using every recorded ring.
-    pub(crate) fn note_ring(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn record_ring(&mut self) -> anyhow::Result<()> {
         self.rings.push(self.cluster.owners()?);
         Ok(())
     }
 
     /// Records an outage that lasted from `from_ms` until now.
-    pub(crate) fn note_outage(&mut self, victim: Victim, from_ms: u64) {
+    pub(crate) fn record_outage(&mut self, victim: Victim, from_ms: u64) {
         self.outages.push(Outage { victim, from_ms, until_ms: unix_ms() + ALLOWANCE_MS });
     }
 
@@ -81,7 +81,7 @@ impl Load {
         let kubectl = &self.cluster.kubectl;
         // The load may have stopped already.
         kubectl.output(&["exec", "load", "--", "/ringkv-load", "--stop"], None)?;
-        wait::until("the load has checked its history", JUDGED_WITHIN, || {
+        wait::until("the load has checked its history", REPORT_TIMEOUT, || {
             let phase = kubectl.get(&["pod", "load"])?["status"]["phase"].clone();
             ensure!(phase == "Succeeded" || phase == "Failed", "{phase}");
             Ok(())
@@ -102,9 +102,9 @@ impl Load {
         ensure!(*acknowledged_writes > 100, "too few writes were acknowledged");
         let not_listed = report.errors_not_listed;
         ensure!(not_listed == 0, "{not_listed} errors did not fit into the report");
-        let strange = unexplained(errors, &self.outages, &self.rings);
-        let (count, outages) = (strange.len(), &self.outages);
-        let first: Vec<_> = strange.into_iter().take(10).collect();
+        let unexplained_errors = unexplained(errors, &self.outages, &self.rings);
+        let (count, outages) = (unexplained_errors.len(), &self.outages);
+        let first: Vec<_> = unexplained_errors.into_iter().take(10).collect();
         ensure!(count == 0, "{count} errors are not explained by {outages:#?}; first: {first:#?}");
         Ok(report)
     }

@@ -16,10 +16,10 @@ use super::settings::{Settings, settings};
 use super::wait;
 
 /// Time for everything in a namespace to be deleted.
-const GONE_WITHIN: Duration = Duration::from_secs(120);
+const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The name of the KvCluster CRD.
-pub(crate) const DEFINITION: &str = "kvclusters.ringkv.dev";
+pub(crate) const CRD_NAME: &str = "kvclusters.ringkv.dev";
 
 /// Scenarios confined to their namespace share this lock and run concurrently. Scenarios that
 /// change cluster-wide state hold it exclusively.
@@ -39,33 +39,36 @@ pub(crate) fn scenario(
     name: &str,
     body: impl FnOnce(&Namespace) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let _others = CLUSTER.read().unwrap_or_else(PoisonError::into_inner);
-    play(name, body)
+    let _shared = CLUSTER.read().unwrap_or_else(PoisonError::into_inner);
+    run_scenario(name, body)
 }
 
 /// Like [`scenario`], but runs exclusively. Use it for scenarios that change shared state (the
 /// operator, nodes, CRDs, policies) or that count the operator's requests.
-pub(crate) fn scenario_alone(
+pub(crate) fn exclusive_scenario(
     name: &str,
     body: impl FnOnce(&Namespace) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let _alone = CLUSTER.write().unwrap_or_else(PoisonError::into_inner);
-    play(name, body)
+    let _exclusive = CLUSTER.write().unwrap_or_else(PoisonError::into_inner);
+    run_scenario(name, body)
 }
 
-fn play(name: &str, body: impl FnOnce(&Namespace) -> anyhow::Result<()>) -> anyhow::Result<()> {
+fn run_scenario(
+    name: &str,
+    body: impl FnOnce(&Namespace) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let Some(settings) = settings()? else { return Ok(()) };
     nodes::wait_all_ready(settings)?;
     operator::ensure(settings)?;
     let namespace = Namespace::create(settings, name)?;
-    let began = Instant::now();
+    let started_at = Instant::now();
     let result = body(&namespace);
-    let took = began.elapsed();
+    let took = started_at.elapsed();
     if result.is_err() {
         diagnosis::print(settings, &namespace.name);
     }
     let deleted = namespace.delete();
-    println!("    {name}: {took:.1?}, plus {:.1?} of cleanup", began.elapsed() - took);
+    println!("    {name}: {took:.1?}, plus {:.1?} of cleanup", started_at.elapsed() - took);
     result.and(deleted)
 }
 
@@ -94,14 +97,14 @@ impl Namespace {
     /// Deletes the KvClusters first, while the operator can still see them, and then the pods. The
     /// namespace controller backs off for a long time if it finds pods.
     fn remove(&self) -> anyhow::Result<()> {
-        let timeout = format!("--timeout={}s", GONE_WITHIN.as_secs());
+        let timeout = format!("--timeout={}s", DELETION_TIMEOUT.as_secs());
         let kubectl = &self.kubectl;
-        let definition = ["customresourcedefinition", DEFINITION];
+        let definition = ["customresourcedefinition", CRD_NAME];
         if Kubectl::cluster(self.settings).find(&definition)?.is_some() {
             kubectl.run(&["delete", "kvclusters", "--all", &timeout])?;
         }
         kubectl.run(&["delete", "pod", "load", "--ignore-not-found", "--grace-period=1"])?;
-        wait::until("the pods are deleted", GONE_WITHIN, || {
+        wait::until("the pods are deleted", DELETION_TIMEOUT, || {
             let pods = kubectl.list(&["pods"])?;
             // No clients are left, so skip the routers' grace period.
             let is_lingering =

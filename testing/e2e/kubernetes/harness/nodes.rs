@@ -14,7 +14,7 @@ use super::undo::Undo;
 use super::wait;
 
 /// Time for Kubernetes to notice that a node has failed or recovered.
-pub(crate) const NOTICED_WITHIN: Duration = Duration::from_secs(90);
+pub(crate) const DETECTION_TIMEOUT: Duration = Duration::from_secs(90);
 /// The taints of a node that is down or has only just recovered.
 const NOT_READY: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
@@ -29,23 +29,23 @@ pub(crate) fn names(settings: &'static Settings) -> anyhow::Result<Vec<String>> 
 }
 
 /// Disconnects a node from the network until the guard is dropped.
-pub(crate) fn cut_off(node: &str) -> anyhow::Result<Undo> {
+pub(crate) fn disconnect(node: &str) -> anyhow::Result<Undo> {
     xtask(&["cluster", "disconnect", node])?;
     let node = node.to_owned();
     Ok(Undo::new("cannot reconnect node", move || xtask(&["cluster", "connect", &node])))
 }
 
 /// Powers off a node, or the API server for `control-plane`, until the guard is dropped.
-pub(crate) fn power_off(settings: &'static Settings, machine: &str) -> anyhow::Result<Undo> {
-    let machine = machine.to_owned();
+pub(crate) fn power_off(settings: &'static Settings, node: &str) -> anyhow::Result<Undo> {
+    let node = node.to_owned();
     let switch = move |is_on: bool| {
         let Some(kind) = &settings.kind_cluster else {
-            return xtask(&["cluster", if is_on { "power-on" } else { "power-off" }, &machine]);
+            return xtask(&["cluster", if is_on { "power-on" } else { "power-off" }, &node]);
         };
         // Pause the control plane: two stopped containers might swap addresses on restart.
-        let (verbs, container) = match &*machine {
+        let (verbs, container) = match &*node {
             "control-plane" => (["pause", "unpause"], format!("{kind}-control-plane")),
-            _ => (["kill", "start"], machine.clone()),
+            _ => (["kill", "start"], node.clone()),
         };
         output_of(Command::new("docker").args([verbs[usize::from(is_on)], &container])).map(drop)
     };
@@ -106,17 +106,17 @@ pub(crate) fn wait_ready(
     is_ready: bool,
 ) -> anyhow::Result<()> {
     let kubectl = Kubectl::cluster(settings);
-    wait::until(&format!("node {node} ready: {is_ready}"), NOTICED_WITHIN, || {
+    wait::until(&format!("node {node} ready: {is_ready}"), DETECTION_TIMEOUT, || {
         let found = kubectl.get(&["node", node])?;
-        let is_so = has_condition(&found, "Ready", "True") == is_ready;
-        ensure!(is_so, "{}", found["status"]["conditions"]);
+        let is_met = has_condition(&found, "Ready", "True") == is_ready;
+        ensure!(is_met, "{}", found["status"]["conditions"]);
         Ok(())
     })
 }
 
 /// Waits until nodes that an earlier scenario broke are schedulable again.
 pub(crate) fn wait_all_ready(settings: &'static Settings) -> anyhow::Result<()> {
-    wait::until("all nodes are ready", NOTICED_WITHIN, || {
+    wait::until("all nodes are ready", DETECTION_TIMEOUT, || {
         let taints = "--output=jsonpath={.items[*].spec.taints[*].key}";
         let taints = Kubectl::cluster(settings).run(&["get", "nodes", taints])?;
         ensure!(!NOT_READY.iter().any(|taint| taints.contains(taint)), "{taints}");

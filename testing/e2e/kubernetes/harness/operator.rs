@@ -21,7 +21,7 @@ pub(crate) const RELEASE: &str = "ringkv";
 /// Label selector for the operator's pods.
 pub(crate) const SELECTOR: &str = "app.kubernetes.io/name=ringkv-operator";
 /// Time for the operator to become ready.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Counts the operator's API requests, by verb.
 const REQUESTS_METRIC: &str = "ringkv_operator_requests_total";
 /// Counts the operator's reconciles.
@@ -87,7 +87,7 @@ pub(crate) fn uninstall(settings: &'static Settings) -> anyhow::Result<()> {
 }
 
 fn wait_gone(settings: &'static Settings) -> anyhow::Result<()> {
-    wait::until("the operator's pods are gone", READY_WITHIN, || {
+    wait::until("the operator's pods are gone", READY_TIMEOUT, || {
         let pods = pods(settings)?;
         ensure!(pods.is_empty(), "{} pods", pods.len());
         Ok(())
@@ -96,7 +96,7 @@ fn wait_gone(settings: &'static Settings) -> anyhow::Result<()> {
 
 /// Waits until the operator has exactly one pod and that pod is ready, and returns it.
 pub(crate) fn wait_ready(settings: &'static Settings) -> anyhow::Result<Value> {
-    wait::until("the operator is ready", READY_WITHIN, || match pods(settings)?.as_slice() {
+    wait::until("the operator is ready", READY_TIMEOUT, || match pods(settings)?.as_slice() {
         [pod] if is_ready(pod) => Ok(pod.clone()),
         pods => bail!("{pods:?}"),
     })
@@ -155,8 +155,8 @@ pub(crate) fn reconciles(settings: &'static Settings) -> anyhow::Result<u64> {
 }
 
 /// Waits until the number of completed reconciles exceeds `before`.
-pub(crate) fn wait_looked(settings: &'static Settings, before: u64) -> anyhow::Result<()> {
-    wait::until("the operator reconciles", READY_WITHIN, || {
+pub(crate) fn wait_reconciled(settings: &'static Settings, before: u64) -> anyhow::Result<()> {
+    wait::until("the operator reconciles", READY_TIMEOUT, || {
         let now = reconciles(settings)?;
         ensure!(now > before, "{now} reconciles");
         Ok(())

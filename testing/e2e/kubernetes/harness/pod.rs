@@ -12,7 +12,7 @@ use super::settings::Settings;
 use super::wait;
 
 /// Time for a deleted pod to disappear from the API server.
-const GONE_WITHIN: Duration = Duration::from_secs(60);
+const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Prints the ids of the processes whose cgroup matches `$1` and whose command line matches `$2`.
 const FIND_PROCESSES: &str = r#"for id in $(grep -ls -e "$1" /proc/[0-9]*/cgroup | cut -d/ -f3); do
     if grep -qas -e "$2" "/proc/$id/cmdline"; then echo "$id"; fi
@@ -50,7 +50,7 @@ pub(crate) fn kill(settings: &Settings, kubectl: &Kubectl, pod: &Value) -> anyho
     let (name, uid) = (name(pod), uid(pod));
     kill_processes(settings, pod)?;
     kubectl.run(&["delete", "pod", name, "--grace-period=1", "--wait=false"])?;
-    wait::until(&format!("the old pod {name} is gone"), GONE_WITHIN, || {
+    wait::until(&format!("the old pod {name} is gone"), DELETION_TIMEOUT, || {
         let found = kubectl.find(&["pod", name])?;
         ensure!(found.is_none_or(|found| found["metadata"]["uid"] != *uid), "still exists");
         Ok(())

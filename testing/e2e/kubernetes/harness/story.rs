@@ -7,20 +7,24 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use e2e::story::{Step, compare};
+use e2e::transcript::{Step, compare};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::settings::{Settings, root};
 use super::wait;
 
 /// Time for all commands of a document to finish.
-const TOLD_WITHIN: Duration = Duration::from_secs(420);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(420);
 /// Delimits each command's output in the log.
 const MARK: &str = "@@@";
 
 /// Runs all steps in one shell in the repository root, with `namespace` as kubectl's default, and
 /// checks each step's output. The shell stops at the first command that fails.
-pub(crate) fn tell(settings: &Settings, steps: &[Step], namespace: &str) -> anyhow::Result<()> {
+pub(crate) fn run_steps(
+    settings: &Settings,
+    steps: &[Step],
+    namespace: &str,
+) -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let log = directory.path().join("log");
     let script = directory.path().join("script");
@@ -74,7 +78,7 @@ fn run(settings: &Settings, script: &Path, log: &Path) -> anyhow::Result<()> {
         .stderr(output)
         .spawn()
         .context("cannot start bash")?;
-    let ended = wait::until("the commands finish", TOLD_WITHIN, || {
+    let ended = wait::until("the commands finish", SCRIPT_TIMEOUT, || {
         shell.try_wait()?.with_context(|| fs::read_to_string(log).unwrap_or_default())
     });
     let group = i32::try_from(shell.id()).ok().and_then(Pid::from_raw).context("no process id")?;

@@ -3,23 +3,23 @@
 /// Reverts a change when dropped, however the scenario ends.
 pub(crate) struct Undo {
     /// The message to print if reverting fails.
-    trouble: &'static str,
-    put_back: Box<dyn Fn() -> anyhow::Result<()>>,
+    failure_message: &'static str,
+    revert: Box<dyn Fn() -> anyhow::Result<()>>,
 }
 
 impl Undo {
     pub(crate) fn new(
-        trouble: &'static str,
-        put_back: impl Fn() -> anyhow::Result<()> + 'static,
+        failure_message: &'static str,
+        revert: impl Fn() -> anyhow::Result<()> + 'static,
     ) -> Self {
-        Self { trouble, put_back: Box::new(put_back) }
+        Self { failure_message, revert: Box::new(revert) }
     }
 }
 
 impl Drop for Undo {
     fn drop(&mut self) {
-        if let Err(error) = (self.put_back)() {
-            println!("    {}: {error:#}", self.trouble);
+        if let Err(error) = (self.revert)() {
+            println!("    {}: {error:#}", self.failure_message);
         }
     }
 }

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often a condition that must keep holding is checked.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polls until `condition` succeeds. A timeout error includes the condition's last error.
 pub(crate) fn until<T>(
@@ -21,7 +21,7 @@ pub(crate) fn until<T>(
         if seen.is_ok() || Instant::now() >= deadline {
             return seen.with_context(|| format!("timed out after {limit:?} waiting until {what}"));
         }
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -32,10 +32,11 @@ pub(crate) fn throughout(
     time: Duration,
     mut condition: impl FnMut() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let began = Instant::now();
-    while began.elapsed() < time {
-        condition().with_context(|| format!("{what}: violated after {:.1?}", began.elapsed()))?;
-        thread::sleep(CHECK_EVERY);
+    let started_at = Instant::now();
+    while started_at.elapsed() < time {
+        condition()
+            .with_context(|| format!("{what}: violated after {:.1?}", started_at.elapsed()))?;
+        thread::sleep(CHECK_INTERVAL);
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use super::pod::{is_ready, name};
 use super::wait;
 
 /// Time for a watch to report the existing objects.
-const BEGINS_WITHIN: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running watch. Its first events describe the objects that already exist.
 pub(crate) struct Watch {
@@ -26,7 +26,7 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// Watches a cluster's storage pods.
-    pub(crate) fn servers(cluster: &Cluster) -> anyhow::Result<Self> {
+    pub(crate) fn storage_pods(cluster: &Cluster) -> anyhow::Result<Self> {
         let selector =
             format!("ringkv.dev/cluster={},app.kubernetes.io/component=node", cluster.name);
         Self::start(cluster, &["pods", "--selector", &selector])
@@ -38,7 +38,7 @@ impl Watch {
     }
 
     /// Watches a cluster's PVCs.
-    pub(crate) fn claims(cluster: &Cluster) -> anyhow::Result<Self> {
+    pub(crate) fn pvcs(cluster: &Cluster) -> anyhow::Result<Self> {
         Self::start(cluster, &["persistentvolumeclaims", &cluster.selector()])
     }
 
@@ -48,7 +48,7 @@ impl Watch {
         let mut command = cluster.kubectl.command(&[&["get"], what, &flags].concat());
         command.stdin(Stdio::null()).stdout(output.reopen()?).stderr(Stdio::null());
         let watch = Self { child: command.spawn().context("cannot start kubectl")?, output };
-        wait::until("the watch starts", BEGINS_WITHIN, || {
+        wait::until("the watch starts", START_TIMEOUT, || {
             ensure!(watch.output.as_file().metadata()?.len() > 0, "no events yet");
             Ok(())
         })?;
@@ -96,20 +96,20 @@ impl Event {
 }
 
 /// Checks that some ready pod became unready, and that no two were unready at the same time.
-pub(crate) fn require_one_by_one(events: &[Event]) -> anyhow::Result<()> {
+pub(crate) fn require_one_at_a_time(events: &[Event]) -> anyhow::Result<()> {
     let mut ready: BTreeMap<String, bool> = BTreeMap::new();
-    let mut was_away = false;
+    let mut was_unready = false;
     for event in events {
         let is_ready = !event.is_deletion && is_ready(&event.object);
         let name = name(&event.object).to_owned();
         if is_ready || ready.contains_key(&name) {
             ready.insert(name, is_ready);
         }
-        let away: Vec<&String> =
+        let unready: Vec<&String> =
             ready.iter().filter(|(_, is_ready)| !**is_ready).map(|(name, _)| name).collect();
-        ensure!(away.len() <= 1, "several pods were unready at once: {away:?}");
-        was_away |= !away.is_empty();
+        ensure!(unready.len() <= 1, "several pods were unready at once: {unready:?}");
+        was_unready |= !unready.is_empty();
     }
-    ensure!(was_away, "no pod became unready");
+    ensure!(was_unready, "no pod became unready");
     Ok(())
 }

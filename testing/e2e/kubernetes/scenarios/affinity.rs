@@ -10,7 +10,7 @@ use super::drain::node_of;
 use super::small;
 use crate::harness::cluster::Cluster;
 use crate::harness::kubectl::Kubectl;
-use crate::harness::namespace::scenario_alone;
+use crate::harness::namespace::exclusive_scenario;
 use crate::harness::nodes;
 use crate::harness::pool::Pool;
 use crate::harness::settings::Settings;
@@ -20,7 +20,7 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 
 #[test]
 fn pods_with_a_node_affinity_are_spread_without_zones() -> anyhow::Result<()> {
-    scenario_alone("affinity", |namespace| {
+    exclusive_scenario("affinity", |namespace| {
         if !namespace.settings.can_kill("nodes lose their zones") {
             return Ok(());
         }

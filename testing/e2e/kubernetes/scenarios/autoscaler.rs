@@ -12,7 +12,7 @@ use crate::harness::pod::has_condition;
 use crate::harness::wait;
 
 /// The autoscaler syncs every 15 s.
-const LOOKED_WITHIN: Duration = Duration::from_secs(60);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn an_autoscaler_reads_and_scales() -> anyhow::Result<()> {
@@ -29,7 +29,7 @@ fn an_autoscaler_reads_and_scales() -> anyhow::Result<()> {
 
         namespace.kubectl.apply(&autoscaler())?;
         cluster.wait_settled(2)?;
-        let found = wait::until("the autoscaler sees two pods", LOOKED_WITHIN, || {
+        let found = wait::until("the autoscaler sees two pods", SYNC_TIMEOUT, || {
             let found = namespace.kubectl.get(&["horizontalpodautoscaler", "demo"])?;
             let sees = found["status"]["currentReplicas"] == 2;
             ensure!(sees && has_condition(&found, "AbleToScale", "True"), "{}", found["status"]);

@@ -9,9 +9,9 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use super::small;
-use crate::harness::cluster::{AVAILABLE_WITHIN, Cluster};
+use crate::harness::cluster::{AVAILABLE_TIMEOUT, Cluster};
 use crate::harness::kubectl::Kubectl;
-use crate::harness::namespace::{DEFINITION, Namespace, scenario, scenario_alone};
+use crate::harness::namespace::{CRD_NAME, Namespace, exclusive_scenario, scenario};
 use crate::harness::settings::files_in;
 use crate::harness::undo::Undo;
 use crate::harness::wait;
@@ -43,7 +43,7 @@ fn every_bad_manifest_is_refused_with_a_remedy() -> anyhow::Result<()> {
 
 #[test]
 fn an_unparsable_resource_does_not_block_the_others() -> anyhow::Result<()> {
-    scenario_alone("unreadable", |namespace| {
+    exclusive_scenario("unreadable", |namespace| {
         let loosened = loosen(namespace)?;
         let broken = Cluster::existing(namespace, "broken");
         drop(loosened);
@@ -59,15 +59,15 @@ fn an_unparsable_resource_does_not_block_the_others() -> anyhow::Result<()> {
 /// Returns the comment on a file's first line, and the file's YAML documents.
 fn documents(file: &PathBuf) -> anyhow::Result<(String, Vec<String>)> {
     let text = fs::read_to_string(file)?;
-    let says = text.lines().next().and_then(|line| line.strip_prefix("# "));
-    let says = says.context("the first line is not a comment")?.to_owned();
-    Ok((says, text.split("\n---\n").map(ToOwned::to_owned).collect()))
+    let expected = text.lines().next().and_then(|line| line.strip_prefix("# "));
+    let expected = expected.context("the first line is not a comment")?.to_owned();
+    Ok((expected, text.split("\n---\n").map(ToOwned::to_owned).collect()))
 }
 
 /// Checks that all documents but the last are accepted, and that the last is rejected with the
 /// message on the file's first line.
 fn require_refused(namespace: &Namespace, file: &PathBuf) -> anyhow::Result<()> {
-    let (says, documents) = documents(file)?;
+    let (expected, documents) = documents(file)?;
     let (bad, earlier) = documents.split_last().context("no document")?;
     for document in earlier {
         let applied = namespace.kubectl.feed(&["apply", "--filename=-"], Some(document));
@@ -76,7 +76,7 @@ fn require_refused(namespace: &Namespace, file: &PathBuf) -> anyhow::Result<()> 
         if document.contains("\n  copies: 0/3") {
             Cluster::existing(namespace, "demo").wait(
                 "the status is written",
-                AVAILABLE_WITHIN,
+                AVAILABLE_TIMEOUT,
                 |it| it["status"]["copies"] == "0/3",
             )?;
         }
@@ -87,14 +87,14 @@ fn require_refused(namespace: &Namespace, file: &PathBuf) -> anyhow::Result<()> 
         namespace.kubectl.run(&[&["delete", "kvclusters"], &flags[..]].concat())?;
     }
     let refusal = refusal?;
-    ensure!(refusal.contains(&says), "expected {says:?}, got: {refusal}");
+    ensure!(refusal.contains(&expected), "expected {expected:?}, got: {refusal}");
     Ok(())
 }
 
 /// Removes the CRD's schema until the guard is dropped, and applies a resource that violates it.
 fn loosen(namespace: &Namespace) -> anyhow::Result<Undo> {
     let kubectl = Kubectl::cluster(namespace.settings);
-    let resource = ["customresourcedefinition", DEFINITION];
+    let resource = ["customresourcedefinition", CRD_NAME];
     let versions = kubectl.get(&resource)?["spec"]["versions"].clone();
     let mut loose = versions.clone();
     let schema = &mut loose[0]["schema"]["openAPIV3Schema"];

@@ -15,10 +15,10 @@ use e2e::random::Random;
 use super::small;
 use crate::harness::cluster::Cluster;
 use crate::harness::load::{Load, Settings};
-use crate::harness::namespace::scenario_alone;
+use crate::harness::namespace::exclusive_scenario;
 use crate::harness::operator;
 
-const MAX_SERVERS: u32 = 9;
+const MAX_SHARDS: u32 = 9;
 /// A loop starts no further change after this time, or after `MAX_CHANGES` changes.
 const LOOP_FOR: Duration = Duration::from_secs(75);
 const MAX_CHANGES: u32 = 12;
@@ -28,7 +28,7 @@ const LOAD: Settings = Settings { keys: 6_000, value_bytes: 200, rate: 400 };
 fn random_scaling_under_load() -> anyhow::Result<()> {
     let seed = number("RINGKV_CHAOS_SEED")?.unwrap_or_else(unix_ms);
     let loops = number("RINGKV_CHAOS_LOOPS")?.unwrap_or(1);
-    scenario_alone("chaos", |namespace| {
+    exclusive_scenario("chaos", |namespace| {
         println!("    seed {seed}; rerun: RINGKV_CHAOS_SEED={seed} RINGKV_CHAOS_LOOPS={loops}");
         let mut random = Random::new(seed);
         let cluster = Cluster::start(namespace, "demo", &small(3))?;
@@ -42,35 +42,35 @@ fn random_scaling_under_load() -> anyhow::Result<()> {
 /// Scales to several random sizes, then waits for the last and checks that only its PVCs remain.
 fn one_loop(cluster: &Cluster, random: &mut Random) -> anyhow::Result<()> {
     let load = Load::start(cluster, LOAD, None)?;
-    let began = Instant::now();
-    let mut story = Vec::new();
+    let started_at = Instant::now();
+    let mut steps = Vec::new();
     for _ in 0..MAX_CHANGES {
-        if began.elapsed() > LOOP_FOR {
+        if started_at.elapsed() > LOOP_FOR {
             break;
         }
-        let servers = number_of_servers(random)?;
-        cluster.scale(servers)?;
-        story.push(servers.to_string());
+        let shards = number_of_shards(random)?;
+        cluster.scale(shards)?;
+        steps.push(shards.to_string());
         match random.below(4) {
             // Start the next change immediately.
             0 => {}
             1 => {
                 operator::kill(cluster.settings)?;
-                story.push("operator killed".to_owned());
+                steps.push("operator killed".to_owned());
             }
-            _ => cluster.wait_settled(servers).map(drop)?,
+            _ => cluster.wait_settled(shards).map(drop)?,
         }
     }
-    let servers = number_of_servers(random)?;
-    cluster.scale(servers)?;
-    cluster.wait_settled(servers)?;
-    cluster.wait_claims(0..servers)?;
-    println!("    {}, and finally {servers}, in {:.0?}", story.join(", "), began.elapsed());
+    let shards = number_of_shards(random)?;
+    cluster.scale(shards)?;
+    cluster.wait_settled(shards)?;
+    cluster.wait_pvcs(0..shards)?;
+    println!("    {}, and finally {shards}, in {:.0?}", steps.join(", "), started_at.elapsed());
     load.finish().map(drop)
 }
 
-fn number_of_servers(random: &mut Random) -> anyhow::Result<usize> {
-    Ok(usize::try_from(1 + random.below(MAX_SERVERS))?)
+fn number_of_shards(random: &mut Random) -> anyhow::Result<usize> {
+    Ok(usize::try_from(1 + random.below(MAX_SHARDS))?)
 }
 
 fn number(variable: &str) -> anyhow::Result<Option<u64>> {

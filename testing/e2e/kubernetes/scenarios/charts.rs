@@ -29,7 +29,7 @@ fn charts_are_clean_and_render_valid_manifests() -> anyhow::Result<()> {
             for values in &sets {
                 let values = values.display().to_string();
                 helm(namespace.settings, &["lint", "--strict", &path, "--values", &values])?;
-                require_taken(namespace, &path, &values)?;
+                require_accepted(namespace, &path, &values)?;
             }
             println!("    {chart}: {} sets of values", sets.len());
         }
@@ -60,7 +60,7 @@ fn a_cluster_installed_by_the_chart_passes_helm_test() -> anyhow::Result<()> {
         cluster.patch_spec(&json!({ "paused": false }))?;
         cluster.wait_settled(2)?;
         helm(settings, &["uninstall", "demo", "--namespace", &namespace.name, "--wait"])?;
-        cluster.wait_claims(0..0)
+        cluster.wait_pvcs(0..0)
     })
 }
 
@@ -115,7 +115,7 @@ fn require_argo_cd_health(cluster: &Cluster, ready_resource: &Value) -> anyhow::
     };
     let (ready, unready) = (["Ready", "True", "Running"], ["Ready", "False", "Scaling"]);
     let shared = ["Degraded", "True", "SharedMachine"];
-    let away = ["Degraded", "True", "ServersUnavailable"];
+    let unavailable = ["Degraded", "True", "ServersUnavailable"];
     let cases = [
         (json!({ "observedGeneration": -1 }), "Progressing"),
         (status(1, &[ready]), "Progressing"),
@@ -123,20 +123,20 @@ fn require_argo_cd_health(cluster: &Cluster, ready_resource: &Value) -> anyhow::
         (status(2, &[ready, shared]), "Healthy"),
         (status(2, &[unready, shared]), "Progressing"),
         (status(2, &[unready, ["Degraded", "False", "Running"]]), "Progressing"),
-        (status(2, &[unready, away]), "Degraded"),
-        (status(2, &[unready, away, ["Progressing", "True", "Rolling"]]), "Progressing"),
+        (status(2, &[unready, unavailable]), "Degraded"),
+        (status(2, &[unready, unavailable, ["Progressing", "True", "Rolling"]]), "Progressing"),
         (status(2, &[unready, ["Stalled", "True", "InvalidSpec"]]), "Degraded"),
         (status(2, &[["Ready", "False", "Paused"]]), "Suspended"),
     ];
     let cases = cases.map(|(status, health)| {
         (command(&json!({ "metadata": { "generation": 2 }, "status": status })), health)
     });
-    cluster.require_answers(&[(&command(ready_resource), "Healthy")])?;
-    cluster.require_answers(&cases.each_ref().map(|(command, health)| (command.as_str(), *health)))
+    cluster.require_replies(&[(&command(ready_resource), "Healthy")])?;
+    cluster.require_replies(&cases.each_ref().map(|(command, health)| (command.as_str(), *health)))
 }
 
 /// Checks that the API server accepts everything that the chart renders for these values.
-fn require_taken(namespace: &Namespace, path: &str, values: &str) -> anyhow::Result<()> {
+fn require_accepted(namespace: &Namespace, path: &str, values: &str) -> anyhow::Result<()> {
     let arguments = ["template", "demo", path, "--namespace", &namespace.name, "--values", values];
     let rendered = helm(namespace.settings, &arguments)?;
     let documents = rendered.split("\n---\n").filter(|text| !text.contains(MONITORING));

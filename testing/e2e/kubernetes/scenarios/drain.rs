@@ -11,44 +11,44 @@ use serde_json::Value;
 use super::small;
 use crate::harness::cluster::Cluster;
 use crate::harness::load::{Load, Settings};
-use crate::harness::namespace::scenario_alone;
+use crate::harness::namespace::exclusive_scenario;
 use crate::harness::nodes;
-use crate::harness::watch::{Watch, require_one_by_one};
+use crate::harness::watch::{Watch, require_one_at_a_time};
 
 #[test]
 fn a_node_is_drained_under_load() -> anyhow::Result<()> {
-    scenario_alone("drain", |namespace| {
+    exclusive_scenario("drain", |namespace| {
         let nodes = nodes::names(namespace.settings)?;
-        let [quiet, drained, ..] = nodes.as_slice() else {
+        let [client_node, drained, ..] = nodes.as_slice() else {
             println!("    skipped: a drain needs two nodes");
             return Ok(());
         };
-        let servers = nodes.len().min(3);
-        let cluster = Cluster::start(namespace, "demo", &small(servers))?;
+        let shards = nodes.len().min(3);
+        let cluster = Cluster::start(namespace, "demo", &small(shards))?;
         let places = cluster.pods("node")?;
         let spread: BTreeSet<&str> = places.values().map(node_of).collect();
-        ensure!(spread.len() == servers, "the storage pods are not spread: {spread:?}");
+        ensure!(spread.len() == shards, "the storage pods are not spread: {spread:?}");
         let routers = cluster.pods("router")?;
         let spread: BTreeSet<&str> = routers.values().map(node_of).collect();
         ensure!(spread.len() == routers.len(), "the routers are not spread: {spread:?}");
 
-        let mut load = Load::start(&cluster, Settings::default(), Some(quiet))?;
-        let watch = Watch::servers(&cluster)?;
-        let began = unix_ms();
+        let mut load = Load::start(&cluster, Settings::default(), Some(client_node))?;
+        let watch = Watch::storage_pods(&cluster)?;
+        let started_at = unix_ms();
         let node = nodes::drain(namespace.settings, drained)?;
         let left = cluster.pods("node")?.values().filter(|pod| node_of(pod) == drained).count();
         ensure!(left == 0, "{left} storage pods are left on the drained node");
         // Uncordon first, because a pod with a node-bound volume waits for its node.
         drop(node);
-        cluster.wait_settled(servers)?;
+        cluster.wait_settled(shards)?;
         cluster.wait_routers()?;
         for (name, pod) in &places {
             if node_of(pod) == drained {
-                load.note_outage(Victim::Server(name.clone()), began);
+                load.record_outage(Victim::Shard(name.clone()), started_at);
             }
         }
-        load.note_outage(Victim::Router, began);
-        require_one_by_one(&watch.stop()?)?;
+        load.record_outage(Victim::Router, started_at);
+        require_one_at_a_time(&watch.stop()?)?;
         load.finish().map(drop)
     })
 }

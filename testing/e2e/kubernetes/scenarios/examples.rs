@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 
-use crate::harness::cluster::{AVAILABLE_WITHIN, Cluster};
+use crate::harness::cluster::{AVAILABLE_TIMEOUT, Cluster};
 use crate::harness::namespace::scenario;
 use crate::harness::settings::files_in;
 
@@ -25,7 +25,7 @@ fn examples_are_accepted_and_run() -> anyhow::Result<()> {
             for resource in namespace.kubectl.list(&["kvclusters"])? {
                 let name = crate::harness::pod::name(&resource).to_owned();
                 let cluster = Cluster::existing(namespace, &name);
-                cluster.wait_condition("Available", "True", AVAILABLE_WITHIN)?;
+                cluster.wait_condition("Available", "True", AVAILABLE_TIMEOUT)?;
                 require_access(&cluster)?;
             }
             namespace.kubectl.run(&["delete", "--filename", &path, "--timeout=90s"])?;
@@ -38,7 +38,7 @@ fn examples_are_accepted_and_run() -> anyhow::Result<()> {
 fn require_access(cluster: &Cluster) -> anyhow::Result<()> {
     let auth = cluster.get()?["spec"]["auth"].clone();
     if auth.is_null() {
-        return cluster.require_answers(&[("SET a 1", "OK"), ("GET a", "1")]);
+        return cluster.require_replies(&[("SET a 1", "OK"), ("GET a", "1")]);
     }
     let refused = cluster.redis(&["GET a", "AUTH wrong", "GET a"])?;
     ensure!(refused.iter().all(|text| text.starts_with('-')), "without a password: {refused:?}");
@@ -48,5 +48,5 @@ fn require_access(cluster: &Cluster) -> anyhow::Result<()> {
     let password = cluster.kubectl.run(&["get", "secret", secret, template])?;
     ensure!(password.len() >= 16, "the password has only {} characters", password.len());
     let auth = format!("AUTH {password}");
-    cluster.require_answers(&[(&auth, "OK"), ("SET a 1", "OK"), ("GET a", "1")])
+    cluster.require_replies(&[(&auth, "OK"), ("SET a 1", "OK"), ("GET a", "1")])
 }

@@ -12,21 +12,21 @@ use super::small;
 use crate::harness::cluster::{Cluster, condition};
 use crate::harness::kubectl::Kubectl;
 use crate::harness::load::{Load, Settings};
-use crate::harness::namespace::{scenario, scenario_alone};
+use crate::harness::namespace::{exclusive_scenario, scenario};
 use crate::harness::pod::name;
 use crate::harness::undo::Undo;
 use crate::harness::{operator, settings, wait};
 
 const BINDING: &str = "validatingadmissionpolicybinding";
 /// Time for the API server to pick up a new or deleted policy.
-const KNOWN_WITHIN: Duration = Duration::from_secs(30);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn only_the_operator_can_scale_the_statefulset() -> anyhow::Result<()> {
-    scenario_alone("guards", |namespace| {
+    exclusive_scenario("guards", |namespace| {
         let cluster = Cluster::start(namespace, "demo", &small(3))?;
         let scale = ["scale", "statefulset/demo", "--replicas=1"];
-        let refusal = wait::until("the policy is enforced", KNOWN_WITHIN, || {
+        let refusal = wait::until("the policy is enforced", PROPAGATION_TIMEOUT, || {
             namespace.kubectl.refused(&scale, None)
         })?;
         require_remedy(&refusal)?;
@@ -36,16 +36,16 @@ fn only_the_operator_can_scale_the_statefulset() -> anyhow::Result<()> {
         cluster.wait_settled(3)?;
 
         let mut load = Load::start(&cluster, Settings::default(), None)?;
-        let began = unix_ms();
+        let started_at = unix_ms();
         let generation = generation(&cluster)?;
         let binding = unbind(namespace.settings)?;
-        wait::until("scaling succeeds without the policy", KNOWN_WITHIN, || {
+        wait::until("scaling succeeds without the policy", PROPAGATION_TIMEOUT, || {
             namespace.kubectl.run(&scale)
         })?;
         wait_undone(&cluster, generation + 2)?;
         cluster.wait_settled(3)?;
-        load.note_outage(Victim::Server(cluster.server(1)), began);
-        load.note_outage(Victim::Server(cluster.server(2)), began);
+        load.record_outage(Victim::Shard(cluster.shard(1)), started_at);
+        load.record_outage(Victim::Shard(cluster.shard(2)), started_at);
         drop(binding);
         load.finish().map(drop)
     })
@@ -55,10 +55,10 @@ fn only_the_operator_can_scale_the_statefulset() -> anyhow::Result<()> {
 fn a_user_can_pause_the_operator_and_override_the_policy() -> anyhow::Result<()> {
     scenario("break-glass", |namespace| {
         let cluster = Cluster::start(namespace, "demo", &small(2))?;
-        cluster.require_answers(&[("SET a 1", "OK"), ("SET b 2", "OK")])?;
+        cluster.require_replies(&[("SET a 1", "OK"), ("SET b 2", "OK")])?;
         cluster.patch_spec(&json!({ "paused": true }))?;
         cluster.scale(3)?;
-        cluster.wait("the status reports the pause", KNOWN_WITHIN, |resource| {
+        cluster.wait("the status reports the pause", PROPAGATION_TIMEOUT, |resource| {
             let seen = &resource["status"]["observedGeneration"];
             *seen == resource["metadata"]["generation"]
                 && condition(resource, "Progressing").is_some_and(|it| it["reason"] == "Paused")
@@ -70,14 +70,14 @@ fn a_user_can_pause_the_operator_and_override_the_policy() -> anyhow::Result<()>
             "spec": { "replicas": 1 },
         });
         namespace.kubectl.patch(&["statefulset", "demo"], &patch)?;
-        wait::until("the storage pod is gone", KNOWN_WITHIN, || {
-            let servers = cluster.pods("node")?.len();
-            ensure!(servers == 1, "{servers} storage pods");
+        wait::until("the storage pod is gone", PROPAGATION_TIMEOUT, || {
+            let shards = cluster.pods("node")?.len();
+            ensure!(shards == 1, "{shards} storage pods");
             Ok(())
         })?;
         cluster.patch_spec(&json!({ "paused": false }))?;
         cluster.wait_settled(3)?;
-        cluster.require_answers(&[("GET a", "1"), ("GET b", "2")])
+        cluster.require_replies(&[("GET a", "1"), ("GET b", "2")])
     })
 }
 
@@ -94,7 +94,7 @@ fn generation(cluster: &Cluster) -> anyhow::Result<u64> {
 }
 
 fn wait_undone(cluster: &Cluster, generation: u64) -> anyhow::Result<()> {
-    wait::until("the operator reverts the change", KNOWN_WITHIN, || {
+    wait::until("the operator reverts the change", PROPAGATION_TIMEOUT, || {
         let set = cluster.kubectl.get(&["statefulset", "demo"])?;
         let is_newer = set["metadata"]["generation"].as_u64() >= Some(generation);
         ensure!(is_newer && set["spec"]["replicas"] == 3, "{}", set["spec"]["replicas"]);

@@ -4,7 +4,7 @@
 use anyhow::ensure;
 use serde_json::{Value, json};
 
-use crate::harness::cluster::{Cluster, SETTLED_WITHIN};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
 use crate::harness::helm::helm;
 use crate::harness::namespace::{Namespace, scenario};
 use crate::harness::nodes;
@@ -28,12 +28,12 @@ fn helm_waits_for_ready_and_an_upgrade_keeps_the_replication_factor() -> anyhow:
         });
         let installed = run(namespace, "install", &values, &["--wait", "--timeout=8s"]);
         ensure!(installed.is_err(), "helm succeeded although no storage pod is scheduled");
-        cluster.wait_condition("Ready", "False", SETTLED_WITHIN)?;
+        cluster.wait_condition("Ready", "False", SETTLE_TIMEOUT)?;
         nodes::names(namespace.settings)?.iter().try_for_each(|node| pool.add(node))?;
         run(namespace, "upgrade", &values, &["--wait", "--timeout=120s"])?;
         let resource = cluster.get()?;
         ensure!(has_condition(&resource, "Ready", "True"), "{}", resource["status"]);
-        cluster.require_answers(&[("SET a 1", "OK")])?;
+        cluster.require_replies(&[("SET a 1", "OK")])?;
         for pod in cluster.pods("node")?.values().chain(cluster.pods("router")?.values()) {
             let context = &pod["spec"]["securityContext"];
             let is_given = context["runAsUser"] == ARBITRARY_USER;
@@ -55,7 +55,7 @@ fn helm_waits_for_ready_and_an_upgrade_keeps_the_replication_factor() -> anyhow:
         let status = &cluster.get()?["status"];
         ensure!(status["copies"] == "1/1", "{status}");
         cluster.wait_warning("ReplicationFactorLowered")?;
-        cluster.require_answers(&[("GET a", "1")])
+        cluster.require_replies(&[("GET a", "1")])
     })
 }
 

@@ -5,10 +5,10 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use super::small;
-use crate::harness::cluster::{AVAILABLE_WITHIN, Cluster};
+use crate::harness::cluster::{AVAILABLE_TIMEOUT, Cluster};
 use crate::harness::helm::helm;
 use crate::harness::kubectl::Kubectl;
-use crate::harness::namespace::{DEFINITION, Namespace, scenario, scenario_alone};
+use crate::harness::namespace::{CRD_NAME, Namespace, exclusive_scenario, scenario};
 use crate::harness::operator;
 use crate::harness::undo::Undo;
 
@@ -20,13 +20,13 @@ fn clusters_in_two_namespaces_are_independent() -> anyhow::Result<()> {
             (Cluster::start(ours, "demo", &small(2))?, Cluster::start(&theirs, "demo", &small(2))?);
         let ids = (id(&mine)?, id(&yours)?);
         ensure!(ids.0 != ids.1, "both clusters have the id {}", ids.0);
-        mine.require_answers(&[("SET a mine", "OK"), ("GET a", "mine")])?;
-        yours.require_answers(&[("GET a", "(nil)"), ("SET a yours", "OK")])?;
+        mine.require_replies(&[("SET a mine", "OK"), ("GET a", "mine")])?;
+        yours.require_replies(&[("GET a", "(nil)"), ("SET a yours", "OK")])?;
         mine.scale(3)?;
         mine.wait_settled(3)?;
         yours.wait_settled(2)?;
         mine.delete()?;
-        yours.require_answers(&[("GET a", "yours")])?;
+        yours.require_replies(&[("GET a", "yours")])?;
         theirs.delete()
     })
 }
@@ -37,7 +37,7 @@ fn id(cluster: &Cluster) -> anyhow::Result<Value> {
 
 #[test]
 fn a_namespaced_installation_needs_no_cluster_role() -> anyhow::Result<()> {
-    scenario_alone("one-namespace", |namespace| {
+    exclusive_scenario("one-namespace", |namespace| {
         let outside = Namespace::create(namespace.settings, "elsewhere")?;
         operator::uninstall(namespace.settings)?;
         let installed = install(namespace)?;
@@ -57,7 +57,7 @@ fn a_namespaced_installation_needs_no_cluster_role() -> anyhow::Result<()> {
         cluster.delete()?;
         drop(installed);
         operator::ensure(namespace.settings)?;
-        ignored.wait_condition("Available", "True", AVAILABLE_WITHIN)?;
+        ignored.wait_condition("Available", "True", AVAILABLE_TIMEOUT)?;
         outside.delete()
     })
 }
@@ -79,8 +79,8 @@ fn install(namespace: &Namespace) -> anyhow::Result<Undo> {
 }
 
 /// Checks that the CRD exists. It must outlive every Helm release.
-pub(super) fn require_definition(namespace: &Namespace) -> anyhow::Result<()> {
+pub(super) fn require_crd(namespace: &Namespace) -> anyhow::Result<()> {
     let kubectl = Kubectl::cluster(namespace.settings);
-    let definition = kubectl.find(&["customresourcedefinition", DEFINITION])?;
+    let definition = kubectl.find(&["customresourcedefinition", CRD_NAME])?;
     definition.map(drop).context("the CRD is gone")
 }

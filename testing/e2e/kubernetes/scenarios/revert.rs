@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::slow;
 use crate::harness::cluster::Cluster;
 use crate::harness::load::{Load, Settings};
-use crate::harness::namespace::{scenario, scenario_alone};
+use crate::harness::namespace::{exclusive_scenario, scenario};
 use crate::harness::operator;
 
 const BYTES_PER_SECOND: u32 = 60_000;
@@ -23,7 +23,7 @@ fn scaling_can_be_reverted() -> anyhow::Result<()> {
         let before = uids(&cluster)?;
 
         cluster.scale(2)?;
-        let half = cluster.wait_moving()?;
+        let half = cluster.wait_rebalancing()?;
         println!("    reverting at {}", half["status"]["rebalance"]);
         cluster.scale(4)?;
         cluster.wait_settled(4)?;
@@ -32,7 +32,7 @@ fn scaling_can_be_reverted() -> anyhow::Result<()> {
         cluster.scale(9)?;
         cluster.scale(4)?;
         cluster.wait_settled(4)?;
-        cluster.wait_claims(0..4)?;
+        cluster.wait_pvcs(0..4)?;
         ensure!(uids(&cluster)? == before, "a pod was replaced by a change that was corrected");
 
         load.finish().map(drop)
@@ -41,7 +41,7 @@ fn scaling_can_be_reverted() -> anyhow::Result<()> {
 
 #[test]
 fn scaling_to_the_current_size_writes_nothing() -> anyhow::Result<()> {
-    scenario_alone("same-size", |namespace| {
+    exclusive_scenario("same-size", |namespace| {
         let cluster = Cluster::start(namespace, "demo", &super::small(2))?;
         let mut before = versions(&cluster)?;
         let requests = operator::requests(cluster.settings)?;
@@ -50,9 +50,9 @@ fn scaling_to_the_current_size_writes_nothing() -> anyhow::Result<()> {
         cluster.patch_spec(&applied)?;
         // A new label triggers a reconcile. Once that completes, the operator has seen the changes
         // above.
-        let looks = operator::reconciles(cluster.settings)?;
+        let reconciles = operator::reconciles(cluster.settings)?;
         cluster.kubectl.run(&["label", "kvcluster", "demo", "seen=yes"])?;
-        operator::wait_looked(cluster.settings, looks)?;
+        operator::wait_reconciled(cluster.settings, reconciles)?;
         let reads = ["\"read\"", "\"watch\""];
         let writes = operator::requests_since(cluster.settings, &requests, &reads)?;
         ensure!(writes.is_empty(), "the operator wrote: {writes:?}");

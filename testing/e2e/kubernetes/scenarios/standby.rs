@@ -9,19 +9,19 @@ use super::slow;
 use crate::harness::cluster::Cluster;
 use crate::harness::kubectl::Kubectl;
 use crate::harness::load::{self, Load};
-use crate::harness::namespace::scenario_alone;
+use crate::harness::namespace::exclusive_scenario;
 use crate::harness::pod::{self, is_ready};
 use crate::harness::settings::Settings;
 use crate::harness::undo::Undo;
 use crate::harness::{operator, wait};
 
-const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(60);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
 const BYTES_PER_SECOND: u32 = 60_000;
 const LOAD: load::Settings = load::Settings { keys: 6_000, value_bytes: 400, rate: 300 };
 
 #[test]
 fn a_standby_operator_takes_over_during_a_rebalance() -> anyhow::Result<()> {
-    scenario_alone("standby", |namespace| {
+    exclusive_scenario("standby", |namespace| {
         let settings = namespace.settings;
         let cluster = Cluster::start(namespace, "demo", &slow(2, BYTES_PER_SECOND))?;
         let load = Load::start(&cluster, LOAD, None)?;
@@ -31,16 +31,16 @@ fn a_standby_operator_takes_over_during_a_rebalance() -> anyhow::Result<()> {
         };
         let _one_again = Undo::new("cannot scale the operator back to one", one_again);
         scale(settings, 2)?;
-        wait::until("two operators are ready", TAKEN_OVER_WITHIN, || {
+        wait::until("two operators are ready", TAKEOVER_TIMEOUT, || {
             let ready = operator::pods(settings)?.iter().filter(|pod| is_ready(pod)).count();
             ensure!(ready == 2, "{ready} are ready");
             Ok(())
         })?;
         let first = leader(settings)?;
         cluster.scale(3)?;
-        cluster.wait_moving()?;
+        cluster.wait_rebalancing()?;
         pod::kill(settings, &Kubectl::of(settings, operator::NAMESPACE), &first)?;
-        let next = wait::until("the standby is the leader", TAKEN_OVER_WITHIN, || {
+        let next = wait::until("the standby is the leader", TAKEOVER_TIMEOUT, || {
             let leader = leader(settings)?;
             ensure!(pod::name(&leader) != pod::name(&first), "the killed pod holds the Lease");
             Ok(leader)

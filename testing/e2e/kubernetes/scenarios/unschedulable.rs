@@ -13,7 +13,7 @@ use crate::harness::nodes;
 use crate::harness::pod::has_condition;
 use crate::harness::wait;
 
-const NOTICED_WITHIN: Duration = Duration::from_secs(60);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn an_unschedulable_pod_is_reported_and_can_be_removed() -> anyhow::Result<()> {
@@ -32,20 +32,20 @@ fn an_unschedulable_pod_is_reported_and_can_be_removed() -> anyhow::Result<()> {
         } } });
         let cluster = Cluster::start(namespace, "demo", &spec)?;
         cluster.scale(nodes + 1)?;
-        let homeless = cluster.server(nodes);
-        wait::until("the pod is unschedulable", NOTICED_WITHIN, || {
-            let pod = cluster.pod(&homeless)?;
+        let unschedulable = cluster.shard(nodes);
+        wait::until("the pod is unschedulable", DETECTION_TIMEOUT, || {
+            let pod = cluster.pod(&unschedulable)?;
             ensure!(has_condition(&pod, "PodScheduled", "False"), "{}", pod["status"]);
             Ok(())
         })?;
-        cluster.wait("the condition names the pod", NOTICED_WITHIN, |resource| {
-            resource["status"]["conditions"].to_string().contains(&homeless)
+        cluster.wait("the condition names the pod", DETECTION_TIMEOUT, |resource| {
+            resource["status"]["conditions"].to_string().contains(&unschedulable)
         })?;
         ensure!(has_condition(&cluster.get()?, "Available", "True"), "the cluster is unavailable");
-        cluster.require_answers(&[("SET a 1", "OK"), ("GET a", "1")])?;
+        cluster.require_replies(&[("SET a 1", "OK"), ("GET a", "1")])?;
 
         cluster.scale(nodes)?;
         cluster.wait_settled(nodes)?;
-        cluster.wait_claims(0..nodes)
+        cluster.wait_pvcs(0..nodes)
     })
 }

@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use super::small;
-use crate::harness::cluster::{Cluster, SETTLED_WITHIN};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
 use crate::harness::kubectl::Kubectl;
 use crate::harness::namespace::{Namespace, scenario};
 use crate::harness::wait;
@@ -18,10 +18,10 @@ fn volumes_expand_if_the_storage_class_allows_it() -> anyhow::Result<()> {
         }
         let cluster = Cluster::start(namespace, "demo", &small(2))?;
         cluster.patch_spec(&json!({ "storage": { "size": "512Mi" } }))?;
-        wait::until("the volumes are expanded", SETTLED_WITHIN, || {
-            let claims = namespace.kubectl.list(&["persistentvolumeclaims"])?;
+        wait::until("the volumes are expanded", SETTLE_TIMEOUT, || {
+            let pvcs = namespace.kubectl.list(&["persistentvolumeclaims"])?;
             let sizes: Vec<&Value> =
-                claims.iter().map(|claim| &claim["status"]["capacity"]["storage"]).collect();
+                pvcs.iter().map(|pvc| &pvc["status"]["capacity"]["storage"]).collect();
             ensure!(sizes == ["512Mi", "512Mi"], "{sizes:?}");
             Ok(())
         })?;
@@ -29,8 +29,8 @@ fn volumes_expand_if_the_storage_class_allows_it() -> anyhow::Result<()> {
         // Pods that join later get the new size too.
         cluster.scale(3)?;
         cluster.wait_settled(3)?;
-        let claim = namespace.kubectl.get(&["persistentvolumeclaim", "data-demo-2"])?;
-        let size = &claim["spec"]["resources"]["requests"]["storage"];
+        let pvc = namespace.kubectl.get(&["persistentvolumeclaim", "data-demo-2"])?;
+        let size = &pvc["spec"]["resources"]["requests"]["storage"];
         ensure!(size == "512Mi", "the new volume has {size}");
         Ok(())
     })
@@ -42,27 +42,27 @@ fn pvcs_follow_the_retention_policy() -> anyhow::Result<()> {
         let mut spec = small(2);
         spec["pvcRetentionPolicy"] = json!({ "whenScaled": "Retain", "whenDeleted": "Retain" });
         let cluster = Cluster::start(namespace, "demo", &spec)?;
-        cluster.require_answers(&[("SET a 1", "OK")])?;
+        cluster.require_replies(&[("SET a 1", "OK")])?;
         cluster.scale(1)?;
         cluster.wait_settled(1)?;
-        cluster.wait_claims(0..2)?;
+        cluster.wait_pvcs(0..2)?;
         cluster.delete()?;
-        wait::until("the storage pods are gone", SETTLED_WITHIN, || {
+        wait::until("the storage pods are gone", SETTLE_TIMEOUT, || {
             let pods = cluster.pods("node")?;
             ensure!(pods.is_empty(), "{:?}", pods.keys());
             Ok(())
         })?;
-        cluster.wait_claims(0..2)?;
+        cluster.wait_pvcs(0..2)?;
 
         // The recreated cluster finds its data. The second PVC belongs to a removed shard.
         spec["replicas"] = json!(1);
         spec["pvcRetentionPolicy"] = json!({ "whenDeleted": "Delete" });
         let cluster = Cluster::start(namespace, "demo", &spec)?;
-        cluster.require_answers(&[("GET a", "1")])?;
+        cluster.require_replies(&[("GET a", "1")])?;
         cluster.scale(2)?;
         cluster.wait_settled(2)?;
         cluster.delete()?;
-        cluster.wait_claims(0..0)
+        cluster.wait_pvcs(0..0)
     })
 }
 

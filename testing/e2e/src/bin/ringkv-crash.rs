@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use clap::Parser;
-use e2e::crash::campaign::{self, Blow, Plan};
+use e2e::crash::campaign::{self, CrashKind, Plan};
 use e2e::crash::{Progress, damage, faults};
 use e2e::scenario;
 
@@ -44,10 +44,10 @@ fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let Arguments { kills, power_losses, damages, flips, seed, .. } = arguments;
     println!("seed {seed}");
-    for (blow, count) in [(Blow::Kill, kills), (Blow::PowerLoss, power_losses)] {
+    for (crash_kind, count) in [(CrashKind::Kill, kills), (CrashKind::PowerLoss, power_losses)] {
         for (durability, count) in [("always", count.div_ceil(2)), ("everysec", count / 2)] {
-            let plan = Plan { count, seed, durability, blow };
-            let name = format!("{blow:?} {durability}");
+            let plan = Plan { count, seed, durability, crash_kind };
+            let name = format!("{crash_kind:?} {durability}");
             part(&arguments, &name, count > 0, async |directory, progress| {
                 campaign::run(plan, directory, progress).await
             })?;
@@ -69,10 +69,10 @@ fn main() -> anyhow::Result<()> {
 fn part<T: Display>(
     arguments: &Arguments,
     name: &str,
-    is_wanted: bool,
+    is_enabled: bool,
     run: impl AsyncFnOnce(&Path, &mut Progress) -> anyhow::Result<Result<T, String>>,
 ) -> anyhow::Result<()> {
-    if !is_wanted {
+    if !is_enabled {
         return Ok(());
     }
     let mut directory = tempfile::Builder::new().prefix("ringkv-crash-").tempdir()?;

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
 
-use super::answers::read_of;
+use super::replies::read_of;
 use super::{PIPELINE, Plan, value_bytes};
 use crate::cluster::{LocalCluster, Options};
 use crate::history::{Action, History, Key};
-use crate::resp::{Answer, Client, frame};
+use crate::resp::{Client, Reply, frame};
 use crate::{inventory, register};
 
 /// Writes every register once.
@@ -28,8 +28,8 @@ pub async fn write_all(
             frame(&[b"SET", history.name(*key).as_bytes(), &bytes])
         };
         let sets: Vec<Vec<u8>> = group.iter().map(set).collect();
-        for ((key, value), (answer, _)) in group.iter().zip(client.exchange(&sets).await?) {
-            ensure!(answer.text() == "OK", "SET {}: {}", history.name(*key), answer.text());
+        for ((key, value), (reply, _)) in group.iter().zip(client.exchange(&sets).await?) {
+            ensure!(reply.text() == "OK", "SET {}: {}", history.name(*key), reply.text());
             history.record(*key, Action::Register(register::Action::Write(*value)), called);
         }
     }
@@ -51,9 +51,9 @@ pub async fn read_all(
         let called = history.now();
         let gets: Vec<_> =
             group.iter().map(|(_, name)| frame(&[b"GET", name.as_bytes()])).collect();
-        for ((key, name), (answer, _)) in group.iter().zip(client.exchange(&gets).await?) {
-            let (Some(action), Answer::Bulk(bytes)) = (read_of(*key, &answer), &answer) else {
-                anyhow::bail!("GET {name} returned {}, which no client wrote", answer.text());
+        for ((key, name), (reply, _)) in group.iter().zip(client.exchange(&gets).await?) {
+            let (Some(action), Reply::Bulk(bytes)) = (read_of(*key, &reply), &reply) else {
+                anyhow::bail!("GET {name} returned {}, which no client wrote", reply.text());
             };
             history.record(*key, action, called);
             found.insert(name.clone(), bytes.clone());
@@ -82,7 +82,7 @@ pub async fn finish(cluster: &mut LocalCluster, history: &mut History) -> anyhow
     let found = read_all(&mut cluster.client().await?, history).await?;
     println!("    {history}");
     history.require_nothing_lost()?;
-    let there = found.into_iter().filter_map(|(name, value)| value.map(|_| name));
-    inventory::require_exact_placement(cluster, there.collect()).await?;
+    let present = found.into_iter().filter_map(|(name, value)| value.map(|_| name));
+    inventory::require_exact_placement(cluster, present.collect()).await?;
     cluster.stop().await
 }

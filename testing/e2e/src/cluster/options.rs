@@ -4,26 +4,26 @@
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The initial number of shards.
-    pub nodes: u16,
+    pub shards: u16,
     /// The durability mode: `always` or `everysec`.
     pub durability: &'static str,
     /// Whether the router and shards run as separate processes that can be killed individually.
     pub apart: bool,
     /// Additional command-line arguments.
-    pub more: Vec<String>,
+    pub extra_args: Vec<String>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { nodes: 3, durability: "everysec", apart: false, more: Vec::new() }
+        Self { shards: 3, durability: "everysec", apart: false, extra_args: Vec::new() }
     }
 }
 
 impl Options {
     /// The default options with the given number of shards.
     #[must_use]
-    pub fn nodes(nodes: u16) -> Self {
-        Self { nodes, ..Self::default() }
+    pub fn shards(shards: u16) -> Self {
+        Self { shards, ..Self::default() }
     }
 
     /// Runs the router and each shard in a separate process.
@@ -36,7 +36,7 @@ impl Options {
     /// across restarts until another one is given.
     #[must_use]
     pub fn bytes_per_second(mut self, bytes_per_second: u64) -> Self {
-        self.more.push(format!("--max-bytes-per-second={bytes_per_second}"));
+        self.extra_args.push(format!("--max-bytes-per-second={bytes_per_second}"));
         self
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 
 use super::Progress;
-use super::book::{Found, Loss};
+use super::oracle::{LossWindow, WriteCounts};
 use super::pair::Pair;
 use super::writer::{Shared, Writer, read_all};
 use crate::disk::PoweredDisk;
@@ -18,9 +18,9 @@ use crate::random::Random;
 
 /// Number of writers, and keys per writer.
 const WRITERS: u32 = 6;
-const KEYS_A_WRITER: u32 = 48;
+const KEYS_PER_WRITER: u32 = 48;
 /// Number of crashes between checks that the shards settle and store exactly the expected keys.
-const REST_EVERY: u32 = 10;
+const SETTLE_EVERY: u32 = 10;
 /// Window of writes that a power loss may lose with `everysec`: one second, plus the duration of an
 /// fsync on a busy machine.
 const LOSS_WINDOW: Duration = Duration::from_millis(2_000);
@@ -29,7 +29,7 @@ const LONG_EVERY: u32 = 4;
 
 /// How a shard is crashed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Blow {
+pub enum CrashKind {
     /// Kill its process with SIGKILL.
     Kill,
     /// Cut the power to its disk and kill its process.
@@ -46,7 +46,7 @@ pub struct Plan {
     /// `always` or `everysec`.
     pub durability: &'static str,
     /// How the shards are crashed.
-    pub blow: Blow,
+    pub crash_kind: CrashKind,
 }
 
 /// Statistics of a campaign.
@@ -58,13 +58,13 @@ pub struct Summary {
     handoffs: u32,
     /// Number of crashes by the shard's handoff role and phase.
     sides: BTreeMap<String, u32>,
-    found: Found,
+    found: WriteCounts,
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { crashes, of_both, handoffs, sides, .. } = self;
-        let Found { kept, lost, applied, not_applied } = self.found;
+        let WriteCounts { kept, lost, applied, not_applied } = self.found;
         write!(
             f,
             "{crashes} crashes ({of_both} of both at once), {handoffs} handoffs; crashed as \
@@ -83,9 +83,9 @@ pub async fn run(
     directory: &Path,
     progress: &mut Progress,
 ) -> anyhow::Result<Result<Summary, String>> {
-    let disks = match plan.blow {
-        Blow::Kill => [None, None],
-        Blow::PowerLoss => {
+    let disks = match plan.crash_kind {
+        CrashKind::Kill => [None, None],
+        CrashKind::PowerLoss => {
             match (PoweredDisk::make(directory, "0")?, PoweredDisk::make(directory, "1")?) {
                 (Ok(one), Ok(two)) => [Some(one), Some(two)],
                 (Err(why), _) | (_, Err(why)) => return Ok(Err(why)),
@@ -95,9 +95,9 @@ pub async fn run(
     let mut campaign = Campaign {
         plan,
         pair: Pair::start(directory, plan.durability, disks).await?,
-        writers: (0..WRITERS).map(|n| Writer::new(n, KEYS_A_WRITER, plan.seed)).collect(),
+        writers: (0..WRITERS).map(|n| Writer::new(n, KEYS_PER_WRITER, plan.seed)).collect(),
         random: Random::new(plan.seed),
-        began: Instant::now(),
+        started: Instant::now(),
         summary: Summary::default(),
     };
     for number in 1..=plan.count {
@@ -105,9 +105,9 @@ pub async fn run(
             .cycle(number)
             .await
             .with_context(|| format!("crash {number} of {plan:?}\n{}", campaign.pair.outputs()))?;
-        progress.tell(&campaign.summary);
+        progress.report(&campaign.summary);
     }
-    campaign.rest().await?;
+    campaign.settle().await?;
     campaign.pair.stop().await?;
     Ok(Ok(campaign.summary))
 }
@@ -117,14 +117,14 @@ struct Campaign {
     pair: Pair,
     writers: Vec<Writer>,
     random: Random,
-    began: Instant,
+    started: Instant,
     summary: Summary,
 }
 
 impl Campaign {
     async fn cycle(&mut self, number: u32) -> anyhow::Result<()> {
         let addresses = self.pair.addresses();
-        let shared = Shared { addresses, began: self.began, stop: Rc::default() };
+        let shared = Shared { addresses, started: self.started, stop: Rc::default() };
         let work = |mut writer: Writer| {
             let shared = shared.clone();
             tokio::task::spawn_local(async move { writer.run(&shared).await.map(|()| writer) })
@@ -138,31 +138,31 @@ impl Campaign {
             self.writers.push(client.await??);
         }
         self.check(&losses).await?;
-        if self.plan.blow == Blow::PowerLoss {
+        if self.plan.crash_kind == CrashKind::PowerLoss {
             // Persisting a decision syncs the WAL, which makes the checked state durable.
             self.pair.next_ring().await?;
         }
-        if number.is_multiple_of(REST_EVERY) {
-            self.rest().await?;
+        if number.is_multiple_of(SETTLE_EVERY) {
+            self.settle().await?;
         }
         Ok(())
     }
 
     /// Runs the load, possibly starts a handoff, and crashes one or both shards. Returns the
     /// crashed shards and the writes that they may have lost.
-    async fn crash(&mut self) -> anyhow::Result<(Vec<usize>, Vec<Loss>)> {
-        let is_long = self.plan.blow == Blow::PowerLoss
+    async fn crash(&mut self) -> anyhow::Result<(Vec<usize>, Vec<LossWindow>)> {
+        let is_long = self.plan.crash_kind == CrashKind::PowerLoss
             && self.plan.durability == "everysec"
             && self.random.once_in(LONG_EVERY);
-        let (least, most) = if is_long { (2_100, 700) } else { (2, 40) };
-        self.sleep(least, most).await;
+        let (min, max) = if is_long { (2_100, 700) } else { (2, 40) };
+        self.sleep(min, max).await;
         let [one, two] = self.pair.states().await?;
         let is_free = one.handoffs.iter().chain(&two.handoffs).all(|handoff| handoff.finished);
         let source = self.random.below(2) as usize;
         if is_free && !self.random.once_in(4) {
             let rate = (!self.random.once_in(4)).then(|| 1 << (19 + self.random.below(4)));
-            let begun = self.pair.begin_handoff(source, rate, &mut self.random).await?;
-            self.summary.handoffs += u32::from(begun);
+            let started = self.pair.start_handoff(source, rate, &mut self.random).await?;
+            self.summary.handoffs += u32::from(started);
         }
         self.sleep(0, 60).await;
         let victims = match self.random.below(5) {
@@ -171,64 +171,64 @@ impl Campaign {
             _ => vec![0, 1],
         };
         for victim in &victims {
-            for side in self.pair.take_down(*victim).await? {
+            for side in self.pair.record_state(*victim).await? {
                 *self.summary.sides.entry(side).or_default() += 1;
             }
         }
         self.sleep(0, 8).await;
-        let losses = self.strike(&victims).await?;
+        let losses = self.crash_shards(&victims).await?;
         // Let the surviving shard run alone briefly.
         self.sleep(0, 8).await;
         Ok((victims, losses))
     }
 
-    async fn strike(&mut self, victims: &[usize]) -> anyhow::Result<Vec<Loss>> {
+    async fn crash_shards(&mut self, victims: &[usize]) -> anyhow::Result<Vec<LossWindow>> {
         let mut losses = Vec::new();
         self.summary.crashes += victims.len();
         self.summary.of_both += u32::from(victims.len() == 2);
         for victim in victims {
-            let before = self.began.elapsed();
-            let machine = &mut self.pair.machines[*victim];
-            let Some(disk) = &machine.disk else {
-                machine.server.kill()?;
+            let before = self.started.elapsed();
+            let process = &mut self.pair.processes[*victim];
+            let Some(disk) = &process.disk else {
+                process.shard.kill()?;
                 continue;
             };
             // Freeze the process first, as a real power loss would. An fsync in flight during the
             // file system shutdown could otherwise report success without writing anything.
-            machine.server.freeze()?;
+            process.shard.freeze()?;
             disk.cut_power()?;
-            machine.server.kill()?;
+            process.shard.kill()?;
             disk.reboot().await?;
             if self.plan.durability == "everysec" {
-                let kept_until = before.saturating_sub(LOSS_WINDOW).as_nanos().try_into()?;
-                losses.push(Loss { server: *victim, kept_until });
+                let durable_until = before.saturating_sub(LOSS_WINDOW).as_nanos().try_into()?;
+                losses.push(LossWindow { shard: *victim, durable_until });
             }
         }
         Ok(losses)
     }
 
     /// Checks every key against its writer's history.
-    async fn check(&mut self, losses: &[Loss]) -> anyhow::Result<()> {
+    async fn check(&mut self, losses: &[LossWindow]) -> anyhow::Result<()> {
         self.pair.require_one_owner().await?;
         let addresses = self.pair.addresses();
         for writer in &mut self.writers {
-            let keys = writer.book.keys().map(ToOwned::to_owned).collect();
-            let seen = read_all(keys, &addresses).await?;
-            let found = writer.book.check(&seen, losses).map_err(|error| anyhow!(error))?;
+            let keys = writer.oracle.keys().map(ToOwned::to_owned).collect();
+            let observed = read_all(keys, &addresses).await?;
+            let found = writer.oracle.check(&observed, losses).map_err(|error| anyhow!(error))?;
             self.summary.found += found;
         }
         Ok(())
     }
 
     /// Waits until every range has one owner and the two disks hold exactly the expected keys.
-    async fn rest(&mut self) -> anyhow::Result<()> {
-        let n_present: usize = self.writers.iter().map(|writer| writer.book.n_present()).sum();
+    async fn settle(&mut self) -> anyhow::Result<()> {
+        let n_present: usize = self.writers.iter().map(|writer| writer.oracle.n_present()).sum();
         self.pair.wait_settled(u64::try_from(n_present)?).await
     }
 
     /// Sleeps for a random number of milliseconds, so that crashes happen at arbitrary moments.
-    async fn sleep(&mut self, least: u32, most_more: u32) {
-        let micros = least * 1_000 + self.random.below(most_more * 1_000);
+    async fn sleep(&mut self, min: u32, spread: u32) {
+        let micros = min * 1_000 + self.random.below(spread * 1_000);
         tokio::time::sleep(Duration::from_micros(micros.into())).await;
     }
 }

@@ -6,12 +6,12 @@ use std::rc::Rc;
 
 use anyhow::Context;
 use ring::{Placement, Ring, RingDocument};
-use shard_api::{Change, Membership};
+use shard_api::{Change, RingMembership};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-use crate::server::{CLUSTER, Server};
+use crate::shard::{CLUSTER, ShardProcess};
 
 /// The coordinator's term, which never changes in these tests.
 pub(super) const TERM: u64 = 1;
@@ -24,7 +24,7 @@ pub(super) struct Coordinator {
     pub(super) address: String,
     document: Option<RingDocument>,
     /// The HTTP response to every request.
-    answer: Rc<RefCell<Vec<u8>>>,
+    http_response: Rc<RefCell<Vec<u8>>>,
     task: JoinHandle<()>,
 }
 
@@ -33,68 +33,71 @@ impl Coordinator {
     pub(super) async fn start() -> anyhow::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
-        let answer = Rc::new(RefCell::new(response("503 Service Unavailable", b"")));
-        let shared = Rc::clone(&answer);
+        let http_response = Rc::new(RefCell::new(response("503 Service Unavailable", b"")));
+        let shared = Rc::clone(&http_response);
         let task = tokio::task::spawn_local(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
-                let answer = shared.borrow().clone();
+                let http_response = shared.borrow().clone();
                 tokio::task::spawn_local(async move {
                     // The shard retries if the exchange fails.
                     let mut request = vec![0; MAX_REQUEST_BYTES];
                     let _ = stream.read(&mut request).await;
-                    let _ = stream.write_all(&answer).await;
+                    let _ = stream.write_all(&http_response).await;
                 });
             }
         });
-        Ok(Self { address, document: None, answer, task })
+        Ok(Self { address, document: None, http_response, task })
     }
 
     /// Bootstraps a ring from running shards and waits until they serve. Also resumes a bootstrap
     /// that a crash interrupted.
-    pub(super) async fn bootstrap(&mut self, servers: &mut [&mut Server]) -> anyhow::Result<()> {
+    pub(super) async fn bootstrap(
+        &mut self,
+        shards: &mut [&mut ShardProcess],
+    ) -> anyhow::Result<()> {
         let mut members = Vec::new();
         // The second ring document is committed only after every grant is durable.
-        let mut is_begun = false;
-        for server in servers.iter_mut() {
-            let state = server.wait_answers().await?;
-            is_begun |= state.ring_epoch > 1;
-            members.push((state.server.name, state.server.incarnation.to_string()));
+        let mut has_grants = false;
+        for shard in shards.iter_mut() {
+            let state = shard.wait_responsive().await?;
+            has_grants |= state.ring_epoch > 1;
+            members.push((state.shard.name, state.shard.incarnation.to_string()));
         }
         let names = members.iter().map(|(name, incarnation)| (&**name, &**incarnation));
         let first = RingDocument::bootstrap(CLUSTER, Placement::Balanced, VIRTUAL_NODES, names)?;
         let owners = Ring::from_document(&first)?.assignment();
-        for server in servers.iter().filter(|_| !is_begun) {
-            let ranges = owners.ranges_where(|owner| *owner == server.name);
-            server.change(TERM, Change::Ring(first.clone())).await?;
-            server.change(TERM, Change::Grant { ranges, epoch: 1, ring_epoch: 1 }).await?;
+        for shard in shards.iter().filter(|_| !has_grants) {
+            let ranges = owners.ranges_where(|owner| *owner == shard.name);
+            shard.change(TERM, Change::Ring(first.clone())).await?;
+            shard.change(TERM, Change::Grant { ranges, epoch: 1, ring_epoch: 1 }).await?;
         }
-        let shared: Vec<&Server> = servers.iter().map(|server| &**server).collect();
+        let shared: Vec<&ShardProcess> = shards.iter().map(|shard| &**shard).collect();
         self.commit(first.bootstrapped(), &shared).await?;
-        for server in servers.iter_mut() {
-            server.wait_serves().await?;
+        for shard in shards.iter_mut() {
+            shard.wait_admitted().await?;
         }
         Ok(())
     }
 
     /// Commits the next ring epoch, which makes every shard persist a decision.
-    pub(super) async fn next_ring(&mut self, servers: &[&Server]) -> anyhow::Result<()> {
+    pub(super) async fn next_ring(&mut self, shards: &[&ShardProcess]) -> anyhow::Result<()> {
         let document = self.document.clone().context("no ring")?;
-        self.commit(RingDocument { epoch: document.epoch + 1, ..document }, servers).await
+        self.commit(RingDocument { epoch: document.epoch + 1, ..document }, shards).await
     }
 
     /// Takes over the ring of another coordinator.
     pub(super) fn adopt(&mut self, other: &Self) {
         self.document.clone_from(&other.document);
-        *self.answer.borrow_mut() = other.answer.borrow().clone();
+        *self.http_response.borrow_mut() = other.http_response.borrow().clone();
     }
 
-    async fn commit(&mut self, next: RingDocument, servers: &[&Server]) -> anyhow::Result<()> {
+    async fn commit(&mut self, next: RingDocument, shards: &[&ShardProcess]) -> anyhow::Result<()> {
         self.document = Some(next.clone());
-        for server in servers {
-            server.change(TERM, Change::Ring(next.clone())).await?;
+        for shard in shards {
+            shard.change(TERM, Change::Ring(next.clone())).await?;
         }
-        let membership = Membership { generation: 1, document: next, servers: BTreeMap::new() };
-        *self.answer.borrow_mut() = response("200 OK", &serde_json::to_vec(&membership)?);
+        let membership = RingMembership { generation: 1, document: next, shards: BTreeMap::new() };
+        *self.http_response.borrow_mut() = response("200 OK", &serde_json::to_vec(&membership)?);
         Ok(())
     }
 }

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use kvnode::contents::{self, Answer};
-use shard_api::NodeState;
+use kvnode::contents::{self, ReadResult};
+use shard_api::ShardState;
 
-use super::book::State;
+use super::oracle::State;
 use super::solo::Solo;
-use super::{Progress, copy, facts, files_below};
+use super::{Progress, copy, files_below, invariants};
 use crate::random::Random;
 
 /// Number of commands sent before the shard is killed.
@@ -22,12 +22,12 @@ const COMMANDS: u32 = 120;
 /// Preload size that makes the engine flush SSTables in addition to the WAL.
 const TABLES_BYTES: u32 = 24 << 20;
 /// Timeout for a corrupted shard to report its state or exit.
-const SAYS_WITHIN: Duration = Duration::from_secs(10);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A startup error must contain one of these remedies, and a path in the data directory.
 const REMEDIES: [&str; 6] =
     ["restore", "choose", "check", "start the version", "use the version", "free some"];
 /// Exit code for a storage error.
-const STORAGE: i32 = 74;
+const STORAGE_EXIT_CODE: i32 = 74;
 /// Directory for in-process starts. Each performs many fsyncs, and none tests the disk itself.
 const IN_MEMORY: &str = "/dev/shm";
 
@@ -41,9 +41,9 @@ enum Effect {
     /// The shard runs, but does not serve.
     NotServing,
     /// Some keys return errors, and all others are correct.
-    ErrorAnswers,
+    ErrorReplies,
     /// The shard failed without naming the path or a remedy.
-    EndedUnclear,
+    UnclearError,
     /// An acknowledged write was lost or rolled back without an error.
     SilentLoss,
     /// The shard served a value that was never written.
@@ -91,16 +91,16 @@ pub async fn run(
             killed.fill(TABLES_BYTES).await?;
         }
         ensure!(killed.write(COMMANDS).await?, "the shard stopped replying");
-        let said = killed.server.state().await?;
-        killed.server.kill()?;
+        let before = killed.shard.state().await?;
+        killed.shard.kill()?;
         let files = files_below(&template)?;
-        let is_journal = |path: &Path| path.extension().is_some_and(|it| it == "jnl");
-        let journals: Vec<_> = files.iter().filter(|path| is_journal(path)).collect();
-        ensure!(!journals.is_empty(), "the engine has no WAL file");
+        let is_wal = |path: &Path| path.extension().is_some_and(|it| it == "jnl");
+        let wal_files: Vec<_> = files.iter().filter(|path| is_wal(path)).collect();
+        ensure!(!wal_files.is_empty(), "the engine has no WAL file");
         for number in 0..count as usize / 2 {
             // Alternate between the WAL files and a rotation through all files.
             let file = match number % 2 {
-                0 => journals[number / 2 % journals.len()],
+                0 => wal_files[number / 2 % wal_files.len()],
                 _ => &files[number / 2 % files.len()],
             };
             let data = directory.join("data");
@@ -108,15 +108,15 @@ pub async fn run(
             let is_cut = random.once_in(3);
             let damage = damage(&data.join(file), is_cut, &mut random)?;
             let mut solo = Solo::prepare(directory, &data).await?;
-            solo.go_on_from(&killed);
-            solo.server.start()?;
-            let found = effect(&mut solo, &said).await;
+            solo.resume_from(&killed);
+            solo.shard.start()?;
+            let found = effect(&mut solo, &before).await;
             let found = found.with_context(|| format!("{}, {damage}", file.display()))?;
-            solo.server.kill()?;
+            solo.shard.kill()?;
             summary.add(file, &damage, &found);
-            progress.tell(&summary);
+            progress.report(&summary);
             ensure!(
-                found.0 <= Effect::EndedUnclear,
+                found.0 <= Effect::UnclearError,
                 "{found:?}: {}, {damage} (seed {seed})",
                 file.display()
             );
@@ -135,9 +135,9 @@ pub fn flip(seed: u64, count: u32, progress: &mut Progress) -> anyhow::Result<Su
     let place = if in_memory.is_dir() { in_memory.to_owned() } else { std::env::temp_dir() };
     let place = tempfile::tempdir_in(place)?;
     let [template, data] = ["template", "data"].map(|name| place.path().join(name));
-    contents::make(&data).map_err(|error| anyhow!(error))?;
+    contents::create(&data).map_err(|error| anyhow!(error))?;
     copy(&data, &template)?;
-    let whole = contents::read(&data).map_err(|error| anyhow!(error))?;
+    let expected = contents::read(&data).map_err(|error| anyhow!(error))?;
     let mut kinds: BTreeMap<&str, Vec<PathBuf>> = BTreeMap::new();
     for file in files_below(&template)? {
         if fs::read(template.join(&file))?.iter().any(|byte| *byte != 0) {
@@ -151,10 +151,10 @@ pub fn flip(seed: u64, count: u32, progress: &mut Progress) -> anyhow::Result<Su
         let file = &files[number / kinds.len() % files.len()];
         copy(&template, &data)?;
         let damage = damage(&data.join(file), false, &mut random)?;
-        let found = compare(&data.join(file), &whole, contents::read(&data));
+        let found = compare(&data.join(file), &expected, contents::read(&data));
         summary.add(file, &damage, &found);
-        progress.tell(&summary);
-        let is_fine = found.0 <= Effect::ErrorAnswers;
+        progress.report(&summary);
+        let is_fine = found.0 <= Effect::ErrorReplies;
         ensure!(is_fine, "{found:?}: {}, {damage} (seed {seed})", file.display());
     }
     Ok(summary)
@@ -193,27 +193,28 @@ fn kind_of(path: &Path) -> &'static str {
 }
 
 /// Classifies a corrupted shard's behavior against its earlier state and acknowledged writes.
-async fn effect(solo: &mut Solo, said: &NodeState) -> anyhow::Result<(Effect, String)> {
-    let says = |state: &NodeState| state.admitted || state.ring_epoch != said.ring_epoch;
-    match solo.server.answers_or_ends(SAYS_WITHIN, says).await {
+async fn effect(solo: &mut Solo, before: &ShardState) -> anyhow::Result<(Effect, String)> {
+    let has_loaded_state =
+        |state: &ShardState| state.admitted || state.ring_epoch != before.ring_epoch;
+    match solo.shard.wait_state_or_exit(REPORT_TIMEOUT, has_loaded_state).await {
         Ok(Ok(state)) if !state.admitted => {
             return Ok((Effect::NotServing, state.admission_error.unwrap_or_default()));
         }
         Ok(Ok(state)) => {
-            if let Err(error) = facts::require_remembered(said, &state) {
+            if let Err(error) = invariants::require_persisted(before, &state) {
                 return Ok((Effect::SilentLoss, error));
             }
         }
         Ok(Err(_)) => return refusal(solo).await,
         Err(error) => return Ok((Effect::NotServing, format!("{error:#}"))),
     }
-    let Some(seen) = solo.read().await else { return refusal(solo).await };
-    let effects = seen.into_iter().map(|(key, seen)| {
-        let (book, text) = (&solo.writer.book, format!("{key} is {seen:?}"));
-        match seen {
-            Err(_) => (Effect::ErrorAnswers, text),
-            Ok(state) if book.known(&key) == Some(&state) => (Effect::Harmless, String::new()),
-            Ok(state) if state == State::Absent || book.had(&key, &state) => {
+    let Some(observed) = solo.read().await else { return refusal(solo).await };
+    let effects = observed.into_iter().map(|(key, observed)| {
+        let (oracle, text) = (&solo.writer.oracle, format!("{key} is {observed:?}"));
+        match observed {
+            Err(_) => (Effect::ErrorReplies, text),
+            Ok(state) if oracle.known(&key) == Some(&state) => (Effect::Harmless, String::new()),
+            Ok(state) if state == State::Absent || oracle.had(&key, &state) => {
                 (Effect::SilentLoss, text)
             }
             Ok(_) => (Effect::WrongValue, text),
@@ -224,34 +225,38 @@ async fn effect(solo: &mut Solo, said: &NodeState) -> anyhow::Result<(Effect, St
 
 /// Waits for the shard to exit, and checks whether its error names a path and a remedy.
 async fn refusal(solo: &mut Solo) -> anyhow::Result<(Effect, String)> {
-    let status = solo.server.wait_end().await?;
-    let (output, data) = (solo.server.output(), solo.server.data.display().to_string());
+    let status = solo.shard.wait_exit().await?;
+    let (output, data) = (solo.shard.output(), solo.shard.data.display().to_string());
     let last = output.lines().last().unwrap_or_default().to_owned();
-    if status.code() == Some(STORAGE) && last.contains(&data) && says_what_to_do(&last) {
+    if status.code() == Some(STORAGE_EXIT_CODE) && last.contains(&data) && names_remedy(&last) {
         return Ok((Effect::Refused, last));
     }
-    Ok((Effect::EndedUnclear, format!("{status}: {output}")))
+    Ok((Effect::UnclearError, format!("{status}: {output}")))
 }
 
-fn says_what_to_do(refusal: &str) -> bool {
+fn names_remedy(refusal: &str) -> bool {
     REMEDIES.iter().any(|remedy| refusal.contains(remedy))
 }
 
 /// Compares the data read after a corruption with the original. Errors must name the file.
-fn compare(file: &Path, whole: &[Answer], seen: Result<Vec<Answer>, String>) -> (Effect, String) {
+fn compare(
+    file: &Path,
+    expected: &[ReadResult],
+    observed: Result<Vec<ReadResult>, String>,
+) -> (Effect, String) {
     let file = file.display().to_string();
-    let seen = match seen {
-        Ok(seen) => seen,
-        Err(text) if text.contains(&file) && says_what_to_do(&text) => {
+    let observed = match observed {
+        Ok(observed) => observed,
+        Err(text) if text.contains(&file) && names_remedy(&text) => {
             return (Effect::Refused, text);
         }
-        Err(text) => return (Effect::EndedUnclear, text),
+        Err(text) => return (Effect::UnclearError, text),
     };
-    let wrong = whole.iter().zip(seen).filter(|(whole, seen)| *whole != seen);
-    let effects = wrong.map(|(whole, seen)| match seen {
-        Ok(seen) => (Effect::WrongValue, format!("{seen} instead of {whole:?}")),
-        Err(text) if text.contains(&file) => (Effect::ErrorAnswers, text),
-        Err(text) => (Effect::EndedUnclear, text),
+    let wrong = expected.iter().zip(observed).filter(|(expected, observed)| *expected != observed);
+    let effects = wrong.map(|(expected, observed)| match observed {
+        Ok(observed) => (Effect::WrongValue, format!("{observed} instead of {expected:?}")),
+        Err(text) if text.contains(&file) => (Effect::ErrorReplies, text),
+        Err(text) => (Effect::UnclearError, text),
     });
     effects.max().unwrap_or((Effect::Harmless, String::new()))
 }

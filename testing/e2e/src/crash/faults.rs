@@ -13,7 +13,7 @@ use std::process::{Command, ExitStatus};
 
 use anyhow::{Context, anyhow, ensure};
 
-use super::book::Found;
+use super::oracle::WriteCounts;
 use super::solo::Solo;
 use super::trace::{self, Call, Kind};
 use super::{Progress, copy, files_below};
@@ -28,13 +28,13 @@ const COMMANDS: u32 = 20;
 /// limit affects only the WAL.
 const USED_BYTES: u32 = 256 << 10;
 /// A short write is cut off at most this many bytes past the end of the WAL.
-const SHORT_WITHIN: u32 = 8_000;
+const MAX_SHORT_WRITE_OFFSET: u32 = 8_000;
 /// Enough rounds of [`COMMANDS`] to grow the WAL past the file size limit.
 const MAX_ROUNDS_TO_LIMIT: u32 = 50;
 /// Number of injected failures per short write.
-const CALLS_A_SHORT_WRITE: usize = 4;
+const FAULTS_PER_SHORT_WRITE: usize = 4;
 /// Calls whose failure must stop the process, because the state on disk is then unknown.
-const DECISIVE: [&str; 9] = [
+const FATAL_CALLS: [&str; 9] = [
     "write",
     "pwrite64",
     "writev",
@@ -66,22 +66,22 @@ pub struct Summary {
     injected: BTreeMap<String, u32>,
     /// Faults that did not trigger, because another call with the same ordinal failed first or the
     /// call was not made in that run.
-    not_met: u32,
+    not_triggered: u32,
     /// How often the shard exited, and how often it continued, by the reason that permits it.
-    ended: u32,
-    went_on: BTreeMap<String, u32>,
+    exits: u32,
+    tolerated: BTreeMap<String, u32>,
     /// Writes cut off at a random byte, after each of which the shard exited.
     short_writes: u32,
-    found: Found,
+    found: WriteCounts,
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { known, injected, not_met, ended, went_on, short_writes, found } = self;
+        let Self { known, injected, not_triggered, exits, tolerated, short_writes, found } = self;
         write!(
             f,
-            "{known} possible faults, injected {injected:?}, {not_met} not triggered; {ended} \
-             exits, tolerated {went_on:?}; {short_writes} short writes, with an exit \
+            "{known} possible faults, injected {injected:?}, {not_triggered} not triggered; {exits} \
+             exits, tolerated {tolerated:?}; {short_writes} short writes, with an exit \
              after each. {} acknowledged writes survived, 0 lost; unacknowledged writes: {} \
              applied, {} not applied",
             found.kept, found.applied, found.not_applied
@@ -124,15 +124,15 @@ pub async fn run(
     for fault in &faults {
         let tried = sweep.try_fault(fault).await;
         tried.with_context(|| format!("{fault:?}, seed {seed}"))?;
-        progress.tell(&sweep.summary);
+        progress.report(&sweep.summary);
     }
-    for _ in 0..faults.len().div_ceil(CALLS_A_SHORT_WRITE) {
-        let beyond = 1 + random.below(SHORT_WITHIN);
+    for _ in 0..faults.len().div_ceil(FAULTS_PER_SHORT_WRITE) {
+        let beyond = 1 + random.below(MAX_SHORT_WRITE_OFFSET);
         let tried = sweep.try_short_write(beyond).await;
         tried.with_context(|| {
             format!("short write {beyond} bytes past the WAL's end, seed {seed}")
         })?;
-        progress.tell(&sweep.summary);
+        progress.report(&sweep.summary);
     }
     Ok(Ok(sweep.summary))
 }
@@ -149,7 +149,7 @@ impl Sweep {
         let mut used = Solo::prepare(directory, &directory.join("used")).await?;
         used.create().await?;
         used.fill(USED_BYTES).await?;
-        used.server.kill()?;
+        used.shard.kill()?;
         Ok(Self { directory: directory.to_owned(), used, summary: Summary::default() })
     }
 
@@ -164,7 +164,7 @@ impl Sweep {
                 let error = if number % 2 == 0 { NO_SPACE } else { "EIO" };
                 faults.push(Fault { is_creation, kind: kind.clone(), number, error });
             };
-            for (kind, numbers) in trace::of_first_thread(&calls) {
+            for (kind, numbers) in trace::of_main_thread(&calls) {
                 numbers.into_iter().for_each(|number| add(&kind, number));
             }
             for (kind, count) in trace::by_file(&calls) {
@@ -179,8 +179,8 @@ impl Sweep {
         let data = self.directory.join("data");
         let mut solo = Solo::prepare(&self.directory, &data).await?;
         if !is_creation {
-            copy(&self.used.server.data, &data)?;
-            solo.go_on_from(&self.used);
+            copy(&self.used.shard.data, &data)?;
+            solo.resume_from(&self.used);
         } else if data.exists() {
             fs::remove_dir_all(&data)?;
         }
@@ -199,9 +199,9 @@ impl Sweep {
         let strace =
             ["strace", "-f", "-qq", "-y", "-s", "0", "--seccomp-bpf", "-e", &traced, "-o", &log];
         let strace = strace.iter().map(|word| (*word).to_owned());
-        solo.server.wrapper = strace.chain(options.iter().cloned()).collect();
+        solo.shard.wrapper = strace.chain(options.iter().cloned()).collect();
         let status = work(solo, is_creation).await?;
-        let data = solo.server.data.display().to_string();
+        let data = solo.shard.data.display().to_string();
         Ok((status, trace::parse(&fs::read_to_string(&log)?, &data)))
     }
 
@@ -211,12 +211,12 @@ impl Sweep {
         let inject = format!("inject={name}:error={}:when={}", fault.error, fault.number);
         let mut options = vec!["-e".to_owned(), inject];
         if let Some(file) = file {
-            options.extend(["-P".to_owned(), solo.server.data.join(file).display().to_string()]);
+            options.extend(["-P".to_owned(), solo.shard.data.join(file).display().to_string()]);
         }
         let (status, calls) = self.run_traced(&mut solo, fault.is_creation, &options).await?;
         match calls.iter().find(|call| call.is_injected) {
             None => {
-                self.summary.not_met += 1;
+                self.summary.not_triggered += 1;
                 ensure!(status.success(), "no call failed, and the shard exited with {status}");
             }
             Some(first) => {
@@ -225,87 +225,88 @@ impl Sweep {
                     // The shard can recover from a full disk by releasing its reserve.
                     let had_reserve =
                         (fault.error == NO_SPACE).then_some("written from the reserve");
-                    let why = had_reserve.or_else(|| reason_to_go_on(first)).ok_or_else(|| {
-                        anyhow!(
-                            "the shard kept running after {first:?} failed:\n{}",
-                            solo.server.output()
-                        )
-                    })?;
-                    *self.summary.went_on.entry(why.to_owned()).or_default() += 1;
+                    let why =
+                        had_reserve.or_else(|| reason_to_tolerate(first)).ok_or_else(|| {
+                            anyhow!(
+                                "the shard kept running after {first:?} failed:\n{}",
+                                solo.shard.output()
+                            )
+                        })?;
+                    *self.summary.tolerated.entry(why.to_owned()).or_default() += 1;
                 } else {
-                    self.summary.ended += 1;
+                    self.summary.exits += 1;
                 }
             }
         }
-        self.require_kept(&mut solo).await
+        self.require_durable(&mut solo).await
     }
 
     /// Sets a file size limit, so that the write that crosses it is cut short and the remainder
     /// fails. SIGXFSZ is ignored because it is an artifact of the test.
     async fn try_short_write(&mut self, beyond: u32) -> anyhow::Result<()> {
         let mut solo = self.prepare(false).await?;
-        let files = files_below(&solo.server.data)?;
-        let journal = files.iter().find(|path| path.ends_with("0.jnl")).context("no WAL file")?;
-        let used = fs::read(solo.server.data.join(journal))?;
+        let files = files_below(&solo.shard.data)?;
+        let wal = files.iter().find(|path| path.ends_with("0.jnl")).context("no WAL file")?;
+        let used = fs::read(solo.shard.data.join(wal))?;
         let used = used.iter().rposition(|byte| *byte != 0).context("the WAL is empty")?;
         let limit = format!("--fsize={}", used + 1 + beyond as usize);
         let limit = ["env", "--ignore-signal=XFSZ", "prlimit", &limit];
-        solo.server.wrapper = limit.map(ToOwned::to_owned).into();
-        solo.server.start()?;
-        let mut goes_on = solo.server.serves_or_ends().await?.is_ok();
+        solo.shard.wrapper = limit.map(ToOwned::to_owned).into();
+        solo.shard.start()?;
+        let mut is_alive = solo.shard.wait_admitted_or_exit().await?.is_ok();
         for _ in 0..MAX_ROUNDS_TO_LIMIT {
-            goes_on = goes_on && solo.write(COMMANDS).await?;
+            is_alive = is_alive && solo.write(COMMANDS).await?;
         }
-        ensure!(!goes_on, "the shard kept running:\n{}", solo.server.output());
-        ensure!(!solo.server.wait_end().await?.success(), "the shard exited with status 0");
+        ensure!(!is_alive, "the shard kept running:\n{}", solo.shard.output());
+        ensure!(!solo.shard.wait_exit().await?.success(), "the shard exited with status 0");
         self.summary.short_writes += 1;
-        self.require_kept(&mut solo).await
+        self.require_durable(&mut solo).await
     }
 
     /// Restarts the shard without faults and checks that all acknowledged writes survived.
-    async fn require_kept(&mut self, solo: &mut Solo) -> anyhow::Result<()> {
-        solo.server.wrapper.clear();
-        solo.server.start()?;
+    async fn require_durable(&mut self, solo: &mut Solo) -> anyhow::Result<()> {
+        solo.shard.wrapper.clear();
+        solo.shard.start()?;
         if solo.is_created {
-            solo.server.wait_serves().await?;
+            solo.shard.wait_admitted().await?;
         } else {
-            solo.coordinator.bootstrap(&mut [&mut solo.server]).await?;
+            solo.coordinator.bootstrap(&mut [&mut solo.shard]).await?;
         }
-        let seen = solo.read().await.context("the shard exited during the reads")?;
-        let states = seen.into_iter().map(|(key, seen)| match seen {
+        let observed = solo.read().await.context("the shard exited during the reads")?;
+        let states = observed.into_iter().map(|(key, observed)| match observed {
             Ok(state) => Ok((key, state)),
             Err(text) => Err(anyhow!("{key}: {text}")),
         });
         let states = states.collect::<anyhow::Result<_>>()?;
-        let found = solo.writer.book.check(&states, &[]).map_err(|error| anyhow!(error))?;
+        let found = solo.writer.oracle.check(&states, &[]).map_err(|error| anyhow!(error))?;
         self.summary.found += found;
         ensure!(solo.write(2).await?, "the shard no longer accepts writes");
-        solo.server.kill()
+        solo.shard.kill()
     }
 }
 
 /// Runs the workload: start, bootstrap if the directory is new, write, change the ring, write,
 /// stop.
 async fn work(solo: &mut Solo, is_creation: bool) -> anyhow::Result<ExitStatus> {
-    solo.server.start()?;
+    solo.shard.start()?;
     if is_creation {
-        solo.is_created = solo.coordinator.bootstrap(&mut [&mut solo.server]).await.is_ok();
+        solo.is_created = solo.coordinator.bootstrap(&mut [&mut solo.shard]).await.is_ok();
     }
-    let goes_on = solo.is_created && solo.server.serves_or_ends().await?.is_ok();
+    let is_alive = solo.is_created && solo.shard.wait_admitted_or_exit().await?.is_ok();
     // If the decision cannot be persisted, the shard exits without responding.
-    if goes_on
+    if is_alive
         && solo.write(COMMANDS).await?
-        && solo.coordinator.next_ring(&[&solo.server]).await.is_ok()
+        && solo.coordinator.next_ring(&[&solo.shard]).await.is_ok()
     {
         solo.write(COMMANDS).await?;
     }
-    solo.server.stop().await
+    solo.shard.stop().await
 }
 
-fn reason_to_go_on(call: &Call) -> Option<&'static str> {
+fn reason_to_tolerate(call: &Call) -> Option<&'static str> {
     // A directory pattern also matches the files inside it.
     let file = format!("/{}/", call.file.as_deref().unwrap_or_default());
     let tolerated = TOLERATED.iter().find(|(what, _)| file.contains(what) || call.name == *what);
-    let not_decisive = (!DECISIVE.contains(&call.name.as_str())).then_some("non-fatal call");
-    tolerated.map(|(_, why)| *why).or(not_decisive)
+    let not_fatal = (!FATAL_CALLS.contains(&call.name.as_str())).then_some("non-fatal call");
+    tolerated.map(|(_, why)| *why).or(not_fatal)
 }

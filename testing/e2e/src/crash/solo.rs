@@ -6,21 +6,21 @@ use std::time::Instant;
 
 use anyhow::ensure;
 
-use super::book::State;
 use super::coordinator::Coordinator;
+use super::oracle::State;
 use super::writer::{Shared, Writer, states};
 use crate::random::Random;
 use crate::resp::Client;
-use crate::server::Server;
+use crate::shard::ShardProcess;
 
 /// Number of keys that the writer uses.
 const KEYS: u32 = 24;
 /// Size of a filler value.
-const FILLING_BYTES: u32 = 64 << 10;
+const FILLER_BYTES: u32 = 64 << 10;
 
 /// A single shard with its coordinator and writer.
 pub(super) struct Solo {
-    pub(super) server: Server,
+    pub(super) shard: ShardProcess,
     pub(super) coordinator: Coordinator,
     pub(super) writer: Writer,
     /// Whether the ring has been bootstrapped.
@@ -33,25 +33,26 @@ impl Solo {
     pub(super) async fn prepare(directory: &Path, data: &Path) -> anyhow::Result<Self> {
         let coordinator = Coordinator::start().await?;
         let (log, address) = (directory.join("kv-0.log"), coordinator.address.clone());
-        let server = Server::prepare("kv-0".to_owned(), data.to_owned(), log, address, "always")?;
-        let addresses = vec![server.resp.clone()];
-        let shared = Shared { addresses, began: Instant::now(), stop: Rc::default() };
+        let shard =
+            ShardProcess::prepare("kv-0".to_owned(), data.to_owned(), log, address, "always")?;
+        let addresses = vec![shard.resp.clone()];
+        let shared = Shared { addresses, started: Instant::now(), stop: Rc::default() };
         let writer = Writer::new(0, KEYS, 1);
-        Ok(Self { server, coordinator, writer, is_created: false, shared })
+        Ok(Self { shard, coordinator, writer, is_created: false, shared })
     }
 
     /// Takes over the ring and write history of a killed shard, to run on a copy of its data.
-    pub(super) fn go_on_from(&mut self, other: &Self) {
+    pub(super) fn resume_from(&mut self, other: &Self) {
         self.coordinator.adopt(&other.coordinator);
         self.writer = other.writer.clone();
-        self.shared.began = other.shared.began;
+        self.shared.started = other.shared.started;
         self.is_created = other.is_created;
     }
 
     /// Starts the shard on a new directory and bootstraps its ring.
     pub(super) async fn create(&mut self) -> anyhow::Result<()> {
-        self.server.start()?;
-        self.coordinator.bootstrap(&mut [&mut self.server]).await?;
+        self.shard.start()?;
+        self.coordinator.bootstrap(&mut [&mut self.shard]).await?;
         self.is_created = true;
         Ok(())
     }
@@ -64,12 +65,12 @@ impl Solo {
     /// Writes `n_bytes` of unchecked filler, interleaved with the writer's commands so that small
     /// records lie between the large ones.
     pub(super) async fn fill(&mut self, n_bytes: u32) -> anyhow::Result<()> {
-        let mut client = Client::connect(&self.server.resp).await?;
+        let mut client = Client::connect(&self.shard.resp).await?;
         let mut random = Random::new(1);
-        for number in 0..n_bytes / FILLING_BYTES {
-            let value = random.bytes(FILLING_BYTES as usize);
-            let answer = client.call(&[b"SET", format!("f:{number}").as_bytes(), &value]).await?;
-            ensure!(answer.text() == "OK", "SET: {}", answer.text());
+        for number in 0..n_bytes / FILLER_BYTES {
+            let value = random.bytes(FILLER_BYTES as usize);
+            let reply = client.call(&[b"SET", format!("f:{number}").as_bytes(), &value]).await?;
+            ensure!(reply.text() == "OK", "SET: {}", reply.text());
             ensure!(self.write(1).await?, "the shard stopped replying");
         }
         Ok(())
@@ -77,8 +78,8 @@ impl Solo {
 
     /// Reads the state or error reply of every key. Returns `None` if the shard exits meanwhile.
     pub(super) async fn read(&self) -> Option<Vec<(String, Result<State, String>)>> {
-        let mut client = Client::connect(&self.server.resp).await.ok()?;
-        let keys: Vec<String> = self.writer.book.keys().map(ToOwned::to_owned).collect();
+        let mut client = Client::connect(&self.shard.resp).await.ok()?;
+        let keys: Vec<String> = self.writer.oracle.keys().map(ToOwned::to_owned).collect();
         let states = states(&mut client, &keys).await.ok()?;
         Some(keys.into_iter().zip(states).collect())
     }

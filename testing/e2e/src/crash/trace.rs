@@ -51,7 +51,7 @@ pub(super) struct Kind {
 }
 
 /// Returns the highest per-thread count of each kind of call, since strace counts per thread. Files
-/// with random names are covered by [`of_first_thread`].
+/// with random names are covered by [`of_main_thread`].
 pub(super) fn by_file(calls: &[Call]) -> BTreeMap<Kind, u32> {
     let mut counts: BTreeMap<(Kind, u32), u32> = BTreeMap::new();
     for call in calls {
@@ -62,16 +62,16 @@ pub(super) fn by_file(calls: &[Call]) -> BTreeMap<Kind, u32> {
         let kind = Kind { name: call.name.clone(), file: Some(file) };
         *counts.entry((kind, call.thread)).or_default() += 1;
     }
-    let mut most: BTreeMap<Kind, u32> = BTreeMap::new();
+    let mut max: BTreeMap<Kind, u32> = BTreeMap::new();
     for ((kind, _), count) in counts {
-        let most = most.entry(kind).or_default();
-        *most = count.max(*most);
+        let max = max.entry(kind).or_default();
+        *max = count.max(*max);
     }
-    most
+    max
 }
 
 /// For each system call, returns the ordinals of the main thread's calls that touch a data file.
-pub(super) fn of_first_thread(calls: &[Call]) -> BTreeMap<Kind, Vec<u32>> {
+pub(super) fn of_main_thread(calls: &[Call]) -> BTreeMap<Kind, Vec<u32>> {
     let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
     let mut found: BTreeMap<Kind, Vec<u32>> = BTreeMap::new();
     let first = calls.first().map(|call| call.thread);
@@ -114,7 +114,7 @@ mod tests {
         assert_eq!(by_file.get(&kind("fdatasync", Some("0.jnl"))), Some(&1));
         assert_eq!(by_file.get(&kind("rename", Some("clock.new"))), Some(&1));
         assert!(!by_file.keys().any(|kind| kind.name == "write"));
-        let first = of_first_thread(&calls);
+        let first = of_main_thread(&calls);
         assert_eq!(first.get(&kind("openat", None)), Some(&vec![2]));
         assert_eq!(first.get(&kind("fdatasync", None)), None);
     }

@@ -1,5 +1,5 @@
 //! Shell. The crash tests' client. Writes and reads its own keys on whichever shard owns them, and
-//! records the outcomes in its [`Book`].
+//! records the outcomes in its [`Oracle`].
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use ring::Point;
 
-use super::book::{Book, State};
+use super::oracle::{Oracle, State};
 use crate::client_error::ErrorKind;
 use crate::random::Random;
-use crate::resp::{Answer, Client, frame};
+use crate::resp::{Client, Reply, frame};
 
 /// Backoff when no shard accepts commands.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -25,7 +25,7 @@ const SMALL_BYTES: u32 = 400;
 /// Pipeline depth when reading keys back.
 const READ_PIPELINE: usize = 128;
 /// Attempts to find a key's owner before concluding that it has none.
-const MAX_LOOKS: u32 = 5_000;
+const MAX_READ_ATTEMPTS: u32 = 5_000;
 /// A value of this length is overwritten instead of appended to.
 const MAX_APPENDED_BYTES: usize = 4_000;
 /// A TTL in seconds that outlasts any test.
@@ -37,14 +37,14 @@ pub(super) struct Shared {
     /// The RESP address of each shard.
     pub(super) addresses: Vec<String>,
     /// Origin of all recorded timestamps.
-    pub(super) began: Instant,
+    pub(super) started: Instant,
     /// Set to stop the writers.
     pub(super) stop: Rc<Cell<bool>>,
 }
 
 impl Shared {
     fn now(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 }
 
@@ -53,8 +53,8 @@ impl Shared {
 pub(super) struct Writer {
     keys: Vec<String>,
     /// The presumed owner of each key.
-    homes: BTreeMap<String, usize>,
-    pub(super) book: Book,
+    owners: BTreeMap<String, usize>,
+    pub(super) oracle: Oracle,
     random: Random,
     /// Makes every value unique.
     counter: u64,
@@ -72,10 +72,10 @@ impl Writer {
     /// Creates a writer with `n_keys` keys of its own.
     pub(super) fn new(number: u32, n_keys: u32, seed: u64) -> Self {
         let keys: Vec<String> = (0..n_keys).map(|key| format!("w{number}:{key}")).collect();
-        let mut book = Book::default();
-        keys.iter().for_each(|key| book.add_key(key.clone()));
+        let mut oracle = Oracle::default();
+        keys.iter().for_each(|key| oracle.add_key(key.clone()));
         let random = Random::new(seed ^ u64::from(number + 1) << 40);
-        Self { keys, homes: BTreeMap::new(), book, random, counter: 0, number }
+        Self { keys, owners: BTreeMap::new(), oracle, random, counter: 0, number }
     }
 
     /// Sends commands until stopped. Fails on an incorrect reply.
@@ -83,17 +83,17 @@ impl Writer {
         let mut connections: Vec<Option<Client>> = shared.addresses.iter().map(|_| None).collect();
         while !shared.stop.get() {
             let first = self.random.one_of(&self.keys).clone();
-            let server = self.home(&first, connections.len());
-            if connections[server].is_none() {
-                connections[server] = Client::connect(&shared.addresses[server]).await.ok();
+            let shard = self.presumed_owner(&first, connections.len());
+            if connections[shard].is_none() {
+                connections[shard] = Client::connect(&shared.addresses[shard]).await.ok();
             }
-            let batch = self.batch(first, server, connections.len());
-            let Some(client) = connections[server].as_mut().filter(|_| !batch.is_empty()) else {
+            let batch = self.batch(first, shard, connections.len());
+            let Some(client) = connections[shard].as_mut().filter(|_| !batch.is_empty()) else {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             };
-            if !self.exchange(client, batch, server, shared).await? {
-                connections[server] = None;
+            if !self.exchange(client, batch, shard, shared).await? {
+                connections[shard] = None;
             }
         }
         Ok(())
@@ -114,18 +114,18 @@ impl Writer {
     }
 
     /// Returns the presumed owner of a key.
-    fn home(&mut self, key: &str, n_servers: usize) -> usize {
+    fn presumed_owner(&mut self, key: &str, n_shards: usize) -> usize {
         // Start with a guess; a MOVED reply corrects it.
-        let guess = usize::from(Point::of(key.as_bytes()).0 >> 127 == 1) % n_servers;
-        *self.homes.entry(key.to_owned()).or_insert(guess)
+        let guess = usize::from(Point::of(key.as_bytes()).0 >> 127 == 1) % n_shards;
+        *self.owners.entry(key.to_owned()).or_insert(guess)
     }
 
     /// Generates commands for distinct keys of one shard.
-    fn batch(&mut self, first: String, server: usize, n_servers: usize) -> Vec<Command> {
+    fn batch(&mut self, first: String, shard: usize, n_shards: usize) -> Vec<Command> {
         let mut keys = vec![first];
         for _ in 0..self.random.below(MAX_PIPELINE) {
             let key = self.random.one_of(&self.keys).clone();
-            if !keys.contains(&key) && self.home(&key, n_servers) == server {
+            if !keys.contains(&key) && self.presumed_owner(&key, n_shards) == shard {
                 keys.push(key);
             }
         }
@@ -134,7 +134,7 @@ impl Writer {
 
     /// Generates a random command for a key. Returns `None` if the key's state is unknown.
     fn command(&mut self, key: String) -> Option<Command> {
-        let known = self.book.known(&key)?.clone();
+        let known = self.oracle.known(&key)?.clone();
         self.counter += 1;
         let token = format!("{}.{};", self.number, self.counter);
         let name = key.as_bytes();
@@ -168,65 +168,65 @@ impl Writer {
         &mut self,
         client: &mut Client,
         batch: Vec<Command>,
-        server: usize,
+        shard: usize,
         shared: &Shared,
     ) -> anyhow::Result<bool> {
         let now = shared.now();
         for Command { key, state, .. } in &batch {
             if let Some(state) = state {
-                self.book.sent(key, state.clone(), server, now);
+                self.oracle.sent(key, state.clone(), shard, now);
             }
         }
         let bytes: Vec<u8> = batch.iter().flat_map(|command| command.bytes.clone()).collect();
-        let mut goes_on = client.send(&bytes).await.is_ok();
+        let mut is_alive = client.send(&bytes).await.is_ok();
         let mut is_refused = false;
         for Command { key, state, .. } in batch {
-            let answer = if goes_on { client.answer().await.ok() } else { None };
-            match answer {
-                None => goes_on = false,
-                Some(Answer::Error(text)) => {
+            let reply = if is_alive { client.read_reply().await.ok() } else { None };
+            match reply {
+                None => is_alive = false,
+                Some(Reply::Error(text)) => {
                     is_refused = true;
                     if text.starts_with("MOVED") {
-                        self.homes.insert(key.clone(), (server + 1) % shared.addresses.len());
+                        self.owners.insert(key.clone(), (shard + 1) % shared.addresses.len());
                     } else {
-                        ensure!(ErrorKind::of_answer(&text).is_refusal(), "{key}: {text}");
+                        ensure!(ErrorKind::from_reply(&text).is_refusal(), "{key}: {text}");
                     }
                     if state.is_some() {
-                        self.book.refused(&key);
+                        self.oracle.refused(&key);
                     }
                 }
-                Some(answer) => self.take(&key, state.as_ref(), &answer, shared.now())?,
+                Some(reply) => self.handle_reply(&key, state.as_ref(), &reply, shared.now())?,
             }
         }
         if is_refused {
             tokio::time::sleep(PAUSE).await;
         }
-        Ok(goes_on)
+        Ok(is_alive)
     }
 
     /// Verifies a non-error reply and records the acknowledgement.
-    fn take(
+    fn handle_reply(
         &mut self,
         key: &str,
         state: Option<&State>,
-        answer: &Answer,
+        reply: &Reply,
         now: u64,
     ) -> anyhow::Result<()> {
-        let is_right = match (state, answer) {
-            (None, Answer::Bulk(bytes)) => match self.book.known(key) {
+        let is_expected = match (state, reply) {
+            (None, Reply::Bulk(bytes)) => match self.oracle.known(key) {
                 Some(State::Value { bytes: known, .. }) => bytes.as_ref() == Some(known),
                 Some(State::Absent) | None => bytes.is_none(),
             },
-            (Some(State::Absent), answer) => *answer == Answer::Integer(1),
-            (Some(State::Value { bytes, .. }), Answer::Integer(length)) => {
+            (Some(State::Absent), reply) => *reply == Reply::Integer(1),
+            (Some(State::Value { bytes, .. }), Reply::Integer(length)) => {
                 usize::try_from(*length)? == bytes.len()
             }
-            (state, answer) => state.is_some() && matches!(answer, Answer::Simple(_)),
+            (state, reply) => state.is_some() && matches!(reply, Reply::Simple(_)),
         };
-        let known = self.book.known(key);
-        ensure!(is_right, "{key}: {} to {state:?}; known: {known:?}", answer.text());
+        let known = self.oracle.known(key);
+        ensure!(is_expected, "{key}: {} to {state:?}; known: {known:?}", reply.text());
         if state.is_some() {
-            self.book.acknowledged(key, now);
+            self.oracle.acknowledged(key, now);
         }
         Ok(())
     }
@@ -238,15 +238,15 @@ pub(super) async fn read_all(
     mut keys: Vec<String>,
     addresses: &[String],
 ) -> anyhow::Result<BTreeMap<String, State>> {
-    let mut seen = BTreeMap::new();
-    for _ in 0..MAX_LOOKS {
+    let mut observed = BTreeMap::new();
+    for _ in 0..MAX_READ_ATTEMPTS {
         for address in addresses {
             let mut client = Client::connect(address).await?;
             let mut moved = Vec::new();
             for some in keys.chunks(READ_PIPELINE) {
                 for (key, state) in some.iter().zip(states(&mut client, some).await?) {
                     match state {
-                        Ok(state) => drop(seen.insert(key.clone(), state)),
+                        Ok(state) => drop(observed.insert(key.clone(), state)),
                         Err(text) if text.starts_with("MOVED") => moved.push(key.clone()),
                         Err(text) => bail!("{key}: {text}"),
                     }
@@ -255,7 +255,7 @@ pub(super) async fn read_all(
             keys = moved;
         }
         if keys.is_empty() {
-            return Ok(seen);
+            return Ok(observed);
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -267,18 +267,18 @@ pub(super) async fn states(
     client: &mut Client,
     keys: &[String],
 ) -> anyhow::Result<Vec<Result<State, String>>> {
-    let ask = |key: &String| [&b"GET"[..], b"PTTL"].map(|name| frame(&[name, key.as_bytes()]));
-    let answers = client.exchange(&keys.iter().flat_map(ask).collect::<Vec<_>>()).await?;
-    let mut answers = answers.into_iter().map(|(answer, _)| answer);
+    let commands = |key: &String| [&b"GET"[..], b"PTTL"].map(|name| frame(&[name, key.as_bytes()]));
+    let replies = client.exchange(&keys.iter().flat_map(commands).collect::<Vec<_>>()).await?;
+    let mut replies = replies.into_iter().map(|(reply, _)| reply);
     let mut states = Vec::new();
-    while let (Some(value), Some(expiry)) = (answers.next(), answers.next()) {
+    while let (Some(value), Some(expiry)) = (replies.next(), replies.next()) {
         states.push(match (value, expiry) {
-            (Answer::Bulk(None), Answer::Integer(-2)) => Ok(State::Absent),
-            (Answer::Bulk(Some(bytes)), Answer::Integer(left)) if left != -2 => {
+            (Reply::Bulk(None), Reply::Integer(-2)) => Ok(State::Absent),
+            (Reply::Bulk(Some(bytes)), Reply::Integer(left)) if left != -2 => {
                 Ok(State::Value { bytes, expires: left > 0 })
             }
             // The key may move between the two commands.
-            (_, Answer::Error(text)) | (Answer::Error(text), _) => Err(text),
+            (_, Reply::Error(text)) | (Reply::Error(text), _) => Err(text),
             (one, two) => bail!("GET and PTTL: {} and {}", one.text(), two.text()),
         });
     }

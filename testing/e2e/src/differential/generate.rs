@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use super::stream::{Request, Step, Words};
-use super::words::WordChoice;
+use super::arguments::ArgGenerator;
+use super::stream::{Args, Request, Step};
 
 /// Maximum pipeline depth.
 const MAX_PIPELINE: u32 = 40;
 /// TTL of the keys in an expiry step.
-const FLEETING_MS: u64 = 15;
+const EXPIRING_MS: u64 = 15;
 /// How long an expiry step waits for its keys to expire.
-const FLEETING_WAIT: Duration = Duration::from_millis(40);
+const EXPIRING_WAIT: Duration = Duration::from_millis(40);
 /// Maximum number of keys in one command.
-const MANY: u32 = 6;
+const MAX_KEYS: u32 = 6;
 
 /// Commands with a longer argument are not mutated.
-const MAX_SPOILT_WORD_BYTES: usize = 1_000;
+const MAX_MUTATED_ARG_BYTES: usize = 1_000;
 
 /// The kind of an argument, or of a group of arguments.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +24,7 @@ enum Part {
     Value,
     Number,
     Float,
-    Place,
+    Index,
     Offset,
     Bit,
     Seconds,
@@ -45,9 +45,8 @@ enum Part {
 }
 
 use Part::{
-    Bit, ExpireOptions, Float, GetExOptions, Key, Keys, Milliseconds, Number, Offset, Pairs,
-    Pattern, Place, Seconds, SetOptions, Tagged, TaggedPairs, UnixMilliseconds, UnixSeconds, Value,
-    Word,
+    Bit, ExpireOptions, Float, GetExOptions, Index, Key, Keys, Milliseconds, Number, Offset, Pairs,
+    Pattern, Seconds, SetOptions, Tagged, TaggedPairs, UnixMilliseconds, UnixSeconds, Value, Word,
 };
 
 /// Command templates: relative weight, name and arguments.
@@ -66,8 +65,8 @@ const COMMANDS: &[(u32, &str, &[Part])] = &[
     (2, "MSETNX", &[TaggedPairs]),
     (4, "APPEND", &[Key, Value]),
     (2, "STRLEN", &[Key]),
-    (5, "GETRANGE", &[Key, Place, Place]),
-    (2, "SUBSTR", &[Key, Place, Place]),
+    (5, "GETRANGE", &[Key, Index, Index]),
+    (2, "SUBSTR", &[Key, Index, Index]),
     (4, "SETRANGE", &[Key, Offset, Value]),
     (3, "INCR", &[Key]),
     (3, "DECR", &[Key]),
@@ -91,12 +90,12 @@ const COMMANDS: &[(u32, &str, &[Part])] = &[
     (2, "SETBIT", &[Key, Bit, Number]),
     (2, "GETBIT", &[Key, Bit]),
     (2, "BITCOUNT", &[Key]),
-    (2, "BITCOUNT", &[Key, Place, Place]),
-    (2, "BITCOUNT", &[Key, Place, Place, Word("BIT")]),
+    (2, "BITCOUNT", &[Key, Index, Index]),
+    (2, "BITCOUNT", &[Key, Index, Index, Word("BIT")]),
     (1, "BITPOS", &[Key, Word("0")]),
-    (2, "BITPOS", &[Key, Word("1"), Place]),
-    (2, "BITPOS", &[Key, Word("0"), Place, Place]),
-    (2, "BITPOS", &[Key, Word("1"), Place, Place, Word("BIT")]),
+    (2, "BITPOS", &[Key, Word("1"), Index]),
+    (2, "BITPOS", &[Key, Word("0"), Index, Index]),
+    (2, "BITPOS", &[Key, Word("1"), Index, Index, Word("BIT")]),
     (2, "BITOP", &[Word("XOR"), Tagged, Tagged, Tagged]),
     (1, "BITOP", &[Word("AND"), Tagged, Tagged, Tagged, Tagged]),
     (1, "BITOP", &[Word("NOT"), Tagged, Tagged]),
@@ -163,7 +162,7 @@ const BAD_WORDS: [&str; 12] =
     ["", "NX", "XX", "EX", "PX", "GET", "KEEPTTL", "GT", "COUNT", "-1", "syntax", "\u{0}"];
 
 /// Commands that probe whether a key has expired.
-const LOOKS: [&str; 12] = [
+const PROBES: [&str; 12] = [
     "GET",
     "TTL",
     "PTTL",
@@ -180,27 +179,27 @@ const LOOKS: [&str; 12] = [
 
 /// An endless generator of steps.
 pub(super) struct Steps {
-    random: WordChoice,
-    n_fleeting: u64,
+    random: ArgGenerator,
+    n_expiring: u64,
 }
 
 impl Steps {
     pub(super) fn new(seed: u64) -> Self {
-        Self { random: WordChoice::new(seed), n_fleeting: 0 }
+        Self { random: ArgGenerator::new(seed), n_expiring: 0 }
     }
 
     /// Generates the next step.
     pub(super) fn step(&mut self) -> Step {
         match self.random.below(200) {
-            0..2 => self.fleeting(),
+            0..2 => self.expiring(),
             2..5 => Step::Scan(self.scan()),
             5..12 => Step::Raw(self.raw()),
             12 if self.random.once_in(10) => {
                 let mode = *self.random.one_of(&["", "ASYNC", "SYNC"]);
                 let name = *self.random.one_of(&["FLUSHALL", "FLUSHDB"]);
-                let mut words = vec![self.random.cased(name)];
-                words.extend((!mode.is_empty()).then(|| mode.as_bytes().to_vec()));
-                Step::Pipeline(vec![Request::new(words)])
+                let mut args = vec![self.random.cased(name)];
+                args.extend((!mode.is_empty()).then(|| mode.as_bytes().to_vec()));
+                Step::Pipeline(vec![Request::new(args)])
             }
             _ => self.pipeline(),
         }
@@ -223,22 +222,22 @@ impl Steps {
 
     fn request(&mut self) -> Request {
         loop {
-            let mut words = self.command();
+            let mut args = self.command();
             // A mutation must not move a long value into a key position: ringkv limits key length.
-            let is_short = words.iter().all(|word| word.len() <= MAX_SPOILT_WORD_BYTES);
+            let is_short = args.iter().all(|word| word.len() <= MAX_MUTATED_ARG_BYTES);
             if is_short && self.random.once_in(8) {
-                self.spoil(&mut words);
+                self.mutate(&mut args);
             }
-            if !may_be_sent(&words) {
+            if !may_be_sent(&args) {
                 continue;
             }
             let inline =
-                self.random.once_in(30) && words.iter().map(Vec::len).sum::<usize>() < 9_000;
-            return Request { words, inline };
+                self.random.once_in(30) && args.iter().map(Vec::len).sum::<usize>() < 9_000;
+            return Request { args, inline };
         }
     }
 
-    fn command(&mut self) -> Words {
+    fn command(&mut self) -> Args {
         let all: u32 = COMMANDS.iter().map(|(weight, ..)| weight).sum();
         let mut left = self.random.below(all);
         let chosen = COMMANDS.iter().find(|(weight, ..)| {
@@ -247,56 +246,57 @@ impl Steps {
             found
         });
         let Some((_, name, parts)) = chosen else { return vec![b"PING".to_vec()] };
-        let mut words = vec![self.random.cased(name)];
+        let mut args = vec![self.random.cased(name)];
         for part in *parts {
-            self.part(*part, &mut words);
+            self.part(*part, &mut args);
         }
-        words
+        args
     }
 
-    fn part(&mut self, part: Part, words: &mut Words) {
+    fn part(&mut self, part: Part, args: &mut Args) {
         let random = &mut self.random;
         match part {
-            Key => words.push(random.key()),
-            Value => words.push(random.value()),
-            Number => words.push(random.number()),
-            Float => words.push(random.float()),
-            Place => words.push(random.place()),
-            Offset => words.push(random.offset()),
-            Bit => words.push(random.bit()),
-            Seconds => words.push(random.time_to_live(1)),
-            Milliseconds => words.push(random.time_to_live(1_000)),
-            UnixSeconds => words.push(random.unix_time(1)),
-            UnixMilliseconds => words.push(random.unix_time(1_000)),
-            Pattern => words.push(random.pattern()),
-            Keys => (0..=random.below(MANY)).for_each(|_| words.push(random.key())),
+            Key => args.push(random.key()),
+            Value => args.push(random.value()),
+            Number => args.push(random.number()),
+            Float => args.push(random.float()),
+            Index => args.push(random.index()),
+            Offset => args.push(random.offset()),
+            Bit => args.push(random.bit()),
+            Seconds => args.push(random.time_to_live(1)),
+            Milliseconds => args.push(random.time_to_live(1_000)),
+            UnixSeconds => args.push(random.unix_time(1)),
+            UnixMilliseconds => args.push(random.unix_time(1_000)),
+            Pattern => args.push(random.pattern()),
+            Keys => (0..=random.below(MAX_KEYS)).for_each(|_| args.push(random.key())),
             Pairs => {
-                (0..=random.below(MANY)).for_each(|_| words.extend([random.key(), random.value()]));
+                (0..=random.below(MAX_KEYS))
+                    .for_each(|_| args.extend([random.key(), random.value()]));
             }
-            Tagged => words.push(random.tagged_key()),
+            Tagged => args.push(random.tagged_key()),
             TaggedPairs => {
                 for _ in 0..=random.below(3) {
-                    words.extend([random.tagged_key(), random.value()]);
+                    args.extend([random.tagged_key(), random.value()]);
                 }
             }
-            Word(word) => words.push(random.cased(word)),
-            SetOptions => self.options(&["NX", "XX", "GET", "KEEPTTL"], words),
-            GetExOptions => self.options(&["PERSIST"], words),
+            Word(word) => args.push(random.cased(word)),
+            SetOptions => self.options(&["NX", "XX", "GET", "KEEPTTL"], args),
+            GetExOptions => self.options(&["PERSIST"], args),
             ExpireOptions => {
                 for _ in 0..self.random.below(3).saturating_sub(self.random.below(2)) {
                     let option = *self.random.one_of(&["NX", "XX", "GT", "LT"]);
-                    words.push(self.random.cased(option));
+                    args.push(self.random.cased(option));
                 }
             }
         }
     }
 
     /// Appends random flags and expiry options.
-    fn options(&mut self, flags: &[&str], words: &mut Words) {
+    fn options(&mut self, flags: &[&str], args: &mut Args) {
         for _ in 0..self.random.below(3) {
             if self.random.once_in(2) {
                 let flag = *self.random.one_of(flags);
-                words.push(self.random.cased(flag));
+                args.push(self.random.cased(flag));
                 continue;
             }
             let (option, number) = match self.random.below(4) {
@@ -305,73 +305,73 @@ impl Steps {
                 2 => ("EXAT", self.random.unix_time(1)),
                 _ => ("PXAT", self.random.unix_time(1_000)),
             };
-            words.extend([self.random.cased(option), number]);
+            args.extend([self.random.cased(option), number]);
         }
     }
 
     /// Mutates a command, which usually makes it invalid.
-    fn spoil(&mut self, words: &mut Words) {
-        let places = u32::try_from(words.len()).unwrap_or(u32::MAX);
-        let place = self.random.below(places) as usize;
+    fn mutate(&mut self, args: &mut Args) {
+        let len = u32::try_from(args.len()).unwrap_or(u32::MAX);
+        let index = self.random.below(len) as usize;
         match self.random.below(5) {
-            0 if place > 0 => {
-                words.remove(place);
+            0 if index > 0 => {
+                args.remove(index);
             }
             1 => {
-                let copy = words[place].clone();
-                words.insert(place, copy);
+                let copy = args[index].clone();
+                args.insert(index, copy);
             }
-            2 if place > 0 => words[place] = self.random.word_of(&BAD_WORDS),
-            3 if words.len() > 2 && place > 0 => words.swap(1, place),
-            _ => words.push(self.random.word_of(&BAD_WORDS)),
+            2 if index > 0 => args[index] = self.random.word_of(&BAD_WORDS),
+            3 if args.len() > 2 && index > 0 => args.swap(1, index),
+            _ => args.push(self.random.word_of(&BAD_WORDS)),
         }
     }
 
-    fn fleeting(&mut self) -> Step {
+    fn expiring(&mut self) -> Step {
         let (mut before, mut after, mut keys) = (Vec::new(), Vec::new(), Vec::new());
         let request = |line: &str| Request::new(line.split(' ').map(|word| word.into()).collect());
         for _ in 0..4 {
-            self.n_fleeting += 1;
-            let key = format!("fleeting{}", self.n_fleeting);
+            self.n_expiring += 1;
+            let key = format!("fleeting{}", self.n_expiring);
             let lines = match self.random.below(5) {
-                0 => format!("SET {key} 5 PX {FLEETING_MS}"),
-                1 => format!("PSETEX {key} {FLEETING_MS} 5"),
-                2 => format!("SET {key} 5\nPEXPIRE {key} {FLEETING_MS}"),
-                3 => format!("SET {key} 5\nGETEX {key} PX {FLEETING_MS}"),
-                _ => format!("SET {key} 5 EX 100\nPEXPIRE {key} {FLEETING_MS} LT"),
+                0 => format!("SET {key} 5 PX {EXPIRING_MS}"),
+                1 => format!("PSETEX {key} {EXPIRING_MS} 5"),
+                2 => format!("SET {key} 5\nPEXPIRE {key} {EXPIRING_MS}"),
+                3 => format!("SET {key} 5\nGETEX {key} PX {EXPIRING_MS}"),
+                _ => format!("SET {key} 5 EX 100\nPEXPIRE {key} {EXPIRING_MS} LT"),
             };
             before.extend(lines.lines().map(request));
             for _ in 0..3 {
-                after.push(request(&format!("{} {key}", self.random.one_of(&LOOKS))));
+                after.push(request(&format!("{} {key}", self.random.one_of(&PROBES))));
             }
             after.push(request(&format!("SET {key} 6 XX")));
             keys.push(key);
         }
         after.extend([request(&format!("DEL {}", keys.join(" "))), request("DBSIZE")]);
-        Step::Fleeting { before, wait: FLEETING_WAIT, after }
+        Step::Expiring { before, wait: EXPIRING_WAIT, after }
     }
 
-    fn scan(&mut self) -> Words {
-        let mut words = Words::new();
+    fn scan(&mut self) -> Args {
+        let mut args = Args::new();
         for _ in 0..self.random.below(4) {
             match self.random.below(6) {
-                0 | 1 => words.extend([self.random.cased("MATCH"), self.random.pattern()]),
+                0 | 1 => args.extend([self.random.cased("MATCH"), self.random.pattern()]),
                 2 => {
                     let kind = self.random.word_of(&["string", "list", "nosuch", "STRING"]);
-                    words.extend([self.random.cased("TYPE"), kind]);
+                    args.extend([self.random.cased("TYPE"), kind]);
                 }
-                3 => words.extend([self.random.cased("COUNT"), self.random.number()]),
+                3 => args.extend([self.random.cased("COUNT"), self.random.number()]),
                 4 => {
                     let count = 1 + self.random.below(50);
-                    words.extend([self.random.cased("COUNT"), count.to_string().into_bytes()]);
+                    args.extend([self.random.cased("COUNT"), count.to_string().into_bytes()]);
                 }
                 _ if self.random.once_in(4) => {
-                    words.push(self.random.word_of(&BAD_WORDS));
+                    args.push(self.random.word_of(&BAD_WORDS));
                 }
                 _ => {}
             }
         }
-        words
+        args
     }
 
     /// Generates raw frames, some of them malformed.
@@ -408,12 +408,12 @@ impl Steps {
                     Request::new(vec![b"PING".to_vec(), self.random.some_bytes(30)]).encode(),
                 ),
                 _ => {
-                    let words = vec![b"GET".to_vec(), self.random.key()];
-                    let mut frame = Request::new(words).encode();
+                    let args = vec![b"GET".to_vec(), self.random.key()];
+                    let mut frame = Request::new(args).encode();
                     if self.random.once_in(3) {
-                        let places = u32::try_from(frame.len()).unwrap_or(u32::MAX);
-                        let place = self.random.below(places) as usize;
-                        frame[place] = *self.random.one_of(b"\r\n $*0192x-");
+                        let len = u32::try_from(frame.len()).unwrap_or(u32::MAX);
+                        let index = self.random.below(len) as usize;
+                        frame[index] = *self.random.one_of(b"\r\n $*0192x-");
                     }
                     bytes.extend(frame);
                 }
@@ -428,14 +428,14 @@ impl Steps {
 
 /// Whether both servers would be in the same state after the command. As documented, ringkv rejects
 /// atomic commands whose keys may belong to different shards.
-fn may_be_sent(words: &[Vec<u8>]) -> bool {
-    let name = words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
+fn may_be_sent(args: &[Vec<u8>]) -> bool {
+    let name = args.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
     let is_tagged = |key: &Vec<u8>| key.starts_with(b"{t}");
     match name.as_slice() {
-        b"RENAME" | b"RENAMENX" | b"COPY" => words.iter().skip(1).take(2).all(is_tagged),
-        b"BITOP" => words.iter().skip(2).all(is_tagged),
-        b"MSETNX" => words.iter().skip(1).step_by(2).all(is_tagged),
-        b"FLUSHALL" => words.len() != 1,
+        b"RENAME" | b"RENAMENX" | b"COPY" => args.iter().skip(1).take(2).all(is_tagged),
+        b"BITOP" => args.iter().skip(2).all(is_tagged),
+        b"MSETNX" => args.iter().skip(1).step_by(2).all(is_tagged),
+        b"FLUSHALL" => args.len() != 1,
         _ => true,
     }
 }

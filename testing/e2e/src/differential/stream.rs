@@ -10,12 +10,12 @@ use crate::resp::frame;
 const WORD_BYTES_SHOWN: usize = 120;
 
 /// A command's name followed by its arguments.
-pub(super) type Words = Vec<Vec<u8>>;
+pub(super) type Args = Vec<Vec<u8>>;
 
 /// One command, in array or inline form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Request {
-    pub(super) words: Words,
+    pub(super) args: Args,
     /// Whether to send it as an inline command, quoted as needed.
     pub(super) inline: bool,
 }
@@ -26,24 +26,24 @@ pub(super) enum Step {
     /// Pipelined commands.
     Pipeline(Vec<Request>),
     /// Commands that set short TTLs, followed by commands sent after those have expired.
-    Fleeting { before: Vec<Request>, wait: Duration, after: Vec<Request> },
+    Expiring { before: Vec<Request>, wait: Duration, after: Vec<Request> },
     /// A full `SCAN` iteration with these arguments after the cursor.
-    Scan(Words),
+    Scan(Args),
     /// Raw bytes sent on a dedicated connection, which is then closed.
     Raw(Vec<u8>),
 }
 
 /// Shrinks a failing stream: splits its pipelines and removes steps as long as `replay` still
 /// reports a failure. Returns the remaining steps and their failure.
-pub(super) async fn shortest<T>(
+pub(super) async fn shrink<T>(
     mut steps: Vec<Step>,
     mut found: T,
     max_tries: usize,
     replay: impl AsyncFn(&[Step]) -> Option<T>,
 ) -> (Vec<Step>, T) {
-    let apart: Vec<Step> = steps.iter().flat_map(Step::apart).collect();
-    if let Some(same) = replay(&apart).await {
-        (steps, found) = (apart, same);
+    let split: Vec<Step> = steps.iter().flat_map(Step::split).collect();
+    if let Some(same) = replay(&split).await {
+        (steps, found) = (split, same);
     }
     let (mut length, mut start) = (steps.len().div_ceil(2), 0);
     for _ in 0..max_tries {
@@ -65,7 +65,7 @@ pub(super) async fn shortest<T>(
 
 impl Step {
     /// Splits a pipeline into one step per command.
-    fn apart(&self) -> Vec<Self> {
+    fn split(&self) -> Vec<Self> {
         match self {
             Self::Pipeline(requests) => {
                 requests.iter().map(|request| Self::Pipeline(vec![request.clone()])).collect()
@@ -77,23 +77,23 @@ impl Step {
 
 impl Request {
     /// Creates a request in array form.
-    pub(super) fn new(words: Words) -> Self {
-        Self { words, inline: false }
+    pub(super) fn new(args: Args) -> Self {
+        Self { args, inline: false }
     }
 
     /// Encodes the request for the wire.
     pub(super) fn encode(&self) -> Vec<u8> {
         if self.inline {
-            let words: Vec<String> = self.words.iter().map(|word| quoted(word)).collect();
-            return format!("{} \r\n", words.join(" ")).into_bytes();
+            let args: Vec<String> = self.args.iter().map(|word| quoted(word)).collect();
+            return format!("{} \r\n", args.join(" ")).into_bytes();
         }
-        let words: Vec<&[u8]> = self.words.iter().map(Vec::as_slice).collect();
-        frame(&words)
+        let args: Vec<&[u8]> = self.args.iter().map(Vec::as_slice).collect();
+        frame(&args)
     }
 
     /// Returns the command name in upper case.
     pub(super) fn name(&self) -> Vec<u8> {
-        self.words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default()
+        self.args.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default()
     }
 }
 
@@ -119,8 +119,8 @@ fn quoted(word: &[u8]) -> String {
 
 impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, word) in self.words.iter().enumerate() {
-            let gap = if place == 0 { "" } else { " " };
+        for (index, word) in self.args.iter().enumerate() {
+            let gap = if index == 0 { "" } else { " " };
             match word.get(..WORD_BYTES_SHOWN) {
                 Some(shown) => write!(f, "{gap}{}...({} bytes)", quoted(shown), word.len())?,
                 None => write!(f, "{gap}{}", quoted(word))?,
@@ -138,13 +138,13 @@ impl fmt::Display for Step {
         };
         match self {
             Self::Pipeline(requests) => list(f, "pipeline", requests),
-            Self::Fleeting { before, wait, after } => {
+            Self::Expiring { before, wait, after } => {
                 list(f, "pipeline", before)?;
                 list(f, &format!("pipeline after {wait:?}"), after)
             }
-            Self::Scan(words) => {
-                let words = [vec![b"SCAN".to_vec(), b"0".to_vec()], words.clone()].concat();
-                writeln!(f, "  full scan: {}", Request::new(words))
+            Self::Scan(args) => {
+                let args = [vec![b"SCAN".to_vec(), b"0".to_vec()], args.clone()].concat();
+                writeln!(f, "  full scan: {}", Request::new(args))
             }
             Self::Raw(bytes) => writeln!(f, "  bytes: {}", bytes.escape_ascii()),
         }
@@ -170,7 +170,7 @@ mod tests {
             (text.contains("SET") && text.contains("GET")).then_some(())
         };
         crate::scenario(async {
-            let (left, ()) = shortest(steps, (), 500, replay).await;
+            let (left, ()) = shrink(steps, (), 500, replay).await;
             assert_eq!(left, [pipeline(&["SET"]), pipeline(&["GET"])]);
             Ok(())
         })

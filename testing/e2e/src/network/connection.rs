@@ -12,13 +12,13 @@ use super::rules::{Effect, Party, Rules};
 const CHUNK_BYTES: usize = 16 * 1024;
 
 /// The process that opened a connection and the one that accepted it.
-pub(super) struct Ends {
+pub(super) struct Endpoints {
     pub(super) from: Party,
     pub(super) to: Party,
 }
 
 /// How a rule breaks a connection.
-enum Breach {
+enum Disruption {
     Reset,
     /// Only the client's side stays open.
     KeepClient,
@@ -27,46 +27,58 @@ enum Breach {
 }
 
 /// Forwards bytes according to the rules until both sides are done.
-pub(super) async fn pass(
+pub(super) async fn forward(
     mut client: TcpStream,
     address: &str,
-    ends: &Ends,
+    endpoints: &Endpoints,
     mut rules: watch::Receiver<Rules>,
 ) {
     // As with a dropped SYN, the connection is not established until the rule is lifted.
-    if open_gate(&mut rules.clone(), &ends.from, &ends.to).await.is_err() {
+    if open_gate(&mut rules.clone(), &endpoints.from, &endpoints.to).await.is_err() {
         return;
     }
     let Ok(mut server) = TcpStream::connect(address).await else { return };
     if client.set_nodelay(true).is_err() || server.set_nodelay(true).is_err() {
         return;
     }
-    let breach = {
+    let disruption = {
         let (mut client_reads, mut client_writes) = client.split();
         let (mut server_reads, mut server_writes) = server.split();
-        let there = flow(&mut client_reads, &mut server_writes, &ends.from, &ends.to, &rules);
-        let back = flow(&mut server_reads, &mut client_writes, &ends.to, &ends.from, &rules);
+        let there = forward_direction(
+            &mut client_reads,
+            &mut server_writes,
+            &endpoints.from,
+            &endpoints.to,
+            &rules,
+        );
+        let back = forward_direction(
+            &mut server_reads,
+            &mut client_writes,
+            &endpoints.to,
+            &endpoints.from,
+            &rules,
+        );
         let mut watched = rules.clone();
         tokio::select! {
             _ = async { tokio::join!(there, back) } => return,
-            breach = breached(&mut watched, ends) => breach,
+            disruption = wait_for_disruption(&mut watched, endpoints) => disruption,
         }
     };
-    match breach {
-        Some(Breach::KeepClient) => {
+    match disruption {
+        Some(Disruption::KeepClient) => {
             drop(server);
-            swallow(&mut client, &mut rules, &ends.from, &ends.to).await;
+            discard(&mut client, &mut rules, &endpoints.from, &endpoints.to).await;
         }
-        Some(Breach::KeepServer) => {
+        Some(Disruption::KeepServer) => {
             drop(client);
-            swallow(&mut server, &mut rules, &ends.to, &ends.from).await;
+            discard(&mut server, &mut rules, &endpoints.to, &endpoints.from).await;
         }
-        Some(Breach::Reset) | None => {}
+        Some(Disruption::Reset) | None => {}
     }
 }
 
 /// Forwards one direction until it closes.
-async fn flow(
+async fn forward_direction(
     reads: &mut (impl AsyncReadExt + Unpin),
     writes: &mut (impl AsyncWriteExt + Unpin),
     from: &Party,
@@ -118,23 +130,26 @@ async fn open_gate(
 }
 
 /// Waits until a rule breaks the connection. Returns `None` if the proxy has stopped.
-async fn breached(rules: &mut watch::Receiver<Rules>, ends: &Ends) -> Option<Breach> {
+async fn wait_for_disruption(
+    rules: &mut watch::Receiver<Rules>,
+    endpoints: &Endpoints,
+) -> Option<Disruption> {
     loop {
         let (there, back) = {
             let now = rules.borrow_and_update();
-            (now.effect(&ends.from, &ends.to), now.effect(&ends.to, &ends.from))
+            (now.effect(&endpoints.from, &endpoints.to), now.effect(&endpoints.to, &endpoints.from))
         };
         match (there, back) {
-            (Some(Effect::Reset), _) | (_, Some(Effect::Reset)) => return Some(Breach::Reset),
-            (Some(Effect::HalfOpen), _) => return Some(Breach::KeepClient),
-            (_, Some(Effect::HalfOpen)) => return Some(Breach::KeepServer),
+            (Some(Effect::Reset), _) | (_, Some(Effect::Reset)) => return Some(Disruption::Reset),
+            (Some(Effect::HalfOpen), _) => return Some(Disruption::KeepClient),
+            (_, Some(Effect::HalfOpen)) => return Some(Disruption::KeepServer),
             _ => rules.changed().await.ok()?,
         }
     }
 }
 
 /// Discards incoming bytes until the rule is lifted or the sender disconnects.
-async fn swallow(
+async fn discard(
     stream: &mut TcpStream,
     rules: &mut watch::Receiver<Rules>,
     from: &Party,

@@ -19,7 +19,7 @@ pub(super) struct Lookup {
 
 impl Lookup {
     /// Returns the cluster process that owns the connection from `local` to `remote`.
-    pub(super) fn who(
+    pub(super) fn identify(
         &mut self,
         supervisor: u32,
         local: SocketAddrV4,
@@ -67,12 +67,12 @@ fn socket(local: SocketAddrV4, remote: SocketAddrV4) -> Option<SocketNumber> {
     request.extend([&[0; 4][..], &[0xff; 8]].concat());
     let kernel =
         rustix::net::socket(AddressFamily::NETLINK, SocketType::DGRAM, Some(netlink::SOCK_DIAG));
-    let (kernel, mut answer) = (kernel.ok()?, [0; 512]);
+    let (kernel, mut response) = (kernel.ok()?, [0; 512]);
     rustix::io::write(&kernel, &request)
-        .and_then(|_| rustix::io::read(&kernel, &mut answer))
+        .and_then(|_| rustix::io::read(&kernel, &mut response))
         .ok()?;
-    let inode = u32::from_ne_bytes(*answer[INODE_AT..].first_chunk()?);
-    (answer[4..6] == BY_FAMILY).then_some(inode.into())
+    let inode = u32::from_ne_bytes(*response[INODE_AT..].first_chunk()?);
+    (response[4..6] == BY_FAMILY).then_some(inode.into())
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -85,10 +85,10 @@ fn party(process: &Process) -> Option<Party> {
         return Some(Party::Router);
     }
     if process.is("host", "") {
-        return process.server().map(Party::Host);
+        return process.shard().map(Party::Host);
     }
-    let name = process.server().filter(|_| process.is("node", ""))?;
-    Some(Party::Server(name))
+    let name = process.shard().filter(|_| process.is("node", ""))?;
+    Some(Party::Shard(name))
 }
 
 #[cfg(test)]
@@ -111,10 +111,10 @@ mod tests {
         let (local, remote) = (v4(client.local_addr()?), v4(client.peer_addr()?));
         let mut lookup = Lookup::default();
         let own = std::process::id();
-        assert_eq!(lookup.who(own, local, remote), Some(Party::Coordinator));
-        assert_eq!(lookup.who(1, local, remote), None);
+        assert_eq!(lookup.identify(own, local, remote), Some(Party::Coordinator));
+        assert_eq!(lookup.identify(1, local, remote), None);
         let nowhere = SocketAddrV4::new(*local.ip(), 1);
-        assert_eq!(lookup.who(own, nowhere, remote), None);
+        assert_eq!(lookup.identify(own, nowhere, remote), None);
         Ok(())
     }
 }

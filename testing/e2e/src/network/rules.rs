@@ -7,7 +7,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Party {
     /// The named shard or replica.
-    Server(String),
+    Shard(String),
     /// The process of a host, while it runs replicas.
     Host(String),
     /// The router.
@@ -19,7 +19,7 @@ pub enum Party {
 impl fmt::Display for Party {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Server(name) => f.write_str(name),
+            Self::Shard(name) => f.write_str(name),
             Self::Host(name) => write!(f, "host {name}"),
             Self::Router => f.write_str("router"),
             Self::Coordinator => f.write_str("coordinator"),
@@ -57,9 +57,10 @@ pub(crate) struct Rules(pub(crate) Vec<Rule>);
 impl Rules {
     /// Returns the effect of the first rule that matches.
     pub(super) fn effect(&self, from: &Party, to: &Party) -> Option<Effect> {
-        let means = |whom: &Option<Party>, party| whom.as_ref().is_none_or(|one| one == party);
-        let fits = |rule: &&Rule| means(&rule.from, from) && means(&rule.to, to);
-        self.0.iter().find(fits).map(|rule| rule.effect)
+        let selects =
+            |filter: &Option<Party>, party| filter.as_ref().is_none_or(|one| one == party);
+        let is_match = |rule: &&Rule| selects(&rule.from, from) && selects(&rule.to, to);
+        self.0.iter().find(is_match).map(|rule| rule.effect)
     }
 }
 
@@ -69,12 +70,12 @@ mod tests {
 
     #[test]
     fn rules_are_directional_and_the_first_match_wins() {
-        let server = |name: &str| Party::Server(name.to_owned());
-        let rule = |to, effect| Rule { from: Some(server("kv-1")), to, effect };
+        let shard = |name: &str| Party::Shard(name.to_owned());
+        let rule = |to, effect| Rule { from: Some(shard("kv-1")), to, effect };
         let rules = Rules(vec![rule(Some(Party::Router), Effect::Reset), rule(None, Effect::Hold)]);
-        assert_eq!(rules.effect(&server("kv-1"), &Party::Router), Some(Effect::Reset));
-        assert_eq!(rules.effect(&server("kv-1"), &server("kv-0")), Some(Effect::Hold));
-        assert_eq!(rules.effect(&Party::Router, &server("kv-1")), None);
-        assert_eq!(rules.effect(&server("kv-0"), &Party::Router), None);
+        assert_eq!(rules.effect(&shard("kv-1"), &Party::Router), Some(Effect::Reset));
+        assert_eq!(rules.effect(&shard("kv-1"), &shard("kv-0")), Some(Effect::Hold));
+        assert_eq!(rules.effect(&Party::Router, &shard("kv-1")), None);
+        assert_eq!(rules.effect(&shard("kv-0"), &Party::Router), None);
     }
 }

@@ -4,9 +4,9 @@ use super::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-const SOON: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Long enough for bytes to arrive if nothing holds them.
-const A_WHILE: Duration = Duration::from_millis(150);
+const QUIET_PERIOD: Duration = Duration::from_millis(150);
 
 struct Case {
     rules: watch::Sender<Rules>,
@@ -37,12 +37,12 @@ async fn start() -> anyhow::Result<Case> {
     let (stream, _) = proxy.accept().await?;
     let watched = rules.subscribe();
     tokio::task::spawn_local(async move {
-        let ends = Ends { from: Party::Router, to: Party::Coordinator };
-        connection::pass(stream, &address, &ends, watched).await;
+        let endpoints = Endpoints { from: Party::Router, to: Party::Coordinator };
+        connection::forward(stream, &address, &endpoints, watched).await;
     });
     let mut case = Case { rules, client, ended };
-    case.say(1).await?;
-    assert_eq!(case.hear().await?, 1);
+    case.send(1).await?;
+    assert_eq!(case.receive().await?, 1);
     Ok(case)
 }
 
@@ -55,20 +55,20 @@ impl Case {
         self.rules.send_replace(Rules::default());
     }
 
-    async fn say(&mut self, byte: u8) -> anyhow::Result<()> {
+    async fn send(&mut self, byte: u8) -> anyhow::Result<()> {
         Ok(self.client.write_all(&[byte]).await?)
     }
 
     /// Returns the next byte, or 0 if the connection is closed.
-    async fn hear(&mut self) -> anyhow::Result<u8> {
+    async fn receive(&mut self) -> anyhow::Result<u8> {
         let mut byte = [0];
-        let read = timeout(SOON, self.client.read(&mut byte)).await?;
+        let read = timeout(TIMEOUT, self.client.read(&mut byte)).await?;
         Ok(if read.unwrap_or(0) == 0 { 0 } else { byte[0] })
     }
 
-    async fn hears_nothing(&mut self) -> bool {
+    async fn receives_nothing(&mut self) -> bool {
         let mut byte = [0];
-        timeout(A_WHILE, self.client.read(&mut byte)).await.is_err()
+        timeout(QUIET_PERIOD, self.client.read(&mut byte)).await.is_err()
     }
 }
 
@@ -77,8 +77,8 @@ fn bytes_and_eof_are_forwarded() -> anyhow::Result<()> {
     crate::scenario(async {
         let mut case = start().await?;
         case.client.shutdown().await?;
-        timeout(SOON, case.ended.wait_for(|count| *count == 1)).await??;
-        assert_eq!(case.hear().await?, 0);
+        timeout(TIMEOUT, case.ended.wait_for(|count| *count == 1)).await??;
+        assert_eq!(case.receive().await?, 0);
         Ok(())
     })
 }
@@ -92,10 +92,10 @@ fn held_bytes_arrive_when_the_rule_is_lifted() -> anyhow::Result<()> {
                 true => case.set(Party::Coordinator, Party::Router, Effect::Hold),
                 false => case.set(Party::Router, Party::Coordinator, Effect::Hold),
             }
-            case.say(2).await?;
-            assert!(case.hears_nothing().await);
+            case.send(2).await?;
+            assert!(case.receives_nothing().await);
             case.heal();
-            assert_eq!(case.hear().await?, 2);
+            assert_eq!(case.receive().await?, 2);
         }
         Ok(())
     })
@@ -105,14 +105,14 @@ fn held_bytes_arrive_when_the_rule_is_lifted() -> anyhow::Result<()> {
 fn delay_and_throttle_slow_bytes_down() -> anyhow::Result<()> {
     crate::scenario(async {
         let mut case = start().await?;
-        case.set(Party::Router, Party::Coordinator, Effect::Delay(2 * A_WHILE));
-        case.say(1).await?;
-        assert!(case.hears_nothing().await);
-        assert_eq!(case.hear().await?, 1);
+        case.set(Party::Router, Party::Coordinator, Effect::Delay(2 * QUIET_PERIOD));
+        case.send(1).await?;
+        assert!(case.receives_nothing().await);
+        assert_eq!(case.receive().await?, 1);
         case.set(Party::Router, Party::Coordinator, Effect::Throttle(3));
-        case.say(2).await?;
-        assert!(case.hears_nothing().await);
-        assert_eq!(case.hear().await?, 2);
+        case.send(2).await?;
+        assert!(case.receives_nothing().await);
+        assert_eq!(case.receive().await?, 2);
         Ok(())
     })
 }
@@ -122,8 +122,8 @@ fn a_reset_breaks_both_sides() -> anyhow::Result<()> {
     crate::scenario(async {
         let mut case = start().await?;
         case.set(Party::Coordinator, Party::Router, Effect::Reset);
-        assert_eq!(case.hear().await?, 0);
-        timeout(SOON, case.ended.wait_for(|count| *count == 1)).await??;
+        assert_eq!(case.receive().await?, 0);
+        timeout(TIMEOUT, case.ended.wait_for(|count| *count == 1)).await??;
         Ok(())
     })
 }
@@ -133,18 +133,18 @@ fn half_open_closes_only_one_side() -> anyhow::Result<()> {
     crate::scenario(async {
         let mut case = start().await?;
         case.set(Party::Router, Party::Coordinator, Effect::HalfOpen);
-        timeout(SOON, case.ended.wait_for(|count| *count == 1)).await??;
-        case.say(2).await?;
-        assert!(case.hears_nothing().await);
+        timeout(TIMEOUT, case.ended.wait_for(|count| *count == 1)).await??;
+        case.send(2).await?;
+        assert!(case.receives_nothing().await);
         case.heal();
-        assert_eq!(case.hear().await?, 0);
+        assert_eq!(case.receive().await?, 0);
 
         let mut case = start().await?;
         case.set(Party::Coordinator, Party::Router, Effect::HalfOpen);
-        assert_eq!(case.hear().await?, 0);
+        assert_eq!(case.receive().await?, 0);
         assert_eq!(*case.ended.borrow_and_update(), 0);
         case.heal();
-        timeout(SOON, case.ended.wait_for(|count| *count == 1)).await??;
+        timeout(TIMEOUT, case.ended.wait_for(|count| *count == 1)).await??;
         Ok(())
     })
 }

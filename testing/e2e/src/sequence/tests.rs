@@ -8,19 +8,19 @@ use super::*;
 const SECOND: u64 = 1_000_000_000;
 const DONE: Outcome = Outcome::Done(true);
 
-fn write(write: Write, outcome: Outcome, called: u64, answered: u64) -> Operation {
-    Operation { action: Action::Write(write, outcome), called, answered }
+fn write(write: Write, outcome: Outcome, called: u64, replied: u64) -> Operation {
+    Operation { action: Action::Write(write, outcome), called, replied }
 }
 
-fn read(value: Value, called: u64, answered: u64) -> Operation {
-    Operation { action: Action::Read(value), called, answered }
+fn read(value: Value, called: u64, replied: u64) -> Operation {
+    Operation { action: Action::Read(value), called, replied }
 }
 
 /// Searches all orders for a linearization, ignoring expiry.
 fn has_an_order(operations: &[Operation], value: Value) -> bool {
     let may_be_missing =
         |action: &Action| matches!(action, Action::Write(_, Outcome::Uncertain | Outcome::Refused));
-    operation::has_an_order(operations, &value, may_be_missing, |action, value| match *action {
+    operation::is_linearizable(operations, &value, may_be_missing, |action, value| match *action {
         Action::Read(seen) => (seen == *value).then_some(*value),
         Action::Write(_, Outcome::Refused) => None,
         Action::Write(Write::Set(new) | Write::SetExpiring(new, _), _) => Some(new),

@@ -31,20 +31,20 @@ pub(super) enum Active {
 impl Injector {
     /// Injects a fault, choosing its victims among the given processes. Returns a description and
     /// the components that clients may find unavailable.
-    pub(super) async fn begin(
+    pub(super) async fn inject(
         &mut self,
         cluster: &mut LocalCluster,
         number: usize,
         fault: Fault,
-        servers: &[String],
+        shards: &[String],
     ) -> anyhow::Result<(String, Vec<outage::Victim>)> {
-        if servers.is_empty() {
+        if shards.is_empty() {
             // Every shard is restarting, so there is nothing to inject a fault into.
             return Ok(("skipped: no shard is running".to_owned(), vec![]));
         }
         let (active, text, victims) = match fault {
             Fault::Kill(Victim::Coordinator) | Fault::KillAll => {
-                self.let_all_go_on();
+                self.resume_all();
                 let text = match fault {
                     Fault::KillAll => cluster.kill_all().await.map(|()| "everything")?,
                     _ => cluster.kill_supervisor().await.map(|()| "the supervisor")?,
@@ -53,7 +53,7 @@ impl Injector {
                 (Active::Over, format!("kill -9 of {text}"), vec![outage::Victim::Everything])
             }
             Fault::Kill(victim) | Fault::Stop(victim) | Fault::Pause(victim) => {
-                let party = party(victim, servers);
+                let party = party(victim, shards);
                 let signal = match fault {
                     Fault::Kill(_) => Signal::KILL,
                     Fault::Stop(_) => Signal::TERM,
@@ -65,10 +65,10 @@ impl Injector {
                 let missed = if id.is_some() { "" } else { " (not running)" };
                 let active =
                     id.filter(|_| signal == Signal::STOP).map_or(Active::Over, Active::Paused);
-                (active, format!("{signal:?} of {party}{missed}"), victims_of(&party, servers))
+                (active, format!("{signal:?} of {party}{missed}"), victims_of(&party, shards))
             }
             Fault::Link { from, to, is_mutual, effect } => {
-                let [from, to] = [from, to].map(|end| end.map(|victim| party(victim, servers)));
+                let [from, to] = [from, to].map(|end| end.map(|victim| party(victim, shards)));
                 let victims = victims_of_link(&from, &to);
                 let text = format!("{effect:?} from {from:?} to {to:?}, mutual: {is_mutual}");
                 let back = Rule { from: to.clone(), to: from.clone(), effect };
@@ -88,7 +88,7 @@ impl Injector {
     }
 
     /// Heals an active fault.
-    pub(super) fn end(&mut self, number: usize) -> anyhow::Result<()> {
+    pub(super) fn heal(&mut self, number: usize) -> anyhow::Result<()> {
         match self.active.remove(&number) {
             // The process may have been killed in the meantime.
             Some(Active::Paused(id)) => drop(send(id, Signal::CONT)),
@@ -109,7 +109,7 @@ impl Injector {
     }
 
     /// Resumes all paused processes, so that they can exit.
-    fn let_all_go_on(&self) {
+    fn resume_all(&self) {
         for active in self.active.values() {
             if let Active::Paused(id) = active {
                 let _ = send(*id, Signal::CONT);
@@ -126,19 +126,19 @@ impl Injector {
     }
 }
 
-fn party(victim: Victim, servers: &[String]) -> Party {
+fn party(victim: Victim, shards: &[String]) -> Party {
     match victim {
         Victim::Router => Party::Router,
         Victim::Coordinator => Party::Coordinator,
-        Victim::Server(number) => {
-            let name = servers.get(number as usize % servers.len().max(1));
-            Party::Server(name.cloned().unwrap_or_default())
+        Victim::Shard(number) => {
+            let name = shards.get(number as usize % shards.len().max(1));
+            Party::Shard(name.cloned().unwrap_or_default())
         }
-        Victim::Host(number) if servers.iter().all(|name| !name.contains('@')) => {
-            party(Victim::Server(number), servers)
+        Victim::Host(number) if shards.iter().all(|name| !name.contains('@')) => {
+            party(Victim::Shard(number), shards)
         }
         Victim::Host(number) => {
-            let name = servers.get(number as usize % servers.len());
+            let name = shards.get(number as usize % shards.len());
             Party::Host(name.map_or("", |name| host_of(name)).to_owned())
         }
     }
@@ -149,10 +149,10 @@ fn host_of(replica: &str) -> &str {
 }
 
 /// As [`victim_of`], but the replicas of a host exit with it.
-fn victims_of(party: &Party, servers: &[String]) -> Vec<outage::Victim> {
+fn victims_of(party: &Party, shards: &[String]) -> Vec<outage::Victim> {
     let Party::Host(host) = party else { return Vec::from_iter(victim_of(party)) };
-    let replicas = servers.iter().filter(|name| host_of(name) == host);
-    replicas.filter_map(|name| victim_of(&Party::Server(name.clone()))).collect()
+    let replicas = shards.iter().filter(|name| host_of(name) == host);
+    replicas.filter_map(|name| victim_of(&Party::Shard(name.clone()))).collect()
 }
 
 /// The component that is unavailable while a process is paused or dead. Clients do not depend on
@@ -160,9 +160,9 @@ fn victims_of(party: &Party, servers: &[String]) -> Vec<outage::Victim> {
 fn victim_of(party: &Party) -> Option<outage::Victim> {
     match party {
         // Replicas are named `shard@host`.
-        Party::Server(name) => {
-            let server = name.split('@').next().unwrap_or(name);
-            Some(outage::Victim::Server(server.to_owned()))
+        Party::Shard(name) => {
+            let shard = name.split('@').next().unwrap_or(name);
+            Some(outage::Victim::Shard(shard.to_owned()))
         }
         Party::Router => Some(outage::Victim::Router),
         Party::Host(_) | Party::Coordinator => None,
@@ -177,8 +177,8 @@ fn victims_of_link(from: &Option<Party>, to: &Option<Party>) -> Vec<outage::Vict
             vec![outage::Victim::Everything]
         }
         both => {
-            let servers = [both.0, both.1].into_iter().flatten().filter(|it| **it != Party::Router);
-            servers.filter_map(victim_of).collect()
+            let shards = [both.0, both.1].into_iter().flatten().filter(|it| **it != Party::Router);
+            shards.filter_map(victim_of).collect()
         }
     }
 }

@@ -9,9 +9,9 @@ use crate::network::Effect;
 use crate::random::Random;
 
 /// Rounds to run on a cluster before replacing it.
-pub(super) const ROUNDS_A_LIFE: u32 = 8;
+pub(super) const ROUNDS_PER_CLUSTER: u32 = 8;
 /// The largest shard count that a round scales to.
-const MAX_SERVERS: u32 = 6;
+const MAX_SHARDS: u32 = 6;
 /// The maximum number of scaling requests per round.
 const MAX_CHANGES: u32 = 5;
 /// The period at the start and end of a round in which no fault or scaling request starts.
@@ -102,7 +102,7 @@ pub(super) enum Nemesis {
 /// index modulo the number of shard processes running when the fault starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Victim {
-    Server(u32),
+    Shard(u32),
     /// The process of that shard's host. Without replication, that is the shard itself.
     Host(u32),
     Router,
@@ -162,9 +162,9 @@ pub(super) enum Event {
 
 /// The settings that are fixed for the lifetime of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Life {
+pub(super) struct ClusterPlan {
     /// The initial number of shards.
-    pub(super) servers: u16,
+    pub(super) shards: u16,
     /// `always` or `everysec`.
     pub(super) durability: &'static str,
     /// The handoff rate limit.
@@ -182,7 +182,7 @@ pub(super) struct Round {
     /// The events, sorted by their offset from the start of the round.
     pub(super) events: Vec<(Duration, Event)>,
     /// The number of shards to scale to at the end of the round.
-    pub(super) servers_at_end: u16,
+    pub(super) shards_at_end: u16,
 }
 
 impl Options {
@@ -196,10 +196,10 @@ impl Options {
     }
 
     /// Derives the settings of cluster `number` from the seed.
-    pub(super) fn life(&self, number: u32) -> Life {
+    pub(super) fn cluster_plan(&self, number: u32) -> ClusterPlan {
         let mut random = self.random(u64::from(number) << 32);
-        Life {
-            servers: (2 + u16::try_from(random.below(3)).unwrap_or(0)).max(self.copies),
+        ClusterPlan {
+            shards: (2 + u16::try_from(random.below(3)).unwrap_or(0)).max(self.copies),
             durability: if random.once_in(2) { "always" } else { "everysec" },
             bytes_per_second: match self.failovers {
                 0 => *random.one_of(&[150_000, 400_000, 2_000_000, 1_000_000_000]),
@@ -234,7 +234,7 @@ impl Options {
             events.push((self.moment(&mut random), Event::Change(change)));
         }
         events.sort_by_key(|(at, _)| *at);
-        Round { number, seed, faults, events, servers_at_end: size(&mut random).max(self.copies) }
+        Round { number, seed, faults, events, shards_at_end: size(&mut random).max(self.copies) }
     }
 
     fn moment(&self, random: &mut Random) -> Duration {
@@ -259,10 +259,10 @@ impl Options {
     fn fault(&self, random: &mut Random) -> Option<Fault> {
         Some(match random.one_of(&self.nemesis) {
             Nemesis::None => return None,
-            Nemesis::Stop => Fault::Stop(Victim::Server(random.below(64))),
+            Nemesis::Stop => Fault::Stop(Victim::Shard(random.below(64))),
             Nemesis::Kill if random.once_in(6) => Fault::KillAll,
             Nemesis::Kill => Fault::Kill(match victim(random) {
-                Victim::Server(number) if number % 3 == 0 => Victim::Host(number / 3),
+                Victim::Shard(number) if number % 3 == 0 => Victim::Host(number / 3),
                 other => other,
             }),
             Nemesis::Pause => Fault::Pause(victim(random)),
@@ -281,26 +281,26 @@ impl Options {
 }
 
 fn size(random: &mut Random) -> u16 {
-    1 + u16::try_from(random.below(MAX_SERVERS)).unwrap_or(0)
+    1 + u16::try_from(random.below(MAX_SHARDS)).unwrap_or(0)
 }
 
 fn victim(random: &mut Random) -> Victim {
     match random.below(6) {
         0 => Victim::Router,
         1 => Victim::Coordinator,
-        _ => Victim::Server(random.below(64)),
+        _ => Victim::Shard(random.below(64)),
     }
 }
 
 fn link(random: &mut Random, effects: [Effect; 2]) -> Fault {
-    let server = random.below(64);
+    let shard = random.below(64);
     let (one, other) = match random.below(8) {
         0 => (Victim::Router, None),
         1 => (Victim::Coordinator, None),
-        2 => (Victim::Coordinator, Some(Victim::Server(server))),
-        3 => (Victim::Router, Some(Victim::Server(server))),
-        4 => (Victim::Server(server), None),
-        _ => (Victim::Server(server), Some(Victim::Server(server + 1 + random.below(4)))),
+        2 => (Victim::Coordinator, Some(Victim::Shard(shard))),
+        3 => (Victim::Router, Some(Victim::Shard(shard))),
+        4 => (Victim::Shard(shard), None),
+        _ => (Victim::Shard(shard), Some(Victim::Shard(shard + 1 + random.below(4)))),
     };
     let (from, to) = if random.once_in(2) { (Some(one), other) } else { (other, Some(one)) };
     Fault::Link { from, to, is_mutual: random.once_in(2), effect: *random.one_of(&effects) }
@@ -332,12 +332,12 @@ mod tests {
     fn the_seed_determines_the_schedule() {
         for number in 0..20 {
             assert_eq!(options(1).round(number), options(1).round(number));
-            assert_eq!(options(1).life(number), options(1).life(number));
+            assert_eq!(options(1).cluster_plan(number), options(1).cluster_plan(number));
             assert_ne!(options(1).round(number), options(2).round(number));
         }
         assert_ne!(options(1).round(1).seed, options(1).round(2).seed);
         // tests/storm.rs relies on these two clusters covering both durability modes.
-        assert_ne!(options(1).life(1).durability, options(1).life(2).durability);
+        assert_ne!(options(1).cluster_plan(1).durability, options(1).cluster_plan(2).durability);
     }
 
     #[test]
@@ -351,7 +351,7 @@ mod tests {
                 assert!(at(Event::Begin(index)) < at(Event::End(index)), "{round:?}");
             }
             assert!(round.events.is_sorted_by_key(|(at, _)| *at));
-            assert!((1..=6).contains(&round.servers_at_end));
+            assert!((1..=6).contains(&round.shards_at_end));
         }
         assert_eq!(met.len(), Nemesis::value_variants().len() - 1);
     }

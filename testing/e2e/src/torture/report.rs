@@ -12,7 +12,7 @@ use crate::client_error::ErrorKind;
 pub(super) struct Summary {
     pub(super) seconds: u64,
     /// Clusters created.
-    pub(super) lives: u32,
+    pub(super) clusters: u32,
     pub(super) rounds: u32,
     /// Successful operations.
     pub(super) operations: u64,
@@ -26,7 +26,7 @@ pub(super) struct Summary {
     /// For each failover, the longest time that a key was unavailable.
     pub(super) pauses: Vec<Duration>,
     /// Failovers that started during a rebalance.
-    pub(super) during_moves: u32,
+    pub(super) during_rebalances: u32,
     /// All proxied connections, and those whose origin was not identified.
     pub(super) connections: (u64, u64),
     /// One line per violation.
@@ -41,7 +41,7 @@ impl fmt::Display for Summary {
              faults {:?}, errors {:?}, {} of {} connections unknown, {} violations",
             self.seconds,
             self.rounds,
-            self.lives,
+            self.clusters,
             self.operations,
             self.keys,
             self.changes,
@@ -61,7 +61,7 @@ impl fmt::Display for Summary {
             "; {} failovers, {} during a rebalance: unavailable for {p50:.2?} (median), \
              {p99:.2?} (p99), {most:.2?} at most",
             pauses.len(),
-            self.during_moves
+            self.during_rebalances
         )
     }
 }

@@ -19,12 +19,12 @@ use super::inject::Injector;
 use super::plan::{Change, Event, Options, Round};
 use super::report::Summary;
 use crate::client_error::ClientError;
-use crate::clients::{Clients, MAX_LIFE, PIPELINE, Plan, Work, read_all};
+use crate::clients::{Clients, MAX_TTL, PIPELINE, Plan, Work, read_all};
 use crate::cluster::LocalCluster;
 use crate::history::{History, Violation, unix_ms};
 use crate::key_groups::GroupClients;
 use crate::outage::{Outage, Victim, unexplained};
-use crate::resp::{Answer, frame};
+use crate::resp::{Reply, frame};
 use crate::status::Status;
 use crate::transfers::Transfers;
 use crate::{http, inventory, wait};
@@ -33,28 +33,28 @@ use crate::{http, inventory, wait};
 const KEYS: u32 = 1_200;
 const VALUE_BYTES: usize = 200;
 /// Timeout for a scaling request while faults are active.
-const CHANGE_WITHIN: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the final scaling request to be accepted, after all faults are healed.
-const ACCEPTED_WITHIN: Duration = Duration::from_secs(60);
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the cluster to settle after that request.
-const REST_WITHIN: Duration = Duration::from_secs(180);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long a healed fault still explains errors. A process that has crashed repeatedly restarts
 /// only after several seconds of backoff.
 const RECOVERY: Duration = Duration::from_secs(30);
 /// Timeout for all shards to become ready after the faults are healed. On a busy machine that can
-/// exceed [`RECOVERY`], so errors are tolerated until [`AFTER_SERVING`] later.
-const SERVES_WITHIN: Duration = Duration::from_secs(180);
-const AFTER_SERVING: Duration = Duration::from_secs(2);
+/// exceed [`RECOVERY`], so errors are tolerated until [`GRACE_PERIOD`] later.
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// Interval between polls for a new ring document.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Before each round, one in this many keys from earlier rounds is deleted.
-const DELETED_OF: usize = 3;
+const DELETE_ONE_IN: usize = 3;
 /// The maximum number of unexplained errors in one message.
 const MAX_SHOWN: usize = 5;
 
 /// The expected state of the keys that earlier rounds wrote to this cluster.
 #[derive(Default)]
-pub(super) struct Settled {
+pub(super) struct ExpectedKeys {
     /// Existing keys and their values.
     live: BTreeMap<String, Vec<u8>>,
     /// Keys that must not exist.
@@ -62,12 +62,12 @@ pub(super) struct Settled {
 }
 
 /// The state that a round uses and updates.
-pub(super) struct Stage<'a> {
+pub(super) struct RoundContext<'a> {
     pub(super) cluster: &'a mut LocalCluster,
     pub(super) injector: &'a mut Injector,
-    pub(super) settled: &'a mut Settled,
+    pub(super) expected: &'a mut ExpectedKeys,
     /// The round's events, for debugging a failure.
-    pub(super) story: Story,
+    pub(super) timeline: Timeline,
     pub(super) summary: &'a mut Summary,
 }
 
@@ -87,18 +87,18 @@ impl From<anyhow::Error> for Failure {
 
 /// Log lines, each stamped with the time since the round started.
 #[derive(Clone)]
-pub(super) struct Story {
-    began: Instant,
+pub(super) struct Timeline {
+    started: Instant,
     lines: Rc<RefCell<Vec<String>>>,
 }
 
-impl Story {
+impl Timeline {
     pub(super) fn new() -> Self {
-        Self { began: Instant::now(), lines: Rc::default() }
+        Self { started: Instant::now(), lines: Rc::default() }
     }
 
-    fn tell(&self, line: &str) {
-        let line = format!("{:>7.2} s  {line}", self.began.elapsed().as_secs_f64());
+    fn log(&self, line: &str) {
+        let line = format!("{:>7.2} s  {line}", self.started.elapsed().as_secs_f64());
         self.lines.borrow_mut().push(line);
     }
 
@@ -109,93 +109,93 @@ impl Story {
 
 /// Runs a round and checks the result.
 pub(super) async fn run(
-    stage: &mut Stage<'_>,
+    ctx: &mut RoundContext<'_>,
     options: &Options,
     round: &Round,
 ) -> Result<(), Failure> {
     for fault in &round.faults {
-        *stage.summary.faults.entry(fault.nemesis()).or_default() += 1;
+        *ctx.summary.faults.entry(fault.nemesis()).or_default() += 1;
     }
-    delete_some(stage, round.seed).await.context("deletions before the round")?;
+    delete_some(ctx, round.seed).await.context("deletions before the round")?;
 
     let mut history = History::new(round.number);
     let (clients, seed) = (options.clients, round.seed);
     let plan = Plan { clients, seed, work: Work::All, ..Plan::registers(KEYS, VALUE_BYTES) };
-    stage.story = Story::new();
-    let rings = Rings::watch(&stage.cluster.data);
-    let clients = Clients::start(plan, &stage.cluster.resp, &history);
-    let transfers = Transfers::start(&stage.cluster.resp);
-    let groups = GroupClients::start(&stage.cluster.resp, seed);
+    ctx.timeline = Timeline::new();
+    let rings = Rings::watch(&ctx.cluster.data);
+    let clients = Clients::start(plan, &ctx.cluster.resp, &history);
+    let transfers = Transfers::start(&ctx.cluster.resp);
+    let groups = GroupClients::start(&ctx.cluster.resp, seed);
     let mut outages = match options.failovers {
-        0 => drive(stage, options, round).await?,
-        _ => failovers::drive(stage, options, round).await?,
+        0 => drive(ctx, options, round).await?,
+        _ => failovers::drive(ctx, options, round).await?,
     };
-    serve_again(stage, &mut outages).await?;
-    let rested = rest(stage, options, round).await;
-    stage.summary.operations += clients.operations();
+    wait_ready(ctx, &mut outages).await?;
+    let settle_result = wait_settled(ctx, options, round).await;
+    ctx.summary.operations += clients.operations();
     clients.stop(&mut history).await?;
-    rested?;
-    stage.summary.operations += transfers.stop().await.context("transfers")?;
-    stage.summary.operations += groups.stop().await.context("multi-key commands")?;
+    settle_result?;
+    ctx.summary.operations += transfers.stop().await.context("transfers")?;
+    ctx.summary.operations += groups.stop().await.context("multi-key commands")?;
 
     // Let all TTLs run out, so that later reads return the same values.
-    tokio::time::sleep(MAX_LIFE).await;
-    let mut client = stage.cluster.client().await?;
+    tokio::time::sleep(MAX_TTL).await;
+    let mut client = ctx.cluster.client().await?;
     let found = read_all(&mut client, &mut history).await.context("the final read")?;
-    let (keys, violations) = history.judge();
-    stage.summary.keys += keys;
+    let (keys, violations) = history.check();
+    ctx.summary.keys += keys;
     if !violations.is_empty() {
         return Err(Failure::Keys(violations));
     }
-    explain(stage, &history.errors, &outages, &rings.stop())?;
-    settle(stage, found).await?;
-    let keys = stage.settled.live.keys().cloned().collect();
-    inventory::require_exact_placement(stage.cluster, keys).await?;
+    require_explained(ctx, &history.errors, &outages, &rings.stop())?;
+    verify_all_rounds(ctx, found).await?;
+    let keys = ctx.expected.live.keys().cloned().collect();
+    inventory::require_exact_placement(ctx.cluster, keys).await?;
     Ok(())
 }
 
 /// Runs the scheduled events. Returns the outages that clients may have seen.
 async fn drive(
-    stage: &mut Stage<'_>,
+    ctx: &mut RoundContext<'_>,
     options: &Options,
     round: &Round,
 ) -> anyhow::Result<Vec<Outage>> {
-    let began = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     let accepted = Rc::new(Cell::new(0));
     let mut begun: BTreeMap<usize, (Vec<Victim>, u64)> = BTreeMap::new();
     let mut outages = Vec::new();
     for (at, event) in &round.events {
-        tokio::time::sleep_until(began + *at).await;
+        tokio::time::sleep_until(started + *at).await;
         match event {
             Event::Begin(number) => {
                 let Some(fault) = round.faults.get(*number) else { continue };
                 let from_ms = unix_ms();
-                let servers = stage.cluster.running_servers()?;
-                let begin = stage.injector.begin(stage.cluster, *number, *fault, &servers);
+                let shards = ctx.cluster.running_shards()?;
+                let begin = ctx.injector.inject(ctx.cluster, *number, *fault, &shards);
                 let (text, victims) = begin.await?;
-                stage.story.tell(&format!("[{number}] {text}"));
+                ctx.timeline.log(&format!("[{number}] {text}"));
                 begun.insert(*number, (victims, from_ms));
             }
             Event::End(number) => {
-                stage.injector.end(*number)?;
-                stage.story.tell(&format!("[{number}] healed"));
+                ctx.injector.heal(*number)?;
+                ctx.timeline.log(&format!("[{number}] healed"));
                 let Some((victims, from_ms)) = begun.remove(number) else { continue };
                 let until_ms = unix_ms() + as_ms(RECOVERY);
                 let outage = |victim| Outage { victim, from_ms, until_ms };
                 outages.extend(victims.into_iter().map(outage));
             }
-            Event::Change(change) => ask(stage, *change, &accepted),
+            Event::Change(change) => request_change(ctx, *change, &accepted),
         }
     }
     let round = Duration::from_secs_f64(options.round_seconds);
-    tokio::time::sleep_until(began + round).await;
-    stage.summary.changes += accepted.get();
-    Ok(lengthened(outages))
+    tokio::time::sleep_until(started + round).await;
+    ctx.summary.changes += accepted.get();
+    Ok(extend_overlapping(outages))
 }
 
 /// Extends each outage to the end of those that overlap it, because one fault can delay recovery
 /// from another. For example, a paused supervisor restarts no shard.
-fn lengthened(mut outages: Vec<Outage>) -> Vec<Outage> {
+fn extend_overlapping(mut outages: Vec<Outage>) -> Vec<Outage> {
     let all = outages.clone();
     for outage in &mut outages {
         let overlaps =
@@ -211,11 +211,11 @@ fn as_ms(duration: Duration) -> u64 {
 }
 
 /// Sends a scaling request in the background. It may fail while faults are active.
-fn ask(stage: &Stage<'_>, change: Change, accepted: &Rc<Cell<u64>>) {
-    let (address, story) = (stage.cluster.http.clone(), stage.story.clone());
-    let names = wanted(&stage.cluster.data);
+fn request_change(ctx: &RoundContext<'_>, change: Change, accepted: &Rc<Cell<u64>>) {
+    let (address, timeline) = (ctx.cluster.http.clone(), ctx.timeline.clone());
+    let names = desired_shards(&ctx.cluster.data);
     let (path, body) = match change {
-        Change::To(servers) => ("/scale", json!({ "servers": servers })),
+        Change::To(shards) => ("/scale", json!({ "servers": shards })),
         Change::Add => ("/add-server", json!({})),
         Change::Remove(number) => {
             let name = names.get(number as usize % names.len().max(1));
@@ -224,36 +224,36 @@ fn ask(stage: &Stage<'_>, change: Change, accepted: &Rc<Cell<u64>>) {
     };
     let accepted = Rc::clone(accepted);
     tokio::task::spawn_local(async move {
-        let answer = tokio::time::timeout(CHANGE_WITHIN, http::post(&address, path, &body)).await;
-        let text = match answer {
-            Ok(Ok(answer)) => {
-                accepted.set(accepted.get() + u64::from(answer.status == 202));
-                format!("{} {}", answer.status, answer.text().trim())
+        let response =
+            tokio::time::timeout(REQUEST_TIMEOUT, http::post(&address, path, &body)).await;
+        let text = match response {
+            Ok(Ok(response)) => {
+                accepted.set(accepted.get() + u64::from(response.status == 202));
+                format!("{} {}", response.status, response.text().trim())
             }
             Ok(Err(error)) => format!("{error:#}"),
             Err(_) => "timed out".to_owned(),
         };
-        story.tell(&format!("{path} {body}: {text}"));
+        timeline.log(&format!("{path} {body}: {text}"));
     });
 }
 
 /// Reads the names of the desired shards from `cluster.json`.
-fn wanted(data: &Path) -> Vec<String> {
+fn desired_shards(data: &Path) -> Vec<String> {
     let json = fs::read(data.join("cluster.json")).unwrap_or_default();
     let file: Value = serde_json::from_slice(&json).unwrap_or_default();
     serde_json::from_value(file["wanted"].clone()).unwrap_or_default()
 }
 
 /// Waits until every shard is ready, and extends all outages to shortly after that moment.
-async fn serve_again(stage: &mut Stage<'_>, outages: &mut [Outage]) -> anyhow::Result<()> {
-    stage
-        .cluster
-        .wait_status("every shard is ready again", SERVES_WITHIN, |status| {
-            !status.servers.is_empty() && status.servers.iter().all(|server| server.ready)
+async fn wait_ready(ctx: &mut RoundContext<'_>, outages: &mut [Outage]) -> anyhow::Result<()> {
+    ctx.cluster
+        .wait_status("every shard is ready again", READY_TIMEOUT, |status| {
+            !status.shards.is_empty() && status.shards.iter().all(|shard| shard.ready)
         })
         .await?;
-    stage.story.tell("every shard is ready");
-    let served_ms = unix_ms() + as_ms(AFTER_SERVING);
+    ctx.timeline.log("every shard is ready");
+    let served_ms = unix_ms() + as_ms(GRACE_PERIOD);
     for outage in outages {
         outage.until_ms = outage.until_ms.max(served_ms);
     }
@@ -261,41 +261,45 @@ async fn serve_again(stage: &mut Stage<'_>, outages: &mut [Outage]) -> anyhow::R
 }
 
 /// Requests the final shard count and waits until the cluster has reached it.
-async fn rest(stage: &mut Stage<'_>, options: &Options, round: &Round) -> anyhow::Result<()> {
-    let cluster = &*stage.cluster;
-    let mut names = wanted(&cluster.data);
+async fn wait_settled(
+    ctx: &mut RoundContext<'_>,
+    options: &Options,
+    round: &Round,
+) -> anyhow::Result<()> {
+    let cluster = &*ctx.cluster;
+    let mut names = desired_shards(&cluster.data);
     if !options.no_scale {
-        let body = json!({ "servers": round.servers_at_end });
-        let change = wait::until("the last change is accepted", ACCEPTED_WITHIN, || {
+        let body = json!({ "servers": round.shards_at_end });
+        let change = wait::until("the last change is accepted", ACCEPT_TIMEOUT, || {
             cluster.change("/scale", body.clone())
         });
         names = serde_json::from_value(change.await?["to"].clone())?;
-        stage.summary.changes += 1;
+        ctx.summary.changes += 1;
     }
     names.sort();
-    stage.story.tell(&format!("faults healed; settling on {names:?}"));
-    let is_so = |status: &Status| status.is_settled(names.len()) && status.names() == names;
-    cluster.wait_status(&format!("settled on {names:?}"), REST_WITHIN, is_so).await?;
-    stage.story.tell("settled");
+    ctx.timeline.log(&format!("faults healed; settling on {names:?}"));
+    let condition = |status: &Status| status.is_settled(names.len()) && status.names() == names;
+    cluster.wait_status(&format!("settled on {names:?}"), SETTLE_TIMEOUT, condition).await?;
+    ctx.timeline.log("settled");
     Ok(())
 }
 
 /// Checks that an outage explains the kind, keys and timing of every error.
-fn explain(
-    stage: &mut Stage<'_>,
+fn require_explained(
+    ctx: &mut RoundContext<'_>,
     errors: &[ClientError],
     outages: &[Outage],
     rings: &[RangeMap<String>],
 ) -> anyhow::Result<()> {
     for error in errors {
-        *stage.summary.errors.entry(error.kind).or_default() += 1;
+        *ctx.summary.errors.entry(error.kind).or_default() += 1;
     }
-    let strange = unexplained(errors, outages, rings);
-    let shown: Vec<_> = strange.iter().take(MAX_SHOWN).collect();
+    let unexpected = unexplained(errors, outages, rings);
+    let shown: Vec<_> = unexpected.iter().take(MAX_SHOWN).collect();
     ensure!(
-        strange.is_empty(),
+        unexpected.is_empty(),
         "{} of {} errors are not explained by {outages:?}: {shown:#?}",
-        strange.len(),
+        unexpected.len(),
         errors.len()
     );
     Ok(())
@@ -320,7 +324,7 @@ impl Rings {
                 {
                     all.borrow_mut().insert(document.epoch, owners);
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
         Self { found, task }
@@ -333,46 +337,46 @@ impl Rings {
 }
 
 /// Deletes some keys from earlier rounds and checks that each existed.
-async fn delete_some(stage: &mut Stage<'_>, seed: u64) -> anyhow::Result<()> {
-    let skip = usize::try_from(seed % DELETED_OF as u64)?;
+async fn delete_some(ctx: &mut RoundContext<'_>, seed: u64) -> anyhow::Result<()> {
+    let skip = usize::try_from(seed % DELETE_ONE_IN as u64)?;
     let names: Vec<String> =
-        stage.settled.live.keys().skip(skip).step_by(DELETED_OF).cloned().collect();
-    let mut client = stage.cluster.client().await?;
+        ctx.expected.live.keys().skip(skip).step_by(DELETE_ONE_IN).cloned().collect();
+    let mut client = ctx.cluster.client().await?;
     for group in names.chunks(PIPELINE) {
         let frames: Vec<_> = group.iter().map(|name| frame(&[b"DEL", name.as_bytes()])).collect();
-        for (name, (answer, _)) in group.iter().zip(client.exchange(&frames).await?) {
-            ensure!(answer == Answer::Integer(1), "DEL {name}: {}", answer.text());
-            stage.settled.live.remove(name);
-            stage.settled.gone.insert(name.clone());
+        for (name, (reply, _)) in group.iter().zip(client.exchange(&frames).await?) {
+            ensure!(reply == Reply::Integer(1), "DEL {name}: {}", reply.text());
+            ctx.expected.live.remove(name);
+            ctx.expected.gone.insert(name.clone());
         }
     }
     Ok(())
 }
 
 /// Adds this round's final values to the expected state, then verifies the keys of all rounds.
-async fn settle(
-    stage: &mut Stage<'_>,
+async fn verify_all_rounds(
+    ctx: &mut RoundContext<'_>,
     found: BTreeMap<String, Option<Vec<u8>>>,
 ) -> anyhow::Result<()> {
     for (name, value) in found {
         match value {
-            Some(value) => drop(stage.settled.live.insert(name, value)),
-            None => drop(stage.settled.gone.insert(name)),
+            Some(value) => drop(ctx.expected.live.insert(name, value)),
+            None => drop(ctx.expected.gone.insert(name)),
         }
     }
-    let live = stage.settled.live.iter().map(|(name, value)| (name, Some(value.clone())));
-    let all: Vec<_> = live.chain(stage.settled.gone.iter().map(|name| (name, None))).collect();
-    let mut client = stage.cluster.client().await?;
+    let live = ctx.expected.live.iter().map(|(name, value)| (name, Some(value.clone())));
+    let all: Vec<_> = live.chain(ctx.expected.gone.iter().map(|name| (name, None))).collect();
+    let mut client = ctx.cluster.client().await?;
     for group in all.chunks(PIPELINE) {
         let frames: Vec<_> =
             group.iter().map(|(name, _)| frame(&[b"GET", name.as_bytes()])).collect();
-        for ((name, value), (answer, _)) in group.iter().zip(client.exchange(&frames).await?) {
-            let expected = Answer::Bulk(value.clone());
+        for ((name, value), (reply, _)) in group.iter().zip(client.exchange(&frames).await?) {
+            let expected = Reply::Bulk(value.clone());
             ensure!(
-                answer == expected,
+                reply == expected,
                 "after the cluster settled, {name} has changed from {} to {}",
                 expected.text(),
-                answer.text()
+                reply.text()
             );
         }
     }

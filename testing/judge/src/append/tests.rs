@@ -5,23 +5,24 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn operation(action: Action, called: u64, answered: u64) -> Operation {
-    Operation { action, called, answered }
+fn operation(action: Action, called: u64, replied: u64) -> Operation {
+    Operation { action, called, replied }
 }
 
 /// Reference implementation that tries every order of the operations.
-fn has_an_order(operations: &[Operation], list: &[Token]) -> bool {
+fn is_linearizable(operations: &[Operation], list: &[Token]) -> bool {
     let may_be_missing = |action: &Action| matches!(action, Action::Uncertain(_));
     let appended = |list: &[Token], token| [list, &[token]].concat();
-    operation::has_an_order(operations, &list.to_vec(), may_be_missing, |action, list| match action
-    {
-        Action::Read(seen) => (seen == list).then(|| list.clone()),
-        Action::Length(length) => (list.len() as u64 == *length).then(|| list.clone()),
-        Action::Appended(token, length) => {
-            Some(appended(list, *token)).filter(|list| list.len() as u64 == *length)
+    operation::is_linearizable(operations, &list.to_vec(), may_be_missing, |action, list| {
+        match action {
+            Action::Read(seen) => (seen == list).then(|| list.clone()),
+            Action::Length(length) => (list.len() as u64 == *length).then(|| list.clone()),
+            Action::Appended(token, length) => {
+                Some(appended(list, *token)).filter(|list| list.len() as u64 == *length)
+            }
+            Action::Uncertain(token) => Some(appended(list, *token)),
+            Action::Refused(_) => Some(list.clone()),
         }
-        Action::Uncertain(token) => Some(appended(list, *token)),
-        Action::Refused(_) => Some(list.clone()),
     })
 }
 
@@ -53,7 +54,7 @@ fn small_history() -> impl Strategy<Value = Vec<Operation>> {
 }
 
 /// Generates a valid history of concurrent clients.
-fn real_history() -> impl Strategy<Value = Vec<Operation>> {
+fn valid_history() -> impl Strategy<Value = Vec<Operation>> {
     let steps = proptest::collection::vec((0_u32..5, 0_u64..400, 0_u64..400), 4..60);
     steps.prop_map(|steps| {
         let mut moment = 1_000;
@@ -111,16 +112,16 @@ proptest! {
 
     #[test]
     fn agrees_with_exhaustive_search(history in small_history()) {
-        prop_assert_eq!(check(&history).is_ok(), has_an_order(&history, &[]), "{:?}", history);
+        prop_assert_eq!(check(&history).is_ok(), is_linearizable(&history, &[]), "{:?}", history);
     }
 
     #[test]
-    fn a_valid_history_is_accepted(history in real_history()) {
+    fn a_valid_history_is_accepted(history in valid_history()) {
         prop_assert_eq!(check(&history), Ok(()));
     }
 
     #[test]
-    fn a_lost_token_is_rejected(history in real_history(), pick in any::<prop::sample::Index>()) {
+    fn a_lost_token_is_rejected(history in valid_history(), pick in any::<prop::sample::Index>()) {
         let acknowledged: Vec<Token> = history.iter().filter_map(|it| match it.action {
             Action::Appended(token, _) => Some(token),
             _ => None,
@@ -131,7 +132,7 @@ proptest! {
 
     #[test]
     fn a_duplicated_token_is_rejected(
-        history in real_history(),
+        history in valid_history(),
         pick in any::<prop::sample::Index>(),
     ) {
         let doubled = mutated(history, |tokens| tokens.push(*pick.get(tokens)));
@@ -139,7 +140,7 @@ proptest! {
     }
 
     #[test]
-    fn reordered_tokens_are_rejected(history in real_history()) {
+    fn reordered_tokens_are_rejected(history in valid_history()) {
         let before = |it: &Operation| matches!(it.action, Action::Appended(..));
         prop_assume!(history.iter().filter(|it| before(it)).count() > 1);
         let swapped = mutated(history, |tokens| tokens.reverse());
@@ -148,17 +149,17 @@ proptest! {
 
     /// Clients read only the length, and the last read misses an acknowledged increment.
     #[test]
-    fn a_lost_increment_is_rejected(mut history in real_history()) {
+    fn a_lost_increment_is_rejected(mut history in valid_history()) {
         for operation in &mut history {
             if let Action::Read(tokens) = &operation.action {
                 operation.action = Action::Length(tokens.len() as u64);
             }
         }
         prop_assert_eq!(check(&history), Ok(()));
-        let Some(Operation { action: Action::Length(length), answered, .. }) = history.last() else {
+        let Some(Operation { action: Action::Length(length), replied, .. }) = history.last() else {
             panic!("the last operation is a read");
         };
-        let (length, end) = (*length, *answered + 1);
+        let (length, end) = (*length, *replied + 1);
         history.push(operation(Action::Appended(0, length + 1), end, end + 1));
         history.push(operation(Action::Length(length), end + 2, end + 3));
         prop_assert!(check(&history).is_err());

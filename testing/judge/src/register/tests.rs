@@ -5,8 +5,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn operation(action: Action, called: u64, answered: u64) -> Operation {
-    Operation { action, called, answered }
+fn operation(action: Action, called: u64, replied: u64) -> Operation {
+    Operation { action, called, replied }
 }
 
 #[test]
@@ -49,10 +49,10 @@ fn concurrent_writes_take_effect_in_one_order() {
 }
 
 /// Reference implementation that tries every order of the operations.
-fn has_an_order(operations: &[Operation], value: Value) -> bool {
+fn is_linearizable(operations: &[Operation], value: Value) -> bool {
     let may_be_missing =
         |action: &Action| matches!(action, Action::Uncertain(_) | Action::Refused(_));
-    operation::has_an_order(operations, &value, may_be_missing, |action, value| match *action {
+    operation::is_linearizable(operations, &value, may_be_missing, |action, value| match *action {
         Action::Read(seen) => (seen == *value).then_some(*value),
         Action::Write(written) | Action::Uncertain(written) => Some(written),
         Action::Refused(_) => None,
@@ -82,7 +82,7 @@ fn small_history() -> impl Strategy<Value = Vec<Operation>> {
 
 /// Generates a valid history of concurrent clients: each operation takes effect between its call
 /// and its reply.
-fn real_history() -> impl Strategy<Value = Vec<Operation>> {
+fn valid_history() -> impl Strategy<Value = Vec<Operation>> {
     let steps = proptest::collection::vec((any::<bool>(), 0_u64..400, 0_u64..400), 2..60);
     steps.prop_map(|steps| {
         let mut value = NIL;
@@ -105,7 +105,9 @@ fn real_history() -> impl Strategy<Value = Vec<Operation>> {
 /// Compares every pair of groups, whereas `check` compares only neighbours.
 fn no_two_contradict(history: &[Operation]) -> bool {
     let Ok(groups) = group(history) else { return false };
-    let fit = |one: &Group, other: &Group| one.there >= other.seen || other.there >= one.seen;
+    let fit = |one: &Group, other: &Group| {
+        one.first_reply >= other.last_call || other.first_reply >= one.last_call
+    };
     groups.iter().enumerate().all(|(at, one)| groups[..at].iter().all(|other| fit(one, other)))
 }
 
@@ -114,8 +116,8 @@ proptest! {
 
     #[test]
     fn agrees_with_the_pairwise_check_on_a_mutated_read(
-        mut history in real_history(),
-        place in any::<prop::sample::Index>(),
+        mut history in valid_history(),
+        position in any::<prop::sample::Index>(),
         seen in any::<prop::sample::Index>(),
     ) {
         let written = |it: &Operation| match it.action {
@@ -123,8 +125,8 @@ proptest! {
             _ => None,
         };
         let values: Vec<Value> = history.iter().filter_map(written).chain([NIL]).collect();
-        let place = place.index(history.len());
-        if let Action::Read(value) = &mut history[place].action {
+        let position = position.index(history.len());
+        if let Action::Read(value) = &mut history[position].action {
             *value = *seen.get(&values);
         }
         prop_assert_eq!(check(&history).is_ok(), no_two_contradict(&history));
@@ -132,17 +134,17 @@ proptest! {
 
     #[test]
     fn agrees_with_exhaustive_search(history in small_history()) {
-        prop_assert_eq!(check(&history).is_ok(), has_an_order(&history, NIL));
+        prop_assert_eq!(check(&history).is_ok(), is_linearizable(&history, NIL));
     }
 
     #[test]
-    fn a_valid_history_is_accepted(history in real_history()) {
+    fn a_valid_history_is_accepted(history in valid_history()) {
         prop_assert_eq!(check(&history), Ok(()));
     }
 
     /// Extends a valid history with one more write, followed by a read of an older value.
     #[test]
-    fn a_stale_read_is_rejected(history in real_history(), pick in any::<prop::sample::Index>()) {
+    fn a_stale_read_is_rejected(history in valid_history(), pick in any::<prop::sample::Index>()) {
         let end = 1_000_000;
         let mut history = history;
         let mut old: Vec<Value> = history

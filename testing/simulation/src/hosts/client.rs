@@ -1,95 +1,95 @@
 //! Shell. A simulated client. It reads and writes through the routers and records every operation.
 
-use std::{io};
-use std::rc::{Rc};
-use std::time::{Duration};
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
 
-use anyhow::{bail};
-use bytes::{BytesMut};
-use judge::{INCR};
-use judge::append::{Action as Increment};
-use judge::client_error::{ErrorKind};
-use judge::key_group::{Call};
-use judge::random::{Random};
+use anyhow::bail;
+use bytes::BytesMut;
+use judge::INCR;
+use judge::append::Action as Increment;
+use judge::client_error::ErrorKind;
+use judge::key_group::Call;
+use judge::random::Random;
 use judge::register::{Action, NIL};
+use net::TcpStream;
 use resp::{Command, Limits, ReplyDecoder, Value};
-use net::{TcpStream};
-use shell::simulation::{next_u64};
+use shell::simulation::next_u64;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};
 
-use super::{RESP_PORT};
-use crate::plan::{ROUTERS};
-use crate::stage::{Stage, Work};
+use super::RESP_PORT;
+use crate::plan::ROUTERS;
+use crate::shared::{Phase, Shared};
 
-const ANSWER: Duration = Duration::from_secs(20);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay before reconnecting, and between polls while waiting for the other clients.
-const RECONNECT: Duration = Duration::from_millis(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(30);
 /// Maximum think time between operations.
-const THINK_US: u64 = 12_000;
+const MAX_THINK_US: u64 = 12_000;
 /// The short and the long TTL of expiring keys.
-const SOON_MS: u64 = 2_000;
-const LATE_MS: u64 = 3_600_000;
+const SHORT_TTL_MS: u64 = 2_000;
+const LONG_TTL_MS: u64 = 3_600_000;
 const MSET_KEYS: u32 = 50;
 /// Number of recently deleted keys that the client keeps checking.
-const DELETED_KEPT: usize = 8;
+const MAX_TRACKED_DELETIONS: usize = 8;
 
 /// Runs the workload and the final reads, reconnecting after errors. Then idles forever.
-pub(crate) async fn run(stage: Rc<Stage>, number: usize) -> turmoil::Result {
+pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
     let mut client = Client {
-        stage,
+        shared,
         number,
-        n_filled: 0,
+        n_preloaded: 0,
         n_temporary: 0,
         deleted: Vec::new(),
-        is_at_rest: false,
+        is_idle: false,
     };
     loop {
-        match client.work().await {
+        match client.run_workload().await {
             Ok(()) => break,
-            Err(error) => client.say(&format!("reconnects: {error:#}")),
+            Err(error) => client.log(&format!("reconnects: {error:#}")),
         }
-        sleep(RECONNECT).await;
+        sleep(RETRY_INTERVAL).await;
     }
-    client.stage.n_finished.set(client.stage.n_finished.get() + 1);
+    client.shared.n_finished.set(client.shared.n_finished.get() + 1);
     std::future::pending().await
 }
 
 struct Client {
-    stage: Rc<Stage>,
+    shared: Rc<Shared>,
     number: usize,
-    n_filled: u32,
+    n_preloaded: u32,
     n_temporary: u64,
     deleted: Vec<String>,
-    is_at_rest: bool,
+    is_idle: bool,
 }
 
 impl Client {
-    fn say(&self, text: &str) {
-        self.stage.say(&format!("client-{} {text}", self.number));
+    fn log(&self, text: &str) {
+        self.shared.log(&format!("client-{} {text}", self.number));
     }
 
     /// Runs the workload on one connection. Returns `Ok` once the final reads are done.
-    async fn work(&mut self) -> anyhow::Result<()> {
+    async fn run_workload(&mut self) -> anyhow::Result<()> {
         let router = next_u64() % ROUTERS as u64;
         let mut connection = Connection::open(&format!("router-{router}:{RESP_PORT}")).await?;
         if self.number == 0 {
-            self.fill(&mut connection).await?;
+            self.preload(&mut connection).await?;
         }
         let mut random = Random::new(next_u64());
-        while self.stage.work.get() == Work::Go {
-            sleep(Duration::from_micros(next_u64() % THINK_US)).await;
+        while self.shared.phase.get() == Phase::Workload {
+            sleep(Duration::from_micros(next_u64() % MAX_THINK_US)).await;
             match next_u64() % 13 {
                 0..=3 => self.write(&mut connection).await?,
                 4..=6 => self.read_any(&mut connection).await?,
-                7 => self.count(&mut connection).await?,
+                7 => self.increment(&mut connection).await?,
                 8 if next_u64().is_multiple_of(2) => {
                     self.write_and_delete(&mut connection).await?;
                 }
                 8 => self.write_with_expiry(&mut connection).await?,
                 9 => self.read_deleted(&mut connection).await?,
                 _ => {
-                    let call = self.stage.history.borrow_mut().groups.call(&mut random);
+                    let call = self.shared.history.borrow_mut().groups.call(&mut random);
                     self.use_group(&mut connection, &call).await?;
                 }
             }
@@ -101,56 +101,56 @@ impl Client {
     /// Waits until all clients are idle, because the final reads are checked against all their
     /// writes.
     async fn wait_for_the_others(&mut self) {
-        let n_at_rest = &self.stage.n_at_rest;
-        if !std::mem::replace(&mut self.is_at_rest, true) {
-            n_at_rest.set(n_at_rest.get() + 1);
+        let n_idle = &self.shared.n_idle;
+        if !std::mem::replace(&mut self.is_idle, true) {
+            n_idle.set(n_idle.get() + 1);
         }
-        while n_at_rest.get() < self.stage.plan.clients {
-            sleep(RECONNECT).await;
+        while n_idle.get() < self.shared.plan.clients {
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// Loads the initial keys in batches.
-    async fn fill(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
-        let n_keys = self.stage.plan.bulk_keys;
-        while self.n_filled < n_keys {
-            let keys = self.n_filled..(self.n_filled + MSET_KEYS).min(n_keys);
-            self.n_filled = keys.end;
+    async fn preload(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
+        let n_keys = self.shared.plan.bulk_keys;
+        while self.n_preloaded < n_keys {
+            let keys = self.n_preloaded..(self.n_preloaded + MSET_KEYS).min(n_keys);
+            self.n_preloaded = keys.end;
             let mut words = vec!["MSET".to_owned()];
             let mut written = Vec::new();
             for number in keys {
-                let value = self.stage.history.borrow_mut().new_value();
+                let value = self.shared.history.borrow_mut().new_value();
                 let key = format!("bulk-{{{number}}}");
                 words.extend([key.clone(), value.to_string()]);
                 written.push((key, value));
             }
-            let called = self.stage.history.borrow_mut().tick();
+            let called = self.shared.history.borrow_mut().tick();
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            let answer = connection.call(&words).await;
-            self.say(&format!("MSET of {}: {answer:?}", written.len()));
+            let reply = connection.call(&words).await;
+            self.log(&format!("MSET of {}: {reply:?}", written.len()));
             for (key, value) in written {
-                let action = match answer {
+                let action = match reply {
                     Ok(Value::Simple(_)) => Action::Write(value),
                     _ => Action::Uncertain(value),
                 };
-                self.stage.history.borrow_mut().note(&key, action, called);
+                self.shared.history.borrow_mut().record(&key, action, called);
             }
-            answer?;
+            reply?;
         }
         Ok(())
     }
 
     async fn write(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
         let key = self.some_key();
-        let value = self.stage.history.borrow_mut().new_value();
-        let called = self.stage.history.borrow_mut().tick();
+        let value = self.shared.history.borrow_mut().new_value();
+        let called = self.shared.history.borrow_mut().tick();
         let text = value.to_string();
-        let answer = connection.call(&["SET", &key, &text]).await;
-        let (action, shown) = match &answer {
+        let reply = connection.call(&["SET", &key, &text]).await;
+        let (action, shown) = match &reply {
             Ok(Value::Simple(_)) => (Action::Write(value), "OK".to_owned()),
             Ok(Value::Error(error)) => {
                 let error = String::from_utf8_lossy(error).into_owned();
-                let kind = ErrorKind::of_answer(&error);
+                let kind = ErrorKind::from_reply(&error);
                 let refused = kind.is_refusal();
                 let action =
                     if refused { Action::Refused(value) } else { Action::Uncertain(value) };
@@ -158,9 +158,9 @@ impl Client {
             }
             other => (Action::Uncertain(value), format!("{other:?}")),
         };
-        self.note(&format!("SET {key} {value}"), &shown, matches!(action, Action::Write(_)));
-        self.stage.history.borrow_mut().note(&key, action, called);
-        answer.map(drop)
+        self.record(&format!("SET {key} {value}"), &shown, matches!(action, Action::Write(_)));
+        self.shared.history.borrow_mut().record(&key, action, called);
+        reply.map(drop)
     }
 
     async fn read_any(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
@@ -170,9 +170,9 @@ impl Client {
 
     /// Reads a register. A failed read is not added to the history.
     async fn read(&mut self, connection: &mut Connection, key: &str) -> anyhow::Result<()> {
-        let called = self.stage.history.borrow_mut().tick();
-        let answer = connection.call(&["GET", key]).await;
-        let (value, shown) = match &answer {
+        let called = self.shared.history.borrow_mut().tick();
+        let reply = connection.call(&["GET", key]).await;
+        let (value, shown) = match &reply {
             Ok(Value::Bulk(None)) => (Some(NIL), "nil".to_owned()),
             Ok(Value::Bulk(Some(bytes))) => {
                 let text = String::from_utf8_lossy(bytes).into_owned();
@@ -180,42 +180,42 @@ impl Client {
             }
             other => (None, format!("{other:?}")),
         };
-        self.note(&format!("GET {key}"), &shown, value.is_some());
+        self.record(&format!("GET {key}"), &shown, value.is_some());
         if let Some(value) = value {
-            self.stage.history.borrow_mut().note(key, Action::Read(value), called);
+            self.shared.history.borrow_mut().record(key, Action::Read(value), called);
         }
-        answer.map(drop)
+        reply.map(drop)
     }
 
-    async fn count(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
+    async fn increment(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
         let key = format!("counter-{{{}-{}}}", self.number, next_u64() % 4);
-        let called = self.stage.history.borrow_mut().tick();
-        let (by, answer) = match next_u64() % 4 {
+        let called = self.shared.history.borrow_mut().tick();
+        let (by, reply) = match next_u64() % 4 {
             0 => (1, connection.call(&["EVAL", INCR, "1", &key]).await),
-            1 => (2, count_twice(connection, &key).await),
+            1 => (2, increment_twice(connection, &key).await),
             _ => (1, connection.call(&["INCR", &key]).await),
         };
-        let is_done = matches!(answer, Ok(Value::Integer(_)));
-        self.note(&format!("increment {key} by {by}"), &format!("{answer:?}"), is_done);
+        let is_done = matches!(reply, Ok(Value::Integer(_)));
+        self.record(&format!("increment {key} by {by}"), &format!("{reply:?}"), is_done);
         for left in (0..by).rev() {
-            self.stage.history.borrow_mut().note_counter(&key, called, |token| match &answer {
+            self.shared.history.borrow_mut().record_counter(&key, called, |token| match &reply {
                 Ok(Value::Integer(value)) => {
                     Increment::Appended(token, u64::try_from(value - left).unwrap_or(0))
                 }
                 Ok(Value::Error(error))
-                    if ErrorKind::of_answer(&String::from_utf8_lossy(error)).is_refusal() =>
+                    if ErrorKind::from_reply(&String::from_utf8_lossy(error)).is_refusal() =>
                 {
                     Increment::Refused(token)
                 }
                 _ => Increment::Uncertain(token),
             });
         }
-        answer.map(drop)
+        reply.map(drop)
     }
 
     /// Sends a command on a group of keys, such as a RENAME.
     async fn use_group(&mut self, connection: &mut Connection, call: &Call) -> anyhow::Result<()> {
-        let answer = async {
+        let reply = async {
             let mut last = String::new();
             for words in &call.requests {
                 let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -223,29 +223,30 @@ impl Client {
             }
             anyhow::Ok(last)
         };
-        let answer = answer.await;
-        let is_good = self.stage.history.borrow_mut().groups.answer(call, answer.as_deref().ok());
-        self.stage.history.borrow_mut().n_operations += 1;
-        self.note(&format!("{:?}", call.requests), &format!("{answer:?}"), is_good);
-        answer.map(drop)
+        let reply = reply.await;
+        let succeeded =
+            self.shared.history.borrow_mut().groups.record_reply(call, reply.as_deref().ok());
+        self.shared.history.borrow_mut().n_operations += 1;
+        self.record(&format!("{:?}", call.requests), &format!("{reply:?}"), succeeded);
+        reply.map(drop)
     }
 
     /// Writes a new key and deletes it. The key is never written again.
     async fn write_and_delete(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
         self.n_temporary += 1;
         let key = format!("temporary-{{{}-{}}}", self.number, self.n_temporary);
-        let answer = connection.call(&["SET", &key, "x"]).await?;
-        self.note(&format!("SET {key}"), &format!("{answer:?}"), true);
+        let reply = connection.call(&["SET", &key, "x"]).await?;
+        self.record(&format!("SET {key}"), &format!("{reply:?}"), true);
         if next_u64().is_multiple_of(2) {
             sleep(Duration::from_micros(next_u64() % 300_000)).await;
         }
-        let answer = connection.call(&["DEL", &key]).await?;
-        let is_deleted = matches!(answer, Value::Integer(_));
-        self.note(&format!("DEL {key}"), &format!("{answer:?}"), is_deleted);
+        let reply = connection.call(&["DEL", &key]).await?;
+        let is_deleted = matches!(reply, Value::Integer(_));
+        self.record(&format!("DEL {key}"), &format!("{reply:?}"), is_deleted);
         if is_deleted {
-            self.stage.history.borrow_mut().note_deleted(&key);
+            self.shared.history.borrow_mut().record_deleted(&key);
             self.deleted.push(key);
-            if self.deleted.len() > DELETED_KEPT {
+            if self.deleted.len() > MAX_TRACKED_DELETIONS {
                 self.deleted.remove(0);
             }
         }
@@ -257,12 +258,12 @@ impl Client {
         self.n_temporary += 1;
         let key = format!("expiring-{{{}-{}}}", self.number, self.n_temporary);
         let is_soon = next_u64().is_multiple_of(2);
-        let life_ms = if is_soon { SOON_MS } else { LATE_MS };
-        let answer = connection.call(&["SET", &key, "x", "PX", &life_ms.to_string()]).await?;
-        let is_written = matches!(answer, Value::Simple(_));
-        self.note(&format!("SET {key} PX {life_ms}"), &format!("{answer:?}"), is_written);
+        let ttl_ms = if is_soon { SHORT_TTL_MS } else { LONG_TTL_MS };
+        let reply = connection.call(&["SET", &key, "x", "PX", &ttl_ms.to_string()]).await?;
+        let is_written = matches!(reply, Value::Simple(_));
+        self.record(&format!("SET {key} PX {ttl_ms}"), &format!("{reply:?}"), is_written);
         if is_written {
-            self.stage.history.borrow_mut().note_expiry(&key, is_soon);
+            self.shared.history.borrow_mut().record_expiry(&key, is_soon);
         }
         Ok(())
     }
@@ -278,80 +279,80 @@ impl Client {
     }
 
     async fn read_absent(&mut self, connection: &mut Connection, key: &str) -> anyhow::Result<()> {
-        let answer = connection.call(&["EXISTS", key]).await?;
-        if let Value::Integer(n_found) = answer {
-            self.note(&format!("EXISTS {key}"), &n_found.to_string(), true);
-            self.stage.history.borrow_mut().note_absent(key, n_found == 0);
+        let reply = connection.call(&["EXISTS", key]).await?;
+        if let Value::Integer(n_found) = reply {
+            self.record(&format!("EXISTS {key}"), &n_found.to_string(), true);
+            self.shared.history.borrow_mut().record_absent(key, n_found == 0);
         }
         Ok(())
     }
 
     /// Does the final reads, after all faults have been healed.
     async fn read_all(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
-        let registers = self.stage.history.borrow().registers();
+        let registers = self.shared.history.borrow().registers();
         let reads_bulk = self.number == 0;
         for key in registers.iter().filter(|key| reads_bulk || !key.starts_with("bulk")) {
             self.read(connection, key).await?;
         }
-        let n_keys = if reads_bulk { self.stage.history.borrow().groups.n_keys() } else { 0 };
+        let n_keys = if reads_bulk { self.shared.history.borrow().groups.n_keys() } else { 0 };
         for key in 0..n_keys {
-            let call = self.stage.history.borrow_mut().groups.last_read(key);
+            let call = self.shared.history.borrow_mut().groups.final_read(key);
             self.use_group(connection, &call).await?;
         }
-        let deleted = self.stage.history.borrow().deleted();
+        let deleted = self.shared.history.borrow().deleted();
         for key in deleted {
             self.read_absent(connection, &key).await?;
         }
         // Let the short TTLs expire, including any that another client has just set. By now, no
         // clock is behind the one that computed a key's expiry time.
-        sleep(Duration::from_millis(SOON_MS + SOON_MS / 2)).await;
-        let expiring = self.stage.history.borrow().with_expiry();
+        sleep(Duration::from_millis(SHORT_TTL_MS + SHORT_TTL_MS / 2)).await;
+        let expiring = self.shared.history.borrow().with_expiry();
         for key in expiring {
             if let Value::Integer(left_ms) = connection.call(&["PTTL", &key]).await? {
-                self.note(&format!("PTTL {key}"), &left_ms.to_string(), true);
+                self.record(&format!("PTTL {key}"), &left_ms.to_string(), true);
                 let left_ms = (left_ms != -2).then_some(left_ms);
-                self.stage.history.borrow_mut().note_life(&key, left_ms);
+                self.shared.history.borrow_mut().record_ttl(&key, left_ms);
             }
         }
-        let counters = self.stage.history.borrow().counters();
+        let counters = self.shared.history.borrow().counters();
         for key in counters {
-            let called = self.stage.history.borrow_mut().tick();
-            let answer = connection.call(&["GET", &key]).await?;
-            let value = match &answer {
+            let called = self.shared.history.borrow_mut().tick();
+            let reply = connection.call(&["GET", &key]).await?;
+            let value = match &reply {
                 Value::Bulk(None) => Some(0),
                 Value::Bulk(Some(bytes)) => std::str::from_utf8(bytes)?.parse().ok(),
                 _ => None,
             };
-            self.note(&format!("GET {key}"), &format!("{answer:?}"), value.is_some());
-            let Some(value) = value else { bail!("a counter cannot be read: {answer:?}") };
-            self.stage
+            self.record(&format!("GET {key}"), &format!("{reply:?}"), value.is_some());
+            let Some(value) = value else { bail!("a counter cannot be read: {reply:?}") };
+            self.shared
                 .history
                 .borrow_mut()
-                .note_counter(&key, called, |_| Increment::Length(value));
+                .record_counter(&key, called, |_| Increment::Length(value));
         }
         Ok(())
     }
 
-    fn note(&self, command: &str, answer: &str, is_good: bool) {
-        self.say(&format!("{command}: {answer}"));
-        if !is_good {
-            self.stage.history.borrow_mut().n_errors += 1;
+    fn record(&self, command: &str, reply: &str, succeeded: bool) {
+        self.log(&format!("{command}: {reply}"));
+        if !succeeded {
+            self.shared.history.borrow_mut().n_errors += 1;
         }
     }
 
     fn some_key(&self) -> String {
-        format!("key-{{{}}}", next_u64() % u64::from(self.stage.plan.shared_keys))
+        format!("key-{{{}}}", next_u64() % u64::from(self.shared.plan.shared_keys))
     }
 }
 
 /// Increments a counter twice in one transaction, and returns the last reply.
-async fn count_twice(connection: &mut Connection, key: &str) -> anyhow::Result<Value> {
+async fn increment_twice(connection: &mut Connection, key: &str) -> anyhow::Result<Value> {
     for words in [&["MULTI"][..], &["INCR", key], &["INCR", key]] {
         connection.call(words).await?;
     }
     Ok(match connection.call(&["EXEC"]).await? {
         Value::Array(Some(mut values)) => values.pop().unwrap_or(Value::Array(None)),
-        answer => answer,
+        reply => reply,
     })
 }
 
@@ -376,7 +377,7 @@ struct Connection {
 
 impl Connection {
     async fn open(address: &str) -> anyhow::Result<Self> {
-        let stream = timeout(ANSWER, TcpStream::connect(address)).await??;
+        let stream = timeout(REPLY_TIMEOUT, TcpStream::connect(address)).await??;
         let decoder = ReplyDecoder::new(Limits::default());
         Ok(Self { stream, decoder, input: BytesMut::new() })
     }
@@ -393,6 +394,6 @@ impl Connection {
                 }
             }
         };
-        timeout(ANSWER, call).await?
+        timeout(REPLY_TIMEOUT, call).await?
     }
 }

@@ -9,10 +9,10 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
 use super::directory::DirectoryStore;
-use crate::stage::{CLUSTER, Request, Stage};
+use crate::shared::{CLUSTER, Request, Shared};
 
 /// Interval between attempts to start, and between updates of the desired shards.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A task that is aborted when its coordinator stops.
 struct Task(JoinHandle<()>);
@@ -24,71 +24,71 @@ impl Drop for Task {
 }
 
 /// Runs the coordinator while it is the leader, or until the simulation crashes the host.
-pub(crate) async fn run(stage: Rc<Stage>, number: usize) -> turmoil::Result {
-    if stage.leader.get() != number {
+pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
+    if shared.leader.get() != number {
         return std::future::pending().await;
     }
-    let mut config = CoordinatorConfig::new(CLUSTER, stage.wish.borrow().clone());
-    config.virtual_nodes = stage.plan.virtual_nodes;
-    config.hash_tags = stage.plan.hash_tags_at_ms.is_none();
+    let mut config = CoordinatorConfig::new(CLUSTER, shared.desired.borrow().clone());
+    config.virtual_nodes = shared.plan.virtual_nodes;
+    config.hash_tags = shared.plan.hash_tags_at_ms.is_none();
     // A deposed leader keeps running until it finds that it has been superseded.
-    while stage.leader.get() == number {
-        lead(&stage, number, &config).await;
+    while shared.leader.get() == number {
+        lead(&shared, number, &config).await;
     }
     std::future::pending().await
 }
 
 /// Runs until another coordinator takes over or replaces the ring document.
-async fn lead(stage: &Rc<Stage>, number: usize, config: &CoordinatorConfig) {
-    stage.say(&format!("coordinator-{number} starts"));
+async fn lead(shared: &Rc<Shared>, number: usize, config: &CoordinatorConfig) {
+    shared.log(&format!("coordinator-{number} starts"));
     let coordinator = loop {
-        let directory = stage.directory.subscribe();
+        let directory = shared.directory.subscribe();
         match Coordinator::start(config.clone(), DirectoryStore::new(), directory).await {
             Ok(coordinator) => break coordinator,
             Err(error) => tracing::debug!(%error, "the coordinator cannot start yet"),
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_INTERVAL).await;
     };
-    if stage.leader.get() == number {
-        stage.coordinator.replace(Some(coordinator.clone()));
+    if shared.leader.get() == number {
+        shared.coordinator.replace(Some(coordinator.clone()));
     }
     let _tasks = [
-        Task(spawn_local(start_wanted(Rc::clone(stage), number, coordinator.clone()))),
-        Task(spawn_local(remove_retired(Rc::clone(stage), number, coordinator.clone()))),
+        Task(spawn_local(start_desired(Rc::clone(shared), number, coordinator.clone()))),
+        Task(spawn_local(remove_retired(Rc::clone(shared), number, coordinator.clone()))),
     ];
     while coordinator.status().state != ClusterState::Superseded {
-        let wanted = stage.wish.borrow().clone();
-        if let Err(error) = coordinator.set_members(&wanted) {
+        let desired = shared.desired.borrow().clone();
+        if let Err(error) = coordinator.set_members(&desired) {
             tracing::debug!(%error, "cannot set the desired shards yet");
         }
         let now_ms = turmoil::sim_elapsed().unwrap_or_default().as_millis();
-        if stage.plan.hash_tags_at_ms.is_some_and(|at_ms| now_ms >= at_ms.into()) {
+        if shared.plan.hash_tags_at_ms.is_some_and(|at_ms| now_ms >= at_ms.into()) {
             coordinator.add_hash_tags();
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Requests a process for each shard that the coordinator needs.
-async fn start_wanted(stage: Rc<Stage>, number: usize, coordinator: Coordinator) {
-    let mut wanted = coordinator.watch_wanted();
+async fn start_desired(shared: Rc<Shared>, number: usize, coordinator: Coordinator) {
+    let mut desired = coordinator.watch_desired_shards();
     loop {
-        let names = wanted.borrow_and_update().clone();
-        ask(&stage, number, Request::Start(names));
-        if wanted.changed().await.is_err() {
+        let names = desired.borrow_and_update().clone();
+        queue_request(&shared, number, Request::Start(names));
+        if desired.changed().await.is_err() {
             return;
         }
     }
 }
 
 /// Requests the removal of the process and volume of each retired shard.
-async fn remove_retired(stage: Rc<Stage>, number: usize, coordinator: Coordinator) {
+async fn remove_retired(shared: Rc<Shared>, number: usize, coordinator: Coordinator) {
     let mut removable = coordinator.watch_removable();
     loop {
         let names = removable.borrow_and_update().clone();
         for name in names {
             if coordinator.claim_removal(&name) {
-                ask(&stage, number, Request::Remove(name));
+                queue_request(&shared, number, Request::Remove(name));
             }
         }
         if removable.changed().await.is_err() {
@@ -98,8 +98,8 @@ async fn remove_retired(stage: Rc<Stage>, number: usize, coordinator: Coordinato
 }
 
 /// Queues a request only if this coordinator is the leader, as if it were guarded by a lease.
-fn ask(stage: &Stage, number: usize, request: Request) {
-    if stage.leader.get() == number {
-        stage.requests.borrow_mut().push(request);
+fn queue_request(shared: &Shared, number: usize, request: Request) {
+    if shared.leader.get() == number {
+        shared.requests.borrow_mut().push(request);
     }
 }

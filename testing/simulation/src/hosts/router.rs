@@ -5,14 +5,14 @@ use std::rc::Rc;
 use router::{Config, Source};
 
 use super::{HTTP_PORT, RESP_PORT, any};
-use crate::stage::Stage;
+use crate::shared::Shared;
 
 /// Runs the router until the simulation crashes the host.
-pub(crate) async fn run(stage: Rc<Stage>, name: String) -> turmoil::Result {
+pub(crate) async fn run(shared: Rc<Shared>, name: String) -> turmoil::Result {
     let source = Source::Coordinator(super::directory::URL.to_owned());
     let mut config = Config::new(any(RESP_PORT), any(HTTP_PORT), source);
     config.threads = 1;
-    stage.say(&format!("{name} starts"));
+    shared.log(&format!("{name} starts"));
     router::simulated::run(config).await?;
     Err(format!("{name} exited unexpectedly").into())
 }

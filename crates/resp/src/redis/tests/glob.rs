@@ -1,8 +1,8 @@
 use crate::redis::Glob;
 
-fn check(pattern: &str, fits: &[&str], others: &[&str]) {
+fn check(pattern: &str, matching: &[&str], others: &[&str]) {
     let glob = Glob::new(pattern.as_bytes());
-    for text in fits {
+    for text in matching {
         assert_eq!(glob.matches(text.as_bytes()), Ok(true), "{pattern} should match {text}");
     }
     for text in others {

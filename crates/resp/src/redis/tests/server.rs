@@ -3,14 +3,16 @@ use std::time::Duration;
 use crate::commands::{COMMANDS, Kind, lookup};
 
 use super::command;
-use crate::redis::{Facts, Outcome, ProcessUsage, Reply, Sampler, answer_about_server};
+use crate::redis::{
+    CommandResult, ProcessUsage, Reply, Sampler, ServerInfo, execute_server_command,
+};
 
-fn facts() -> Facts {
+fn server_info() -> ServerInfo {
     let mut sampler = Sampler::default();
     for (ms, commands, bytes) in [(1_000, 50, 0), (3_000, 650, 2_048), (3_500, 9_000, 1_536)] {
         sampler.record(Duration::from_millis(ms), commands, bytes);
     }
-    Facts {
+    ServerInfo {
         sampler,
         process_usage: Some(|| {
             let (user_time, system_time) = (Duration::from_millis(1_250), Duration::ZERO);
@@ -26,19 +28,19 @@ fn facts() -> Facts {
         appendfsync: Some("always"),
         keyspace: [(0, (3, 1)), (15, (1, 0))].into(),
         stored_bytes: 1_536,
-        own: vec![("cluster", vec![("ringkv_arcs", "5".to_owned())])],
-        ..Facts::default()
+        extra_fields: vec![("cluster", vec![("ringkv_arcs", "5".to_owned())])],
+        ..ServerInfo::default()
     }
 }
 
-fn ask(line: &str) -> Outcome {
+fn send(line: &str) -> CommandResult {
     let command = command(line);
     let spec = lookup(command.name()).expect("a command");
-    answer_about_server(spec.id, &command, &facts())
+    execute_server_command(spec.id, &command, &server_info())
 }
 
 fn info(line: &str) -> String {
-    match ask(line) {
+    match send(line) {
         Ok(Reply::Verbatim(text)) => text,
         other => panic!("{line}: {other:?}"),
     }
@@ -64,46 +66,46 @@ fn info_has_sections() {
 fn config_get_matches_patterns() {
     let check = |line: &str, expected: &[(&str, &str)]| {
         let pairs = expected.iter().map(|(name, value)| (Reply::text(*name), Reply::text(*value)));
-        assert_eq!(ask(line), Ok(Reply::Map(pairs.collect())), "{line}");
+        assert_eq!(send(line), Ok(Reply::Map(pairs.collect())), "{line}");
     };
     check("CONFIG GET save", &[("save", "")]);
     check("CONFIG GET APPEND*", &[("appendfsync", "always"), ("appendonly", "yes")]);
     check("CONFIG GET p?rt max?lients", &[("maxclients", "10"), ("port", "6379")]);
     check("CONFIG GET proto-max-bulk-len", &[("proto-max-bulk-len", "99")]);
     check("CONFIG GET nothing", &[]);
-    assert!(ask("CONFIG SET save x").is_err_and(|text| text.contains("fixed")));
-    assert!(ask("CONFIG GET").is_err_and(|text| text.contains("config|get")));
+    assert!(send("CONFIG SET save x").is_err_and(|text| text.contains("fixed")));
+    assert!(send("CONFIG GET").is_err_and(|text| text.contains("config|get")));
 }
 
 #[test]
 fn internal_commands_are_hidden() {
-    let n_public = COMMANDS.iter().filter(|spec| spec.kind != Kind::Node).count();
+    let n_public = COMMANDS.iter().filter(|spec| spec.kind != Kind::Internal).count();
     assert!(n_public < COMMANDS.len());
-    assert_eq!(ask("COMMAND COUNT"), Ok(Reply::count(n_public)));
+    assert_eq!(send("COMMAND COUNT"), Ok(Reply::count(n_public)));
     for line in ["COMMAND", "COMMAND LIST", "COMMAND INFO"] {
-        assert!(matches!(ask(line), Ok(Reply::Array(all)) if all.len() == n_public), "{line}");
+        assert!(matches!(send(line), Ok(Reply::Array(all)) if all.len() == n_public), "{line}");
     }
-    let Ok(Reply::Array(named)) = ask("COMMAND INFO get nothing RINGKV.WATCH") else {
+    let Ok(Reply::Array(named)) = send("COMMAND INFO get nothing RINGKV.WATCH") else {
         panic!("expected an array")
     };
     assert!(matches!(named.as_slice(), [Reply::Array(_), Reply::NullArray, Reply::NullArray]));
-    assert!(matches!(ask("COMMAND DOCS get nothing"), Ok(Reply::Map(docs)) if docs.len() == 1));
+    assert!(matches!(send("COMMAND DOCS get nothing"), Ok(Reply::Map(docs)) if docs.len() == 1));
 }
 
 #[test]
 fn command_getkeys_returns_the_keys() {
     let keys =
         |words: &[&str]| Ok(Reply::Array(words.iter().map(|key| Reply::text(*key)).collect()));
-    assert_eq!(ask("COMMAND GETKEYS MSET a 1 b 2"), keys(&["a", "b"]));
-    assert_eq!(ask("COMMAND GETKEYS MSET a 1 b"), keys(&["a", "b"]));
+    assert_eq!(send("COMMAND GETKEYS MSET a 1 b 2"), keys(&["a", "b"]));
+    assert_eq!(send("COMMAND GETKEYS MSET a 1 b"), keys(&["a", "b"]));
     for line in ["COMMAND GETKEYS PING x", "COMMAND GETKEYS GET a b", "COMMAND GETKEYS WHAT a"] {
-        assert!(ask(line).is_err(), "{line}");
+        assert!(send(line).is_err(), "{line}");
     }
 }
 
 #[test]
 fn time_returns_seconds_and_microseconds() {
-    assert_eq!(ask("TIME"), Ok(Reply::Array(vec![Reply::text("5"), Reply::text("7")])));
+    assert_eq!(send("TIME"), Ok(Reply::Array(vec![Reply::text("5"), Reply::text("7")])));
 }
 
 #[test]
@@ -125,19 +127,19 @@ fn info_has_the_fields_that_exporters_read() {
 #[test]
 fn wait_checks_its_arguments_as_redis_does_and_never_claims_more_than_a_quorum() {
     for line in ["WAIT 0 0", "WAIT 1 100", "WAIT 2 0", "WAIT -1 9223372036854775807"] {
-        assert_eq!(ask(line), Ok(Reply::Integer(1)), "{line}");
+        assert_eq!(send(line), Ok(Reply::Integer(1)), "{line}");
     }
     for (line, error) in [
         ("WAIT x x", "ERR value is not an integer or out of range"),
         ("WAIT 0 1.5", "ERR timeout is not an integer or out of range"),
         ("WAIT 0 -1", "ERR timeout is negative"),
     ] {
-        assert_eq!(ask(line), Err(error.into()), "{line}");
+        assert_eq!(send(line), Err(error.into()), "{line}");
     }
 }
 
 #[test]
 fn the_role_is_master() {
     let role = vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())];
-    assert_eq!(ask("ROLE"), Ok(Reply::Array(role)));
+    assert_eq!(send("ROLE"), Ok(Reply::Array(role)));
 }

@@ -1,6 +1,6 @@
-use super::{command, sent};
+use super::{command, encoded};
 use crate::commands::lookup;
-use crate::redis::{PasswordCheck, Reply, Session, Unlisted, Watched, limits_before_password};
+use crate::redis::{PasswordCheck, Reply, Session, Unlisted, WatchedKey, limits_before_auth};
 use crate::{Command, Limits, Protocol};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.";
@@ -13,9 +13,9 @@ fn session() -> Session {
 
 fn password(given: &[u8]) -> PasswordCheck {
     match given {
-        b"secret" => PasswordCheck::Right,
-        b"unreadable" => PasswordCheck::Unknown,
-        _ => PasswordCheck::Wrong,
+        b"secret" => PasswordCheck::Correct,
+        b"unreadable" => PasswordCheck::Unavailable,
+        _ => PasswordCheck::Incorrect,
     }
 }
 
@@ -24,20 +24,20 @@ fn answer(session: &mut Session, line: &str) -> (String, bool) {
     let command = command(line);
     let (reply, closes) = match lookup(command.name()) {
         _ if session.is_restricted()
-            && let Some(reply) = session.hold_back(&command) =>
+            && let Some(reply) = session.intercept(&command) =>
         {
             (reply, false)
         }
         Some(spec) => {
-            let reply = session.answer(spec.id, &command, 61_000, password);
+            let reply = session.execute(spec.id, &command, 61_000, password);
             (reply.unwrap_or_else(Reply::Error), false)
         }
-        None => match session.answer_unlisted(&command) {
-            Unlisted::Answer(reply) => (reply, false),
+        None => match session.handle_unlisted(&command) {
+            Unlisted::Reply(reply) => (reply, false),
             Unlisted::Close(reply) => (reply, true),
         },
     };
-    (sent(&reply, session.protocol()), closes)
+    (encoded(&reply, session.protocol()), closes)
 }
 
 /// Sends the commands in order on one connection, and checks the prefix of each reply.
@@ -160,16 +160,16 @@ fn commands_require_authentication() {
 
 #[test]
 fn unauthenticated_clients_have_lower_limits() {
-    let before = limits_before_password(Limits::default());
+    let before = limits_before_auth(Limits::default());
     assert_eq!((before.max_args, before.max_bulk_bytes), (16, 16 << 10));
     let small = Limits { max_args: 3, max_bulk_bytes: 5, ..Limits::default() };
-    assert_eq!(limits_before_password(small), small);
+    assert_eq!(limits_before_auth(small), small);
 }
 
 #[test]
 fn exec_returns_the_queued_transaction() {
     let mut session = session();
-    let watched = |version| [Watched { key: "k".into(), version }];
+    let watched = |version| [WatchedKey { key: "k".into(), version }];
     assert_eq!(session.watch(watched(7)), Reply::Ok);
     assert_eq!(session.watch(watched(8)), Reply::Ok, "the first version is kept");
     check(
@@ -228,19 +228,19 @@ fn a_rejected_command_aborts_the_transaction() {
 #[test]
 fn a_transaction_is_bounded() {
     let long = "v".repeat(1 << 20);
-    for (words, n_taken, refusal) in [
+    for (words, n_taken, rejection) in [
         (&["GET", "k"][..], 50_000, "ERR a transaction is limited to 50000 commands"),
         (&["SET", "k", &long], 31, "ERR a transaction is limited to 33554432 bytes"),
     ] {
         let (mut session, command) = (session(), Command::new(words));
         check(&mut session, &[("MULTI", "+OK")]);
         for _ in 0..n_taken {
-            assert_eq!(session.hold_back(&command), Some(Reply::Simple("QUEUED")));
+            assert_eq!(session.intercept(&command), Some(Reply::Simple("QUEUED")));
         }
-        assert_eq!(session.hold_back(&command), Some(Reply::Error(refusal.into())));
+        assert_eq!(session.intercept(&command), Some(Reply::Error(rejection.into())));
         check(&mut session, &[("GET k", "+QUEUED"), ("EXEC", "-EXECABORT")]);
     }
-    let watched = |n: u32| Watched { key: n.to_string().into(), version: 1 };
+    let watched = |n: u32| WatchedKey { key: n.to_string().into(), version: 1 };
     let mut session = session();
     assert_eq!(session.watch((0..4_096).map(watched)), Reply::Ok);
     assert!(matches!(session.watch([watched(4_096)]), Reply::Error(_)));

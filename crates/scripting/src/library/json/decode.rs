@@ -3,19 +3,19 @@
 use mlua::{Table, Value};
 
 use super::{ON, Settings};
-use crate::bounds::Buffer;
 use crate::convert::c_string;
-use crate::failure::{Abort, Failure};
+use crate::failure::{Abort, LibraryError};
 use crate::library::call::Call;
 use crate::limits::MAX_NESTING;
+use crate::meter::Buffer;
 
-pub(super) fn decode(call: &Call<'_>, settings: Settings) -> Result<Value, Failure> {
+pub(super) fn decode(call: &Call<'_>, settings: Settings) -> Result<Value, LibraryError> {
     let text = call.string(1)?;
     let text = text.as_bytes();
     if let [0, _, ..] | [_, 0, ..] = *text {
-        return Err(Failure::error("JSON parser does not support UTF-16 or UTF-32"));
+        return Err(LibraryError::error("JSON parser does not support UTF-16 or UTF-32"));
     }
-    call.bounds.charge(text.len())?;
+    call.meter.charge(text.len())?;
     let mut decoder =
         Decoder { call, settings, text: c_string(&text), start: 0, end: 0, token: Token::End };
     decoder.advance()?;
@@ -27,7 +27,7 @@ pub(super) fn decode(call: &Call<'_>, settings: Settings) -> Result<Value, Failu
 #[derive(Debug)]
 enum Token {
     /// One of `{}[]:,`.
-    Mark(u8),
+    Punctuation(u8),
     Scalar(Value),
     End,
     /// An invalid token, with the reason.
@@ -47,11 +47,11 @@ struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     /// Parses the value that starts at the current token and is nested in `depth` tables.
-    fn value(&mut self, depth: usize) -> Result<Value, Failure> {
+    fn value(&mut self, depth: usize) -> Result<Value, LibraryError> {
         let closer = match &self.token {
             Token::Scalar(value) => return Ok(value.clone()),
-            Token::Mark(b'{') => b'}',
-            Token::Mark(b'[') => b']',
+            Token::Punctuation(b'{') => b'}',
+            Token::Punctuation(b'[') => b']',
             _ => return Err(self.expected("value")),
         };
         let table = self.open(depth + 1)?;
@@ -63,9 +63,9 @@ impl<'a> Decoder<'a> {
         Ok(Value::Table(table))
     }
 
-    fn open(&self, depth: usize) -> Result<Table, Failure> {
+    fn open(&self, depth: usize) -> Result<Table, LibraryError> {
         if depth > self.settings.decode_max_depth as usize {
-            return Err(Failure::error(format!(
+            return Err(LibraryError::error(format!(
                 "Found too many nested data structures ({depth}) at character {}",
                 self.end
             )));
@@ -77,13 +77,13 @@ impl<'a> Decoder<'a> {
     }
 
     /// Advances to the next value of an object or array, after `n_values` others. Returns its key.
-    fn next_key(&mut self, closer: u8, n_values: i64) -> Result<Option<Value>, Failure> {
+    fn next_key(&mut self, closer: u8, n_values: i64) -> Result<Option<Value>, LibraryError> {
         let is_array = closer == b']';
         self.advance()?;
         match self.token {
-            Token::Mark(mark) if mark == closer => return Ok(None),
+            Token::Punctuation(mark) if mark == closer => return Ok(None),
             _ if n_values == 0 => {}
-            Token::Mark(b',') => self.advance()?,
+            Token::Punctuation(b',') => self.advance()?,
             _ if is_array => return Err(self.expected("comma or array end")),
             _ => return Err(self.expected("comma or object end")),
         }
@@ -95,21 +95,21 @@ impl<'a> Decoder<'a> {
         };
         let key = key.clone();
         self.advance()?;
-        if !matches!(self.token, Token::Mark(b':')) {
+        if !matches!(self.token, Token::Punctuation(b':')) {
             return Err(self.expected("colon"));
         }
         self.advance()?;
         Ok(Some(key))
     }
 
-    fn expected(&self, what: &str) -> Failure {
+    fn expected(&self, what: &str) -> LibraryError {
         let found = match &self.token {
-            Token::Mark(b'{') => "T_OBJ_BEGIN",
-            Token::Mark(b'}') => "T_OBJ_END",
-            Token::Mark(b'[') => "T_ARR_BEGIN",
-            Token::Mark(b']') => "T_ARR_END",
-            Token::Mark(b':') => "T_COLON",
-            Token::Mark(_) => "T_COMMA",
+            Token::Punctuation(b'{') => "T_OBJ_BEGIN",
+            Token::Punctuation(b'}') => "T_OBJ_END",
+            Token::Punctuation(b'[') => "T_ARR_BEGIN",
+            Token::Punctuation(b']') => "T_ARR_END",
+            Token::Punctuation(b':') => "T_COLON",
+            Token::Punctuation(_) => "T_COMMA",
             Token::Scalar(Value::String(_)) => "T_STRING",
             Token::Scalar(Value::Number(_)) => "T_NUMBER",
             Token::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
@@ -117,7 +117,10 @@ impl<'a> Decoder<'a> {
             Token::End => "T_END",
             Token::Invalid(why) => why,
         };
-        Failure::error(format!("Expected {what} but found {found} at character {}", self.start + 1))
+        LibraryError::error(format!(
+            "Expected {what} but found {found} at character {}",
+            self.start + 1
+        ))
     }
 
     fn rest(&self) -> &'a [u8] {
@@ -125,24 +128,26 @@ impl<'a> Decoder<'a> {
     }
 
     /// Reads the next token.
-    fn advance(&mut self) -> Result<(), Failure> {
+    fn advance(&mut self) -> Result<(), LibraryError> {
         self.end += count(self.rest(), |byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r'));
-        self.call.bounds.charge(self.end - self.start)?;
+        self.call.meter.charge(self.end - self.start)?;
         self.start = self.end;
         let rest = self.rest();
         let is_lenient = self.settings.decode_invalid_numbers == ON;
         let (token, length) = match rest {
             [] => (Token::End, 0),
-            [mark @ (b'{' | b'}' | b'[' | b']' | b':' | b','), ..] => (Token::Mark(*mark), 1),
+            [mark @ (b'{' | b'}' | b'[' | b']' | b':' | b','), ..] => {
+                (Token::Punctuation(*mark), 1)
+            }
             [b'"', ..] => (self.string()?, 0),
             [b't', b'r', b'u', b'e', ..] => (Token::Scalar(Value::Boolean(true)), 4),
             [b'f', b'a', b'l', b's', b'e', ..] => (Token::Scalar(Value::Boolean(false)), 5),
             [b'n', b'u', b'l', b'l', ..] => (Token::Scalar(Value::NULL), 4),
-            [b'-' | b'0'..=b'9', ..] if !is_lenient && is_number_of_c(rest) => {
+            [b'-' | b'0'..=b'9', ..] if !is_lenient && is_c_only_number(rest) => {
                 (Token::Invalid("invalid number"), 0)
             }
             [b'-' | b'0'..=b'9', ..] => self.number(rest)?,
-            _ if is_lenient && is_number_of_c(rest) => self.number(rest)?,
+            _ if is_lenient && is_c_only_number(rest) => self.number(rest)?,
             _ => (Token::Invalid("invalid token"), 0),
         };
         self.token = token;
@@ -163,7 +168,7 @@ impl<'a> Decoder<'a> {
 
     /// Reads a string, starting at its opening quote. On error, the token starts at the bad byte.
     fn string(&mut self) -> Result<Token, Abort> {
-        let mut string = Buffer::new(self.call.bounds);
+        let mut string = Buffer::new(self.call.meter);
         self.end += 1;
         let fault = loop {
             let rest = self.rest();
@@ -222,7 +227,7 @@ fn strip_sign(text: &[u8]) -> &[u8] {
 }
 
 /// Whether `text` starts with number syntax that is valid in C but not in JSON.
-fn is_number_of_c(text: &[u8]) -> bool {
+fn is_c_only_number(text: &[u8]) -> bool {
     let unsigned = strip_sign(text);
     text.starts_with(b"+")
         || matches!(unsigned, [b'0', b'x' | b'X' | b'0'..=b'9', ..])

@@ -3,31 +3,31 @@
 use mlua::{Table, Value};
 
 use super::{OFF, ON, Settings};
-use crate::bounds::{Bounds, Buffer};
 use crate::convert::entries;
-use crate::failure::{Abort, Failure};
+use crate::failure::{Abort, LibraryError};
 use crate::library::call::{Call, type_name};
 use crate::limits::MAX_NESTING;
+use crate::meter::{Buffer, Meter};
 use crate::number::{as_number, number_text, to_i32};
 
-pub(super) fn encode(call: &Call<'_>, settings: Settings) -> Result<mlua::String, Failure> {
-    call.build_string(|out| Encoder { out, bounds: call.bounds, settings }.value(call.value(1), 0))
+pub(super) fn encode(call: &Call<'_>, settings: Settings) -> Result<mlua::String, LibraryError> {
+    call.build_string(|out| Encoder { out, meter: call.meter, settings }.value(call.value(1), 0))
 }
 
-fn cannot_serialise(kind: &str, reason: &str) -> Failure {
-    Failure::error(format!("Cannot serialise {kind}: {reason}"))
+fn cannot_serialise(kind: &str, reason: &str) -> LibraryError {
+    LibraryError::error(format!("Cannot serialise {kind}: {reason}"))
 }
 
 /// The recursive methods keep their frames small, so that the deepest value fits on the stack.
 struct Encoder<'a, 'b> {
     out: &'a mut Buffer<'b>,
-    bounds: &'a Bounds,
+    meter: &'a Meter,
     settings: Settings,
 }
 
 impl Encoder<'_, '_> {
     /// Writes a value that is nested in `depth` tables.
-    fn value(&mut self, value: &Value, depth: usize) -> Result<(), Failure> {
+    fn value(&mut self, value: &Value, depth: usize) -> Result<(), LibraryError> {
         let Value::Table(table) = value else { return self.scalar(value) };
         match self.array_length(table, depth + 1)? {
             Some(length) => self.array(table, length, depth + 1),
@@ -35,7 +35,7 @@ impl Encoder<'_, '_> {
         }
     }
 
-    fn array(&mut self, table: &Table, length: i32, depth: usize) -> Result<(), Failure> {
+    fn array(&mut self, table: &Table, length: i32, depth: usize) -> Result<(), LibraryError> {
         for index in 1..=length {
             self.out.push(if index == 1 { b"[" } else { b"," })?;
             self.value(&table.raw_get(index)?, depth)?;
@@ -43,9 +43,9 @@ impl Encoder<'_, '_> {
         Ok(self.out.push(b"]")?)
     }
 
-    fn object(&mut self, table: &Table, depth: usize) -> Result<(), Failure> {
+    fn object(&mut self, table: &Table, depth: usize) -> Result<(), LibraryError> {
         let mut is_first = true;
-        for pair in entries(table, self.bounds)? {
+        for pair in entries(table, self.meter)? {
             let pair = pair?;
             self.key(&pair.0, is_first)?;
             self.value(&pair.1, depth)?;
@@ -55,17 +55,19 @@ impl Encoder<'_, '_> {
     }
 
     /// Returns the table's length if it should be encoded as an array, or `None` for an object.
-    fn array_length(&self, table: &Table, depth: usize) -> Result<Option<i32>, Failure> {
+    fn array_length(&self, table: &Table, depth: usize) -> Result<Option<i32>, LibraryError> {
         let Settings { sparse_convert, sparse_ratio, sparse_safe, .. } = self.settings;
         if depth > self.settings.encode_max_depth as usize {
-            return Err(Failure::error(format!("Cannot serialise, excessive nesting ({depth})")));
+            return Err(LibraryError::error(format!(
+                "Cannot serialise, excessive nesting ({depth})"
+            )));
         }
         if depth > MAX_NESTING {
             return Err(Abort::Nesting.into());
         }
         let (mut length, mut n_values) = (0, 0_i32);
-        for pair in entries(table, self.bounds)? {
-            self.bounds.charge(0)?;
+        for pair in entries(table, self.meter)? {
+            self.meter.charge(0)?;
             let index =
                 as_number(&pair?.0).filter(|index| index.floor() == *index && *index >= 1.0);
             let Some(index) = index else { return Ok(None) };
@@ -83,7 +85,7 @@ impl Encoder<'_, '_> {
         Ok((length > 0 && !is_sparse).then_some(length))
     }
 
-    fn key(&mut self, key: &Value, is_first: bool) -> Result<(), Failure> {
+    fn key(&mut self, key: &Value, is_first: bool) -> Result<(), LibraryError> {
         self.out.push(if is_first { b"{\"" } else { b",\"" })?;
         match (key, as_number(key)) {
             (Value::String(text), _) => self.escaped(&text.as_bytes())?,
@@ -98,7 +100,7 @@ impl Encoder<'_, '_> {
         Ok(self.out.push(b"\":")?)
     }
 
-    fn scalar(&mut self, value: &Value) -> Result<(), Failure> {
+    fn scalar(&mut self, value: &Value) -> Result<(), LibraryError> {
         if let Some(number) = as_number(value) {
             return self.number(number);
         }
@@ -116,7 +118,7 @@ impl Encoder<'_, '_> {
         Ok(self.out.push(end)?)
     }
 
-    fn number(&mut self, number: f64) -> Result<(), Failure> {
+    fn number(&mut self, number: f64) -> Result<(), LibraryError> {
         let text = match self.settings.encode_invalid_numbers {
             _ if number.is_finite() => number_text(number, self.settings.number_precision as usize),
             OFF => return Err(cannot_serialise("number", "must not be NaN or Inf")),

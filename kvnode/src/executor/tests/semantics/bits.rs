@@ -1,12 +1,12 @@
-use super::Bench;
+use super::Fixture;
 
 #[test]
 fn unsigned_fields_have_at_most_63_bits() {
-    let mut bench = Bench::at(1_000_000);
-    assert_eq!(bench.ask("BITFIELD k GET u63 0"), "[0]");
+    let mut fixture = Fixture::at(1_000_000);
+    assert_eq!(fixture.call("BITFIELD k GET u63 0"), "[0]");
     for kind in ["u64", "i65", "i0", "x8"] {
-        let answer = bench.ask(&format!("BITFIELD k GET {kind} 0"));
-        assert!(answer.starts_with("ERR Invalid bitfield type."), "{kind}: {answer}");
+        let reply = fixture.call(&format!("BITFIELD k GET {kind} 0"));
+        assert!(reply.starts_with("ERR Invalid bitfield type."), "{kind}: {reply}");
     }
 }
 

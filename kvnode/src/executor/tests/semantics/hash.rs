@@ -1,4 +1,4 @@
-use super::{Bench, show};
+use super::{Fixture, show};
 
 scripts! {
     fields_are_set_read_and_deleted r#"
@@ -64,31 +64,33 @@ scripts! {
 
 #[test]
 fn a_hash_is_bounded() {
-    let mut bench = Bench::at(1_000_000);
-    bench.limits().max_value_bytes = 30;
-    assert_eq!(bench.ask("HSET h a 0123456789"), "1");
-    assert!(bench.ask("HSET h b 0123456789").starts_with("ERR hash is over the limit of 30 bytes"));
-    assert_eq!(bench.ask("HLEN h"), "1");
+    let mut fixture = Fixture::at(1_000_000);
+    fixture.limits().max_value_bytes = 30;
+    assert_eq!(fixture.call("HSET h a 0123456789"), "1");
+    assert!(
+        fixture.call("HSET h b 0123456789").starts_with("ERR hash is over the limit of 30 bytes")
+    );
+    assert_eq!(fixture.call("HLEN h"), "1");
 }
 
 #[test]
 fn commands_with_many_fields() {
-    let mut bench = Bench::at(1_000_000);
+    let mut fixture = Fixture::at(1_000_000);
     let pairs: String = (0..100).map(|n| format!(" f{} {n}", n % 40)).collect();
-    assert_eq!(bench.ask(&format!("HSET h{pairs}")), "40");
-    assert_eq!(bench.ask("HMGET h f0 f19 f20 f39"), r#"["80", "99", "60", "79"]"#);
+    assert_eq!(fixture.call(&format!("HSET h{pairs}")), "40");
+    assert_eq!(fixture.call("HMGET h f0 f19 f20 f39"), r#"["80", "99", "60", "79"]"#);
     let fields: String = (0..60).map(|n| format!(" f{}", n / 2 + 10)).collect();
-    assert_eq!(bench.ask(&format!("HDEL h{fields}")), "30");
-    assert_eq!(bench.ask("HLEN h"), "10");
-    bench.limits().max_reply_bytes = 5;
-    assert!(bench.ask("HMGET h f0 f0 f0").starts_with("ERR reply is over the limit of 5 bytes"));
+    assert_eq!(fixture.call(&format!("HDEL h{fields}")), "30");
+    assert_eq!(fixture.call("HLEN h"), "10");
+    fixture.limits().max_reply_bytes = 5;
+    assert!(fixture.call("HMGET h f0 f0 f0").starts_with("ERR reply is over the limit of 5 bytes"));
 }
 
 #[test]
 fn hgetall_replies_with_a_map() {
-    let mut bench = Bench::at(1_000_000);
-    bench.ask("HSET h a 1 b 2");
-    let reply = bench.reply("HGETALL h");
+    let mut fixture = Fixture::at(1_000_000);
+    fixture.call("HSET h a 1 b 2");
+    let reply = fixture.reply("HGETALL h");
     let resp::redis::Reply::Map(pairs) = reply else { panic!("{reply:?}") };
     let pairs: Vec<_> = pairs.iter().map(|(field, value)| (show(field), show(value))).collect();
     assert_eq!(pairs, [("\"a\"", "\"1\""), ("\"b\"", "\"2\"")].map(|(a, b)| (a.into(), b.into())));
@@ -102,11 +104,11 @@ fn a_damaged_hash_returns_an_error() {
         b"\x01\x04\0\0\0\0\0\0\0\x01\0\0\0\x01a\0\0\0\x02b",
         b"\x01\x04\0\0\0\0\0\0\0\x01\0\0\0\x01a\0\0\0\x01bc",
     ] {
-        let mut bench = Bench::at(1_000_000);
-        bench.damage(b"h", record);
+        let mut fixture = Fixture::at(1_000_000);
+        fixture.damage(b"h", record);
         let many = format!("HMGET h{}", " c".repeat(40));
         for command in ["HSET h c 1", "HDEL h c", "HGET h c", "HGETALL h", "HLEN h", &many] {
-            assert_eq!(bench.ask(command), "ERR the hash is damaged", "{command}");
+            assert_eq!(fixture.call(command), "ERR the hash is damaged", "{command}");
         }
     }
 }

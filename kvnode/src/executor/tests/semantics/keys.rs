@@ -1,7 +1,7 @@
 use resp::Command;
 use resp::redis::Reply;
 
-use super::Bench;
+use super::Fixture;
 
 scripts! {
     multi_key_commands_work_within_a_hash_tag r#"
@@ -56,49 +56,49 @@ scripts! {
 
 #[test]
 fn keys_in_different_slots_are_rejected() {
-    let mut bench = Bench::at(1_000_000);
+    let mut fixture = Fixture::at(1_000_000);
     for line in ["RENAME a b", "MSETNX a 1 {a}b 2 b 3", "BITOP OR a b", "LCS a b"] {
-        assert!(bench.ask(line).starts_with("CROSSSLOT "), "{line}");
+        assert!(fixture.call(line).starts_with("CROSSSLOT "), "{line}");
     }
 }
 
 #[test]
 fn dump_and_restore_round_trip() {
-    let mut bench = Bench::at(1_000_000);
-    bench.ask("SET string v");
-    bench.ask("HSET hash f v g w");
+    let mut fixture = Fixture::at(1_000_000);
+    fixture.call("SET string v");
+    fixture.call("HSET hash f v g w");
     for (key, command, value) in
         [("string", "GET copy", "\"v\""), ("hash", "HVALS copy", "[\"v\", \"w\"]")]
     {
-        let Reply::Bulk(payload) = bench.reply(&format!("DUMP {key}")) else { panic!("no dump") };
+        let Reply::Bulk(payload) = fixture.reply(&format!("DUMP {key}")) else { panic!("no dump") };
         let restore = |rest: &[&str]| {
-            let words = [&b"RESTORE"[..], b"copy", b"5000", &payload].into_iter();
-            Command::new(&words.chain(rest.iter().map(|word| word.as_bytes())).collect::<Vec<_>>())
+            let args = [&b"RESTORE"[..], b"copy", b"5000", &payload].into_iter();
+            Command::new(&args.chain(rest.iter().map(|arg| arg.as_bytes())).collect::<Vec<_>>())
         };
-        assert_eq!(bench.ask_command(&restore(&["REPLACE"])), "OK");
-        assert_eq!(bench.ask(command), value);
-        assert_eq!(bench.ask("PTTL copy"), "5000");
-        assert!(bench.ask_command(&restore(&[])).starts_with("BUSYKEY"));
-        assert_eq!(bench.ask_command(&restore(&["REPLACE", "ABSTTL"])), "OK");
-        assert_eq!(bench.ask("EXISTS copy"), "0", "the expiry is in the past");
+        assert_eq!(fixture.call_command(&restore(&["REPLACE"])), "OK");
+        assert_eq!(fixture.call(command), value);
+        assert_eq!(fixture.call("PTTL copy"), "5000");
+        assert!(fixture.call_command(&restore(&[])).starts_with("BUSYKEY"));
+        assert_eq!(fixture.call_command(&restore(&["REPLACE", "ABSTTL"])), "OK");
+        assert_eq!(fixture.call("EXISTS copy"), "0", "the expiry is in the past");
     }
 }
 
 #[test]
 fn dump_overhead_is_bounded() {
-    let mut bench = Bench::at(1_000);
+    let mut fixture = Fixture::at(1_000);
     let fields: String = (0..500).map(|n| format!(" {n:03} v")).collect();
-    bench.ask(&format!("HSET many{fields}"));
+    fixture.call(&format!("HSET many{fields}"));
     for n in 0..63 {
-        bench.ask(&format!("HSET long {n:02} {}", "x".repeat(0x4000)));
+        fixture.call(&format!("HSET long {n:02} {}", "x".repeat(0x4000)));
     }
     for (key, stored) in [("many", 500 * (8 + 4)), ("long", 63 * (8 + 2 + 0x4000))] {
-        let Reply::Bulk(payload) = bench.reply(&format!("DUMP {key}")) else { panic!("no dump") };
+        let Reply::Bulk(payload) = fixture.reply(&format!("DUMP {key}")) else { panic!("no dump") };
         assert!(payload.len() <= stored + resp::MAX_PAYLOAD_OVERHEAD_BYTES, "{key}");
         let restore = Command::new(&[&b"RESTORE"[..], b"copy", b"0", &payload, b"REPLACE"]);
-        bench.limits().max_value_bytes = stored - 1;
-        assert_ne!(bench.ask_command(&restore), "OK", "{key}");
-        bench.limits().max_value_bytes = stored;
-        assert_eq!(bench.ask_command(&restore), "OK", "{key}");
+        fixture.limits().max_value_bytes = stored - 1;
+        assert_ne!(fixture.call_command(&restore), "OK", "{key}");
+        fixture.limits().max_value_bytes = stored;
+        assert_eq!(fixture.call_command(&restore), "OK", "{key}");
     }
 }

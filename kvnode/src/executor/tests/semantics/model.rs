@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use resp::redis::{NOT_AN_INTEGER, Reply};
 
-use super::{Bench, show};
+use super::{Fixture, show};
 
 fn line() -> impl Strategy<Value = String> {
     let (key, value) = ("[a-d]", "[a-c]{0,6}|-?[1-9]?[0-9]");
     prop_oneof![
         key.prop_map(|key| format!("GET {key}")),
         (key, value, "(PX [1-9][0-9]{0,4}|KEEPTTL)?", "(NX|XX)?").prop_map(
-            |(key, value, life, condition)| format!("SET {key} '{value}' {life} {condition}")
+            |(key, value, ttl, condition)| format!("SET {key} '{value}' {ttl} {condition}")
         ),
         (key, value).prop_map(|(key, value)| format!("APPEND {key} '{value}'")),
         (key, 0..12, value).prop_map(|(key, at, value)| format!("SETRANGE {key} {at} '{value}'")),
@@ -35,56 +35,56 @@ struct Model {
 
 impl Model {
     /// Runs a command and formats its reply like [`show`].
-    fn run(&mut self, words: &[&str]) -> String {
+    fn run(&mut self, args: &[&str]) -> String {
         let now_ms = self.now_ms;
-        self.entries.retain(|_, (_, due)| due.is_none_or(|due| due > now_ms));
+        self.entries.retain(|_, (_, expiry)| expiry.is_none_or(|expiry| expiry > now_ms));
         let bulk = |bytes: &[u8]| show(&Reply::Bulk(bytes.to_vec().into()));
-        let number = |place: usize| words[place].parse::<i64>().unwrap();
-        let key = words[1];
+        let number = |index: usize| args[index].parse::<i64>().unwrap();
+        let key = args[1];
         let old = self.entries.get(key).cloned();
-        let (value, due) = old.clone().unwrap_or_default();
-        match words[0] {
+        let (value, expiry) = old.clone().unwrap_or_default();
+        match args[0] {
             "GET" => old.map_or("(nil)".into(), |_| bulk(&value)),
             "SET" => {
-                let is = |word| words[3..].contains(&word);
+                let is = |arg| args[3..].contains(&arg);
                 if is("NX") && old.is_some() || is("XX") && old.is_none() {
                     return "(nil)".into();
                 }
-                let life = is("PX").then(|| now_ms + number(4));
-                let due = life.or(due.filter(|_| is("KEEPTTL")));
-                self.put(key, words[2].into(), due);
+                let ttl = is("PX").then(|| now_ms + number(4));
+                let expiry = ttl.or(expiry.filter(|_| is("KEEPTTL")));
+                self.put(key, args[2].into(), expiry);
                 "OK".into()
             }
-            "APPEND" => self.put(key, [&value, words[2].as_bytes()].concat(), due),
-            "SETRANGE" if words[3].is_empty() => value.len().to_string(),
+            "APPEND" => self.put(key, [&value, args[2].as_bytes()].concat(), expiry),
+            "SETRANGE" if args[3].is_empty() => value.len().to_string(),
             "SETRANGE" => {
-                let (mut value, patch, at) = (value, words[3].as_bytes(), number(2) as usize);
+                let (mut value, patch, at) = (value, args[3].as_bytes(), number(2) as usize);
                 let end = at + patch.len();
                 value.resize(value.len().max(end), 0);
                 value[at..end].copy_from_slice(patch);
-                self.put(key, value, due)
+                self.put(key, value, expiry)
             }
             "GETRANGE" => {
                 let (a, b, length) = (number(2), number(3), value.len() as i64);
-                let absolute = |place: i64| if place < 0 { (length + place).max(0) } else { place };
+                let absolute = |index: i64| if index < 0 { (length + index).max(0) } else { index };
                 let is_empty = a < 0 && b < 0 && a > b;
-                let places =
+                let indexes =
                     (0..length).filter(|at| !is_empty && (absolute(a)..=absolute(b)).contains(at));
-                bulk(&places.map(|at| value[at as usize]).collect::<Vec<_>>())
+                bulk(&indexes.map(|at| value[at as usize]).collect::<Vec<_>>())
             }
             "INCRBY" => {
                 let text = if old.is_some() { String::from_utf8_lossy(&value) } else { "0".into() };
                 match text.parse::<i64>().ok().filter(|number| number.to_string() == text) {
                     Some(old) => {
                         let sum = (old + number(2)).to_string();
-                        self.put(key, sum.clone().into(), due);
+                        self.put(key, sum.clone().into(), expiry);
                         sum
                     }
                     None => NOT_AN_INTEGER.into(),
                 }
             }
             "DEL" => {
-                let keys = words[1..].iter();
+                let keys = args[1..].iter();
                 keys.filter(|key| self.entries.remove(**key).is_some()).count().to_string()
             }
             "PEXPIRE" | "PERSIST" if old.is_none() => "0".into(),
@@ -94,16 +94,16 @@ impl Model {
             }
             "PERSIST" => {
                 self.put(key, value, None);
-                i32::from(due.is_some()).to_string()
+                i32::from(expiry.is_some()).to_string()
             }
-            _ => old.map_or(-2, |_| due.map_or(-1, |due| due - now_ms)).to_string(),
+            _ => old.map_or(-2, |_| expiry.map_or(-1, |expiry| expiry - now_ms)).to_string(),
         }
     }
 
     /// Stores a value and returns its length.
-    fn put(&mut self, key: &str, value: Vec<u8>, due: Option<i64>) -> String {
+    fn put(&mut self, key: &str, value: Vec<u8>, expiry: Option<i64>) -> String {
         let length = value.len().to_string();
-        self.entries.insert(key.to_owned(), (value, due));
+        self.entries.insert(key.to_owned(), (value, expiry));
         length
     }
 }
@@ -113,18 +113,18 @@ proptest! {
 
     #[test]
     fn commands_match_the_model(lines in proptest::collection::vec(line(), 1..100)) {
-        let (mut bench, mut model) = (Bench::at(0), Model::default());
+        let (mut fixture, mut model) = (Fixture::at(0), Model::default());
         for line in &lines {
-            let words: Vec<_> = line.split_whitespace().collect();
-            if words[0] == "+" {
-                let ms: u32 = words[1].parse().unwrap();
-                bench.time.pass(ms.into());
+            let args: Vec<_> = line.split_whitespace().collect();
+            if args[0] == "+" {
+                let ms: u32 = args[1].parse().unwrap();
+                fixture.time.advance(ms.into());
                 model.now_ms += i64::from(ms);
                 continue;
             }
-            let unquoted: Vec<&str> = words.iter().map(|word| word.trim_matches('\'')).collect();
+            let unquoted: Vec<&str> = args.iter().map(|arg| arg.trim_matches('\'')).collect();
             let expected = model.run(&unquoted);
-            prop_assert_eq!(bench.ask(&words.join(" ")), expected, "{}", line);
+            prop_assert_eq!(fixture.call(&args.join(" ")), expected, "{}", line);
         }
     }
 }

@@ -1,9 +1,9 @@
-use super::{Bench, check};
+use super::{Fixture, check};
 
 #[test]
 fn values_and_replies_are_bounded() {
-    let mut bench = Bench::at(0);
-    (bench.limits().max_value_bytes, bench.limits().max_reply_bytes) = (4, 8);
+    let mut fixture = Fixture::at(0);
+    (fixture.limits().max_value_bytes, fixture.limits().max_reply_bytes) = (4, 8);
     let over = "ERR value of 5 bytes is over the limit of 4 bytes (max value size); \
                 split it or raise the limit";
     let grown = "ERR string exceeds maximum allowed size (proto-max-bulk-len): 4 bytes";
@@ -26,7 +26,7 @@ fn values_and_replies_are_bounded() {
             EXISTS a n -> 0
         "#
     );
-    check(&mut bench, &script);
+    check(&mut fixture, &script);
 }
 
 scripts! {

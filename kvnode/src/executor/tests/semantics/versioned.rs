@@ -1,4 +1,4 @@
-use super::{Bench, check};
+use super::{Fixture, check};
 
 const SCRIPT: &str = r#"
     RINGKV.GET k -> (nil)
@@ -28,5 +28,5 @@ const SCRIPT: &str = r#"
 #[test]
 fn compare_and_set() {
     // With the clock at 0, versions start at 1.
-    check(&mut Bench::at(0), SCRIPT);
+    check(&mut Fixture::at(0), SCRIPT);
 }

@@ -8,10 +8,10 @@ use ring::{Point, RangeSet};
 use shard_api::Phase;
 use store::{Durability, Record};
 
-use super::{ID, Peer, stranger, with_stranger};
+use super::{ID, Peer, fake_peer, fake_peer_terms};
 use crate::tests::cluster::{CLUSTER, Cluster};
 use crate::transfer::HandoffLimits;
-use crate::transfer::wire::{End, Hello, Standing, ToSource, ToTarget};
+use crate::transfer::wire::{End, Hello, SourceStatus, ToSource, ToTarget};
 
 struct FakeTarget {
     listener: TcpListener,
@@ -32,13 +32,13 @@ impl FakeTarget {
     fn new(cluster: &Cluster) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let target = Self { listener, received: BTreeMap::new() };
-        target.tell_where(cluster);
+        target.announce_address(cluster);
         target
     }
 
-    fn tell_where(&self, cluster: &Cluster) {
+    fn announce_address(&self, cluster: &Cluster) {
         let address = self.listener.local_addr().unwrap().to_string();
-        cluster.tell_peers_but(|peers| drop(peers.insert("x".to_owned(), address)));
+        cluster.send_peers_with(|peers| drop(peers.insert("x".to_owned(), address)));
     }
 
     /// Accepts the source's next connection and reads its hello frame.
@@ -61,7 +61,7 @@ impl FakeTarget {
 
     /// Receives frames until `ends` returns true, confirming heartbeats if enabled. Returns the
     /// last frame, or `None` if the source closed the connection.
-    fn take(
+    fn receive_until(
         &mut self,
         session: &mut TargetSession,
         ends: impl Fn(&ToTarget, &Cursor) -> bool,
@@ -88,8 +88,8 @@ impl FakeTarget {
         }
     }
 
-    fn take_all(&mut self, session: &mut TargetSession) -> End {
-        match self.take(session, |frame, _| matches!(frame, ToTarget::End(_))) {
+    fn receive_until_end(&mut self, session: &mut TargetSession) -> End {
+        match self.receive_until(session, |frame, _| matches!(frame, ToTarget::End(_))) {
             Some(ToTarget::End(end)) => end,
             other => panic!("{other:?}"),
         }
@@ -97,20 +97,20 @@ impl FakeTarget {
 }
 
 impl TargetSession {
-    fn say(&mut self, answer: &ToSource) {
-        self.peer.send(&answer.encode());
+    fn send(&mut self, reply: &ToSource) {
+        self.peer.send(&reply.encode());
     }
 
     fn confirm(&mut self) {
         let (cursor, received_bytes) = (self.claimed, self.n_bytes);
-        self.say(&ToSource::Confirm { cursor, received_bytes, moved: Moved::default() });
+        self.send(&ToSource::Confirm { cursor, received_bytes, moved: Moved::default() });
     }
 
     fn settle(&mut self) {
         loop {
             let frame = self.peer.next().expect("expected a GIVEN frame");
             if ToTarget::decode(frame).unwrap() == ToTarget::Given {
-                return self.say(&ToSource::Settled);
+                return self.send(&ToSource::Settled);
             }
         }
     }
@@ -122,7 +122,7 @@ fn giving(n_keys: usize) -> (Cluster, FakeTarget) {
 }
 
 /// Like [`giving`], with more data than may be unconfirmed at a freeze.
-fn giving_much() -> (Cluster, FakeTarget) {
+fn giving_large() -> (Cluster, FakeTarget) {
     giving_values(500, &"x".repeat(1_000), Durability::EverySec)
 }
 
@@ -133,7 +133,7 @@ fn giving_values(n_keys: usize, suffix: &str, durability: Durability) -> (Cluste
         client.set(&format!("key-{n}"), &format!("value-{n}{suffix}"));
     }
     let target = FakeTarget::new(&cluster);
-    cluster.give("a", ID, with_stranger(&RangeSet::full())).unwrap();
+    cluster.give("a", ID, fake_peer_terms(&RangeSet::full())).unwrap();
     (cluster, target)
 }
 
@@ -145,17 +145,17 @@ fn wait_for_phase(cluster: &Cluster, phase: Phase) {
 fn frozen_and_restarted(n_keys: usize) -> (Cluster, FakeTarget) {
     let (mut cluster, mut target) = giving(n_keys);
     let mut session = target.accept();
-    assert_eq!(session.hello.standing, Standing::Copying);
+    assert_eq!(session.hello.standing, SourceStatus::Copying);
     assert_eq!((session.hello.id, session.hello.cluster), (ID, CLUSTER));
-    session.say(&ToSource::NotYet(Cursor::default()));
-    let end = target.take_all(&mut session);
+    session.send(&ToSource::NotYet(Cursor::default()));
+    let end = target.receive_until_end(&mut session);
     assert!(session.claimed.reaches(Point::MAX, end.watermark));
     assert_eq!(target.received.len(), n_keys);
     wait_for_phase(&cluster, Phase::Frozen);
-    cluster.nodes.remove("a");
+    cluster.shards.remove("a");
     drop(session);
     cluster.start("a");
-    target.tell_where(&cluster);
+    target.announce_address(&cluster);
     assert_eq!(cluster.handoff("a", ID).unwrap().phase, Phase::Frozen);
     (cluster, target)
 }
@@ -164,12 +164,12 @@ fn frozen_and_restarted(n_keys: usize) -> (Cluster, FakeTarget) {
 fn restarted_frozen_source_completes_on_yes() {
     let (cluster, target) = frozen_and_restarted(50);
     let mut session = target.accept();
-    assert_eq!(session.hello.standing, Standing::Frozen);
-    session.say(&ToSource::Yes(Moved { keys: 50, bytes: 1 }));
+    assert_eq!(session.hello.standing, SourceStatus::Frozen);
+    session.send(&ToSource::Yes(Moved { keys: 50, bytes: 1 }));
     session.settle();
     let state = cluster.wait_for("a", |state| state.handoffs.iter().all(|one| one.finished));
     assert!(state.owned.is_empty());
-    assert_eq!(state.given.get(Point(1)).unwrap().target, stranger());
+    assert_eq!(state.given.get(Point(1)).unwrap().target, fake_peer());
     assert_eq!(state.handoffs[0].keys_moved, 50);
     cluster.wait_until_clean(0);
 }
@@ -178,7 +178,7 @@ fn restarted_frozen_source_completes_on_yes() {
 fn restarted_frozen_source_serves_again_on_no() {
     let (cluster, target) = frozen_and_restarted(50);
     let mut session = target.accept();
-    session.say(&ToSource::No);
+    session.send(&ToSource::No);
     cluster.wait_for("a", |state| state.admitted && state.handoffs[0].finished);
     let mut client = cluster.client();
     for n in 0..50 {
@@ -193,24 +193,24 @@ fn restarted_frozen_source_resends_on_not_yet() {
     let (cluster, mut target) = frozen_and_restarted(50);
     target.received.clear();
     let mut session = target.accept();
-    session.say(&ToSource::NotYet(Cursor::default()));
-    let end = target.take_all(&mut session);
+    session.send(&ToSource::NotYet(Cursor::default()));
+    let end = target.receive_until_end(&mut session);
     assert!(session.claimed.reaches(Point::MAX, end.watermark));
     assert_eq!(target.received.len(), 50);
-    session.say(&ToSource::Yes(Moved::default()));
+    session.send(&ToSource::Yes(Moved::default()));
     session.settle();
     cluster.wait_until_clean(0);
 }
 
 /// Crashes the source and checks that it still reports its final state to the target.
-fn is_told_until_it_is_recorded(mut cluster: Cluster, target: &FakeTarget, standing: Standing) {
+fn check_repeats_until_settled(mut cluster: Cluster, target: &FakeTarget, standing: SourceStatus) {
     cluster.restart("a");
-    target.tell_where(&cluster);
+    target.announce_address(&cluster);
     loop {
         let mut session = target.accept();
         if session.hello.standing == standing {
             assert!(!cluster.handoff("a", ID).unwrap().finished);
-            session.say(&ToSource::Settled);
+            session.send(&ToSource::Settled);
             return cluster.wait_until_quiet();
         }
     }
@@ -220,24 +220,24 @@ fn is_told_until_it_is_recorded(mut cluster: Cluster, target: &FakeTarget, stand
 fn source_repeats_its_final_state_until_settled() {
     let (cluster, target) = frozen_and_restarted(5);
     let mut session = target.accept();
-    session.say(&ToSource::Yes(Moved::default()));
+    session.send(&ToSource::Yes(Moved::default()));
     wait_for_phase(&cluster, Phase::Given);
     drop(session);
-    is_told_until_it_is_recorded(cluster, &target, Standing::Given);
+    check_repeats_until_settled(cluster, &target, SourceStatus::Given);
 
     let (cluster, target) = giving(5);
     cluster.cancel("a", ID).unwrap();
     wait_for_phase(&cluster, Phase::Dropped);
-    is_told_until_it_is_recorded(cluster, &target, Standing::Dropped);
+    check_repeats_until_settled(cluster, &target, SourceStatus::Dropped);
 }
 
 #[test]
 fn stream_resumes_from_the_target_cursor() {
-    let (cluster, mut target) = giving_much();
+    let (cluster, mut target) = giving_large();
     let mut session = target.accept();
     session.confirms = false;
-    session.say(&ToSource::NotYet(Cursor::default()));
-    target.take(&mut session, |_, claimed| claimed.point == Some(Point::MAX)).unwrap();
+    session.send(&ToSource::NotYet(Cursor::default()));
+    target.receive_until(&mut session, |_, claimed| claimed.point == Some(Point::MAX)).unwrap();
     let had = session.claimed;
     // Break the connection, then write to points that the scan has already passed.
     drop(session);
@@ -246,32 +246,32 @@ fn stream_resumes_from_the_target_cursor() {
     client.del("key-2");
     target.received.clear();
     let mut session = target.accept();
-    assert_eq!(session.hello.standing, Standing::Copying);
+    assert_eq!(session.hello.standing, SourceStatus::Copying);
     let middle = Cursor { point: Some(Point(u128::MAX / 2)), ..had };
-    session.say(&ToSource::NotYet(middle));
-    target.take_all(&mut session);
+    session.send(&ToSource::NotYet(middle));
+    target.receive_until_end(&mut session);
     for n in 0..500 {
         let key = format!("key-{n}").into_bytes();
         let is_new = n == 1 || n == 2;
         let is_sent = target.received.contains_key(&key);
         assert_eq!(is_sent, is_new || Point::of(&key) > middle.point.unwrap(), "key-{n}");
     }
-    session.say(&ToSource::No);
+    session.send(&ToSource::No);
     cluster.wait_until_quiet();
     assert_eq!(client.get("key-2"), None);
     cluster.wait_until_clean(499);
 }
 
 /// Drives the source until it is frozen and has asked the target to decide.
-fn asking(cancels: bool) -> (Cluster, TargetSession) {
+fn awaiting_decision(cancels: bool) -> (Cluster, TargetSession) {
     let (cluster, mut target) = giving(5);
     let mut session = target.accept();
-    session.say(&ToSource::NotYet(Cursor::default()));
-    target.take_all(&mut session);
+    session.send(&ToSource::NotYet(Cursor::default()));
+    target.receive_until_end(&mut session);
     if cancels {
         cluster.cancel("a", ID).unwrap();
     }
-    let asked = target.take(&mut session, |frame, _| *frame == ToTarget::DecideNow);
+    let asked = target.receive_until(&mut session, |frame, _| *frame == ToTarget::DecideNow);
     assert_eq!(asked, Some(ToTarget::DecideNow));
     assert_eq!(cluster.handoff("a", ID).unwrap().phase, Phase::Frozen);
     (cluster, session)
@@ -279,8 +279,8 @@ fn asking(cancels: bool) -> (Cluster, TargetSession) {
 
 #[test]
 fn cancelled_frozen_source_waits_for_the_target() {
-    let (cluster, mut session) = asking(true);
-    session.say(&ToSource::No);
+    let (cluster, mut session) = awaiting_decision(true);
+    session.send(&ToSource::No);
     cluster.wait_until_quiet();
     assert_eq!(cluster.handoff("a", ID).unwrap().phase, Phase::Dropped);
     assert_eq!(cluster.client().get("key-0").as_deref(), Some("value-0"));
@@ -288,22 +288,22 @@ fn cancelled_frozen_source_waits_for_the_target() {
 
 #[test]
 fn a_long_pause_makes_the_target_decide() {
-    let (cluster, mut session) = asking(false);
-    session.say(&ToSource::Yes(Moved::default()));
+    let (cluster, mut session) = awaiting_decision(false);
+    session.send(&ToSource::Yes(Moved::default()));
     session.settle();
     cluster.wait_until_clean(0);
 }
 
 #[test]
 fn a_stopping_source_does_not_freeze() {
-    let (mut cluster, mut target) = giving_much();
+    let (mut cluster, mut target) = giving_large();
     let mut session = target.accept();
     session.confirms = false;
-    session.say(&ToSource::NotYet(Cursor::default()));
-    target.take(&mut session, |frame, _| matches!(frame, ToTarget::Chunk(_))).unwrap();
+    session.send(&ToSource::NotYet(Cursor::default()));
+    target.receive_until(&mut session, |frame, _| matches!(frame, ToTarget::Chunk(_))).unwrap();
     cluster.stop("a");
     // Nothing was confirmed, so the source could not have frozen earlier.
-    let asked = target.take(&mut session, |frame, _| matches!(frame, ToTarget::End(_)));
+    let asked = target.receive_until(&mut session, |frame, _| matches!(frame, ToTarget::End(_)));
     assert_eq!(asked, None);
     cluster.start("a");
     assert_eq!(cluster.handoff("a", ID).unwrap().phase, Phase::Copying);
@@ -311,27 +311,27 @@ fn a_stopping_source_does_not_freeze() {
 
 #[test]
 fn heavy_writes_do_not_starve_the_scan() {
-    let window = HandoffLimits::USUAL.window_bytes;
+    let window = HandoffLimits::DEFAULT.window_bytes;
     let much = "x".repeat(1_000_000);
     let (cluster, mut target) = giving_values(18, &much, Durability::Always);
     let mut session = target.accept();
     session.confirms = false;
-    session.say(&ToSource::NotYet(Cursor::default()));
+    session.send(&ToSource::NotYet(Cursor::default()));
     let is_chunk = |frame: &ToTarget, _: &Cursor| matches!(frame, ToTarget::Chunk(_));
     while session.n_bytes < window {
-        target.take(&mut session, is_chunk).unwrap();
+        target.receive_until(&mut session, is_chunk).unwrap();
     }
     let mut client = cluster.client();
     for _ in 0..12 {
         client.set("often", &much);
         // Keep the connection alive without confirming any data.
         let (cursor, moved) = (Cursor::default(), Moved::default());
-        session.say(&ToSource::Confirm { cursor, received_bytes: 0, moved });
+        session.send(&ToSource::Confirm { cursor, received_bytes: 0, moved });
     }
     let scanned = target.received.len();
     session.confirm();
     while session.n_bytes < window * 3 / 2 {
-        target.take(&mut session, is_chunk).unwrap();
+        target.receive_until(&mut session, is_chunk).unwrap();
     }
     assert!(target.received.contains_key(&b"often"[..]), "captured writes were starved");
     assert!(target.received.len() > scanned + 1, "the scan was starved");

@@ -3,23 +3,23 @@
 use std::net::TcpStream;
 
 use bytes::Bytes;
-use handoff::{Cursor, HandoffId, Incarnation, Server};
+use handoff::{Cursor, HandoffId, Incarnation, Shard};
 use ring::{Point, RangeSet, RingRange};
 use shard_api::{Phase, Secret};
 use store::{Durability, Record, RecordKey};
 
-use super::{EPOCH, ID, Peer, stranger, with_stranger};
+use super::{EPOCH, ID, Peer, fake_peer, fake_peer_terms};
 use crate::tests::cluster::{CLUSTER, Cluster, terms};
-use crate::transfer::wire::{End, Hello, Standing, ToSource, ToTarget};
+use crate::transfer::wire::{End, Hello, SourceStatus, ToSource, ToTarget};
 
 struct FakeSource(Peer);
 
-fn hello(cluster: &Cluster, ranges: &RangeSet, standing: Standing) -> Hello {
+fn hello(cluster: &Cluster, ranges: &RangeSet, standing: SourceStatus) -> Hello {
     Hello {
         id: ID,
         cluster: CLUSTER,
-        source: stranger(),
-        target: cluster.server("b"),
+        source: fake_peer(),
+        target: cluster.shard("b"),
         ranges: ranges.clone(),
         epoch: EPOCH,
         standing,
@@ -29,49 +29,49 @@ fn hello(cluster: &Cluster, ranges: &RangeSet, standing: Standing) -> Hello {
 impl FakeSource {
     /// Sends the frames on a new connection and returns the first reply.
     fn connect(cluster: &Cluster, frames: &[ToTarget]) -> (Self, Option<ToSource>) {
-        let stream = TcpStream::connect(&cluster.nodes["b"].addresses.peer).unwrap();
+        let stream = TcpStream::connect(&cluster.shards["b"].addresses.peer).unwrap();
         let mut source = Self(Peer::new(stream));
-        frames.iter().for_each(|frame| source.say(frame));
-        let answer = source.answer();
-        (source, answer)
+        frames.iter().for_each(|frame| source.send(frame));
+        let reply = source.read_reply();
+        (source, reply)
     }
 
     /// Performs the handshake, retrying because a target that has just started may reject it.
-    fn greet(cluster: &Cluster, ranges: &RangeSet, standing: Standing) -> (Self, ToSource) {
+    fn greet(cluster: &Cluster, ranges: &RangeSet, standing: SourceStatus) -> (Self, ToSource) {
         loop {
             let hello = ToTarget::Hello(Box::new(hello(cluster, ranges, standing)));
             match Self::connect(cluster, &[hello]) {
                 (_, None | Some(ToSource::Failed(_))) => {}
-                (source, Some(answer)) => return (source, answer),
+                (source, Some(reply)) => return (source, reply),
             }
         }
     }
 
-    fn say(&mut self, frame: &ToTarget) {
+    fn send(&mut self, frame: &ToTarget) {
         self.0.send(&frame.encode());
     }
 
-    fn answer(&mut self) -> Option<ToSource> {
+    fn read_reply(&mut self) -> Option<ToSource> {
         Some(ToSource::decode(self.0.next()?).unwrap())
     }
 
-    fn wait_for(&mut self, fits: impl Fn(&ToSource) -> bool) {
+    fn wait_for(&mut self, predicate: impl Fn(&ToSource) -> bool) {
         loop {
-            let answer = self.answer().expect("the target closed the connection");
-            assert!(!matches!(answer, ToSource::Failed(_)), "{answer:?}");
-            if fits(&answer) {
+            let reply = self.read_reply().expect("the target closed the connection");
+            assert!(!matches!(reply, ToSource::Failed(_)), "{reply:?}");
+            if predicate(&reply) {
                 return;
             }
         }
     }
 
     fn send_all(&mut self, records: Vec<(RecordKey, Bytes)>, passed: Cursor) {
-        self.say(&ToTarget::Chunk(records));
-        self.say(&ToTarget::Watermark(passed));
+        self.send(&ToTarget::Chunk(records));
+        self.send(&ToTarget::Watermark(passed));
     }
 
     fn end(&mut self, watermark: u64, version_clock: u64) {
-        self.say(&ToTarget::End(End { attempt: 1, watermark, version_clock }));
+        self.send(&ToTarget::End(End { attempt: 1, watermark, version_clock }));
     }
 }
 
@@ -87,8 +87,8 @@ fn receiving() -> (Cluster, RangeSet) {
     cluster.start("b");
     cluster.commit(&cluster.document());
     let ranges = lower_half();
-    cluster.receive("b", ID, with_stranger(&ranges)).unwrap();
-    cluster.receive("b", ID, with_stranger(&ranges)).unwrap();
+    cluster.receive("b", ID, fake_peer_terms(&ranges)).unwrap();
+    cluster.receive("b", ID, fake_peer_terms(&ranges)).unwrap();
     cluster.wait_for("b", |state| state.admitted);
     (cluster, ranges)
 }
@@ -109,15 +109,15 @@ fn whole(ranges: &RangeSet, watermark: u64) -> Cursor {
 #[test]
 fn target_resumes_from_its_confirmed_cursor_and_decides_once() {
     let (mut cluster, ranges) = receiving();
-    let (mut source, answer) = FakeSource::greet(&cluster, &ranges, Standing::Copying);
-    assert_eq!(answer, ToSource::NotYet(Cursor::default()));
+    let (mut source, reply) = FakeSource::greet(&cluster, &ranges, SourceStatus::Copying);
+    assert_eq!(reply, ToSource::NotYet(Cursor::default()));
     let names: Vec<String> = keys(&ranges).take(4).collect();
     let values =
         [(0, 10, "zero"), (1, 11, "one"), (2, 12, "two"), (2, 12, "two"), (3, 13, "three")];
     let records = values.map(|(n, version, value)| record(&names[n], version, Some(value)));
     source.send_all(records.into(), whole(&ranges, 13));
     loop {
-        let confirmed = source.answer().unwrap();
+        let confirmed = source.read_reply().unwrap();
         let ToSource::Confirm { cursor, moved, .. } = confirmed else { panic!("{confirmed:?}") };
         if cursor == whole(&ranges, 13) {
             assert_eq!(moved.keys, 4);
@@ -126,14 +126,14 @@ fn target_resumes_from_its_confirmed_cursor_and_decides_once() {
     }
     // This unconfirmed record may be lost. When resent, it must count only once.
     let newer = record(&names[0], 20, Some("newer"));
-    source.say(&ToTarget::Chunk(vec![newer.clone()]));
+    source.send(&ToTarget::Chunk(vec![newer.clone()]));
     cluster.restart("b");
-    let (mut source, answer) = FakeSource::greet(&cluster, &ranges, Standing::Copying);
-    assert_eq!(answer, ToSource::NotYet(whole(&ranges, 13)));
+    let (mut source, reply) = FakeSource::greet(&cluster, &ranges, SourceStatus::Copying);
+    assert_eq!(reply, ToSource::NotYet(whole(&ranges, 13)));
     let rest = vec![newer, record(&names[1], 21, None), record(&names[2], 5, Some("older"))];
     source.send_all(rest, whole(&ranges, 21));
     source.end(21, 1 << 60);
-    source.wait_for(|answer| matches!(answer, ToSource::Yes(moved) if moved.keys == 3));
+    source.wait_for(|reply| matches!(reply, ToSource::Yes(moved) if moved.keys == 3));
     let check = |cluster: &Cluster| {
         cluster.wait_for("b", |state| state.admitted);
         let mut client = cluster.client_of("b");
@@ -144,36 +144,36 @@ fn target_resumes_from_its_confirmed_cursor_and_decides_once() {
     check(&cluster);
 
     // A record that arrives after the decision must be ignored.
-    source.say(&ToTarget::Chunk(vec![record(&names[2], 1 << 61, Some("late"))]));
+    source.send(&ToTarget::Chunk(vec![record(&names[2], 1 << 61, Some("late"))]));
     cluster.restart("b");
-    let (mut source, answer) = FakeSource::greet(&cluster, &ranges, Standing::Frozen);
-    assert!(matches!(answer, ToSource::Yes(_)), "{answer:?}");
+    let (mut source, reply) = FakeSource::greet(&cluster, &ranges, SourceStatus::Frozen);
+    assert!(matches!(reply, ToSource::Yes(_)), "{reply:?}");
     check(&cluster);
-    let give_on = || cluster.give("b", HandoffId(8), terms(stranger(), &ranges, 9));
+    let give_on = || cluster.give("b", HandoffId(8), terms(fake_peer(), &ranges, 9));
     assert!(give_on().is_err(), "not confirmed yet");
-    source.say(&ToTarget::Given);
-    source.wait_for(|answer| *answer == ToSource::Settled);
-    let (_, answer) = FakeSource::greet(&cluster, &ranges, Standing::Given);
-    assert_eq!(answer, ToSource::Settled, "a repeat is answered from the record");
+    source.send(&ToTarget::Given);
+    source.wait_for(|reply| *reply == ToSource::Settled);
+    let (_, reply) = FakeSource::greet(&cluster, &ranges, SourceStatus::Given);
+    assert_eq!(reply, ToSource::Settled, "a repeat is answered from the record");
     give_on().unwrap();
 }
 
 #[test]
 fn early_decision_request_is_refused_permanently() {
     let (cluster, ranges) = receiving();
-    let (mut source, _) = FakeSource::greet(&cluster, &ranges, Standing::Frozen);
+    let (mut source, _) = FakeSource::greet(&cluster, &ranges, SourceStatus::Frozen);
     let key = keys(&ranges).next().unwrap();
-    source.say(&ToTarget::Chunk(vec![record(&key, 10, Some("value"))]));
-    source.say(&ToTarget::DecideNow);
-    source.wait_for(|answer| *answer == ToSource::No);
+    source.send(&ToTarget::Chunk(vec![record(&key, 10, Some("value"))]));
+    source.send(&ToTarget::DecideNow);
+    source.wait_for(|reply| *reply == ToSource::No);
     assert_eq!(cluster.handoff("b", ID).unwrap().phase, Phase::Refused);
     source.send_all(vec![record(&key, 11, Some("late"))], whole(&ranges, 11));
     source.end(11, 11);
-    let (_, answer) = FakeSource::greet(&cluster, &ranges, Standing::Frozen);
-    assert_eq!(answer, ToSource::No);
+    let (_, reply) = FakeSource::greet(&cluster, &ranges, SourceStatus::Frozen);
+    assert_eq!(reply, ToSource::No);
     cluster.wait_until_clean(0);
-    assert!(cluster.receive("b", HandoffId(8), with_stranger(&ranges)).is_err());
-    cluster.receive("b", HandoffId(8), terms(stranger(), &ranges, EPOCH + 1)).unwrap();
+    assert!(cluster.receive("b", HandoffId(8), fake_peer_terms(&ranges)).is_err());
+    cluster.receive("b", HandoffId(8), terms(fake_peer(), &ranges, EPOCH + 1)).unwrap();
 }
 
 #[test]
@@ -181,14 +181,14 @@ fn unknown_handoff_is_refused_durably() {
     let mut cluster = Cluster::of(&["a"], Durability::EverySec);
     cluster.start("b");
     let ranges = lower_half();
-    let (_, answer) = FakeSource::greet(&cluster, &ranges, Standing::Frozen);
-    assert_eq!(answer, ToSource::No);
+    let (_, reply) = FakeSource::greet(&cluster, &ranges, SourceStatus::Frozen);
+    assert_eq!(reply, ToSource::No);
     assert_eq!(cluster.handoff("b", ID).unwrap().phase, Phase::Refused);
     cluster.restart("b");
-    cluster.receive("b", ID, with_stranger(&ranges)).unwrap();
+    cluster.receive("b", ID, fake_peer_terms(&ranges)).unwrap();
     assert_eq!(cluster.handoff("b", ID).unwrap().phase, Phase::Refused, "from the record");
-    let (_, answer) = FakeSource::greet(&cluster, &ranges, Standing::Copying);
-    assert_eq!(answer, ToSource::No);
+    let (_, reply) = FakeSource::greet(&cluster, &ranges, SourceStatus::Copying);
+    assert_eq!(reply, ToSource::No);
 }
 
 #[test]
@@ -205,12 +205,12 @@ fn protocol_violations_are_rejected() {
         ToTarget::End(End { attempt: 1, watermark: 11, version_clock: 11 }),
     ];
     for frame in frames {
-        let (mut source, _) = FakeSource::greet(&cluster, &ranges, Standing::Copying);
-        source.say(&ToTarget::Chunk(vec![record(&inside, 1, Some("value"))]));
-        source.say(&frame);
-        let answers: Vec<ToSource> = std::iter::from_fn(|| source.answer()).collect();
-        assert!(!answers.iter().any(|answer| matches!(answer, ToSource::Yes(_))), "{answers:?}");
-        assert!(matches!(answers.last(), Some(ToSource::Failed(_))), "{answers:?}");
+        let (mut source, _) = FakeSource::greet(&cluster, &ranges, SourceStatus::Copying);
+        source.send(&ToTarget::Chunk(vec![record(&inside, 1, Some("value"))]));
+        source.send(&frame);
+        let replies: Vec<ToSource> = std::iter::from_fn(|| source.read_reply()).collect();
+        assert!(!replies.iter().any(|reply| matches!(reply, ToSource::Yes(_))), "{replies:?}");
+        assert!(matches!(replies.last(), Some(ToSource::Failed(_))), "{replies:?}");
         assert_eq!(cluster.handoff("b", ID).unwrap().phase, Phase::Receiving);
     }
 }
@@ -218,20 +218,20 @@ fn protocol_violations_are_rejected() {
 #[test]
 fn a_stopping_target_decides_first() {
     let (mut cluster, ranges) = receiving();
-    let (mut source, answer) = FakeSource::greet(&cluster, &ranges, Standing::Copying);
-    assert_eq!(answer, ToSource::NotYet(Cursor::default()));
+    let (mut source, reply) = FakeSource::greet(&cluster, &ranges, SourceStatus::Copying);
+    assert_eq!(reply, ToSource::NotYet(Cursor::default()));
     let name = keys(&ranges).next().unwrap();
     source.send_all(vec![record(&name, 10, Some("value"))], whole(&ranges, 10));
-    let node = cluster.nodes.remove("b").unwrap();
-    let peer = node.addresses.peer.clone();
-    let stopping = std::thread::spawn(move || node.stop());
+    let shard = cluster.shards.remove("b").unwrap();
+    let peer = shard.addresses.peer.clone();
+    let stopping = std::thread::spawn(move || shard.stop());
     while TcpStream::connect(&peer).is_ok() {
         std::thread::yield_now();
     }
     source.end(10, 10);
-    source.wait_for(|answer| matches!(answer, ToSource::Yes(_)));
-    source.say(&ToTarget::Given);
-    source.wait_for(|answer| *answer == ToSource::Settled);
+    source.wait_for(|reply| matches!(reply, ToSource::Yes(_)));
+    source.send(&ToTarget::Given);
+    source.wait_for(|reply| *reply == ToSource::Settled);
     stopping.join().unwrap();
     cluster.start("b");
     assert_eq!(cluster.handoff("b", ID).unwrap().phase, Phase::Owned);
@@ -242,17 +242,17 @@ fn a_stopping_target_decides_first() {
 #[test]
 fn invalid_handshake_is_rejected_with_a_reason() {
     let token = |text: &[u8]| Secret::new(text).unwrap();
-    let cluster = Cluster::guarded(&["b"], Durability::EverySec, Some(token(b"t0ken")));
-    let own = hello(&cluster, &lower_half(), Standing::Frozen);
-    let other_volume = Server { incarnation: Incarnation(1), ..own.target.clone() };
+    let cluster = Cluster::with_token(&["b"], Durability::EverySec, Some(token(b"t0ken")));
+    let own = hello(&cluster, &lower_half(), SourceStatus::Frozen);
+    let other_volume = Shard { incarnation: Incarnation(1), ..own.target.clone() };
     let hello = |hello: &Hello| ToTarget::Hello(Box::new(hello.clone()));
-    let ask = |frames: &[ToTarget]| match FakeSource::connect(&cluster, frames).1.unwrap() {
+    let request = |frames: &[ToTarget]| match FakeSource::connect(&cluster, frames).1.unwrap() {
         ToSource::Failed(text) => text,
         other => format!("{other:?}"),
     };
-    assert!(ask(&[hello(&own)]).contains("--token-file"));
-    assert!(ask(&[ToTarget::Token(token(b"other")), hello(&own)]).contains("--token-file"));
-    let with_token = |hello| ask(&[ToTarget::Token(token(b"t0ken")), hello]);
+    assert!(request(&[hello(&own)]).contains("--token-file"));
+    assert!(request(&[ToTarget::Token(token(b"other")), hello(&own)]).contains("--token-file"));
+    let with_token = |hello| request(&[ToTarget::Token(token(b"t0ken")), hello]);
     assert_eq!(with_token(hello(&own)), "No", "the handoff is unknown to the target");
     assert_eq!(with_token(ToTarget::Given), "expected a hello frame");
     assert!(with_token(hello(&Hello { target: other_volume, ..own })).contains("this is b"));

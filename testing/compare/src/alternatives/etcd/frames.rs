@@ -24,22 +24,22 @@ const LATER_HEADERS: &[u8] = b"\x83\x86\xc1\xc0\xbf\xbe";
 
 /// The kind of a frame received from the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Head {
-    Answer,
+pub(super) enum FrameKind {
+    Data,
     /// Trailers, which end a call.
-    End,
+    Trailers,
     Settings,
     Ping,
     Reset,
     Other,
 }
 
-impl Head {
+impl FrameKind {
     /// Parses a frame header into its kind and payload length in bytes.
     pub(super) const fn parse([high, middle, low, kind, flags, ..]: [u8; 9]) -> (Self, usize) {
         let head = match kind {
-            DATA => Self::Answer,
-            HEADERS if flags & END_STREAM != 0 => Self::End,
+            DATA => Self::Data,
+            HEADERS if flags & END_STREAM != 0 => Self::Trailers,
             SETTINGS if flags & ACK == 0 => Self::Settings,
             PING if flags & ACK == 0 => Self::Ping,
             RST_STREAM | GOAWAY => Self::Reset,
@@ -50,12 +50,13 @@ impl Head {
 }
 
 /// Encodes the connection preface, with a flow control window large enough for all responses.
-pub(super) fn greeting() -> Vec<u8> {
-    let room = frame(WINDOW_UPDATE, 0, 0, &(1_u32 << 30).to_be_bytes());
-    [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(SETTINGS, 0, 0, &[]), room].concat()
+pub(super) fn preface() -> Vec<u8> {
+    let window_update = frame(WINDOW_UPDATE, 0, 0, &(1_u32 << 30).to_be_bytes());
+    [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(SETTINGS, 0, 0, &[]), window_update]
+        .concat()
 }
 
-pub(super) fn settings_taken() -> Vec<u8> {
+pub(super) fn settings_ack() -> Vec<u8> {
     frame(SETTINGS, ACK, 0, &[])
 }
 
@@ -102,8 +103,8 @@ mod tests {
 
     #[test]
     fn only_trailers_end_a_call() {
-        let head = |flags| Head::parse([0, 1, 2, HEADERS, flags, 0, 0, 0, 1]);
-        assert_eq!(head(END_HEADERS), (Head::Other, 258));
-        assert_eq!(head(END_HEADERS | END_STREAM), (Head::End, 258));
+        let head = |flags| FrameKind::parse([0, 1, 2, HEADERS, flags, 0, 0, 0, 1]);
+        assert_eq!(head(END_HEADERS), (FrameKind::Other, 258));
+        assert_eq!(head(END_HEADERS | END_STREAM), (FrameKind::Trailers, 258));
     }
 }

@@ -1,0 +1,57 @@
+//! Pure. Chunks of cluster-wide commands such as SCAN, each limited to one owned range.
+
+use resp::Command;
+use resp::commands::Id;
+use resp::redis::ScanOptions;
+use ring::RingRange;
+use shard_api::router_protocol::{ALL_DATABASES, CHUNK_OPTIONS, parse_chunk};
+
+use super::{CommandError, SYNTAX_ERROR};
+
+/// A bounded unit of work on the records of a range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chunk {
+    /// The range to work on.
+    pub range: RingRange,
+    /// How many records to examine. It is exceeded to keep together records whose points share
+    /// their upper 64 bits.
+    pub limit: usize,
+    /// The operation to perform.
+    pub kind: ChunkKind,
+}
+
+/// The operation that a chunk performs on its records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ChunkKind {
+    /// Count them.
+    Count,
+    /// List the keys that match.
+    Keys(ScanOptions),
+    /// Delete them.
+    Flush {
+        /// Whether to flush every database instead of only the selected one.
+        all_databases: bool,
+    },
+}
+
+impl Chunk {
+    /// Parses RINGKV.COUNT, RINGKV.FLUSH or RINGKV.SCAN. Fails on invalid arguments.
+    pub fn parse(id: Id, command: &Command) -> Result<Self, CommandError> {
+        let (range, limit) = parse_chunk(command)?;
+        let kind = match id {
+            Id::RingkvCount => ChunkKind::Count,
+            Id::RingkvFlush => {
+                let all_databases = command.arg_is(CHUNK_OPTIONS, ALL_DATABASES);
+                if command.len() > CHUNK_OPTIONS + usize::from(all_databases) {
+                    return Err(SYNTAX_ERROR.into());
+                }
+                ChunkKind::Flush { all_databases }
+            }
+            _ => ChunkKind::Keys(ScanOptions::parse(command, CHUNK_OPTIONS)?.0),
+        };
+        Ok(Self { range, limit, kind })
+    }
+}
+
+#[cfg(test)]
+mod tests;

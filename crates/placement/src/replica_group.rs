@@ -1,0 +1,357 @@
+//! Pure. Decides which hosts should hold one shard's replicas, and plans the next step.
+//!
+//! The caller passes the replicas' reports to a [`ReplicaGroup`] and executes the steps that it
+//! returns. Raft elects the leader independently, so a group keeps working without a planner.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rebalance::{ReplicationStatus, SurvivingReplica};
+use shard_api::{Membership, ReplicaState, SyncState};
+
+/// How long a host is avoided after its replica was given up. When the host is tried again, the
+/// substitute stays until the new replica is in sync.
+const RETRY_AFTER: Duration = Duration::from_secs(3_600);
+
+/// The number of consecutive hosts among which a shard's replicas are placed. Without this limit,
+/// the only host in a zone would get a replica of every shard.
+const MAX_CANDIDATE_HOSTS: usize = 6;
+
+/// The failure domains of a host, if known.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Site {
+    /// The name of the host's node.
+    pub node: Option<String>,
+    /// The name of that node's zone.
+    pub zone: Option<String>,
+}
+
+impl Site {
+    /// Returns whether the two sites are known to be on the same node, and in the same zone.
+    #[must_use]
+    pub fn shares(&self, other: &Self) -> (bool, bool) {
+        let is_same = |own: &Option<String>, other| own.is_some() && own == other;
+        (is_same(&self.node, &other.node), is_same(&self.zone, &other.zone))
+    }
+}
+
+/// The placement inputs that all shards share.
+#[derive(Clone, Copy, Debug)]
+pub struct PlacementPolicy<'a> {
+    /// The desired hosts, in placement order. Each is named after its own shard.
+    pub hosts: &'a [String],
+    /// The site of each host, by host name.
+    pub sites: &'a BTreeMap<String, Site>,
+    /// The replication factor.
+    pub replication_factor: usize,
+    /// How long a replica may be unreachable, unhealthy or lagging before it is replaced.
+    pub replace_after: Duration,
+    /// A host that is about to lose its volume. Its replicas move to other hosts first.
+    pub vacating: Option<&'a str>,
+}
+
+/// The next action to take for a replica group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PlacementStep {
+    /// Start an empty replica on this host.
+    Add(String),
+    /// Stop and delete the replica on this host. All remaining replicas know that it does not vote.
+    Remove(String),
+    /// Convert the last replica, which is on the shard's own host, to an unreplicated shard.
+    Dissolve,
+}
+
+/// The observed and desired replicas of one shard.
+#[derive(Debug)]
+pub struct ReplicaGroup {
+    shard: String,
+    /// The existing replicas, by host.
+    replicas: BTreeMap<String, Replica>,
+    /// Hosts whose replica was given up, each with the time until which other hosts are preferred.
+    avoided: BTreeMap<String, Duration>,
+    desired_hosts: Vec<String>,
+    version: u64,
+}
+
+#[derive(Debug, Default)]
+struct Replica {
+    /// The latest report, or `None` while the replica is unreachable.
+    state: Option<ReplicaState>,
+    missing_since: Option<Duration>,
+}
+
+impl ReplicaGroup {
+    /// Creates the group of a shard that has replicas on `hosts`.
+    pub fn new(shard: &str, hosts: impl IntoIterator<Item = String>) -> Self {
+        let replicas = hosts.into_iter().map(|host| (host, Replica::default())).collect();
+        let (shard, avoided) = (shard.to_owned(), BTreeMap::new());
+        Self { shard, replicas, avoided, desired_hosts: Vec::new(), version: 0 }
+    }
+
+    /// Records the state of the replica on `host`; `None` means that it is unreachable.
+    pub fn observe(&mut self, host: &str, state: Option<ReplicaState>) {
+        if let Some(replica) = self.replicas.get_mut(host) {
+            replica.state = state;
+        }
+    }
+
+    /// Records that [`PlacementStep::Add`] has been executed.
+    pub fn mark_added(&mut self, host: &str) {
+        self.replicas.entry(host.to_owned()).or_default();
+    }
+
+    /// Records that `host` is reachable again, so that it is no longer avoided.
+    pub fn mark_reachable(&mut self, host: &str) {
+        self.avoided.remove(host);
+        if let Some(replica) = self.replicas.get_mut(host) {
+            replica.missing_since = None;
+        }
+    }
+
+    /// Records the desired membership that a replica holds, which an earlier planner may have sent.
+    /// A new planner adopts the first one that it sees, so that a restart changes nothing. After
+    /// that, it supersedes a newer or conflicting membership by moving to a higher version.
+    pub fn observe_membership(&mut self, version: u64, desired_hosts: &[String]) {
+        if self.version == 0 {
+            (self.version, self.desired_hosts) = (version, desired_hosts.to_vec());
+        } else if version > self.version
+            || version == self.version && desired_hosts != self.desired_hosts
+        {
+            self.version = version.saturating_add(1);
+        }
+    }
+
+    /// The hosts that have a replica.
+    pub fn hosts(&self) -> impl Iterator<Item = &String> {
+        self.replicas.keys()
+    }
+
+    /// Records that [`PlacementStep::Remove`] has been executed.
+    pub fn mark_removed(&mut self, host: &str) {
+        self.replicas.remove(host);
+    }
+
+    /// The desired membership, without addresses or a rate limit.
+    #[must_use]
+    pub fn membership(&self) -> Membership {
+        Membership {
+            version: self.version,
+            desired_voters: self.desired_hosts.clone(),
+            ..Membership::default()
+        }
+    }
+
+    /// The host of the current leader, if any.
+    #[must_use]
+    pub fn leader(&self) -> Option<&str> {
+        self.leader_state().map(|(host, _)| host.as_str())
+    }
+
+    /// The number of voters that the leader reports; 0 without a leader or while the voters change.
+    #[must_use]
+    pub fn n_voters(&self) -> usize {
+        self.leader_state().map_or(0, |(_, state)| state.voters.len())
+    }
+
+    /// Updates the desired hosts and returns the next step. `now` is from a monotonic clock.
+    pub fn plan(&mut self, policy: PlacementPolicy<'_>, now: Duration) -> Option<PlacementStep> {
+        self.track_missing(policy.replace_after, now);
+        let desired_hosts = self.placement(policy);
+        if desired_hosts != self.desired_hosts {
+            (self.desired_hosts, self.version) = (desired_hosts, self.version.saturating_add(1));
+        }
+        // Only a user may recover a leaderless group: an empty directory may be an unmounted disk.
+        self.leader_state()?;
+        if let Some(new) = self.desired_hosts.iter().find(|host| !self.replicas.contains_key(*host))
+        {
+            return Some(PlacementStep::Add(new.clone()));
+        }
+        if !self.has_desired_voters() {
+            return None;
+        }
+        match self.replicas.keys().find(|host| !self.desired_hosts.contains(host)) {
+            Some(surplus) => Some(PlacementStep::Remove(surplus.clone())),
+            None => (policy.replication_factor == 1).then_some(PlacementStep::Dissolve),
+        }
+    }
+
+    /// Summarizes the state of the replicas.
+    #[must_use]
+    pub fn status(&self, policy: PlacementPolicy<'_>) -> ReplicationStatus {
+        let hosts = self.replicas.keys().map(|host| (host.clone(), self.sync_state(host)));
+        let hosts: BTreeMap<_, _> = hosts.collect();
+        let in_sync = hosts.values().filter(|it| **it == SyncState::InSync).count();
+        ReplicationStatus {
+            desired: policy.replication_factor,
+            in_sync,
+            leader: self.leader().map(ToOwned::to_owned),
+            settled: self.is_placed(policy)
+                && self.has_desired_voters()
+                && in_sync == policy.replication_factor,
+            hosts,
+            survivor: self.survivor(),
+        }
+    }
+
+    /// Whether the replicas are on the hosts that the policy asks for, and all of them vote. A
+    /// follower that is down or lags does not change that.
+    #[must_use]
+    pub fn is_placed(&self, policy: PlacementPolicy<'_>) -> bool {
+        let all_vote = |state: &ReplicaState| {
+            state.membership_version == self.version
+                && state.voters.len() == policy.replication_factor
+        };
+        policy.replication_factor > 1
+            && self.replicas.len() == policy.replication_factor
+            && self.desired_hosts == self.placement(policy)
+            && self.leader_state().is_some_and(|(_, state)| all_vote(state))
+    }
+
+    /// Describes the problems that a user should know about, with their remedies.
+    #[must_use]
+    pub fn reasons(&self) -> Vec<String> {
+        let shard = &self.shard;
+        let replica_problems = self.replicas.iter().filter_map(|(host, replica)| {
+            let problem = match (&replica.state, self.sync_state(host)) {
+                (Some(ReplicaState { error: Some(trouble), .. }), _) => {
+                    format!("is unhealthy: {trouble}")
+                }
+                (_, SyncState::Unreachable) => "is unreachable; check its log".to_owned(),
+                (_, SyncState::Diverged) => "has diverged from the leader; check the memory and \
+                    disks of both, and delete the `store` directory of the faulty one"
+                    .to_owned(),
+                _ => return None,
+            };
+            Some(format!("the replica of {shard} on {host} {problem}"))
+        });
+        let loss = self.survivor().map(|SurvivingReplica { host, has_data, .. }| {
+            let exception = if has_data { format!(" except on {host}") } else { String::new() };
+            format!(
+                "{shard} has no replica left{exception}; bring the others back, or review the cost of \
+                 continuing without them: ringkv accept-loss {shard}"
+            )
+        });
+        loss.into_iter().chain(replica_problems).collect()
+    }
+
+    /// The replica from which a group that has lost its quorum can be recovered: the only reachable
+    /// one with data, unless it can lead by itself. If all are reachable and empty, any of them.
+    #[must_use]
+    pub fn survivor(&self) -> Option<SurvivingReplica> {
+        let (with_data, empty): (Vec<_>, Vec<_>) =
+            self.reachable().partition(|(_, it)| it.has_data);
+        let (host, state) = match with_data[..] {
+            [(host, state)] if !state.is_leader && state.voters != [state.replica_id] => {
+                (host, state)
+            }
+            [] if empty.len() == self.replicas.len() => *empty.first()?,
+            _ => return None,
+        };
+        let ReplicaState { has_data, leaderless_since_ms, .. } = *state;
+        Some(SurvivingReplica { host: host.clone(), has_data, leaderless_since_ms })
+    }
+
+    /// Chooses the desired hosts: the shard's own host and those that follow it, preferring other
+    /// nodes and zones. A few fixed combinations lose data far less often than random ones. The
+    /// replicas of a shard that is being removed stay where they are.
+    fn placement(&self, policy: PlacementPolicy<'_>) -> Vec<String> {
+        if policy.replication_factor == 1 {
+            return vec![self.shard.clone()];
+        }
+        let mut hosts: Vec<&String> = policy.hosts.iter().collect();
+        if let Some(own) = hosts.iter().position(|host| **host == self.shard) {
+            hosts.rotate_left(own);
+        } else {
+            hosts.retain(|host| !self.replicas.contains_key(*host));
+            hosts.splice(..0, self.replicas.keys());
+            hosts.sort_by_key(|host| **host != self.shard);
+        }
+        if hosts.len() > policy.replication_factor {
+            hosts.retain(|host| policy.vacating != Some(host));
+        }
+        let (mut hosts, avoided): (Vec<_>, Vec<_>) =
+            hosts.into_iter().partition(|host| !self.avoided.contains_key(*host));
+        hosts.truncate(if policy.hosts.contains(&self.shard) {
+            MAX_CANDIDATE_HOSTS
+        } else {
+            policy.replication_factor
+        });
+        hosts.extend(avoided);
+        let mut chosen: Vec<String> = Vec::new();
+        for _ in 0..policy.replication_factor {
+            let shares = |a, b| Some(policy.sites.get(a)?.shares(policy.sites.get(b)?));
+            // Waiting for a missing replica is safer than putting a quorum on one node.
+            let cost = |host| {
+                let overlap = chosen.iter().filter_map(|other| shares(host, other)).max();
+                let (shares_node, shares_zone) = overlap.unwrap_or_default();
+                (shares_node, self.avoided.contains_key(host), shares_zone)
+            };
+            let remaining = hosts.iter().copied().filter(|host| !chosen.contains(host));
+            let next = remaining.min_by_key(|host| cost(*host)).cloned();
+            chosen.extend(next);
+        }
+        chosen
+    }
+
+    /// Starts avoiding hosts whose replica has been missing for `replace_after`. Without a leader
+    /// no replica can be in sync, so none is marked as missing.
+    fn track_missing(&mut self, replace_after: Duration, now: Duration) {
+        self.avoided.retain(|_, until| now < *until);
+        let Some((leader, state)) = self.leader_state() else { return };
+        let (leader, followers) = (leader.clone(), state.followers.clone());
+        for (host, replica) in &mut self.replicas {
+            let is_healthy = replica.state.as_ref().is_some_and(|state| state.error.is_none());
+            let lags = matches!(followers.get(host), None | Some(SyncState::Lagging));
+            if *host == leader || is_healthy && !lags {
+                replica.missing_since = None;
+                self.avoided.remove(host);
+            } else if now.saturating_sub(*replica.missing_since.get_or_insert(now)) >= replace_after
+            {
+                self.avoided.insert(host.clone(), now + RETRY_AFTER);
+            }
+        }
+    }
+
+    fn sync_state(&self, host: &str) -> SyncState {
+        let Some(state) = self.state(host) else { return SyncState::Unreachable };
+        let Some((leader, leader_state)) = self.leader_state() else {
+            return if state.has_data { SyncState::Lagging } else { SyncState::Empty };
+        };
+        let votes = state.voters == leader_state.voters && state.voters.contains(&state.replica_id);
+        match leader_state.followers.get(host) {
+            _ if host == leader => SyncState::InSync,
+            Some(SyncState::InSync) if !votes => SyncState::Lagging,
+            Some(sync_state) => *sync_state,
+            None if !leader_state.voters.contains(&state.replica_id) => SyncState::Lagging,
+            None => SyncState::Unreachable,
+        }
+    }
+
+    /// Whether every desired replica reports exactly the desired replicas as voters, and one leads.
+    /// A replica with an outdated set of voters could wait for the vote of a deleted replica.
+    fn has_desired_voters(&self) -> bool {
+        let states: Option<Vec<_>> =
+            self.desired_hosts.iter().map(|host| self.state(host)).collect();
+        states.is_some_and(|states| {
+            let mut ids: Vec<_> = states.iter().map(|it| it.replica_id).collect();
+            ids.sort_unstable();
+            states.iter().all(|it| it.membership_version == self.version && it.voters == ids)
+                && states.iter().any(|it| it.is_leader)
+        })
+    }
+
+    fn leader_state(&self) -> Option<(&String, &ReplicaState)> {
+        self.reachable().filter(|(_, state)| state.is_leader).max_by_key(|(_, state)| state.term)
+    }
+
+    fn state(&self, host: &str) -> Option<&ReplicaState> {
+        self.replicas.get(host)?.state.as_ref()
+    }
+
+    fn reachable(&self) -> impl Iterator<Item = (&String, &ReplicaState)> {
+        self.replicas.iter().filter_map(|(host, replica)| Some((host, replica.state.as_ref()?)))
+    }
+}

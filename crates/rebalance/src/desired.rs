@@ -1,0 +1,136 @@
+//! Pure. The desired set of shards, and how add, remove and scale requests change it.
+
+use std::collections::BTreeSet;
+
+use handoff::Shard;
+use ring::MAX_MEMBERS;
+
+use crate::status::{ChangeError, MemberChange};
+
+/// The state of the cluster that users have requested.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DesiredState {
+    /// The members in join order, oldest first.
+    pub members: Vec<String>,
+    /// Former members that still exist, in the order of their removal.
+    pub leavers: Vec<String>,
+    /// Retired shards whose process and volume are being removed.
+    pub departing: BTreeSet<String>,
+    /// Losses that have been accepted and are not yet in the ring document.
+    pub accepted: BTreeSet<Shard>,
+    /// Whether to enable hash tags on a ring that lacks them.
+    pub hash_tags: bool,
+}
+
+impl DesiredState {
+    /// Adds a shard. Without a name, it takes back the most recently removed shard if that still
+    /// exists, and otherwise uses the next number after the highest in use.
+    pub(crate) fn add(
+        &mut self,
+        name: Option<&str>,
+        prefix: &str,
+    ) -> Result<MemberChange, ChangeError> {
+        let name = match name {
+            Some(name) => name.to_owned(),
+            None => self.next_name(prefix),
+        };
+        if self.members.contains(&name) {
+            return Err(ChangeError::AlreadyMember(name));
+        }
+        if self.departing.contains(&name) {
+            return Err(ChangeError::BeingRemoved(name));
+        }
+        if !ring::is_valid_name(&name) {
+            return Err(ring::DocumentError::InvalidName(name).into());
+        }
+        if self.members.len() >= MAX_MEMBERS {
+            return Err(ChangeError::InvalidShardCount(self.members.len() + 1));
+        }
+        let before = self.members.clone();
+        self.leavers.retain(|leaver| *leaver != name);
+        self.members.push(name);
+        Ok(MemberChange::between(before, self.members.clone()))
+    }
+
+    /// Removes the named shard, or the newest one if no name is given.
+    pub(crate) fn remove(&mut self, name: Option<&str>) -> Result<MemberChange, ChangeError> {
+        let position = match name {
+            None => self.members.len().checked_sub(1),
+            Some(name) => self.members.iter().position(|member| member == name),
+        };
+        let position = position.ok_or_else(|| ChangeError::UnknownShard {
+            name: name.unwrap_or_default().to_owned(),
+            shards: self.members.clone(),
+        })?;
+        if self.members.len() == 1 {
+            return Err(ChangeError::LastShard);
+        }
+        let before = self.members.clone();
+        let leaver = self.members.remove(position);
+        self.leavers.push(leaver);
+        Ok(MemberChange::between(before, self.members.clone()))
+    }
+
+    /// Adds shards, or removes the newest ones, until there are `replicas` members.
+    pub(crate) fn scale(
+        &mut self,
+        shard_count: usize,
+        prefix: &str,
+    ) -> Result<MemberChange, ChangeError> {
+        if !(1..=MAX_MEMBERS).contains(&shard_count) {
+            return Err(ChangeError::InvalidShardCount(shard_count));
+        }
+        let before = self.members.clone();
+        while self.members.len() > shard_count {
+            self.remove(None)?;
+        }
+        while self.members.len() < shard_count {
+            self.add(None, prefix)?;
+        }
+        Ok(MemberChange::between(before, self.members.clone()))
+    }
+
+    /// Sets the members to exactly these shards, of which there must be at least one. A shard that
+    /// is still being removed is skipped; the caller should retry once it is gone.
+    pub(crate) fn set(&mut self, members: &[String]) -> Result<MemberChange, ChangeError> {
+        if !(1..=MAX_MEMBERS).contains(&members.len()) {
+            return Err(ChangeError::InvalidShardCount(members.len()));
+        }
+        let before = self.members.clone();
+        for name in members {
+            if !self.members.contains(name) && !self.departing.contains(name) {
+                self.add(Some(name), "")?;
+            }
+        }
+        let extra: Vec<String> =
+            self.members.iter().filter(|name| !members.contains(name)).cloned().collect();
+        for name in extra.iter().rev() {
+            self.remove(Some(name))?;
+        }
+        Ok(MemberChange::between(before, self.members.clone()))
+    }
+
+    /// Whether both describe the same cluster, ignoring shards that are still leaving.
+    pub(crate) fn has_same_goal(&self, other: &Self) -> bool {
+        (&self.members, &self.accepted, self.hash_tags)
+            == (&other.members, &other.accepted, other.hash_tags)
+    }
+
+    /// All shards that should exist, including those that are still leaving.
+    pub(crate) fn shards(&self) -> BTreeSet<String> {
+        self.members.iter().chain(&self.leavers).cloned().collect()
+    }
+
+    fn next_name(&self, prefix: &str) -> String {
+        if let Some(last) = self.leavers.last() {
+            return last.clone();
+        }
+        let number =
+            |name: &String| name.strip_prefix(prefix)?.strip_prefix('-')?.parse::<u64>().ok();
+        let highest = self.members.iter().chain(&self.departing).filter_map(number).max();
+        format!("{prefix}-{}", highest.map_or(0, |highest| highest.saturating_add(1)))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,193 @@
+//! Pure. The script cache, which rewrites EVALSHA as EVAL and implements the SCRIPT command.
+
+use std::collections::{HashMap, VecDeque};
+
+use bytes::Bytes;
+use sha1::{Digest as _, Sha1};
+
+use super::{CommandResult, Reply};
+use crate::commands::{CommandSpec, arity_error, lookup, unknown_subcommand_error};
+use crate::{Command, is_keyword};
+
+/// Maximum total size of the cached scripts. The oldest are evicted first.
+const MAX_CACHED_BYTES: usize = 16 << 20;
+/// Longer scripts are not shared, because the interpreter rejects them anyway.
+const MAX_SHARED_BYTES: usize = 64 << 10;
+/// Maximum size of a transaction's scripts after expansion. It may invoke a long script many times.
+const MAX_BYTES_IN_TRANSACTION: usize = 32 << 20;
+
+const HELP: &str = "\
+SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
+EXISTS <sha1> [<sha1> ...]
+    Return information about the existence of the scripts in the script cache.
+FLUSH [ASYNC|SYNC]
+    Flush the Lua scripts cache.
+LOAD <script>
+    Load a script into the scripts cache without executing it.
+HELP
+    Print this help.";
+
+type Sha = [u8; 20];
+
+#[derive(Clone, Debug)]
+struct CachedScript {
+    text: Bytes,
+    /// Whether the script has already been returned for sharing with other processes.
+    is_shared: bool,
+}
+
+/// A bounded cache of script sources, keyed by their SHA-1.
+#[derive(Clone, Debug, Default)]
+pub struct ScriptCache {
+    texts: HashMap<Sha, CachedScript>,
+    /// Insertion order, oldest first.
+    order: VecDeque<Sha>,
+    n_bytes: usize,
+}
+
+impl ScriptCache {
+    /// Caches the script of an EVAL, or rewrites an EVALSHA as EVAL if its script is cached.
+    ///
+    /// Also returns the script if it should now be shared with other processes. That happens on its
+    /// second use, because many scripts are only ever sent once.
+    pub fn resolve(&mut self, command: Command) -> (Command, Option<Bytes>) {
+        let Some(word) = command.arg(1) else { return (command, None) };
+        let name = match command.name() {
+            name if is_keyword(name, "EVALSHA") => "EVAL",
+            name if is_keyword(name, "EVALSHA_RO") => "EVAL_RO",
+            _ => {
+                let sha = Sha::from(Sha1::digest(word));
+                let to_share = self.take_for_sharing(sha);
+                self.insert_with_sha(sha, word);
+                return (command, to_share);
+            }
+        };
+        let Some(sha) = parse_sha(word) else { return (command, None) };
+        let Some(CachedScript { text, .. }) = self.texts.get(&sha) else { return (command, None) };
+        let words = [name.as_bytes(), text].into_iter().chain(command.args().skip(2));
+        (Command::new(&words.collect::<Vec<_>>()), self.take_for_sharing(sha))
+    }
+
+    /// Marks a cached script as shared, and returns it if it had not been shared before.
+    fn take_for_sharing(&mut self, sha: Sha) -> Option<Bytes> {
+        let known = self.texts.get_mut(&sha)?;
+        let was_shared = std::mem::replace(&mut known.is_shared, true);
+        (!was_shared && known.text.len() <= MAX_SHARED_BYTES).then(|| known.text.clone())
+    }
+
+    /// Marks all scripts as not shared, because the recipients may have lost them.
+    pub fn reset_shared(&mut self) {
+        self.texts.values_mut().for_each(|known| known.is_shared = false);
+    }
+
+    /// The lower-case digests in an EVALSHA or SCRIPT EXISTS command that are not in the cache.
+    pub fn missing_digests(&self, command: &Command) -> impl Iterator<Item = String> {
+        let names = match command.name() {
+            name if is_keyword(name, "EVALSHA") || is_keyword(name, "EVALSHA_RO") => 1..2,
+            name if is_keyword(name, "SCRIPT") && command.arg_is(1, "EXISTS") => 2..command.len(),
+            _ => 0..0,
+        };
+        names.filter_map(|position| {
+            let word = command.arg(position)?;
+            parse_sha(word).filter(|sha| !self.texts.contains_key(sha))?;
+            Some(String::from_utf8_lossy(word).to_ascii_lowercase())
+        })
+    }
+
+    /// Applies [`Self::resolve`] to each script in a transaction, and returns the scripts to share.
+    ///
+    /// # Errors
+    /// Returns the text of the error reply if the expanded scripts are too large in total.
+    pub fn resolve_all(&mut self, commands: &mut [Command]) -> Result<Vec<Bytes>, &'static str> {
+        let is_script =
+            |command: &&mut Command| lookup(command.name()).is_some_and(CommandSpec::is_script);
+        let (mut n_bytes, mut to_share) = (0, Vec::new());
+        for command in commands.iter_mut().filter(is_script) {
+            let (resolved, new) = self.resolve(command.clone());
+            *command = resolved;
+            to_share.extend(new);
+            n_bytes += command.raw().len();
+            if n_bytes > MAX_BYTES_IN_TRANSACTION {
+                return Err(
+                    "ERR the scripts in the transaction are too large in total; nothing was \
+                            applied; send fewer of them at a time",
+                );
+            }
+        }
+        Ok(to_share)
+    }
+
+    /// Adds a script to the cache.
+    pub fn insert(&mut self, text: &[u8]) {
+        self.insert_with_sha(Sha1::digest(text).into(), text);
+    }
+
+    fn insert_with_sha(&mut self, sha: Sha, text: &[u8]) {
+        if self.texts.contains_key(&sha) {
+            return;
+        }
+        self.n_bytes += text.len();
+        while self.n_bytes > MAX_CACHED_BYTES
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.n_bytes -= self.texts.remove(&oldest).map_or(0, |known| known.text.len());
+        }
+        self.order.push_back(sha);
+        self.texts
+            .insert(sha, CachedScript { text: Bytes::copy_from_slice(text), is_shared: false });
+    }
+
+    /// Executes a SCRIPT command. `check` validates the source for SCRIPT LOAD.
+    pub fn execute(
+        &mut self,
+        command: &Command,
+        check: impl FnOnce(&[u8]) -> Result<(), String>,
+    ) -> CommandResult {
+        let subcommand = command.arg(1).unwrap_or_default().to_ascii_lowercase();
+        match (subcommand.as_slice(), command.len()) {
+            (b"load", 3) => {
+                let text = command.arg(2).unwrap_or_default();
+                check(text)?;
+                self.insert(text);
+                Ok(Reply::text(script_sha(text)))
+            }
+            (b"exists", 3..) => {
+                let is_known =
+                    |word| parse_sha(word).is_some_and(|sha| self.texts.contains_key(&sha));
+                Ok(Reply::Array(
+                    command.args().skip(2).map(|word| Reply::flag(is_known(word))).collect(),
+                ))
+            }
+            (b"flush", 3) if !command.arg_is(2, "ASYNC") && !command.arg_is(2, "SYNC") => {
+                Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into())
+            }
+            (b"flush", 2 | 3) => {
+                *self = Self::default();
+                Ok(Reply::Ok)
+            }
+            (b"kill", 2) => Err("NOTBUSY No scripts in execution right now.".into()),
+            (b"help", 2) => Ok(Reply::lines(HELP)),
+            (b"load" | b"exists" | b"flush" | b"kill" | b"help", _) => {
+                let name = format!("script|{}", String::from_utf8_lossy(&subcommand));
+                Err(arity_error(&name).into())
+            }
+            _ => Err(unknown_subcommand_error("script", command.arg(1).unwrap_or_default()).into()),
+        }
+    }
+}
+
+/// Parses 40 hexadecimal digits, ignoring case.
+fn parse_sha(word: &[u8]) -> Option<Sha> {
+    let mut sha = Sha::default();
+    let is_valid = word.len() == 2 * sha.len() && word.iter().all(u8::is_ascii_hexdigit);
+    let digits = std::str::from_utf8(word).ok().filter(|_| is_valid)?;
+    for (position, byte) in sha.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(digits.get(2 * position..2 * position + 2)?, 16).ok()?;
+    }
+    Some(sha)
+}
+
+/// Returns the SHA-1 that identifies a script, as 40 hexadecimal digits.
+pub fn script_sha(text: &[u8]) -> String {
+    Sha1::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+}

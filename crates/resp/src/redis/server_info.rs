@@ -1,0 +1,97 @@
+//! Pure. The state that a router or shard reports to Redis clients through INFO and CONFIG.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The shortest period over which the command rate is averaged.
+const MIN_RATE_PERIOD: Duration = Duration::from_secs(1);
+
+/// Field names and their values.
+pub type InfoFields = Vec<(&'static str, String)>;
+
+/// The current statistics and settings of a router or shard.
+#[derive(Clone, Debug, Default)]
+pub struct ServerInfo {
+    /// The wall clock, in microseconds since the Unix epoch.
+    pub unix_micros: u64,
+    /// The process ID.
+    pub process_id: u32,
+    /// The port on which RESP clients connect.
+    pub port: u16,
+    /// The time since the process started.
+    pub uptime_seconds: u64,
+    /// The number of connected clients.
+    pub connected_clients: u64,
+    /// The maximum number of concurrent clients.
+    pub max_clients: u64,
+    /// Connections accepted since startup.
+    pub total_connections: u64,
+    /// Connections that were refused because of `max_clients`.
+    pub rejected_connections: u64,
+    /// Clients that were disconnected because they did not read their replies.
+    pub evicted_clients: u64,
+    /// Commands processed since startup.
+    pub total_commands: u64,
+    /// The maximum size of a value.
+    pub max_value_bytes: u64,
+    /// The fsync policy, using Redis' name for it. `None` if this process stores no data.
+    pub appendfsync: Option<&'static str>,
+    /// Whether the process is still starting and does not serve yet.
+    pub is_loading: bool,
+    /// For each database, the number of keys and of keys with a TTL, as of the last count.
+    pub keyspace: BTreeMap<u8, (u64, u64)>,
+    /// The total size of keys and values, as of the last count.
+    pub stored_bytes: u64,
+    /// Key lookups by read commands that found the key.
+    pub keyspace_hits: u64,
+    /// Key lookups by read commands that did not find the key.
+    pub keyspace_misses: u64,
+    /// Keys that were removed because their TTL had run out.
+    pub expired_keys: u64,
+    /// The number of in-sync followers. With several shards, this is the minimum.
+    pub followers: u8,
+    /// The number of followers guaranteed to have every acknowledged write; also the minimum.
+    pub quorum_followers: u8,
+    /// Tracks the command rate and the peak data size.
+    pub sampler: Sampler,
+    /// Reads resource usage from the operating system. A function, so that only INFO pays for it.
+    pub process_usage: Option<fn() -> Option<ProcessUsage>>,
+    /// Additional INFO fields specific to routers or shards, grouped by section.
+    pub extra_fields: Vec<(&'static str, InfoFields)>,
+}
+
+/// The resources that a process uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProcessUsage {
+    /// The resident set size, in bytes.
+    pub resident_bytes: u64,
+    /// The total system memory, in bytes.
+    pub system_bytes: u64,
+    /// CPU time spent in user mode.
+    pub user_time: Duration,
+    /// CPU time spent in the kernel.
+    pub system_time: Duration,
+}
+
+/// Derives statistics from periodic samples, which keeps that work off the command path.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sampler {
+    /// The time and the command count at the start of the current period.
+    period_start: Option<(Duration, u64)>,
+    pub(super) commands_per_second: u64,
+    pub(super) peak_stored_bytes: u64,
+}
+
+impl Sampler {
+    /// Takes a sample at `now`, which must come from a monotonic clock.
+    pub fn record(&mut self, now: Duration, total_commands: u64, stored_bytes: u64) {
+        self.peak_stored_bytes = self.peak_stored_bytes.max(stored_bytes);
+        let (start, before) = *self.period_start.get_or_insert((now, total_commands));
+        let period = now.saturating_sub(start);
+        if period >= MIN_RATE_PERIOD {
+            let rate = total_commands.saturating_sub(before) as f64 / period.as_secs_f64();
+            self.commands_per_second = rate.round() as u64;
+            self.period_start = Some((now, total_commands));
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Shell. The Lua interpreter and its cache of compiled scripts.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value};
+use planted::Bug;
+use resp::redis::Reply;
+
+use crate::Host;
+use crate::convert::ReplyBuilder;
+use crate::failure::Abort;
+use crate::library::{self, Sandbox};
+use crate::limits::{MAX_MEMORY_BYTES, MAX_REFERENCES};
+use crate::meter::Meter;
+use crate::source::{compile, tail_call_line};
+
+/// Maximum total source size of the cached scripts. The oldest are evicted first.
+const MAX_CACHED_BYTES: usize = 4 << 20;
+/// Maximum number of cached scripts. Each uses one of the [`MAX_REFERENCES`].
+const MAX_CACHED_SCRIPTS: usize = 1_000;
+/// Maximum live memory between scripts. Above this, the interpreter is recreated.
+const MAX_IDLE_BYTES: usize = MAX_MEMORY_BYTES / 8;
+/// Less garbage than this does not trigger a collection between scripts.
+const MIN_RELEASED_BYTES: usize = 1 << 20;
+
+/// One invocation of a script.
+#[derive(Clone, Debug)]
+pub struct Script<'a> {
+    /// The Lua source.
+    pub text: &'a Bytes,
+    /// The contents of the `KEYS` table.
+    pub keys: Vec<&'a [u8]>,
+    /// The contents of the `ARGV` table.
+    pub arguments: Vec<&'a [u8]>,
+}
+
+#[derive(Clone, Debug)]
+struct Compiled {
+    function: Function,
+    tail_call_line: Option<usize>,
+}
+
+/// A sandboxed interpreter that runs one script at a time.
+#[derive(Debug)]
+pub struct Interpreter {
+    // Declared before `lua`, because dropping the sandbox needs the interpreter.
+    sandbox: Sandbox,
+    lua: Lua,
+    pub(crate) meter: Arc<Meter>,
+    compiled: HashMap<Bytes, Compiled>,
+    /// The keys of `compiled`, oldest first.
+    cache_order: VecDeque<Bytes>,
+    n_cached_bytes: usize,
+    /// The memory in use after the last collection between scripts.
+    n_idle_bytes: usize,
+}
+
+impl Interpreter {
+    /// Creates an interpreter whose `math.random` starts from a random seed.
+    ///
+    /// # Errors
+    /// Returns the text of the error reply if the interpreter cannot allocate its initial memory.
+    pub fn new() -> Result<Self, String> {
+        Self::start().map_err(|error| format!("ERR scripts cannot run: {error}"))
+    }
+
+    fn start() -> mlua::Result<Self> {
+        let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
+        let lua = Lua::new_with(libraries, LuaOptions::new())?;
+        // Use full collections, because incremental ones cannot keep up with long strings.
+        lua.gc_set_step_multiplier(0);
+        let meter = Arc::new(Meter::new());
+        let sandbox = library::install(&lua, &meter)?;
+        // Grow mlua's reference stack now. Growing it at the memory limit would abort the process.
+        let references = (0..MAX_REFERENCES).map(|_| lua.create_string(""));
+        drop(references.collect::<mlua::Result<Vec<_>>>()?);
+        let (compiled, cached) = Default::default();
+        Ok(Self {
+            sandbox,
+            lua,
+            meter,
+            compiled,
+            cache_order: cached,
+            n_cached_bytes: 0,
+            n_idle_bytes: 0,
+        })
+    }
+
+    /// Runs a script, sending its commands to `host`. The reply is limited to `max_reply_bytes`.
+    ///
+    /// A [`Reply::Error`] is an error that Redis would also return. As in Redis, the writes made
+    /// before it still apply.
+    ///
+    /// # Errors
+    /// Returns the text of the error reply if a limit, an unsupported feature or the host aborted
+    /// the script. The caller must then discard all of its writes.
+    pub fn run(
+        &mut self,
+        script: &Script<'_>,
+        max_reply_bytes: usize,
+        host: &mut dyn Host,
+    ) -> Result<Reply, String> {
+        self.meter.reset();
+        let outcome = self.compile(script.text).and_then(|compiled| match compiled {
+            Ok(compiled) => self.call(compiled, script, max_reply_bytes, host),
+            Err(error) => Ok(Reply::Error(error.into())),
+        });
+        // Lua can raise these errors anywhere, skipping Rust frames and leaking their references.
+        let may_have_leaked =
+            matches!(outcome, Err(Abort::Memory | Abort::Stack | Abort::Interpreter(_)));
+        if may_have_leaked || !self.release_memory() {
+            *self = Self::new()?;
+        }
+        match outcome {
+            Err(Abort::Memory) if planted::is(Bug::ScriptOutOfMemoryCommits) => {
+                Ok(Reply::Error("ERR not enough memory".into()))
+            }
+            outcome => outcome.map_err(Abort::into_text),
+        }
+    }
+
+    fn compile(&mut self, text: &Bytes) -> Result<Result<Compiled, String>, Abort> {
+        if let Some(compiled) = self.compiled.get(text) {
+            return Ok(Ok(compiled.clone()));
+        }
+        let compiled = match compile(&self.lua, text)? {
+            Ok(function) => Compiled { function, tail_call_line: tail_call_line(text) },
+            Err(error) => return Ok(Err(error)),
+        };
+        // Copy the text so that the cache does not keep the client's whole read buffer alive.
+        let text = Bytes::copy_from_slice(text);
+        self.n_cached_bytes += text.len();
+        while (self.n_cached_bytes > MAX_CACHED_BYTES
+            || self.cache_order.len() >= MAX_CACHED_SCRIPTS)
+            && let Some(oldest) = self.cache_order.pop_front()
+        {
+            self.n_cached_bytes -= oldest.len();
+            self.compiled.remove(&oldest);
+        }
+        self.cache_order.push_back(text.clone());
+        self.compiled.insert(text, compiled.clone());
+        Ok(Ok(compiled))
+    }
+
+    /// The memory limit is set only while Lua code runs. With a limit, mlua creates each value in a
+    /// protected call, which would dominate the running time of a small script.
+    fn call(
+        &self,
+        Compiled { function, tail_call_line }: Compiled,
+        script: &Script<'_>,
+        max_reply_bytes: usize,
+        host: &mut dyn Host,
+    ) -> Result<Reply, Abort> {
+        let Self { lua, meter, sandbox, .. } = self;
+        let (keys, arguments) = (self.load(&script.keys)?, self.load(&script.arguments)?);
+        library::reset_settings(lua);
+        let (value, error, is_resp3): (Value, Option<Table>, bool) = lua.scope(|scope| {
+            let call_host = scope.create_function_mut(|lua, request| {
+                library::call_host(lua, meter, host, request)
+            })?;
+            meter.adjust_hook(lua)?;
+            lua.set_memory_limit(MAX_MEMORY_BYTES)?;
+            let outcome = sandbox.run.call((function, tail_call_line, call_host, keys, arguments));
+            lua.set_memory_limit(0)?;
+            outcome
+        })?;
+        let mut builder = ReplyBuilder::new(meter, max_reply_bytes, is_resp3);
+        match error {
+            Some(error) => builder.uncaught_error(&error, script.text),
+            None => builder.reply(&value, 0),
+        }
+    }
+
+    /// Builds the `KEYS` or `ARGV` table.
+    fn load(&self, words: &[&[u8]]) -> Result<Table, Abort> {
+        // Match the capacity of Redis' table, because `#` depends on it once there are holes.
+        let capacity = if words.is_empty() { 0 } else { words.len().next_power_of_two() };
+        let table = self.lua.create_table_with_capacity(capacity, 0)?;
+        for (index, word) in (1..).zip(words) {
+            if self.lua.used_memory() + word.len() > MAX_MEMORY_BYTES {
+                return Err(Abort::Memory);
+            }
+            self.meter.charge(word.len())?;
+            table.raw_seti(index, self.lua.create_string(word)?)?;
+        }
+        Ok(table)
+    }
+
+    /// Collects the garbage of a large script, which would count against the next script and slow
+    /// it down. Returns false if too much memory is still in use.
+    fn release_memory(&mut self) -> bool {
+        let mut n_bytes = self.lua.used_memory();
+        if n_bytes <= 2 * self.n_idle_bytes + MIN_RELEASED_BYTES {
+            return true;
+        }
+        // Repeat, because each collection only halves Lua's internal buffers.
+        while self.lua.gc_collect().is_ok() && self.lua.used_memory() < n_bytes / 4 * 3 {
+            n_bytes = self.lua.used_memory();
+        }
+        self.n_idle_bytes = self.lua.used_memory();
+        self.n_idle_bytes <= MAX_IDLE_BYTES
+    }
+}

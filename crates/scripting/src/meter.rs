@@ -1,0 +1,179 @@
+//! Shell. Enforces the time and memory limits of a script.
+//!
+//! Lua's allocator enforces the memory limit, and [`Buffer`] limits what is built outside of Lua.
+//! The clock is checked by an instruction hook, and periodically inside library functions.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use mlua::{HookTriggers, Lua, VmState};
+use parking_lot::Mutex;
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::failure::Abort;
+use crate::limits::{MAX_BUFFER_BYTES, MAX_MEMORY_BYTES};
+
+/// Maximum number of instructions, so that an infinite loop fails the same way on any hardware.
+const MAX_INSTRUCTIONS: usize = 20_000_000;
+
+/// Limit on CPU time, which does not advance while the process is paused or descheduled.
+const MAX_CPU_TIME: Duration = Duration::from_millis(500);
+/// Limit on elapsed time, which includes waiting for the disk.
+const MAX_ELAPSED_TIME: Duration = Duration::from_secs(2);
+/// A longer gap between two clock readings may be a process pause, so it counts only this much.
+const MAX_COUNTED_GAP: Duration = Duration::from_millis(100);
+/// Minimum time between samples. Reading the CPU time is a system call, which short scripts avoid.
+const MIN_SAMPLE_GAP: Duration = Duration::from_millis(5);
+
+/// Maximum number of instructions between two clock readings.
+const MAX_HOOK_INTERVAL: usize = 256;
+/// Maximum number of library function steps between two clock readings.
+const MAX_UNCHECKED_STEPS: usize = 1_024;
+/// Processing this many bytes counts as one step.
+const BYTES_PER_STEP: usize = 16;
+
+/// Decides when a script is out of time.
+#[derive(Debug)]
+pub(crate) struct Timer {
+    last_sample: Instant,
+    elapsed: Duration,
+    /// The thread's CPU time at the first sample.
+    first_cpu_time: Option<Duration>,
+}
+
+impl Timer {
+    pub(crate) const fn new(now: Instant) -> Self {
+        Self { last_sample: now, elapsed: Duration::ZERO, first_cpu_time: None }
+    }
+
+    pub(crate) fn is_expired(&mut self, now: Instant, cpu_time: impl FnOnce() -> Duration) -> bool {
+        let gap = now.saturating_duration_since(self.last_sample);
+        if gap < MIN_SAMPLE_GAP {
+            return false;
+        }
+        self.last_sample = now;
+        self.elapsed += gap.min(MAX_COUNTED_GAP);
+        let cpu_time = cpu_time();
+        let used = cpu_time.saturating_sub(*self.first_cpu_time.get_or_insert(cpu_time));
+        used > MAX_CPU_TIME || self.elapsed > MAX_ELAPSED_TIME
+    }
+}
+
+/// The resources used by the running script. Access is single-threaded, but mlua requires `Sync`.
+#[derive(Debug)]
+pub(crate) struct Meter {
+    timer: Mutex<Timer>,
+    n_instructions: AtomicUsize,
+    n_unchecked_steps: AtomicUsize,
+    hook_interval: AtomicUsize,
+}
+
+impl Meter {
+    pub(crate) fn new() -> Self {
+        Self {
+            timer: Mutex::new(Timer::new(Instant::now())),
+            n_instructions: AtomicUsize::new(0),
+            n_unchecked_steps: AtomicUsize::new(0),
+            hook_interval: AtomicUsize::new(0),
+        }
+    }
+
+    /// Resets the timer and the instruction count for the next script.
+    pub(crate) fn reset(&self) {
+        *self.timer.lock() = Timer::new(Instant::now());
+        self.n_instructions.store(0, Ordering::Relaxed);
+    }
+
+    /// Refunds instructions that the prelude spent on work that Redis does in C.
+    pub(crate) fn refund_instructions(&self, count: usize) {
+        let n_instructions = self.n_instructions.load(Ordering::Relaxed).saturating_sub(count);
+        self.n_instructions.store(n_instructions, Ordering::Relaxed);
+    }
+
+    pub(crate) fn check_time(&self) -> Result<(), Abort> {
+        let is_expired = self.timer.lock().is_expired(Instant::now(), thread_cpu_time);
+        if is_expired { Err(Abort::Time) } else { Ok(()) }
+    }
+
+    /// Accounts for one step of work on `n_bytes` in Rust code, which the hook cannot interrupt.
+    #[inline]
+    pub(crate) fn charge(&self, n_bytes: usize) -> Result<(), Abort> {
+        // A load and a store are several times faster than an atomic addition.
+        let n_steps = self.n_unchecked_steps.load(Ordering::Relaxed) + 1 + n_bytes / BYTES_PER_STEP;
+        let should_check = n_steps > MAX_UNCHECKED_STEPS;
+        self.n_unchecked_steps.store(if should_check { 0 } else { n_steps }, Ordering::Relaxed);
+        if should_check { self.check_time() } else { Ok(()) }
+    }
+
+    /// Installs the hook that aborts a script. Call this whenever memory usage may have grown.
+    ///
+    /// A single instruction can take time proportional to the memory in use: it may compare or
+    /// concatenate the longest string, or call a C function on the largest table. The hook
+    /// therefore runs more often as memory usage grows.
+    pub(crate) fn adjust_hook(self: &Arc<Self>, lua: &Lua) -> mlua::Result<()> {
+        let interval = MAX_MEMORY_BYTES / lua.used_memory().next_power_of_two();
+        let interval = interval.clamp(1, MAX_HOOK_INTERVAL);
+        if interval == self.hook_interval.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.hook_interval.store(interval, Ordering::Relaxed);
+        let meter = Arc::clone(self);
+        let triggers = HookTriggers::new().every_nth_instruction(interval as u32);
+        lua.set_global_hook(triggers, move |lua, _| {
+            if meter.n_instructions.fetch_add(interval, Ordering::Relaxed) > MAX_INSTRUCTIONS {
+                return Err(Abort::Time.into());
+            }
+            meter.check_time()?;
+            meter.adjust_hook(lua)?;
+            Ok(VmState::Continue)
+        })
+    }
+
+    /// Must be called after each garbage collection. This catches a script that doubles its memory
+    /// with every instruction before the hook would.
+    pub(crate) fn after_collection(self: &Arc<Self>, lua: &Lua) -> mlua::Result<()> {
+        // Lua 5.1 does not collect when an allocation fails, so garbage must not reach the limit.
+        // Schedule the next collection at twice the live memory, or halfway to the limit if sooner.
+        let live = lua.used_memory().max(1);
+        let percent = (live + MAX_MEMORY_BYTES) / 2 * 100 / live;
+        lua.gc_set_pause(percent.clamp(105, 200) as i32);
+        self.adjust_hook(lua)
+    }
+}
+
+/// A size-limited buffer for output that a library function builds outside the Lua heap.
+#[derive(Debug)]
+pub(crate) struct Buffer<'a> {
+    bytes: Vec<u8>,
+    meter: &'a Meter,
+}
+
+impl<'a> Buffer<'a> {
+    pub(crate) const fn new(meter: &'a Meter) -> Self {
+        Self { bytes: Vec::new(), meter }
+    }
+
+    pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), Abort> {
+        if self.bytes.len() + bytes.len() > MAX_BUFFER_BYTES {
+            return Err(Abort::Memory);
+        }
+        self.bytes.extend_from_slice(bytes);
+        self.meter.charge(bytes.len())
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
+
+#[cfg(test)]
+impl Meter {
+    pub(crate) fn hook_interval(&self) -> usize {
+        self.hook_interval.load(Ordering::Relaxed)
+    }
+}

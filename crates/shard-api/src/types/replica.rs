@@ -1,0 +1,81 @@
+//! Pure. The membership that a replica receives and the state that it reports.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The body of `POST /copy`: the current and desired members of a replica group. The replicas
+/// themselves elect the leader and decide when to promote or remove a voter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Membership {
+    /// A replica ignores a membership with a lower version than its current one.
+    pub version: u64,
+    /// The Raft address (`host:port`) of each replica, by host name.
+    pub addresses: BTreeMap<String, String>,
+    /// The hosts whose replicas should be voters, with the preferred leader first. An empty list
+    /// leaves the group unchanged.
+    #[serde(rename = "wanted")]
+    pub desired_voters: Vec<String>,
+    /// The handoff address of each shard's leader, by shard name. With these, a range that is
+    /// frozen during a failover does not have to wait for a coordinator.
+    #[serde(default)]
+    pub peers: BTreeMap<String, String>,
+    /// The rate limit for snapshot transfers and handoffs, in bytes per second.
+    pub max_bytes_per_second: Option<u64>,
+}
+
+/// The state of a replica, returned in response to a [`Membership`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaState {
+    /// Changes whenever the state changes.
+    pub generation: u64,
+    /// The version of the membership in effect.
+    #[serde(rename = "roster")]
+    pub membership_version: u64,
+    /// The replica's ID. A replica that has lost its disk comes back with a new ID.
+    #[serde(rename = "copy")]
+    pub replica_id: u64,
+    /// The replica's current Raft term.
+    pub term: u64,
+    /// Whether it is serving as the leader. If two replicas claim to be, the higher term wins.
+    #[serde(rename = "leads")]
+    pub is_leader: bool,
+    /// When it lost its leader, in Unix milliseconds. `None` if it has a leader, or has not had one
+    /// since it started.
+    pub leaderless_since_ms: Option<u64>,
+    /// Whether it has the shard's data, as opposed to waiting for its first snapshot.
+    pub has_data: bool,
+    /// The sorted IDs of the voters; empty during a configuration change.
+    pub voters: Vec<u64>,
+    /// The replica's current error, if any.
+    #[serde(rename = "trouble")]
+    pub error: Option<String>,
+    /// On a leader, the state of each reachable follower, by host name.
+    pub followers: BTreeMap<String, SyncState>,
+}
+
+/// The replication state of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "lowercase")]
+pub enum SyncState {
+    /// In sync with the leader.
+    #[serde(rename = "complete")]
+    InSync,
+    /// Receiving a snapshot from the leader.
+    #[serde(rename = "filling")]
+    CatchingUp {
+        /// The percentage of the snapshot's bytes received so far.
+        percent: u8,
+    },
+    /// Reachable, but missing writes or not yet a voter.
+    #[serde(rename = "behind")]
+    Lagging,
+    /// Has no data, and no leader to send it a snapshot.
+    Empty,
+    /// Its records differ from the leader's after applying the same writes.
+    #[serde(rename = "different")]
+    Diverged,
+    /// Unreachable.
+    #[serde(rename = "away")]
+    Unreachable,
+}

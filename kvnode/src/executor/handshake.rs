@@ -1,0 +1,55 @@
+//! Shell. Access control and the RINGKV.HELLO handshake by which routers authenticate.
+
+use commands::{CommandError, Session};
+use resp::Command;
+use resp::commands::{CommandSpec, Id};
+use resp::redis::Reply;
+use shard_api::router_protocol::{Hello, Welcome};
+use store::Durability;
+
+use super::{Executor, Identity};
+use crate::Access;
+
+impl Executor {
+    /// Sets the password and token that connections must present.
+    pub(crate) fn with_access(self, access: Access) -> Self {
+        Self { access, ..self }
+    }
+
+    /// Whether clients must authenticate with a password.
+    pub(crate) const fn requires_password(&self) -> bool {
+        self.access.password.is_some()
+    }
+
+    /// Whether this is a router handshake, whose token replaces the password.
+    pub(super) fn is_handshake(&self, spec: Option<&CommandSpec>) -> bool {
+        self.access.token.is_some() && spec.is_some_and(|spec| spec.id == Id::RingkvHello)
+    }
+
+    /// Runs RINGKV.HELLO: checks the router's token, and that it has reached the intended shard.
+    pub(super) fn hello(
+        &self,
+        session: &mut Session,
+        command: &Command,
+    ) -> Result<Reply, CommandError> {
+        let Identity { cluster, shard } = &self.identity;
+        let hello = Hello::parse(command)
+            .ok_or("ERR RINGKV.HELLO takes: 1 ROUTER <cluster> <incarnation> [token]")?;
+        if !self.access.admits(hello.token) {
+            let text = "WRONGTOKEN the router and shard tokens differ; give both the same \
+                        --token-file";
+            return Err(text.into());
+        }
+        let (cluster, incarnation) = (cluster.to_string(), shard.incarnation.to_string());
+        if (hello.cluster, hello.incarnation) != (cluster.as_bytes(), incarnation.as_bytes()) {
+            let name = &shard.name;
+            let text = format!(
+                "WRONGNODE this is {name} of incarnation {incarnation} in cluster {cluster}"
+            );
+            return Err(text.into());
+        }
+        session.authenticate_router(hello.reads_resp3);
+        let replies_after_fsync = self.data.writer.store().durability() == Durability::Always;
+        Ok(Welcome { replies_after_fsync }.reply())
+    }
+}

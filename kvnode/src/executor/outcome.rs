@@ -1,0 +1,82 @@
+//! Pure. The possible results of executing a command: a reply, or a reason to wait.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use commands::CommandError;
+use engine::Lease;
+use resp::commands::Id;
+use resp::redis::Reply;
+use ring::RingRange;
+use shard_api::router_protocol::RangeRefusal;
+use store::BatchNo;
+
+use super::CaptureQueue;
+
+const WRITES_SLOWED: &str = "TRYAGAIN writes to the key's range are throttled by a handoff; the \
+    command was not applied";
+
+/// The result of executing a command.
+#[derive(Debug)]
+pub(crate) enum CommandOutcome {
+    /// The command has finished. The reply may be sent once this batch is released.
+    Reply(Reply, BatchNo),
+    /// Like [`Self::Reply`], but the batch must be durable first, in any durability mode.
+    ReplyWhenDurable(Reply, BatchNo),
+    /// Send the reply, then close the connection.
+    Close(Reply),
+    /// The command cannot run yet and must be retried. Nothing was applied.
+    Hold(Hold),
+    /// A cluster-wide command, which the connection must run in chunks.
+    Walk(Id),
+    /// Reply once the view number differs from this one, or after a timeout.
+    Watch(u64),
+}
+
+/// What a held command waits for.
+#[derive(Clone, Debug)]
+pub(crate) enum Hold {
+    /// A new range table. The text is the error to send on timeout.
+    RangeTable(Cow<'static, str>),
+    /// A capture's queue dropping below its limit.
+    Capture(Arc<CaptureQueue>),
+    /// Pending batches being committed.
+    Backlog,
+    /// A quorum confirming this replica's leadership after the given time.
+    Lease(Arc<Lease>, Duration),
+}
+
+impl Hold {
+    /// The error to send when the wait times out.
+    pub(crate) fn timeout_error(&self) -> Cow<'static, str> {
+        match self {
+            Self::RangeTable(text) => text.clone(),
+            Self::Capture(_) => WRITES_SLOWED.into(),
+            Self::Backlog => "TRYAGAIN the disk is overloaded; the command was not applied".into(),
+            Self::Lease(..) => {
+                "TRYAGAIN the other replicas are not responding; the command was not applied".into()
+            }
+        }
+    }
+}
+
+/// Why a command did not run. Nothing was applied.
+#[derive(Debug)]
+pub(super) enum Blocked {
+    /// A key is not served by this shard, at least for now.
+    Refused(RangeRefusal),
+    /// A handoff that captures writes to this range has a full queue.
+    CaptureFull(RingRange, Arc<CaptureQueue>),
+    /// The uncommitted writes exceed their limit.
+    Backlog,
+    /// The lease is unconfirmed, so another replica may be the leader.
+    NoLease(Arc<Lease>, Duration),
+    Failed(CommandError),
+}
+
+impl<T: Into<CommandError>> From<T> for Blocked {
+    fn from(error: T) -> Self {
+        Self::Failed(error.into())
+    }
+}

@@ -1,0 +1,102 @@
+//! Pure. The ranges that a shard owns and may serve. Commands are checked against this table, and
+//! routers receive a view of it.
+
+use bytes::Bytes;
+use handoff::{Epoch, Shard};
+use renaming::Rename;
+use resp::redis::Sampler;
+use ring::{HashTags, Point, RangeMap, RingRange};
+use shard_api::router_protocol::{Lookups, Replication, Stored};
+use shard_api::{Claim, Given, ShardView};
+
+/// Whether the shard may serve at all.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    /// The shard has recovered, and has itself read a ring document that admits it.
+    Admitted,
+    /// Not admitted yet. The reason is sent after `-LOADING `.
+    Waiting(String),
+}
+
+/// The state that decides whether a command may run here. A point without a claim is not owned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RangeTable {
+    pub(crate) admission: Admission,
+    /// The epoch of the persisted ring document.
+    pub(crate) ring_epoch: Epoch,
+    /// Which keys are placed by their hash tags, according to that document.
+    pub(crate) hash_tags: HashTags,
+    /// The owned ranges.
+    pub(crate) ranges: RangeMap<Claim>,
+    /// The new owners of ranges that were handed off, for the hint in MOVED.
+    pub(crate) given: RangeMap<Given>,
+}
+
+impl RangeTable {
+    /// Creates the table of a shard that owns nothing and may not serve yet.
+    pub(crate) fn waiting(reason: impl Into<String>) -> Self {
+        Self {
+            admission: Admission::Waiting(reason.into()),
+            ring_epoch: 0,
+            hash_tags: HashTags::Off,
+            ranges: RangeMap::default(),
+            given: RangeMap::default(),
+        }
+    }
+
+    /// Returns the largest unowned range around `point` that has a single owner hint, or no hint.
+    pub(crate) fn gap(&self, point: Point) -> RingRange {
+        let unowned = self.ranges.ranges().complement();
+        let gap = unowned.range_of(point).unwrap_or(RingRange::FULL);
+        match self.given.entry(point) {
+            Some((given, _)) => gap.intersection(&given).unwrap_or(gap),
+            None => {
+                let unhinted = self.given.ranges().complement();
+                unhinted.range_of(point).and_then(|range| range.intersection(&gap)).unwrap_or(gap)
+            }
+        }
+    }
+
+    /// Builds the view that is published to routers.
+    pub(crate) fn view(&self, shard: &Shard, view: u64, stats: &Stats) -> ShardView {
+        ShardView {
+            supports_databases: true,
+            stored: stats.stored.clone(),
+            lookups: stats.lookups,
+            replication: stats.replication,
+            abandoned_renames: stats.abandoned_renames.clone(),
+            shard: shard.clone(),
+            view,
+            ring_epoch: self.ring_epoch,
+            admitted: self.admission == Admission::Admitted,
+            ranges: self.ranges.clone(),
+        }
+    }
+}
+
+/// What routers receive in addition to the ranges, such as the statistics behind INFO and WAIT.
+#[derive(Debug, Default)]
+pub(crate) struct Stats {
+    pub(super) stored: Stored,
+    pub(super) lookups: Lookups,
+    pub(super) replication: Replication,
+    pub(super) sampler: Sampler,
+    pub(super) abandoned_renames: Vec<Rename>,
+}
+
+/// The shard's view, serialized for routers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PublishedView {
+    /// Incremented on every change.
+    pub(crate) number: u64,
+    /// The JSON of a `ShardView`.
+    pub(crate) json: Bytes,
+}
+
+impl PublishedView {
+    pub(super) fn new(view: &ShardView) -> Self {
+        // A view contains only numbers and strings, so serialization cannot fail.
+        let json = serde_json::to_vec(view).unwrap_or_default();
+        Self { number: view.view, json: json.into() }
+    }
+}

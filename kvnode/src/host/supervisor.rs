@@ -1,0 +1,274 @@
+//! Shell. A host in replicated mode: runs the replicas that `host.json` lists, and executes host
+//! commands. It makes no placement decisions, and keeps its replicas running without the operator.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::{Method, StatusCode, header};
+use axum::routing::get;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use net::TcpListener;
+use net::http::HttpClient;
+use shard_api::{
+    DesiredMembership, HostCommand, HostOperation, HostWatch, HostedReplica, Hosts, ReplicaPorts,
+};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::api::{CommandQueue, HostApi, outdated};
+use super::process::{MAX_RESPONSE_TIME, Process, own_address};
+use super::volume::{Entries, Entry, Volume};
+use super::{membership, metrics, platform};
+use crate::admin::{ApiError, METRICS_TYPE, check_replica_count, require_token};
+use crate::app;
+use crate::config::Config;
+use crate::run_error::RunError;
+
+/// How long replicas may take to exit before they are killed. They limit that time themselves,
+/// unless they hang.
+const MAX_STOP_TIME: Duration = Duration::from_secs(15);
+/// Delay before retrying a failed bootstrap.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+struct Supervisor<'a> {
+    config: &'a Config,
+    volume: Volume,
+    entries: Entries,
+    running: BTreeMap<String, AbortOnDropHandle<()>>,
+    api: HostApi,
+    hosts: watch::Receiver<Hosts>,
+    /// Stops the host and its replicas.
+    stop: CancellationToken,
+}
+
+/// Runs the replicas until `stop` is cancelled or the volume becomes unreplicated again.
+pub(super) async fn run(
+    config: &Config,
+    entries: Entries,
+    stop: &CancellationToken,
+) -> Result<(), RunError> {
+    let listener = TcpListener::from_std(app::listen(config.addresses.http, "HTTP", "--http")?);
+    let listener = listener.map_err(RunError::Start)?;
+    let (api, commands) = HostApi::new(config);
+    let watch = HostWatch::new(config.cluster, config.access.token.as_ref());
+    let host = Supervisor {
+        config,
+        volume: Volume::new(config),
+        entries,
+        running: BTreeMap::new(),
+        api,
+        hosts: watch.subscribe(),
+        stop: stop.child_token(),
+    };
+    host.entries.keys().for_each(|shard| host.publish(shard));
+    tracing::info!(shards = ?host.entries.keys(), "hosting replicas");
+    let (routes, (_drain, never)) = (host.routes(), shell::drain::channel());
+    tokio::select! {
+        () = host.supervise(commands) => Ok(()),
+        () = shard_api::serve(listener, routes, never) => Ok(()),
+        Err(error) = platform::discover(config, watch) => Err(error),
+    }
+}
+
+impl Supervisor<'_> {
+    async fn supervise(mut self, mut commands: CommandQueue) {
+        let (stop, mut changes) = (self.stop.clone(), self.api.state.subscribe());
+        let command_loop = async {
+            while !stop.is_cancelled() {
+                self.start_all().await;
+                let retry = Instant::now() + RETRY_AFTER;
+                loop {
+                    tokio::select! {
+                        (command, done) = commands.next() => {
+                            let _ = done.send(self.execute(command).await);
+                            break;
+                        }
+                        Ok(()) = changes.changed() => self.restore_host_file().await,
+                        () = sleep_until(retry) => break,
+                    }
+                }
+            }
+        };
+        stop.run_until_cancelled::<_>(command_loop).await.unwrap_or(());
+        if timeout(MAX_STOP_TIME, join_all(self.running.into_values())).await.is_err() {
+            tracing::error!("some replicas did not exit in time; killing them");
+        }
+    }
+
+    /// If the volume is wiped while the host runs, its replicas restart empty and get snapshots.
+    /// Without the host file, the next start of the host would not recognize them.
+    async fn restore_host_file(&self) {
+        let entries = self.entries.clone();
+        if let Err(ApiError(problem)) =
+            self.volume.run_blocking(move |it| it.restore(&entries)).await
+        {
+            tracing::debug!(%problem, "the host file is missing and cannot be written");
+        }
+    }
+
+    async fn execute(&mut self, command: HostCommand) -> Result<(), ApiError> {
+        let HostCommand { shard, operation, .. } = command;
+        self.ports(&shard).ok_or_else(|| ApiError::new(400, "no such shard", &shard))?;
+        let name = shard.clone();
+        match (operation, self.api.replica(&shard)) {
+            (HostOperation::Configure(desired), Some(current))
+                if desired.version >= current.desired.version =>
+            {
+                check_replica_count(desired.voters.len())?;
+                self.api.edit(|replicas| {
+                    drop(replicas.insert(shard, HostedReplica { desired, ..current }))
+                });
+            }
+            (HostOperation::Bootstrap(group), current) => {
+                let incarnation = match current {
+                    Some(current) => current.incarnation,
+                    None => self.volume.run_blocking(move |it| it.create(&name)).await?,
+                };
+                self.running.remove(&shard);
+                self.record(&shard, Some(Entry { incarnation, group, is_bootstrapped: false }))
+                    .await?;
+            }
+            (HostOperation::Join(incarnation, group), None) => {
+                tracing::info!(shard, "adding a replica");
+                self.volume.run_blocking(move |it| it.discard(&name, group)).await?;
+                self.record(&shard, Some(Entry { incarnation, group, is_bootstrapped: true }))
+                    .await?;
+            }
+            (HostOperation::Discard, Some(HostedReplica { group: Some(group), .. })) => {
+                tracing::info!(shard, "deleting a replica that is no longer needed");
+                self.running.remove(&shard);
+                self.volume.run_blocking(move |it| it.discard(&name, group)).await?;
+                self.record(&shard, None).await?;
+            }
+            (HostOperation::Dissolve, _) if self.can_dissolve() => {
+                tracing::info!("switching to unreplicated mode");
+                self.volume.run_blocking(Volume::dissolve).await?;
+                self.stop.cancel();
+            }
+            _ => return Err(outdated()),
+        }
+        Ok(())
+    }
+
+    /// Whether the host has no replica except, at most, that of its own shard, which must be both
+    /// the only voter and the only desired voter.
+    fn can_dissolve(&self) -> bool {
+        self.api.state.borrow().replicas.iter().all(
+            |(shard, HostedReplica { desired, state, .. })| {
+                *shard == self.config.name
+                    && desired.voters == [shard.as_str()]
+                    && state.as_ref().is_some_and(|it| {
+                        it.membership_version == desired.version && it.voters == [it.replica_id]
+                    })
+            },
+        )
+    }
+
+    /// Persists the shard's entry in `host.json`, then publishes it.
+    async fn record(&mut self, shard: &str, entry: Option<Entry>) -> Result<(), ApiError> {
+        let mut entries = self.entries.clone();
+        entries.remove(shard);
+        entries.extend(entry.map(|entry| (shard.to_owned(), entry)));
+        self.entries =
+            self.volume.run_blocking(move |it| it.store(&entries).map(|()| entries)).await?;
+        self.publish(shard);
+        Ok(())
+    }
+
+    fn publish(&self, shard: &str) {
+        self.api.edit(|replicas| {
+            replicas.remove(shard);
+            if let Some((entry, ports)) = self.entries.get(shard).zip(self.ports(shard)) {
+                let (incarnation, group) = (entry.incarnation, Some(entry.group));
+                let (desired, state) = (DesiredMembership::default(), None);
+                replicas.insert(
+                    shard.into(),
+                    HostedReplica { incarnation, group, ports, desired, state },
+                );
+            }
+        });
+    }
+
+    async fn start_all(&mut self) {
+        for (shard, entry) in self.entries.clone() {
+            if !self.running.contains_key(&shard)
+                && let Err(ApiError(problem)) = self.start(&shard, entry).await
+            {
+                tracing::error!(shard, %problem, "cannot start a replica; will retry");
+            }
+        }
+    }
+
+    async fn start(&mut self, shard: &str, entry: Entry) -> Result<(), ApiError> {
+        self.ports(shard).ok_or_else(outdated)?;
+        let name = shard.to_owned();
+        if !entry.is_bootstrapped {
+            self.volume.run_blocking(move |it| it.bootstrap(&name, entry.group)).await?;
+            self.record(shard, Some(Entry { is_bootstrapped: true, ..entry })).await?;
+        }
+        let process = Process {
+            config: self.config.clone(),
+            shard: shard.to_owned(),
+            group: entry.group,
+            api: self.api.clone(),
+            hosts: self.hosts.clone(),
+            stop: self.stop.clone(),
+        };
+        self.running
+            .insert(shard.into(), AbortOnDropHandle::new(tokio::spawn(process.supervise())));
+        Ok(())
+    }
+
+    /// The replica's initial ports, or `None` if no shard of this cluster can have this name.
+    fn ports(&self, shard: &str) -> Option<ReplicaPorts> {
+        platform::initial_ports(self.config, shard)
+    }
+
+    fn routes(&self) -> Router {
+        let (api, hosts) = (self.api.clone(), self.hosts.clone());
+        let ready = async move || match &membership::waiting_shards(
+            &api.state.borrow(),
+            &hosts.borrow(),
+        )[..]
+        {
+            [] => (StatusCode::OK, "ready\n".to_owned()),
+            shards => {
+                let reason = format!("the replicas of {} are not in sync\n", shards.join(", "));
+                (StatusCode::SERVICE_UNAVAILABLE, reason)
+            }
+        };
+        let (api, address) = (self.api.clone(), own_address(self.config));
+        let metrics = move || async move {
+            ([(header::CONTENT_TYPE, METRICS_TYPE)], metrics::merge(&scrape(&api, address).await))
+        };
+        require_token(self.config.access.token.clone(), self.api.routes())
+            .route("/healthz", get(async || "ok\n"))
+            .route("/readyz", get(ready))
+            .route("/metrics", get(metrics))
+            .fallback(async || {
+                ApiError::new(
+                    404,
+                    "no such path",
+                    "this host runs replicas; see GET /admin/v1/host",
+                )
+            })
+    }
+}
+
+/// Fetches the metrics of each reachable replica, by shard.
+async fn scrape(api: &HostApi, address: IpAddr) -> Vec<(String, String)> {
+    let (replicas, client) =
+        (api.state.borrow().replicas.clone(), &HttpClient::new(MAX_RESPONSE_TIME));
+    let texts = replicas.into_iter().map(|(shard, replica)| async move {
+        let url = net::http::url_of(SocketAddr::new(address, replica.ports.http)) + "/metrics";
+        let response =
+            client.send(Method::GET, &url, Bytes::new(), MAX_RESPONSE_TIME).await.ok()?;
+        Some((shard, String::from_utf8_lossy(response.body()).into_owned()))
+    });
+    join_all(texts).await.into_iter().flatten().collect()
+}

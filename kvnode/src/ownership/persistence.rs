@@ -1,0 +1,78 @@
+//! Shell. Persists a shard's decisions as JSON in the store's WAL, so that they never reach the
+//! disk before the records they depend on.
+
+use std::path::Path;
+
+use handoff::{ClusterId, Decisions, Incarnation, Shard};
+use shell::rng::Rng;
+use store::{MetaKey, Store, StoreError};
+
+use super::legacy_files;
+use super::volume::VolumeError;
+
+/// Loads the decisions, or creates a new incarnation if the directory is unused. The caller must
+/// hold the directory's lock.
+///
+/// # Errors
+/// Fails if the directory belongs to another shard or cluster, is damaged or has lost data.
+pub(crate) fn open(
+    dir: &Path,
+    cluster: ClusterId,
+    name: &str,
+    store: &Store,
+    rng: &dyn Rng,
+) -> Result<Decisions, VolumeError> {
+    let damaged = |error: StoreError| VolumeError::Damaged {
+        path: dir.to_owned(),
+        detail: error.to_string(),
+    };
+    if let Some(decisions) = read(store).map_err(damaged)? {
+        check_owner(dir, &decisions, cluster, name)?;
+        legacy_files::remove(dir)?;
+        return Ok(decisions);
+    }
+    let mut decisions = if let Some(legacy) = legacy_files::read(dir, store)? {
+        check_owner(dir, &legacy, cluster, name)?;
+        legacy
+    } else {
+        let shard = Shard { name: name.into(), incarnation: Incarnation(rng.next_u128()) };
+        Decisions::new(cluster, shard)
+    };
+    write(store, &decisions).map_err(damaged)?;
+    decisions.take_changed();
+    legacy_files::remove(dir)?;
+    Ok(decisions)
+}
+
+/// Returns the latest decisions, or `None` if none have been written.
+pub(crate) fn read(store: &Store) -> Result<Option<Decisions>, StoreError> {
+    let Some(json) = store.get_meta(MetaKey::Decisions)? else { return Ok(None) };
+    let decisions = serde_json::from_slice(&json);
+    decisions.map(Some).map_err(|error| StoreError::Corrupt(format!("the decisions: {error}")))
+}
+
+/// Persists the decisions and everything the store committed before them. Blocks.
+pub(crate) fn write(store: &Store, decisions: &Decisions) -> Result<(), StoreError> {
+    let json = serde_json::to_vec(decisions).map_err(std::io::Error::from)?;
+    store.put_meta(MetaKey::Decisions, json.into())
+}
+
+fn check_owner(
+    dir: &Path,
+    decisions: &Decisions,
+    cluster: ClusterId,
+    name: &str,
+) -> Result<(), VolumeError> {
+    let path = dir.to_owned();
+    let found = decisions.cluster();
+    if found != cluster {
+        let (found, expected) = (found.to_string(), cluster.to_string());
+        return Err(VolumeError::OtherCluster { path, found, expected });
+    }
+    let found = &decisions.shard().name;
+    if found != name {
+        let (found, expected) = (found.clone(), name.to_owned());
+        return Err(VolumeError::OtherShard { path, found, expected });
+    }
+    Ok(())
+}

@@ -1,0 +1,481 @@
+//! Shell. The replica's Raft loop: it receives messages, ticks the clock, appends to the log and
+//! applies committed entries.
+//!
+//! The loop does its own disk writes. If the disk hangs, the loop hangs too, and the other replicas
+//! continue as if the whole host had failed.
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use consensus::{
+    Entry, HealthIssue, Message, MessageType, Proposals, Replica, ReplicaId, StartError, TICK,
+    TransferReason, is_spare, transfer_reason, transfer_target,
+};
+use engine::OnCommit;
+use shell::clock::since_boot;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::links::{Event, Links};
+use super::peers::Peers;
+use super::snapshot::SnapshotSender;
+use super::status::Status;
+use super::storage::{Proposal, ReplicaStorage, ReplicatedEngine};
+use super::wire::{Frame, Report};
+use crate::admin::ReplicaApi;
+use crate::config::ReplicaConfig;
+
+/// Intervals of disk maintenance, which also sends a report to the peers, and of audits.
+const REPORT_TICKS: u64 = 5;
+const AUDIT_TICKS: u64 = 100;
+/// A read that lasts this many ticks counts as hung. No ticks pass while the process is paused.
+const MAX_READ_TICKS: u32 = 20;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+const POWER_LOSS_MESSAGE: &str = "its machine has lost power; waiting for a leader, or for all other \
+                               replicas to report their logs";
+
+/// Shutdown signals shared by the threads of the process.
+#[derive(Clone, Default)]
+pub(super) struct ShutdownTokens {
+    /// Cancelled when the process should exit rather than re-execute itself.
+    pub(super) stop: CancellationToken,
+    /// Cancelled when the shard should drain its connections.
+    pub(super) drain: CancellationToken,
+}
+
+/// The lifecycle of the process. It may skip states, but never returns to an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Following,
+    Leading { term: u64 },
+    Draining { term: u64, reason: TransferReason, until: Duration },
+    Transferring { next: ReplicaId, reason: TransferReason, should_wipe: bool, until: Duration },
+    Stopped,
+}
+
+/// Drives the Raft state machine with the replica's storage, connections and timers.
+pub(super) struct RaftLoop {
+    replica: Replica<ReplicaStorage>,
+    role: Role,
+    uses_leases: bool,
+    engine: Arc<ReplicatedEngine>,
+    proposals: UnboundedReceiver<Proposal>,
+    pending: Proposals<OnCommit>,
+    links: Arc<Links>,
+    events: UnboundedReceiver<Event>,
+    peers: Peers,
+    api: ReplicaApi,
+    status: Status,
+    shutdown: ShutdownTokens,
+    n_ticks: u64,
+    reads_hang: bool,
+    /// Set after a power loss, until the replica has caught up with a leader.
+    may_have_lost_entries: bool,
+}
+
+impl RaftLoop {
+    pub(super) fn start(
+        disk: ReplicaStorage,
+        config: &ReplicaConfig,
+        links: Arc<Links>,
+        events: UnboundedReceiver<Event>,
+        api: ReplicaApi,
+        shutdown: ShutdownTokens,
+    ) -> Result<Self, StartError> {
+        let (proposer, proposals) = unbounded_channel();
+        let engine = Arc::new(disk.engine(proposer));
+        let may_have_lost_entries = disk.may_have_lost_entries()?;
+        if may_have_lost_entries {
+            tracing::warn!("{POWER_LOSS_MESSAGE}");
+        } else {
+            disk.mark_intact()?;
+        }
+        let (replica, committed) = Replica::start(disk.id(), disk, since_boot())?;
+        let mut raft_loop = Self {
+            replica,
+            role: Role::Following,
+            uses_leases: config.uses_leases,
+            engine,
+            proposals,
+            pending: Proposals::default(),
+            peers: Peers::new(Arc::clone(&links)),
+            links,
+            events,
+            api,
+            status: Status::default(),
+            shutdown,
+            n_ticks: 0,
+            reads_hang: false,
+            may_have_lost_entries,
+        };
+        raft_loop.apply(&committed)?;
+        // Publish the state before serving it, so the replica is never mistaken for an empty one.
+        raft_loop.maintain_storage()?;
+        raft_loop.publish();
+        Ok(raft_loop)
+    }
+
+    /// The engine that the shard uses once this replica is the leader.
+    pub(super) fn engine(&self) -> Arc<ReplicatedEngine> {
+        Arc::clone(&self.engine)
+    }
+
+    /// Runs until the process must exit or re-execute itself.
+    pub(super) async fn run(&mut self) -> io::Result<()> {
+        let (mut ticks, mut membership) = (interval(TICK), self.api.membership.subscribe());
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        membership.mark_changed();
+        while self.role != Role::Stopped {
+            let due = self.replica.next_due();
+            let is_due =
+                async { sleep(due.unwrap_or_default().saturating_sub(since_boot())).await };
+            tokio::select! {
+                () = is_due, if due.is_some() => self.send(Vec::new()),
+                Some(event) = self.events.recv() => self.handle_event(event)?,
+                Some(Proposal { entry, done }) = self.proposals.recv() => {
+                    self.pending.push(self.replica.propose(entry), done);
+                }
+                () = self.engine.lease.confirmation_requested() => self.replica.confirm_leadership(since_boot()),
+                Ok(()) = membership.changed() => self.peers.set_membership(membership.borrow_and_update().clone()),
+                _ = ticks.tick() => self.tick()?,
+            }
+            while self.role != Role::Stopped
+                && let Ok(event) = self.events.try_recv()
+            {
+                self.handle_event(event)?;
+            }
+            self.replica.tick(since_boot());
+            self.write().await?;
+            self.advance()?;
+        }
+        let is_clean_shutdown = self.shutdown.stop.is_cancelled() && !self.may_have_lost_entries;
+        if is_clean_shutdown { self.replica.log().close() } else { Ok(()) }
+    }
+
+    fn handle_event(&mut self, event: Event) -> io::Result<()> {
+        match event {
+            Event::Raft(message) => self.receive(message)?,
+            Event::SnapshotReceived(message, files) => {
+                // raft-rs handles one snapshot at a time. The sender of any other will retry.
+                if self.replica.log().staged.is_none() {
+                    self.replica.log().staged = Some(files);
+                    self.receive(message)?;
+                }
+            }
+            Event::Connected(host, replica, frames) => {
+                self.peers.on_connected(host, replica, frames);
+                self.replica.on_peer_connected();
+            }
+            Event::Reported(host, report) => self.on_report(&host, report),
+            Event::Disconnected(host) => self.peers.on_disconnected(&host),
+            Event::SnapshotProgress(replica, percent) => {
+                drop(self.status.snapshots.insert(replica, percent))
+            }
+            Event::SnapshotFinished(replica, succeeded) => {
+                self.status.snapshots.remove(&replica);
+                self.replica.report_snapshot(replica, succeeded);
+                // The snapshot may be ahead of an audit that its receiver has yet to apply.
+                self.replica.log().digest = None;
+            }
+            Event::Stop => {
+                // Report the shutdown, or the next leader might transfer leadership right back.
+                self.links.report.send_modify(|it| it.health_issue = Some(HealthIssue::Stopping));
+                match self.role {
+                    Role::Following => {
+                        self.transfer_leadership(TransferReason::Unhealthy(HealthIssue::Stopping))
+                    }
+                    _ => self.run_leader_duties(),
+                }
+            }
+            Event::Drained => {
+                if let Role::Draining { reason, .. } = self.role {
+                    self.transfer_leadership(reason);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn allows(&self, message: &Message) -> bool {
+        !self.may_have_lost_entries
+            || self.peers.vote_guard(self.replica.id(), self.replica.members()).allows(message)
+    }
+
+    fn receive(&mut self, message: Message) -> io::Result<()> {
+        if !self.allows(&message) {
+            return Ok(());
+        }
+        if message.msg_type == MessageType::MsgTimeoutNow {
+            self.status.transfer_term = Some(message.term);
+        }
+        match self.replica.receive(message, since_boot()) {
+            Ok(()) => Ok(()),
+            Err(fault) => self.wipe(&fault.to_string()),
+        }
+    }
+
+    fn on_report(&mut self, host: &str, report: Report) {
+        if let Some(replica) = self.peers.on_report(host, report)
+            && let Some((own, other)) = self.replica.log().digest.zip(report.digest)
+            && self.replica.is_leader()
+            && own.index == other.index
+            && own != other
+            && self.status.diverged.insert(replica)
+        {
+            self.api.metrics.divergences.inc();
+            tracing::error!(host, index = own.index, "audit found that a replica has diverged");
+        }
+    }
+
+    fn tick(&mut self) -> io::Result<()> {
+        self.n_ticks += 1;
+        self.reads_hang = self.engine.reads.poll() >= MAX_READ_TICKS;
+        if self.may_have_lost_entries && self.replica.has_caught_up() {
+            self.replica.log().mark_intact()?;
+            self.may_have_lost_entries = false;
+        }
+        if self.n_ticks.is_multiple_of(REPORT_TICKS) {
+            self.maintain_storage()?;
+        }
+        if self.n_ticks.is_multiple_of(AUDIT_TICKS) {
+            let audit = self.replica.log().audit();
+            self.replica.propose(audit);
+        }
+        self.run_leader_duties();
+        self.publish();
+        Ok(())
+    }
+
+    fn maintain_storage(&mut self) -> io::Result<()> {
+        let followers = self.replica.followers(since_boot());
+        let lagging = followers.iter().filter(|it| it.in_sync_for.is_none()).map(|it| it.id);
+        let disk = self.replica.log();
+        disk.compact(&lagging.collect::<Vec<_>>()).map_err(io::Error::other)?;
+        let (free_bytes, health_issue) = disk.maintain().map_err(io::Error::other)?;
+        let health_issue =
+            self.shutdown.stop.is_cancelled().then_some(HealthIssue::Stopping).or(health_issue);
+        let (digest, last) = (disk.digest, disk.last_entry());
+        self.links.report.send_replace(Report { health_issue, free_bytes, digest, last });
+        let voters = followers.iter().filter(|it| it.is_voter);
+        let free = voters.filter_map(|it| Some(self.peers.get(it.id)?.report?.free_bytes));
+        *self.engine.peer_free_bytes.lock() = free.collect();
+        Ok(())
+    }
+
+    fn health_issue(&self) -> Option<HealthIssue> {
+        let stopping = self.shutdown.stop.is_cancelled().then_some(HealthIssue::Stopping);
+        stopping.or(self.reads_hang.then_some(HealthIssue::DiskHangs)).or(self
+            .links
+            .report
+            .borrow()
+            .health_issue)
+    }
+
+    /// Starts a leadership transfer if needed, or else moves towards the desired membership.
+    fn run_leader_duties(&mut self) {
+        let Role::Leading { term } = self.role else { return };
+        let (now, own) = (since_boot(), self.replica.id());
+        let others = self.peers.with_fitness(&self.replica.followers(now));
+        match transfer_reason(
+            self.peers.fitness(&self.links.assignment.host, self.health_issue()),
+            &others,
+        ) {
+            // Draining could not finish while the disk hangs.
+            Some(reason @ TransferReason::Unhealthy(HealthIssue::DiskHangs)) => {
+                self.transfer_leadership(reason)
+            }
+            Some(reason) => {
+                self.role = Role::Draining { term, reason, until: now + DRAIN_TIMEOUT };
+                self.shutdown.drain.cancel();
+            }
+            None => {
+                let desired = self.peers.desired(own);
+                // The leader remains a member until a desired replica can take over.
+                let known: Vec<_> = desired.iter().flatten().copied().chain([own]).collect();
+                if desired.is_empty() || desired.contains(&None) {
+                    self.replica.add_learners(&known);
+                } else {
+                    self.replica.reconcile_members(&known);
+                }
+            }
+        }
+    }
+
+    fn transfer_leadership(&mut self, reason: TransferReason) {
+        let now = since_boot();
+        let others = self.peers.with_fitness(&self.replica.followers(now));
+        let Some(next) = transfer_target(&others) else {
+            self.role = Role::Stopped;
+            return;
+        };
+        let to = self.peers.get(next).map(|connected| &connected.host);
+        if matches!(reason, TransferReason::Unhealthy(health_issue) if health_issue != HealthIssue::Stopping)
+        {
+            tracing::warn!(to, "transferring leadership: {reason}");
+        } else {
+            tracing::info!(to, "transferring leadership: {reason}");
+        }
+        // Revoke the lease before the target can start its election.
+        self.engine.lease.renew(None, None);
+        self.replica.transfer_leadership(next);
+        let should_wipe =
+            reason == TransferReason::Unhealthy(HealthIssue::Unreadable) && is_spare(&others);
+        self.role = Role::Transferring { next, reason, should_wipe, until: now + TRANSFER_TIMEOUT };
+    }
+
+    /// Renews the lease and makes any role transition that is due.
+    fn advance(&mut self) -> io::Result<()> {
+        let (now, is_leader) = (since_boot(), self.replica.is_leader());
+        // Until this holds, the new leader may need this replica's vote and acknowledgements: a
+        // group of four voters, as before this one is removed, tolerates only one failure.
+        let is_transfer_complete =
+            || !is_leader && self.replica.has_caught_up() && self.replica.voters().len() % 2 == 1;
+        match self.role {
+            Role::Following if self.replica.confirmed_at().is_some() => {
+                self.role = Role::Leading { term: self.replica.term() };
+                self.publish();
+            }
+            Role::Leading { term } | Role::Draining { term, .. }
+                if !is_leader || term != self.replica.term() =>
+            {
+                if !self.shutdown.stop.is_cancelled() {
+                    let reason = if term != self.replica.term() {
+                        "another replica has started a higher term"
+                    } else if self.replica.members().voters.contains(&self.replica.id()) {
+                        "no quorum is responding"
+                    } else {
+                        "this replica is being removed from its group"
+                    };
+                    tracing::warn!(term, "stepping down: {reason}");
+                }
+                self.role = Role::Stopped;
+            }
+            Role::Draining { reason, until, .. } if now >= until => {
+                self.transfer_leadership(reason)
+            }
+            Role::Transferring { next, reason, .. }
+                if is_leader && self.peers.get(next).is_none() =>
+            {
+                self.transfer_leadership(reason);
+            }
+            Role::Transferring { should_wipe: true, .. } if is_transfer_complete() => {
+                self.wipe(&HealthIssue::Unreadable.to_string())?;
+            }
+            Role::Transferring { until, .. } if is_transfer_complete() || now >= until => {
+                self.role = Role::Stopped;
+            }
+            _ => {}
+        }
+        if let Role::Leading { .. } | Role::Draining { .. } = self.role {
+            let until = self.replica.lease_expiry().filter(|_| self.uses_leases);
+            self.engine.lease.renew(until, self.replica.confirmed_at());
+        }
+        Ok(())
+    }
+
+    fn wipe(&mut self, reason: &str) -> io::Result<()> {
+        tracing::warn!("wiping this replica to rejoin from a snapshot: {reason}");
+        self.role = Role::Stopped;
+        self.replica.log().mark_empty()
+    }
+
+    /// Persists and applies the pending Raft state until there is none left.
+    async fn write(&mut self) -> io::Result<()> {
+        if !self.replica.is_leader() {
+            // This replica may be about to vote for another one.
+            self.engine.lease.renew(None, None);
+        }
+        while self.role != Role::Stopped
+            && let Some((pending, messages)) = self.replica.begin_write()
+        {
+            if pending.write.snapshot.is_some() {
+                tracing::info!("restarting to install the leader's snapshot");
+                self.role = Role::Stopped;
+                return pending.write.store(self.replica.log());
+            }
+            self.send(messages);
+            if !pending.write.entries.is_empty() {
+                // The replica is catching up from the log, so it no longer needs a snapshot.
+                *self.links.snapshot_error.lock() = None;
+                if self.replica.is_leader() {
+                    // Send the entries now, so that the followers write them in parallel.
+                    yield_to_links().await;
+                }
+            }
+            let (messages, committed) = self.replica.end_write(pending, since_boot())?;
+            self.send(messages);
+            if !committed.is_empty() && !self.replica.is_leader() {
+                // Acknowledge first: the leader need not wait for the memtable update.
+                yield_to_links().await;
+            }
+            self.apply(&committed)?;
+        }
+        self.replica.log().staged = None;
+        Ok(())
+    }
+
+    fn apply(&mut self, committed: &[Entry]) -> io::Result<()> {
+        let members = self.replica.members_after(committed);
+        self.replica.log().apply(committed, members).map_err(io::Error::other)?;
+        self.api.metrics.entries.inc_by(committed.len() as u64);
+        committed.iter().filter_map(|entry| self.pending.release(entry)).for_each(|done| done());
+        Ok(())
+    }
+
+    fn send(&mut self, messages: Vec<Message>) {
+        let messages = self.replica.pace(messages, since_boot());
+        for message in messages.into_iter().filter(|message| self.allows(message)) {
+            match (self.peers.get(message.to), message.msg_type) {
+                (Some(connected), MessageType::MsgSnapshot) => {
+                    let (links, engine, api) =
+                        (Arc::clone(&self.links), self.engine(), self.api.clone());
+                    let (host, address) = (connected.host.clone(), connected.address.clone());
+                    tokio::spawn(
+                        SnapshotSender { links, engine, api, host, address, message }.run(),
+                    );
+                }
+                // raft-rs pauses replication to this peer until it gets the snapshot's result.
+                (None, MessageType::MsgSnapshot) => {
+                    self.links.notify(Event::SnapshotFinished(message.to, false));
+                }
+                // A failed send is detected by the task that reads from the link.
+                (Some(connected), _) => drop(connected.frames.send(Frame::Raft(message).encode())),
+                (None, _) => {}
+            }
+        }
+    }
+
+    fn publish(&mut self) {
+        let is_serving = matches!(self.role, Role::Leading { .. } | Role::Draining { .. });
+        let health_issue = self.health_issue().map(|health_issue| health_issue.to_string());
+        let health_issue = health_issue.or_else(|| self.links.snapshot_error.lock().clone());
+        let power_loss = self.may_have_lost_entries.then(|| POWER_LOSS_MESSAGE.to_owned());
+        let (health_issue, now) = (health_issue.or(power_loss), since_boot());
+        self.status.publish(
+            &self.api,
+            &mut self.replica,
+            &self.peers,
+            is_serving,
+            health_issue,
+            now,
+        );
+    }
+}
+
+/// Yields to the tasks that are ready. Unlike tokio's `yield_now`, this causes no system call.
+async fn yield_to_links() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}

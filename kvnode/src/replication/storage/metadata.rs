@@ -1,0 +1,83 @@
+//! Shell. `copy.json`, which stores a replica's identity and its Raft hard state.
+
+use std::path::Path;
+
+use consensus::ReplicaId;
+use engine::OpenError;
+use engine::durable_file::{if_exists, replace, sync_dir};
+use serde::{Deserialize, Serialize};
+use shell::rng::{OsRng, Rng as _};
+
+use crate::config::ReplicaAssignment;
+
+const FILE: &str = "copy.json";
+const FORMAT: u32 = 1;
+
+/// The contents of `copy.json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ReplicaMetadata {
+    format: u32,
+    #[serde(rename = "copy")]
+    pub(super) replica: ReplicaId,
+    #[serde(flatten)]
+    pub(super) assignment: ReplicaAssignment,
+    pub(super) content: Content,
+    pub(super) term: u64,
+    /// The replica voted for in `term`, or 0 for none.
+    pub(super) vote: ReplicaId,
+    /// The membership changes up to this index are committed.
+    pub(super) committed: u64,
+}
+
+/// Whether the replica's store holds valid data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Content {
+    /// The store is not valid until the replica has received a snapshot.
+    Empty,
+    /// The store holds a prefix of the committed log.
+    #[serde(rename = "whole")]
+    Initialized,
+}
+
+impl ReplicaAssignment {
+    pub(super) fn new_replica_id(&self) -> ReplicaId {
+        consensus::replica_id(crc32fast::hash(self.host.as_bytes()), OsRng.next_u64() as u32)
+    }
+}
+
+impl ReplicaMetadata {
+    pub(super) const fn new(
+        replica: ReplicaId,
+        assignment: ReplicaAssignment,
+        content: Content,
+    ) -> Self {
+        Self { format: FORMAT, replica, assignment, content, term: 1, vote: 0, committed: 0 }
+    }
+
+    /// Reads the file. Returns `None` if the directory does not hold a replica.
+    pub(super) fn load(dir: &Path) -> Result<Option<Self>, OpenError> {
+        let path = dir.join(FILE);
+        let json = if_exists(std::fs::read(&path)).map_err(|it| OpenError::from_io(&path, it))?;
+        let Some(json) = json else { return Ok(None) };
+        let read = serde_json::from_slice(&json).ok().filter(|_| ring::has_valid_checksum(&json));
+        match read {
+            Some(Self { format: FORMAT, .. }) => Ok(read),
+            Some(Self { format: found, .. }) => {
+                Err(OpenError::Newer { path, found, supported: FORMAT })
+            }
+            None => Err(OpenError::damaged(path, "its content or checksum is invalid")),
+        }
+    }
+
+    /// Deletes the file durably.
+    pub(super) fn remove(dir: &Path) -> std::io::Result<()> {
+        if_exists(std::fs::remove_file(dir.join(FILE)))?;
+        sync_dir(dir)
+    }
+
+    /// Replaces the file atomically and durably.
+    pub(super) fn store(&self, dir: &Path) -> std::io::Result<()> {
+        replace(&dir.join(FILE), ring::seal(&serde_json::to_string_pretty(self)?).as_bytes())
+    }
+}

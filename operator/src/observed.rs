@@ -1,0 +1,316 @@
+//! Pure. The observed state of one cluster: its pods, PVCs, StatefulSet, nodes and replicas.
+
+mod nodes;
+mod replication;
+mod volumes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crd::names::{
+    CLUSTER_ID_LABEL, Component, STORAGE_HTTP_PORT, STORAGE_PEER_PORT, STORAGE_RESP_PORT,
+};
+use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
+use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodStatus};
+use kube::ResourceExt;
+use shard_api::ShardAddresses;
+
+pub(crate) use self::nodes::{NodeHealth, ObservedNode, ZONE};
+pub(crate) use self::replication::{ObservedGroup, ObservedReplication};
+pub(crate) use self::volumes::{KeepReason, ObservedVolume, ReplacementCause, VolumeDecision};
+use crate::quantity::bytes;
+
+/// The annotation on the PVC of a retired shard. Its value is the shard's incarnation, or `unused`
+/// if the shard never joined. Other PVCs are deleted only by the rule in [`crate::healing`].
+pub(crate) const RETIRED: &str = "ringkv.dev/retired";
+
+/// The number of restarts from which a container counts as crash-looping.
+const CRASH_LOOP_RESTARTS: i32 = 2;
+
+/// Exit codes that indicate a node reboot or shutdown rather than a crash.
+const EXTERNAL_EXIT_CODES: [i32; 3] = [0, 137, 255];
+/// The finalizer that Kubernetes removes from a PVC once no pod uses it.
+const PVC_PROTECTION: &str = "kubernetes.io/pvc-protection";
+
+const REVISION_LABEL: &str = "controller-revision-hash";
+
+/// The observed state of one cluster, apart from the KvCluster itself.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ObservedState {
+    pub(crate) stateful_set: Option<ObservedStatefulSet>,
+    /// Storage pods by name.
+    pub(crate) pods: BTreeMap<String, ObservedPod>,
+    /// PVCs by pod name.
+    pub(crate) pvcs: BTreeMap<String, ObservedPvc>,
+    /// The number of available routers.
+    pub(crate) routers_available: i32,
+    /// Whether the routers' Deployment has finished its rollout.
+    pub(crate) are_routers_current: bool,
+    /// The images of all storage pods and routers, including terminating ones.
+    pub(crate) images: BTreeSet<String>,
+    /// Nodes by name. Empty if the operator may not read them.
+    pub(crate) nodes: Arc<BTreeMap<String, ObservedNode>>,
+    /// PersistentVolumes by pod name. Empty if the operator may not read them.
+    pub(crate) volumes: BTreeMap<String, ObservedVolume>,
+    /// Whether the nodes and volumes may be outdated or incomplete because a watch is failing. They
+    /// must not be used to move a pod or to delete a PVC then.
+    pub(crate) is_infrastructure_stale: bool,
+    /// The nodes that were found to have room for another storage pod.
+    pub(crate) nodes_with_room: BTreeSet<String>,
+    /// The state of the replicas, as the storage pods report it.
+    pub(crate) replication: ObservedReplication,
+}
+
+/// The observed state of the StatefulSet.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ObservedStatefulSet {
+    pub(crate) resource_version: Option<String>,
+    pub(crate) replicas: i32,
+    /// The revision of the current pod template, once the StatefulSet controller has observed it.
+    pub(crate) update_revision: Option<String>,
+    /// The size in the PVC template, which is immutable.
+    pub(crate) pvc_size: Option<String>,
+}
+
+/// The observed state of a storage pod.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ObservedPod {
+    pub(crate) uid: String,
+    pub(crate) revision: String,
+    pub(crate) is_ready: bool,
+    pub(crate) is_terminating: bool,
+    pub(crate) address: Option<String>,
+    /// Whether the storage container is running.
+    pub(crate) is_running: bool,
+    /// Whether the startup probe has passed, which means that recovery has finished.
+    pub(crate) is_started: bool,
+    /// Why the pod cannot run: it is unschedulable, cannot pull its image, or keeps crashing.
+    pub(crate) failure: Option<String>,
+    pub(crate) node_name: Option<String>,
+    /// The pod's zone, if Kubernetes labels pods with it.
+    pub(crate) zone: Option<String>,
+}
+
+/// The observed state of a storage pod's PVC.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ObservedPvc {
+    pub(crate) name: String,
+    pub(crate) uid: String,
+    pub(crate) resource_version: String,
+    pub(crate) is_terminating: bool,
+    /// Whether it has ever been bound to a volume.
+    pub(crate) is_bound: bool,
+    /// The value of the [`RETIRED`] annotation.
+    pub(crate) retired: Option<String>,
+    /// The requested size.
+    pub(crate) size: String,
+    /// The actual size of its volume.
+    pub(crate) capacity: String,
+    /// The storage driver's error for the last expansion, if that failed.
+    pub(crate) resize_error: Option<String>,
+    /// The ID of the cluster that it was created for.
+    pub(crate) cluster_id: Option<String>,
+    /// The name of its PersistentVolume.
+    pub(crate) volume: Option<String>,
+    /// Whether Kubernetes reports that its PersistentVolume no longer exists.
+    pub(crate) is_lost: bool,
+    /// The finalizers of other controllers, which delay its deletion.
+    pub(crate) finalizers: Vec<String>,
+    /// The UIDs of its owners.
+    pub(crate) owners: Vec<String>,
+}
+
+impl ObservedStatefulSet {
+    pub(crate) fn of(set: &StatefulSet) -> Self {
+        let (metadata, spec) = (&set.metadata, set.spec.as_ref());
+        let status = set.status.as_ref();
+        let status = status.filter(|status| status.observed_generation == metadata.generation);
+        let pvc = spec.and_then(|spec| spec.volume_claim_templates.as_ref()?.first());
+        Self {
+            resource_version: metadata.resource_version.clone(),
+            replicas: spec.and_then(|spec| spec.replicas).unwrap_or(0),
+            update_revision: status.and_then(|status| status.update_revision.clone()),
+            pvc_size: pvc.map(requested_size),
+        }
+    }
+}
+
+impl ObservedPod {
+    pub(crate) fn of(pod: &Pod) -> Self {
+        let none = PodStatus::default();
+        let status = pod.status.as_ref().unwrap_or(&none);
+        let mut conditions = status.conditions.iter().flatten();
+        let is_ready = conditions.any(|one| one.type_ == "Ready" && one.status == "True");
+        let has_ended = matches!(status.phase.as_deref(), Some("Failed" | "Succeeded"));
+        // Ignore sidecars.
+        let mut containers = status.container_statuses.iter().flatten();
+        let container = containers.find(|one| one.name == Component::Storage.as_str());
+        let runs = |one: &ContainerStatus| one.state.as_ref()?.running.as_ref().map(drop);
+        Self {
+            uid: pod.uid().unwrap_or_default(),
+            revision: pod.labels().get(REVISION_LABEL).cloned().unwrap_or_default(),
+            is_ready,
+            is_terminating: pod.metadata.deletion_timestamp.is_some(),
+            address: status.pod_ip.clone().filter(|_| !has_ended),
+            is_running: container.and_then(runs).is_some(),
+            is_started: container.is_some_and(|one| one.started == Some(true)),
+            failure: pod_failure(status).filter(|_| !is_ready),
+            node_name: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+            zone: pod.labels().get(ZONE).cloned(),
+        }
+    }
+}
+
+/// Whether all pods of the Deployment's current template have become available. This stays true if
+/// one of them fails later.
+pub(crate) fn is_rolled_out(deployment: &Deployment) -> bool {
+    let (Some(spec), Some(status)) = (&deployment.spec, &deployment.status) else { return false };
+    let mut conditions = status.conditions.iter().flatten();
+    status.observed_generation == deployment.metadata.generation
+        && status.updated_replicas == spec.replicas
+        && status.replicas == spec.replicas
+        && conditions.any(|one| one.reason.as_deref() == Some("NewReplicaSetAvailable"))
+}
+
+/// Returns why a pod cannot run, as the scheduler or kubelet reports it. Ignores transient states.
+fn pod_failure(status: &PodStatus) -> Option<String> {
+    let unscheduled = status.conditions.iter().flatten().find(|one| {
+        one.type_ == "PodScheduled"
+            && one.status == "False"
+            && one.reason.as_deref() == Some("Unschedulable")
+    });
+    if let Some(condition) = unscheduled {
+        let why = condition.message.as_deref().unwrap_or("no reason given");
+        return Some(format!("it cannot be scheduled: {why}"));
+    }
+    status.container_statuses.iter().flatten().find_map(container_failure)
+}
+
+fn container_failure(container: &ContainerStatus) -> Option<String> {
+    let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
+    let backs_off = waiting.and_then(|it| it.reason.as_deref()) == Some("CrashLoopBackOff");
+    let ended = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
+    let crash = ended.filter(|ended| {
+        backs_off
+            || !EXTERNAL_EXIT_CODES.contains(&ended.exit_code)
+            || ended.reason.as_deref() == Some("OOMKilled")
+    });
+    if let Some(ended) = crash.filter(|_| container.restart_count >= CRASH_LOOP_RESTARTS) {
+        let code = ended.exit_code;
+        return Some(format!("it keeps exiting with code {code}; see kubectl logs --previous"));
+    }
+    let waiting = waiting?;
+    let reason = waiting.reason.as_deref().filter(|reason| {
+        !matches!(*reason, "ContainerCreating" | "PodInitializing" | "CrashLoopBackOff")
+    })?;
+    Some(match &waiting.message {
+        Some(message) => format!("{reason}: {message}"),
+        None => reason.to_owned(),
+    })
+}
+
+impl ObservedPvc {
+    pub(crate) fn of(pvc: &PersistentVolumeClaim) -> Self {
+        let status = pvc.status.as_ref();
+        let capacity = status.and_then(|status| status.capacity.as_ref()?.get("storage"));
+        let volume = pvc.spec.as_ref().and_then(|spec| spec.volume_name.clone());
+        let finalizers = pvc.finalizers().iter().filter(|it| *it != PVC_PROTECTION);
+        Self {
+            name: pvc.name_any(),
+            uid: pvc.uid().unwrap_or_default(),
+            resource_version: pvc.resource_version().unwrap_or_default(),
+            is_terminating: pvc.metadata.deletion_timestamp.is_some(),
+            is_bound: volume.is_some(),
+            retired: pvc.annotations().get(RETIRED).cloned(),
+            size: requested_size(pvc),
+            capacity: capacity.map(|size| size.0.clone()).unwrap_or_default(),
+            resize_error: resize_error(pvc),
+            cluster_id: pvc.labels().get(CLUSTER_ID_LABEL).cloned(),
+            volume,
+            is_lost: status.and_then(|status| status.phase.as_deref()) == Some("Lost"),
+            finalizers: finalizers.cloned().collect(),
+            owners: pvc.owner_references().iter().map(|owner| owner.uid.clone()).collect(),
+        }
+    }
+}
+
+fn requested_size(pvc: &PersistentVolumeClaim) -> String {
+    let resources = pvc.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+    let size = resources.and_then(|resources| resources.requests.as_ref()?.get("storage"));
+    size.map(|size| size.0.clone()).unwrap_or_default()
+}
+
+fn resize_error(pvc: &PersistentVolumeClaim) -> Option<String> {
+    let mut conditions = pvc.status.as_ref()?.conditions.iter().flatten();
+    let error = conditions.find(|one| {
+        one.status == "True" && matches!(&*one.type_, "ControllerResizeError" | "NodeResizeError")
+    })?;
+    Some(error.message.as_ref().unwrap_or(&error.type_).clone())
+}
+
+impl ObservedState {
+    /// The names of the pods whose PVC is bound and not terminating.
+    pub(crate) fn pods_with_volume(&self) -> impl Iterator<Item = &String> {
+        let stays = |pvc: &ObservedPvc| pvc.is_bound && !pvc.is_terminating;
+        self.pvcs.iter().filter(move |(_, pvc)| stays(pvc)).map(|(pod_name, _)| pod_name)
+    }
+
+    /// Whether any pod is new or still recovering its data. A pod that cannot run does not count.
+    pub(crate) fn is_any_starting(&self) -> bool {
+        self.pods.values().any(|pod| {
+            !pod.is_ready && !pod.is_started && (pod.is_running || pod.failure.is_none())
+        })
+    }
+
+    /// The names of the terminating storage pods.
+    pub(crate) fn terminating_pods(&self) -> impl Iterator<Item = &str> {
+        self.pods.iter().filter(|(_, pod)| pod.is_terminating).map(|(name, _)| name.as_str())
+    }
+
+    /// Whether replica placement may have work to do once a timer expires or a node is added.
+    pub(crate) fn is_placement_pending(&self) -> bool {
+        let is_any_unreachable =
+            self.pods_with_volume().any(|it| self.is_unreachable(it) && self.pods.contains_key(it));
+        !self.replication.groups.is_empty()
+            && (is_any_unreachable
+                || self.is_infrastructure_stale
+                || !self.replication.is_settled()
+                || !self.colocated_pods().is_empty())
+    }
+
+    /// Whether a storage pod does not respond to the operator, or does not exist.
+    pub(crate) fn is_unreachable(&self, pod: &str) -> bool {
+        !self.replication.reachable.contains_key(pod)
+    }
+
+    /// The capacity of the largest volume, as its PVC reports it.
+    pub(crate) fn largest_volume(&self) -> Option<&str> {
+        let sizes = self.pvcs.values().filter(|one| !one.is_terminating);
+        let sizes = sizes.filter_map(|one| Some((bytes(&one.capacity)?, &*one.capacity)));
+        sizes.max().map(|(_, size)| size)
+    }
+
+    /// Whether the pod of every volume has an address. Without a ring document, nothing may be
+    /// decided until then: any volume may hold data, or the latest ring document.
+    pub(crate) fn all_volumes_have_address(&self) -> bool {
+        let has_address =
+            |pod_name| self.pods.get(pod_name).is_some_and(|pod| pod.address.is_some());
+        self.pods_with_volume().all(has_address)
+    }
+
+    /// The listen addresses of each storage pod that has an IP address.
+    pub(crate) fn addresses(&self) -> BTreeMap<String, ShardAddresses> {
+        let reached = self.pods.iter().filter_map(|(name, pod)| {
+            let ip = pod.address.as_ref()?;
+            let host = if ip.contains(':') { format!("[{ip}]") } else { ip.clone() };
+            let at = |port: u16| format!("{host}:{port}");
+            let (resp, http, peer) =
+                (at(STORAGE_RESP_PORT), at(STORAGE_HTTP_PORT), at(STORAGE_PEER_PORT));
+            Some((name.clone(), ShardAddresses { resp, http, peer }))
+        });
+        reached.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

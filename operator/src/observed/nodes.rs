@@ -1,0 +1,109 @@
+//! Pure. The observed state of nodes, and which storage pods share a node or a zone.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{Node, Taint};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::ResourceExt as _;
+use placement::Site;
+
+use super::ObservedState;
+
+/// The zone label of a node or pod.
+pub(crate) const ZONE: &str = "topology.kubernetes.io/zone";
+
+/// The observed state of a Node.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ObservedNode {
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) taints: Vec<Taint>,
+    /// Whether the node is unschedulable, as it is during a drain.
+    pub(crate) is_cordoned: bool,
+    pub(crate) health: NodeHealth,
+    /// The resources that are available to pods.
+    pub(crate) allocatable: BTreeMap<String, Quantity>,
+}
+
+/// The `Ready` condition of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum NodeHealth {
+    #[default]
+    Ready,
+    /// Its kubelet reports a problem, as it does while the node boots. Its disks are still there.
+    NotReady,
+    /// Its kubelet has stopped reporting.
+    Unreachable,
+}
+
+impl ObservedNode {
+    pub(crate) fn of(node: &Node) -> Self {
+        let (spec, status) = (node.spec.as_ref(), node.status.as_ref());
+        let mut conditions = status.into_iter().flat_map(|it| it.conditions.iter().flatten());
+        let health = match conditions.find(|it| it.type_ == "Ready").map(|it| &*it.status) {
+            Some("True") => NodeHealth::Ready,
+            Some("Unknown") => NodeHealth::Unreachable,
+            _ => NodeHealth::NotReady,
+        };
+        Self {
+            labels: node.labels().clone(),
+            taints: spec.and_then(|spec| spec.taints.clone()).unwrap_or_default(),
+            is_cordoned: spec.and_then(|spec| spec.unschedulable) == Some(true),
+            health,
+            allocatable: status.and_then(|status| status.allocatable.clone()).unwrap_or_default(),
+        }
+    }
+}
+
+impl ObservedState {
+    /// Whether the operator has no current view of the nodes and volumes.
+    pub(crate) fn lacks_infrastructure(&self) -> bool {
+        self.is_infrastructure_stale || self.nodes.is_empty()
+    }
+
+    /// The node that a storage pod is scheduled on.
+    pub(crate) fn node(&self, pod: &str) -> Option<&ObservedNode> {
+        self.nodes.get(self.pods.get(pod)?.node_name.as_ref()?)
+    }
+
+    /// The name of a storage pod's node, if that node is unreachable.
+    pub(crate) fn unreachable_node(&self, pod: &str) -> Option<&String> {
+        self.node(pod).filter(|it| it.health == NodeHealth::Unreachable)?;
+        self.pods.get(pod)?.node_name.as_ref()
+    }
+
+    /// The node and zone of a storage pod, once it is scheduled.
+    pub(crate) fn site(&self, name: &str) -> Option<Site> {
+        let pod = self.pods.get(name).filter(|pod| pod.node_name.is_some())?;
+        let zone = pod.zone.as_ref().or_else(|| self.node(name)?.labels.get(ZONE));
+        Some(Site { node: pod.node_name.clone(), zone: zone.cloned() })
+    }
+
+    /// The storage pods on a node.
+    pub(crate) fn pods_on<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a String> {
+        let pods = self.pods.iter().filter(move |(_, pod)| pod.node_name.as_deref() == Some(node));
+        pods.map(|(name, _)| name)
+    }
+
+    /// Whether every pod that should have a replica is scheduled, so [`Self::crowded`] is complete.
+    pub(crate) fn are_all_placed(&self) -> bool {
+        let mut hosts = self.replication.groups.values().flat_map(|group| &group.desired_hosts);
+        hosts.all(|host| self.site(host).is_some())
+    }
+
+    /// The pods that share a node or zone with another replica of one of their shards. The value is
+    /// true for a shared node, and false if only the zone is shared.
+    pub(crate) fn colocated_pods(&self) -> BTreeMap<&str, bool> {
+        let mut colocated = BTreeMap::new();
+        for hosts in self.replication.groups.values().map(|group| &group.desired_hosts) {
+            let sites = || hosts.iter().filter_map(|host| Some((host, self.site(host)?)));
+            for (host, site) in sites() {
+                let others = sites().filter(|(other, _)| *other != host);
+                let shared = others.map(|(_, other)| site.shares(&other)).max();
+                if let Some((node, _)) = shared.filter(|shared| *shared != (false, false)) {
+                    *colocated.entry(host.as_str()).or_default() |= node;
+                }
+            }
+        }
+        colocated
+    }
+}

@@ -1,0 +1,41 @@
+//! Pure. The observed state of a cluster's replicas, which determines which pods can be disrupted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(crate) use placement::ObservedGroup;
+
+use super::VolumeDecision;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ObservedReplication {
+    /// Whether any shard is replicated, or should be.
+    pub(crate) is_enabled: bool,
+    /// The replica groups, by shard.
+    pub(crate) groups: BTreeMap<String, ObservedGroup>,
+    /// The reachable pods, each with its number of replicas.
+    pub(crate) reachable: BTreeMap<String, usize>,
+    /// Pods that were restarted to move them to a free node or zone (the value), but did not move.
+    pub(crate) moved: BTreeSet<(String, String)>,
+    /// The decision for each volume that is unreachable or misplaced, by pod.
+    pub(crate) volumes: BTreeMap<String, VolumeDecision>,
+    /// Storage errors with which pods have rejected commands, including their remedies.
+    pub(crate) rejections: Vec<String>,
+}
+
+impl ObservedReplication {
+    /// Whether every group, except new ones, has all its desired replicas and voters in sync.
+    pub(crate) fn is_in_sync(&self) -> bool {
+        let mut groups = self.groups.values().filter(|group| !group.is_new);
+        groups.all(|group| group.status.in_sync >= group.status.desired.max(group.n_voters))
+    }
+
+    /// Whether every group is in sync on its desired hosts, with no change pending.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.groups.values().all(|group| group.status.settled)
+    }
+
+    /// The groups that have a replica on this pod, or are adding one.
+    pub(crate) fn groups_on<'a>(&'a self, pod: &'a str) -> impl Iterator<Item = &'a ObservedGroup> {
+        self.groups.values().filter(move |group| group.status.hosts.contains_key(pod))
+    }
+}

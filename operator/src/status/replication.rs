@@ -1,0 +1,187 @@
+//! Pure. The parts of the status that describe replication.
+
+use std::collections::BTreeMap;
+
+use crd::{ConditionType, KvClusterStatus, condition_reasons as reason};
+use shard_api::SyncState;
+
+use super::joined;
+use crate::condition::ConditionState;
+use crate::observed::ObservedGroup;
+use crate::view::View;
+
+/// Progress is rounded down to this many percent, since each change writes the status.
+const PERCENT_STEP: u8 = 5;
+const NO_NODE_ACCESS: &str = "the operator cannot read Nodes, PersistentVolumes or VolumeAttachments, so it \
+    will not move pods or replace volumes (check its log and rbac.readNodes)";
+
+impl View<'_> {
+    /// The lowest number of in-sync replicas of any shard in the ring.
+    pub(crate) fn min_in_sync_replicas(&self) -> usize {
+        let complete = |shard: &str| match self.observed.replication.groups.get(shard) {
+            Some(group) => group.status.in_sync,
+            None => self.shard(shard).is_some_and(|one| one.ready).into(),
+        };
+        let listed = self.document.into_iter().flat_map(|document| document.listed());
+        listed.map(|member| complete(&member.name)).min().unwrap_or(0)
+    }
+
+    /// Explains why a replicated shard has no leader. Returns `None` if it has one.
+    pub(super) fn leaderless_cause(&self, shard: &str) -> Option<String> {
+        let group =
+            self.observed.replication.groups.get(shard).filter(|it| it.status.leader.is_none())?;
+        Some(match &group.loss {
+            None => {
+                format!("has no leader: {}", self.describe_replicas([shard]).unwrap_or_default())
+            }
+            Some((last, loss)) => format!(
+                "has only one replica left, on {last}. Restore another replica or, if both are \
+                 permanently lost, accept losing the writes that only they had with: {}",
+                self.acceptance(shard, *loss)
+            ),
+        })
+    }
+
+    /// Names these leaderless shards, and describes the state of their replicas.
+    pub(super) fn without_leader<'a>(
+        &self,
+        shards: impl Iterator<Item = &'a String>,
+    ) -> Option<String> {
+        let shards: Vec<&str> = shards.map(String::as_str).collect();
+        let verb = if shards.len() == 1 { "has" } else { "have" };
+        Some(format!("{} {verb} no leader: {}", shards.join(", "), self.describe_replicas(shards)?))
+    }
+
+    /// Describes replica problems of shards that are still serving. Having too few replicas is
+    /// normal while the replication factor is being raised, but not during recovery.
+    pub(super) fn missing_replicas(&self, before: &KvClusterStatus) -> Option<String> {
+        let degraded = before.condition(ConditionType::Degraded).filter(|it| it.status == "True");
+        let is_recovering = degraded.is_some_and(|it| it.reason != reason::SHARED_MACHINE);
+        let groups =
+            self.observed.replication.groups.iter().filter(|(shard, _)| self.is_listed(shard));
+        let unhealthy = groups.filter(
+            |(
+                _,
+                ObservedGroup {
+                    status: replicas,
+                    desired_hosts: desired,
+                    n_voters,
+                    health_issues,
+                    ..
+                },
+            )| {
+                let is_short = replicas.in_sync < replicas.desired
+                    && (is_recovering
+                        || desired.iter().any(|pod| self.observed.is_unreachable(pod)));
+                replicas.desired > 1 && (is_short || replicas.in_sync < *n_voters)
+                    || !health_issues.is_empty()
+            },
+        );
+        let missing = self.describe_replicas(unhealthy.map(|(shard, _)| shard.as_str()))?;
+        let is_any_unreachable =
+            self.observed.pods.keys().any(|pod| self.observed.is_unreachable(pod));
+        Some(match is_any_unreachable && self.observed.lacks_infrastructure() {
+            true => format!("{missing}; {NO_NODE_ACCESS}"),
+            false => missing,
+        })
+    }
+
+    /// Describes the work that remains until every replica is in its desired place.
+    pub(super) fn replication_progress(&self) -> Option<String> {
+        let (groups, shards) = (&self.observed.replication.groups, self.cluster.shards());
+        if self.cluster.replication_factor > 1
+            && shards.iter().any(|shard| !groups.contains_key(shard))
+        {
+            let why = "replication starts once all pods respond and run one image that supports it";
+            return Some(why.to_owned());
+        }
+        let unsettled =
+            shards.iter().filter(|it| groups.get(*it).is_some_and(|it| !it.status.settled));
+        self.describe_replicas(unsettled.map(String::as_str))
+    }
+
+    /// Builds the `Spread` condition of a replicated cluster.
+    pub(super) fn spread(&self, before: &KvClusterStatus) -> Option<ConditionState> {
+        if self.cluster.replication_factor == 1 || self.observed.replication.groups.is_empty() {
+            return None;
+        }
+        let colocated = self.observed.colocated_pods();
+        let sharing = |node| {
+            let pods = colocated.iter().filter(|(_, shares_node)| **shares_node == node);
+            pods.map(|(pod, _)| (*pod).to_owned()).reduce(|all, pod| format!("{all}, {pod}"))
+        };
+        if let Some(pods) = sharing(true) {
+            let remedy = match self.observed.lacks_infrastructure() {
+                true => NO_NODE_ACCESS,
+                false => "the operator moves a pod as soon as a free node can run it",
+            };
+            let message = format!(
+                "{pods} share a node. If it fails, every shard with two replicas on it becomes \
+                 unavailable and may lose acknowledged writes. Add a node; {remedy}"
+            );
+            return Some(ConditionState::no(reason::SHARED_MACHINE, message));
+        }
+        // An unscheduled pod may return to the node or zone that it shared before.
+        let known =
+            before.condition(ConditionType::Spread).filter(|_| !self.observed.are_all_placed());
+        let was = |reason| {
+            known.filter(|it| it.reason == reason).map(|it| ConditionState::no(reason, &it.message))
+        };
+        let zone = sharing(false).map(|pods| {
+            let message = format!(
+                "{pods} share a zone. If it fails, every shard with two replicas in it becomes \
+                 unavailable. Add a node in another zone; if volumes cannot move between zones, \
+                 also delete the PVC of one of these pods"
+            );
+            ConditionState::no(reason::SHARED_ZONE, message)
+        });
+        let shared = was(reason::SHARED_MACHINE).or(zone).or_else(|| was(reason::SHARED_ZONE));
+        shared.or_else(|| {
+            Some(ConditionState::yes(reason::APART, "each shard's replicas are spread"))
+        })
+    }
+
+    /// Describes the replicas of these shards that are not in their desired state, naming each
+    /// problem of a pod once. Returns `None` if there are no shards.
+    fn describe_replicas<'a>(&self, shards: impl IntoIterator<Item = &'a str>) -> Option<String> {
+        let mut shards = shards.into_iter().peekable();
+        shards.peek()?;
+        let mut problems: BTreeMap<(String, String), Vec<&str>> = BTreeMap::new();
+        for shard in shards {
+            let Some(group) = self.observed.replication.groups.get(shard) else { continue };
+            for (host, standing) in replica_states(group) {
+                let of_pod = || self.observed.pods.get(&host)?.failure.as_ref();
+                let how = match group.health_issues.get(&host).or_else(of_pod) {
+                    Some(failure) => format!("unhealthy ({failure})"),
+                    None if !group.desired_hosts.contains(&host) => "being removed".to_owned(),
+                    None if group.is_in_sync_on(&host) => continue,
+                    None => match self.observed.unreachable_node(&host) {
+                        Some(node) => format!("down because node {node} is unreachable"),
+                        None => standing.to_lowercase(),
+                    },
+                };
+                problems.entry((host, how)).or_default().push(shard);
+            }
+        }
+        let described = problems.into_iter().map(|((host, how), shards)| match shards[..] {
+            [shard] => format!("the replica of {shard} on {host} is {how}"),
+            _ => format!("the replicas of {} on {host} are {how}", shards.join(", ")),
+        });
+        joined(described).or_else(|| Some("a membership change is in progress".to_owned()))
+    }
+}
+
+/// The state of each replica by pod name, as it appears in the status.
+pub(super) fn replica_states(group: &ObservedGroup) -> BTreeMap<String, String> {
+    let text = |standing: &SyncState| match standing {
+        SyncState::CatchingUp { percent } => {
+            format!("Filling {} %", percent - percent % PERCENT_STEP)
+        }
+        SyncState::InSync => "Complete".to_owned(),
+        SyncState::Lagging => "Behind".to_owned(),
+        SyncState::Empty => "Empty".to_owned(),
+        SyncState::Diverged => "Different".to_owned(),
+        SyncState::Unreachable => "Away".to_owned(),
+    };
+    group.status.hosts.iter().map(|(host, standing)| (host.clone(), text(standing))).collect()
+}

@@ -1,0 +1,80 @@
+//! Shell. Opens a connection to a shard and performs the router handshake.
+
+use std::io;
+use std::task::{Context, Poll};
+
+use bytes::{Bytes, BytesMut};
+use net::{Stream, connect_stream};
+use resp::{Command, Limits, ReplyDecoder};
+use shard_api::Secret;
+use shard_api::router_protocol::{Hello, Welcome};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::table::ShardInfo;
+
+/// Buffer space reserved for each read.
+const READ_BYTES: usize = 64 * 1024;
+
+/// A connection to a shard that has completed the handshake.
+pub(crate) struct ShardConnection {
+    pub(crate) stream: Stream,
+    pub(crate) decoder: ReplyDecoder,
+    pub(crate) input: BytesMut,
+    pub(crate) welcome: Welcome,
+}
+
+impl ShardConnection {
+    /// Connects, and verifies that the shard has the expected cluster ID and incarnation.
+    pub(crate) async fn open(
+        shard: &ShardInfo,
+        cluster: &str,
+        token: Option<&Secret>,
+        limits: Limits,
+    ) -> io::Result<Self> {
+        let Some(incarnation) = shard.incarnation else {
+            return Err(io::Error::other("the shard's incarnation is not known yet"));
+        };
+        let stream = connect_stream(&shard.address).await?;
+        let welcome = Welcome { replies_after_fsync: false };
+        let (decoder, input) = (ReplyDecoder::new(limits), BytesMut::new());
+        let mut connection = Self { stream, decoder, input, welcome };
+        let incarnation = incarnation.to_string();
+        let hello = Hello {
+            cluster: cluster.as_bytes(),
+            incarnation: incarnation.as_bytes(),
+            token: token.map(Secret::reveal),
+            reads_resp3: true,
+        };
+        let reply = connection.call(&hello.command()).await?;
+        connection.welcome = Welcome::parse(&reply).ok_or_else(|| unexpected_reply(&reply))?;
+        Ok(connection)
+    }
+
+    /// Sends a command and reads its reply. No other command may be in flight.
+    pub(crate) async fn call(&mut self, command: &Command) -> io::Result<Bytes> {
+        self.stream.write_all(command.raw()).await?;
+        loop {
+            if let Some(reply) = self.decoder.decode(&mut self.input).map_err(io::Error::other)? {
+                return Ok(reply);
+            }
+            if self.stream.read_buf(&mut self.input).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+    }
+
+    /// Reads available input. EOF is an error.
+    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.input.reserve(READ_BYTES);
+        let read = std::pin::pin!(self.stream.read_buf(&mut self.input));
+        match read.poll(cx) {
+            Poll::Ready(Ok(0)) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
+            read => read.map_ok(|_| ()),
+        }
+    }
+}
+
+/// Turns an unexpected reply into an error that quotes it.
+pub(crate) fn unexpected_reply(reply: &[u8]) -> io::Error {
+    io::Error::other(String::from_utf8_lossy(reply).trim_end().to_owned())
+}

@@ -1,0 +1,255 @@
+//! Shell. Measures each cell on all sides of a comparison in turn, mostly with redis-benchmark.
+
+use std::num::NonZeroU32;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use clap::Args;
+
+use super::cell::{Cell, Durability, Kind, NUTCRACKER};
+use super::redis_benchmark::{BenchmarkResult, arguments, parse, requests_for};
+use super::replicated_writes::Protocol;
+use super::results::{Row, Sample};
+use super::{Report, Setup, replicated_writes, transactions};
+use crate::local_cluster::LocalCluster;
+use crate::processes::{Process, command, cpu_seconds, cpu_seconds_of_children, output_of};
+use crate::redis_client::protocol::Owners;
+use crate::redis_client::{read, write_all};
+use crate::rounds::Rounds;
+
+const PROGRAM: &str = "redis-benchmark";
+/// Minimum duration for a trial run to give a usable estimate.
+const TRIAL_SECONDS: f64 = 0.15;
+/// Timeout for one run, generous enough for a busy machine.
+const RUN_TIMEOUT: Duration = Duration::from_secs(1_800);
+const SCRIPT_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of background SET connections, and their head start on the measured GETs.
+const BACKGROUND_CONNECTIONS: u32 = 8;
+const BACKGROUND_HEAD_START: Duration = Duration::from_millis(300);
+/// Number of keys sampled to verify the preload.
+const KEYS_READ: u64 = 1_000;
+
+/// Options that select the cells and how long to measure them.
+#[derive(Debug, Args)]
+pub(crate) struct MeasureOptions {
+    /// Rounds per cell
+    #[arg(long, value_name = "N", default_value = "5")]
+    rounds: NonZeroU32,
+    /// Approximate duration of a round; a trial run on each side sets the number of requests
+    #[arg(long, value_name = "S", default_value = "2")]
+    seconds: NonZeroU32,
+    /// Measure only this cell: KIND,CONNECTIONS,PIPELINE,BYTES, e.g. set,50,16,256
+    ///
+    /// The kinds are set, get, get-beside-set (GET while 8 more connections SET), release (a lock
+    /// release script), bucket (a token bucket script), multi (a transaction of SET and GET, which
+    /// nutcracker does not support) and safe-set (a SET acknowledged by a second replica). May be
+    /// repeated.
+    #[arg(long = "cell", value_name = "CELL")]
+    cells: Vec<Cell>,
+}
+
+/// A system under test: how to reach it, and which processes belong to it.
+#[derive(Clone)]
+pub(crate) struct Side {
+    pub(crate) name: &'static str,
+    pub(crate) port: u16,
+    pub(crate) protocol: Protocol,
+    /// PIDs of the router or proxy.
+    pub(crate) proxy_pids: Vec<u32>,
+    pub(crate) storage_pids: Vec<u32>,
+    /// Ports on which scripts must be loaded.
+    pub(crate) script_ports: Vec<u16>,
+}
+
+impl Side {
+    pub(crate) fn of(name: &'static str, cluster: &LocalCluster) -> Self {
+        Self {
+            name,
+            port: cluster.port,
+            protocol: Protocol::Plain,
+            proxy_pids: cluster.routers(),
+            storage_pids: [cluster.shards(), vec![cluster.supervisor()]].concat(),
+            script_ports: vec![cluster.port],
+        }
+    }
+
+    fn supports(&self, kind: Kind) -> bool {
+        match self.protocol {
+            Protocol::Plain => !needs_builtin_client(kind) || self.name != NUTCRACKER,
+            Protocol::Wait { .. } | Protocol::Etcd { .. } => kind == Kind::SafeSet,
+        }
+    }
+
+    pub(crate) fn processes(&self) -> impl Iterator<Item = u32> {
+        self.proxy_pids.iter().chain(&self.storage_pids).copied()
+    }
+}
+
+impl MeasureOptions {
+    /// Returns these options with `cells` as the default selection.
+    pub(crate) fn with_default_cells(&self, cells: &[Cell]) -> Self {
+        let cells = if self.cells.is_empty() { cells } else { &self.cells };
+        Self { cells: cells.to_vec(), ..*self }
+    }
+
+    /// Measures the cells, reloading all keys for each value size. A failed cell is recorded and
+    /// does not stop the run.
+    pub(crate) fn run(
+        &self,
+        sides: &[Side],
+        durability: Durability,
+        setup: &Setup<'_>,
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        let mut cells = self.cells.clone();
+        if cells.is_empty() {
+            cells = Cell::all(durability);
+        }
+        cells.sort_by_key(|cell| cell.value_bytes);
+        for cells in cells.chunk_by(|one, other| one.value_bytes == other.value_bytes) {
+            let [Cell { value_bytes, .. }, ..] = cells else { continue };
+            for side in sides {
+                let owners = match &side.protocol {
+                    Protocol::Plain => Owners::of(&[side.port]),
+                    Protocol::Wait { masters } => Owners::of(masters),
+                    // etcd is never read, and a Put adds a revision whether or not the key exists.
+                    Protocol::Etcd { .. } => continue,
+                };
+                write_all(&owners, setup.keys, *value_bytes).context(side.name)?;
+                let some = (0..setup.keys).step_by(setup.keys.div_ceil(KEYS_READ) as usize);
+                read(&owners, &some, *value_bytes).context(side.name)?;
+            }
+            for cell in cells {
+                match self.measure(cell, sides, durability, setup) {
+                    Ok(row) => {
+                        println!("{}: {}", row.name(), row.ratio(1));
+                        report.rows.push(row);
+                    }
+                    Err(error) => {
+                        let why = format!("{} {cell}: {error:#}", durability.name());
+                        println!("{why}");
+                        report.failures.push(why);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn measure(
+        &self,
+        cell: &Cell,
+        sides: &[Side],
+        durability: Durability,
+        setup: &Setup<'_>,
+    ) -> anyhow::Result<Row> {
+        let is_supported = |side: &&Side| side.supports(cell.kind);
+        let sides: &[Side] = &sides.iter().filter(is_supported).cloned().collect::<Vec<_>>();
+        let rates = sides.iter().map(|side| trial(cell, side, setup));
+        let rates: Vec<f64> = rates.collect::<anyhow::Result<_>>()?;
+        let requests = requests_for(self.seconds.get().into(), &rates, cell);
+        let rounds =
+            Rounds::measure(self.rounds, sides, |side| sample(cell, side, sides, requests, setup))?;
+        Ok(Row { durability, cell: *cell, shards: None, requests, rounds })
+    }
+}
+
+/// Estimates a side's throughput in requests per second.
+fn trial(cell: &Cell, side: &Side, setup: &Setup<'_>) -> anyhow::Result<f64> {
+    let mut requests = (4 * cell.in_flight()).max(1_000);
+    loop {
+        let rate = benchmark(cell, side, requests, setup)?.0.per_second.max(1.0);
+        if requests as f64 / rate >= TRIAL_SECONDS {
+            return Ok(rate);
+        }
+        requests *= 8;
+    }
+}
+
+/// Measures one round on one side, including the CPU time of all processes.
+fn sample(
+    cell: &Cell,
+    side: &Side,
+    sides: &[Side],
+    requests: u64,
+    setup: &Setup<'_>,
+) -> anyhow::Result<Sample> {
+    let mut idle: Vec<u32> = sides.iter().flat_map(Side::processes).collect();
+    idle.retain(|pid| side.processes().all(|own| own != *pid));
+    let used = || -> anyhow::Result<[f64; 3]> {
+        Ok([cpu_seconds(&side.proxy_pids)?, cpu_seconds(&side.storage_pids)?, cpu_seconds(&idle)?])
+    };
+    let (before, started) = (used()?, Instant::now());
+    let (BenchmarkResult { per_second, p50_ms, p99_ms }, client) =
+        benchmark(cell, side, requests, setup)?;
+    let (seconds, after) = (started.elapsed().as_secs_f64(), used()?);
+    Ok(Sample {
+        side: side.name,
+        per_second,
+        p50_ms,
+        p99_ms,
+        proxy_cpu_seconds: after[0] - before[0],
+        storage_cpu_seconds: after[1] - before[1],
+        idle_share: (after[2] - before[2]) / seconds,
+        client_share: client * per_second / requests as f64,
+    })
+}
+
+/// Loads a script on a side and returns its SHA-1.
+fn load(side: &Side, text: &str) -> anyhow::Result<String> {
+    let mut name = String::new();
+    for port in &side.script_ports {
+        let port = port.to_string();
+        let arguments = ["-p", &port, "SCRIPT", "LOAD", text];
+        name =
+            output_of(command("redis-cli", SCRIPT_LOAD_TIMEOUT).args(arguments))?.trim().to_owned();
+    }
+    Ok(name)
+}
+
+/// Whether the workload needs the built-in client instead of redis-benchmark.
+fn needs_builtin_client(kind: Kind) -> bool {
+    matches!(kind, Kind::Multi | Kind::SafeSet)
+}
+
+/// Runs the benchmark client. Returns its results and its CPU time in seconds.
+fn benchmark(
+    cell: &Cell,
+    side: &Side,
+    requests: u64,
+    setup: &Setup<'_>,
+) -> anyhow::Result<(BenchmarkResult, f64)> {
+    match cell.kind {
+        Kind::Multi => return transactions::benchmark(cell, side.port, requests, setup.keys),
+        Kind::SafeSet => {
+            return replicated_writes::benchmark(
+                cell,
+                side.port,
+                &side.protocol,
+                requests,
+                setup.keys,
+            );
+        }
+        _ => {}
+    }
+    let _background = if cell.kind == Kind::GetBesideSet {
+        let sets = Cell { kind: Kind::Set, connections: BACKGROUND_CONNECTIONS, ..*cell };
+        // `-l` restarts the benchmark when it reaches its maximum request count.
+        let args = "-l ".to_owned() + &arguments(&sets, side.port, i32::MAX as u64, setup.keys, "");
+        let sets = Process::start("beside", setup.directory, PROGRAM, args.split(' '))?;
+        sleep(BACKGROUND_HEAD_START);
+        Some(sets)
+    } else {
+        None
+    };
+    let before = cpu_seconds_of_children()?;
+    let name = match cell.kind.script() {
+        Some((text, _)) => load(side, text)?,
+        None => String::new(),
+    };
+    let args = arguments(cell, side.port, requests, setup.keys, &name);
+    let printed = output_of(command(PROGRAM, RUN_TIMEOUT).args(args.split(' ')))?;
+    let outcome = parse(&printed).with_context(|| format!("on {}", side.name))?;
+    Ok((outcome, cpu_seconds_of_children()? - before))
+}

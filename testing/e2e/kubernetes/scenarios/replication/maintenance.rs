@@ -1,0 +1,171 @@
+//! Shell. Planned maintenance: drains, rolling updates, replication factor changes and upgrades.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use e2e::random::Random;
+use e2e::resp::Client;
+use serde_json::json;
+
+use super::{Fixture, spec};
+use crate::harness::cluster::SETTLE_TIMEOUT;
+use crate::harness::namespace::{exclusive_scenario, scenario};
+use crate::harness::settings::Settings;
+use crate::harness::undo::Undo;
+use crate::harness::{nodes, operator};
+use crate::scenarios::image_roll::wait_image;
+
+const LEADERSHIP_TRANSFER_GOAL: Duration = Duration::from_millis(500);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(900);
+const BALLAST_VALUE_BYTES: usize = 250_000;
+const UPGRADED_BYTES: usize = 10_000_000;
+
+#[test]
+fn drains_and_updates_fail_no_request() -> anyhow::Result<()> {
+    exclusive_scenario("copies-drains", |namespace| {
+        let (settings, nodes) = (namespace.settings, nodes::names(namespace.settings)?);
+        if nodes.len() < 3 {
+            println!("    skipped: spreading three replicas needs three nodes");
+            return Ok(());
+        }
+        let mut fixture = Fixture::start(namespace, &spec(namespace))?;
+        for (number, node) in nodes.iter().enumerate() {
+            if number > 0 {
+                fixture.rescale()?;
+            }
+            // Uncordon immediately, because a pod with a node-bound volume waits for its node.
+            drop(nodes::drain(settings, node)?);
+            fixture.require_no_errors("a drain", LEADERSHIP_TRANSFER_GOAL)?;
+        }
+        let node = json!({ "maxClients": 5_000, "resources": { "requests": { "cpu": "50m" } } });
+        fixture.cluster.patch_spec(&json!({ "image": settings.next_image, "node": node }))?;
+        wait_image(&fixture.cluster, &settings.next_image)?;
+        fixture.settle_spread()?;
+        fixture.require_no_errors("a rolling update", LEADERSHIP_TRANSFER_GOAL)?;
+        let pod = fixture.cluster.pod("demo-1")?;
+        fixture.cluster.kubectl.run(&["delete", "pod", "demo-1"])?;
+        fixture.cluster.wait_replaced(&pod)?;
+        fixture.require_no_errors("a deleted pod", LEADERSHIP_TRANSFER_GOAL)?;
+        fixture.finish()
+    })
+}
+
+#[test]
+fn the_replication_factor_changes_from_one_to_three_and_back() -> anyhow::Result<()> {
+    scenario("copies-change", |namespace| {
+        let mut spec = spec(namespace);
+        spec["copies"] = json!(1);
+        let mut fixture = Fixture::start(namespace, &spec)?;
+        let n_bytes = if namespace.settings.is_long { 5_000_000_000 } else { 30_000_000 };
+        ballast(&fixture, n_bytes, true)?;
+        fixture.require_no_errors("data is written", Duration::MAX)?;
+        let first = fixture.cluster.pod("demo-0")?["metadata"]["uid"].clone();
+        change_replication_factor(&mut fixture, 3)?;
+        let refusal = format!("{:#}", fixture.cluster.scale(2).expect_err("too few"));
+        ensure!(refusal.contains("needs at least 3 storage pods"), "{refusal}");
+        let path = format!("/api/v1/namespaces/{}/pods/demo-0:6401/proxy/metrics", namespace.name);
+        // On other clusters, the NetworkPolicy blocks the API server's proxy.
+        if namespace.settings.own_cluster {
+            let metrics = namespace.kubectl.raw(&path)?;
+            ensure!(metrics.contains("ringkv_copy_leads{server=\"demo-2\"} "), "{metrics}");
+        }
+        // Force a failover, so that the remaining replica has to take the leadership back.
+        fixture.cluster.kubectl.run(&["delete", "pod", "demo-1"])?;
+        change_replication_factor(&mut fixture, 1)?;
+        ensure!(fixture.cluster.pod("demo-0")?["metadata"]["uid"] == first, "a pod was restarted");
+        ballast(&fixture, n_bytes, false)?;
+        fixture.finish()
+    })
+}
+
+#[test]
+fn the_first_release_is_upgraded_and_replicated() -> anyhow::Result<()> {
+    exclusive_scenario("copies-upgrade", |namespace| {
+        let settings = namespace.settings;
+        let Some((image, chart)) = &settings.first_release else {
+            println!("    skipped: `cargo xtask e2e --long` builds the first release");
+            return Ok(());
+        };
+        let upgrade = move |image| operator::upgrade(settings, "charts/ringkv", image);
+        let _restore = install_release(settings, image, chart)?;
+        let mut spec = spec(namespace);
+        spec.as_object_mut().expect("a map").remove("copies");
+        let mut fixture = Fixture::start(namespace, &spec)?;
+        wait_image(&fixture.cluster, image)?;
+        upgrade(&settings.image)?;
+        wait_image(&fixture.cluster, &settings.image)?;
+        fixture.settle()?;
+        fixture.require_recovery("an unreplicated upgrade", Duration::MAX)?;
+        change_replication_factor(&mut fixture, 3)?;
+        upgrade(&settings.next_image)?;
+        wait_image(&fixture.cluster, &settings.next_image)?;
+        fixture.settle()?;
+        fixture.require_no_errors("a replicated upgrade", LEADERSHIP_TRANSFER_GOAL)?;
+        fixture.finish()
+    })
+}
+
+#[test]
+fn the_previous_release_is_upgraded_with_three_replicas() -> anyhow::Result<()> {
+    exclusive_scenario("copies-previous", |namespace| {
+        let settings = namespace.settings;
+        let Some((image, chart)) = &settings.previous_release else {
+            println!("    skipped: RINGKV_PREVIOUS_IMAGE and RINGKV_PREVIOUS_CHART are not set");
+            return Ok(());
+        };
+        let _restore = install_release(settings, image, chart)?;
+        let mut fixture = Fixture::start(namespace, &spec(namespace))?;
+        wait_image(&fixture.cluster, image)?;
+        ballast(&fixture, UPGRADED_BYTES, true)?;
+        fixture.require_no_errors("data is written", Duration::MAX)?;
+        let pvcs = fixture.cluster.pvcs()?;
+        operator::upgrade(settings, "charts/ringkv", &settings.image)?;
+        wait_image(&fixture.cluster, &settings.image)?;
+        fixture.cluster.wait_condition("Ready", "True", SETTLE_TIMEOUT)?;
+        let status = &fixture.settle_spread()?["status"];
+        ensure!(status["copies"] == "3/3", "{status}");
+        ensure!(fixture.cluster.pvcs()? == pvcs, "a PVC was replaced");
+        fixture.require_no_errors("a replicated upgrade", LEADERSHIP_TRANSFER_GOAL)?;
+        ballast(&fixture, UPGRADED_BYTES, false)?;
+        fixture.finish()
+    })
+}
+
+/// Replaces the operator with an earlier release until the guard is dropped.
+fn install_release(settings: &'static Settings, image: &str, chart: &str) -> anyhow::Result<Undo> {
+    let restore = move || operator::upgrade(settings, "charts/ringkv", &settings.image);
+    let installed = Undo::new("cannot restore the operator", restore);
+    // Downgrades are not supported.
+    operator::uninstall(settings)?;
+    operator::upgrade(settings, chart, image).map(|()| installed)
+}
+
+fn change_replication_factor(fixture: &mut Fixture, replication_factor: u8) -> anyhow::Result<()> {
+    let (started_at, all) = (Instant::now(), format!("{replication_factor}/{replication_factor}"));
+    fixture.cluster.patch_spec(&json!({ "copies": replication_factor }))?;
+    fixture
+        .cluster
+        .wait(&all, REPLICATION_TIMEOUT, |resource| resource["status"]["copies"] == all)?;
+    fixture.settle()?;
+    fixture.require_no_errors(
+        &format!("{all} replicas after {:.1?}", started_at.elapsed()),
+        Duration::MAX,
+    )
+}
+
+/// Writes `n_bytes` of incompressible data if `writes` is set, and otherwise verifies that data.
+fn ballast(fixture: &Fixture, n_bytes: usize, writes: bool) -> anyhow::Result<()> {
+    e2e::scenario(async {
+        let (mut client, mut random) = (Client::connect(&fixture.address).await?, Random::new(1));
+        let letters = (0..BALLAST_VALUE_BYTES).map(|_| char::from(b'0' + random.below(75) as u8));
+        let noise: String = letters.collect();
+        for number in 0..n_bytes / BALLAST_VALUE_BYTES {
+            let value = format!("{number}{noise}");
+            match writes {
+                true => client.require(&format!("SET ballast:{number} {value}"), "OK").await?,
+                false => ensure!(client.words(&format!("GET ballast:{number}")).await? == value),
+            }
+        }
+        Ok(())
+    })
+}

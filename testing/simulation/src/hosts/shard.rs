@@ -1,0 +1,52 @@
+//! Shell. Runs a real shard on a simulated host.
+
+use std::net::Ipv4Addr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kvnode::simulated::Outside;
+use kvnode::{Addresses, Config, Durability, HandoffLimits, RingSource, StoreConfig};
+
+use super::{HTTP_PORT, PEER_PORT, RESP_PORT, any};
+use crate::clock::HostClock;
+use crate::shared::{CLUSTER, Shared};
+
+/// Runs the shard until the simulation crashes the host. A host without a disk idles.
+pub(crate) async fn run(shared: Rc<Shared>, name: String) -> turmoil::Result {
+    let Some(disk) = shared.disks.borrow().get(&name).cloned() else {
+        return std::future::pending().await;
+    };
+    let addresses = Addresses {
+        resp: any(RESP_PORT),
+        http: any(HTTP_PORT),
+        peer: any(PEER_PORT),
+        ring_source: RingSource::Coordinator(super::directory::URL.to_owned()),
+    };
+    let durability =
+        if shared.plan.syncs_always { Durability::Always } else { Durability::EverySec };
+    let mut config = Config::new(name.clone(), CLUSTER, disk.dir.clone(), addresses);
+    config.store = StoreConfig::small(durability);
+    config.handoff = HandoffLimits {
+        chunk_bytes: shared.plan.chunk_bytes,
+        window_bytes: shared.plan.chunk_bytes as u64 * 4,
+        capture_bytes: shared.plan.capture_bytes,
+        trim_delay: Duration::ZERO,
+        // Throttling would put the thread to sleep between deletions and stall the simulation.
+        trim_records_per_second: u64::MAX,
+        ..HandoffLimits::DEFAULT
+    };
+    let host = shared.address(&name).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    let probes = Rc::clone(&shared);
+    let outside = Outside {
+        engine: disk.engine,
+        wall: Arc::new(HostClock::new(host)),
+        on_start: Box::new({
+            let name = name.clone();
+            move |probe| drop(probes.probes.borrow_mut().insert(name, probe))
+        }),
+    };
+    shared.log(&format!("{name} starts"));
+    kvnode::simulated::run(&config, outside, std::future::pending()).await?;
+    Err(format!("{name} exited unexpectedly").into())
+}

@@ -1,0 +1,137 @@
+//! Shell. State that the simulated hosts share, and that survives their crashes.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use engine::MemoryEngine;
+use handoff::ClusterId;
+use kvnode::simulated::Probe;
+use rebalance::Coordinator;
+use ring::{RangeSet, RingDocument};
+use shard_api::ShardAddresses;
+use tokio::sync::watch;
+
+use crate::history::History;
+use crate::plan::Plan;
+use crate::trace::Trace;
+
+/// The one cluster of a world.
+pub(crate) const CLUSTER: ClusterId = ClusterId(0x51_u128);
+
+/// The simulated disk of a shard.
+#[derive(Clone)]
+pub(crate) struct Disk {
+    /// The data directory. Its files do not survive a crash.
+    pub(crate) dir: PathBuf,
+    pub(crate) engine: Arc<MemoryEngine>,
+}
+
+/// The phase of the clients' workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// Run random reads and writes.
+    Workload,
+    /// Do the final reads.
+    ReadAll,
+}
+
+/// A coordinator's request to start or remove shard processes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    Start(BTreeSet<String>),
+    Remove(String),
+}
+
+/// The state shared by the simulated hosts and the driver of the run.
+pub(crate) struct Shared {
+    pub(crate) plan: Plan,
+    pub(crate) trace: Trace,
+    pub(crate) history: RefCell<History>,
+    /// The names of the desired shards.
+    pub(crate) desired: watch::Sender<Vec<String>>,
+    /// The addresses of the existing shards.
+    pub(crate) directory: watch::Sender<BTreeMap<String, ShardAddresses>>,
+    /// The number of updates of the ring document, and the committed document.
+    pub(crate) document: watch::Sender<(u64, Option<RingDocument>)>,
+    pub(crate) requests: RefCell<Vec<Request>>,
+    pub(crate) disks: RefCell<BTreeMap<String, Disk>>,
+    pub(crate) probes: RefCell<BTreeMap<String, Probe>>,
+    pub(crate) serving: RefCell<BTreeMap<String, RangeSet>>,
+    /// The leading coordinator, once it has started. `leader` is its index.
+    pub(crate) coordinator: RefCell<Option<Coordinator>>,
+    pub(crate) leader: Cell<usize>,
+    pub(crate) phase: Cell<Phase>,
+    /// Number of clients that have finished their workload and have no request in flight.
+    pub(crate) n_idle: Cell<usize>,
+    /// Number of clients that have finished the final reads.
+    pub(crate) n_finished: Cell<usize>,
+    pub(crate) addresses: RefCell<BTreeMap<String, IpAddr>>,
+    root: PathBuf,
+    n_directories: Cell<u64>,
+}
+
+impl Shared {
+    pub(crate) fn new(plan: Plan, trace: Trace, root: &Path) -> Rc<Self> {
+        let initial = (0..plan.shards).map(|number| format!("kv-{number}")).collect();
+        Rc::new(Self {
+            plan,
+            trace,
+            history: RefCell::default(),
+            desired: watch::Sender::new(initial),
+            directory: watch::Sender::new(BTreeMap::new()),
+            document: watch::Sender::new((0, None)),
+            requests: RefCell::default(),
+            disks: RefCell::default(),
+            probes: RefCell::default(),
+            serving: RefCell::default(),
+            coordinator: RefCell::default(),
+            leader: Cell::new(0),
+            phase: Cell::new(Phase::Workload),
+            n_idle: Cell::new(0),
+            n_finished: Cell::new(0),
+            addresses: RefCell::default(),
+            root: root.to_owned(),
+            n_directories: Cell::new(0),
+        })
+    }
+
+    /// Adds a line to the trace. Must be called from within a simulated host.
+    pub(crate) fn log(&self, line: &str) {
+        let now = turmoil::sim_elapsed().unwrap_or_default();
+        self.trace.add(now.as_millis(), line);
+    }
+
+    pub(crate) fn address(&self, host: &str) -> Option<IpAddr> {
+        self.addresses.borrow().get(host).copied()
+    }
+
+    pub(crate) fn new_disk(&self, name: &str) -> anyhow::Result<()> {
+        let disk = Disk { dir: self.new_dir(name)?, engine: Arc::new(MemoryEngine::default()) };
+        self.disks.borrow_mut().insert(name.to_owned(), disk);
+        Ok(())
+    }
+
+    /// Returns a shard's disk as it would be after a crash at this instant, so that writes made
+    /// during the teardown are ignored. `kept_of` chooses how many of the unsynced commits survive.
+    pub(crate) fn disk_after_crash(
+        &self,
+        name: &str,
+        kept_of: impl FnOnce(usize) -> usize,
+    ) -> anyhow::Result<Option<Disk>> {
+        let Some(disk) = self.disks.borrow().get(name).cloned() else { return Ok(None) };
+        let engine = disk.engine.after_crash(kept_of(disk.engine.n_unsynced()));
+        Ok(Some(Disk { dir: self.new_dir(name)?, engine: Arc::new(engine) }))
+    }
+
+    fn new_dir(&self, name: &str) -> anyhow::Result<PathBuf> {
+        self.n_directories.set(self.n_directories.get() + 1);
+        let dir = self.root.join(format!("{name}.{}", self.n_directories.get()));
+        std::fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        Ok(dir)
+    }
+}
