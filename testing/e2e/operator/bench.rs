@@ -133,7 +133,7 @@ impl Bench {
         if workflow.is_replicated() {
             self.add_bystanders(BYSTANDERS).await?;
         }
-        self.transition_to(workflow.from).await.context("before the case")?;
+        self.transition_to(workflow.from).await.context("preparing the cluster")?;
         if self.state.size().is_some() {
             self.write().await?;
         }
@@ -199,7 +199,7 @@ impl Bench {
     pub(crate) async fn transition_to(&mut self, to: ClusterState) -> anyhow::Result<()> {
         self.arm(None).await?;
         while self.state != to {
-            ensure!(to != ClusterState::Absent, "another namespace is needed");
+            ensure!(to != ClusterState::Absent, "this state requires a new namespace");
             let step = self.state.towards(to);
             let change = match (self.state.size(), step.size()) {
                 (None, _) => Change::Create,
@@ -260,7 +260,7 @@ impl Bench {
                 for (index, replicas) in numbers.iter().enumerate() {
                     self.patch_spec(json!({ "replicas": replicas })).await?;
                     if index + 1 < numbers.len() {
-                        // The fault may delay the rebalance for long. In that case the next change
+                        // The fault may delay the rebalance past the timeout. The next change then
                         // reverses this one before it has started.
                         let has_started = |cluster: &Value| {
                             let members = &cluster["status"]["ring"]["members"];
@@ -290,7 +290,7 @@ impl Bench {
         }
     }
 
-    /// Takes away a storage pod's volume, and waits until the pod has a new PVC.
+    /// Deletes a storage pod's PVC or fails its node, and waits until the pod has a new PVC.
     async fn lose_volume(&self, how: Change) -> anyhow::Result<()> {
         let name = format!("data-{CLUSTER}-1");
         let path = namespaced_path(&self.namespace, "persistentvolumeclaims", &name);

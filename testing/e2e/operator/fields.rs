@@ -26,7 +26,7 @@ const FIXED: [(&str, &str); 4] = [
     ("virtualNodes", "the CRD forbids it: crates/crd/tests/bad"),
     ("placement", "the CRD forbids it: crates/crd/tests/bad"),
     ("storage.class", "the CRD forbids it: crates/crd/tests/bad"),
-    ("storage.size", "it only grows: the workflow storage-grows"),
+    ("storage.size", "it cannot shrink: see the workflow storage-grows"),
 ];
 
 /// Fields that are only valid together, and so have one trial.
@@ -122,11 +122,11 @@ pub(crate) fn trials() -> impl Iterator<Item = (&'static str, Trial)> {
     let secret = json!({ "existingSecret": "missing" });
     let (image, own) = (json!({ "image": "ringkv:nowhere" }), json!({ "image": "ringkv:a" }));
     let blocked = [
-        ("an image that nobody has", image, own),
-        ("a machine that is not there", json!({ "node": far }), json!({ "node": near })),
-        ("more than any machine has", json!({ "node": large }), json!({ "node": small })),
+        ("an image that cannot be pulled", image, own),
+        ("a selector that matches no node", json!({ "node": far }), json!({ "node": near })),
+        ("requests that fit no node", json!({ "node": large }), json!({ "node": small })),
         (
-            "servers that find no machine",
+            "a scale-up with unschedulable pods",
             json!({ "replicas": 5, "node": far }),
             json!({ "replicas": 3, "node": near }),
         ),
@@ -136,7 +136,7 @@ pub(crate) fn trials() -> impl Iterator<Item = (&'static str, Trial)> {
     });
     let (apply, revert) = (json!({ "auth": secret }), json!({ "auth": null }));
     let failed = Trial::Change { apply, revert, reason: Some("ReconcileFailed") };
-    fields.chain(blocked).chain([("a Secret that is not there", failed)])
+    fields.chain(blocked).chain([("a missing Secret", failed)])
 }
 
 /// The fields of the CRD schema that no trial covers.

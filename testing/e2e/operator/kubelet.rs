@@ -81,7 +81,7 @@ impl Kubelet {
         let pvcs = self.watch::<PersistentVolumeClaim>(|kubelet, pvc, is_gone| {
             tokio::spawn(Arc::clone(kubelet).pvc_event(pvc, is_gone));
         });
-        tokio::try_join!(pods, pvcs).context("the watches of the kubelet")?;
+        tokio::try_join!(pods, pvcs).context("the kubelet's watches failed")?;
         Ok(())
     }
 

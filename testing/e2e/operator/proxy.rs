@@ -187,7 +187,7 @@ async fn handle(
     drop_framing(response.headers_mut());
     match harm {
         Some(RequestFault::CrashAfter) => Err(state.crash()),
-        Some(RequestFault::AnswerLost) => Err(ConnectionBroken),
+        Some(RequestFault::ResponseLost) => Err(ConnectionBroken),
         Some(RequestFault::Unanswered) => std::future::pending().await,
         Some(RequestFault::TimedOut) => Ok(error_response(StatusCode::GATEWAY_TIMEOUT, "Timeout")),
         _ if info.is_watch && response.status().is_success() => {

@@ -36,7 +36,7 @@ pub(crate) async fn measure(kubelet: &Arc<Kubelet>, clusters: usize) -> anyhow::
         bench.proxy.requests().into_iter().partition(|((_, kind), _)| kind == "leases");
     for (what, requests) in [("requests", others), ("requests for the Lease", lease)] {
         let total: u32 = requests.iter().map(|(_, count)| count).sum();
-        println!("{what} in {IDLE_PERIOD:?} at rest: {total}");
+        println!("{what} in {IDLE_PERIOD:?} while idle: {total}");
         for ((verb, kind), count) in requests {
             println!("    {verb} {kind}: {count}");
         }

@@ -26,10 +26,10 @@ pub(crate) enum Scenario {
 }
 
 pub(crate) const SCENARIOS: [(&str, Scenario); 4] = [
-    ("a cluster that is deleted and made anew at once", Scenario::Recreate),
-    ("evictions while a server starts, and while one is broken", Scenario::Evictions),
-    ("volumes that cannot grow, and a wish that is taken back", Scenario::NoGrowth),
-    ("an API server that never answers", Scenario::Silence),
+    ("a cluster that is deleted and immediately recreated", Scenario::Recreate),
+    ("evictions while a pod is starting or broken", Scenario::Evictions),
+    ("a volume expansion that is refused and then reverted", Scenario::NoGrowth),
+    ("an unresponsive API server", Scenario::Silence),
 ];
 
 impl Bench {
@@ -55,7 +55,7 @@ impl Bench {
         ensure!(reported["readyReplicas"] != 3, "the status describes the old cluster: {reported}");
         // The new cluster must create its own objects instead of reusing the old ones.
         let secret = namespaced_path(&self.namespace, "secrets", &format!("{CLUSTER}-internal"));
-        self.wait_for("a token of its own", &secret, |secret| {
+        self.wait_for("the new cluster owns the Secret", &secret, |secret| {
             secret["metadata"]["ownerReferences"][0]["uid"] == uid
         })
         .await

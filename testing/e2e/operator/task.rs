@@ -63,7 +63,7 @@ impl Bench {
             }
             Task::Trial(_, trial) => trial,
         };
-        self.transition_to(ClusterState::Unreplicated(3)).await.context("before the trial")?;
+        self.transition_to(ClusterState::Unreplicated(3)).await.context("preparing the cluster")?;
         match trial {
             Trial::Change { apply, revert, reason } => {
                 self.patch_spec(apply.clone()).await?;

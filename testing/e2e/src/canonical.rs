@@ -72,7 +72,7 @@ pub fn differences(expected: &CanonicalForm, found: &CanonicalForm) -> Vec<Strin
         found
             .keys()
             .filter(|name| !expected.contains_key(*name))
-            .map(|name| format!("{name} should not be there")),
+            .map(|name| format!("{name} is unexpected")),
     );
     lines
 }
@@ -131,7 +131,7 @@ fn cluster(object: &Value) -> Value {
         .collect();
     json!({
         "metadata": metadata(object),
-        // Absent and 1 are alike; the status has the replication factor in force.
+        // `spec.copies` may be absent or 1, so compare the effective factor in the status instead.
         "spec": without(&object["spec"], &["copies"]),
         "copies": status["copies"],
         "volumeReplacements": status["volumeReplacements"].as_array().map_or(0, Vec::len),
@@ -167,7 +167,7 @@ fn pod(object: &Value, revision: &Value) -> Value {
     json!({
         "image": container["image"],
         "arguments": container["args"],
-        "is of the present revision":
+        "has the current revision":
             object["metadata"]["labels"]["controller-revision-hash"] == *revision,
         "ready": ready.collect::<Vec<_>>(),
         "is terminating": object["metadata"]["deletionTimestamp"].is_string(),
@@ -315,7 +315,7 @@ mod tests {
         };
         check(&set("pods", "/spec/containers/0/image", json!("x")), "pods/demo-0.image");
         let old = json!({ "controller-revision-hash": "old" });
-        check(&set("pods", "/metadata/labels", old), "present revision");
+        check(&set("pods", "/metadata/labels", old), "current revision");
         let retired = json!({ "ringkv.dev/retired": "u2" });
         let annotations = "/metadata/annotations";
         let retired = set("persistentvolumeclaims", annotations, retired);
@@ -325,7 +325,7 @@ mod tests {
             more["metadata"]["name"] = json!("data-demo-1");
             all.get_mut("persistentvolumeclaims").expect("PVCs").push(more);
         };
-        check(&another, "data-demo-1 should not be there");
+        check(&another, "data-demo-1 is unexpected");
         check(&|all| all.get_mut("pods").expect("pods").clear(), "pods/demo-0 is missing");
     }
 }

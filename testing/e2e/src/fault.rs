@@ -31,7 +31,8 @@ pub enum RequestFault {
     /// The request is applied, and the operator is killed before it gets the response.
     CrashAfter,
     /// The request is applied, and the connection breaks before the response.
-    AnswerLost,
+    #[value(alias = "answer-lost")]
+    ResponseLost,
     /// The request is rejected with 409.
     Conflict,
     /// The request is rejected with 429 and `Retry-After`.
@@ -43,7 +44,7 @@ pub enum RequestFault {
 }
 
 impl RequestFault {
-    /// Whether the operator has to wait for its request timeout.
+    /// Whether the fault makes the operator wait for its request timeout.
     #[must_use]
     pub const fn is_slow(self) -> bool {
         matches!(self, Self::Unanswered)

@@ -1,8 +1,8 @@
 //! Shell. The end-to-end test harness. It starts and kills real clusters, drives them as clients
 //! do, records every operation, and checks the history afterwards.
 //!
-//! The harness does not use the code under test to parse or check replies. The one exception is
-//! [`ring`], which computes the expected owner of each key.
+//! The harness does not use the code under test to parse or check replies. It does use [`ring`]
+//! to compute the expected owner of each key, and the product's types for the shards' admin API.
 
 pub mod canonical;
 pub mod clients;

@@ -31,8 +31,8 @@ pub struct Process {
 }
 
 impl Process {
-    /// Whether it has this role and, unless empty, this name. The role is its subcommand, or `host`
-    /// for a `node` that runs replicas instead of serving a shard itself.
+    /// Whether the process has this role and name. An empty name matches any process. The role is
+    /// the subcommand, or `host` for a `ringkv node` that runs replicas.
     pub(crate) fn is(&self, role: &str, name: &str) -> bool {
         let has_host_file = |dir| Path::new(dir).join("host.json").exists();
         let is_host =
@@ -47,8 +47,8 @@ impl Process {
         Some(replica_name(shard, self.option("--host").unwrap_or(shard)))
     }
 
-    /// The last value of an option, as `--name value` or `--name=value`. A replica has the options
-    /// of its host first.
+    /// The value of an option, given as `--name value` or `--name=value`. The last occurrence wins,
+    /// because a replica's command line is that of its host followed by overrides.
     pub(crate) fn option(&self, name: &str) -> Option<&str> {
         self.arguments.iter().enumerate().rev().find_map(|(index, argument)| {
             match argument.strip_prefix(name)? {

@@ -122,7 +122,7 @@ fn versions(operations: &[Operation]) -> Result<Vec<Version>, String> {
             Outcome::Refused => continue,
             // The order of the writes would be unknown.
             _ if has_uncertain_write => {
-                return Err(format!("{operation:?} follows one of unknown outcome"));
+                return Err(format!("{operation:?} follows a write of unknown outcome"));
             }
             Outcome::Done(_) => operation.replied,
             Outcome::Uncertain => u64::MAX,

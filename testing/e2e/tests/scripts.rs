@@ -13,7 +13,7 @@ fn scripts_survive_restarts_until_they_are_flushed() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(Options::shards(1)).await?;
         let mut client = cluster.client().await?;
-        // Run it twice: scripts that are used only once are too numerous to persist.
+        // Run the script twice, because one that is used only once is not persisted.
         for sum in ["3", "6"] {
             ensure!(client.words(&format!("EVAL {SENT} 1 k 3")).await? == sum);
         }

@@ -72,7 +72,7 @@ fn require_refused(namespace: &Namespace, file: &PathBuf) -> anyhow::Result<()> 
     for document in earlier {
         let applied = namespace.kubectl.feed(&["apply", "--filename=-"], Some(document));
         applied.context("a valid earlier version was refused")?;
-        // `kubectl apply` ignores the status, so the operator has to write what a rule needs.
+        // One rule reads the status, which `kubectl apply` ignores, so wait for the operator.
         if document.contains("\n  copies: 0/3") {
             Cluster::existing(namespace, "demo").wait(
                 "the status is written",

@@ -1,4 +1,4 @@
-//! Shell. The API server accepts every manifest in `examples/`, and those that fit are run.
+//! Shell. The API server accepts every manifest in `examples/`, and the small ones are also run.
 
 use anyhow::ensure;
 

@@ -20,7 +20,7 @@ const ALLOWANCE: Duration = Duration::from_secs(30);
 
 #[test]
 fn the_operator_is_small_and_idle_when_nothing_changes() -> anyhow::Result<()> {
-    exclusive_scenario("envelope", |namespace| {
+    exclusive_scenario("footprint", |namespace| {
         let cluster = Cluster::start(namespace, "demo", &small(3))?;
         let other = Cluster::start(namespace, "other", &small(1))?;
         let before = operator::requests(cluster.settings)?;

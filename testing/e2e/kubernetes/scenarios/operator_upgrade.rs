@@ -21,7 +21,7 @@ fn the_operator_is_upgraded_while_its_node_is_dead() -> anyhow::Result<()> {
         let upgrade = move |image| operator::upgrade(settings, "charts/ringkv", image);
         let _restore = Undo::new("cannot restore the operator", move || upgrade(&settings.image));
         let old = operator::wait_ready(settings)?;
-        // What Kubernetes would do after five minutes: the pod is replaced, but stays terminating.
+        // Mimic the eviction after five minutes: the pod is replaced, but stays terminating.
         let _cordoned = nodes::cordon(settings, node_of(&old))?;
         let _dead = nodes::power_off(settings, node_of(&old))?;
         let kubectl = Kubectl::of(settings, operator::NAMESPACE);

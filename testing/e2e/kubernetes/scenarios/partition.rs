@@ -18,7 +18,7 @@ const MAX_REFUSAL_DELAY_MS: u64 = 20_000;
 
 #[test]
 fn a_disconnected_node_affects_only_its_own_ranges() -> anyhow::Result<()> {
-    exclusive_scenario("cut-off", |namespace| {
+    exclusive_scenario("partition", |namespace| {
         if !namespace.settings.can_break_nodes("a node is disconnected") {
             return Ok(());
         }

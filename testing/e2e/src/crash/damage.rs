@@ -23,7 +23,7 @@ const COMMANDS: u32 = 120;
 const TABLES_BYTES: u32 = 24 << 20;
 /// Timeout for a corrupted shard to report its state or exit.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A startup error must contain one of these remedies, and a path in the data directory.
+/// A startup error must name a path in the data directory, and a remedy with one of these phrases.
 const REMEDIES: [&str; 6] =
     ["restore", "choose", "check", "start the version", "use the version", "free some"];
 /// Exit code for a storage error.

@@ -50,7 +50,7 @@ const NO_SPACE: &str = "ENOSPC";
 const TOLERATED: [(&str, &str); 3] = [
     // The version limit is advanced long before it is reached, and retried on failure. Moving it
     // back at shutdown is optional.
-    ("clock.new", "the clock's limit"),
+    ("clock.new", "the version limit"),
     // The reserve holds no data. Until it can be created, writes that grow the data are refused.
     ("/RESERVE/", "the disk reserve"),
     // An obsolete file that cannot be removed is removed at the next start.
@@ -80,8 +80,8 @@ impl fmt::Display for Summary {
         let Self { known, injected, not_triggered, exits, tolerated, short_writes, found } = self;
         write!(
             f,
-            "{known} possible faults, injected {injected:?}, {not_triggered} not triggered; {exits} \
-             exits, tolerated {tolerated:?}; {short_writes} short writes, with an exit \
+            "{known} possible faults, injected {injected:?}, {not_triggered} not triggered; \
+             {exits} exits, tolerated {tolerated:?}; {short_writes} short writes, with an exit \
              after each. {} acknowledged writes survived, 0 lost; unacknowledged writes: {} \
              applied, {} not applied",
             found.kept, found.applied, found.not_applied

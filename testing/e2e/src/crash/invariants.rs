@@ -58,7 +58,7 @@ pub(super) fn require_persisted(before: &ShardState, after: &ShardState) -> Resu
         let ranges = RangeSet::from(range);
         let owned = after.owned.restrict(&ranges);
         if owned.iter().any(|(_, epoch)| *epoch <= given.epoch) {
-            return forgot("given ranges", given, &owned);
+            return forgot("handed-off ranges", given, &owned);
         }
     }
     Ok(())

@@ -196,8 +196,8 @@ impl Oracle {
             };
             if let Some((sent, later)) = latest.get(&step.shard).filter(|(sent, _)| *sent > at) {
                 return Err(format!(
-                    "a hole: {key} lost what was acknowledged at {at}, although a write of {later} \
-                     that was sent at {sent} is there; allowed {loss:?}"
+                    "{key} lost a write acknowledged at {at}, although a later write to {later}, \
+                     sent at {sent}, survived; the permitted loss is {loss:?}"
                 ));
             }
             found.lost += 1;

@@ -224,7 +224,7 @@ impl Writer {
             (state, reply) => state.is_some() && matches!(reply, Reply::Simple(_)),
         };
         let known = self.oracle.known(key);
-        ensure!(is_expected, "{key}: {} to {state:?}; known: {known:?}", reply.text());
+        ensure!(is_expected, "{key}: reply {} for {state:?}; last known: {known:?}", reply.text());
         if state.is_some() {
             self.oracle.acknowledged(key, now);
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub enum Party {
     /// The named shard or replica.
     Shard(String),
-    /// The process of a host, while it runs replicas.
+    /// The named host process, which supervises replicas.
     Host(String),
     /// The router.
     Router,

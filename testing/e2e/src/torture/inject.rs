@@ -148,7 +148,7 @@ fn host_of(replica: &str) -> &str {
     replica.rsplit('@').next().unwrap_or(replica)
 }
 
-/// As [`victim_of`], but the replicas of a host exit with it.
+/// Like [`victim_of`], but includes a host's replicas, which exit when the host does.
 fn victims_of(party: &Party, shards: &[String]) -> Vec<outage::Victim> {
     let Party::Host(host) = party else { return Vec::from_iter(victim_of(party)) };
     let replicas = shards.iter().filter(|name| host_of(name) == host);

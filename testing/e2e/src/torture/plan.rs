@@ -16,7 +16,7 @@ const MAX_SHARDS: u32 = 6;
 const MAX_CHANGES: u32 = 5;
 /// The period at the start and end of a round in which no fault or scaling request starts.
 const QUIET: Duration = Duration::from_millis(500);
-/// One in this many lasting faults takes `LONG`.
+/// One in this many faults that have a duration lasts for [`LONG`].
 const LONG_EVERY: u32 = 4;
 /// Longer than any timeout in routers and shards.
 const LONG: Duration = Duration::from_secs(12);
@@ -103,7 +103,7 @@ pub(super) enum Nemesis {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Victim {
     Shard(u32),
-    /// The process of that shard's host. Without replication, that is the shard itself.
+    /// The host of the process at this index. Without replication, the shard itself.
     Host(u32),
     Router,
     /// The supervisor, in which the coordinator runs.

@@ -17,17 +17,17 @@ use crate::harness::watch::{Event, Watch};
 
 #[test]
 fn colocated_pods_move_with_their_networked_volumes() -> anyhow::Result<()> {
-    scenario("crowded-networked", |namespace| separate(namespace, Volumes::Networked, 3))
+    scenario("colocated-networked", |namespace| separate(namespace, Volumes::Networked, 3))
 }
 
 #[test]
 fn colocated_pods_get_a_new_node_bound_volume_unless_it_is_retained() -> anyhow::Result<()> {
-    scenario("crowded-bound", |namespace| separate(namespace, Volumes::NodeBound, 3))
+    scenario("colocated-bound", |namespace| separate(namespace, Volumes::NodeBound, 3))
 }
 
 #[test]
 fn four_colocated_pods_keep_three_replicas_while_one_moves() -> anyhow::Result<()> {
-    scenario("crowded-four", |namespace| separate(namespace, Volumes::NodeBound, 4))
+    scenario("colocated-four", |namespace| separate(namespace, Volumes::NodeBound, 4))
 }
 
 fn separate(namespace: &Namespace, volumes: Volumes, shards: usize) -> anyhow::Result<()> {

@@ -45,10 +45,10 @@ pub(super) fn victim(fixture: &Fixture) -> anyhow::Result<String> {
 }
 
 pub(super) fn wait_replica_down(fixture: &Fixture) -> anyhow::Result<()> {
-    let missed = fixture.cluster.wait("a replica is down", SETTLE_TIMEOUT, |resource| {
+    let reported = fixture.cluster.wait("a replica is down", SETTLE_TIMEOUT, |resource| {
         resource["status"]["copies"] == "2/3"
     });
-    missed.map(drop)
+    reported.map(drop)
 }
 
 #[test]

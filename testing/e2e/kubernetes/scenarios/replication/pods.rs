@@ -82,7 +82,7 @@ fn a_pod_that_cannot_start_keeps_its_volume() -> anyhow::Result<()> {
         })?;
         require_kept(&cluster)?;
 
-        // The kubelet reports this pod like one on a node without free addresses: no sandbox.
+        // A missing volume leaves the pod without a sandbox, as on a node with no free IP address.
         sidecar["volumeMounts"] = json!([{ "name": "missing", "mountPath": "/missing" }]);
         let missing = json!({ "name": "missing", "configMap": { "name": "missing" } });
         inject(&cluster, &json!({ "containers": [sidecar], "volumes": [missing] }))?;

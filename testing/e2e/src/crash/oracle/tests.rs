@@ -64,7 +64,10 @@ fn a_power_loss_may_lose_only_a_recent_suffix_of_writes() {
     assert!(check(value("a1"), value("b1"), &window(36)).is_err(), "older than the window");
     assert!(check(value("a1"), value("b2"), &window(0)).is_err(), "a later write survived");
     assert!(check(value("a1"), State::Absent, &window(0)).is_ok());
-    assert!(check(State::Absent, value("b1"), &window(0)).is_err(), "a hole");
+    assert!(
+        check(State::Absent, value("b1"), &window(0)).is_err(),
+        "the lost writes are not a suffix"
+    );
     let other = [LossWindow { shard: 1, durable_until: 0 }];
     assert!(check(value("a1"), value("b1"), &other).is_err(), "only another shard lost power");
 }

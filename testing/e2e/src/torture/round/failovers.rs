@@ -23,7 +23,7 @@ use crate::{http, wait};
 /// Enough keys for every shard and every handoff to include some.
 const PROBED_KEYS: u32 = 200;
 const PROBE_EVERY: Duration = Duration::from_millis(5);
-/// The count and size in bytes of the keys that each round adds to slow handoffs and snapshots.
+/// The count and size in bytes of the values that each round adds, so that transfers take longer.
 const BALLAST: (u32, usize) = (1_000, 10_000);
 /// The maximum time that a fault lasts after the keys are available again, in milliseconds.
 const MAX_LINGER_MS: u32 = 300;
