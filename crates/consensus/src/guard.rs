@@ -65,8 +65,9 @@ pub(crate) fn compare_logs<L: Storage>(
         MessageType::MsgHeartbeat if message.commit > log.last_index() => {
             Err(LogFault::LostEntries)
         }
-        // A power cut can bring back entries that acknowledged ones had replaced. Only an entry
-        // from the leader's own term proves that the logs match up to the commit index.
+        // A power cut can undo the replacement of conflicting entries, even if it was acknowledged.
+        // Only an entry from the leader's own term proves that the logs match up to the commit
+        // index.
         MessageType::MsgHeartbeat if !log.match_term(message.commit, message.term) => {
             if !planted::is(Bug::HeartbeatCommitsBlindly) {
                 message.commit = 0;

@@ -17,7 +17,7 @@ pub(crate) struct Lease {
     confirmed: Option<Duration>,
     /// The commit index at that time.
     committed: u64,
-    /// Set once a leadership transfer has started, because it may complete at any later time.
+    /// Set once a leadership transfer has started, because the transfer may complete at any time.
     is_revoked: bool,
 }
 
@@ -29,7 +29,6 @@ impl Lease {
         self.n_requests
     }
 
-    /// The send time of the latest request.
     pub(crate) fn last_request_at(&self) -> Option<Duration> {
         self.pending.back().map(|(_, at)| *at).max(self.confirmed)
     }

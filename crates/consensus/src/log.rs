@@ -79,7 +79,8 @@ impl Write {
 }
 
 /// The index of the last membership change that is known at startup to be committed, or 0. The
-/// replica needs it to request votes from the right voters; the leader supplies the rest.
+/// replica needs it to request votes from the right voters. The leader reports which later entries
+/// are committed.
 pub(crate) fn committed_change(log: &impl Log) -> u64 {
     let (changes, stored) = (log.membership_changes(), log.stored_commit());
     if planted::is(Bug::CommitBeforeEntries) {

@@ -1,5 +1,5 @@
 //! Pure. Plans the membership changes that move a group to its desired replicas. A new replica
-//! joins as a learner: as a voter, one more failure could stall the group until it caught up.
+//! joins as a learner, because it cannot contribute to a quorum until it has caught up.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ const CHANGE_BYTES: usize = 9;
 
 /// Returns the leader's next change towards the desired replicas, or `None` if it must wait or is
 /// done. All voters change in one step, by joint consensus, because an intermediate group of two
-/// would tolerate no failure. If the list is partial (`is_full_list` is false), only adds learners.
+/// would tolerate no failure. Unless `is_full_list` is set, only learners are added.
 pub(crate) fn next_step<L: Storage>(
     raft: &Raft<L>,
     followers: &Followers,

@@ -15,9 +15,10 @@ use crate::timing::{BATCH_INTERVAL, HEDGE_DELAY};
 
 /// Maximum number of unacknowledged appends to one follower.
 pub(crate) const MAX_INFLIGHT: usize = 32;
-/// Entry count that flushes a batch. raft-rs counts held appends as in flight and would soon pause.
+/// Number of entries at which a batch is sent. raft-rs counts held appends as in flight, and pauses
+/// replication at [`MAX_INFLIGHT`].
 pub(crate) const MAX_HELD: usize = MAX_INFLIGHT / 2;
-/// Size of the entries that flushes a batch.
+/// Total entry size at which a batch is sent.
 pub(crate) const MAX_HELD_BYTES: usize = 256 << 10;
 
 /// The appends that a leader is holding back, per follower.
@@ -81,7 +82,6 @@ impl Pacing {
         sent
     }
 
-    /// When the next batch is due.
     pub(crate) fn next_due(&self) -> Option<Duration> {
         self.outboxes.values().filter_map(Outbox::due).min()
     }

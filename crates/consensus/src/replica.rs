@@ -51,7 +51,7 @@ pub enum StartError {
 /// [`Replica::end_write`] until there is nothing left to write.
 pub struct Replica<L: Log> {
     node: RawNode<L>,
-    /// The replica grants no vote before this time, because a leader's lease may depend on that.
+    /// The replica grants no vote before this time, because a leader may still hold a lease.
     /// raft-rs has a similar rule, but drops it on any message from a later term.
     no_vote_until: Duration,
     last_tick: Duration,
@@ -121,12 +121,12 @@ impl<L: Log> Replica<L> {
         Ok((replica, committed))
     }
 
-    /// The index of the last entry returned for applying.
+    /// The index of the last committed entry that was handed to the caller to apply.
     pub fn applied(&self) -> u64 {
         self.node.raft.raft_log.applied
     }
 
-    /// Returns the membership if `committed`, the latest batch of committed entries, changed it.
+    /// Returns the new membership if the latest batch of committed entries changed it.
     pub fn members_after(&self, committed: &[Entry]) -> Option<ConfState> {
         let changes = committed.iter().any(|it| it.entry_type != EntryType::EntryNormal);
         changes.then(|| self.members())
@@ -299,7 +299,7 @@ impl<L: Log> Replica<L> {
     }
 
     /// Whether a read that arrived at the given time may now be served from the applied state. If
-    /// not, [`Replica::confirm`] can make it eligible.
+    /// not, call [`Replica::confirm_leadership`] and check again later.
     pub fn can_serve_read(&self, arrived: Duration, now: Duration) -> bool {
         let is_covered = self.lease.covers(arrived, self.applied(), now);
         self.is_leader() && (is_covered || planted::is(Bug::ReadWithoutLease))
@@ -332,7 +332,8 @@ impl<L: Log> Replica<L> {
         let mut ready = self.node.ready();
         let state =
             ready.hs().filter(|state| (state.term, state.vote) != self.stored_vote).cloned();
-        // A sole voter leads before its term is on disk, and must not use that term twice.
+        // A sole voter becomes leader before its term is on disk. It must send nothing until then,
+        // or it could reuse the term after a crash.
         let mut messages = if state.is_none() { ready.take_messages() } else { Vec::new() };
         if planted::is(Bug::ConfirmBeforeSync) {
             messages.extend(ready.take_persisted_messages());
@@ -350,8 +351,8 @@ impl<L: Log> Replica<L> {
     }
 
     /// Performs the write, blocking on the disk. Returns the messages that were waiting for it and
-    /// the committed entries, some possibly empty, which the caller must apply at once. For a write
-    /// with a snapshot, call [`Write::store`] instead and restart the replica.
+    /// the committed entries, which may have no data and which the caller must apply at once. For a
+    /// write with a snapshot, call [`Write::store`] instead and restart the replica.
     ///
     /// # Errors
     /// After an error the state of the disk is unknown, and the replica must stop.

@@ -1,7 +1,7 @@
 //! Pure. Election, lease and replication timing.
 //!
-//! After a message from the leader, a replica grants no vote for [`VOTE_HOLDOFF`]. A leader confirmed by
-//! a quorum is therefore the only leader for that long, measured from when it sent the request.
+//! After a message from the leader, a replica grants no vote for [`VOTE_HOLDOFF`]. Once a quorum
+//! has acknowledged a request, no other leader can be elected for that long after it was sent.
 
 use std::time::Duration;
 
@@ -17,11 +17,9 @@ pub(crate) const CAMPAIGN_TICKS: [usize; 3] = [22, 25, 28];
 /// Tick multiplier for a pre-candidate, so that it retries sooner. Pre-votes are not disruptive,
 /// and the other replicas may have been only moments away from being free to vote.
 pub(crate) const PRE_VOTE_SPEEDUP: usize = 4;
-/// The heartbeat interval.
 pub(crate) const HEARTBEAT_TICKS: u32 = 4;
 /// The lease renewal interval. A few renewals can fail before the lease expires.
 pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_millis(200);
-/// The duration of the leader lease.
 pub(crate) const LEASE_DURATION: Duration = Duration::from_millis(800);
 /// The interval between batches to the follower that is not needed for commits.
 pub(crate) const BATCH_INTERVAL: Duration = Duration::from_millis(50);

@@ -177,8 +177,7 @@ impl DiskEngine {
 
 impl Drop for DiskEngine {
     fn drop(&mut self) {
-        // No caller is left to receive an error. Commits acknowledged as synced are already
-        // durable.
+        // The error can only be logged. Commits that were reported as synced are already durable.
         if let Err(error) = self.sync() {
             tracing::warn!(%error, "cannot sync the store while closing it");
         }
@@ -289,7 +288,6 @@ impl Shared {
             || wal_bytes >= self.config.wal_bytes / (MAX_IMMUTABLE as u64 + 1)
     }
 
-    /// Whether flushes are falling behind.
     fn is_flush_behind(&self) -> bool {
         self.memtables.read().immutable.len() > 1
     }
@@ -358,9 +356,8 @@ impl Shared {
 
     fn run_flusher(&self) -> Result<(), StoreError> {
         while let Some(oldest) = self.next_to_flush() {
-            // Without this sync, a power loss could leave the SSTs ahead of the WAL. The file is
-            // opened directly because a commit that is waiting for this thread may hold the WAL
-            // lock.
+            // Without this sync, a power loss could leave the SSTs ahead of the WAL. Open the file
+            // directly, because a commit that waits for this thread may hold the WAL lock.
             File::options().write(true).open(path_of(&self.dir, oldest.wal_number))?.sync_data()?;
             let written = self.tables.flush_memtable(&oldest, self.is_flush_behind());
             if self.unless_no_space(written)?.is_none() {

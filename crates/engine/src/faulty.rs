@@ -37,7 +37,7 @@ pub struct Faults {
     pub holds_syncs: bool,
     /// Each commit waits for [`FaultyEngine::resume`].
     holds_commits: bool,
-    /// Commits started with [`Engine::begin_commit`] stay pending until [`FaultyEngine::complete_commit`].
+    /// [`Engine::begin_commit`] leaves each commit pending until [`FaultyEngine::complete_commit`].
     pub defers_commits: bool,
     /// The number of fsyncs so far.
     pub n_syncs: u64,

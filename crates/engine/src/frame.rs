@@ -202,7 +202,7 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// Returns the highest [`Frame::on_disk`] of any valid frame in `bytes`, at any offset.
+/// Returns the highest [`Frame::synced_bytes`] of any valid frame in `bytes`, at any offset.
 pub(super) fn max_synced_bytes(bytes: &[u8], wal: &WalHeader) -> u64 {
     let frames = frame_candidates(bytes).filter_map(|rest| Frame::read(rest, wal));
     frames.map(|frame| frame.synced_bytes).max().unwrap_or(0)

@@ -19,7 +19,7 @@ pub(super) struct Garbage {
 }
 
 impl Garbage {
-    /// Whether to collect it, given the time since writes last filled a memtable, if they ever did.
+    /// Whether to collect the garbage, given the time since a memtable last filled up, if ever.
     ///
     /// A collection rewrites the live data, so the threshold limits its cost to four bytes written
     /// per byte freed. Steady overwrites keep up to half of the data dead, which regular compaction

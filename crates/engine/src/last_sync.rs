@@ -14,7 +14,6 @@ use crate::error::is_no_space;
 
 const FILE: &str = "SYNCED";
 
-/// The open `SYNCED` file and the position that it holds.
 pub(super) struct LastSync {
     file: File,
     last: Position,

@@ -16,7 +16,8 @@ use super::{Change, ColumnFamily};
 const ENTRY_BYTES: usize = 100;
 /// Maximum number of entries written or read per lock acquisition.
 const MAX_ENTRIES_PER_LOCK: usize = 64;
-/// 128 KiB, which is eight bits per entry in a 16 MiB memtable of the smallest records.
+/// The size of the Bloom filter: 128 KiB, or eight bits per entry in a 16 MiB memtable of tiny
+/// records.
 const FILTER_WORDS: usize = 16 << 10;
 /// The key in [`ColumnFamily::Meta`] that holds the position up to which all commits are flushed.
 pub(super) const POSITION_KEY: &[u8] = b"position";
@@ -69,8 +70,8 @@ impl Contents {
         };
         let n_earlier_bytes = earlier.as_deref().map_or(0, <[u8]>::len);
         match (earlier, value) {
-            // Overwrite in place: a freed value leaves cold memory for the next allocation to
-            // fetch.
+            // Overwrite in place, or the next allocation would reuse memory that is not in the CPU
+            // cache.
             (Some(earlier), Some(value)) if earlier.len() == value.len() => {
                 earlier.copy_from_slice(value);
             }

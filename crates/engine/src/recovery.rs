@@ -104,7 +104,6 @@ pub(super) struct Commit {
     pub(super) changes: Vec<Change>,
 }
 
-/// The extent of a recovered WAL file.
 struct RecoveredFile {
     /// Offset at which its last commit ends.
     end: u64,

@@ -19,7 +19,6 @@ use crate::error::is_no_space;
 const MIN_AVAILABLE_BYTES: u64 = 8 << 20;
 const FILE: &str = "RESERVE";
 
-/// The preallocated `RESERVE` file.
 pub(super) struct Reserve {
     path: PathBuf,
     n_bytes: u64,

@@ -19,7 +19,7 @@ use super::ColumnFamily;
 const ROW_BYTES: u64 = 200;
 /// Longer values are not cached: they fill most of their block, and would evict many rows.
 const MAX_VALUE_BYTES: usize = 16 << 10;
-/// Typical row size, which determines how many evicted keys the cache remembers.
+/// Typical row size, which determines how many evicted keys the cache tracks.
 const TYPICAL_ROW_BYTES: u64 = 1_024;
 /// A full cache admits one in this many new keys. Hot keys are still admitted quickly, while a
 /// working set much larger than the cache rarely pays for evictions.

@@ -56,15 +56,14 @@ const MAX_MERGED_MEMTABLES: u64 = 32;
 /// Minimum number of entries for which a flush uses a second thread.
 const MIN_PARALLEL_ENTRIES: usize = 1_000;
 
-/// The SSTs of the engine, in one tree per [`Table`].
+/// The SSTs of the engine, in one tree per [`ColumnFamily`].
 pub(super) struct Tables {
     trees: [Tree; ColumnFamily::ALL.len()],
     rows: RowCache,
     /// Assigns a sequence number to each flush. For a given key, the highest number wins.
     numbers: SequenceNumberCounter,
     table_bytes: u64,
-    /// Held shared while writing SSTs, and exclusively by operations that need a stable set of
-    /// files.
+    /// Read-locked while writing SSTs, and write-locked when the set of files must not change.
     writing: RwLock<()>,
     n_compactions: AtomicU64,
 }
@@ -128,8 +127,7 @@ impl Tables {
         parallel: bool,
     ) -> Result<(), StoreError> {
         self.write(|| {
-            // Metadata goes last, because it records the position up to which all trees are
-            // flushed.
+            // Metadata goes last, because it records how far all trees have been flushed.
             for cf in [
                 ColumnFamily::Records,
                 ColumnFamily::Expiry,
@@ -181,8 +179,8 @@ impl Tables {
         Ok(rewritten != RewriteOutcome::End)
     }
 
-    /// Runs one step of garbage collection, which writes at most `max_bytes` or as much as a
-    /// regular compaction. Returns `false` when done.
+    /// Runs one step of garbage collection, which writes no more than `max_bytes` or a regular
+    /// compaction, whichever is larger. Returns `false` when done.
     pub(super) fn collect(
         &self,
         pass: &mut ReclaimPass,
@@ -199,8 +197,8 @@ impl Tables {
             return Ok(true);
         }
         // Only the last level drops tombstones and is rewritten, so the middle levels are drained
-        // into it. The first sorted level gets a large limit and the others that of one table:
-        // if all were over their limits, lsm-tree would add another level.
+        // into it. Each is limited to one table, except the first sorted level: if all levels were
+        // over their limits, lsm-tree would add another one.
         let drain = Leveled::default()
             .with_table_target_size(self.table_bytes)
             .with_l0_threshold(u8::MAX)
@@ -211,8 +209,7 @@ impl Tables {
     }
 
     /// Compacts level 0 into the next non-empty level, and returns whether anything changed.
-    /// Leveled compaction can starve level 0 by choosing a level in which it finds nothing to
-    /// merge.
+    /// Leveled compaction can starve level 0 by choosing a level that has nothing to merge.
     fn compact_l0_down(&self) -> Result<bool, StoreError> {
         self.compact_each(|tree| {
             let mut used = (0..u8::MAX)
@@ -361,8 +358,8 @@ impl Tables {
     }
 }
 
-/// Moves sorted levels down into empty ones, which mass deletion leaves behind. Leveled compaction
-/// asserts that the level below the one it picks has tables.
+/// Moves sorted levels down into the empty ones that mass deletion leaves behind. Leveled
+/// compaction panics if the level below the one that it picks is empty.
 fn close_gaps(tree: &AnyTree) -> lsm_tree::Result<()> {
     loop {
         let levels = tree.current_version();
@@ -416,9 +413,9 @@ fn write_halves(
     })
 }
 
-/// Classifies a compaction failure. Its input is intact and its output is not needed, so it can be
-/// retried later, unless it had started a new manifest: then it is unknown which one is on disk. No
-/// other thread may be writing SSTs.
+/// Classifies a compaction failure. The input is intact, so the compaction can be retried later,
+/// unless it had started to write a new manifest: either one may then be current. No other thread
+/// may be writing SSTs.
 fn compaction_error(tree: &Tree, error: StoreError) -> StoreError {
     let next_manifest = format!("v{}", tree.lsm.current_version().id() + 1);
     if error.is_no_space() || tree.path().join(next_manifest).exists() {

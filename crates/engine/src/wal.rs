@@ -231,7 +231,6 @@ impl Wal {
         SyncPoint { files: wals, last: self.last, dir_to_sync }
     }
 
-    /// Records that `point` has been synced.
     pub(super) fn synced(&mut self, point: &SyncPoint) {
         let covers = |number, end| {
             point.files.iter().any(|synced| synced.number == number && synced.end >= end)

@@ -46,8 +46,8 @@ pub struct StreamStatus {
 pub const FREEZE_SILENCE_MS: u64 = 100;
 /// The source does not freeze with a larger backlog than this, which keeps the pause short.
 pub const FREEZE_OUTSTANDING_BYTES: u64 = 128 * 1024;
-/// The backlog threshold doubles at this interval after the scan. The queue and the window limit
-/// the backlog, so the source eventually freezes even under sustained writes.
+/// The backlog threshold doubles at this interval after the scan. The send queue and the flow
+/// control window limit the backlog, so the source eventually freezes even under sustained writes.
 pub const FREEZE_DOUBLING_MS: u64 = 500;
 
 impl StreamStatus {

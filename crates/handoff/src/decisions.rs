@@ -18,7 +18,7 @@ use crate::{ClusterId, Epoch, HandoffId, Shard, Version};
 /// rejects its epoch, so it cannot restart on this shard in either role.
 pub const MAX_FINISHED_HANDOFFS: usize = 64;
 
-/// The durable record of what a shard owns, has given away or is handing off.
+/// The durable record of the ranges that a shard owns, has handed off or is handing off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Decisions {
     pub(crate) cluster: ClusterId,
@@ -215,7 +215,6 @@ impl Decisions {
         open.find(|(_, handoff)| handoff.ranges.overlaps(ranges)).map(|(id, _)| *id)
     }
 
-    /// Takes ownership of `ranges` at `epoch`.
     pub(crate) fn take_ownership(&mut self, ranges: &RangeSet, epoch: Epoch) {
         raise(&mut self.floors, ranges, epoch);
         self.given.remove(ranges);

@@ -20,7 +20,7 @@ pub struct Given {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Side {
-    /// The shard is giving the ranges away.
+    /// The shard is handing the ranges off.
     Source(SourceState),
     /// The shard is receiving the ranges.
     Target(TargetState),

@@ -95,7 +95,7 @@ bugs! {
     WatchMissesRecreation = "watch-misses-recreation",
     /// Received commands are dropped if their replies cannot be delivered.
     CloseDropsCommands = "close-drops-commands",
-    /// The source key of a cross-shard RENAME can be modified or renamed while it is in progress.
+    /// The source key of a cross-shard RENAME can be modified or renamed while it is locked.
     RenameWithoutLock = "rename-without-lock",
     /// A late message commits a RENAME that was aborted.
     CommitAfterAbort = "commit-after-abort",
@@ -135,7 +135,7 @@ bugs! {
     HangingLeaderStays = "hanging-leader-stays",
     /// Leadership is transferred to a lagging replica.
     LaggingSuccessor = "lagging-successor",
-    /// Only raft-rs refuses votes during a lease, and a message from a later term resets that.
+    /// Refusing votes during a lease is left to raft-rs, which stops doing so in a later term.
     PromiseLeftToLibrary = "promise-left-to-library",
     /// The commit index is stored with the term, before its entries, and is trusted at startup.
     CommitBeforeEntries = "commit-before-entries",

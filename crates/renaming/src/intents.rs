@@ -68,14 +68,14 @@ pub enum Effect {
     Wait,
     /// Leave the key unchanged and send this reply.
     Reply(StepReply),
-    /// Write this record under the key, and reply [`Answer::Yes`].
+    /// Write this record under the key, and reply [`StepReply::Yes`].
     Write(Bytes),
-    /// Delete the key, and reply [`Answer::Yes`].
+    /// Delete the key, and reply [`StepReply::Yes`].
     Delete,
 }
 
 impl Intents {
-    /// Applies a step. [`Step::Try`] needs no intent, and always gets [`Answer::No`].
+    /// Applies a step. [`Step::Try`] needs no intent, and always gets [`StepReply::No`].
     pub fn apply(&mut self, request: &Request, current: CurrentRecord, now_ms: u64) -> Effect {
         let Request { rename, step } = request;
         let CurrentRecord { record, version } = current;
@@ -99,7 +99,7 @@ impl Intents {
             Step::Commit(record) => {
                 let is_open =
                     self.take(rename, State::Open).is_some() || planted::is(Bug::CommitAfterAbort);
-                // Waiting for a locked target could deadlock: its rename may need our source.
+                // Waiting for a locked target could deadlock if its own rename needs our source.
                 if !is_open || is_locked {
                     return reply(false);
                 }

@@ -119,7 +119,8 @@ impl Request {
 pub enum StepReply {
     /// The step was applied. For [`Step::Resolve`], the attempt has committed.
     Yes,
-    /// Not applied: the target is on another shard, or the attempt is aborted or holds no lock.
+    /// The step was not applied, because the target is on another shard, or the attempt was aborted
+    /// or holds no lock.
     No,
     /// The source does not exist.
     Missing,
@@ -149,7 +150,6 @@ impl StepReply {
     }
 }
 
-/// Parses a decimal number.
 pub(crate) fn number<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
     std::str::from_utf8(word).ok()?.parse().ok()
 }

@@ -148,7 +148,7 @@ impl HybridClock {
         now_ms
     }
 
-    /// Whether the wall clock has made a step that has not been accepted yet.
+    /// Whether the wall clock has jumped, and the new time has not been accepted yet.
     #[inline]
     pub fn has_pending_step(&self) -> bool {
         self.0.last_reading_ms.load(Ordering::Relaxed) == STEP_PENDING

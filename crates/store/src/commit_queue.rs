@@ -49,7 +49,6 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Fails if an earlier commit or sync has failed.
     pub(super) fn check(&self) -> Result<(), StoreError> {
         self.failed.clone().map_or(Ok(()), |message| Err(StoreError::Stopped(message)))
     }

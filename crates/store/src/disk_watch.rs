@@ -11,7 +11,7 @@ use super::StoreError;
 
 /// Maximum age of the cached result.
 const MAX_CHECK_AGE: Duration = Duration::from_millis(250);
-/// Free space is checked again after writing more than the reserve divided by this.
+/// Free space is checked again once the bytes written exceed `reserve_bytes / RECHECK_DIVISOR`.
 const RECHECK_DIVISOR: u64 = 8;
 
 /// A cached check of the volume's free space.

@@ -1,5 +1,4 @@
-//! Pure. Group commit: decides how long a commit waits for clients that have just been
-//! acknowledged.
+//! Pure. Group commit: decides how long a commit waits for more writes to join it.
 //!
 //! A client that gets its reply after an fsync is likely to write again immediately. If the next
 //! fsync started without it, clients would settle into two alternating groups and cause twice as

@@ -32,9 +32,9 @@ const NO_SPACE_RETRY: Duration = Duration::from_millis(200);
 /// How long the data thread may block when it seals a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockingLimit {
-    /// Only for a write to the page cache.
+    /// The thread may block only to write to the page cache.
     None,
-    /// Also for one fsync, because the thread has no other work.
+    /// The thread has no other work, so it may also block for one fsync.
     OneFsync,
 }
 
@@ -367,8 +367,8 @@ impl Pipeline {
         self.done.notify_all();
     }
 
-    /// Must precede the commit, so that a reader that sees its changes and requests a sync gets
-    /// one.
+    /// Schedules a sync. Must precede the commit, or a sync request from a reader that already sees
+    /// its changes could be skipped.
     fn mark_unsynced(&self, queue: &mut Queue) {
         if queue.sync_at.is_none() {
             queue.sync_at = Some(Instant::now() + SYNC_INTERVAL);

@@ -15,7 +15,6 @@ use ring::{KeyHash, Point, RingRange, database_of};
 /// Maximum length of a client's key: the engine's limit of 65,535 bytes minus the point.
 pub const MAX_KEY_BYTES: usize = resp::commands::MAX_KEY_BYTES;
 
-/// The length of the point that prefixes each key.
 pub(super) const POINT_BYTES: usize = 16;
 
 const FORMAT: u8 = 1;

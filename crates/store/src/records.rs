@@ -1,9 +1,9 @@
 //! Shell. Maps records to the engine's column families.
 //!
 //! Changing a TTL gives a record a new header (version and expiry) but keeps its value. If the
-//! value is large, only the new header is written, under the same key in [`ColumnFamily::Headers`], where it
-//! overrides the inline header. The commit that replaces or removes the record also removes that
-//! separate header.
+//! value is large, only the new header is written, under the same key in [`ColumnFamily::Headers`],
+//! where it overrides the inline header. The commit that replaces or removes the record also
+//! removes that separate header.
 
 use std::collections::HashSet;
 use std::ops::Bound;
@@ -128,7 +128,7 @@ impl Records {
     }
 }
 
-/// Replaces the header of an encoded record with `head` if that is newer.
+/// Replaces the header of an encoded record with `header` if that is newer.
 fn with_header(record: Bytes, header: &[u8]) -> Result<Bytes, StoreError> {
     let newer = RecordHeader::decode(header)?;
     match RecordHeader::decode(&record) {

@@ -53,7 +53,8 @@ impl Store {
         entries.filter_map(move |entry| entry.map(key_of).transpose())
     }
 
-    /// Drops the stale index entries from `expiry_ms` on. For expiry times that never come due.
+    /// Drops the stale index entries from `expiry_ms` on. Use this for expiry times so far in the
+    /// future that the sweeper never reaches them.
     pub fn prune_index_from(&self, expiry_ms: u64) -> Result<(), StoreError> {
         let after = Some(Bytes::copy_from_slice(&expiry_ms.to_be_bytes()));
         let mut sweeper = Sweeper { store: self.clone(), after };

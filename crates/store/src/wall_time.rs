@@ -1,13 +1,13 @@
 //! Pure. Filters brief jumps out of the wall clock, to give the time by which records expire.
 //!
-//! A wall clock may jump and then jump back, for example when a virtual machine is migrated. A step
-//! is accepted only after it has persisted; until then, time advances as before. A step that
-//! reverts the last accepted one is accepted immediately, so that records written after the clock
-//! has been corrected expire on time.
+//! A wall clock may jump and then jump back, for example when a virtual machine is migrated. A
+//! jump, or step, is accepted only after it has lasted for a while; until then, time advances as
+//! before. A step that reverts the last accepted one is accepted immediately, so that records
+//! written after the clock has been corrected expire on time.
 
 /// Smaller changes relative to the monotonic clock are not steps, and take effect immediately.
 pub(super) const STEP_MS: u64 = 100;
-/// How long a step must persist before it is accepted.
+/// How long a step must last before it is accepted.
 const STEPOUT_MS: u64 = 2_000;
 
 /// Tracks the offset of the wall clock from the monotonic clock, in milliseconds. Offsets use
@@ -17,7 +17,7 @@ pub(super) struct WallTime {
     offset_ms: u64,
     /// The offset before the last accepted step.
     before_ms: Option<u64>,
-    /// The sum of all accepted steps.
+    /// The wrapping sum of all accepted steps.
     stepped_ms: u64,
     /// An offset that has not been accepted yet, and the monotonic time when it was first seen.
     step: Option<(u64, u64)>,
@@ -54,12 +54,10 @@ impl WallTime {
         monotonic_ms.wrapping_add(self.offset_ms)
     }
 
-    /// Returns the wrapping sum of all accepted steps.
     pub(super) const fn stepped_ms(&self) -> u64 {
         self.stepped_ms
     }
 
-    /// Whether the wall clock has made a step that has not been accepted yet.
     pub(super) const fn has_pending_step(&self) -> bool {
         self.step.is_some()
     }

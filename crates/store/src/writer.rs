@@ -96,8 +96,8 @@ impl Writer {
         if self.ops.is_empty() { self.open - 1 } else { self.open }
     }
 
-    /// Submits the open batch and returns its number, or `None` if it is empty. Called at the end
-    /// of each tick. If the batch can be committed inline, it is released before this returns.
+    /// Submits the open batch and returns its number, or `None` if it is empty. Call it after each
+    /// round of commands. If the batch can be committed inline, it is released before this returns.
     pub fn seal(&mut self, blocking: BlockingLimit) -> Option<BatchNo> {
         if self.ops.is_empty() {
             return None;

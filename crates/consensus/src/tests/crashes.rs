@@ -90,7 +90,7 @@ fn assert_catches_up(mut group: Group, disk: &Disk) {
     assert_eq!(group.applied[&1], group.applied[&2]);
 }
 
-/// Earlier releases could leave this state, and acknowledged that index after a restart.
+/// Earlier releases could store such a commit index, and acknowledge it after a restart.
 #[test]
 fn a_replica_recovers_from_a_commit_index_that_covers_a_replaced_entry() {
     let mut group = Group::of_three();

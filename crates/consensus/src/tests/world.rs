@@ -24,7 +24,6 @@ pub(super) const FAULTS_END: u64 = 20_000 * MS;
 const END: u64 = FAULTS_END + 20_000 * MS;
 /// The interval between a host's ticks.
 const WAKE_INTERVAL: u64 = 50 * MS;
-/// The client timeout.
 const CLIENT_TIMEOUT: u64 = 1_500 * MS;
 
 /// History timestamps are finer than a microsecond, so that simultaneous events are ordered.

@@ -18,13 +18,12 @@ use crate::tables::ReclaimPass;
 const PAUSE_FACTOR: u32 = 50;
 /// Timeout for the WAL lock, because the commit that holds it may be waiting for this thread.
 const MAX_LOG_WAIT: Duration = Duration::from_millis(100);
-/// A step may write the free space divided by this. Replicas on a volume see the same deletions and
-/// collect at the same time, which must not cause client writes to be refused.
+/// A step may use one of this many equal shares of the free space. Replicas on the same volume
+/// collect at the same time, and must not fill the volume between them.
 const FREE_SPACE_SHARES: u64 = 12;
 /// Intervals to skip after a collection that failed or may have left garbage behind.
 const BACKOFF_INTERVALS: u32 = 12;
 
-/// The state of garbage collection.
 pub(super) struct Collector {
     next_estimate: Instant,
     /// Set during a collection, which waits until the memtables before this WAL number are flushed.
@@ -137,8 +136,8 @@ impl Shared {
         Ok(Some(self.rotate_memtable(&mut wal)?.wal_number))
     }
 
-    /// WAL files that were retained for a lagging replica would otherwise remain until the next
-    /// flush, which never happens in an idle store.
+    /// Deletes the WAL files that are no longer retained for a lagging replica. Otherwise they
+    /// would remain until the next flush, which never happens in an idle store.
     fn remove_released_wals(&self) -> Result<(), StoreError> {
         let kept = self.first_retained_wal.load(Ordering::Relaxed);
         if kept != u64::MAX {

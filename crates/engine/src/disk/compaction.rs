@@ -23,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(300);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CompactionScope {
     All,
-    /// Only level 0 with itself, and only when writes would otherwise stall.
+    /// Runs are merged only within level 0, and only when writes would otherwise stall.
     Level0,
     Nothing,
 }

@@ -126,7 +126,7 @@ impl DiskEngine {
         Ok(self.shared.tables.checkpoint()?)
     }
 
-    /// Returns an approximate upper limit of the data size in bytes: memtables plus SSTs.
+    /// Returns the total size of the memtables and SSTs in bytes, including obsolete entries.
     pub fn n_bytes(&self) -> u64 {
         let in_memory: u64 =
             self.shared.memtables.read().newest_first().map(|it| it.n_bytes()).sum();

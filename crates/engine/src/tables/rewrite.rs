@@ -20,7 +20,6 @@ const MAX_BYTES_PER_DEAD: u64 = 32;
 /// The longest key that lsm-tree accepts.
 const MAX_KEY_BYTES: usize = u16::MAX as usize;
 
-/// The progress of reclaiming space.
 #[derive(Debug, Default)]
 pub(in super::super) struct ReclaimPass {
     /// Whether the middle levels are being drained, between two passes over the last level.
@@ -123,8 +122,7 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOu
     Ok(RewriteOutcome::Replaced)
 }
 
-/// Collects the keys that `tables` have in `range`. Returns `None` if an SST lies entirely within
-/// it.
+/// Collects the keys of `tables` in `range`. Returns `None` if the range contains a whole SST.
 fn keys_within<'a>(
     tables: impl Iterator<Item = &'a lsm_tree::Table>,
     range: &KeyRange,
@@ -145,7 +143,7 @@ fn keys_within<'a>(
 
 /// Whether enough of an SST is dead to rewrite it. Avoids reading the data if the index suffices.
 fn is_worth_rewriting(table: &lsm_tree::Table, dead: &HashSet<UserKey>) -> lsm_tree::Result<bool> {
-    // A table of tombstones may have been moved here unmerged. One tombstone ends every copy.
+    // A table of tombstones may have been moved here unmerged. Ignore the one that ends a copy.
     let n_tombstones = table.tombstone_count().saturating_sub(1);
     let n_dead = dead.len() as u64 + n_tombstones;
     if n_dead == 0 {

@@ -87,7 +87,7 @@ fn expiry_time_follows_the_wall_clock_backwards_but_versions_do_not() {
     let (version, before_ms) = (clock.next_version(), clock.expiry_now());
     assert_eq!((version >> 16, before_ms), (9_000_000, 9_000_000));
     wall.set(1_000_000);
-    // The step is not accepted until it has persisted.
+    // The step is not accepted until it has lasted long enough.
     assert_eq!(clock.expiry_now(), 9_060_000);
     wall.set(1_060_000);
     assert_eq!(clock.expiry_now(), 1_060_000);

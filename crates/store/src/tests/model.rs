@@ -55,7 +55,7 @@ impl Backend {
         }
     }
 
-    /// Blocks or resumes commits. Has no effect on disk.
+    /// Blocks or resumes commits. Has no effect on the disk backend.
     fn hold(&self, holds: bool) {
         if let Self::Memory(engine) = self {
             engine.faults().is_busy = holds;
