@@ -55,7 +55,7 @@ impl Router {
     /// # Errors
     /// Fails if a port cannot be bound or the coordinator URL is invalid.
     pub fn start(config: Config) -> anyhow::Result<Self> {
-        // Busy polling is only worth a CPU if no network latency dwarfs the wakeup time.
+        // Busy polling only pays off on loopback; elsewhere network latency dwarfs a wakeup.
         let busy_polls = config.resp_address.ip().is_loopback()
             && std::thread::available_parallelism().is_ok_and(|processors| processors.get() > 1);
         Self::start_with(config, |number, data| {
@@ -199,8 +199,8 @@ fn source(config: &Config) -> anyhow::Result<(MembershipSource, Administration)>
     }
 }
 
-/// Runs a router until a shutdown signal arrives or, with `exit_with_stdin`, standard input closes. The
-/// router then keeps serving for [`Config::drain_delay`], unless a second signal arrives.
+/// Runs a router until a shutdown signal arrives or, with `exit_with_stdin`, standard input closes.
+/// The router then keeps serving for [`Config::drain_delay`], unless a second signal arrives.
 ///
 /// # Errors
 /// Fails if the router cannot start or one of its threads fails.
@@ -285,7 +285,7 @@ fn bind_shared(address: SocketAddr, count: usize) -> anyhow::Result<Vec<StdListe
 
 fn cannot_listen(address: SocketAddr, protocol: &str) -> String {
     format!(
-        "cannot listen for {protocol} on {address}; if another process has the port, stop it or choose \
-         another one"
+        "cannot listen for {protocol} on {address}; if another process has the port, stop it \
+         or choose another one"
     )
 }

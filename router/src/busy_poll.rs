@@ -46,8 +46,8 @@ impl BusyPoll {
             && self.last.get().is_some_and(|(_, at)| now < at + POLL_WINDOW)
     }
 
-    /// Polls during streaks until dropped. `now` must be the clock used for [`BusyPoll::on_input`], and
-    /// must advance in real time.
+    /// Polls during streaks until dropped. `now` must be the clock used for [`BusyPoll::on_input`],
+    /// and must advance in real time.
     pub(crate) async fn run(&self, now: impl Fn() -> Instant) {
         loop {
             let before = now();

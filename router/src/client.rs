@@ -56,7 +56,7 @@ pub(crate) struct Client {
     to_flush: Cell<bool>,
 }
 
-/// The state of a client. This module handles replies and limits; [`crate::dispatch`] sends.
+/// The state of a client. The methods that send its commands are in [`crate::dispatch`].
 pub(crate) struct Core {
     pub(crate) thread: Rc<Thread>,
     pub(crate) session: Session,
@@ -106,7 +106,6 @@ impl Client {
         Rc::new(Self { core: RefCell::new(core), waker, to_flush: Cell::new(false) })
     }
 
-    /// Wakes the client's task.
     pub(crate) fn wake(&self) {
         self.waker.borrow().wake_by_ref();
     }
@@ -199,7 +198,6 @@ impl Core {
         }
     }
 
-    /// Completes the command at this pipeline position.
     pub(crate) fn complete(&mut self, position: usize, reply: Bytes) {
         self.pipeline.complete(position, reply, &mut self.connection.output);
     }

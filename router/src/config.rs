@@ -55,7 +55,7 @@ pub struct Config {
     pub ahead_bytes_max: usize,
     /// How long a client with a full read-ahead buffer may read nothing before it is disconnected.
     pub unread_timeout: Duration,
-    /// Bytes of unsent replies above which disconnected a client.
+    /// Bytes of unsent replies above which a client is disconnected.
     pub output_bytes_max: usize,
     /// Limit on pending commands and unread replies over all clients, in bytes. When it is
     /// exceeded, the client with the most unread output is disconnected.

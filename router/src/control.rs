@@ -20,7 +20,6 @@ mod watcher;
 
 /// Initial and maximum delay before retrying the membership source or a shard watch.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// Capacity of the update queue.
 const MAX_UPDATES: usize = 256;
 
 /// A change to one of the routing table's inputs.

@@ -54,7 +54,7 @@ impl Core {
         }
     }
 
-    /// Queues one step of a rename.
+    /// Queues one step of a rename, which may overtake the commands that wait for that rename.
     pub(crate) fn accept_step(&mut self, request: &Request, ctx: &DispatchContext) {
         self.overtakes = true;
         let (hash, [key, _]) = (self.key_hash(), request.keys());
@@ -292,7 +292,7 @@ impl Core {
         }
     }
 
-    /// Queues a reply. If `ends` is set, accepts no further commands from the client.
+    /// Queues a reply. If `closes` is set, accepts no further commands from the client.
     fn reply_with(&mut self, reply: &Reply, closes: bool) {
         let protocol = self.session.protocol();
         self.push_reply(|out| reply.encode(out, protocol));

@@ -10,7 +10,6 @@ use shard_api::router_protocol::{exec, first_key};
 
 use crate::error_replies::{UNEXPECTED_REPLY, error_with_note, merge_error};
 
-/// The `+OK` reply.
 pub(crate) const OK: Value = Value::Simple(Bytes::from_static(b"OK"));
 
 /// Maximum combined size of all shards' replies to one read.
@@ -19,13 +18,12 @@ const MAX_MERGED_BYTES: usize = 256 << 20;
 /// The index of a key within a [`Gather`].
 pub(crate) type KeyIndex = u32;
 
-/// The original request.
 #[derive(Debug)]
 enum Original {
     /// A multi-key command.
     Command(&'static CommandSpec, Command),
-    /// A transaction as single-key commands, and for each original command its merge rule and its
-    /// number of parts.
+    /// A transaction split into single-key commands, with the merge rule and the number of parts of
+    /// each original command.
     Transaction(Vec<Command>, Vec<(Spread, usize)>),
 }
 
@@ -50,7 +48,6 @@ pub(crate) struct Gather {
 }
 
 impl Gather {
-    /// Prepares a multi-key command.
     pub(crate) fn new(spec: &'static CommandSpec, command: Command, hash: KeyHash) -> Self {
         let point = |position| hash.point(command.arg(position).unwrap_or_default());
         let points = spec.key_positions(&command).map(point).collect();
@@ -128,7 +125,6 @@ impl Gather {
         }
     }
 
-    /// Whether the request may modify data.
     pub(crate) fn writes(&self) -> bool {
         self.writes
     }
@@ -151,7 +147,6 @@ impl Gather {
         std::mem::take(&mut self.unsent)
     }
 
-    /// Marks these keys as unsent again.
     pub(crate) fn put_back(&mut self, keys: impl IntoIterator<Item = KeyIndex>) {
         self.unsent.extend(keys);
         self.unsent.sort_unstable();
@@ -195,7 +190,6 @@ impl Gather {
         self.put_back(keys);
     }
 
-    /// Fails all unsent keys with this error.
     pub(crate) fn fail_unsent(&mut self, error: Bytes) {
         self.unsent.clear();
         merge_error(&mut self.error, error);
@@ -268,7 +262,6 @@ impl Gather {
         }
     }
 
-    /// The rule for merging the replies.
     fn spread(&self) -> Spread {
         match &self.original {
             Original::Command(spec, _) => spec.spread,

@@ -30,7 +30,6 @@ const PAUSE_BUCKETS: [f64; 12] =
 pub(crate) struct LocalCounter(AtomicU64);
 
 impl LocalCounter {
-    /// Adds a number of events or bytes.
     pub(crate) fn add(&self, count: usize) {
         self.0.store(self.0.load(Relaxed) + count as u64, Relaxed);
     }
@@ -56,7 +55,6 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Returns the counter for this kind of refusal.
     pub(crate) fn refusals(&self, refusal: &RangeRefusal) -> &LocalCounter {
         match refusal {
             RangeRefusal::Frozen(_) => &self.frozen,
@@ -136,7 +134,6 @@ impl Metrics {
         self.pauses.lock().saturating_record(micros);
     }
 
-    /// Summarizes the recorded write pauses.
     pub(crate) fn write_pauses(&self) -> WritePause {
         let pauses = self.pauses.lock();
         let ms = |micros: u64| micros as f64 / 1_000.0;

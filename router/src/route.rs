@@ -7,18 +7,15 @@ use ring::{HashTags, KeyHash, Point};
 
 use crate::walk::Walk;
 
-/// The routing decision for a command.
 #[derive(Debug)]
 pub(crate) enum Route {
     /// Execute the command in the router.
     Local(&'static CommandSpec),
     /// Forward the command unchanged to the shard that owns a point.
     One {
-        /// The point of the command's key.
         point: Point,
         /// Whether the command may modify data.
         writes: bool,
-        /// The entry in the command table.
         spec: &'static CommandSpec,
     },
     /// Split the command by key across shards.

@@ -97,7 +97,6 @@ impl SharedScripts {
         Ok(())
     }
 
-    /// Executes a SCRIPT command.
     pub(crate) fn execute(&self, command: &Command) -> CommandResult {
         self.texts.lock().execute(command, scripting::check)
     }

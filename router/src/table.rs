@@ -16,10 +16,8 @@ use shard_api::{RingMembership, ShardView};
 /// An index into [`Table::shards`].
 pub(crate) type ShardIndex = u32;
 
-/// The identity and address of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ShardInfo {
-    /// The shard's name in the ring.
     pub(crate) name: Arc<str>,
     /// The shard's RESP address.
     pub(crate) address: Arc<str>,
@@ -40,7 +38,6 @@ pub(crate) enum Owner {
     /// The shard with the newest claim to the range.
     Claimed {
         shard: ShardIndex,
-        /// The epoch of the claim.
         epoch: Epoch,
         /// Whether the shard refuses commands for the range until a handoff is decided.
         frozen: bool,
@@ -54,9 +51,7 @@ pub(crate) enum Owner {
 pub(crate) struct Table {
     /// The cluster ID from the ring document; empty before the first membership arrives.
     pub(crate) cluster: Arc<str>,
-    /// The epoch of the ring document.
     pub(crate) ring_epoch: Epoch,
-    /// The ring document's hash tag setting.
     pub(crate) hash_tags: HashTags,
     /// The shards, sorted by name.
     pub(crate) shards: Vec<ShardInfo>,

@@ -41,7 +41,6 @@ pub(crate) struct Thread {
     /// Whether all shards support databases other than 0, which older releases do not.
     pub(crate) supports_databases: Cell<bool>,
     next_client: Cell<u64>,
-    /// Whether the router is shutting down.
     pub(crate) is_draining: Cell<bool>,
 }
 
@@ -98,7 +97,6 @@ impl Thread {
         Limits { max_reply_bytes: self.config.reply_bytes_max, ..Limits::default() }
     }
 
-    /// Allocates a client ID.
     pub(crate) fn next_client_id(&self) -> u64 {
         let id = self.next_client.get();
         self.next_client.set(id + 1);

@@ -110,7 +110,7 @@ impl Upstream {
         reads.filter(|reads| reads.is_connected()).unwrap_or(self)
     }
 
-    /// Fails if a command on this point must wait. One that `overtakes` ignores refused ranges.
+    /// Fails if a command on this point must wait. With `overtakes`, ignores refused ranges.
     #[inline]
     pub(crate) fn check(&self, point: Point, overtakes: bool) -> Result<(), WaitReason> {
         self.admit(|queue| queue.blocks_point(point) && (!overtakes || queue.is_leaving()))
@@ -374,7 +374,6 @@ impl Upstream {
         }
     }
 
-    /// Flushes the clients that have received replies.
     fn flush_clients(&self) {
         let mut clients = self.to_flush.take();
         clients.drain(..).for_each(|client| client.flush());

@@ -82,7 +82,6 @@ impl Walk {
         Self::new(WalkKind::Keys { options, max_bytes }, [RingRange::FULL])
     }
 
-    /// `DBSIZE`.
     pub(crate) fn count() -> Self {
         Self::new(WalkKind::Count, [RingRange::FULL])
     }
@@ -118,7 +117,6 @@ impl Walk {
         }
     }
 
-    /// Whether the command modifies data.
     pub(crate) fn writes(&self) -> bool {
         matches!(self.kind, WalkKind::Flush { .. })
     }
@@ -197,7 +195,6 @@ impl Walk {
         self.todo.extend(next.and_then(|next| RingRange::new(next, chunk.last())));
     }
 
-    /// Ends the walk with an error.
     pub(crate) fn fail(&mut self, error: Bytes) {
         merge_error(&mut self.error, error);
     }
@@ -216,7 +213,6 @@ impl Walk {
         self.chunks.is_empty() && (self.todo.is_empty() || self.is_satisfied())
     }
 
-    /// Builds the client's reply.
     pub(crate) fn finish(self) -> Value {
         if let Some(error) = self.error {
             let has_removed = matches!(self.kind, WalkKind::Flush { .. }) && self.count > 0;

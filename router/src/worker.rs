@@ -1,4 +1,4 @@
-//! Shell. The state of one data thread: its clients, shard connections and routing table.
+//! Shell. A data thread's worker, which installs routing tables and resolves keys to connections.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,17 +17,15 @@ use crate::thread::Thread;
 use crate::upstream::Upstream;
 use crate::wait_reason::WaitReason;
 
-/// The result of looking up a point's owner.
 pub(crate) struct ResolvedOwner {
     /// The shard's index in the table.
     pub(crate) shard: ShardIndex,
-    /// The connection to the shard.
     pub(crate) upstream: Rc<Upstream>,
     /// The range of the table that contains the point.
     pub(crate) range: RingRange,
 }
 
-/// The state of one router thread.
+/// The clients, shard connections and routing table of one data thread.
 pub(crate) struct Worker {
     pub(crate) thread: Rc<Thread>,
     table: RefCell<Arc<Table>>,
@@ -40,7 +38,6 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// Creates a worker with an empty routing table.
     pub(crate) fn new(thread: Thread) -> Rc<Self> {
         Rc::new(Self {
             thread: Rc::new(thread),
@@ -53,8 +50,7 @@ impl Worker {
         })
     }
 
-    /// Looks up the shard that owns `point`. With `trust_table`, fails if the table shows the range as
-    /// frozen.
+    /// Looks up the owner of `point`. With `trust_table`, fails if its range is marked frozen.
     pub(crate) fn owner(
         &self,
         point: Point,
@@ -77,7 +73,6 @@ impl Worker {
         Err(WaitReason::Unowned(expected.map(ToString::to_string)))
     }
 
-    /// The abandoned renames that shards need a router to finish.
     pub(crate) fn abandoned_renames(&self) -> Vec<Rename> {
         self.table.borrow().abandoned_renames.clone()
     }
@@ -157,13 +152,11 @@ impl Worker {
         self.clients.borrow_mut().insert(id, Rc::clone(client));
     }
 
-    /// Unregisters a client.
     pub(crate) fn unregister_client(&self, id: u64) {
         self.clients.borrow_mut().remove(&id);
         self.client_gone.notify_one();
     }
 
-    /// Waits until no client is left.
     pub(crate) async fn wait_for_clients(&self) {
         while !self.clients.borrow().is_empty() {
             self.client_gone.notified().await;

@@ -71,7 +71,7 @@ impl DesiredState {
         Ok(MemberChange::between(before, self.members.clone()))
     }
 
-    /// Adds shards, or removes the newest ones, until there are `replicas` members.
+    /// Adds shards, or removes the newest ones, until there are `shard_count` members.
     pub(crate) fn scale(
         &mut self,
         shard_count: usize,

@@ -188,7 +188,7 @@ impl<S: RingStore> Driver<S> {
         self.shared.observation.send_replace(Arc::clone(&self.observation));
     }
 
-    /// Acquires a term, creating or rebuilding the ring document if necessary. Runs only once.
+    /// Acquires a term unless it has one, creating or rebuilding the ring document if necessary.
     async fn acquire_term(&mut self) -> Result<(), Vec<String>> {
         if self.term > 0 {
             return Ok(());

@@ -43,7 +43,7 @@ pub(crate) struct Observation {
     pub(crate) observed: Observed,
 }
 
-/// The last count of what each server owns.
+/// The most recent count of each shard's keys and bytes.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     /// Monotonic time of the count; `None` before the first.

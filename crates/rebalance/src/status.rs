@@ -37,7 +37,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// Withdraws `converged`, because a part of the desired state has not been reached.
+    /// Changes `Converged` to `Moving`, for use when part of the desired state is still pending.
     pub fn mark_unfinished(&mut self) {
         if self.state == ClusterState::Converged {
             self.state = ClusterState::Moving;
@@ -234,7 +234,7 @@ pub struct PairProgress {
     pub target: String,
     /// Keys moved.
     pub keys_moved: u64,
-    /// Keys to move; an estimate until all is done.
+    /// Keys to move; an estimate until all handoffs are done.
     pub keys_total: u64,
     /// Bytes moved.
     pub bytes_moved: u64,

@@ -40,8 +40,8 @@ pub enum RingStoreError {
     },
     /// The stored data is not a valid ring document.
     #[error(
-        "{location}: {error}; restore it from a backup, or move it aside to have it rebuilt from the \
-         shards' records"
+        "{location}: {error}; restore it from a backup, or move it aside to have it rebuilt from \
+         the shards' records"
     )]
     Invalid {
         /// The document's location.

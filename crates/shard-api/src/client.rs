@@ -156,8 +156,8 @@ impl ShardClient {
         Ok(())
     }
 
-    /// Fetches the committed ring document and the shards' addresses from a coordinator (`GET
-    /// /membership`). Long-polls for about a second while the generation is unchanged.
+    /// Fetches the committed ring document and the shards' addresses from a coordinator
+    /// (`GET /membership`). Long-polls for about a second while the generation is unchanged.
     pub async fn membership(
         &self,
         coordinator: &str,
@@ -167,8 +167,8 @@ impl ShardClient {
         self.send(coordinator, Method::GET, &format!("membership{query}"), Bytes::new()).await
     }
 
-    /// `POST /hosts` of `ringkv local`: the addresses of all hosts. While they equal `known`, the
-    /// response takes about a second.
+    /// Fetches the addresses of all hosts from the `ringkv local` supervisor (`POST /hosts`).
+    /// Long-polls for about a second while they equal `known`.
     pub async fn hosts(
         &self,
         supervisor: &str,
@@ -177,7 +177,7 @@ impl ShardClient {
         self.send(supervisor, Method::POST, "hosts", encode(supervisor, known)?).await
     }
 
-    /// `POST /replica-ports` of `ringkv local`: free ports for a replica that is about to start.
+    /// Requests a replica's ports from the `ringkv local` supervisor (`POST /replica-ports`).
     pub async fn replica_ports(
         &self,
         supervisor: &str,

@@ -1,9 +1,9 @@
 //! Pure. The internal RESP commands and replies between routers and shards.
 //!
 //! A router opens every connection with [`Hello`]. From then on, if the shard cannot currently
-//! serve a key's range, it replies with a [`RangeRefusal`] instead of holding the command, and keeps
-//! refusing that range on this connection until the router sends [`resume`]. Commands that span the
-//! keyspace traverse the ring in chunks ([`chunk`]). On a dedicated connection, the router
+//! serve a key's range, it replies with a [`RangeRefusal`] instead of holding the command, and
+//! keeps refusing that range on this connection until the router sends [`resume`]. Commands that
+//! span the keyspace traverse the ring in chunks ([`chunk`]). On a dedicated connection, the router
 //! long-polls with [`watch`] for the ranges that the shard claims ([`ShardView`]).
 //!
 //! To add a message, add an internal command to the table in `resp::commands`, define its arguments
@@ -298,7 +298,7 @@ pub fn parse_in(command: &Command) -> Option<(u8, Command)> {
     Some((database, command.slice(2..command.len())?))
 }
 
-/// Builds the long poll `RINGKV.WATCH <view>`. The shard replies with its [`ShardView`] as JSON in a
+/// Builds the long poll `RINGKV.WATCH <view>`. The shard replies with its [`ShardView`] as a JSON
 /// bulk string as soon as its view number differs from `view`, or after at most a second.
 pub fn watch(view: u64) -> Command {
     Command::new(&["RINGKV.WATCH", &view.to_string()])
@@ -360,7 +360,7 @@ impl AddAssign for Lookups {
     }
 }
 
-/// The followers of a shard's leader. A shard with one replica has none.
+/// The follower counts of a shard's leader. Both are 0 for an unreplicated shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replication {
     /// Followers that are in sync with the leader.
@@ -370,7 +370,7 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Returns the minimum of each count, which holds for both shards.
+    /// Returns the minimum of each count, which is the guarantee that both shards provide.
     #[must_use]
     pub fn weakest(self, other: Self) -> Self {
         Self {

@@ -169,7 +169,7 @@ impl HandoffStatus {
 pub enum Phase {
     /// Target: has accepted the handoff and is applying incoming records.
     Receiving,
-    /// Source: streaming, still serving.
+    /// Source: is streaming records and still serves the ranges.
     Copying,
     /// Source: commands on the ranges are held until the target decides.
     Frozen,
@@ -349,7 +349,7 @@ pub struct Count {
     pub keys: u64,
     /// Bytes of their keys and values.
     pub bytes: u64,
-    /// Records of any kind: live, expired, tombstones.
+    /// Records of any kind, including expired keys and tombstones.
     pub records: u64,
 }
 

@@ -54,7 +54,7 @@ pub(crate) struct Connection {
     lifecycle: Lifecycle,
     decoder: CommandDecoder,
     input: BytesMut,
-    /// Input that was read while no command could be accepted. It follows `input`.
+    /// Input that was read while no command could be accepted. It is decoded after `input`.
     ahead: ReadAhead,
     read_bytes: usize,
     write_failed: bool,
@@ -145,7 +145,6 @@ impl Connection {
         self.ahead.len()
     }
 
-    /// The decoder's buffer.
     pub(crate) fn input(&mut self) -> &mut BytesMut {
         &mut self.input
     }

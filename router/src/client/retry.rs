@@ -14,7 +14,7 @@ const ATTEMPTS_BY_TABLE: u32 = 4;
 #[derive(Default)]
 pub(crate) struct Retry {
     is_stalled: bool,
-    /// Set only while stalled. `None` means as soon as nothing is in flight.
+    /// When a stalled client retries. `None` means as soon as nothing is in flight.
     due: Option<Instant>,
     /// Attempts since the table changed or a waiting command got its reply.
     attempts: u32,

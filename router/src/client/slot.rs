@@ -44,7 +44,7 @@ pub(crate) struct Parked {
 
 pub(crate) enum Work {
     Done(Bytes),
-    /// A request for one shard. `several` is set if it may touch other keys colocated with `point`.
+    /// A request for one shard. With `multi_key`, it may touch other keys colocated with `point`.
     One {
         frame: Bytes,
         point: Point,
@@ -102,7 +102,7 @@ impl Slot {
         }
     }
 
-    /// How long the command may wait to be sent, given the general limit `wait`.
+    /// How long the command may wait to be sent, given the default timeout `wait`.
     pub(crate) fn timeout(&self, wait: Duration) -> Duration {
         if let Work::Lookup { .. } = self.work { wait.min(LOOKUP_TIMEOUT) } else { wait }
     }

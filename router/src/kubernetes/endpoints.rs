@@ -53,7 +53,7 @@ fn location(StoragePod { address, is_serving }: StoragePod) -> ShardLocation {
 
 #[cfg(test)]
 mod tests {
-    use crd::api::MAX_STORAGE_PODS as MAX_SERVERS;
+    use crd::api::MAX_STORAGE_PODS;
     use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions};
 
     use super::*;
@@ -141,9 +141,9 @@ mod tests {
             let names = (0..n).map(|n| format!("kv-{n}"));
             slice(names.map(|name| endpoint(&name, "10.0.0.1", "rs")).collect())
         };
-        for (n, expected) in [(MAX_SERVERS, MAX_SERVERS), (MAX_SERVERS + 1, MAX_SERVERS)] {
+        for n in [MAX_STORAGE_PODS, MAX_STORAGE_PODS + 1] {
             let found = shards(&[endpoints(n)], &document(&["kv-0"]), &BTreeMap::new());
-            assert_eq!(found.len(), expected);
+            assert_eq!(found.len(), MAX_STORAGE_PODS);
         }
     }
 }

@@ -123,7 +123,6 @@ impl WatchState {
         Some((document.cluster.parse().ok()?, pods.collect()))
     }
 
-    /// Stores the hosts' latest reports.
     pub(super) fn set_hosts(&mut self, hosts: Hosts) {
         self.hosts = Some(hosts);
     }

@@ -55,7 +55,7 @@ fn claimed(name: &str, epoch: Epoch, frozen: bool) -> String {
 }
 
 fn owner(table: &Table, point: u128) -> String {
-    let name = |shard: &ShardIndex| table.shard(*shard).expect("a server").name.to_string();
+    let name = |shard: &ShardIndex| table.shard(*shard).expect("a shard").name.to_string();
     match table.owners.get(Point(point)) {
         Some(Owner::Claimed { shard, epoch, frozen }) => claimed(&name(shard), *epoch, *frozen),
         Some(Owner::Expected(shard)) => format!("expected {}", name(shard)),

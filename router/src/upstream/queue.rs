@@ -124,12 +124,10 @@ impl Queue {
         self.blocks.iter().any(|block| block.range.intersection(range).is_some())
     }
 
-    /// Whether no request is pending.
     pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }
 
-    /// Appends a command.
     pub(crate) fn push(
         &mut self,
         frame: &Bytes,
@@ -151,7 +149,6 @@ impl Queue {
         });
     }
 
-    /// The bytes to write.
     pub(crate) fn output(&self) -> &Output {
         &self.output
     }
@@ -209,7 +206,6 @@ impl Queue {
         self.over = true;
     }
 
-    /// Whether the shard has sent `BYE`.
     pub(crate) fn is_over(&self) -> bool {
         self.over
     }

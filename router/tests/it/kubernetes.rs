@@ -57,7 +57,8 @@ impl Kubernetes {
     }
 
     fn announce(&self, shards: &[FakeShard]) {
-        let endpoint = |shard: &FakeShard| json!({ "hostname": shard.name, "addresses": [shard.address.ip()] });
+        let endpoint =
+            |it: &FakeShard| json!({ "hostname": it.name, "addresses": [it.address.ip()] });
         let endpoints: Vec<Value> = shards.iter().map(endpoint).collect();
         let slice = json!({ "addressType": "IPv4", "endpoints": endpoints });
         self.api.put("endpointslices", "kv-nodes-x", slice);
@@ -117,7 +118,7 @@ fn a_moved_shard_is_followed_and_a_missing_endpoint_is_remembered() {
 }
 
 #[test]
-fn the_last_table_is_kept_while_the_api_shard_is_down() {
+fn the_last_table_is_kept_while_the_api_server_is_down() {
     let kubernetes = Kubernetes::start(3);
     let world = &kubernetes.world;
     kubernetes.publish_cluster();

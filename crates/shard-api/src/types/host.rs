@@ -31,12 +31,12 @@ pub struct HostedReplica {
     /// The replica group's ID; a newer group of the same shard has a higher ID. `None` for an
     /// unreplicated shard, which is then the only shard on this host.
     pub group: Option<u64>,
-    /// Where it listens. All are 0 until `ringkv local` has allocated them.
+    /// The ports it listens on. All are 0 until `ringkv local` has allocated them.
     pub ports: ReplicaPorts,
     /// The configuration most recently requested since the host started.
     #[serde(rename = "wish")]
     pub desired: DesiredMembership,
-    /// The state that a group member reports; `None` while it is unreachable.
+    /// The replica's reported state; `None` if it is unreplicated or unreachable.
     pub state: Option<ReplicaState>,
 }
 
@@ -54,7 +54,7 @@ pub struct ReplicaPorts {
     pub raft: u16,
 }
 
-/// `POST /replica-ports` of `ringkv local`: a host requests the ports for one of its replicas.
+/// The body of `POST /replica-ports`, with which a host gets a replica's ports from `ringkv local`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortRequest {
     /// The host that runs the replica.

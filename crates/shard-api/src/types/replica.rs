@@ -75,7 +75,7 @@ pub enum SyncState {
     /// Its records differ from the leader's after applying the same writes.
     #[serde(rename = "different")]
     Diverged,
-    /// Unreachable.
+    /// Not responding to requests.
     #[serde(rename = "away")]
     Unreachable,
 }

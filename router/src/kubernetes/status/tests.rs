@@ -55,16 +55,16 @@ fn the_state_is_derived_from_the_conditions() {
     let lost = condition("Degraded", "True", "DataLost", "the volume of kv-1 is gone");
     check(&[available.clone(), lost], ClusterState::Lost, &["the volume of kv-1 is gone"]);
     let moving = condition("Rebalancing", "True", "Moving", "42 %");
-    let scaling = condition("Progressing", "True", "Scaling", "3 to 5 servers");
+    let scaling = condition("Progressing", "True", "Scaling", "3 to 5 shards");
     let both = [available.clone(), scaling.clone(), moving];
-    check(&both, ClusterState::Moving, &["3 to 5 servers"]);
-    check(&[available.clone(), scaling], ClusterState::Blocked, &["3 to 5 servers"]);
+    check(&both, ClusterState::Moving, &["3 to 5 shards"]);
+    check(&[available.clone(), scaling], ClusterState::Blocked, &["3 to 5 shards"]);
     let blocked = condition("Progressing", "False", "Blocked", "kv-2 is not scheduled");
     check(&[available, blocked], ClusterState::Blocked, &["kv-2 is not scheduled"]);
     let starting = condition("Available", "False", "Bootstrapping", "");
     check(&[starting], ClusterState::Bootstrapping, &["Bootstrapping"]);
-    let unavailable = condition("Available", "False", "ServersUnavailable", "kv-0 does not answer");
-    check(&[unavailable, as_specified], ClusterState::Blocked, &["kv-0 does not answer"]);
+    let unavailable = condition("Available", "False", "ServersUnavailable", "kv-0 is unreachable");
+    check(&[unavailable, as_specified], ClusterState::Blocked, &["kv-0 is unreachable"]);
 }
 
 #[test]
