@@ -10,6 +10,7 @@ use super::ObservedState;
 struct AdminRequest {
     servers: Option<i64>,
     count: Option<i64>,
+    copies: Option<i64>,
     name: Option<String>,
     incarnation: Option<String>,
 }
@@ -26,6 +27,12 @@ pub(crate) fn advice(
     let scale = |replicas: Option<i64>| {
         let replicas = replicas.map_or("<N>".to_owned(), |replicas| replicas.max(1).to_string());
         format!("kubectl scale kvcluster/{name} -n {namespace} --replicas={replicas}")
+    };
+    let patch = |field: &str, value: &str| {
+        format!(
+            "kubectl patch kvcluster/{name} -n {namespace} --type=merge -p \
+             '{{\"spec\":{{\"{field}\":{value}}}}}'"
+        )
     };
     let specified =
         observed.object.as_ref().and_then(|object| object.data.pointer("/spec/replicas"));
@@ -45,10 +52,16 @@ pub(crate) fn advice(
                 crd::ACCEPT_DATA_LOSS
             )
         }
-        "/hash-tags" => format!(
-            "kubectl patch kvcluster/{name} -n {namespace} --type=merge -p \
-             '{{\"spec\":{{\"hashTags\":true}}}}'"
+        // The annotation's value identifies the quorum loss, and only the operator computes it.
+        "/accept-lost-copies" => format!(
+            "run the `kubectl annotate` command in the Available condition, shown by \
+             kubectl describe kvcluster/{name} -n {namespace}"
         ),
+        "/copies" => {
+            let factor = request.copies.filter(|factor| matches!(factor, 1 | 3));
+            patch("copies", &factor.map_or("<1 or 3>".to_owned(), |factor| factor.to_string()))
+        }
+        "/hash-tags" => patch("hashTags", "true"),
         "/plan" => {
             return "a cluster on Kubernetes does not serve /plan; use `ringkv ring` to compute \
                     rings offline"
@@ -102,5 +115,24 @@ mod tests {
         let unseen = advice(&cluster, &ObservedState::default(), "/add-server", b"");
         assert!(unseen.ends_with("--replicas=<N>"), "{unseen}");
         assert!(!advice(&cluster, &observed, "/plan", b"").contains("kubectl"));
+    }
+
+    #[test]
+    fn replication_requests_do_not_suggest_scaling() {
+        let cluster = "apps/demo".parse().expect("a name");
+        let patch = "kubectl patch kvcluster/demo -n apps --type=merge -p";
+        let copies = |value: &str| format!(r#"{patch} '{{"spec":{{"copies":{value}}}}}'"#);
+        let describe = "Available condition, shown by kubectl describe kvcluster/demo -n apps";
+        for (path, body, command) in [
+            ("/copies", r#"{"copies":3}"#, copies("3")),
+            ("/copies", r#"{"copies":1}"#, copies("1")),
+            ("/copies", r#"{"copies":2}"#, copies("<1 or 3>")),
+            ("/copies", "", copies("<1 or 3>")),
+            ("/accept-lost-copies", r#"{"name":"demo-1","host":"demo-2"}"#, describe.to_owned()),
+        ] {
+            let text = advice(&cluster, &ObservedState::default(), path, body.as_bytes());
+            assert!(text.ends_with(&command), "{path} {body}: {text}");
+            assert!(!text.contains("kubectl scale"), "{path} {body}: {text}");
+        }
     }
 }
