@@ -146,18 +146,18 @@ impl View<'_> {
     fn describe_replicas<'a>(&self, shards: impl IntoIterator<Item = &'a str>) -> Option<String> {
         let mut shards = shards.into_iter().peekable();
         shards.peek()?;
-        let mut problems: BTreeMap<(String, String), Vec<&str>> = BTreeMap::new();
+        let mut problems: BTreeMap<(&String, String), Vec<&str>> = BTreeMap::new();
         for shard in shards {
             let Some(group) = self.observed.replication.groups.get(shard) else { continue };
-            for (host, standing) in replica_states(group) {
-                let of_pod = || self.observed.pods.get(&host)?.failure.as_ref();
-                let how = match group.health_issues.get(&host).or_else(of_pod) {
+            for (host, state) in &group.status.hosts {
+                let of_pod = || self.observed.pods.get(host)?.failure.as_ref();
+                let how = match group.health_issues.get(host).or_else(of_pod) {
                     Some(failure) => format!("unhealthy ({failure})"),
-                    None if !group.desired_hosts.contains(&host) => "being removed".to_owned(),
-                    None if group.is_in_sync_on(&host) => continue,
-                    None => match self.observed.unreachable_node(&host) {
+                    None if !group.desired_hosts.contains(host) => "being removed".to_owned(),
+                    None if group.is_in_sync_on(host) => continue,
+                    None => match self.observed.unreachable_node(host) {
                         Some(node) => format!("down because node {node} is unreachable"),
-                        None => standing.to_lowercase(),
+                        None => describe_state(*state, group.status.leader.is_some()),
                     },
                 };
                 problems.entry((host, how)).or_default().push(shard);
@@ -171,9 +171,24 @@ impl View<'_> {
     }
 }
 
-/// The state of each replica by pod name, as it appears in the status.
+/// The state of a replica, in words that can follow "the replica is".
+fn describe_state(state: SyncState, has_leader: bool) -> String {
+    match state {
+        SyncState::CatchingUp { percent } => {
+            format!("catching up ({}%)", percent - percent % PERCENT_STEP)
+        }
+        SyncState::InSync => "in sync".to_owned(),
+        SyncState::Lagging if has_leader => "lagging".to_owned(),
+        SyncState::Lagging => "waiting for a leader".to_owned(),
+        SyncState::Empty => "empty".to_owned(),
+        SyncState::Diverged => "inconsistent with the leader".to_owned(),
+        SyncState::Unreachable => "unreachable".to_owned(),
+    }
+}
+
+/// The state of each replica by pod name, as the public values of `status.servers[].copies`.
 pub(super) fn replica_states(group: &ObservedGroup) -> BTreeMap<String, String> {
-    let text = |standing: &SyncState| match standing {
+    let text = |state: &SyncState| match state {
         SyncState::CatchingUp { percent } => {
             format!("Filling {} %", percent - percent % PERCENT_STEP)
         }
@@ -183,5 +198,5 @@ pub(super) fn replica_states(group: &ObservedGroup) -> BTreeMap<String, String> 
         SyncState::Diverged => "Different".to_owned(),
         SyncState::Unreachable => "Away".to_owned(),
     };
-    group.status.hosts.iter().map(|(host, standing)| (host.clone(), text(standing))).collect()
+    group.status.hosts.iter().map(|(host, state)| (host.clone(), text(state))).collect()
 }

@@ -228,7 +228,7 @@ fn missing_and_colocated_replicas_are_named() {
         (
             ConditionType::Degraded,
             "CopiesMissing",
-            "the replicas of demo-0, demo-1, demo-2 on demo-1 are filling 40 %",
+            "the replicas of demo-0, demo-1, demo-2 on demo-1 are catching up (40%)",
         ),
         (ConditionType::Spread, "SharedMachine", "demo-0, demo-1 share a node"),
     ] {
@@ -242,6 +242,11 @@ fn missing_and_colocated_replicas_are_named() {
             .message
             .clone()
     };
+    assert_eq!(status.servers[0].copies["demo-1"], "Filling 40 %");
+    case.set_replicas_on("demo-1", SyncState::Lagging);
+    assert!(message(&case).ends_with("on demo-1 are lagging"), "{}", message(&case));
+    case.set_replicas_on("demo-1", SyncState::Unreachable);
+    assert!(message(&case).ends_with("on demo-1 are unreachable"), "{}", message(&case));
     case.set_replicas_on("demo-1", SyncState::InSync);
     assert!(message(&case).starts_with("demo-0, demo-1 share a node"), "{}", message(&case));
     case.set_replicas_on("demo-2", SyncState::Unreachable);
