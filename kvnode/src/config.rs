@@ -114,8 +114,8 @@ impl Config {
         self.drain_wait / 2
     }
 
-    /// How long a draining connection still reads commands. This is short for a replica: its shard
-    /// is unavailable until leadership is transferred, and a router on a failed node never closes.
+    /// How long a draining connection still reads commands. A router on a failed node never closes
+    /// its connection, and a replica must not delay its leadership transfer for that.
     pub(crate) fn last_commands_wait(&self) -> Duration {
         const BEFORE_LEADERSHIP_TRANSFER: Duration = Duration::from_millis(50);
         self.replication
@@ -128,8 +128,8 @@ impl Config {
     }
 }
 
-/// The group and host that a replica belongs to. Its directory is refused anywhere else, where it
-/// would introduce foreign data or vote twice.
+/// The group and host that a replica belongs to. The replica's directory is refused under any other
+/// assignment, because it would introduce foreign data or cast a second vote.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaAssignment {
     /// The ID of the replica group, whose members share one log.

@@ -29,7 +29,6 @@ use crate::ownership::{
 use crate::run_error::RunError;
 use crate::transfer::{Context, HandoffMetrics, Throttle, listen};
 
-/// The store's subdirectory within a data directory.
 pub(crate) const STORE_DIR: &str = "store";
 /// The part of the shutdown grace period reserved for the steps after handoffs have drained.
 const SHUTDOWN_RESERVE: Duration = Duration::from_secs(1);

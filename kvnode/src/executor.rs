@@ -64,12 +64,10 @@ const DISK_FULL: &str = "ERR disk full: only the volume's reserve is left, so wr
     grow the data are refused; enlarge the volume, add a shard, or delete keys (their space \
     is reclaimed within 30 seconds)";
 
-/// The identity of this shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     /// The cluster that the volume belongs to.
     pub(crate) cluster: ClusterId,
-    /// The shard's name and incarnation.
     pub(crate) shard: Shard,
 }
 
@@ -381,7 +379,6 @@ impl Executor {
         self.data.writer.store().released()
     }
 
-    /// Whether the open batch contains writes.
     pub(crate) fn has_open_writes(&self) -> bool {
         self.data.writer.last_batch() == self.data.writer.open_batch()
     }

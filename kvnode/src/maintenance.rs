@@ -19,15 +19,13 @@ use crate::admin::ReplicaApi;
 use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS};
 use crate::metrics::Metrics;
 
-/// Maximum number of records examined, and removed between two commands, per batch.
+/// Maximum number of records per sweep. The data thread removes them all between two commands.
 const SWEEP_RECORDS: usize = 256;
 /// Delay between sweeps when no more records have expired.
 const SWEEP_PAUSE: Duration = Duration::from_millis(500);
 /// Delay between sweeps when there is a backlog, so that clients are served in between.
 const SWEEP_GAP: Duration = Duration::from_millis(2);
-/// Interval between reports of abandoned renames.
 const RENAMES_PAUSE: Duration = Duration::from_millis(500);
-/// Interval between checks of free disk space.
 const SPACE_PAUSE: Duration = Duration::from_secs(1);
 /// Interval between checks of the version reservation.
 const RESERVE_PAUSE: Duration = Duration::from_secs(1);
@@ -92,7 +90,7 @@ async fn sleep_unless_draining(drain: &DrainToken, pause: Duration) -> bool {
     timeout(pause, drain.signaled()).await.is_err()
 }
 
-/// Has its own task, because the disk space check may block on commits.
+/// Reserves versions ahead of time. This is a separate task from [`manage_space`], which may block.
 async fn reserve_versions(clock: HybridClock, drain: DrainToken) {
     loop {
         let reserved = clock.clone();
@@ -243,7 +241,7 @@ fn count_in_chunks(
     Ok(Some((total, Stored { databases, bytes: total.bytes })))
 }
 
-/// Exits on a fatal error. Others are logged at debug level, as the store has reported them.
+/// Exits on a fatal error. Logs any other at debug level, since the store has already reported it.
 fn report(error: StoreError, what: &str) {
     let error = error.or_fatal();
     tracing::debug!(%error, "{what}");

@@ -30,7 +30,6 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// Creates the metrics and adds them to `registry`.
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let registry = registry.sub_registry_with_prefix("ringkv");
         let commands: Labelled<Counter> =
@@ -113,7 +112,6 @@ impl Metrics {
     }
 }
 
-/// Creates and registers a metric.
 pub(crate) fn register<M: Metric + Clone + Default>(
     registry: &mut Registry,
     name: &str,

@@ -48,7 +48,6 @@ pub(crate) struct Ownership {
 #[derive(Debug)]
 pub(crate) struct Mailbox {
     messages: mpsc::Receiver<Message>,
-    /// Publishes the admission state.
     admission: watch::Sender<Admission>,
 }
 

@@ -36,7 +36,6 @@ pub(crate) struct DataServer {
     pub(crate) requests: mpsc::UnboundedReceiver<ControlRequest>,
     pub(crate) config: Config,
     pub(crate) metrics: Arc<Metrics>,
-    /// Signals that connections should drain.
     pub(crate) drain: DrainToken,
     /// Called once all connections have closed.
     pub(crate) on_drained: Box<dyn FnOnce() + Send>,
@@ -129,7 +128,6 @@ async fn accept(thread: &Rc<DataThread>, listener: StreamListener) {
     clients.drain().await;
 }
 
-/// The open client connections.
 struct Clients<'a> {
     thread: &'a Rc<DataThread>,
     connections: JoinSet<()>,

@@ -9,7 +9,6 @@ use tokio::time::timeout;
 /// After this long the unchanged state is returned, which serves as a heartbeat.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// The query string of a long poll.
 #[derive(Deserialize)]
 pub(crate) struct LongPollQuery {
     /// The last generation that the client has seen.

@@ -89,7 +89,6 @@ impl ReplicaApi {
     }
 }
 
-/// Rejects a replica count above [`MAX_REPLICAS`].
 pub(crate) fn check_replica_count(n_replicas: usize) -> Result<(), ApiError> {
     if n_replicas > MAX_REPLICAS {
         return Err(ApiError::new(400, "too many copies", format!("the limit is {MAX_REPLICAS}")));
@@ -97,7 +96,6 @@ pub(crate) fn check_replica_count(n_replicas: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The metrics of one replica.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplicaMetrics {
     pub(crate) term: Gauge,

@@ -8,7 +8,7 @@ use store::{HybridClock, RecordKey};
 use super::Executor;
 use super::check::check_point;
 
-/// Maximum number of tracked TTLs. Keys beyond it expire early or late by the size of the step.
+/// Maximum number of tracked TTLs. Further keys expire early or late by the size of the step.
 const MAX_PROVISIONAL_TTLS: usize = 16_384;
 
 /// The TTLs that were set during an unconfirmed clock step.

@@ -16,7 +16,6 @@ impl Executor {
         Self { access, ..self }
     }
 
-    /// Whether clients must authenticate with a password.
     pub(crate) const fn requires_password(&self) -> bool {
         self.access.password.is_some()
     }

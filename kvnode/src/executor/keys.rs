@@ -60,8 +60,8 @@ impl Guards<'_> {
         Ok(())
     }
 
-    /// Builds the refusal for a key that is being renamed. It covers the key's whole slot, because
-    /// the rejected command may have other keys there, on which no later command may overtake it.
+    /// Builds the refusal for a key that is being renamed. It covers the key's whole slot, so that
+    /// no later command overtakes the rejected one on any of its other keys.
     #[cold]
     pub(super) fn lock_refusal(&self, point: Point) -> Blocked {
         let (slot, served_range) = (point.slot(), check_point(self.range_table, point).ok());

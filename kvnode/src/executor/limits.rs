@@ -11,14 +11,13 @@ const MAX_ATOMIC_BYTES: usize = 128 << 20;
 /// Maximum size of a write excluding its value: the key and bookkeeping.
 const MAX_WRITE_OVERHEAD_BYTES: usize = 1 << 20;
 
-/// The limits that the executor enforces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ExecutorLimits {
     pub(crate) max_value_bytes: usize,
     pub(crate) max_reply_bytes: usize,
     /// Maximum size of uncommitted writes. Above it, commands wait.
     pub(crate) max_pending_bytes: usize,
-    /// Maximum bytes written by a script or transaction. Above it, it is aborted.
+    /// Maximum bytes that a script or transaction may write before it is aborted.
     pub(crate) max_atomic_bytes: usize,
     /// CPU time limit; normally [`MAX_TRANSACTION_TIME`].
     pub(crate) max_transaction_time: Duration,

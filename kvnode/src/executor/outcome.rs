@@ -17,7 +17,6 @@ use super::CaptureQueue;
 const WRITES_SLOWED: &str = "TRYAGAIN writes to the key's range are throttled by a handoff; the \
     command was not applied";
 
-/// The result of executing a command.
 #[derive(Debug)]
 pub(crate) enum CommandOutcome {
     /// The command has finished. The reply may be sent once this batch is released.
@@ -39,11 +38,11 @@ pub(crate) enum CommandOutcome {
 pub(crate) enum Hold {
     /// A new range table. The text is the error to send on timeout.
     RangeTable(Cow<'static, str>),
-    /// A capture's queue dropping below its limit.
+    /// Room in a capture's queue.
     Capture(Arc<CaptureQueue>),
-    /// Pending batches being committed.
+    /// The commit of the pending batches.
     Backlog,
-    /// A quorum confirming this replica's leadership after the given time.
+    /// Confirmation by a quorum, after the given time, that this replica is still the leader.
     Lease(Arc<Lease>, Duration),
 }
 

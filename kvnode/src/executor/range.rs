@@ -16,7 +16,6 @@ pub(super) const MAX_CHUNK_RECORDS: usize = 2_048;
 /// A chunk also ends after examining this many bytes of records.
 const MAX_CHUNK_BYTES: usize = 16 << 20;
 
-/// The result of a chunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ChunkResult {
     /// Where to continue, or `None` if the requested range is finished.

@@ -12,7 +12,7 @@ use shard_api::{Claim, Given, ShardView};
 /// Whether the shard may serve at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// The shard has recovered, and has itself read a ring document that admits it.
+    /// The shard has recovered, and the ring document admits it.
     Admitted,
     /// Not admitted yet. The reason is sent after `-LOADING `.
     Waiting(String),

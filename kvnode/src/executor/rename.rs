@@ -20,7 +20,6 @@ pub(crate) const INTENTS_EXPIRY_MS: u64 = u64::MAX;
 const MALFORMED: &str = "ERR RINGKV.RENAME takes two keys, an id and a step";
 
 impl Executor {
-    /// Runs a RINGKV.RENAME.
     pub(super) fn rename(
         &mut self,
         session: &Session,

@@ -82,7 +82,7 @@ impl ScriptRunner {
         };
         let scripts = self.scripts().map_err(CommandError::limit)?;
         match scripts.run(&script, limits.max_reply_bytes, &mut run) {
-            // Otherwise a router would mistake it for a refusal and send the script again.
+            // Without the prefix, a router would take this for a refusal and resend the script.
             Ok(Reply::Error(text)) if RangeRefusal::matches_text(&text) => {
                 Ok(Reply::Error(format!("ERR {text}").into()))
             }

@@ -1,6 +1,6 @@
 //! Shell. Limits how long one command can block the other clients of its shard.
 //!
-//! It measures CPU time, because a paused process or a busy machine is not the client's fault.
+//! The limit is on CPU time, since a paused process or a busy machine is not the client's fault.
 
 use std::time::Duration;
 
@@ -11,7 +11,6 @@ use tokio::time::Instant;
 /// Reading the CPU time takes a system call, so it is deferred for this much wall time.
 const GRACE: Duration = Duration::from_millis(10);
 
-/// The time limit of one command.
 pub(super) struct TimeLimit {
     max_time: Duration,
     state: State,
@@ -36,7 +35,6 @@ impl TimeLimit {
         }
     }
 
-    /// Fails if the time is up.
     pub(super) fn check(&mut self) -> Result<(), CommandError> {
         let used = match self.state {
             State::NotStarted => {

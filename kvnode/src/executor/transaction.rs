@@ -27,7 +27,6 @@ const BYTES_PER_TIME_CHECK: usize = 64 << 10;
 /// Bytes charged per lookup towards the next time check, in addition to the value.
 const LOOKUP_BYTES: usize = 256;
 
-/// An open capture.
 #[derive(Debug)]
 pub(super) struct Capture {
     pub(super) id: HandoffId,

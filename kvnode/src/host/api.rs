@@ -25,7 +25,6 @@ pub(super) struct HostApi {
     commands: mpsc::Sender<(HostCommand, Done)>,
 }
 
-/// The receiving end of the command queue.
 pub(super) struct CommandQueue {
     api: HostApi,
     receiver: mpsc::Receiver<(HostCommand, Done)>,

@@ -38,7 +38,7 @@ pub(super) struct Process {
     pub(super) group: u64,
     pub(super) api: HostApi,
     pub(super) hosts: watch::Receiver<Hosts>,
-    /// Tells the replica to transfer leadership and exit. The replica applies its own time limit.
+    /// Makes the replica transfer leadership and exit. The replica applies its own time limit.
     pub(super) stop: CancellationToken,
 }
 

@@ -29,8 +29,8 @@ use crate::app;
 use crate::config::Config;
 use crate::run_error::RunError;
 
-/// How long replicas may take to exit before they are killed. They limit that time themselves,
-/// unless they hang.
+/// How long replicas may take to exit before they are killed. Only a hung replica takes this long,
+/// because each one enforces a shorter limit on itself.
 const MAX_STOP_TIME: Duration = Duration::from_secs(15);
 /// Delay before retrying a failed bootstrap.
 const RETRY_AFTER: Duration = Duration::from_secs(5);

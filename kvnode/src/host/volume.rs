@@ -106,7 +106,7 @@ impl Volume {
 
     /// Deletes `host.json`, which makes this the volume of an unreplicated shard.
     pub(super) fn dissolve(&self) -> Result<(), RunError> {
-        // This fails, as intended, if data has been set aside in the directory.
+        // The removal fails, as intended, if data has been set aside in the directory.
         let _ = fs::remove_dir(self.0.data_dir.join(REPLICAS_DIR));
         let synced = |()| fs::File::open(&self.0.data_dir)?.sync_all();
         fs::remove_file(self.file()).and_then(synced).map_err(io_error_at(&self.file()))
@@ -147,7 +147,7 @@ impl Volume {
     }
 
     /// Moves the unreplicated store out of the way, and deletes it if it owns no ranges. On a new
-    /// volume, the host creates such a store before it finds that its shard exists elsewhere.
+    /// volume, the host creates such a store before it discovers that its shard exists elsewhere.
     pub(super) fn vacate(&self) -> Result<(), RunError> {
         if !unreplicated::open(&self.0)?.decisions.owned().is_empty() {
             return self.discard(&self.0.name, NO_GROUP);

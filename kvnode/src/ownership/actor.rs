@@ -102,7 +102,7 @@ impl Actor {
         }
         self.notify_dead_peers();
         // An elected leader has everything its shard ever recorded, so it need not wait for the
-        // ring source, which may be unreachable (docs/adr/0019-hosts-on-production.md).
+        // ring source, which may be unreachable (docs/adr/0019-hosts-on-kubernetes.md).
         let is_elected = self.env.store.lease().is_some();
         if is_elected && self.decisions.ring().is_some_and(|it| self.decisions.admit(it).is_ok()) {
             self.admission = Admission::Admitted;
@@ -218,7 +218,7 @@ impl Actor {
         });
     }
 
-    /// Converts the error. A contradiction also stops serving: another shard may own these ranges.
+    /// Stops serving if the error is a contradiction, because another shard may own these ranges.
     fn check_contradiction(&mut self, id: HandoffId, refusal: OwnershipError) -> ChangeError {
         if let OwnershipError::Contradiction { contradiction, .. } = &refusal {
             tracing::error!(%id, contradiction, "a handoff contradicts its record");

@@ -12,7 +12,7 @@ use super::Progress;
 /// A command from the actor to a handoff driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DriverCommand {
-    /// Drop or refuse the handoff, or ask the target to decide if the source is frozen.
+    /// Cancels the handoff. A frozen source requests the target's decision instead.
     Cancel,
     /// The peer has been declared dead.
     PeerDead,

@@ -9,13 +9,11 @@ use shard_api::{Request, ShardState};
 use store::BatchNo;
 use tokio::sync::oneshot;
 
-/// The reason that a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ChangeError {
     /// The ownership rules forbid the request. Nothing was changed.
     #[error(transparent)]
     Refused(#[from] OwnershipError),
-    /// The request could not be completed.
     #[error("{0}")]
     Failed(String),
     /// The shard is shutting down, or its storage failed.
@@ -37,7 +35,6 @@ pub(crate) type TargetOutcome = EventOutcome<TargetState, TargetEffect>;
 
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, ChangeError>>;
 
-/// A message to the actor.
 #[derive(Debug)]
 pub(crate) enum Message {
     /// Requests the state from which the coordinator plans.

@@ -16,7 +16,6 @@ pub(crate) struct Progress {
     pub(crate) moved: Moved,
     /// Estimated total to move.
     pub(crate) total: Moved,
-    /// The current error, if any.
     pub(crate) error: Option<String>,
     /// Recently logged errors and their times.
     logged: Vec<(String, Instant)>,

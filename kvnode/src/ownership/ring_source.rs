@@ -46,7 +46,6 @@ impl RingReader {
         }
     }
 
-    /// Fetches the document, or returns an error message.
     pub(crate) async fn read(&self) -> Result<RingDocument, String> {
         match &self.source {
             RingSource::Coordinator(url) => read_coordinator(&self.coordinator, url).await,

@@ -1,5 +1,5 @@
 //! Shell. Persists the peers' addresses, so that a restarted replica finds them without the
-//! operator. The desired hosts are not persisted, because a stale list must not change the group.
+//! operator. The desired voters are not persisted, because a stale list must not change the group.
 
 use std::path::{Path, PathBuf};
 

@@ -154,7 +154,6 @@ impl Links {
         }
     }
 
-    /// Accepts and serves inbound connections.
     pub(super) async fn listen(self: Arc<Self>, listener: StreamListener) {
         let mut listener = BoundedListener::new(listener, "replication", MAX_CONNECTIONS);
         loop {

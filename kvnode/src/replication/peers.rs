@@ -110,7 +110,7 @@ impl Peers {
         VoteGuard { voters: voters.filter(|id| *id != own).collect(), logs }
     }
 
-    /// The fitness of a host's replica to lead. Until the desired hosts are known, all hosts count
+    /// The fitness of a host's replica to lead. Until the desired voters are known, all hosts count
     /// as desired and none is preferred.
     pub(super) fn fitness(&self, host: &str, health_issue: Option<HealthIssue>) -> Fitness {
         let desired = &self.membership.desired_voters;
@@ -118,8 +118,7 @@ impl Peers {
         Fitness { health_issue, rank: if desired.is_empty() { Some(usize::MAX) } else { rank } }
     }
 
-    /// Pairs each follower with its fitness. Omits those that are disconnected or have not
-    /// reported.
+    /// Pairs each connected follower that has sent a report with its fitness.
     pub(super) fn with_fitness(&self, followers: &[Follower]) -> Vec<(Follower, Fitness)> {
         let known = followers.iter().filter_map(|follower| {
             let connected = self.get(follower.id)?;

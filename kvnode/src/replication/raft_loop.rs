@@ -29,15 +29,15 @@ use super::wire::{Frame, Report};
 use crate::admin::ReplicaApi;
 use crate::config::ReplicaConfig;
 
-/// Intervals of disk maintenance, which also sends a report to the peers, and of audits.
+/// Ticks between rounds of disk maintenance, each of which also sends a report to the peers.
 const REPORT_TICKS: u64 = 5;
 const AUDIT_TICKS: u64 = 100;
 /// A read that lasts this many ticks counts as hung. No ticks pass while the process is paused.
 const MAX_READ_TICKS: u32 = 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
-const POWER_LOSS_MESSAGE: &str = "its machine has lost power; waiting for a leader, or for all other \
-                               replicas to report their logs";
+const POWER_LOSS_MESSAGE: &str = "its machine has lost power; waiting for a leader, or for all \
+                                  other replicas to report their logs";
 
 /// Shutdown signals shared by the threads of the process.
 #[derive(Clone, Default)]
@@ -331,8 +331,8 @@ impl RaftLoop {
     /// Renews the lease and makes any role transition that is due.
     fn advance(&mut self) -> io::Result<()> {
         let (now, is_leader) = (since_boot(), self.replica.is_leader());
-        // Until this holds, the new leader may need this replica's vote and acknowledgements: a
-        // group of four voters, as before this one is removed, tolerates only one failure.
+        // Until then, the new leader may need this replica's vote and acknowledgements: during a
+        // replacement the group has four voters, and its quorum is three.
         let is_transfer_complete =
             || !is_leader && self.replica.has_caught_up() && self.replica.voters().len() % 2 == 1;
         match self.role {

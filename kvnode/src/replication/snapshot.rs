@@ -16,7 +16,7 @@ use super::storage::ReplicatedEngine;
 use super::wire::{Frame, MalformedFrame};
 use crate::admin::ReplicaApi;
 
-/// Chunks in flight. Several are needed to keep both disks and the network busy.
+/// Maximum number of chunks in flight. Several keep both disks and the network busy.
 const MAX_UNACKED_CHUNKS: usize = 4;
 /// Delay before a retry, because every attempt flushes a memtable.
 const RETRY_DELAY: Duration = Duration::from_secs(3);

@@ -42,7 +42,6 @@ pub(super) struct Report {
     pub(super) last: LastEntry,
 }
 
-/// One message of the protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Frame {
     /// Identifies the intended receiver, and carries the cluster's token if there is one.

@@ -31,8 +31,8 @@ const READ_BYTES: usize = 16 << 10;
 const MAX_READ_BYTES: usize = 1 << 20;
 /// Maximum number of commands that a connection runs before it yields.
 const MAX_COMMANDS_PER_TURN: usize = 1_024;
-/// Maximum time that a connection runs before it yields. Checked every `COMMANDS_PER_TIME_CHECK` commands,
-/// and after each command that can be slow.
+/// Maximum time that a connection runs before it yields. It is checked every
+/// `COMMANDS_PER_TIME_CHECK` commands, and after each command that can be slow.
 const MAX_TURN_TIME: Duration = Duration::from_millis(10);
 const COMMANDS_PER_TIME_CHECK: usize = 16;
 /// How long RINGKV.WATCH waits for a change.
@@ -193,7 +193,7 @@ impl Connection {
         }
     }
 
-    /// Whether this is a direct client whose commands have all been answered.
+    /// Whether this is a direct client that has received a reply to every command.
     fn is_idle(&self) -> bool {
         !self.session.is_router
             && self.held.is_none()
@@ -432,12 +432,11 @@ impl Connection {
     }
 }
 
-/// Without a lease, every command briefly waits for a quorum. That is no reason to fail it.
+/// A wait for a quorum is brief, and routine if leases are off, so a drain lets it finish.
 const fn is_cancelled_by_drain(hold: &Hold) -> bool {
     !matches!(hold, Hold::Lease(..))
 }
 
-/// Reserves buffer space for the next read.
 fn reserve_input<'a>(decoder: &CommandDecoder, input: &'a mut BytesMut) -> &'a mut BytesMut {
     let missing = decoder.missing_bytes(input).min(MAX_READ_BYTES);
     input.reserve(missing.max(READ_BYTES));

@@ -123,8 +123,7 @@ impl DataThread {
                     let mut released = self.released.clone();
                     released.mark_unchanged();
                     if self.executor.borrow_mut().has_backlog() {
-                        // An error means that the store has closed, so there is nothing to wait
-                        // for.
+                        // This fails only if the store has closed, which also ends the wait.
                         let _ = released.changed().await;
                     }
                 }

@@ -16,7 +16,6 @@ use crate::ownership::{Message, TargetOutcome};
 
 /// Maximum number of concurrent connections from sources.
 const MAX_CONNECTIONS: usize = 1_024;
-/// Time limit for the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Accepts connections until shutdown.

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A pause deadline shared by all shards in a process. Without a rate limit, each scan waits for
-/// the pauses of all of them, so that many concurrent scans cost clients no more than one.
+/// the pauses of all scans, so that many concurrent scans cost clients no more than one.
 #[derive(Clone, Debug, Default)]
 pub struct ScanPauses(Arc<Mutex<Option<Instant>>>);
 

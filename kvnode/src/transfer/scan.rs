@@ -16,13 +16,11 @@ use crate::store_work;
 
 /// Maximum number of records examined per chunk, including skipped ones.
 const MAX_SEEN: usize = 8_192;
-/// Number of chunks to read ahead.
 const READ_AHEAD: usize = 1;
 /// How long a store iterator is reused. Seeking costs about half as much as reading a chunk, but an
 /// open iterator pins old memtables and tables.
 const VIEW_AGE: Duration = Duration::from_millis(100);
 
-/// One chunk of a scan.
 #[derive(Debug, Default)]
 pub(crate) struct Chunk {
     pub(crate) records: Vec<(RecordKey, Bytes)>,

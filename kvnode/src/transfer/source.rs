@@ -41,7 +41,6 @@ pub(crate) struct Driver {
     progress: Arc<Mutex<Progress>>,
     commands: mpsc::UnboundedReceiver<DriverCommand>,
     capture: Option<Capture>,
-    /// When the ranges were frozen.
     frozen_at: Option<Instant>,
     /// The newest batch with a write made before the freeze.
     frozen_batch: BatchNo,
@@ -195,14 +194,13 @@ impl Driver {
         }
     }
 
-    /// Records the pause, which is over once either side serves. The target serves before its YES.
+    /// Records the pause, which ends once either side serves. A target that sends YES already does.
     fn end_pause(&mut self) {
         if let Some(frozen_at) = self.frozen_at.take() {
             self.context.metrics.record_pause(frozen_at.elapsed());
         }
     }
 
-    /// Returns the target's current address.
     fn address(&self) -> Option<String> {
         self.context.peers.borrow().addresses.get(&self.terms.peer.name).cloned()
     }

@@ -151,7 +151,6 @@ impl Driver {
         }
     }
 
-    /// Removes the progress note of a finished handoff.
     async fn remove_progress_note(&self) {
         let (store, name) = (self.context.store.clone(), self.note_name());
         if let Err(error) = store_work::run(move || store.remove_note(&name)).await {
@@ -166,9 +165,7 @@ impl Driver {
 
 /// An event on the source's connection.
 enum Event {
-    /// A sync has completed.
     Synced(anyhow::Result<Confirmation>),
-    /// A frame has arrived.
     Frame(Result<Bytes, LinkError>),
 }
 

@@ -1,10 +1,9 @@
 //! Shell. Throttles all of a shard's outgoing handoffs. A configured rate limit always applies.
-//! Without one, scans run at full speed on an idle shard and pause between chunks under client
-//! load.
+//! Without one, scans run at full speed on an idle shard and pause between chunks on a busy one.
 //!
-//! Captured writes are charged but never delayed, since that would block clients; the scan waits
-//! for both. It is charged at most twice its own size, so it proceeds at no less than half the rate
-//! under any write load, and every handoff finishes.
+//! Captured writes count against the limit but are never delayed, since that would block clients.
+//! The scan waits instead. At most one captured byte is charged per scanned byte, so the scan gets
+//! at least half of the rate under any write load, and every handoff finishes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,7 +98,6 @@ impl Throttle {
         }
     }
 
-    /// Returns whether the next chunk may be sent now.
     pub(crate) fn is_ready(&self) -> bool {
         self.owed().is_zero()
     }

@@ -18,12 +18,11 @@ pub(crate) const WIRE_VERSION: u8 = 1;
 pub(crate) const MAX_RANGES: usize = 16_384;
 /// Size of a record's two length prefixes in a chunk.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 8;
-/// Length, version and kind.
+/// Size of a frame's length, version and kind.
 const HEAD_BYTES: usize = LENGTH_BYTES + 2;
 /// Initial payload capacity, which is enough for most frames other than chunks.
 const SHORT_CONTENT_BYTES: usize = 58;
 
-/// An error in decoding a frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WireError {
     #[error("frame has version {0}, but this binary reads {WIRE_VERSION}")]
@@ -73,7 +72,6 @@ pub(crate) struct Hello {
     pub(crate) standing: SourceStatus,
 }
 
-/// The end of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct End {
     pub(crate) attempt: u32,

@@ -7,12 +7,12 @@ use engine::{Change, ColumnFamily, Engine, encode_changes};
 use serde::{Deserialize, Serialize};
 use store::StoreError;
 
-/// Key in [`ColumnFamily::Meta`] that marks an audit entry. Never stored in the tables. The value is the
-/// upper halves of the first and last points, big-endian.
+/// Key in [`ColumnFamily::Meta`] that marks an audit entry. It is never stored in the tables. The
+/// value holds the upper 64 bits of the first and the last point, big-endian.
 pub(super) const AUDIT_KEY: &[u8] = b"audit";
-/// The size of an audited part if records are spread evenly, and the limit on how much of one is
-/// read. Commits are blocked during the scan.
+/// The size of an audited part if records are spread evenly.
 const PART_BYTES: u64 = 256 << 10;
+/// The most that an audit reads, because commits are blocked during the scan.
 const MAX_PART_BYTES: usize = 4 << 20;
 
 /// The result of an audit on one replica.

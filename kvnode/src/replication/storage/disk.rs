@@ -33,9 +33,10 @@ use crate::config::ReplicaAssignment;
 
 /// Key of the group's Raft configuration in [`ColumnFamily::Meta`].
 const MEMBERS_KEY: &[u8] = b"members";
-/// Older WAL files that are retained for peers that fall behind.
+/// How many older WAL files are retained for lagging followers.
 const RETAINED_WAL_FILES: u64 = 4;
-/// WAL files retained for a snapshot's receiver. A larger store retains up to its own size.
+/// How many WAL files may be retained for a snapshot's receiver. A store that is larger than that
+/// may retain up to its own size.
 const SNAPSHOT_WAL_FILES: u64 = 64;
 const NO_SPACE_RETRY: Duration = Duration::from_millis(200);
 const MAX_APPLIED_BYTES: u64 = 16 << 20;
@@ -62,7 +63,7 @@ pub(crate) struct ReplicaStorage {
     /// Audits up to this index are skipped: after a crash, the tables may already hold changes from
     /// later entries in that range, which would cause false mismatches.
     replay_end: u64,
-    /// The upper half of the point at which the next audit starts.
+    /// The upper 64 bits of the point at which the next audit starts.
     next_audit: u64,
     barrier: Vec<u8>,
 }

@@ -7,10 +7,9 @@ use engine::{Change, ColumnFamily, FrameLocation, Position, decode_changes, enco
 
 /// Size of the entry cache, which serves followers that are nearly up to date.
 const MAX_RECENT_BYTES: usize = 4 << 20;
-/// Key in [`ColumnFamily::Meta`] that marks an entry as a membership change. Never stored in the tables.
+/// Key that marks an entry as a membership change. It is never stored in the tables.
 const CHANGE_KEY: &[u8] = b"change of members";
-/// Key in [`ColumnFamily::Meta`] that marks a barrier, which forces a log sync. Never stored in the
-/// tables.
+/// Key that marks an entry as a barrier, which forces a log sync. It is never stored in the tables.
 const BARRIER_KEY: &[u8] = b"barrier";
 
 /// The contiguous range of entries that the log holds.

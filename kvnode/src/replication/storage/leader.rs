@@ -100,8 +100,8 @@ impl Engine for ReplicatedEngine {
         self.disk.headroom_bytes()
     }
 
-    /// The space available on a quorum. One full disk of three therefore rejects no writes, while
-    /// two reject them before they can stall the group.
+    /// The space available on a quorum. Writes are accepted while one of three disks is full. If
+    /// two are full, writes are rejected before they can stall the group.
     fn free_bytes(&self) -> Result<u64, StoreError> {
         let mut all = self.peer_free_bytes.lock().clone();
         all.push(self.disk.free_bytes()?);

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
-/// Counts reads in two generations. A new one starts once all reads of the older one have finished.
+/// Counts reads in two generations, which swap once all reads of the older one have finished.
 #[derive(Debug, Default)]
 pub(crate) struct ReadWatch {
     is_odd: AtomicBool,

@@ -3,7 +3,7 @@ use std::time::Duration;
 use super::{config, with_server};
 use crate::config::Config;
 
-/// Enough pipelined GETs with large replies that the shard has not read them all at the drain.
+/// So many pipelined GETs that some are still unread when the drain starts.
 const WAITING: usize = 20_000;
 const LEAVING: &str = "Push([Bulk(Some(b\"LEAVING\"))])";
 const BYE: &str = "Push([Bulk(Some(b\"BYE\"))])";

@@ -79,7 +79,7 @@ impl Capture {
     }
 }
 
-/// Waits until the queue is non-empty, or forever if there is no queue.
+/// Waits until a write has been pushed, or forever if there is no queue.
 pub(super) async fn pushed(queue: Option<&CaptureQueue>) {
     match queue {
         Some(queue) => queue.pushed().await,

@@ -28,7 +28,6 @@ const CAPTURE_BATCH_DELAY: Duration = Duration::from_millis(100);
 /// Batch size at which captured writes are sent early.
 const CAPTURE_BATCH_BYTES: usize = 1 << 20;
 
-/// The state of one connection.
 struct Session {
     link: Link,
     last_frame_at: Instant,
@@ -282,7 +281,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Sends one frame of durable captured writes. Returns `false` if none or the window is full.
+    /// Sends one frame of durable captured writes, if there are any and the window has room.
+    /// Returns whether a frame was sent.
     fn send_durable(&self, session: &mut Session, queue: &CaptureQueue) -> bool {
         session.unconfirmed_bytes() < self.context.limits.window_bytes
             && self.send_drained(session, queue, self.context.store.durable())
@@ -342,7 +342,7 @@ impl Driver {
         status.may_freeze()
     }
 
-    /// Step 3 of the protocol: writes to the ranges wait from here until the target decides.
+    /// Freezes the ranges and ends the stream. Writes wait from here until the target decides.
     async fn freeze(&mut self, session: &mut Session) -> anyhow::Result<()> {
         let outcome = self.record_freeze(session).await?;
         let outcome = self.apply_outcome(SourceEvent::CaughtUp, outcome).await;

@@ -22,8 +22,7 @@ const APPLY_BYTES: usize = 1 << 20;
 const IDLE: Duration = Duration::from_millis(1);
 /// After the scan, the interval between confirmations of a busy stream.
 const CONFIRM_EVERY: Duration = Duration::from_millis(20);
-/// During the scan, confirmations only have to reopen the window, so one is sent per this many
-/// bytes.
+/// Bytes between confirmations during the scan, when they only serve to reopen the window.
 const CONFIRM_BYTES: u64 = 2 << 20;
 /// During the scan, the longest interval between confirmations. Limits resending after a reconnect.
 const CONFIRM_AFTER: Duration = Duration::from_millis(100);
@@ -111,7 +110,6 @@ pub(super) async fn synced(syncing: &mut Option<Syncing>) -> anyhow::Result<Conf
 }
 
 impl Driver {
-    /// Handles one frame from the source.
     pub(super) async fn handle_frame(
         &mut self,
         frame: Result<Bytes, LinkError>,

@@ -41,7 +41,7 @@ impl Chaos {
         let highest = NAMES.map(|name| self.cluster.state(name).highest_epoch);
         let (id, epoch) = (HandoffId(OsRng.next_u128()), highest.iter().max().unwrap() + 1);
         if self.cluster.receive(target, id, terms(giver.shard, &ranges, epoch)).is_ok() {
-            // Rejected if some of the ranges are already moving, which orphans the target.
+            // The source refuses if some of the ranges are already moving, orphaning the target.
             let _ = self.cluster.give(source, id, terms(receiver.shard, &ranges, epoch));
         }
     }

@@ -154,7 +154,7 @@ fn target_resumes_from_its_confirmed_cursor_and_decides_once() {
     source.send(&ToTarget::Given);
     source.wait_for(|reply| *reply == ToSource::Settled);
     let (_, reply) = FakeSource::greet(&cluster, &ranges, SourceStatus::Given);
-    assert_eq!(reply, ToSource::Settled, "a repeat is answered from the record");
+    assert_eq!(reply, ToSource::Settled, "a repeated GIVEN gets the recorded reply");
     give_on().unwrap();
 }
 
