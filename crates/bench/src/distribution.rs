@@ -10,8 +10,7 @@ use crate::random::Random;
 pub enum Distribution {
     /// Every key is equally likely.
     Uniform,
-    /// The key of rank `r` (starting at 1) is chosen with probability proportional to `1 /
-    /// r^theta`.
+    /// The key of rank `r` (starting at 1) has a probability proportional to `1 / r^theta`.
     Zipf {
         /// The skew. YCSB uses 0.99.
         theta: f64,

@@ -99,7 +99,7 @@ impl Ledger {
         if stamp.counter < min { Err(Violation::Stale) } else { Ok(()) }
     }
 
-    /// Checks that the key is allowed to exist if it was `found`, or to be missing if it was not.
+    /// Checks that the key's presence or absence is consistent with the writes so far.
     pub(crate) fn check_presence(&self, index: usize, found: bool) -> Result<(), Violation> {
         let Some(state) = self.values.get(index) else { return Ok(()) };
         let known = state.acknowledged > 0;

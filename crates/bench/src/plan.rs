@@ -26,7 +26,7 @@ const MAX_RUN: Duration = Duration::from_secs(24 * 60 * 60);
 const MAX_VERIFIED_KEYS: u64 = 10_000_000;
 /// The shortest interval of a timeline.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
-/// With this many CPUs, a second client thread does not slow down the system under test.
+/// With at least this many CPUs, a second client thread does not slow down the system under test.
 const CPUS_FOR_TWO_THREADS: u64 = 4;
 
 /// The parameters of one run, parsed from the command line.

@@ -13,8 +13,8 @@ use super::{CommandError, SYNTAX_ERROR};
 pub struct Chunk {
     /// The range to work on.
     pub range: RingRange,
-    /// How many records to examine. It is exceeded to keep together records whose points share
-    /// their upper 64 bits.
+    /// How many records to examine. A chunk may exceed this, because it never splits records whose
+    /// points share their upper 64 bits.
     pub limit: usize,
     /// The operation to perform.
     pub kind: ChunkKind,
@@ -23,11 +23,11 @@ pub struct Chunk {
 /// The operation that a chunk performs on its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChunkKind {
-    /// Count them.
+    /// Counts the records.
     Count,
-    /// List the keys that match.
+    /// Lists the keys that match.
     Keys(ScanOptions),
-    /// Delete them.
+    /// Deletes the records.
     Flush {
         /// Whether to flush every database instead of only the selected one.
         all_databases: bool,

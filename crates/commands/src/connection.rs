@@ -17,8 +17,7 @@ const MAX_BLOCKED_RANGES: usize = 64;
 pub struct Session {
     /// The standard Redis connection state.
     pub client: ClientSession,
-    /// Whether the peer is a router. Commands that cannot run yet are then rejected instead of
-    /// held.
+    /// Whether the peer is a router, whose commands are rejected instead of held if they must wait.
     pub is_router: bool,
     /// The reply encoding, if the peer is a router.
     router_protocol: Protocol,

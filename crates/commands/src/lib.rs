@@ -88,10 +88,10 @@ pub struct Entry {
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     /// An error that Redis would also return, as reply text starting with the error code. A script
-    /// or transaction continues after it; every other variant aborts them.
+    /// or transaction continues after this error; the other variants abort it.
     #[error("{0}")]
     Redis(Cow<'static, str>),
-    /// An error where Redis would have succeeded: a ringkv limit or an unsupported feature.
+    /// Redis would have succeeded, but the command hit a ringkv limit or an unsupported feature.
     #[error("{0}")]
     Limit(Cow<'static, str>),
     /// The store failed.

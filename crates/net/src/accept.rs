@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 /// Backoff after an error that affects the whole listener, such as running out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-/// The most connections that are still accepted when a listener closes.
+/// Maximum number of queued connections to accept when a listener closes.
 const MAX_BACKLOG: usize = 1_024;
 /// Limit on concurrent rejection replies, each of which holds a file descriptor.
 const MAX_REJECTIONS: usize = 32;
@@ -152,7 +152,7 @@ impl Default for ClientRejector {
 }
 
 impl ClientRejector {
-    /// Sends the reply and closes the connection. `limit` is only logged. Must be called in a
+    /// Sends `final_bytes` and closes the connection. `limit` is only logged. Must be called in a
     /// context that can spawn local tasks.
     pub fn reject(
         &mut self,

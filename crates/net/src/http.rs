@@ -1,4 +1,4 @@
-//! Shell. HTTP/1.1 between the processes of ringkv: a server, a client, and their URLs.
+//! Shell. HTTP/1.1 between ringkv's processes: a server, a client, and their URLs.
 
 mod client;
 mod connector;

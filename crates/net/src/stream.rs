@@ -23,7 +23,7 @@ const BACKLOG: usize = 1_024;
 static LISTENERS: Mutex<BTreeMap<SocketAddr, mpsc::Sender<DuplexStream>>> =
     Mutex::new(BTreeMap::new());
 
-/// A TCP listener that also accepts in-memory and Unix socket connections on a loopback address.
+/// A TCP listener. On a loopback address, it also accepts in-memory and Unix socket connections.
 #[derive(Debug)]
 pub struct StreamListener {
     memory: Mutex<mpsc::Receiver<DuplexStream>>,

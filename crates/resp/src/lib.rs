@@ -5,8 +5,8 @@
 //! parsed input, copy payloads, or allocate based on a length that the peer declares. Memory grows
 //! only with the bytes received, up to [`Limits`].
 //!
-//! [`ProtocolError`] and [`LimitExceeded`] display as the bare message. Their `encode` methods write the
-//! full error reply, including its code.
+//! [`ProtocolError`] and [`LimitExceeded`] display as the bare message. Their `encode` methods
+//! write the full error reply, including its code.
 
 #![warn(clippy::indexing_slicing)]
 

@@ -38,7 +38,7 @@ pub struct RingDocument {
     pub epoch: u64,
     /// The term of the coordinator that wrote the document.
     pub term: u64,
-    /// Whether the initial owners have been recorded.
+    /// Whether the ring is still bootstrapping.
     pub phase: Phase,
     /// How tokens are chosen.
     pub placement: Placement,
@@ -61,9 +61,9 @@ pub struct RingDocument {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
-    /// The initial grants are being recorded. Members and incarnations are frozen; no shard serves.
+    /// Members are persisting their initial ranges. The member list is frozen, and no shard serves.
     Bootstrapping,
-    /// Every member has recorded its first grant.
+    /// Every member has persisted the ownership of its initial ranges.
     Bootstrapped,
 }
 
@@ -168,7 +168,7 @@ impl RingDocument {
         Ok(document)
     }
 
-    /// Returns the next document, which records that every member has its first grant.
+    /// Returns the next document, which records that bootstrapping has finished.
     #[must_use]
     pub fn bootstrapped(&self) -> Self {
         Self { phase: Phase::Bootstrapped, epoch: self.epoch + 1, ..self.clone() }

@@ -130,8 +130,8 @@ impl Meter {
         })
     }
 
-    /// Must be called after each garbage collection. This catches a script that doubles its memory
-    /// with every instruction before the hook would.
+    /// Must be called after each garbage collection. A script that doubles its memory with every
+    /// instruction would otherwise outgrow the hook's interval.
     pub(crate) fn after_collection(self: &Arc<Self>, lua: &Lua) -> mlua::Result<()> {
         // Lua 5.1 does not collect when an allocation fails, so garbage must not reach the limit.
         // Schedule the next collection at twice the live memory, or halfway to the limit if sooner.

@@ -21,7 +21,7 @@ impl Host for RecordingHost {
             b"ECHO" => Reply::value(command.arg_bytes(1)),
             b"NULL" => Reply::Null,
             b"MANY" => Reply::Array(vec![Reply::Integer(1), Reply::Null, Reply::Ok]),
-            b"FAIL" => Reply::Error("WRONG by purpose".into()),
+            b"FAIL" => Reply::Error("WRONG on purpose".into()),
             b"MAP" => Reply::Map(vec![(Reply::text("f"), Reply::text("v"))]),
             b"ABORT" => return Err("ERR the host refuses".to_owned()),
             _ => Reply::Ok,
@@ -198,15 +198,15 @@ fn only_the_flag_makes_a_script_read_only() {
 fn an_uncaught_error_ends_the_script() {
     let sha = resp::redis::script_sha(b"redis.call('FAIL') return 1");
     check(&[
-        ("return redis.pcall('FAIL')", "-WRONG by purpose after FAIL"),
-        ("return redis.pcall('FAIL').err", "WRONG by purpose after FAIL"),
+        ("return redis.pcall('FAIL')", "-WRONG on purpose after FAIL"),
+        ("return redis.pcall('FAIL').err", "WRONG on purpose after FAIL"),
         (
             "local ok, e = pcall(redis.call, 'FAIL') return {ok, e}",
-            "[nil WRONG by purpose] after FAIL",
+            "[nil WRONG on purpose] after FAIL",
         ),
         (
             "redis.call('FAIL') return 1",
-            &format!("-WRONG by purpose script: {sha}, on @user_script:1. after FAIL"),
+            &format!("-WRONG on purpose script: {sha}, on @user_script:1. after FAIL"),
         ),
         (
             "\n\nreturn nothing",

@@ -28,12 +28,12 @@ impl TestClock {
         self.elapsed_ms.fetch_add(ms, Ordering::SeqCst);
     }
 
-    /// Sets the skew of the wall clock in milliseconds. A negative skew wraps around.
+    /// Sets the wall clock's skew in milliseconds. Pass a negative skew in two's complement.
     pub fn set_skew(&self, ms: u64) {
         self.skew_ms.store(ms, Ordering::SeqCst);
     }
 
-    /// Advances by a minute and sets the wall clock, in Unix milliseconds.
+    /// Advances the monotonic clock by a minute, and sets the wall clock to `unix_ms`.
     pub fn set(&self, unix_ms: u64) {
         self.advance(60_000);
         self.set_skew(unix_ms.wrapping_sub(self.elapsed_ms.load(Ordering::SeqCst)));

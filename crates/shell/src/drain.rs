@@ -1,4 +1,4 @@
-//! Shell. Graceful shutdown: each task holds a token, through which it is signaled and awaited.
+//! Shell. Graceful shutdown: signals tasks to finish, and waits until each has dropped its token.
 
 use std::time::Duration;
 

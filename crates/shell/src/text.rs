@@ -1,4 +1,4 @@
-//! Pure. Text files as editors, spreadsheets and Windows shells save them.
+//! Pure. Detects and converts the text encodings that editors, spreadsheets and PowerShell use.
 
 /// The byte order mark that many Windows programs put at the start of a file.
 pub const BOM: &str = "\u{feff}";
@@ -33,8 +33,8 @@ impl Encoding {
         }
     }
 
-    /// Encodes text for appending to a file, so without a byte order mark. Characters that the
-    /// encoding may lack become `?`.
+    /// Encodes text for appending to a file, so without a byte order mark. In Windows-1252,
+    /// characters outside Latin-1 become `?`.
     #[must_use]
     pub fn encode(self, text: &str) -> Vec<u8> {
         match self {

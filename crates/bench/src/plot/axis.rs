@@ -59,7 +59,7 @@ impl Scale {
         share.clamp(0.0, 1.0)
     }
 
-    /// Round values at which to draw ticks.
+    /// Returns the values at which to draw ticks, which are round numbers.
     pub(crate) fn ticks(&self) -> Vec<f64> {
         if self.logarithmic { self.logarithmic_ticks() } else { self.linear_ticks() }
     }

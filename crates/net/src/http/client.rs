@@ -1,4 +1,4 @@
-//! Shell. The HTTP client between ringkv's processes, with timeouts and a limit on response size.
+//! Shell. An HTTP client for internal requests, with timeouts and a limit on response size.
 
 use std::time::Duration;
 

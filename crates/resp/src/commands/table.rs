@@ -114,7 +114,7 @@ commands! {
         "Increments the floating point value of a field by a number." "key field increment";
     HKeys "hkeys" 2 [1 1 1] Read One "2.0.0" "Returns all fields in a hash." "key";
     HLen "hlen" 2 [1 1 1] Read One "2.0.0" "Returns the number of fields in a hash." "key";
-    HMGet "hmget" -3 [1 1 1] Read One "2.0.0" "Returns the values of all fields in a hash."
+    HMGet "hmget" -3 [1 1 1] Read One "2.0.0" "Returns the values of the given fields in a hash."
         "key field...";
     HMSet "hmset" -4 [1 1 1] Write One "2.0.0" "Sets the values of multiple fields."
         "key (field value)...";
@@ -136,7 +136,7 @@ commands! {
         "Returns information and statistics about the server." "[section]...";
     Keys "keys" 2 [0 0 0] Range Elements "1.0.0" "Returns all key names that match a pattern."
         "pattern";
-    Lcs "lcs" -3 [1 2 1] Read Together "7.0.0" "Finds the longest common substring."
+    Lcs "lcs" -3 [1 2 1] Read Together "7.0.0" "Finds the longest common subsequence."
         "key1 key2 [LEN] [IDX] [MINMATCHLEN minimum] [WITHMATCHLEN]";
     Memory "memory" -2 [2 2 1] Read One "4.0.0" "Estimates the memory usage of a key."
         "USAGE [key] [SAMPLES samples]";
@@ -181,9 +181,10 @@ commands! {
     Restore "restore" -4 [1 1 1] Write One "2.6.0"
         "Creates a key from the serialized representation of a value."
         "key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ count]";
-    RingkvCount "ringkv.count" 4 [0 0 0] Internal One "7.0.0" "Counts keys in a part of a range." "";
+    RingkvCount "ringkv.count" 4 [0 0 0] Internal One "7.0.0" "Counts keys in part of a range." "";
     RingkvExec "ringkv.exec" -2 [0 0 0] Internal One "7.0.0" "Runs commands atomically." "";
-    RingkvFlush "ringkv.flush" -4 [0 0 0] Internal One "7.0.0" "Removes keys in a part of a range." "";
+    RingkvFlush "ringkv.flush" -4 [0 0 0] Internal One "7.0.0" "Removes keys in part of a range."
+        "";
     RingkvGet "ringkv.get" 2 [1 1 1] Read One "7.0.0"
         "Returns the value, version and time to live of a key." "key";
     RingkvHello "ringkv.hello" -5 [0 0 0] Internal One "7.0.0" "Identifies the client as a router."
@@ -197,7 +198,7 @@ commands! {
     RingkvRename "ringkv.rename" -5 [0 0 0] Internal One "7.0.0" "Runs one step of a RENAME." "";
     RingkvResume "ringkv.resume" 3 [0 0 0] Internal One "7.0.0"
         "Resumes this connection's commands on a range that was refused." "";
-    RingkvScan "ringkv.scan" -4 [0 0 0] Internal One "7.0.0" "Returns keys in a part of a range." "";
+    RingkvScan "ringkv.scan" -4 [0 0 0] Internal One "7.0.0" "Returns keys in part of a range." "";
     RingkvWatch "ringkv.watch" 2 [0 0 0] Internal One "7.0.0"
         "Waits until the ranges that the shard serves differ from the caller's view." "";
     Role "role" 1 [0 0 0] Server One "2.8.12" "Returns the replication role." "";

@@ -226,7 +226,7 @@ impl Session {
                 _ => Err(arity_error("ping").into()),
             },
             Id::Echo => Ok(Reply::value(command.arg_bytes(1))),
-            // Leaders serve all reads, so READONLY permits something that never happens.
+            // READONLY has no effect, because only leaders serve reads.
             Id::Quit | Id::ReadOnly | Id::ReadWrite => Ok(Reply::Ok),
             Id::Reset => {
                 if self.access == Access::Unlocked {

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 
-/// Maximum matching steps for one pattern across all inputs, about a few tenths of a second.
+/// Maximum matching steps for one pattern across all inputs. They take a few tenths of a second.
 const MAX_STEPS: usize = 64 << 20;
 const TOO_EXPENSIVE: &str = "ERR the pattern takes too long to match; use a simpler one";
 
@@ -72,8 +72,8 @@ fn take_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
-/// Returns the pattern after a character class if the class accepts `byte`. The last parameter is
-/// false for a negated class. An unclosed class extends to the end of the pattern.
+/// Returns the pattern after a character class if the class accepts `byte`. `expected` is false
+/// for a negated class. An unclosed class extends to the end of the pattern.
 fn take_class(mut class: &[u8], byte: u8, expected: bool) -> Option<&[u8]> {
     let mut contains = false;
     loop {

@@ -11,7 +11,7 @@ use crate::{Command, is_keyword};
 
 /// Maximum total size of the cached scripts. The oldest are evicted first.
 const MAX_CACHED_BYTES: usize = 16 << 20;
-/// Longer scripts are not shared, because the interpreter rejects them anyway.
+/// Maximum size of a script that is shared with other processes. Longer ones cannot run anyway.
 const MAX_SHARED_BYTES: usize = 64 << 10;
 /// Maximum size of a transaction's scripts after expansion. It may invoke a long script many times.
 const MAX_BYTES_IN_TRANSACTION: usize = 32 << 20;

@@ -48,9 +48,9 @@ pub struct ServerInfo {
     pub keyspace_misses: u64,
     /// Keys that were removed because their TTL had run out.
     pub expired_keys: u64,
-    /// The number of in-sync followers. With several shards, this is the minimum.
+    /// The number of in-sync followers, as the minimum across shards.
     pub followers: u8,
-    /// The number of followers guaranteed to have every acknowledged write; also the minimum.
+    /// The number of followers that have each acknowledged write, as the minimum across shards.
     pub quorum_followers: u8,
     /// Tracks the command rate and the peak data size.
     pub sampler: Sampler,
