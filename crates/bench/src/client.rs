@@ -54,9 +54,6 @@ pub(crate) struct Client {
 
 impl Client {
     /// Connects the client with the given index.
-    ///
-    /// # Errors
-    /// Fails if [`Connection::open`] does.
     pub(crate) async fn connect(run: &Arc<Run>, number: u32) -> io::Result<Self> {
         let workload = Workload::new(&run.plan, number, Arc::clone(&run.pool), run.number);
         let connection = run.connect().await?;

@@ -29,7 +29,6 @@ pub(crate) fn key(kind: Kind, number: u64) -> [u8; KEY_BYTES] {
 pub(crate) struct KeyShare {
     first: u64,
     step: u64,
-    /// The number of keys in the share.
     pub(crate) keys: u64,
 }
 

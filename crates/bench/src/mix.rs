@@ -12,9 +12,7 @@ pub(crate) enum Kind {
     Set,
     /// `INCR`, on a separate set of keys.
     Incr,
-    /// `DEL` of one key.
     Del,
-    /// `EXISTS` of one key.
     Exists,
 }
 

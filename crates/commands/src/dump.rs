@@ -94,7 +94,8 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
             // ringkv never evicts, so access statistics are validated and ignored.
             let number = parse_integer(args.next().ok_or(SYNTAX_ERROR)?).ok_or(NOT_AN_INTEGER)?;
             if number < 0 {
-                return Err(format!("ERR Invalid {} value, must be >= 0", to_uppercase(arg)).into());
+                let option = String::from_utf8_lossy(arg).to_ascii_uppercase();
+                return Err(format!("ERR Invalid {option} value, must be >= 0").into());
             }
         } else {
             return Err(SYNTAX_ERROR.into());
@@ -112,10 +113,6 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
     let from_ms = if is_absolute || ttl == 0 { 0 } else { ctx.space.ttl_base_ms() };
     ctx.put_unless_past(value, (ttl > 0).then(|| from_ms.saturating_add(ttl)));
     Ok(Reply::Ok)
-}
-
-fn to_uppercase(arg: &[u8]) -> String {
-    String::from_utf8_lossy(arg).to_ascii_uppercase()
 }
 
 /// Decodes a payload into a value of at most `max_bytes`.

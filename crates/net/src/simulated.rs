@@ -48,7 +48,8 @@ impl TcpListener {
     /// # Errors
     /// The address is in use on this host.
     pub fn from_std(listening: StdListener) -> io::Result<Self> {
-        match poll_once(turmoil::net::TcpListener::bind(listening.0)) {
+        let bind = pin!(turmoil::net::TcpListener::bind(listening.0));
+        match bind.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(bound) => bound.map(Self),
             Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
         }
@@ -77,8 +78,4 @@ impl TcpListener {
 /// The connection is refused.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     TcpStream::connect(address).await
-}
-
-fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
-    pin!(future).poll(&mut Context::from_waker(Waker::noop()))
 }

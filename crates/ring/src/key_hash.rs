@@ -77,7 +77,6 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 }
 
 impl Point {
-    /// The first point of this point's slot.
     pub(crate) const fn slot_start(self) -> Self {
         Self(self.0 & !SLOT_OFFSET_MASK)
     }

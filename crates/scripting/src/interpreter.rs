@@ -76,16 +76,8 @@ impl Interpreter {
         // Grow mlua's reference stack now. Growing it at the memory limit would abort the process.
         let references = (0..MAX_REFERENCES).map(|_| lua.create_string(""));
         drop(references.collect::<mlua::Result<Vec<_>>>()?);
-        let (compiled, cached) = Default::default();
-        Ok(Self {
-            sandbox,
-            lua,
-            meter,
-            compiled,
-            cache_order: cached,
-            n_cached_bytes: 0,
-            n_idle_bytes: 0,
-        })
+        let (compiled, cache_order) = Default::default();
+        Ok(Self { sandbox, lua, meter, compiled, cache_order, n_cached_bytes: 0, n_idle_bytes: 0 })
     }
 
     /// Runs a script, sending its commands to `host`. The reply is limited to `max_reply_bytes`.

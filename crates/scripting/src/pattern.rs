@@ -48,7 +48,8 @@ impl<'a> Matcher<'a> {
     /// Returns the start and end of the first match at or after `from`.
     pub(crate) fn find(&mut self, from: usize) -> Result<Option<(usize, usize)>, LibraryError> {
         for start in from..=self.text.len() {
-            if let Some(end) = self.find_here(start)? {
+            self.captures.clear();
+            if let Some(end) = self.match_at(start, 0)? {
                 return Ok(Some((start, end)));
             }
             if self.is_anchored {
@@ -56,12 +57,6 @@ impl<'a> Matcher<'a> {
             }
         }
         Ok(None)
-    }
-
-    /// Returns the end of the match that begins at `start`, if there is one.
-    fn find_here(&mut self, start: usize) -> Result<Option<usize>, LibraryError> {
-        self.captures.clear();
-        self.match_at(start, 0)
     }
 
     fn at(&self, position: usize) -> Option<u8> {

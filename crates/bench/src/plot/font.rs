@@ -36,8 +36,7 @@ impl Line {
     pub(crate) fn draw(&self, text: &str, mut pixel: impl FnMut(i32, i32, f64)) {
         for (letter, x) in self.places(text).0 {
             let mut glyph = self.font.scaled_glyph(letter);
-            let at = (x as f32, self.capital() as f32);
-            glyph.position = ab_glyph::point(at.0, at.1);
+            glyph.position = ab_glyph::point(x as f32, self.capital() as f32);
             let Some(outline) = self.font.outline_glyph(glyph) else { continue };
             let corner = outline.px_bounds().min;
             outline.draw(|x, y, cover| {

@@ -44,7 +44,6 @@ pub(crate) struct Panel {
     pub(crate) bottom: f64,
 }
 
-/// Which side an axis is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     Left,

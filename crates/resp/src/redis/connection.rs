@@ -55,7 +55,6 @@ pub enum PasswordCheck {
     Unavailable,
 }
 
-/// Whether the client may run commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
     /// No password is required.
