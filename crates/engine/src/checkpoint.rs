@@ -45,8 +45,8 @@ impl Checkpoint {
         trees: impl Iterator<Item = (ColumnFamily, &'a Tree)>,
     ) -> io::Result<Self> {
         let (mut manifests, mut tables) = (Vec::new(), Vec::new());
-        for (table, tree) in trees {
-            let (dir, list) = (table.dir(), tree.lsm.current_version());
+        for (cf, tree) in trees {
+            let (dir, list) = (cf.dir(), tree.lsm.current_version());
             for name in [CURRENT_FILE.to_owned(), format!("v{}", list.id())] {
                 let bytes = fs::read(tree.path().join(&name))?.into();
                 manifests.push(CheckpointChunk { path: format!("{dir}/{name}"), bytes });

@@ -106,7 +106,7 @@ impl DiskEngine {
     fn with_threads(mut self, on_failure: &OnFailure) -> Result<Self, OpenError> {
         let dir = self.shared.dir.clone();
         let io_error = |error| OpenError::from_io(&dir, error);
-        self.start("write-out", Shared::run_flusher, on_failure).map_err(io_error)?;
+        self.start("flusher", Shared::run_flusher, on_failure).map_err(io_error)?;
         self.start("compactor", Shared::run_compactor, on_failure).map_err(io_error)?;
         Ok(self)
     }

@@ -190,7 +190,7 @@ impl World {
                 match self.hosts[host].idle_process(self.now) {
                     // The sender cannot know whether the snapshot was installed.
                     Some(process) => {
-                        process.replica.report_snapshot(message.to, self.random.once_in(2))
+                        process.replica.report_snapshot(message.to, self.random.once_in(2));
                     }
                     None => self.schedule(WAKE_INTERVAL, Event::SnapshotSent(message)),
                 }

@@ -55,7 +55,7 @@ fn read(wal: &'static [u8]) -> (WalHeader, [Frame<'static>; 2]) {
 #[test]
 fn the_encoding_matches_the_format_2_fixture() {
     let written = wal();
-    let fixture = include_bytes!("../fixtures/journal-v2.bin");
+    let fixture = include_bytes!("../fixtures/wal-v2.bin");
     assert!(written == fixture, "{}", written.escape_ascii());
     let (header, frames) = read(fixture);
     assert_eq!(header, HEADER);
@@ -64,7 +64,7 @@ fn the_encoding_matches_the_format_2_fixture() {
 
 #[test]
 fn format_1_is_still_readable() {
-    let (header, frames) = read(include_bytes!("../fixtures/journal-v1.bin"));
+    let (header, frames) = read(include_bytes!("../fixtures/wal-v1.bin"));
     assert_eq!(header, WalHeader { format: 1, ..HEADER });
     assert_eq!(frames.map(|frame| frame.position), [Position::default(); 2]);
 }

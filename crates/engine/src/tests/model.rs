@@ -73,7 +73,8 @@ proptest! {
                     let expected: Vec<&str> =
                         model.range::<str, _>(range).map(|(key, _)| key.as_str()).collect();
                     let (from, to) = (range.0.map(str::as_bytes), range.1.map(str::as_bytes));
-                    let found = engine.scan(ColumnFamily::Records, from, to).map(|entry| entry.unwrap().0);
+                    let entries = engine.scan(ColumnFamily::Records, from, to);
+                    let found = entries.map(|entry| entry.unwrap().0);
                     prop_assert_eq!(found.collect::<Vec<_>>(), expected);
                 }
                 Step::Reopen => {
