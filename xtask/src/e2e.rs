@@ -11,6 +11,8 @@ use cluster::Image;
 use stages::processes::output_of;
 use stages::{Build, Options, Report, cargo, release, root};
 
+use crate::filters;
+
 /// The chart's default image name, so that the commands in the README work unchanged.
 const IMAGE: &str = concat!("ghcr.io/ringkv/ringkv:", env!("CARGO_PKG_VERSION"));
 /// The same image under another tag, for testing rolling updates.
@@ -22,16 +24,18 @@ const RELEASES: [Release; 2] = [
     Release {
         name: "first",
         commit: "dfd6aa0",
-        scenario: "scenarios::replication::maintenance::the_first_release_is_upgraded_and_replicated",
+        scenario: "replication::maintenance::the_first_release_is_upgraded_and_replicated",
         needs_long: true,
     },
     Release {
         name: "previous",
         commit: "6987668",
-        scenario: "scenarios::replication::maintenance::the_previous_release_is_upgraded_with_three_replicas",
+        scenario: "replication::maintenance::the_previous_release_is_upgraded_with_three_replicas",
         needs_long: false,
     },
 ];
+/// The cargo arguments that select the test program.
+const SUITE: [&str; 2] = ["--test", "kubernetes"];
 /// The argument that runs the replication tests at full size, one at a time.
 const LONG: &str = "--long";
 /// If this variable is set, a missing Kubernetes cluster is an error instead of a reason to skip.
@@ -56,7 +60,7 @@ struct Release {
     /// The image tag. Also part of the names of the release's environment variables.
     name: &'static str,
     commit: &'static str,
-    /// The test that upgrades from this release.
+    /// The test that upgrades from this release, as a path within the `scenarios` module.
     scenario: &'static str,
     /// Whether only a run with [`LONG`] upgrades from it.
     needs_long: bool,
@@ -79,6 +83,11 @@ pub(crate) fn stages(options: Options) -> anyhow::Result<()> {
 }
 
 fn scenarios(mut report: Report, options: Options, args: &[String]) -> anyhow::Result<()> {
+    let mut names = Vec::from(RELEASES.map(|release| release.scenario));
+    names.extend(args.iter().map(String::as_str).filter(|word| *word != LONG));
+    report.call("scenario names", || {
+        filters::require_matches(options.build().tests(options, &SUITE), &names)
+    })?;
     if has_external_cluster() {
         tests(&mut report, options, args, |_| ())?;
     } else {
@@ -154,8 +163,9 @@ fn pack(build: Build) -> anyhow::Result<Vec<PathBuf>> {
 fn releases(args: &[String]) -> impl Iterator<Item = Release> {
     let (long, args): (Vec<_>, Vec<_>) = args.iter().partition(|word| *word == LONG);
     RELEASES.into_iter().filter(move |release| {
+        let test = format!("scenarios::{}", release.scenario);
         (!release.needs_long || !long.is_empty())
-            && (args.is_empty() || args.iter().any(|word| release.scenario.contains(*word)))
+            && (args.is_empty() || args.iter().any(|word| test.contains(*word)))
     })
 }
 
@@ -240,7 +250,7 @@ fn tests(
         output_of(Command::new("sh").arg(script).current_dir(applications)).map(drop)
     })?;
     let (long, args): (Vec<_>, Vec<_>) = args.iter().partition(|word| *word == LONG);
-    let mut command = options.build().tests(options, &["--test", "kubernetes"]);
+    let mut command = options.build().tests(options, &SUITE);
     command.args(["--", "--nocapture", if long.is_empty() { THREADS } else { "--test-threads=1" }]);
     command.args(args).env(REQUIRED, "1");
     if !long.is_empty() {

@@ -13,6 +13,8 @@ use anyhow::{Context, ensure};
 use clap::Parser;
 use stages::{Options, Report, packages, release, root};
 
+use crate::filters;
+
 /// Number of random commands in a short run.
 const SHORT_COMMANDS: u64 = 10_000;
 const REDIS_SERVER: (&str, &str) = ("redis-server", "redis-server");
@@ -72,7 +74,9 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
 }
 
 fn tests(report: &mut Report, options: Options, arguments: &Arguments) -> anyhow::Result<()> {
-    let mut command = options.build().tests(options, &["--test", "foreign"]);
+    let suite = || options.build().tests(options, &["--test", "foreign"]);
+    filters::require_matches(suite(), &arguments.words)?;
+    let mut command = suite();
     report.call("install third-party Redis tests", || install(options, &mut command))?;
     command.args(["--", "--nocapture", "--test-threads=1"]).args(&arguments.words);
     for (name, number) in
@@ -98,7 +102,7 @@ fn install(options: Options, tests: &mut Command) -> anyhow::Result<()> {
     }
     let results = thread::scope(|scope| {
         let results = SETUP_SCRIPTS.map(|(script, ..)| scope.spawn(|| run_setup_script(script)));
-        results.map(|installed| installed.join().expect("no panic"))
+        results.map(|installed| installed.join().expect("a setup thread panicked"))
     });
     for ((_, what, variable), installed) in SETUP_SCRIPTS.into_iter().zip(results) {
         match installed {

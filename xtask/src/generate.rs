@@ -4,12 +4,17 @@
 use anyhow::{Context, ensure};
 use stages::{Build, Options, root};
 
+use crate::filters;
+
 const TEST: &str = "committed::generated_files_are_up_to_date";
 
 /// Runs the task, which takes no flags.
 pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
     ensure!(flags.is_empty(), "`cargo xtask generate` takes no flags");
-    let mut test = Build::Test.tests(Options::default(), &["--quiet", "--test", "it"]);
+    let suite = || Build::Test.tests(Options::default(), &["--test", "it"]);
+    filters::require_matches(suite(), &[TEST])?;
+    let mut test = suite();
+    test.arg("--quiet");
     test.args(["--", "--exact", TEST, "--nocapture"]).env("RINGKV_GENERATE", "1");
     let status = test.current_dir(root()).status().context("cannot run cargo")?;
     ensure!(status.success(), "generating the files failed: {status}");

@@ -3,6 +3,7 @@
 
 mod crash;
 mod e2e;
+mod filters;
 mod foreign;
 mod fuzz;
 mod generate;

@@ -7,7 +7,8 @@ use std::process::Command;
 use stages::{BackgroundStage, Build, Options, Report, cargo, packages, release};
 
 use crate::{
-    crash, e2e, foreign, instructions, model, operator_faults, planted, simulation, tidy, torture,
+    crash, e2e, filters, foreign, instructions, model, operator_faults, planted, simulation, tidy,
+    torture,
 };
 
 const REDIS_TOOLS: [(&str, &str); 2] =
@@ -31,6 +32,11 @@ pub(crate) fn run(options: Options) -> anyhow::Result<()> {
     if options.quick || runs_all_stages {
         let everything = ["--workspace", "--all-targets", "--test", "*", "--", "-D", "warnings"];
         report.run("lints", cargo(options, "clippy").args(everything))?;
+    }
+    if runs_all_stages {
+        // The README's first command builds this way. Every other stage enables `kubernetes`.
+        let minimal = ["-p", "ringkv", "--no-default-features"];
+        report.run("check without default features", cargo(options, "check").args(minimal))?;
     }
     let tests = |which| Build::Test.tests(options, which);
     report.run("build of the tests", &mut tests(&["--no-run", "--tests", "--test", "main"]))?;
@@ -58,6 +64,7 @@ fn end_to_end(report: &mut Report, options: Options) -> anyhow::Result<()> {
         }
         Ok(())
     })?;
+    filters::require_matches(Build::Test.tests(options, &["--test", "main"]), &UNDER_LOAD)?;
     let skipped = UNDER_LOAD.iter().flat_map(|name| ["--skip", name]);
     report.run("end-to-end tests", end_to_end_tests(Build::Test, options).args(skipped))
 }

@@ -29,6 +29,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use clap::builder::PossibleValuesParser;
 
 use exhaustive::{Exploration, SearchResult, search};
 
@@ -45,7 +46,14 @@ struct Arguments {
     #[arg(long)]
     seconds: Option<u64>,
     /// Check only these scenarios.
+    #[arg(value_parser = scenario_names())]
     scenarios: Vec<String>,
+}
+
+fn scenario_names() -> PossibleValuesParser {
+    let ownership = scenarios::small().into_iter().chain(scenarios::large());
+    let renames = rename::scenarios().into_iter().map(|scenario| scenario.name);
+    PossibleValuesParser::new(ownership.map(|scenario| scenario.name).chain(renames))
 }
 
 /// Reports each scenario in the format of `cargo test`. Exits with 0 if every scenario was searched
@@ -68,8 +76,7 @@ fn main() -> ExitCode {
         println!("{}: {}", scenario.name, scenario.description);
         results.push(report(scenario.name, &search(scenario, limit)));
     }
-    let passed = !results.is_empty() && !results.contains(&false);
-    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if results.contains(&false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 /// Prints the result of a search, and returns whether it passed.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use planted::{Bug, VARIABLE};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
@@ -21,6 +21,8 @@ use super::tiers::Tier;
 /// A tier that runs longer counts as stuck. Most take seconds, or minutes on a busy machine.
 const TIME_LIMIT: Duration = Duration::from_secs(5 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The exit code of the model checker if it is given an unknown scenario.
+const USAGE_ERROR: i32 = 2;
 
 /// The result of running a tier with a planted bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,6 +114,7 @@ fn watch(child: &mut Child, output: &File, started: Instant) -> anyhow::Result<T
         }
         match status {
             Some(status) if status.success() => return Ok(TierResult::Passed),
+            Some(status) if status.code() == Some(USAGE_ERROR) => bail!("usage error: {text}"),
             Some(status) => return Ok(TierResult::Caught { after, test: status.to_string() }),
             None if after > TIME_LIMIT => return Ok(TierResult::TimedOut),
             None => std::thread::sleep(POLL_INTERVAL),
