@@ -22,8 +22,8 @@ pub(super) fn check(file: &File, files: &[File], violations: &mut Violations) {
     }
 }
 
-/// Whether the CLI reference has a heading for the subcommand. The subcommand that generates the
-/// reference has none, but exists too.
+/// Whether the CLI reference has a heading for the subcommand. `help-markdown`, which generates the
+/// reference, exists but has no heading.
 fn has_subcommand(files: &[File], name: &str) -> bool {
     let heading = format!("## `ringkv {name}`");
     let reference = files.iter().find(|file| file.path == "docs/reference/cli.md");

@@ -10,18 +10,21 @@ const FORBIDDEN: [(&str, [&str; 2]); 3] = [
     ("operator/Cargo.toml", ["kvnode", "router"]),
 ];
 /// The only dependencies allowed in pure crates. None of them does I/O, blocks or reads the clock.
-const PURE_DEPENDENCIES: [&str; 12] = [
+const PURE_DEPENDENCIES: [&str; 15] = [
     "bytes",
     "insta",
+    "judge",
     "md-5",
     "memchr",
     "planted",
     "proptest",
+    "raft",
     "resp",
     "ring",
     "serde",
     "serde_json",
     "sha1",
+    "slog",
     "thiserror",
 ];
 
@@ -54,7 +57,7 @@ pub(super) fn check(file: &File, violations: &mut Violations) {
     }
 }
 
-/// Whether the line is a development dependency of xtask, which only test builds select.
+/// Whether the line is a dev-dependency of xtask. Only test builds use those.
 fn is_xtask_dev_dependency(file: &File, line: &str) -> bool {
     let dev_dependencies = file.text.split_once("[dev-dependencies]").map_or("", |(_, rest)| rest);
     file.path == "xtask/Cargo.toml" && dev_dependencies.contains(line)

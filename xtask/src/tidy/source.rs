@@ -29,6 +29,8 @@ const SIDE_EFFECTS: [&str; 14] = [
     "tokio::task",
     "tokio::time::sleep",
 ];
+/// The exception for test files, which may take their seeds from the environment.
+const ALLOWED_IN_TESTS: [&str; 2] = ["env::var", "std::env"];
 /// Additional names that pure crates must not use at all.
 const IMPURE: [&str; 6] =
     ["std::net", "std::env", "std::thread", "std::process", "SystemTime", "Instant"];
@@ -121,9 +123,11 @@ fn check_purity(file: &File, violations: &mut Violations) {
         violations.add(file, 1, "shell file in a pure crate");
     }
     let named = if is_in_pure_crate { &IMPURE[..] } else { &[] };
+    let mut forbidden = [&SIDE_EFFECTS[..], named].concat();
+    forbidden.retain(|word| !(is_test && ALLOWED_IN_TESTS.contains(word)));
     for (number, line) in (1..).zip(file.text.lines()).filter(|_| is_pure || is_in_pure_crate) {
         let code = line.split("//").next().unwrap_or_default();
-        for word in SIDE_EFFECTS.iter().chain(named).filter(|word| has_word(code, word)) {
+        for word in forbidden.iter().filter(|word| has_word(code, word)) {
             violations.add(file, number, format!("{word} in a pure file"));
         }
     }

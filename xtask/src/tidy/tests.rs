@@ -69,6 +69,9 @@ fn purity() {
     expect("crates/ring/src/x.rs", "//! Pure.\nuse std::fs::File;\n", Some("std::fs"));
     expect("crates/ring/src/x.rs", "//! Shell.\n", Some("in a pure crate"));
     expect("crates/ring/src/x.rs", "//! Pure.\nfn f(now: Instant) {}\n", Some("Instant"));
+    expect("crates/consensus/src/x.rs", "//! Pure.\nstd::env::var(name);\n", Some("env::var"));
+    expect("crates/consensus/src/tests.rs", "std::env::var(name);\n", None);
+    expect("crates/consensus/src/tests.rs", "use std::fs;\n", Some("std::fs"));
     expect("router/src/x.rs", "//! Pure.\nfn f(now: Instant) {}\n", None);
     expect("router/src/x.rs", "//! Pure.\nlet now = Instant::now();\n", Some("Instant::now"));
     expect("router/src/x.rs", "//! Pure.\n// tokio::net would be wrong here\n", None);
