@@ -64,7 +64,7 @@ struct Options {
     /// root and cgroup v1
     #[arg(long, value_name = "N", global = true)]
     disk_writes: Option<NonZeroU32>,
-    /// The ringkv binary [default: make a release build]
+    /// The ringkv binary [default: build one with the dist profile]
     #[arg(long, value_name = "FILE", global = true)]
     program: Option<PathBuf>,
     /// Do not install system packages

@@ -48,25 +48,27 @@ struct Options {
 type Figure = (u8, &'static str, &'static str, fn(&FigureRun<'_>) -> anyhow::Result<()>);
 
 const FIGURES: [Figure; 9] = [
-    (1, "1-distribution", "10,000 keys on 5 servers", |it| it.placements()),
-    (2, "2-removal", "10,000 keys: one of 5 servers leaves", |it| it.removal()),
+    (1, "1-distribution", "10,000 keys on 5 shards", |it| it.placements()),
+    (2, "2-removal", "10,000 keys: one of 5 shards is removed", |it| it.removal()),
     (3, "3-clients", "Clients, 10 requests each", |it| {
         let calls = [1, 2, 5, 10, 20, 50, 100, 200];
         it.sweep(&calls.map(|n| format!("--requests {} --sweep clients={n}", 10 * n)))
     }),
-    (3, "3-clients-many", "Clients, 100,000 requests in all", |it| {
+    (3, "3-clients-many", "Clients, 100,000 requests in total", |it| {
         it.sweep(&["--requests 100000 --sweep clients=1,2,5,10,20,50,100,200"])
     }),
     (4, "4-requests", "Requests of 10 clients", |it| {
         it.sweep(&["--clients 10 --sweep requests=100,1000,10000,100000"])
     }),
-    (5, "5-servers", "Servers, 100 clients with 10 requests each", |it| it.shards(1_000)),
-    (5, "5-servers-many", "Servers, 100 clients, 100,000 requests in all", |it| it.shards(100_000)),
+    (5, "5-servers", "Shards, 100 clients with 10 requests each", |it| it.shards(1_000)),
+    (5, "5-servers-many", "Shards, 100 clients, 100,000 requests in total", |it| {
+        it.shards(100_000)
+    }),
     (6, "6-mixes", "Mixes, 10 clients with 1,000 requests each", |it| {
         let mixes = "mix=read-only,read-mainly,mixed,write-mainly,write-only";
         it.sweep(&[format!("--clients 10 --requests 10000 --sweep {mixes}")])
     }),
-    (7, "7-growth", "From 3 servers to 5 under load", |it| it.growth()),
+    (7, "7-growth", "From 3 shards to 5 under load", |it| it.growth()),
 ];
 
 /// Measures the selected figures and writes their tables and charts.
@@ -116,7 +118,7 @@ impl FigureRun<'_> {
             write_all(&Owners::of(&[cluster.port]), KEYS, 100)?;
             rows.push_str(&bars(placement, &keys_per_shard(&cluster)?));
         }
-        self.write(&rows, "Server n of the report is shown as kv-n. 100 tokens a server.")
+        self.write(&rows, "Store n of the report is shown as kv-n. Each shard has 100 tokens.")
     }
 
     /// Counts keys per shard before and after removing one shard.
@@ -129,8 +131,11 @@ impl FigureRun<'_> {
         for (shard, keys) in &after {
             ensure!(before.get(shard).is_some_and(|had| had <= keys), "{shard} has lost keys");
         }
-        let rows = bars("5 servers", &before) + &bars("4 servers", &after);
-        self.write(&rows, "The keys of the leaver go to all of the others, and no other key moves.")
+        let rows = bars("5 shards", &before) + &bars("4 shards", &after);
+        self.write(
+            &rows,
+            "The removed shard's keys are spread over the others. No other key moves.",
+        )
     }
 
     /// Measures latency and throughput of one cluster, with one `ringkv bench` run per call.

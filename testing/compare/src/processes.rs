@@ -150,7 +150,8 @@ pub(crate) fn signal(pid: u32, signal: Signal) -> anyhow::Result<()> {
     Ok(kill_process(pid, signal)?)
 }
 
-/// The children of a process whose first argument is that word, and their children likewise.
+/// Returns the children of `parent` that run the subcommand `word`, and recursively their children
+/// that run it too.
 pub(crate) fn children_of(parent: u32, word: &str) -> Vec<u32> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());

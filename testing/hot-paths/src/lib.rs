@@ -1,5 +1,5 @@
-//! Pure. Microbenchmarks of the code that runs for every command. `benches/` times them, and `cargo
-//! xtask instructions` compares their instruction counts with `budgets.json`.
+//! Pure. Microbenchmarks of the code that runs for every command. `benches/` times them, and
+//! `cargo xtask instructions` compares their instruction counts with `budgets.json`.
 //!
 //! Each case is deterministic: it uses fixed inputs, and no clock or randomness. It also asserts
 //! its result, so that an error path cannot be mistaken for a speedup.

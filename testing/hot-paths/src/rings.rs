@@ -10,12 +10,12 @@ use crate::{Case, Operation};
 pub(crate) const CASES: &[Case] = &[
     Case::short("ring/point of a key of 16 bytes", || point(16)),
     Case::short("ring/point of a key of 64 bytes", || point(64)),
-    Case::short("ring/owner among 5 servers", || owner(5)),
-    Case::short("ring/owner among 30 servers", || owner(30)),
-    Case::short("ring/range of a server among 5", || range(5)),
-    Case::short("ring/range of a server among 30", || range(30)),
-    Case { n_operations: 1, ..Case::long("ring/ring of 30 servers", build) },
-    Case::long("ring/difference of 5 and 6 servers", difference),
+    Case::short("ring/owner among 5 shards", || owner(5)),
+    Case::short("ring/owner among 30 shards", || owner(30)),
+    Case::short("ring/range of a shard among 5", || range(5)),
+    Case::short("ring/range of a shard among 30", || range(30)),
+    Case { n_operations: 1, ..Case::long("ring/ring of 30 shards", build) },
+    Case::long("ring/difference of 5 and 6 shards", difference),
 ];
 
 fn ring_of(n_shards: u128) -> Ring {

@@ -10,7 +10,7 @@ use crate::{Case, Operation};
 const N_SHARDS: u128 = 5;
 
 pub(crate) const CASES: &[Case] = &[
-    Case::short("router/find the server of a GET", find),
+    Case::short("router/find the shard of a GET", find),
     Case::short("router/relay a GET", || relay((0..N_INPUTS).map(inputs::get), 1)),
     Case::short("router/relay a SET of 100 bytes", || relay((0..N_INPUTS).map(inputs::set), 1)),
     Case::long("router/relay 16 GETs of one client", || relay((0..N_INPUTS).map(inputs::get), 16)),
@@ -19,7 +19,7 @@ pub(crate) const CASES: &[Case] = &[
     Case::short("router/relay a transaction of SET and GET", || {
         relay((0..N_INPUTS).flat_map(inputs::transaction), 4)
     }),
-    Case::long("router/relay a MGET of 16 keys", || relay([inputs::mget(16)], 1)),
+    Case::long("router/relay an MGET of 16 keys", || relay([inputs::mget(16)], 1)),
 ];
 
 fn relay_of() -> Relay {

@@ -18,29 +18,29 @@ use crate::{Case, Operation};
 const N_RECORDS: u32 = 100;
 
 pub(crate) const CASES: &[Case] = &[
-    Case::short("node/GET a committed record", || run(shard(), (0..N_INPUTS).map(inputs::get))),
-    Case::short("node/GET a pending record", || run(pending(), (0..N_INPUTS).map(inputs::get))),
-    Case::short("node/SET over a pending record", || {
+    Case::short("shard/GET a committed record", || run(shard(), (0..N_INPUTS).map(inputs::get))),
+    Case::short("shard/GET a pending record", || run(pending(), (0..N_INPUTS).map(inputs::get))),
+    Case::short("shard/SET over a pending record", || {
         run(pending(), (0..N_INPUTS).map(inputs::set))
     }),
-    Case::short("node/INCR a pending record", || {
+    Case::short("shard/INCR a pending record", || {
         run(shard(), [Command::new(&["INCR", "counter"])])
     }),
-    Case::short("node/EVAL a lock release", || run(shard(), (0..N_INPUTS).map(inputs::release))),
-    Case::short("node/EXEC a SET and a GET", || run(shard(), (0..N_INPUTS).map(exec))),
-    Case::long("node/MGET 16 committed records", || run(shard(), [inputs::mget(16)])),
-    Case::long("node/SET 16 records and commit them", set_and_commit),
-    Case::short("node/record key of 16 bytes", || {
+    Case::short("shard/EVAL a lock release", || run(shard(), (0..N_INPUTS).map(inputs::release))),
+    Case::short("shard/EXEC a SET and a GET", || run(shard(), (0..N_INPUTS).map(exec))),
+    Case::long("shard/MGET 16 committed records", || run(shard(), [inputs::mget(16)])),
+    Case::long("shard/SET 16 records and commit them", set_and_commit),
+    Case::short("shard/record key of 16 bytes", || {
         each(inputs::keys(), |key| _ = black_box(RecordKey::new(key.as_bytes())))
     }),
-    Case::short("node/encode a record of 100 bytes", || {
+    Case::short("shard/encode a record of 100 bytes", || {
         each([record()], |record| _ = black_box(record.encode()))
     }),
-    Case::short("node/decode a record of 100 bytes", decode_record),
-    Case::long("node/encode 100 records for a handoff", || {
+    Case::short("shard/decode a record of 100 bytes", decode_record),
+    Case::long("shard/encode 100 records for a handoff", || {
         each([chunk()], |chunk| _ = black_box(chunk.encode()))
     }),
-    Case::long("node/decode 100 records of a handoff", || {
+    Case::long("shard/decode 100 records of a handoff", || {
         each([chunk().encode()], |sent| assert_eq!(Chunk::n_records(sent), N_RECORDS as usize))
     }),
 ];

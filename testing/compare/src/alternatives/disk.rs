@@ -22,12 +22,13 @@ impl DiskThrottle {
         let device = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
         fs::write(WRITE_IOPS_FILE, format!("{device} {writes}")).with_context(|| {
             format!(
-                "cannot throttle disk {device} via {WRITE_IOPS_FILE}; this needs root, cgroup v1, and a file \
-                     system on a disk without partitions"
+                "cannot throttle disk {device} via {WRITE_IOPS_FILE}; this needs root, cgroup v1, \
+                 and a file system on a disk without partitions"
             )
         })?;
         println!(
-            "if this process is killed, unthrottle the disk with: echo '{device} 0' > {WRITE_IOPS_FILE}"
+            "if this process is killed, unthrottle the disk with: \
+             echo '{device} 0' > {WRITE_IOPS_FILE}"
         );
         Ok(Self { device })
     }

@@ -48,7 +48,7 @@ impl EndToEndBenchmark {
                 continue;
             }
             let servers = redis_servers(SHARDS + 1, setup.directory, durability, "")?;
-            let (alone, servers) = servers.split_first().context("no server")?;
+            let (direct, servers) = servers.split_first().context("no server")?;
             let proxy = nutcracker(setup.directory, servers)?;
             let sides = [
                 Side::of("ringkv", &cluster),
@@ -63,10 +63,10 @@ impl EndToEndBenchmark {
                 Side {
                     name: DIRECT,
                     protocol: Protocol::Plain,
-                    port: alone.port,
+                    port: direct.port,
                     proxy_pids: Vec::new(),
-                    storage_pids: vec![alone.process.id()],
-                    script_ports: vec![alone.port],
+                    storage_pids: vec![direct.process.id()],
+                    script_ports: vec![direct.port],
                 },
             ];
             self.measuring.run(&sides, durability, &setup, report)?;

@@ -56,7 +56,7 @@ impl RebalanceBenchmark {
                 let rounds = Rounds::measure(self.rounds, &sides, |side| {
                     let directory = tempfile::tempdir_in(setup.directory)?;
                     let setup = Setup { directory: directory.path(), ..*setup };
-                    let moved = side(&Task { moving: self, setup, value_bytes, is_loaded })?;
+                    let moved = side(&Task { options: self, setup, value_bytes, is_loaded })?;
                     let Move { side, keys, seconds, .. } = moved;
                     println!("{value_bytes} B, {side}: {keys} keys in {seconds:.2} s");
                     Ok(moved)
@@ -70,7 +70,7 @@ impl RebalanceBenchmark {
 
 /// The parameters of one rebalance.
 struct Task<'a> {
-    moving: &'a RebalanceBenchmark,
+    options: &'a RebalanceBenchmark,
     setup: Setup<'a>,
     value_bytes: u32,
     is_loaded: bool,
@@ -78,7 +78,7 @@ struct Task<'a> {
 
 impl Task<'_> {
     fn ringkv(&self) -> anyhow::Result<Move> {
-        let RebalanceBenchmark { durability, apart, .. } = self.moving;
+        let RebalanceBenchmark { durability, apart, .. } = self.options;
         let cluster = self.setup.cluster(SHARDS, *durability, *apart)?;
         let processes =
             || [cluster.routers(), cluster.shards(), vec![cluster.supervisor()]].concat();
@@ -95,7 +95,7 @@ impl Task<'_> {
     }
 
     fn redis(&self) -> anyhow::Result<Move> {
-        let (directory, durability) = (self.setup.directory, self.moving.durability);
+        let (directory, durability) = (self.setup.directory, self.options.durability);
         let masters = redis_servers(SHARDS + 1, directory, durability, "--cluster-enabled yes")?;
         let ports: Vec<u16> = masters.iter().map(|master| master.port).collect();
         let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();

@@ -54,9 +54,9 @@ impl ReplicationBenchmark {
             let version = output_of(command("etcd", COMMAND_TIMEOUT).arg("--version"))?;
             println!("{}", version.lines().next().unwrap_or_default());
         }
-        self.servers.iter().try_for_each(|servers| {
+        self.servers.iter().try_for_each(|shards| {
             let directory = tempfile::tempdir_in(setup.directory)?;
-            self.run_with(*servers, &Setup { directory: directory.path(), ..*setup }, report)
+            self.run_with(*shards, &Setup { directory: directory.path(), ..*setup }, report)
         })
     }
 
@@ -66,9 +66,11 @@ impl ReplicationBenchmark {
         setup: &Setup<'_>,
         report: &mut Report,
     ) -> anyhow::Result<()> {
-        let start = |name, copies| {
-            let extra_flags =
-                format!("--apart --durability {} --copies {copies}", self.durability.name());
+        let start = |name, replication_factor| {
+            let extra_flags = format!(
+                "--apart --durability {} --copies {replication_factor}",
+                self.durability.name()
+            );
             LocalCluster::start(setup.program, setup.directory, name, shards, &extra_flags)
         };
         let clusters = [start("three", 3)?, start("one", 1)?];

@@ -40,8 +40,8 @@ pub(crate) struct Row {
 impl Row {
     /// The row's display name.
     pub(crate) fn name(&self) -> String {
-        let servers = self.shards.map(|servers| format!(", {servers} servers"));
-        format!("{} {}{}", self.durability.name(), self.cell, servers.unwrap_or_default())
+        let shards = self.shards.map(|shards| format!(", {shards} shards"));
+        format!("{} {}{}", self.durability.name(), self.cell, shards.unwrap_or_default())
     }
 
     /// Iterates over the index and name of each side, starting with ringkv.

@@ -26,8 +26,8 @@ pub(crate) fn key(number: u64) -> String {
 /// Returns an incompressible value determined by `number`.
 pub(crate) fn value(number: u64, bytes: u32) -> Vec<u8> {
     let mut random = Random(number);
-    let args = (0..bytes.div_ceil(8)).flat_map(|_| random.next().to_le_bytes());
-    args.take(bytes as usize).collect()
+    let stream = (0..bytes.div_ceil(8)).flat_map(|_| random.next().to_le_bytes());
+    stream.take(bytes as usize).collect()
 }
 
 /// A seeded SplitMix64 pseudorandom number generator.
@@ -94,9 +94,9 @@ pub(crate) enum Redirection {
 impl Redirection {
     /// Parses an error reply. Returns `None` if it is not a redirection.
     pub(crate) fn parse(error: &str) -> Option<Self> {
-        let mut args = error.split(' ');
-        let (code, slot) = (args.next()?, args.next()?.parse().ok()?);
-        let port = args.next()?.rsplit_once(':')?.1.parse().ok()?;
+        let mut words = error.split(' ');
+        let (code, slot) = (words.next()?, words.next()?.parse().ok()?);
+        let port = words.next()?.rsplit_once(':')?.1.parse().ok()?;
         match code {
             "MOVED" => Some(Self::Moved(slot, port)),
             "ASK" => Some(Self::Ask(port)),

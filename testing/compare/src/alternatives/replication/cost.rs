@@ -35,6 +35,6 @@ pub(crate) fn table(costs: &[Cost]) -> String {
     let line = |Cost { shards, label, figures: [three, one] }: &Cost| {
         [shards.to_string(), label.clone(), number(*one), number(*three), number(three / one)]
     };
-    let headers = ["servers", "what", "one copy", "three copies", "three ÷ one"];
+    let headers = ["shards", "metric", "1 replica", "3 replicas", "3 ÷ 1"];
     markdown(headers, &costs.iter().map(line).collect::<Vec<_>>())
 }
