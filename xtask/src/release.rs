@@ -58,7 +58,7 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
 
 fn build(dir: &Path, program: Option<&Path>) -> anyhow::Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    // First, so that a missing Helm is noticed before the long build.
+    // Package the charts first, so that a missing Helm is noticed before the long build.
     let charts = CHARTS.map(|chart| root().join("charts").join(chart));
     output_of(tool("helm").arg("package").args(charts).arg("--destination").arg(dir))?;
     fs::copy(root().join("crds").join(CRD), dir.join(CRD)).context("cannot copy the CRD")?;

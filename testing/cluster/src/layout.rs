@@ -8,7 +8,7 @@ pub(crate) const MAX_NODES: u8 = 9;
 pub(crate) const MEMORY_CLASS: &str = "memory";
 /// Storage class whose volumes are bound to their node, as on kind. Also backed by tmpfs.
 pub(crate) const LOCAL_CLASS: &str = "local";
-/// The bridge between the nodes and the host.
+/// The bridge between the nodes and this machine.
 pub(crate) const BRIDGE: &str = "ringkv0";
 /// The host's address on the bridge, where the API server listens.
 pub(crate) const HOST_ADDRESS: &str = "172.30.0.1";

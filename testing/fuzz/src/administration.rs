@@ -15,8 +15,8 @@ const CLUSTER: ClusterId = ClusterId(0xc1);
 const MAX_REQUESTS: usize = 64;
 
 pub(crate) fn requests(input: &[u8]) {
-    let server = Shard { name: "kv-0".to_owned(), incarnation: Incarnation(0x100) };
-    let mut decisions = Decisions::new(CLUSTER, server);
+    let shard = Shard { name: "kv-0".to_owned(), incarnation: Incarnation(0x100) };
+    let mut decisions = Decisions::new(CLUSTER, shard);
     for raw in input.split(|byte| *byte == b'\n').take(MAX_REQUESTS) {
         let before = decisions.clone();
         let result = line(&mut decisions, raw);

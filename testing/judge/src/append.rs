@@ -156,7 +156,8 @@ fn positions(operations: &[Operation], list: &[Token]) -> Result<BTreeMap<Token,
                 };
                 if found != Some(token) {
                     return Err(format!(
-                        "{token:08x} was acknowledged at position {position}, which holds {found:08x?}"
+                        "{token:08x} was acknowledged at position {position}, which holds \
+                         {found:08x?}"
                     ));
                 }
             }

@@ -42,7 +42,7 @@ impl World {
             if shard.up {
                 observed.states.insert(name, ShardState::of(&shard.decisions, shard.admitted));
             } else {
-                observed.unreachable.insert(name, "it is down".to_owned());
+                observed.unreachable.insert(name, "the shard is down".to_owned());
             }
         }
         observed

@@ -29,7 +29,7 @@ impl Request {
         Self { to, term, change, and_then: None }
     }
 
-    pub(crate) const fn head(&self) -> RequestHeader {
+    pub(crate) const fn header(&self) -> RequestHeader {
         RequestHeader { term: self.term, incarnation: self.to.incarnation }
     }
 }

@@ -28,7 +28,7 @@ fn first_document(members: impl Iterator<Item = usize>) -> RingDocument {
     RingDocument { term: 1, ..first.expect("the scenario's ring is valid") }
 }
 
-/// The remaining budget for each kind of event in one execution. This bounds all other events.
+/// The remaining budget for each kind of event in one execution, which keeps the search finite.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Limits {
     /// Handoffs started without the planner.

@@ -84,7 +84,7 @@ impl World {
         first.or_else(|| self.next_orphan().filter(|_| scenario.memberships.is_empty()))
     }
 
-    /// Cancels a handoff that has a target but no source, as the planner would if there were one.
+    /// Cancels a handoff that has a target but no source, as the planner would in other scenarios.
     fn next_orphan(&self) -> Option<Action> {
         let is_given = |id| self.shards.iter().any(|shard| shard.source(id).is_some());
         self.shards.iter().find_map(|shard| {

@@ -71,7 +71,7 @@ impl Shell<'_> {
 
     /// Handles a coordinator request, ignoring it if it is refused.
     pub(crate) fn handle_request(&mut self, request: &Request) -> CheckResult {
-        if self.shard.decisions.accept_header(request.head()).is_err() {
+        if self.shard.decisions.accept_header(request.header()).is_err() {
             return Ok(());
         }
         let takes_ranges = matches!(request.change, Change::Grant { .. } | Change::Receive { .. });
@@ -156,8 +156,8 @@ impl Shell<'_> {
     pub(crate) fn source(&mut self, id: HandoffId, event: SourceEvent) -> CheckResult {
         let end_clock = self.shard.sending.get(&id).and_then(|sending| sending.end_clock);
         let highest_version = end_clock.unwrap_or(self.shard.clock);
-        let facts = SourceEventData { highest_version, ..SourceEventData::default() };
-        let outcome = self.shard.decisions.source_event(id, event, &facts);
+        let data = SourceEventData { highest_version, ..SourceEventData::default() };
+        let outcome = self.shard.decisions.source_event(id, event, &data);
         let Some((state, effects)) = accepted(outcome)? else { return Ok(()) };
         self.persist();
         if event == SourceEvent::Resume && state.is_open() {
@@ -234,7 +234,7 @@ impl Shell<'_> {
         id: HandoffId,
         terms: &HandoffTerms,
         event: TargetEvent,
-        facts: &TargetEventData,
+        data: &TargetEventData,
     ) -> Result<Option<Reply>, Violation> {
         let is_known = self.shard.decisions.handoffs().contains_key(&id);
         if !is_known && planted::is(Bug::RefuseWithoutRecord) {
@@ -244,7 +244,7 @@ impl Shell<'_> {
             let owns = self.shard.decisions.owned().ranges().covers(&terms.ranges);
             return Ok(Some(if owns { Reply::Yes } else { Reply::No }));
         }
-        let outcome = self.shard.decisions.target_event(id, terms, event, facts);
+        let outcome = self.shard.decisions.target_event(id, terms, event, data);
         let Some((_, effects)) = accepted(outcome)? else { return Ok(None) };
         self.persist();
         Ok(effects.first().map(|effect| match effect {

@@ -23,7 +23,7 @@ impl Shell<'_> {
     /// Handles the next frame on a connection.
     pub(crate) fn receive_frame(&mut self, index: usize) -> CheckResult {
         let link = &mut self.links.0[index];
-        let (id, mut facts) = (link.id, TargetEventData::default());
+        let (id, mut data) = (link.id, TargetEventData::default());
         let event = match link.frames.remove(0) {
             Frame::Hello(state) => self.greet(index, event_of(state)),
             Frame::Chunk(records, claim) => {
@@ -36,7 +36,7 @@ impl Shell<'_> {
                     self.shard.store.cursors.insert(id, cursor);
                 }
                 self.shard.clock = self.shard.clock.max(version_clock);
-                facts.version_clock = version_clock;
+                data.version_clock = version_clock;
                 Some(TargetEvent::Reached)
             }
             Frame::DecideNow => Some(TargetEvent::DecideNow),
@@ -45,7 +45,7 @@ impl Shell<'_> {
         };
         if let Some(event) = event {
             let terms = self.links.0[index].terms.clone();
-            let reply = self.target(id, &terms, event, &facts)?;
+            let reply = self.target(id, &terms, event, &data)?;
             let link = &mut self.links.0[index];
             link.replies.extend(reply.filter(|_| link.at_source));
         }

@@ -53,8 +53,8 @@ impl History {
         self.n_operations += 1;
     }
 
-    /// Records a key with a TTL. If `is_soon`, it expires before the final reads, otherwise long
-    /// after.
+    /// Records a key with a TTL. If `is_soon` is set, the key expires before the final reads, and
+    /// otherwise long after them.
     pub(crate) fn record_expiry(&mut self, key: &str, is_soon: bool) {
         let keys = if is_soon { &mut self.expiring } else { &mut self.long_lived };
         keys.insert(key.to_owned());

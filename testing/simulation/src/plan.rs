@@ -29,7 +29,7 @@ pub(crate) struct Plan {
     pub(crate) bulk_keys: u32,
     /// Size of a chunk of a handoff stream.
     pub(crate) chunk_bytes: usize,
-    /// Size of the captured writes at which writers have to wait.
+    /// Size of the captured writes above which writers are blocked.
     pub(crate) capture_bytes: usize,
     /// Number of tokens per shard.
     pub(crate) virtual_nodes: u16,

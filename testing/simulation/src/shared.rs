@@ -20,7 +20,7 @@ use crate::history::History;
 use crate::plan::Plan;
 use crate::trace::Trace;
 
-/// The one cluster of a world.
+/// The ID of the simulated cluster.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x51_u128);
 
 /// The simulated disk of a shard.

@@ -31,7 +31,7 @@ impl fmt::Display for Tier {
 }
 
 /// Returns the fastest tier that catches the bug. If the bug is planted in both the product and the
-/// model's shards, returns the fastest tier for each.
+/// model checker's own code, returns the fastest tier for each.
 pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
     use Tier::{Search, Unit};
     match bug {
