@@ -31,8 +31,7 @@ use crate::executor::{ControlRequest, ControlSender};
 use crate::ownership::{ChangeError, Message, Ownership};
 use crate::store_work;
 pub(crate) use body::{ApiError, Body};
-pub(crate) use replica::check_replica_count;
-pub(crate) use replica::{ReplicaApi, serve_follower};
+pub(crate) use replica::{ReplicaApi, check_replica_count, serve_follower};
 
 /// Maximum request body size, unless the route sets its own.
 const MAX_BODY_BYTES: usize = 2 << 20;

@@ -21,9 +21,6 @@ use crate::metrics::Metrics;
 use crate::run_error::RunError;
 use crate::server::{DataServer, DataServerExit};
 
-/// The reason given for a thread that stops unexpectedly but without an error.
-const NO_ERROR_REPORTED: &str = "no error was reported";
-
 /// The sockets of a shard, bound but not yet served.
 #[derive(Debug)]
 pub struct Listeners {
@@ -160,12 +157,12 @@ pub(crate) async fn supervise(
         drain.token(),
     ));
     let mut control = tokio::spawn(control::run(opened, parts, drain.token()));
+    let unexplained =
+        |part: &'static str| Err::<(), _>(RunError::ended(part, &"no error was reported"));
     let outcome = tokio::select! {
         stopped = stop => stopped.map_err(RunError::Start),
-        ended = data => data_thread_result(ended).and(Err(RunError::ended("data thread", &NO_ERROR_REPORTED))),
-        ended = &mut control => {
-            control_task_result(ended).and(Err(RunError::ended("control thread", &NO_ERROR_REPORTED)))
-        }
+        ended = data => data_thread_result(ended).and(unexplained("data thread")),
+        ended = &mut control => control_task_result(ended).and(unexplained("control thread")),
     };
     if let Err(unfinished) = drain.finish(drain_wait).await {
         tracing::warn!(tokens = unfinished.tokens, "some tasks did not finish draining in time");

@@ -101,12 +101,8 @@ impl Config {
     pub fn for_directory(name: String, cluster: ClusterId, data_dir: PathBuf) -> Self {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let ring_source = RingSource::Coordinator(String::new());
-        Self::new(
-            name,
-            cluster,
-            data_dir,
-            Addresses { resp: any, http: any, peer: any, ring_source },
-        )
+        let addresses = Addresses { resp: any, http: any, peer: any, ring_source };
+        Self::new(name, cluster, data_dir, addresses)
     }
 
     /// How long connections may take to drain. The rest of the shutdown time is for syncing data.

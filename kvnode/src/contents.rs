@@ -1,16 +1,14 @@
 //! Shell. Creates a sample data directory and reads it back through the normal startup and read
 //! paths. Corruption tests compare the results before and after damaging a file.
 
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use handoff::ClusterId;
 use ring::RingRange;
 use store::{Durability, Kind, Op, Record, RecordKey, StoreConfig, StoreError, Sweeper};
 
-use crate::config::{Addresses, Config};
+use crate::config::Config;
 use crate::control::Opened;
-use crate::ownership::RingSource;
 use crate::unreplicated;
 
 /// Number of times the store is opened. The last run's records stay in the WAL, the rest in tables.
@@ -75,10 +73,7 @@ fn text(error: impl std::fmt::Display) -> String {
 }
 
 fn open(dir: &Path) -> Result<Opened, String> {
-    let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let ring_source = RingSource::Coordinator(String::new());
-    let addresses = Addresses { resp: any, http: any, peer: any, ring_source };
-    let mut config = Config::new("kv-0".to_owned(), ClusterId(1), dir.to_owned(), addresses);
+    let mut config = Config::for_directory("kv-0".to_owned(), ClusterId(1), dir.to_owned());
     config.store = StoreConfig {
         memtable_bytes: 30_000,
         cache_bytes: 1 << 20,

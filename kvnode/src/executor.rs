@@ -144,16 +144,7 @@ impl Executor {
         {
             return CommandOutcome::Reply(reply, 0);
         }
-        let Some(spec) = spec else {
-            return match session.client.handle_unlisted(command) {
-                Unlisted::Reply(reply) => CommandOutcome::Reply(reply, 0),
-                Unlisted::Close(reply) => {
-                    let client = session.client.client_address();
-                    tracing::warn!(client, "closing connection: HTTP request on the RESP port");
-                    CommandOutcome::Close(reply)
-                }
-            };
-        };
+        let Some(spec) = spec else { return run_unlisted(session, command) };
         self.database = session.client.database();
         let inner;
         let (command, spec) = if spec.id == Id::RingkvIn {
@@ -194,11 +185,10 @@ impl Executor {
             Kind::Server if spec.id == Id::SlowLog => {
                 immediate_reply(SlowLog::default().execute(command))
             }
-            Kind::Server => immediate_reply(execute_server_command(
-                spec.id,
-                command,
-                &self.add_shard_info(server_info()),
-            )),
+            Kind::Server => {
+                let info = self.add_shard_info(server_info());
+                immediate_reply(execute_server_command(spec.id, command, &info))
+            }
             Kind::Range => Ok(CommandOutcome::Walk(spec.id)),
             Kind::Internal => self.run_internal(session, command, spec.id),
         };
@@ -325,10 +315,10 @@ impl Executor {
             if matches!(refusal, RangeRefusal::Frozen(_)) {
                 return CommandOutcome::Hold(Hold::RangeTable(text));
             }
-            self.metrics.count_refused();
+            self.metrics.refused.inc();
             return error_reply(text);
         }
-        self.metrics.count_refused();
+        self.metrics.refused.inc();
         session.block(refusal.range());
         error_reply(refusal.text_for_router())
     }
@@ -408,6 +398,18 @@ impl ChunkResult {
             _ => Reply::Integer(i64::try_from(self.n_keys).unwrap_or(i64::MAX)),
         };
         Reply::Array(vec![next, result])
+    }
+}
+
+/// Handles a command that is not in the command table.
+fn run_unlisted(session: &Session, command: &Command) -> CommandOutcome {
+    match session.client.handle_unlisted(command) {
+        Unlisted::Reply(reply) => CommandOutcome::Reply(reply, 0),
+        Unlisted::Close(reply) => {
+            let client = session.client.client_address();
+            tracing::warn!(client, "closing connection: HTTP request on the RESP port");
+            CommandOutcome::Close(reply)
+        }
     }
 }
 

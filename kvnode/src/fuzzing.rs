@@ -5,7 +5,7 @@ use bytes::Bytes;
 use handoff::{Decisions, invariants};
 
 use crate::executor::Admission;
-use crate::ownership::{fuzz_decisions, fuzz_segments};
+use crate::ownership::{fuzz_decisions, fuzz_range_table};
 use crate::replication::fuzz_frame;
 use crate::transfer::fuzz_frames;
 
@@ -15,7 +15,7 @@ pub fn decisions(bytes: &[u8]) {
         let written = serde_json::to_vec(&decisions).expect("decisions are JSON");
         assert_eq!(serde_json::from_slice::<Decisions>(&written).ok().as_ref(), Some(&decisions));
         let _ = invariants::one_handoff(&decisions);
-        let range_table = fuzz_segments(&decisions, &Admission::Admitted);
+        let range_table = fuzz_range_table(&decisions, &Admission::Admitted);
         assert_eq!(range_table.ranges.ranges(), decisions.owned().ranges());
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct Metrics {
     others: Counter,
     pub(crate) errors: Counter,
     pub(crate) held: Counter,
-    refused: Counter,
+    pub(crate) refused: Counter,
     pub(crate) connections: Gauge,
     pub(crate) total_connections: Counter,
     pub(crate) refused_connections: Counter,
@@ -91,10 +91,6 @@ impl Metrics {
             Some(Kind::Write) => self.writes.inc(),
             _ => self.others.inc(),
         };
-    }
-
-    pub(crate) fn count_refused(&self) {
-        self.refused.inc();
     }
 
     /// Records the latest count of stored keys and bytes.

@@ -31,7 +31,7 @@ pub(crate) use persistence::read as read_decisions;
 pub(crate) use progress::Progress;
 pub(crate) use ring_source::RingReader;
 pub use ring_source::RingSource;
-pub(crate) use views::segments as fuzz_segments;
+pub(crate) use views::segments as fuzz_range_table;
 pub(crate) use volume::{VolumeError, VolumeLock};
 
 /// Capacity of the actor's mailbox.

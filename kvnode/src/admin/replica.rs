@@ -179,7 +179,7 @@ mod tests {
         let steps = [(1, 1, 0), (3, 1, 0), (3, 0, 0), (3, 3, 1), (3, 0, 1), (3, 3, 1), (1, 3, 0)];
         for (n_desired, n_voters, promised) in steps {
             api.membership.send_modify(|membership| {
-                membership.desired_voters = vec![String::new(); n_desired]
+                membership.desired_voters = vec![String::new(); n_desired];
             });
             api.state.send_modify(|state| state.voters = (0..n_voters).collect());
             replication = api.replication(replication);

@@ -4,6 +4,7 @@
 use std::io;
 use std::time::Duration;
 
+use net::http::without_scheme;
 use shard_api::{HostAddresses, HostWatch, PortRequest, ReplicaPorts, ShardClient};
 use tokio::time::sleep;
 
@@ -27,7 +28,7 @@ pub(super) async fn discover(config: &Config, mut hosts: HostWatch) -> Result<()
         RingSource::Coordinator(url) => {
             let (client, mut known) = (client(config), HostAddresses::new());
             loop {
-                match client.hosts(authority(url), &known).await {
+                match client.hosts(without_scheme(url), &known).await {
                     Ok(current) => known = current,
                     Err(_) => sleep(RETRY_AFTER).await,
                 }
@@ -61,15 +62,14 @@ pub(super) async fn allocate_ports(config: &Config, shard: &str) -> io::Result<R
         }
         RingSource::Coordinator(url) => {
             let request = PortRequest { host: config.name.clone(), shard: shard.to_owned() };
-            client(config).replica_ports(authority(url), &request).await.map_err(io::Error::other)
+            client(config)
+                .replica_ports(without_scheme(url), &request)
+                .await
+                .map_err(io::Error::other)
         }
     }
 }
 
 fn client(config: &Config) -> ShardClient {
     ShardClient::new(MAX_RESPONSE_TIME).with_token(config.access.token.as_ref())
-}
-
-fn authority(url: &str) -> &str {
-    url.trim_start_matches("http://").trim_end_matches('/')
 }

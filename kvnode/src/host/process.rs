@@ -127,8 +127,8 @@ impl Process {
                 // Stop the replica by closing stdin: a signal could be lost while it re-executes.
                 () = self.stop.cancelled(), if stdin.is_some() => stdin = None,
                 () = hangs.notified() => {
-                    let (server, timeout) = (&self.shard, MAX_UNRESPONSIVE);
-                    tracing::error!(server, ?timeout, "replica is unresponsive; killing it");
+                    let timeout = MAX_UNRESPONSIVE;
+                    tracing::error!(shard, ?timeout, "replica is unresponsive; killing it");
                     child.start_kill()?;
                 }
                 line = async { log.as_mut()?.next_line().await.transpose() }, if log.is_some() => {

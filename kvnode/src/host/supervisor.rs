@@ -94,7 +94,7 @@ impl Supervisor<'_> {
                 }
             }
         };
-        stop.run_until_cancelled::<_>(command_loop).await.unwrap_or(());
+        stop.run_until_cancelled(command_loop).await;
         if timeout(MAX_STOP_TIME, join_all(self.running.into_values())).await.is_err() {
             tracing::error!("some replicas did not exit in time; killing them");
         }
@@ -121,7 +121,7 @@ impl Supervisor<'_> {
             {
                 check_replica_count(desired.voters.len())?;
                 self.api.edit(|replicas| {
-                    drop(replicas.insert(shard, HostedReplica { desired, ..current }))
+                    replicas.insert(shard, HostedReplica { desired, ..current });
                 });
             }
             (HostOperation::Bootstrap(group), current) => {

@@ -140,8 +140,12 @@ impl RaftLoop {
                 Some(Proposal { entry, done }) = self.proposals.recv() => {
                     self.pending.push(self.replica.propose(entry), done);
                 }
-                () = self.engine.lease.confirmation_requested() => self.replica.confirm_leadership(since_boot()),
-                Ok(()) = membership.changed() => self.peers.set_membership(membership.borrow_and_update().clone()),
+                () = self.engine.lease.confirmation_requested() => {
+                    self.replica.confirm_leadership(since_boot());
+                }
+                Ok(()) = membership.changed() => {
+                    self.peers.set_membership(membership.borrow_and_update().clone());
+                }
                 _ = ticks.tick() => self.tick()?,
             }
             while self.role != Role::Stopped
@@ -174,7 +178,7 @@ impl RaftLoop {
             Event::Reported(host, report) => self.on_report(&host, report),
             Event::Disconnected(host) => self.peers.on_disconnected(&host),
             Event::SnapshotProgress(replica, percent) => {
-                drop(self.status.snapshots.insert(replica, percent))
+                self.status.snapshots.insert(replica, percent);
             }
             Event::SnapshotFinished(replica, succeeded) => {
                 self.status.snapshots.remove(&replica);
@@ -187,7 +191,7 @@ impl RaftLoop {
                 self.links.report.send_modify(|it| it.health_issue = Some(HealthIssue::Stopping));
                 match self.role {
                     Role::Following => {
-                        self.transfer_leadership(TransferReason::Unhealthy(HealthIssue::Stopping))
+                        self.transfer_leadership(TransferReason::Unhealthy(HealthIssue::Stopping));
                     }
                     _ => self.run_leader_duties(),
                 }
@@ -269,11 +273,8 @@ impl RaftLoop {
 
     fn health_issue(&self) -> Option<HealthIssue> {
         let stopping = self.shutdown.stop.is_cancelled().then_some(HealthIssue::Stopping);
-        stopping.or(self.reads_hang.then_some(HealthIssue::DiskHangs)).or(self
-            .links
-            .report
-            .borrow()
-            .health_issue)
+        let reported = self.links.report.borrow().health_issue;
+        stopping.or(self.reads_hang.then_some(HealthIssue::DiskHangs)).or(reported)
     }
 
     /// Starts a leadership transfer if needed, or else moves towards the desired membership.
@@ -281,13 +282,11 @@ impl RaftLoop {
         let Role::Leading { term } = self.role else { return };
         let (now, own) = (since_boot(), self.replica.id());
         let others = self.peers.with_fitness(&self.replica.followers(now));
-        match transfer_reason(
-            self.peers.fitness(&self.links.assignment.host, self.health_issue()),
-            &others,
-        ) {
+        let fitness = self.peers.fitness(&self.links.assignment.host, self.health_issue());
+        match transfer_reason(fitness, &others) {
             // Draining could not finish while the disk hangs.
             Some(reason @ TransferReason::Unhealthy(HealthIssue::DiskHangs)) => {
-                self.transfer_leadership(reason)
+                self.transfer_leadership(reason);
             }
             Some(reason) => {
                 self.role = Role::Draining { term, reason, until: now + DRAIN_TIMEOUT };
@@ -314,8 +313,7 @@ impl RaftLoop {
             return;
         };
         let to = self.peers.get(next).map(|connected| &connected.host);
-        if matches!(reason, TransferReason::Unhealthy(health_issue) if health_issue != HealthIssue::Stopping)
-        {
+        if matches!(reason, TransferReason::Unhealthy(issue) if issue != HealthIssue::Stopping) {
             tracing::warn!(to, "transferring leadership: {reason}");
         } else {
             tracing::info!(to, "transferring leadership: {reason}");
@@ -356,7 +354,7 @@ impl RaftLoop {
                 self.role = Role::Stopped;
             }
             Role::Draining { reason, until, .. } if now >= until => {
-                self.transfer_leadership(reason)
+                self.transfer_leadership(reason);
             }
             Role::Transferring { next, reason, .. }
                 if is_leader && self.peers.get(next).is_none() =>
@@ -452,18 +450,11 @@ impl RaftLoop {
 
     fn publish(&mut self) {
         let is_serving = matches!(self.role, Role::Leading { .. } | Role::Draining { .. });
-        let health_issue = self.health_issue().map(|health_issue| health_issue.to_string());
-        let health_issue = health_issue.or_else(|| self.links.snapshot_error.lock().clone());
+        let error = self.health_issue().map(|issue| issue.to_string());
+        let error = error.or_else(|| self.links.snapshot_error.lock().clone());
         let power_loss = self.may_have_lost_entries.then(|| POWER_LOSS_MESSAGE.to_owned());
-        let (health_issue, now) = (health_issue.or(power_loss), since_boot());
-        self.status.publish(
-            &self.api,
-            &mut self.replica,
-            &self.peers,
-            is_serving,
-            health_issue,
-            now,
-        );
+        let (error, now) = (error.or(power_loss), since_boot());
+        self.status.publish(&self.api, &mut self.replica, &self.peers, is_serving, error, now);
     }
 }
 

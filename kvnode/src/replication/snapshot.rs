@@ -40,7 +40,7 @@ impl SnapshotSender {
         let sent = self.send().await;
         match &sent {
             Ok(n_bytes) => {
-                tracing::info!(host, n_bytes, took = ?started.elapsed(), "sent a snapshot")
+                tracing::info!(host, n_bytes, took = ?started.elapsed(), "sent a snapshot");
             }
             Err(error) => {
                 tracing::warn!(host, %error, "snapshot transfer failed; retrying");

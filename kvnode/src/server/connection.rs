@@ -374,7 +374,7 @@ impl Connection {
                 self.decoder = CommandDecoder::new(limits(&self.thread, &self.session));
             }
             CommandOutcome::Hold(hold) if self.is_draining && is_cancelled_by_drain(&hold) => {
-                self.reject_for_shutdown()
+                self.reject_for_shutdown();
             }
             CommandOutcome::Hold(hold) => {
                 let deadline = deadline.unwrap_or_else(|| {

@@ -2,15 +2,13 @@
 //! separate files and a WAL of format 1. The fixture holds keys 0 to 29.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use handoff::ClusterId;
 use store::{Durability, RecordKey, StoreConfig};
 
-use crate::config::{Addresses, Config};
+use crate::config::Config;
 use crate::control::Opened;
-use crate::ownership::RingSource;
 use crate::unreplicated;
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/fixtures/server_of_format_5");
@@ -24,11 +22,7 @@ fn format_5_directory_is_migrated_without_loss() {
     copy_directory(Path::new(FIXTURE), dir.path());
     // Git does not track empty directories.
     fs::create_dir_all(dir.path().join("store/engine/4/tables")).unwrap();
-    let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let ring_source = RingSource::Coordinator(String::new());
-    let addresses = Addresses { resp: any, http: any, peer: any, ring_source };
-    let place = dir.path().to_owned();
-    let mut config = Config::new("kv-0".to_owned(), ClusterId(0xc1), place, addresses);
+    let mut config = Config::for_directory("kv-0".into(), ClusterId(0xc1), dir.path().into());
     config.store =
         StoreConfig { disk_reserve_bytes: 0, ..StoreConfig::small(Durability::EverySec) };
     let mut highest = LAST_VERSION;

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use hdrhistogram::Histogram as Exact;
+use hdrhistogram::Histogram as HdrHistogram;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -18,7 +18,7 @@ const MAX_PAUSE_US: u64 = 3_600_000_000;
 /// Counts handoffs and their bytes, and measures how long they pause writes.
 #[derive(Debug)]
 pub(crate) struct HandoffMetrics {
-    exact: Mutex<Option<Exact<u64>>>,
+    exact: Mutex<Option<HdrHistogram<u64>>>,
     pause_seconds: Histogram,
     /// Gauges for the median, 99th percentile and maximum pause.
     quantiles: [(f64, Gauge<f64, AtomicU64>); 3],
@@ -48,7 +48,7 @@ impl HandoffMetrics {
         );
         let of = |quantile| quantiles.get_or_create(&[("quantile", quantile)]).clone();
         Self {
-            exact: Mutex::new(Exact::new_with_bounds(1, MAX_PAUSE_US, 3).ok()),
+            exact: Mutex::new(HdrHistogram::new_with_bounds(1, MAX_PAUSE_US, 3).ok()),
             pause_seconds,
             quantiles: [(0.5, of("0.5")), (0.99, of("0.99")), (1.0, of("1"))],
             keys_received: register(registry, "keys_received", "Live keys received"),
