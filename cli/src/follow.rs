@@ -22,8 +22,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// Displays progress until the cluster has settled and `is_done` returns true.
 ///
 /// # Errors
-/// Fails if the cluster stays unreachable, or if it settles without completing the change and the
-/// second callback returns an error message.
+/// Fails if the cluster stays unreachable, or if it settles without completing the change and
+/// `diagnose` returns an error message.
 pub(crate) async fn follow(
     client: &ClusterClient,
     mut is_done: impl FnMut(&Status) -> bool,

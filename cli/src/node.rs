@@ -108,8 +108,7 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
     kvnode::run(&Config { arguments, ..configure(args)? }).map_err(failure)
 }
 
-/// Runs a host inside this process until `stop` is cancelled. `args` is the parsed form of
-/// `arguments`.
+/// Runs a host inside this process until `stop` is cancelled. `args` is `arguments`, parsed.
 pub(crate) fn run_in_process(
     args: NodeArgs,
     arguments: Vec<OsString>,

@@ -67,10 +67,10 @@ mod tests {
             let now: Vec<String> = now.iter().map(|text| (*text).to_owned()).collect();
             reasons.observe(Duration::from_secs(seconds), &now)
         };
-        assert!(at(0, &["kv-0 is away", "kv-1 is away"]).is_empty());
-        assert_eq!(at(3, &["kv-0 is away"]), ["waiting: kv-0 is away"]);
-        assert!(at(9, &["kv-0 is away", "kv-1 is away"]).is_empty());
-        assert!(at(10, &["kv-1 is away"]).is_empty());
-        assert_eq!(at(12, &["kv-0 is away", "kv-1 is away"]), ["waiting: kv-1 is away"]);
+        assert!(at(0, &["kv-0 is down", "kv-1 is down"]).is_empty());
+        assert_eq!(at(3, &["kv-0 is down"]), ["waiting: kv-0 is down"]);
+        assert!(at(9, &["kv-0 is down", "kv-1 is down"]).is_empty());
+        assert!(at(10, &["kv-1 is down"]).is_empty());
+        assert_eq!(at(12, &["kv-0 is down", "kv-1 is down"]), ["waiting: kv-1 is down"]);
     }
 }

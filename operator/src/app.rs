@@ -51,9 +51,10 @@ async fn run_async(config: Config) -> anyhow::Result<()> {
         reason = shell::signal::shutdown(false) => {
             tracing::info!(reason = ?reason?, "stopping");
             drain.start();
+            let seconds = SHUTDOWN_TIMEOUT.as_secs();
             match tokio::time::timeout(SHUTDOWN_TIMEOUT, work).await {
                 Ok(result) => result,
-                Err(_) => bail!("the shutdown did not finish within {} s", SHUTDOWN_TIMEOUT.as_secs()),
+                Err(_) => bail!("the shutdown did not finish within {seconds} s"),
             }
         }
     };

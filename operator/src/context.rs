@@ -39,8 +39,7 @@ pub(crate) struct ClusterMemory {
     pub(crate) uid: String,
     /// The status that was last written. The cache may lag behind it.
     pub(crate) last_status: Option<KvClusterStatus>,
-    /// The epoch and duration that identify the last rebalance whose completion event was
-    /// published.
+    /// The epoch and duration of the last rebalance whose completion was published as an event.
     pub(crate) last_rebalance_end: Option<(u64, u64)>,
     pub(crate) written: WrittenObjects,
     /// `None` while the cluster is paused.

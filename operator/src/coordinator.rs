@@ -82,8 +82,7 @@ impl RunningCoordinator {
     }
 }
 
-/// Triggers a reconcile whenever `status` changes, rate-limited. Returns when either channel
-/// closes.
+/// Triggers a rate-limited reconcile whenever `status` changes, until either channel closes.
 pub(crate) async fn trigger_on_change<T>(
     mut status: watch::Receiver<T>,
     every: Duration,

@@ -8,10 +8,10 @@ use crate::api_error::error_message;
 use crate::condition::{ConditionState, summarize};
 
 /// The remedy for a volume that cannot be expanded.
-pub(crate) const EXPANSION_REMEDY: &str = "allow expansion in the storage class and the quota, or set \
-    spec.storage.size back to status.volumeSize";
+pub(crate) const EXPANSION_REMEDY: &str = "allow expansion in the storage class and the quota, \
+    or set spec.storage.size back to status.volumeSize";
 
-/// Why a reconcile could not complete. All but the first two variants are retried.
+/// Why a reconcile could not complete. All but `Paused` and `InvalidSpec` are retried.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReconcileError {
     #[error("reconciliation is paused; set spec.paused to false to resume")]

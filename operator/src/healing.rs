@@ -1,4 +1,4 @@
-//! Pure. Decides when to delete a PVC whose data the other replicas have.
+//! Pure. Decides when to delete a PVC whose data can be rebuilt from the other replicas.
 //!
 //! [`Healer::decide`] is the only place that makes this decision. ADR 22 gives the reasons.
 
@@ -43,7 +43,7 @@ pub(crate) struct Healer {
     attempt: Option<Attempt>,
 }
 
-/// A move that deletes a PVC, while the deletion has not been observed yet. It is persisted like a
+/// A move that deletes a PVC, and whose deletion has not been observed yet. It is persisted like a
 /// completed move, but does not prevent a retry for the same PVC.
 #[derive(Debug)]
 struct Attempt {
@@ -56,14 +56,15 @@ struct Attempt {
 enum Quorum {
     #[default]
     Present,
-    /// Since this time, an election is in progress or a new coordinator has yet to poll the shards.
+    /// A brief interruption that started at this time: a leader is being elected, or a new
+    /// coordinator has not polled the shards yet.
     Unsettled(Duration),
     Lost,
 }
 
 #[derive(Clone, Debug)]
 struct Countdown {
-    /// The timer restarts when any of this changes.
+    /// The timer restarts if its subject changes.
     subject: Subject,
     started: Duration,
     /// The wall-clock deadline, as announced to users.

@@ -9,8 +9,8 @@ use crate::error::ReconcileError;
 /// earlier KvCluster. `name` identifies the object in error messages.
 ///
 /// # Errors
-/// [`ReconcileError::Waiting`] if an earlier KvCluster of the same name owns the object, which will
-/// therefore be garbage-collected. [`ReconcileError::Failed`] if the object is unrelated to the cluster.
+/// [`ReconcileError::Waiting`] if the object awaits garbage collection with an earlier KvCluster of
+/// the same name. [`ReconcileError::Failed`] if the object is unrelated to the cluster.
 pub(crate) fn check(
     name: &str,
     found: &ObjectMeta,

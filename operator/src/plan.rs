@@ -17,7 +17,7 @@ use crate::observed::{ObservedPod, ObservedPvc, ReplacementCause};
 use crate::quantity::bytes;
 use crate::view::View;
 
-/// Replaces the incarnation in the retirement annotation if the shard never joined the ring.
+/// The value of the retirement annotation if the shard never joined the ring.
 const UNUSED: &str = "unused";
 
 /// The decisions of one reconcile.
@@ -118,8 +118,7 @@ impl<'a> View<'a> {
         Plan { members: self.members(), pods, steps, outdated_pods: self.outdated().count() }
     }
 
-    /// The desired members of the ring. A shard cannot join while its PVC is retired or
-    /// terminating.
+    /// The desired members of the ring. A shard with a retired or terminating PVC cannot join.
     fn members(&self) -> Vec<String> {
         let is_free = |shard: &String| {
             let pvc = self.observed.pvcs.get(shard);
@@ -169,7 +168,7 @@ impl<'a> View<'a> {
 
     /// Whether a shard's pod may be removed. A shard that is not in the ring document owns nothing,
     /// because it is dropped from the document only once it has retired or was declared lost. Even
-    /// so, a reachable shard retires first; one that was never scheduled, say, is not waited for.
+    /// so, the operator waits for a reachable shard to retire, but not for a pod that never ran.
     fn may_remove_pod(&self, pod_name: &str) -> bool {
         if self.document.is_none() || self.is_listed(pod_name) || self.is_desired(pod_name) {
             return false;
@@ -190,8 +189,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether the coordinator has the desired members, so that it cannot be committing a ring
-    /// document that lists others.
+    /// Whether the coordinator has received the desired members. Until then, it may still commit a
+    /// ring document that lists other shards.
     pub(crate) fn has_desired_members(&self) -> bool {
         let desired: BTreeSet<&String> = self.ring.desired_members.iter().collect();
         self.members().iter().collect::<BTreeSet<_>>() == desired

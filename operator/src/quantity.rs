@@ -5,8 +5,7 @@ pub(crate) fn bytes(quantity: &str) -> Option<u128> {
     Some(millis(quantity)?.div_ceil(1_000))
 }
 
-/// Parses a quantity into thousandths, as the scheduler counts CPU. Returns `None` if it is
-/// invalid.
+/// Parses a quantity into thousandths, the unit of CPU requests. Returns `None` if it is invalid.
 pub(crate) fn millis(quantity: &str) -> Option<u128> {
     let digits = quantity.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(quantity.len());
     let (number, suffix) = quantity.split_at(digits);

@@ -58,7 +58,7 @@ impl Reachability {
     }
 }
 
-/// The excluded statuses may come from a load balancer, or from an API server that is unusable.
+/// A 5xx, 401 or 429 may come from a load balancer, or from an API server that is unusable.
 fn was_processed(status: StatusCode) -> bool {
     !status.is_server_error()
         && !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::TOO_MANY_REQUESTS)

@@ -71,7 +71,7 @@ pub(crate) async fn reconcile(
 }
 
 impl Reconcile<'_> {
-    /// Runs the steps. Each one reads the results of earlier steps and returns a new value.
+    /// Runs the steps. Each one reads the results of earlier steps without changing them.
     async fn run(&mut self) -> Result<Reconciled, ReconcileError> {
         let Context { client, config, watched, .. } = self.context;
 

@@ -152,8 +152,8 @@ async fn delete(
     pvcs.delete(&pvc.name, &parameters).await.map(|_| true)
 }
 
-/// Deletes a PVC unless the caches were stale: the user may have just changed the policy or paused
-/// the cluster, and the node may have just recovered.
+/// Deletes a PVC after an uncached check, because the user may have just changed the policy or
+/// paused the cluster, and the node may have just recovered.
 async fn discard(
     client: &Client,
     cluster: &ValidCluster,

@@ -101,10 +101,10 @@ pub(crate) fn replicated_cluster(shards: i32) -> Case {
         let desired: Vec<_> = (0..3).map(|next| pod_name((number + next) % shards)).collect();
         let hosts = desired.iter().map(|host| (host.clone(), SyncState::InSync)).collect();
         let (leader, settled) = (Some(pod_name(number)), true);
-        let replicas =
+        let status =
             ReplicationStatus { desired: 3, in_sync: 3, leader, hosts, settled, survivor: None };
         let group = ObservedGroup {
-            status: replicas,
+            status,
             desired_hosts: desired,
             n_voters: 3,
             n_present: 3,
@@ -138,16 +138,13 @@ impl Case {
     }
 
     /// Sets the state of all replicas on this pod.
-    pub(crate) fn set_replicas_on(&mut self, pod: &str, standing: SyncState) {
-        for ObservedGroup { status: replicas, n_present, .. } in
-            self.observed.replication.groups.values_mut()
+    pub(crate) fn set_replicas_on(&mut self, pod: &str, state: SyncState) {
+        for ObservedGroup { status, n_present, .. } in self.observed.replication.groups.values_mut()
         {
-            replicas.hosts.entry(pod.to_owned()).and_modify(|known| *known = standing);
-            replicas.in_sync =
-                replicas.hosts.values().filter(|it| **it == SyncState::InSync).count();
-            *n_present =
-                replicas.hosts.values().filter(|it| **it != SyncState::Unreachable).count();
-            replicas.settled = replicas.in_sync == 3;
+            status.hosts.entry(pod.to_owned()).and_modify(|known| *known = state);
+            status.in_sync = status.hosts.values().filter(|it| **it == SyncState::InSync).count();
+            *n_present = status.hosts.values().filter(|it| **it != SyncState::Unreachable).count();
+            status.settled = status.in_sync == 3;
         }
     }
 

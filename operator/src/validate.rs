@@ -57,9 +57,8 @@ impl ValidCluster {
         Duration::from_secs(self.spec.replace_after_seconds.unsigned_abs().into())
     }
 
-    /// Keeps the current replication factor if `spec.copies` is not set. The field goes missing
-    /// when a Helm value is not repeated or an older CRD prunes it, and that must not delete
-    /// replicas.
+    /// Keeps the current replication factor if `spec.copies` is not set. The field disappears if
+    /// a Helm upgrade omits it or an older CRD prunes it, and that must not delete replicas.
     ///
     /// # Errors
     /// There are too few pods to keep the replicas. The message says what to change.

@@ -6,8 +6,7 @@ use ring::{Phase, RingDocument};
 use crate::observed::ObservedState;
 use crate::validate::ValidCluster;
 
-/// The input to all decisions: `plan.rs` derives the next steps from it, and `status.rs` the
-/// status.
+/// The input to all decisions: both the plan and the status are derived from it.
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
     pub(crate) cluster: &'a ValidCluster,

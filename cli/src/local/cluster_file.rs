@@ -37,7 +37,7 @@ pub(super) struct ClusterFile {
     pub(super) replication_factor: u16,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) no_leases: bool,
-    /// The highest id of any replica group that may still exist. A new group needs a higher one.
+    /// The highest ID of any replica group that may still exist. A new group needs a higher one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) last_group: Option<u64>,
     #[serde(flatten)]
@@ -45,8 +45,7 @@ pub(super) struct ClusterFile {
     /// Saved so that a restart without the option does not disable authentication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) password_file: Option<PathBuf>,
-    /// The desired shards, as of the last accepted change. The ring document converges to this
-    /// list.
+    /// The desired shards, as of the last accepted change. The ring document converges to them.
     #[serde(rename = "wanted")]
     pub(super) desired: Vec<String>,
     /// Every host that has a process and a directory.
@@ -221,9 +220,9 @@ const RESERVED_NAMES: [&str; 8] = [
 const MAX_NAME_BYTES: usize = 128;
 
 /// Checks that a shard name is usable for a directory and a log file, and causes no collision.
-pub(super) fn check_name(name: &str, shards: &[HostRecord]) -> Result<(), String> {
+pub(super) fn check_name(name: &str, hosts: &[HostRecord]) -> Result<(), String> {
     let lower = name.to_ascii_lowercase();
-    let mut others = shards.iter().filter(|entry| entry.name != name);
+    let mut others = hosts.iter().filter(|entry| entry.name != name);
     if RESERVED_NAMES.contains(&lower.as_str()) {
         Err(format!("{name} is reserved for a file of the cluster; choose another name"))
     } else if name.len() > MAX_NAME_BYTES {
@@ -241,8 +240,8 @@ pub(super) fn check_hosts(n_shards: usize, replication_factor: u16) -> Result<()
         return Ok(());
     }
     Err(format!(
-        "replication factor {replication_factor} needs at least {replication_factor} shards, not {n_shards}, because each \
-         replica needs a different host"
+        "replication factor {replication_factor} needs at least {replication_factor} shards, not \
+         {n_shards}, because each replica needs a different host"
     ))
 }
 
@@ -278,15 +277,15 @@ mod tests {
 
     #[test]
     fn shard_names_cannot_collide_with_other_files() {
-        let shards = ClusterFile::example().hosts;
+        let hosts = ClusterFile::example().hosts;
         for name in ["kv-0", "kv-2", "a", "kv-0.json", &"k".repeat(128)] {
-            assert_eq!(check_name(name, &shards), Ok(()));
+            assert_eq!(check_name(name, &hosts), Ok(()));
         }
         for name in ["logs", "LOCK", "ring.json", "Cluster.json", "router", "KV-0"] {
-            let error = check_name(name, &shards).expect_err(name);
+            let error = check_name(name, &hosts).expect_err(name);
             assert!(error.contains("choose another name"), "{error}");
         }
-        assert!(check_name(&"k".repeat(129), &shards).is_err());
+        assert!(check_name(&"k".repeat(129), &hosts).is_err());
     }
 
     #[test]

@@ -30,7 +30,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 const MAX_COMMAND_TIME: Duration = Duration::from_secs(2);
 /// The HTTP status with which a host reports a failed or full disk.
 const INSUFFICIENT_STORAGE: u16 = 507;
-/// The id of a new group is the time in milliseconds, followed by this many random bits.
+/// The ID of a new group is the time in milliseconds, followed by this many random bits.
 const RANDOM_BITS: u32 = 20;
 
 /// Connects [`Groups`] to the hosts and the coordinator of a local cluster.
@@ -188,7 +188,7 @@ impl Controller {
         Ok(errors)
     }
 
-    /// Plans the next host commands. The ids of new groups are persisted before they are returned.
+    /// Plans the next host commands. The IDs of new groups are persisted before they are returned.
     fn plan(&self, accepted: &[Shard]) -> anyhow::Result<Vec<HostCommand>> {
         let (cluster, membership) = (self.fleet.cluster(), self.membership());
         let ring = self.coordinator.status();
@@ -200,7 +200,7 @@ impl Controller {
             is_ring_current: BTreeSet::from_iter(&ring.desired_members)
                 == BTreeSet::from_iter(&cluster.desired),
         };
-        // Groups that were converted from format 1 or 2 have random ids, which may exceed the time.
+        // Groups that were converted from format 1 or 2 have random IDs, which may be higher.
         let base = cluster.last_group.unwrap_or(0).max(SystemClock::new().unix_ms() << RANDOM_BITS);
         let new_id = || base.saturating_add(1 + (OsRng.next_u64() >> (u64::BITS - RANDOM_BITS)));
         let commands = self.state().groups.commands(&view, accepted, new_id);
@@ -252,8 +252,7 @@ impl Controller {
             let is_vacated = match groups.hosts().reachable(name) {
                 Some(host) if host.replicas.is_empty() => true,
                 Some(_) => retired.contains(name) && groups.unreplicated_shard(name).is_some(),
-                // An unreachable host may hold any replica, so all shards must be in sync without
-                // it.
+                // An unreachable host may hold any replica, so every shard must be settled.
                 None => {
                     retired.contains(name)
                         && (!cluster.is_replicated() || cluster.desired.iter().all(is_settled))

@@ -11,7 +11,7 @@ use ring::RingDocument;
 use super::cluster_file::{ClusterFile, HostRecord};
 use super::data_dir::{DataDir, GUEST_REPLICAS_DIR};
 
-/// No group has this id, so discarding a replica with it sets the data aside without deleting it.
+/// No group has this ID, so discarding a replica with it sets the data aside without deleting it.
 const NO_GROUP: u64 = 0;
 
 /// The steps of a conversion.
@@ -32,7 +32,7 @@ pub(super) fn convert(
     cluster: &mut ClusterFile,
     document: Option<&RingDocument>,
 ) -> anyhow::Result<()> {
-    let groups = || cluster.hosts.iter().flat_map(|shard| &shard.group);
+    let groups = || cluster.hosts.iter().flat_map(|host| &host.group);
     let Some(last_group) = groups().map(|group| group.id).max() else { return Ok(()) };
     ensure!(
         document.is_some() || groups().all(|group| group.is_withheld),
@@ -77,7 +77,7 @@ pub(super) fn convert(
             cluster.host_mut(&host).replicas.insert(shard, ports.unwrap_or_default());
         }
     }
-    cluster.hosts.iter_mut().for_each(|shard| shard.group = None);
+    cluster.hosts.iter_mut().for_each(|host| host.group = None);
     cluster.last_group = Some(new_group);
     data.store(cluster)
 }
@@ -123,8 +123,8 @@ mod tests {
     use crate::local::cluster_file::LegacyGroup;
 
     fn group(id: u64, hosts: &str) -> LegacyGroup {
-        let copies = hosts.chars().map(|host| (host.into(), shard_api::ReplicaPorts::default()));
-        LegacyGroup { id, replicas: copies.collect(), is_bootstrapped: true, is_withheld: false }
+        let ports = hosts.chars().map(|host| (host.into(), shard_api::ReplicaPorts::default()));
+        LegacyGroup { id, replicas: ports.collect(), is_bootstrapped: true, is_withheld: false }
     }
 
     /// Shards and hosts are letters. The host z belongs to a shard that was removed earlier.

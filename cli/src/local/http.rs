@@ -149,7 +149,7 @@ async fn remove_shard(
     api.change(|coordinator, shards| match count.map(|count| shards.checked_sub(count.into())) {
         None => Ok(coordinator.remove_shard(name.as_deref())?),
         Some(None | Some(0)) => Err(ChangeError::LastShard.into()),
-        Some(Some(replicas)) => Ok(coordinator.set_shard_count(replicas)?),
+        Some(Some(desired)) => Ok(coordinator.set_shard_count(desired)?),
     })
 }
 
@@ -168,11 +168,11 @@ async fn copies(
 ) -> ApiResult<Accepted> {
     let ReplicationRequest { replication_factor } =
         parse_json(&body?, "\"copies\", the replication factor")?;
-    let copies = super::copies(&replication_factor.to_string()).map_err(ApiError::bad_request)?;
-    check_hosts(api.fleet.cluster().desired.len(), copies).map_err(|reason| {
+    let factor = super::copies(&replication_factor.to_string()).map_err(ApiError::bad_request)?;
+    check_hosts(api.fleet.cluster().desired.len(), factor).map_err(|reason| {
         ApiError::new(409, TOO_FEW, format!("{reason}; run `ringkv scale 3` first"))
     })?;
-    api.fleet.edit(|cluster| cluster.replication_factor = copies).map_err(persist_error)?;
+    api.fleet.edit(|cluster| cluster.replication_factor = factor).map_err(persist_error)?;
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
 
@@ -185,14 +185,14 @@ async fn plan(
     State(api): State<Api>,
     query: Result<Query<PlanQuery>, QueryRejection>,
 ) -> ApiResult<Preview> {
-    let replicas = query.map_err(|error| {
+    let query = query.map_err(|error| {
         let reason = error.body_text();
         ApiError::bad_request(format!(
             "{reason}; expected a number of shards, as in /plan?replicas=5"
         ))
     })?;
-    let replicas = check_max_shards(replicas.0.replicas)?;
-    Ok((StatusCode::OK, Json(api.coordinator.preview(replicas).await?)))
+    let n_shards = check_max_shards(query.0.replicas)?;
+    Ok((StatusCode::OK, Json(api.coordinator.preview(n_shards).await?)))
 }
 
 #[derive(Deserialize)]

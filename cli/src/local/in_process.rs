@@ -28,8 +28,7 @@ impl SharedResources {
     }
 }
 
-/// Runs a `ringkv` command line on a new thread. Returns how it exited, or `None` if it was
-/// stopped.
+/// Runs a `ringkv` command line on a new thread. Returns how it exited, or `None` if stopped.
 pub(super) async fn run(
     component: &Component,
     arguments: Vec<OsString>,

@@ -27,8 +27,7 @@ pub(super) async fn run(
         .stdin(Stdio::piped())
         .stdout(log.try_clone().context("cannot share the log file")?)
         .stderr(log)
-        // A separate process group, so Ctrl-C reaches only the supervisor, which orders the
-        // shutdown.
+        // Ctrl-C must reach only the supervisor, which stops the processes in the right order.
         .process_group(0)
         .spawn()
         .context("cannot spawn the process")?;

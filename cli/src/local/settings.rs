@@ -123,42 +123,38 @@ mod tests {
 
     #[test]
     fn a_restart_keeps_the_saved_settings() {
-        let new_cluster =
+        let stored =
             check("--nodes 5 --resp-port 7000 --durability everysec --leases false", None).cluster;
-        assert!(new_cluster.no_leases);
-        let again = check("", Some(new_cluster.clone()));
-        assert_eq!(again, Settings { cluster: new_cluster.clone(), new: false, notes: vec![] });
-        let same = check("--nodes 5 --placement balanced --virtual-nodes 100", Some(new_cluster));
+        assert!(stored.no_leases);
+        let again = check("", Some(stored.clone()));
+        assert_eq!(again, Settings { cluster: stored.clone(), new: false, notes: vec![] });
+        let same = check("--nodes 5 --placement balanced --virtual-nodes 100", Some(stored));
         assert_eq!(same.notes, [""; 0]);
     }
 
     #[test]
     fn ports_and_durability_change_and_the_ring_does_not() {
-        let new_cluster = check("--shards 5", None).cluster;
+        let stored = check("--shards 5", None).cluster;
         let other = "--nodes 2 --http-port 5001 --durability everysec --placement classic";
-        let settings = check(other, Some(new_cluster));
+        let settings = check(other, Some(stored));
         assert_eq!(settings.cluster.desired.len(), 5);
         assert_eq!(settings.cluster.http_port, 5001);
         assert_eq!(settings.cluster.durability, Durability::Everysec);
         assert_eq!(settings.cluster.placement, ring::Placement::Balanced);
-        let [n_shards, ring] = &settings.notes[..] else { panic!("{:?}", settings.notes) };
-        assert!(n_shards.contains("`ringkv scale 2`"), "{n_shards}");
+        let [count, ring] = &settings.notes[..] else { panic!("{:?}", settings.notes) };
+        assert!(count.contains("`ringkv scale 2`"), "{count}");
         assert!(ring.contains("Balanced placement and 100 virtual nodes"), "{ring}");
     }
 
     #[test]
     fn limits_and_the_password_are_kept_until_they_are_changed() {
-        let new_cluster =
-            check("--cache-bytes 7 --max-value-bytes 8 --password-file pw", None).cluster;
-        let json = serde_json::to_vec(&new_cluster).expect("JSON");
-        let existing_cluster =
-            check("--max-value-bytes 9", ClusterFile::from_json(&json).ok()).cluster;
-        assert!(
-            existing_cluster.limits.node_options().eq(["--max-value-bytes=9", "--cache-bytes=7"])
-        );
-        assert!(existing_cluster.limits.router_options().eq(["--max-value-bytes=9"]));
-        assert!(existing_cluster.password_file.as_ref().is_some_and(|path| path.is_absolute()));
-        assert_eq!(check("--no-password", Some(existing_cluster)).cluster.password_file, None);
+        let stored = check("--cache-bytes 7 --max-value-bytes 8 --password-file pw", None).cluster;
+        let json = serde_json::to_vec(&stored).expect("JSON");
+        let restarted = check("--max-value-bytes 9", ClusterFile::from_json(&json).ok()).cluster;
+        assert!(restarted.limits.node_options().eq(["--max-value-bytes=9", "--cache-bytes=7"]));
+        assert!(restarted.limits.router_options().eq(["--max-value-bytes=9"]));
+        assert!(restarted.password_file.as_ref().is_some_and(|path| path.is_absolute()));
+        assert_eq!(check("--no-password", Some(restarted)).cluster.password_file, None);
     }
 
     #[test]
@@ -166,12 +162,9 @@ mod tests {
         let rate = |line, stored| check(line, stored).cluster;
         let bounded = rate("--max-bytes-per-second 1024", None);
         assert_eq!(bounded.max_bytes_per_second, Some(1_024));
-        let existing_cluster = rate("", Some(bounded));
-        assert_eq!(existing_cluster.max_bytes_per_second, Some(1_024));
-        assert_eq!(
-            rate("--max-bytes-per-second 0", Some(existing_cluster)).max_bytes_per_second,
-            None
-        );
+        let restarted = rate("", Some(bounded));
+        assert_eq!(restarted.max_bytes_per_second, Some(1_024));
+        assert_eq!(rate("--max-bytes-per-second 0", Some(restarted)).max_bytes_per_second, None);
         assert_eq!(rate("--max-bytes-per-second 0", None).max_bytes_per_second, None);
     }
 }

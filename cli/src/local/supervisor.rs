@@ -238,7 +238,9 @@ async fn stop(router: Supervised, fleet: &Fleet, console: &Console, mut signals:
         fleet.stop().await;
     };
     tokio::select! {
-        () = stopping => console.eprintln("stopped; run the same command to start the cluster again"),
+        () = stopping => {
+            console.eprintln("stopped; run the same command to start the cluster again");
+        }
         _ = signals.recv() => {}
     }
 }

@@ -25,6 +25,5 @@ pub use status::{
 
 /// The API group, which is also the prefix of ringkv's labels and annotations.
 pub const GROUP: &str = "ringkv.dev";
-/// The annotation that accepts the loss of volumes: a comma-separated list of
-/// `<pod>/<incarnation>`.
+/// The annotation that accepts data losses, as a comma-separated list of `<pod>/<incarnation>`.
 pub const ACCEPT_DATA_LOSS: &str = "ringkv.dev/accept-data-loss";

@@ -19,7 +19,7 @@ pub const ROUTER_HTTP_PORT: u16 = 5000;
 
 /// The label that holds the cluster's name.
 pub const CLUSTER_LABEL: &str = "ringkv.dev/cluster";
-/// The label and annotation that hold the cluster ID on PVCs.
+/// The label that holds the cluster ID on PVCs.
 pub const CLUSTER_ID_LABEL: &str = "ringkv.dev/cluster-id";
 /// The label that distinguishes storage pods from routers.
 pub const COMPONENT_LABEL: &str = "app.kubernetes.io/component";

@@ -86,7 +86,7 @@ pub struct VolumeReplacement {
     /// The name of the PVC.
     pub claim: String,
     /// Why the volume is being replaced: `NodeGone`, `NodeUnreachable`, `AttachFailed`,
-    /// `VolumeLost` or `SharedNode`.
+    /// `VolumeLost` or `SharedMachine`.
     pub reason: String,
     /// The earliest time at which the PVC will be deleted.
     pub time: Time,
@@ -135,7 +135,9 @@ pub struct ShardSummary {
     /// For a replicated shard, the pod that runs the current or most recent leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// For a replicated shard, the state of each replica, keyed by pod name.
+    /// For a replicated shard, the state of each replica, keyed by pod name: `Complete` (in sync),
+    /// `Behind` (lagging), `Filling 40 %` (catching up), `Away` (unreachable), `Different`
+    /// (diverged) or `Empty`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copies: BTreeMap<String, String>,
 }

@@ -54,8 +54,8 @@ pub struct ObservedGroup {
     /// The number of voters that the leader reports: briefly four while the leader is being
     /// replaced, and 0 without a leader or while the voters change.
     pub n_voters: usize,
-    /// The number of replicas on reachable hosts, except those known to be empty. This goes by the
-    /// host because a replica is briefly unreachable whenever it gains or loses leadership.
+    /// The number of replicas on reachable hosts, except those known to be empty. Hosts count
+    /// here because a replica is briefly unreachable whenever it gains or loses leadership.
     pub n_present: usize,
     /// The host of the current or most recent leader.
     pub last_leader: Option<String>,
@@ -116,7 +116,7 @@ impl Groups {
     }
 
     /// The addresses at which the coordinator should reach each shard. A new shard that should be
-    /// replicated is omitted until it has several voters, so that it receives no ranges before.
+    /// replicated is omitted until it has several voters, so that it gets no ranges until then.
     pub fn addresses(
         &self,
         desired: &Desired,

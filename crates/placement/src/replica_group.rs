@@ -216,8 +216,8 @@ impl ReplicaGroup {
         let shard = &self.shard;
         let replica_problems = self.replicas.iter().filter_map(|(host, replica)| {
             let problem = match (&replica.state, self.sync_state(host)) {
-                (Some(ReplicaState { error: Some(trouble), .. }), _) => {
-                    format!("is unhealthy: {trouble}")
+                (Some(ReplicaState { error: Some(error), .. }), _) => {
+                    format!("is unhealthy: {error}")
                 }
                 (_, SyncState::Unreachable) => "is unreachable; check its log".to_owned(),
                 (_, SyncState::Diverged) => "has diverged from the leader; check the memory and \
@@ -230,15 +230,16 @@ impl ReplicaGroup {
         let loss = self.survivor().map(|SurvivingReplica { host, has_data, .. }| {
             let exception = if has_data { format!(" except on {host}") } else { String::new() };
             format!(
-                "{shard} has no replica left{exception}; bring the others back, or review the cost of \
-                 continuing without them: ringkv accept-loss {shard}"
+                "{shard} has no replica left{exception}; bring the others back, or review the \
+                 cost of continuing without them: ringkv accept-loss {shard}"
             )
         });
         loss.into_iter().chain(replica_problems).collect()
     }
 
-    /// The replica from which a group that has lost its quorum can be recovered: the only reachable
-    /// one with data, unless it can lead by itself. If all are reachable and empty, any of them.
+    /// Returns the replica from which to recover a group that has lost its quorum. That is the only
+    /// reachable replica with data, unless it can lead by itself. If all replicas are reachable and
+    /// empty, any of them is returned.
     #[must_use]
     pub fn survivor(&self) -> Option<SurvivingReplica> {
         let (with_data, empty): (Vec<_>, Vec<_>) =

@@ -31,8 +31,8 @@ pub(super) fn for_storage(
 }
 
 /// With replication, allows one eviction at a time while all replicas are in sync. This holds even
-/// if the operator is down, because a pod is not ready until its replicas are. Otherwise, only pods
-/// that the selector excludes by name can be evicted.
+/// if the operator is down, because a restarted pod is not ready until its replicas are in sync.
+/// Otherwise, only pods that the selector excludes by name can be evicted.
 fn for_replicated_storage(
     cluster: &ValidCluster,
     observed: &ObservedState,
@@ -42,8 +42,8 @@ fn for_replicated_storage(
     let (mut evictable, mut selector) =
         (evictable(observed, &pods), selector(cluster, Component::Storage));
     let n_disruptions = evictable.len() + usize::from(observed.replication.is_in_sync());
-    // An unready pod is evictable anyway. Keeping it selected protects it if the operator stops
-    // now.
+    // An unready pod is evictable anyway. Leaving it in the selector means that the budget covers
+    // it once it is ready, even if the operator is down by then.
     let is_unready =
         |it: &&str| observed.pods.get(*it).is_none_or(|it| !it.is_ready || it.is_terminating);
     if let Some(first) =
@@ -67,12 +67,12 @@ fn for_replicated_storage(
 /// are unreachable pods and, while some group is degraded, pods that have an unhealthy replica, a
 /// cordoned node or a terminating PVC.
 fn evictable<'a>(observed: &'a ObservedState, pods: &'a [String]) -> Vec<&'a str> {
-    let (replication, are_complete) = (&observed.replication, observed.replication.is_in_sync());
+    let (replication, is_in_sync) = (&observed.replication, observed.replication.is_in_sync());
     let is_candidate = |pod: &&str| {
         let is_unhealthy = || replication.groups_on(pod).any(|group| !group.is_in_sync_on(pod));
         let must_leave = observed.node(pod).is_some_and(|node| node.is_cordoned)
             || observed.pvcs.get(*pod).is_some_and(|pvc| pvc.is_terminating);
-        !replication.reachable.contains_key(*pod) || !are_complete && (must_leave || is_unhealthy())
+        !replication.reachable.contains_key(*pod) || !is_in_sync && (must_leave || is_unhealthy())
     };
     let mut evictable = Vec::new();
     for pod in pods.iter().map(String::as_str).filter(is_candidate) {

@@ -12,8 +12,7 @@ use super::{Manifest, manifest, metadata, selector};
 use crate::validate::ValidCluster;
 
 /// Allows data traffic from the cluster's routers and storage pods, and admin and handoff traffic
-/// from its storage pods and the operator. With replication, routers also poll the pods for
-/// leaders.
+/// from its storage pods and the operator. With replication, routers also poll for leaders.
 pub(super) fn for_storage(
     cluster: &ValidCluster,
     operator_namespace: &str,
@@ -27,9 +26,10 @@ pub(super) fn for_storage(
         "namespaceSelector": { "matchLabels": namespace },
         "podSelector": { "matchLabels": { "app.kubernetes.io/name": "ringkv-operator" } },
     });
+    let internal_ports = ports(&[STORAGE_HTTP_PORT, STORAGE_PEER_PORT]);
     let mut rules = vec![
         json!({ "from": [storage, routers], "ports": ports(&[STORAGE_RESP_PORT]) }),
-        json!({ "from": [storage, operator], "ports": ports(&[STORAGE_HTTP_PORT, STORAGE_PEER_PORT]) }),
+        json!({ "from": [storage, operator], "ports": internal_ports }),
     ];
     if is_replicated {
         let [resp, http, peer, raft] = REPLICA_BASE_PORTS.map(|first| {

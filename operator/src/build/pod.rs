@@ -165,9 +165,8 @@ fn extend(list: &mut Value, items: impl IntoIterator<Item = impl Serialize>) {
     *list = non_empty(all);
 }
 
-/// The user's topology spread constraints, or a best-effort spread over nodes and zones. A missing
-/// or empty label selector would match no pods or all pods, so the component's selector replaces
-/// it.
+/// The user's topology spread constraints, or a best-effort spread over nodes and zones. The
+/// component's selector replaces a missing or empty one, which would match no pods or all pods.
 fn spread(cluster: &ValidCluster, component: Component, settings: &PodSettings) -> Value {
     let over =
         |key| json!({ "topologyKey": key, "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway" });

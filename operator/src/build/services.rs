@@ -26,8 +26,7 @@ pub(super) fn for_routers(cluster: &ValidCluster) -> Manifest {
 }
 
 /// Builds the headless Service. It includes unready pods, because a recovering shard reports its
-/// progress and a joining shard receives handoffs. It is single-stack: a pod needs only one
-/// address.
+/// progress and a joining shard receives handoffs. It is single-stack, as one address is enough.
 pub(super) fn for_storage(cluster: &ValidCluster) -> Manifest {
     let ports = [
         port(RESP, STORAGE_RESP_PORT),

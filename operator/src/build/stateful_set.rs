@@ -69,8 +69,11 @@ fn container(cluster: &ValidCluster) -> Value {
         "env": [
             { "name": "POD_NAME", "valueFrom": { "fieldRef": { "fieldPath": "metadata.name" } } },
         ],
-        "ports":
-            [port(RESP, STORAGE_RESP_PORT), port(HTTP, STORAGE_HTTP_PORT), port(PEER, STORAGE_PEER_PORT)],
+        "ports": [
+            port(RESP, STORAGE_RESP_PORT),
+            port(HTTP, STORAGE_HTTP_PORT),
+            port(PEER, STORAGE_PEER_PORT),
+        ],
         "startupProbe": probe("/healthz", 2, STARTUP_FAILURE_THRESHOLD),
         "readinessProbe": probe("/readyz", 2, 2),
         // Tolerates a minute of failures: a restart does not help a pod that is slow under load.

@@ -85,7 +85,7 @@ fn everything() -> Value {
 }
 
 #[test]
-fn the_servers_of_a_cluster_with_defaults() {
+fn the_storage_pods_of_a_cluster_with_defaults() {
     insta::assert_snapshot!(yaml(&build(&json!({}), "StatefulSet", "demo")));
 }
 
@@ -113,7 +113,7 @@ fn secrets() {
 #[test]
 fn every_configured_setting_is_applied() {
     let objects = build_with(&everything(), &ObservedState::default());
-    insta::assert_snapshot!("all_set_servers", yaml(&find(&objects, "StatefulSet", "demo")));
+    insta::assert_snapshot!("all_set_storage", yaml(&find(&objects, "StatefulSet", "demo")));
     insta::assert_snapshot!("all_set_routers", yaml(&find(&objects, "Deployment", "demo-router")));
     insta::assert_snapshot!("all_set_service", yaml(&find(&objects, "Service", "demo")));
 }

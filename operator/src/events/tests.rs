@@ -71,8 +71,8 @@ fn a_rebalance_is_reported_even_if_it_finished_between_reconciles() {
 #[test]
 fn only_warnings_with_the_same_note_are_aggregated() {
     let action = |note| warning("CopiesMissing", "Heal", note).action;
-    assert_eq!(action("demo-1 is away"), action("demo-1 is away"));
-    assert_ne!(action("demo-1 is away"), action("demo-2 is away"));
+    assert_eq!(action("demo-1 is lagging"), action("demo-1 is lagging"));
+    assert_ne!(action("demo-1 is lagging"), action("demo-2 is lagging"));
 }
 
 #[test]

@@ -48,8 +48,8 @@ impl<'a> View<'a> {
             if shares_node || self.volume_loss(pod_name).is_some() {
                 nodes.extend(self.nodes_without_peers(pod_name));
             } else if colocated.contains_key(pod_name.as_str()) {
-                let apart = self.nodes_without_peers(pod_name).into_iter();
-                nodes.extend(apart.filter(|(_, node)| self.free_zone(node).is_some()));
+                let candidates = self.nodes_without_peers(pod_name).into_iter();
+                nodes.extend(candidates.filter(|(_, node)| self.free_zone(node).is_some()));
             }
         }
         nodes
@@ -61,7 +61,7 @@ impl<'a> View<'a> {
         node.labels.get(ZONE).filter(|zone| !sites.any(|site| site.zone.as_ref() == Some(zone)))
     }
 
-    /// The nodes that can run a pod, and have no other replica of any shard that it hosts.
+    /// The nodes that have room for a pod, and have no other replica of any shard that it hosts.
     pub(super) fn destinations(&self, pod_name: &str) -> Nodes<'a> {
         let mut nodes = self.nodes_without_peers(pod_name);
         nodes.retain(|(name, _)| {

@@ -12,8 +12,7 @@ const MAX_TURN: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct Turn {
     holder: Option<Holder>,
-    /// When the last turn started or ended. Capacity that was measured earlier may be in use by
-    /// now.
+    /// When the last turn started or ended. Earlier capacity measurements are outdated.
     changed: Duration,
 }
 
@@ -48,7 +47,7 @@ impl Turn {
         self.changed
     }
 
-    /// Tries to acquire the turn to delete this PVC. The second argument is what [`Self::observe`]
+    /// Tries to acquire the turn to delete this PVC. `valid_since` is what [`Self::observe`]
     /// returned before the capacity was measured.
     pub(crate) fn take(
         &mut self,

@@ -48,7 +48,7 @@ impl FakeApiServer {
 }
 
 #[tokio::test]
-async fn one_of_two_leads_until_it_resigns() {
+async fn one_of_two_candidates_leads_until_it_releases_the_lease() {
     let api_server = FakeApiServer::default();
     let (mut first, mut second) = (api_server.candidate("first"), api_server.candidate("second"));
     first.acquire().await;

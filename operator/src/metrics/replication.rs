@@ -46,15 +46,16 @@ impl ReplicationMetrics {
             return self.forget(cluster);
         }
         let groups = view.observed.replication.groups.values();
-        let filling = groups.flat_map(|it| it.status.hosts.values()).filter_map(|it| match it {
-            SyncState::CatchingUp { percent } => Some(usize::from(*percent)),
-            _ => None,
-        });
+        let percentages =
+            groups.flat_map(|it| it.status.hosts.values()).filter_map(|it| match it {
+                SyncState::CatchingUp { percent } => Some(usize::from(*percent)),
+                _ => None,
+            });
         let values = [
             view.cluster.replication_factor,
             view.min_in_sync_replicas(),
-            filling.clone().count(),
-            filling.min().unwrap_or(100),
+            percentages.clone().count(),
+            percentages.min().unwrap_or(100),
             view.observed.colocated_pods().into_values().filter(|shares_node| *shares_node).count(),
         ];
         for (gauge, value) in self.gauges.iter().zip(values) {

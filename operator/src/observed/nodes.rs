@@ -84,7 +84,7 @@ impl ObservedState {
         pods.map(|(name, _)| name)
     }
 
-    /// Whether every pod that should have a replica is scheduled, so [`Self::crowded`] is complete.
+    /// Whether every pod that should have a replica is scheduled, so that any colocation is known.
     pub(crate) fn are_all_placed(&self) -> bool {
         let mut hosts = self.replication.groups.values().flat_map(|group| &group.desired_hosts);
         hosts.all(|host| self.site(host).is_some())

@@ -14,7 +14,7 @@ pub(crate) struct ObservedReplication {
     pub(crate) groups: BTreeMap<String, ObservedGroup>,
     /// The reachable pods, each with its number of replicas.
     pub(crate) reachable: BTreeMap<String, usize>,
-    /// Pods that were restarted to move them to a free node or zone (the value), but did not move.
+    /// The moves that were already attempted, as pairs of a pod and a node or zone.
     pub(crate) moved: BTreeSet<(String, String)>,
     /// The decision for each volume that is unreachable or misplaced, by pod.
     pub(crate) volumes: BTreeMap<String, VolumeDecision>,

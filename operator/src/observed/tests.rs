@@ -105,7 +105,7 @@ fn a_pvc_is_summarized() {
         "status": {
             "capacity": { "storage": "512Mi" },
             "conditions": [
-                { "type": "Resizing", "status": "True", "message": "at work" },
+                { "type": "Resizing", "status": "True", "message": "resizing" },
                 { "type": "ControllerResizeError", "status": "True", "message": "no room" },
             ],
         },

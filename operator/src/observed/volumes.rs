@@ -75,7 +75,7 @@ impl fmt::Display for ReplacementCause {
     }
 }
 
-/// The decision about a PVC that has a [`ReplacementCause`] for replacement.
+/// The decision about a PVC that has a [`ReplacementCause`].
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum VolumeDecision {
     /// The PVC is kept, and no timer runs.

@@ -5,7 +5,7 @@ use crate::observed::{NodeHealth, ObservedPod, VolumeDecision};
 use crate::view::View;
 
 impl<'a> View<'a> {
-    /// Replaces a pod whose PVC is terminating, or else deletes a PVC whose timer has expired.
+    /// Replaces a pod whose PVC is terminating, or otherwise deletes a PVC whose timer has expired.
     pub(super) fn healing(&self) -> Option<Step<'a>> {
         let observed = self.observed;
         let mut losing = observed.pods.iter().filter(|(pod_name, _)| {

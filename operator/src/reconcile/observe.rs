@@ -50,7 +50,7 @@ impl<'a> Reconcile<'a> {
         Ok((id, self.context.infrastructure.describe(observed)))
     }
 
-    /// Validates the spec. While it is invalid, the coordinator still follows pods that move.
+    /// Validates the spec. While it is invalid, the coordinator still receives new pod addresses.
     pub(super) fn validate(
         &self,
         resource: &KvCluster,

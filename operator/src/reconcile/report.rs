@@ -75,7 +75,7 @@ impl Reconcile<'_> {
         }
     }
 
-    /// Writes `status.attemptedMoves` if it differs. Returns false as [`Self::write_status`] does.
+    /// Writes `status.attemptedMoves` if it has changed. Returns false if it was not stored.
     pub(super) async fn store_moves(
         &mut self,
         attempted_moves: Vec<String>,

@@ -12,18 +12,19 @@ use crate::view::View;
 
 /// Progress is rounded down to this many percent, since each change writes the status.
 const PERCENT_STEP: u8 = 5;
-const NO_NODE_ACCESS: &str = "the operator cannot read Nodes, PersistentVolumes or VolumeAttachments, so it \
-    will not move pods or replace volumes (check its log and rbac.readNodes)";
+const NO_NODE_ACCESS: &str = "the operator cannot read Nodes, PersistentVolumes or \
+    VolumeAttachments, so it will not move pods or replace volumes (check its log and \
+    rbac.readNodes)";
 
 impl View<'_> {
     /// The lowest number of in-sync replicas of any shard in the ring.
     pub(crate) fn min_in_sync_replicas(&self) -> usize {
-        let complete = |shard: &str| match self.observed.replication.groups.get(shard) {
+        let in_sync = |shard: &str| match self.observed.replication.groups.get(shard) {
             Some(group) => group.status.in_sync,
             None => self.shard(shard).is_some_and(|one| one.ready).into(),
         };
         let listed = self.document.into_iter().flat_map(|document| document.listed());
-        listed.map(|member| complete(&member.name)).min().unwrap_or(0)
+        listed.map(|member| in_sync(&member.name)).min().unwrap_or(0)
     }
 
     /// Explains why a replicated shard has no leader. Returns `None` if it has one.

@@ -341,7 +341,7 @@ fn a_cluster_that_continues_from_its_last_replica_stays_degraded() {
     assert_eq!(
         case.status(&healthy, 3).phase.as_deref(),
         Some("Copying"),
-        "as when raising copies"
+        "as when raising the replication factor"
     );
 }
 

@@ -33,8 +33,8 @@ impl Groups {
                     self.obsolete.insert((shard.clone(), Some(group.id)));
                 }
                 Some(mut group) => {
-                    let is_accepted = |(_, name): &(String, _)| {
-                        accepted.iter().any(|it| it.name == shard && it.incarnation == *name)
+                    let is_accepted = |(_, loss): &(String, _)| {
+                        accepted.iter().any(|it| it.name == shard && it.incarnation == *loss)
                     };
                     operations = match group.loss(&shard, &self.hosts).filter(is_accepted) {
                         Some((survivor, _)) => vec![(survivor, bootstrap())],

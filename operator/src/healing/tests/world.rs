@@ -219,14 +219,14 @@ impl World {
         let replicas = &mut self.slots.get_mut(&host).unwrap().replicas;
         match operation {
             HostOperation::Join(..) => _ = self.add_replica(&host, &shard, SNAPSHOT_TICKS),
-            HostOperation::Configure(wish) => {
-                replicas.get_mut(&shard).into_iter().for_each(|it| it.desired = wish.clone());
+            HostOperation::Configure(desired) => {
+                replicas.get_mut(&shard).into_iter().for_each(|it| it.desired = desired.clone());
             }
             HostOperation::Discard => {
                 let id = replicas.remove(&shard).unwrap().id;
                 assert!(!self.voters[&shard].contains(&id), "a voter of {shard} is discarded");
             }
-            task => panic!("{task:?} for {shard} on {host}"),
+            operation => panic!("{operation:?} for {shard} on {host}"),
         }
     }
 
