@@ -32,7 +32,6 @@ pub(crate) struct ScaleRequest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ReplicationRequest {
-    /// The desired replication factor.
     #[serde(rename = "copies")]
     pub(crate) replication_factor: u16,
 }

@@ -40,7 +40,6 @@ impl ClusterClient {
         Ok(Self { client: client.client.with_authorization(password.bearer()), ..client })
     }
 
-    /// The base URL of the cluster.
     pub(crate) fn url(&self) -> &str {
         &self.base
     }

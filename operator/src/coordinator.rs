@@ -72,7 +72,6 @@ impl RunningCoordinator {
             && self.coordinator.status().state != ClusterState::Superseded
     }
 
-    /// Updates the addresses of the shards.
     pub(crate) fn set_addresses(&self, addresses: BTreeMap<String, ShardAddresses>) {
         self.directory.send_if_modified(|known| {
             let changed = *known != addresses;

@@ -65,7 +65,6 @@ impl Election {
         self.renewed = Some(sent);
     }
 
-    /// Whether this candidate is the leader.
     pub(crate) fn is_leader(&self, now: Duration) -> bool {
         self.renewed.is_some_and(|renewed| now.saturating_sub(renewed) < RENEW_DEADLINE)
     }

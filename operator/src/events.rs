@@ -121,13 +121,8 @@ pub(crate) fn of_scaling(
     is_written: bool,
 ) -> Option<Event> {
     let (from, to) = (observed.stateful_set.as_ref()?.replicas, plan.pods);
-    (is_written && from != to).then(|| {
-        normal(
-            "PodsScaled",
-            format!("Pods{from}To{to}"),
-            &format!("scaled from {from} to {to} storage pods"),
-        )
-    })
+    let note = format!("scaled from {from} to {to} storage pods");
+    (is_written && from != to).then(|| normal("PodsScaled", format!("Pods{from}To{to}"), &note))
 }
 
 /// Returns the events for the change from one status to the next. `ended` is the rebalance that

@@ -84,15 +84,12 @@ impl Groups {
     }
 
     fn desired(&self, cluster: &ValidCluster) -> Desired {
+        let rate = cluster.spec.rebalance.max_bytes_per_second;
         Desired {
             shards: cluster.shards(),
             replication_factor: cluster.replication_factor,
             replace_after: cluster.replace_after(),
-            max_bytes_per_second: cluster
-                .spec
-                .rebalance
-                .max_bytes_per_second
-                .map(i64::unsigned_abs),
+            max_bytes_per_second: rate.map(i64::unsigned_abs),
             vacating: self.vacating.clone(),
         }
     }

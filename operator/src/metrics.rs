@@ -17,7 +17,6 @@ use self::replication::{Labels, labels};
 use crate::backlog::Backlog;
 use crate::reachability::Reachability;
 
-/// All metrics of the operator.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
     registry: Registry,

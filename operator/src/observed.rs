@@ -42,7 +42,6 @@ pub(crate) struct ObservedState {
     pub(crate) pods: BTreeMap<String, ObservedPod>,
     /// PVCs by pod name.
     pub(crate) pvcs: BTreeMap<String, ObservedPvc>,
-    /// The number of available routers.
     pub(crate) routers_available: i32,
     /// Whether the routers' Deployment has finished its rollout.
     pub(crate) are_routers_current: bool,
@@ -61,7 +60,6 @@ pub(crate) struct ObservedState {
     pub(crate) replication: ObservedReplication,
 }
 
-/// The observed state of the StatefulSet.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ObservedStatefulSet {
     pub(crate) resource_version: Option<String>,

@@ -288,11 +288,8 @@ impl<'a> View<'a> {
         let staying = outdated().filter(|(pod_name, _)| self.is_desired(pod_name));
         let (pod_name, pod) =
             staying.max_by_key(|(pod_name, _)| self.cluster.names().ordinal(pod_name))?;
-        self.is_stable().then_some(Step::ReplacePod {
-            pod_name,
-            pod,
-            why: PodReplacement::Outdated,
-        })
+        let why = PodReplacement::Outdated;
+        self.is_stable().then_some(Step::ReplacePod { pod_name, pod, why })
     }
 
     /// Whether a pod may be restarted now: all shards and replicas are healthy, and no data moves.

@@ -51,7 +51,7 @@ impl View<'_> {
             _ if progressing.is_true => progressing.reason.to_owned(),
             _ => "Running".to_owned(),
         };
-        let generation = self.cluster.generation;
+        let (generation, in_sync) = (self.cluster.generation, self.min_in_sync_replicas());
         let conditions = [
             (ConditionType::Available, available),
             (ConditionType::Progressing, progressing),
@@ -65,11 +65,7 @@ impl View<'_> {
             replicas: to_i32(self.observed.pods.len()),
             ready_replicas: to_i32(ready),
             ready: Some(format!("{ready}/{}", self.cluster.spec.replicas)),
-            copies: Some(format!(
-                "{}/{}",
-                self.min_in_sync_replicas(),
-                self.cluster.replication_factor
-            )),
+            copies: Some(format!("{in_sync}/{}", self.cluster.replication_factor)),
             phase: Some(activity),
             volume_size: self.observed.largest_volume().map(str::to_owned),
             selector: Some(self.cluster.names().selector_text(Component::Storage)),
@@ -147,13 +143,8 @@ impl View<'_> {
         }
         if self.is_scaling() {
             let message = match &self.ring.rebalance {
-                Some(rebalance) => {
-                    format!(
-                        "scaling from {} to {} shards: {}",
-                        rebalance.from,
-                        rebalance.to,
-                        progress(rebalance)
-                    )
+                Some(rebalance @ Rebalance { from, to, .. }) => {
+                    format!("scaling from {from} to {to} shards: {}", progress(rebalance))
                 }
                 None => {
                     self.first_reason(&format!("scaling to {} shards", self.cluster.spec.replicas))
@@ -168,10 +159,8 @@ impl View<'_> {
         }
         let set = self.observed.stateful_set.as_ref();
         if is_workload_stale || set.is_none_or(|set| set.update_revision.is_none()) {
-            return ConditionState::yes(
-                reason::ROLLING,
-                "waiting for Kubernetes to observe the new spec",
-            );
+            let message = "waiting for Kubernetes to observe the new spec";
+            return ConditionState::yes(reason::ROLLING, message);
         }
         if let Some(message) = self.replication_progress() {
             return ConditionState::yes(reason::COPYING, message);
@@ -184,11 +173,8 @@ impl View<'_> {
             return ConditionState::yes(reason::RESTARTING, message);
         }
         if !self.observed.are_routers_current {
-            let routers = self.cluster.names().router();
-            return ConditionState::yes(
-                reason::ROLLING,
-                format!("Deployment {routers} is rolling out"),
-            );
+            let message = format!("Deployment {} is rolling out", self.cluster.names().router());
+            return ConditionState::yes(reason::ROLLING, message);
         }
         if growing_volumes > 0 {
             let message = format!("expanding {growing_volumes} volumes");

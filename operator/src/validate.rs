@@ -23,9 +23,7 @@ const MIN_STORAGE_BYTES: u128 = 64 << 20;
 pub(crate) struct ValidCluster {
     pub(crate) name: String,
     pub(crate) namespace: String,
-    /// The `metadata.uid` of the KvCluster.
     pub(crate) uid: String,
-    /// The `metadata.generation` of the KvCluster.
     pub(crate) generation: Option<i64>,
     /// The ID that identifies the cluster's volumes.
     pub(crate) id: ClusterId,
@@ -74,7 +72,6 @@ impl ValidCluster {
         })
     }
 
-    /// An owner reference to the KvCluster.
     pub(crate) fn as_owner(&self) -> OwnerReference {
         OwnerReference {
             api_version: KvCluster::api_version(&()).into_owned(),

@@ -53,7 +53,6 @@ pub(super) struct RunArgs {
     watch_rebalance: Option<String>,
 }
 
-/// Upper limit of `--repeat`.
 const MAX_REPETITIONS: i64 = 100;
 
 /// One run in the JSON output.
@@ -61,7 +60,6 @@ const MAX_REPETITIONS: i64 = 100;
 struct Run {
     /// The row that is also written to the CSV file.
     run: Row,
-    /// The detailed result.
     result: RunResult,
 }
 

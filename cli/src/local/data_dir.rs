@@ -66,7 +66,6 @@ impl DataDir {
         self.root.join(name)
     }
 
-    /// The directory of all logs.
     pub(super) fn logs(&self) -> PathBuf {
         self.root.join(LOGS)
     }
@@ -76,7 +75,6 @@ impl DataDir {
         self.logs().join(format!("{name}.log"))
     }
 
-    /// The ring document.
     pub(super) fn ring_document(&self) -> PathBuf {
         self.root.join("ring.json")
     }

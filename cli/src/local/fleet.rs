@@ -28,7 +28,6 @@ const STOP_GRACE: Duration = Duration::from_secs(20);
 pub(super) struct Connectivity {
     /// The IP address at which other processes reach the hosts.
     pub(super) reached_at: IpAddr,
-    /// The base URL of the coordinator.
     pub(super) coordinator_url: String,
     pub(super) secrets: Secrets,
 }

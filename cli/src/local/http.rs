@@ -37,7 +37,6 @@ const TOO_FEW: &str = "too few shards";
 /// The state that all handlers share.
 type Api = Arc<Controller>;
 
-/// A JSON response, or an error response.
 type ApiResult<T> = Result<(StatusCode, Json<T>), ApiError>;
 
 /// Builds the coordinator's routes. All of them require the token, if there is one.
@@ -327,7 +326,6 @@ fn parse_json<T: DeserializeOwned>(body: &[u8], fields: &str) -> Result<T, ApiEr
     })
 }
 
-/// A JSON response.
 struct Json<T>(T);
 
 impl<T: Serialize> IntoResponse for Json<T> {

@@ -21,9 +21,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(30);
 /// Where the hosts and the router run.
 #[derive(Clone, Debug)]
 pub(super) enum ProcessMode {
-    /// Each runs in its own child process.
     ChildProcesses,
-    /// All run in this process.
     InProcess(SharedResources),
 }
 

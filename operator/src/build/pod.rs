@@ -84,7 +84,6 @@ pub(super) fn wildcard_address(port: u16) -> String {
     format!("[::]:{port}")
 }
 
-/// Builds a container port.
 pub(super) fn port(name: &str, number: u16) -> Value {
     json!({ "name": name, "containerPort": number, "protocol": "TCP" })
 }

@@ -12,7 +12,6 @@ use super::ObservedState;
 /// The zone label of a node or pod.
 pub(crate) const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// The observed state of a Node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ObservedNode {
     pub(crate) labels: BTreeMap<String, String>,

@@ -60,24 +60,13 @@ impl View<'_> {
         let is_recovering = degraded.is_some_and(|it| it.reason != reason::SHARED_MACHINE);
         let groups =
             self.observed.replication.groups.iter().filter(|(shard, _)| self.is_listed(shard));
-        let unhealthy = groups.filter(
-            |(
-                _,
-                ObservedGroup {
-                    status: replicas,
-                    desired_hosts: desired,
-                    n_voters,
-                    health_issues,
-                    ..
-                },
-            )| {
-                let is_short = replicas.in_sync < replicas.desired
-                    && (is_recovering
-                        || desired.iter().any(|pod| self.observed.is_unreachable(pod)));
-                replicas.desired > 1 && (is_short || replicas.in_sync < *n_voters)
-                    || !health_issues.is_empty()
-            },
-        );
+        let unhealthy = groups.filter(|(_, group)| {
+            let ObservedGroup { status, desired_hosts, n_voters, health_issues, .. } = group;
+            let is_any_down = desired_hosts.iter().any(|pod| self.observed.is_unreachable(pod));
+            let is_short = status.in_sync < status.desired && (is_recovering || is_any_down);
+            status.desired > 1 && (is_short || status.in_sync < *n_voters)
+                || !health_issues.is_empty()
+        });
         let missing = self.describe_replicas(unhealthy.map(|(shard, _)| shard.as_str()))?;
         let is_any_unreachable =
             self.observed.pods.keys().any(|pod| self.observed.is_unreachable(pod));

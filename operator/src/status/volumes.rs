@@ -44,12 +44,8 @@ impl View<'_> {
 
     /// Describes the pods that are down because their volumes are unreachable.
     pub(super) fn unreachable_volumes(&self) -> Option<String> {
-        let down = self
-            .observed
-            .replication
-            .volumes
-            .keys()
-            .filter(|pod| self.observed.is_unreachable(pod));
+        let pods = self.observed.replication.volumes.keys();
+        let down = pods.filter(|pod| self.observed.is_unreachable(pod));
         joined(down.map(|pod| format!("the replicas of pod {pod} have moved to other pods")))
     }
 
