@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
-use tokio::net::ToSocketAddrs;
 pub use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{ToSocketAddrs, lookup_host};
+use tokio::time::timeout;
 
 use super::Sharing;
 
@@ -16,6 +17,8 @@ pub type StdListener = std::net::TcpListener;
 
 /// How many connections may wait to be accepted.
 const BACKLOG: i32 = 1_024;
+/// How long to wait for one address of a name before trying the next.
+const MAX_ADDRESS_WAIT: Duration = Duration::from_millis(500);
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 /// Interval between probes. The connection fails after several unanswered ones (nine on Linux).
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,7 +35,17 @@ fn set_options(socket: &SockRef<'_>) -> io::Result<()> {
 /// # Errors
 /// The name does not resolve, or no address accepts the connection.
 pub async fn connect(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
+    let addresses: Vec<SocketAddr> = lookup_host(address).await?.collect();
+    let (last, others) = addresses.split_last().ok_or(io::ErrorKind::AddrNotAvailable)?;
+    let stream = 'connected: {
+        // An address that drops packets must not use up the caller's whole timeout.
+        for address in others {
+            if let Ok(Ok(stream)) = timeout(MAX_ADDRESS_WAIT, TcpStream::connect(address)).await {
+                break 'connected stream;
+            }
+        }
+        TcpStream::connect(last).await?
+    };
     set_options(&SockRef::from(&stream))?;
     Ok(stream)
 }
@@ -94,6 +107,17 @@ mod tests {
             let after = rustix::net::sockopt::tcp_keepidle(&stream).expect("an option");
             assert_eq!(after, KEEPALIVE_TIME);
         }
+    }
+
+    #[tokio::test]
+    async fn an_address_that_drops_packets_is_skipped() {
+        let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let [full, open] = [(); 2].map(|()| listen(any_port, Sharing::Exclusive).unwrap());
+        let addresses = [&full, &open].map(|listener| listener.local_addr().unwrap());
+        // Linux drops connection attempts while the accept queue is full.
+        SockRef::from(&full).listen(0).unwrap();
+        let _queued = TcpStream::connect(addresses[0]).unwrap();
+        assert_eq!(connect(&addresses[..]).await.unwrap().peer_addr().unwrap(), addresses[1]);
     }
 
     #[test]
