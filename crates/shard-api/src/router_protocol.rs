@@ -391,10 +391,10 @@ pub struct Stored {
 
 impl AddAssign<&Self> for Stored {
     fn add_assign(&mut self, other: &Self) {
-        self.bytes += other.bytes;
+        self.bytes = self.bytes.saturating_add(other.bytes);
         for (database, (keys, expiring)) in &other.databases {
             let sum = self.databases.entry(*database).or_default();
-            *sum = (sum.0 + keys, sum.1 + expiring);
+            *sum = (sum.0.saturating_add(*keys), sum.1.saturating_add(*expiring));
         }
     }
 }
