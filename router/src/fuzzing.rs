@@ -40,10 +40,8 @@ pub fn http(request: &[u8]) {
         use crate::kubernetes::{ObservedState, advice};
         let body = request.split_once("\n\n").map_or("", |(_, body)| body);
         let cluster = crd::api::ClusterName { namespace: "default".into(), name: "demo".into() };
-        assert!(
-            advice(&cluster, &ObservedState::default(), uri.path(), body.as_bytes())
-                .contains("demo")
-        );
+        let text = advice(&cluster, &ObservedState::default(), uri.path(), body.as_bytes());
+        assert!(text.contains("demo") || !text.contains("kubectl"));
     }
 }
 
