@@ -153,8 +153,10 @@ async fn handle(
         let mut armed = lock(&state.armed);
         let verb = if info.is_watch { "WATCH" } else { head.method.as_str() };
         *armed.requests.entry((verb.to_owned(), info.kind.clone())).or_default() += 1;
-        // The stale list covers one namespace, but the operator also lists pods cluster-wide.
+        // The stale list covers one namespace, but the operator also lists pods cluster-wide. Its
+        // check for the CRD lists a single item, and must not consume the fault.
         if info.is_list
+            && !uri.query().unwrap_or_default().split('&').any(|pair| pair == "limit=1")
             && uri.path().contains("/namespaces/")
             && armed.injector.stale_kind() == Some(&*info.kind)
             && let Some(old) = armed.old_list.take()
