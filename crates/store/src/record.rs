@@ -52,6 +52,7 @@ impl RecordKey {
     }
 
     /// Parses the output of [`RecordKey::as_bytes`]. Returns `None` if the length is invalid.
+    #[inline]
     pub fn from_raw(bytes: Bytes) -> Option<Self> {
         (POINT_BYTES..=POINT_BYTES + MAX_KEY_BYTES).contains(&bytes.len()).then_some(Self(bytes))
     }
