@@ -27,9 +27,9 @@ pub(super) struct Cache<T> {
 pub(super) enum State {
     /// The first list is in progress.
     Loading,
-    /// The watch is running.
+    /// The last list succeeded, and a watch applies the changes since.
     Current,
-    /// The last list or watch failed. The cache has the objects from before, if any.
+    /// The last list failed. The cache has the objects from before, if any.
     Stale,
     /// The operator lacks the permission, so the cache stays empty.
     Forbidden,
@@ -48,7 +48,8 @@ where
     let maintain = async move {
         let (kind, mut was_listed) = (K::plural(&()), false);
         // A watcher does not report that it has recovered, so each failure leads to a new list.
-        for delay in DefaultBackoff::default() {
+        let mut backoff = DefaultBackoff::default();
+        loop {
             let result = follow(api.clone(), summarize, &cache).await;
             was_listed |= cache.borrow().state == State::Current;
             match result {
@@ -59,15 +60,17 @@ where
                     );
                     return cache.send_modify(|it| it.state = State::Forbidden);
                 }
-                // The API server routinely expires resource versions.
-                Err(Error::WatchError(status)) if status.code == 410 => {}
-                Err(error) => {
-                    tracing::warn!(%error, "cannot list or watch {kind}; retrying");
+                Err(error @ Error::InitialListFailed(_)) => {
+                    tracing::warn!(%error, "cannot list {kind}; retrying");
                     cache.send_modify(|it| it.state = State::Stale);
                 }
+                // Watches break routinely. If that made the cache stale, it would restart the
+                // replacement timers, and could keep them from ever expiring.
+                Err(error) => tracing::info!(%error, "the watch of {kind} ended; listing again"),
                 Ok(()) => {}
             }
-            tokio::time::sleep(delay).await;
+            // The backoff resets itself here if the previous failure was long ago.
+            tokio::time::sleep(backoff.next().unwrap_or_default()).await;
         }
     };
     (reader, maintain)
@@ -119,9 +122,10 @@ mod tests {
     use crate::tests::{client, error_response};
 
     #[tokio::test]
-    async fn a_failed_list_is_retried_and_a_failed_watch_leaves_a_stale_cache() {
+    async fn only_a_failed_list_makes_the_cache_stale() {
         let n_requests = Arc::new(AtomicUsize::new(0));
-        let client = client(move |_, _, _| match n_requests.fetch_add(1, Ordering::Relaxed) {
+        let counter = Arc::clone(&n_requests);
+        let client = client(move |_, _, _| match counter.fetch_add(1, Ordering::Relaxed) {
             1 => {
                 let items = json!([{ "metadata": { "name": "m1" } }]);
                 (200, json!({ "metadata": { "resourceVersion": "1" }, "items": items }))
@@ -133,9 +137,9 @@ mod tests {
         let failed = cache.wait_for(|it| it.state != State::Loading).await.unwrap().state;
         assert_eq!(failed, State::Stale);
         cache.wait_for(|it| it.objects.contains_key("m1")).await.unwrap();
-        // The watch that follows the list fails, too.
         let n_objects = cache.wait_for(|it| it.state == State::Stale).await.unwrap().objects.len();
         assert_eq!(n_objects, 1);
+        assert_eq!(n_requests.load(Ordering::Relaxed), 4, "two lists, a watch, and another list");
     }
 
     #[tokio::test]
