@@ -124,6 +124,7 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
     let metrics = Arc::new(Metrics::new(config.threads, clients_memory)?);
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let (tables, published) = watch::channel(Arc::new(Table::default()));
+    // Shutdown has two phases: `leave` only fails `/readyz`; `drain` stops accepting clients.
     let (leave, leaving) = drain::channel();
     let (drain, token) = drain::channel();
     let (scripts, new_scripts) = SharedScripts::new();

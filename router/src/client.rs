@@ -215,6 +215,7 @@ impl Core {
     /// Writes as much output as the socket accepts.
     pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
         self.connection.flush(self.pipeline.is_empty(), &self.thread.counters, cx);
+        // A deliberately planted bug, which checks that the tests detect it.
         if self.connection.write_failed() && planted::is(Bug::CloseDropsCommands) {
             self.close();
         }

@@ -116,6 +116,7 @@ impl TableInputs {
             Update::View(view) => {
                 self.views.insert(view.shard.name.clone(), view);
             }
+            // A deliberately planted bug, which checks that the tests detect it.
             Update::Membership(_)
                 if self.membership.is_some() && planted::is(Bug::RouterKeepsOldRing) => {}
             Update::Membership(membership) => {

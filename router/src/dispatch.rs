@@ -1,4 +1,5 @@
 //! Shell. Dispatches a client's commands in order: executes them locally or sends them to shards.
+//! A client is *stalled* while it has a command that must be sent or finish before any new one.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -103,6 +104,7 @@ impl Core {
     fn attempt(&mut self, position: usize, ctx: &DispatchContext) -> Attempt {
         let Some(slot) = self.pipeline.slot(position) else { return Attempt::Sent };
         let is_exclusive = slot.is_exclusive();
+        // An exclusive command runs alone, so it blocks later commands even after it is sent.
         let sent = if is_exclusive { Attempt::Blocked } else { Attempt::Sent };
         if !slot.is_unsent() {
             return sent;

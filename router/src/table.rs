@@ -70,12 +70,14 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// Merges the membership with the shards' views. Ignores the claims of shards outside the
-    /// membership, which cannot be reached, and of dead or replaced incarnations. Omits a shard
-    /// that is not in the ring and serves nothing, since it is just starting or about to stop.
+    /// Merges the membership with the shards' views (their reports of the ranges they serve).
+    /// Ignores shards outside the membership, which cannot be reached, and dead or replaced
+    /// incarnations. Omits a shard outside the ring that serves nothing, as it is starting or
+    /// stopping.
     pub(crate) fn build(membership: &RingMembership, views: &BTreeMap<String, ShardView>) -> Self {
         let document = &membership.document;
         let shard = |(name, addresses): (&String, &shard_api::ShardAddresses)| {
+            // The ring document's incarnation takes precedence over the one the shard reports.
             let of_document = document.listed().find(|member| member.name == *name);
             let of_document = of_document.and_then(|member| member.incarnation.parse().ok());
             let of_view = views.get(name).map(|view| view.shard.incarnation);

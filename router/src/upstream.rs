@@ -110,7 +110,7 @@ impl Upstream {
         reads.filter(|reads| reads.is_connected()).unwrap_or(self)
     }
 
-    /// Fails if a command on this point must wait. With `overtakes`, ignores refused ranges.
+    /// Fails if a command on this point must wait. A rename step may bypass refused ranges.
     #[inline]
     pub(crate) fn check(&self, point: Point, overtakes: bool) -> Result<(), WaitReason> {
         self.admit(|queue| queue.blocks_point(point) && (!overtakes || queue.is_leaving()))
@@ -305,6 +305,7 @@ impl Upstream {
         input: &mut BytesMut,
     ) -> io::Result<()> {
         while let Some(reply) = decoder.decode(input).map_err(io::Error::other)? {
+            // A push message announces the shard's shutdown; `BYE` follows its last reply.
             if reply.starts_with(b">") {
                 let mut queue = self.queue.borrow_mut();
                 if &reply[..] == BYE {

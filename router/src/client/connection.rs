@@ -59,7 +59,7 @@ pub(crate) struct Connection {
     read_bytes: usize,
     write_failed: bool,
     pub(super) output: Output,
-    /// Whether the replies to queued commands are held back to share a write with the EXEC reply.
+    /// Whether output is delayed so that the QUEUED replies and EXEC's go out in one socket write.
     pub(crate) awaits_exec: bool,
 }
 
@@ -167,6 +167,7 @@ impl Connection {
             let capacity = missing.max(self.read_bytes);
             self.input.reserve(capacity);
             let n = ready!(read(&mut self.input));
+            // A read that filled the buffer suggests that more is waiting, so read more next time.
             if self.input.len() >= capacity.min(self.input.capacity()) {
                 self.read_bytes = (self.read_bytes * 2).min(READ_BYTES.1);
             }

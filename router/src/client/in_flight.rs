@@ -1,6 +1,6 @@
 //! Pure. Tracks a client's requests in flight and the ordering constraints on its next command.
 //!
-//! A shard that refuses a multi-key command marks the range of the refused key, but not those of
+//! A shard that refuses a multi-key command blocks the range of the refused key, but not those of
 //! the command's other keys. A later command of the same client on one of those keys would overtake
 //! it, so that command waits until nothing is in flight.
 
@@ -54,9 +54,10 @@ impl InFlight {
         !self.keys.is_empty()
     }
 
-    /// Decides whether the next command uses the read connections. The choice changes only while
-    /// nothing is in flight, because two connections to a shard would not preserve order. A client
-    /// that pipelines writes behind reads would delay other clients' reads, so it stops using them.
+    /// Decides whether the next command uses the read connections, which spare reads the wait for
+    /// other clients' fsyncs. The choice changes only while nothing is in flight, because two
+    /// connections to a shard would not preserve order. A client that pipelines writes behind reads
+    /// would delay other clients' reads, so it stops using them.
     pub(crate) fn choose_read_connections(&mut self, writes: bool) -> bool {
         if self.count == 0 {
             self.on_read_connections = !writes && !self.mixes;

@@ -52,7 +52,9 @@ pub(crate) enum Work {
         multi_key: bool,
         sent: bool,
     },
+    /// A multi-key command or transaction, split into one part per shard.
     Gather(Box<Gather>),
+    /// A command such as SCAN, which covers the whole ring in chunks.
     Walk(Box<Walk>),
     /// A RENAME that may cross shards. Holds `None` once the rename has started.
     Rename(Option<Box<Command>>),
@@ -63,7 +65,7 @@ pub(crate) enum Work {
     },
 }
 
-/// Adds the database number to a frame. Shards assume database 0 by default.
+/// Rewrites an encoded command so that it runs in `database`. Shards default to database 0.
 pub(crate) fn enter_database(frame: &mut Bytes, database: u8) {
     if database != 0 {
         *frame = in_database(frame, database);
@@ -159,7 +161,8 @@ impl Slot {
         parked.reason = reason;
     }
 
-    /// Takes the wait record if the command is done or its walk has made progress.
+    /// Ends the wait if the command is done, or if it is a [`Walk`] that has advanced. The timeout
+    /// thus applies to each wait of a walk, not to the whole walk.
     pub(crate) fn take_parked(&mut self, is_done: bool) -> Option<Box<Parked>> {
         self.parked.as_ref()?;
         let progress = self.progress();

@@ -100,6 +100,7 @@ async fn conditional_write(
 ) -> Result<WriteResult, HttpError> {
     let is_put = args.first().is_some_and(|name| *name == b"RINGKV.PUT");
     let exact = conditions.guard().filter(|guard| is_put || *guard != Guard::Absent);
+    // Without an exact guard, the first attempt fails on purpose to fetch the current version.
     let mut guard = exact.clone().unwrap_or_else(|| Guard::Version(NO_VERSION.to_owned()));
     for _ in 0..MAX_WRITE_ATTEMPTS {
         let reply = match &guard {

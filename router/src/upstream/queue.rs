@@ -47,7 +47,7 @@ struct Block {
     barrier: u64,
 }
 
-/// A barrier that is never reached.
+/// A barrier that is never reached, which marks a shard that is shutting down.
 const NEVER: u64 = u64::MAX;
 
 /// The requests that were pending when a connection was lost.
