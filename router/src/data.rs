@@ -70,7 +70,7 @@ impl DataThread {
         acceptor.into_backlog().for_each(|(stream, _)| admit(stream, &worker, &mut refusals));
         worker.drain_clients();
         let wait = worker.thread.config.drain_timeout;
-        // Busy clients never go idle, so stop reading halfway and let their pending commands finish.
+        // Busy clients never go idle, so stop reading halfway to let pending commands finish.
         let (busy, limit) = (Instant::now() + wait / 2, Instant::now() + wait);
         let end_busy = Rc::clone(&worker);
         spawn_local(async move {
