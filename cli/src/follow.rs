@@ -32,6 +32,7 @@ pub(crate) async fn follow(
     let mut view = ProgressView::new(Console::new());
     let (mut reasons, mut replication) = (Reasons::default(), ReplicaReporter::default());
     let clock = SystemClock::new();
+    // A cluster is settled if it has its desired shards and no replica change is in progress.
     let (mut settled_since, mut last_response) = (None, clock.monotonic());
     loop {
         let response = client.status("/status?count=false").await;

@@ -38,6 +38,7 @@ pub(crate) fn run(args: &HashTagsArgs) -> Result<(), Failure> {
         let client = ClusterClient::from_options(&args.cluster)?;
         let Accepted {} = client.post("/hash-tags", &json!({})).await?;
         let status = client.status("/status?count=false").await?.status;
+        // `hash_tags` is the progress of the migration, from 0 to 1.
         if status.hash_tags < 1.0 {
             Console::new()
                 .eprintln("migrating keys with hash tags; `ringkv status` shows the progress");

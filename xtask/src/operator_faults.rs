@@ -57,7 +57,8 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
 }
 
 /// Returns the name and arguments of each stage. A full run has a sample of the faults, the
-/// restarts and the sweep. A short run has a few cases and restarts.
+/// restarts and the sweep, which changes and reverts every field. A short run has a few cases and
+/// restarts.
 fn selection(options: Options) -> Vec<(&'static str, Vec<String>)> {
     if !options.full {
         return vec![(FAULTS, SHORT_RUN.map(str::to_owned).into())];

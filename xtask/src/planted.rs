@@ -1,5 +1,5 @@
 //! Shell. `cargo xtask planted` tests the tests: it enables one planted bug at a time and runs the
-//! tests that must catch it.
+//! tests that must catch it. A planted bug is a deliberate defect that only test builds contain.
 
 mod cell;
 mod tiers;

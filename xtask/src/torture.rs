@@ -5,7 +5,7 @@ use std::process::Command;
 
 use stages::{Build, Options, Report, release};
 
-/// The arguments for each cell of the test matrix.
+/// The arguments for each cell of the test matrix. `--nemesis` selects the faults to inject.
 const CELLS: [&str; 11] = [
     "--nemesis none --no-scale",
     "--nemesis kill --no-scale",

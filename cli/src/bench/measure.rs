@@ -1,4 +1,4 @@
-//! Shell. Runs a benchmark for every point of a sweep and every repetition.
+//! Shell. Runs a benchmark for every repetition and every value of the `--sweep` variable.
 
 use std::cell::RefCell;
 use std::fs::{self, OpenOptions};

@@ -148,6 +148,7 @@ impl Controller {
         let groups = &mut self.state().groups;
         groups.observe(reports, [], membership.as_ref().map(|it| &it.document), since_boot());
         let current = groups.addresses(&self.desired(&cluster), &self.infrastructure(&cluster));
+        // Wake the coordinator only if an address has changed.
         self.addresses.send_if_modified(|known| std::mem::replace(known, current) != *known);
     }
 
@@ -189,6 +190,7 @@ impl Controller {
     }
 
     /// Plans the next host commands. The IDs of new groups are persisted before they are returned.
+    /// `accepted` lists the shards whose loss of quorum the user has accepted.
     fn plan(&self, accepted: &[Shard]) -> anyhow::Result<Vec<HostCommand>> {
         let (cluster, membership) = (self.fleet.cluster(), self.membership());
         let ring = self.coordinator.status();

@@ -17,7 +17,7 @@ const NO_GROUP: u64 = 0;
 /// The steps of a conversion.
 #[derive(Debug, Default, PartialEq)]
 struct Plan {
-    /// The content of each host file: the replicas by host, then by shard.
+    /// The content of each host file (host.json): the replicas by host, then by shard.
     hosts: BTreeMap<String, BTreeMap<String, HostEntry>>,
     /// The stores of shards that are not in the ring, as host, shard and group.
     discarded: Vec<(String, String, u64)>,

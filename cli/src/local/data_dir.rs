@@ -37,6 +37,7 @@ impl DataDir {
         };
         let what = || format!("cannot create the data directory {} (see --data)", root.display());
         let (root, lock) = make().with_context(what).map_err(Failure::storage)?;
+        // A failed start deletes its lock file, so check that the locked file is still in place.
         match lock.try_lock() {
             Ok(()) if is_at(&lock, &root.join(LOCK_FILE)) => {
                 fs::create_dir_all(root.join(LOGS)).with_context(what).map_err(Failure::storage)?;

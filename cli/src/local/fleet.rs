@@ -32,7 +32,7 @@ pub(super) struct Connectivity {
     pub(super) secrets: Secrets,
 }
 
-/// All hosts of a local cluster.
+/// All hosts of a local cluster. A host runs the replicas that are stored on one volume.
 pub(super) struct Fleet {
     pub(super) data: DataDir,
     pub(super) connectivity: Connectivity,
@@ -110,7 +110,7 @@ impl Fleet {
         if is_removing || self.running().contains_key(name) {
             return;
         }
-        // The entry is stored together with its ports, before the host creates any file.
+        // In memory only: `prepare_start` persists the entry before the host creates any file.
         self.cluster.send_modify(|cluster| _ = cluster.host_mut(name));
         let (fleet, host, console) = (Arc::clone(self), name.to_owned(), self.console.clone());
         let component = Component { name: host.clone(), log: self.data.log(name), console };

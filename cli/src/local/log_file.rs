@@ -103,6 +103,7 @@ impl LogFile {
                 self.partial.clear();
             }
         }
+        // A character takes at most 4 bytes in UTF-8.
         self.partial.truncate(MAX_LINE_CHARS * 4);
         lines
     }

@@ -1,4 +1,6 @@
 //! Shell. One benchmark client: sends requests, reads replies and reconnects after a failure.
+//!
+//! An open loop (`--rate`) sends on a fixed schedule. A closed loop waits for its replies first.
 
 use std::cell::RefCell;
 use std::io;

@@ -86,6 +86,7 @@ impl Connection {
     /// Waits for more input and appends it to the buffer.
     #[inline]
     pub(crate) async fn fill(&mut self) -> io::Result<()> {
+        // Avoid small reads into a nearly full buffer.
         if self.input.capacity() - self.input.len() < READ_BYTES / 4 {
             self.input.reserve(READ_BYTES);
         }

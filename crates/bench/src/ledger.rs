@@ -86,6 +86,7 @@ impl Ledger {
         let stamp = found?;
         self.check_presence(index, true)?;
         let Some(state) = self.values.get(index) else { return Ok(()) };
+        // A write with an unknown outcome may have been applied after later, acknowledged ones.
         let min = match state.unknown {
             0 => state.acknowledged,
             unknown => state.acknowledged.min(unknown),
@@ -115,6 +116,7 @@ impl Ledger {
     pub(crate) fn check_increment(&mut self, index: usize, value: i64) -> Result<(), Violation> {
         let Some(state) = self.counters.get_mut(index) else { return Ok(()) };
         let Some(last) = state.last.replace(value) else { return Ok(()) };
+        // Any increase beyond 1 must come from increments with an unknown outcome.
         let extra = value.saturating_sub(last).saturating_sub(1);
         if extra < 0 {
             return Err(Violation::IncrementLost);

@@ -170,6 +170,7 @@ impl Errors {
         if let Some(known) = self.kinds.get_mut(kind) {
             *known += count;
         } else {
+            // The last entry is reserved for `OTHER_ERRORS`.
             let full = self.kinds.len() >= MAX_ERROR_KINDS - 1;
             let kind = if full { OTHER_ERRORS } else { kind };
             *self.kinds.entry(kind.to_owned()).or_default() += count;

@@ -20,7 +20,7 @@ enum Fault {
     None,
     /// Holds back all replies between these two times, measured from the server's start.
     Stall(Duration, Duration),
-    /// If the nth command is a `SET`, acknowledges it without storing the value. Repeats every n.
+    /// On every nth command, if it is a `SET`, acknowledges it without storing the value.
     Forgets(u64),
     /// Replies to every nth command with an error.
     Refuses(u64),

@@ -1,5 +1,5 @@
-//! Shell. Runs one tier of tests with one planted bug enabled, and reports whether the tier caught
-//! it.
+//! Shell. Runs one cell of the matrix of planted (deliberate) bugs and tiers (groups of tests):
+//! enables the bug, runs the tier, and reports whether a test caught the bug.
 
 use std::fmt;
 use std::fs::File;

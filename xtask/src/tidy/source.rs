@@ -1,5 +1,5 @@
 //! Pure. Rules for source files: size limits, names, headers, leftover notes, and the APIs that
-//! pure files must not use.
+//! pure files must not use. A pure file has no side effects; a shell file may have them.
 
 use super::{File, PURE_CRATES, Violations};
 
