@@ -1,5 +1,5 @@
 //! Pure. The clusters that have not been reconciled since their last change, or since this operator
-//! became the leader. It is fed from the watch, so it also notices a reconcile that never starts.
+//! became the leader. The list comes from the watch, so it includes reconciles that never start.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -55,7 +55,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Keeps the backlog up to date. Never returns.
+/// Keeps the backlog, the list of clusters that await a reconcile, up to date. Never returns.
 async fn track(clusters: &[Store<Cluster>], metrics: &Metrics) {
     loop {
         let all = clusters.iter().flat_map(Store::state);

@@ -37,7 +37,7 @@ pub(crate) struct Healer {
     countdowns: BTreeMap<String, Countdown>,
     /// The time of the last observation, by a monotonic clock.
     now: Duration,
-    /// Each pod that was restarted in order to move it, with the nodes or zones that were free
+    /// The moves already tried: each pod that was restarted, with the nodes or zones that were free
     /// then. If the scheduler chose none of them, trying again would not help.
     pub(crate) moved: BTreeSet<(String, String)>,
     attempt: Option<Attempt>,
@@ -74,6 +74,7 @@ struct Countdown {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Subject {
     pvc_uid: String,
+    /// Whether the volume is healthy, and is replaced only to move its pod off a shared node.
     is_separation: bool,
     length: Duration,
 }
@@ -164,6 +165,7 @@ impl Healer {
         }
         let has_quorum = match self.quorum {
             Quorum::Present => true,
+            // A brief interruption keeps a running timer, but must not start a new one.
             Quorum::Unsettled(since) => countdown.started < since,
             Quorum::Lost => false,
         };
@@ -270,6 +272,7 @@ impl Quorum {
             !view.shard(name).is_some_and(|shard| shard.ready)
                 || group.is_some_and(|group| group.status.leader.is_none())
         });
+        // One entry per failing shard: whether enough of its replicas remain to elect a leader.
         let can_elect: Vec<bool> =
             failing.map(|(_, it)| it.is_some_and(|it| it.n_present > 1)).collect();
         let is_brief = view.ring.state == ClusterState::Starting || !can_elect.contains(&false);

@@ -83,7 +83,7 @@ impl Hosting {
         mut commands: Vec<HostCommand>,
         lacks_access: bool,
     ) -> bool {
-        // Without that access, a pod with an unreplicated shard must not become a host.
+        // Without that access, drop the commands that turn an unreplicated shard's pod into a host.
         commands.retain(|command| !lacks_access || !matches!(command.expected, Some((_, None))));
         let (pods, client) = (&pods(observed), &self.client);
         let rejections = commands.iter().map(|command| async move {

@@ -58,7 +58,7 @@ impl Infrastructure {
         (infrastructure, join3(of_nodes, of_volumes, of_attachments).map(drop))
     }
 
-    /// Locks the turn that serializes volume replacements across clusters.
+    /// Locks the [`Turn`]: the right to replace a volume, which one cluster holds at a time.
     pub(crate) fn turn(&self) -> MutexGuard<'_, Turn> {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -111,6 +111,7 @@ fn failure(attachment: &VolumeAttachment) -> Option<FailedAttachment> {
 
 /// Tracks which nodes have room for another storage pod of one cluster. Watching all pods would
 /// take too much memory, so pods are listed only for the nodes that a storage pod might move to.
+/// Maps each node to the time of its measurement and whether it had room.
 #[derive(Default)]
 pub(crate) struct Capacity(BTreeMap<String, (Duration, bool)>);
 

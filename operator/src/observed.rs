@@ -20,8 +20,9 @@ pub(crate) use self::replication::{ObservedGroup, ObservedReplication};
 pub(crate) use self::volumes::{KeepReason, ObservedVolume, ReplacementCause, VolumeDecision};
 use crate::quantity::bytes;
 
-/// The annotation on the PVC of a retired shard. Its value is the shard's incarnation, or `unused`
-/// if the shard never joined. Other PVCs are deleted only by the rule in [`crate::healing`].
+/// The annotation on the PVC of a retired shard, which has left the ring and holds no data.
+/// Its value is the shard's incarnation (the ID of its volume), or `unused` if the shard never
+/// joined. Other PVCs are deleted only by the rule in [`crate::healing`].
 pub(crate) const RETIRED: &str = "ringkv.dev/retired";
 
 /// The number of restarts from which a container counts as crash-looping.

@@ -36,7 +36,7 @@ pub(crate) struct Plan<'a> {
 /// One action on one pod or PVC.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Step<'a> {
-    /// Annotate the PVC with the incarnation of its retired shard, or as never used.
+    /// Annotate the PVC with the incarnation (volume ID) of its retired shard, or as never used.
     MarkRetired { pod_name: &'a str, pvc: &'a ObservedPvc, incarnation: String },
     /// Remove that annotation, because the shard is desired again.
     Unmark { pvc: &'a ObservedPvc },
@@ -134,11 +134,13 @@ impl<'a> View<'a> {
     fn pods(&self) -> (i32, Option<Step<'a>>) {
         let needed = self.cluster.spec.replicas.max(self.pods_of_owners());
         let Some(set) = &self.observed.stateful_set else { return (needed, None) };
+        // A deliberate bug that tests must detect. Always false without the `planted` feature.
         if planted::is(Bug::ScaleSetBeforeDrainReport) {
             return (self.cluster.spec.replicas, None);
         }
         let pod_name = |ordinal| self.cluster.names().shard(ordinal);
         let mut pods = set.replicas;
+        // Stop at a terminating PVC: a new pod cannot use it.
         while pods < needed && !self.is_pvc_terminating(&pod_name(pods)) {
             pods += 1;
         }

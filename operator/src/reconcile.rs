@@ -81,7 +81,7 @@ impl Reconcile<'_> {
         let cluster = self.validate(resource, id, &observed)?;
         let token = secrets::ensure(client, watched, &cluster).await?;
 
-        // Observe the hosts and the ring. If one of these steps fails, `hosting` is dropped, which
+        // Observe the hosts (storage pods) and the ring. A failure drops `hosting`, which
         // restarts the replacement timers.
         let mut hosting = self.observe_hosts(resource, &cluster, &observed, &token).await;
         let cluster = self.resolve_replication_factor(cluster, &hosting).await?;

@@ -43,6 +43,7 @@ pub(crate) fn has_room(node: &ObservedNode, pods: &[Pod], settings: &PodSettings
     // A limit without a request also serves as the request.
     let ResourceRequirements { limits, requests, .. } = resources(settings);
     let desired: BTreeMap<_, _> = limits.into_iter().chain(requests).flatten().collect();
+    // `amount` is in thousandths, even for the pod limit.
     let n_pods = running().count() as u128 + 1;
     amount(&node.allocatable, "pods").is_none_or(|max| n_pods * 1_000 <= max)
         && desired.keys().all(|kind| {
@@ -108,6 +109,7 @@ pub(crate) fn selects(selector: Option<&NodeSelector>, name: &String, node: &Obs
             let labels = labels.map(|it| satisfies(it, node.labels.get(&it.key)));
             // The only field that can be selected is metadata.name.
             let fields = term.match_fields.iter().flatten().map(|it| satisfies(it, Some(name)));
+            // As in Kubernetes, an empty term matches no node.
             labels.chain(fields).reduce(|all, one| all && one).unwrap_or(false)
         })
     })

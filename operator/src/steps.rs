@@ -145,6 +145,7 @@ async fn delete(
         return Ok(false);
     }
     let mut parameters = preconditions_for(&pvc.uid, Some(&pvc.resource_version));
+    // A deliberate bug that tests must detect. Always false without the `planted` feature.
     if planted::is(Bug::OperatorDeletesPvcByName) {
         parameters.preconditions = None;
     }

@@ -41,6 +41,7 @@ fn for_replicated_storage(
     let pods: Vec<String> = (0..n_pods).map(|number| cluster.names().shard(number)).collect();
     let (mut evictable, mut selector) =
         (evictable(observed, &pods), selector(cluster, Component::Storage));
+    // A fully synced cluster can spare any one pod in addition to the evictable ones.
     let n_disruptions = evictable.len() + usize::from(observed.replication.is_in_sync());
     // An unready pod is evictable anyway. Leaving it in the selector means that the budget covers
     // it once it is ready, even if the operator is down by then.

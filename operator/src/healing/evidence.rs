@@ -70,6 +70,7 @@ impl<'a> View<'a> {
         nodes
     }
 
+    /// The nodes that would accept a pod and run no other replica of its shards, even if full.
     fn nodes_without_peers(&self, pod_name: &str) -> Nodes<'a> {
         let is_peer = |pod: &String| {
             let mut groups = self.observed.replication.groups_on(pod_name);

@@ -14,10 +14,10 @@ use crate::plan::{Plan, Step};
 use crate::validate::ValidCluster;
 use crate::{events, steps};
 
-/// The result of taking the steps of a plan.
+/// The result of executing the steps of a plan.
 #[derive(Default)]
 pub(super) struct Taken {
-    /// Whether a step was skipped because the observed state was outdated.
+    /// Whether a step was skipped, and must be planned again.
     pub(super) has_changed: bool,
     /// The first failure.
     pub(super) error: Option<ReconcileError>,
@@ -59,7 +59,7 @@ impl Reconcile<'_> {
         accepted
     }
 
-    /// Takes the steps of the plan. They are independent, so a failure does not stop the others.
+    /// Executes the steps of the plan. They are independent, so a failure does not stop the others.
     pub(super) async fn take_steps(
         &mut self,
         cluster: &ValidCluster,
@@ -86,6 +86,7 @@ impl Reconcile<'_> {
         turn: Duration,
     ) -> Result<bool, ReconcileError> {
         if let Step::DiscardPvc { pod_name, pvc, cause } = step {
+            // Only one volume is replaced at a time across all clusters.
             let holder = [&*cluster.uid, pod_name, &pvc.uid];
             if !self.context.infrastructure.turn().take(holder, turn, since_boot()) {
                 return Ok(false);

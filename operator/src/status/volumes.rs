@@ -8,7 +8,7 @@ use super::joined;
 use crate::observed::VolumeDecision;
 use crate::view::View;
 
-/// Withdraws all announced deletions, for a cluster whose timers have stopped. The conditions that
+/// Withdraws the announced PVC deletions once their timers have stopped. The conditions that
 /// are derived from `Degraded` follow when the caller summarizes the status.
 pub(crate) fn without_announcements(mut status: KvClusterStatus) -> KvClusterStatus {
     let canceled = std::mem::take(&mut status.volume_replacements).into_iter().map(|it| {
