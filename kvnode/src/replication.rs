@@ -76,6 +76,7 @@ pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infall
     })?;
 
     let runtime = app::runtime()?;
+    // Serves the admin API as a follower, until this replica becomes the leader.
     let following = admin::serve_follower(http, api.clone(), config.access.token.clone());
     runtime.block_on(following).map_err(RunError::Start)?;
     let listeners = app::Listeners::open(config)?;

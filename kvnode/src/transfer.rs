@@ -44,9 +44,9 @@ pub struct HandoffLimits {
     pub chunk_bytes: usize,
     /// Maximum bytes that a source has sent but the target has not confirmed.
     pub window_bytes: u64,
-    /// Maximum bytes in the capture queue. Beyond it, writes to the ranges wait.
+    /// Maximum bytes of client writes queued for the target. Beyond it, writes to the ranges wait.
     pub capture_bytes: usize,
-    /// How long ranges may stay frozen before the target is asked to decide immediately.
+    /// How long writes to the ranges may be blocked before the target must decide on the handoff.
     pub pause_limit: Duration,
     /// How long the target may be silent before the source reconnects.
     pub silence_limit: Duration,

@@ -71,6 +71,7 @@ pub fn is_spare(others: &[(Follower, Fitness)]) -> bool {
 /// Chooses the target of a leadership transfer.
 #[must_use]
 pub fn transfer_target(others: &[(Follower, Fitness)]) -> Option<ReplicaId> {
+    // Prefer desired replicas, then healthy ones, then the lowest rank.
     let order = |it: &Fitness| (it.rank.is_none(), it.health_issue.is_some(), it.rank);
     candidates(others).min_by_key(|(_, fitness)| order(fitness)).map(|(follower, _)| follower.id)
 }

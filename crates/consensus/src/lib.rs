@@ -4,6 +4,8 @@
 //! raft-rs implements elections and log replication (docs/adr/0015-raft-library.md). This crate
 //! adds the storage contract, leader leases and the replacement of lost replicas
 //! (docs/adr/0016-leases-and-replica-identity.md).
+//!
+//! `planted::is` enables a deliberate bug in test builds. Otherwise it is a constant `false`.
 
 mod followers;
 mod guard;

@@ -35,7 +35,7 @@ pub trait Log: Storage {
     fn store_commit(&mut self, index: u64) -> io::Result<()>;
 
     /// Appends entries, replacing any at or after the first one's index. They are durable on
-    /// return, except under `everysec`.
+    /// return, except with `everysec` durability, which syncs about once a second.
     fn append(&mut self, entries: &[Entry]) -> io::Result<()>;
 
     /// Makes the whole log durable.

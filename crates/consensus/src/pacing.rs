@@ -48,6 +48,7 @@ impl Pacing {
     /// Updates the fastest follower after a response from `id`.
     pub(crate) fn on_response<L: Storage>(&mut self, id: ReplicaId, raft: &Raft<L>) {
         let matched = |id| raft.prs().get(id).map(|progress| progress.matched);
+        // Batch only in a group of exactly three voters.
         if raft.prs().iter().len() != 3 || !raft.prs().conf().learners().is_empty() {
             self.fastest = None;
         } else if matched(id) > self.fastest.and_then(matched) {

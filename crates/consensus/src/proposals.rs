@@ -8,7 +8,8 @@ use raft::eraftpb::Entry;
 use crate::Proposal;
 
 /// The waiters for a leader's proposals, in log order. Each write is executed on top of all earlier
-/// ones, so once a proposal is rejected or overwritten, no later waiter is released.
+/// ones, so once a proposal is rejected or overwritten, no later write may be acknowledged. Those
+/// waiters stay queued until the process restarts as a follower, which closes their connections.
 #[derive(Debug)]
 pub struct Proposals<T>(VecDeque<(Option<Proposal>, T)>);
 
@@ -26,7 +27,9 @@ impl<T> Proposals<T> {
 
     /// Returns the waiter for `entry`, if any. The entry must be committed and applied.
     pub fn release(&mut self, entry: &Entry) -> Option<T> {
+        // A rejected proposal (`None`) at the front blocks all later ones.
         let first = self.0.front()?.0?;
+        // Planted bugs exist only in test builds; otherwise `planted::is` is a constant `false`.
         let is_own = first.term == entry.term || planted::is(Bug::DeposedLeaderFinishes);
         if first.index == entry.index && is_own { Some(self.0.pop_front()?.1) } else { None }
     }

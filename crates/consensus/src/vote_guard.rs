@@ -1,6 +1,6 @@
-//! Pure. Restricts elections after a power cut under `everysec`. A replica may then have lost
-//! entries that it acknowledged, so a quorum of votes proves nothing. The most up-to-date log in
-//! the whole group still holds every entry that any replica has applied.
+//! Pure. Restricts elections after a power cut under `everysec` durability, which acknowledges
+//! entries before syncing them. A replica may have lost such entries, so a quorum of votes proves
+//! nothing. The most up-to-date log in the group still holds every entry that any replica applied.
 
 use raft::eraftpb::{Message, MessageType};
 

@@ -20,12 +20,13 @@ use crate::view::{Desired, Infrastructure};
 #[derive(Default)]
 pub struct Groups {
     hosts: Hosts,
-    /// The shards that the ring document lists; `None` if there is no document yet.
+    /// The shards that the ring document lists; `None` if there is no document yet. An incarnation
+    /// distinguishes a shard from earlier ones with the same name.
     listed: Option<BTreeMap<String, Incarnation>>,
     by_shard: BTreeMap<String, Group>,
     /// Groups whose remaining replicas should be deleted, as pairs of shard and group ID.
     obsolete: BTreeSet<(String, Option<u64>)>,
-    /// The site of each host. A pod that is not scheduled keeps its last known site.
+    /// The node and zone of each host. A pod that is not scheduled keeps its last known ones.
     sites: BTreeMap<String, Site>,
     /// The time of the last observation, by a monotonic clock.
     now: Duration,

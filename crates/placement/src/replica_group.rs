@@ -80,6 +80,7 @@ pub struct ReplicaGroup {
 struct Replica {
     /// The latest report, or `None` while the replica is unreachable.
     state: Option<ReplicaState>,
+    /// Since when the replica has been unreachable, unhealthy or lagging.
     missing_since: Option<Duration>,
 }
 

@@ -49,6 +49,7 @@ impl Process {
         while !self.stop.is_cancelled() {
             let started = Instant::now();
             let reason = self.run_once(&mut ports).await;
+            // Either an I/O error or an exit status.
             let reason = reason.map_or_else(|it| it.to_string(), |it| it.to_string());
             self.set_state(None);
             let doubled = if started.elapsed() < BACKOFF.1 { backoff * 2 } else { Duration::ZERO };

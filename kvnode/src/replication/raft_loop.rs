@@ -31,6 +31,7 @@ use crate::config::ReplicaConfig;
 
 /// Ticks between rounds of disk maintenance, each of which also sends a report to the peers.
 const REPORT_TICKS: u64 = 5;
+/// Ticks between audits, in which all replicas checksum the same range to detect divergence.
 const AUDIT_TICKS: u64 = 100;
 /// A read that lasts this many ticks counts as hung. No ticks pass while the process is paused.
 const MAX_READ_TICKS: u32 = 20;
@@ -329,11 +330,12 @@ impl RaftLoop {
     /// Renews the lease and makes any role transition that is due.
     fn advance(&mut self) -> io::Result<()> {
         let (now, is_leader) = (since_boot(), self.replica.is_leader());
-        // Until then, the new leader may need this replica's vote and acknowledgements: during a
-        // replacement the group has four voters, and its quorum is three.
+        // Stay until the transfer completes, as the new leader may need this replica's vote and
+        // acknowledgements: during a replacement the group has four voters and a quorum of three.
         let is_transfer_complete =
             || !is_leader && self.replica.has_caught_up() && self.replica.voters().len() % 2 == 1;
         match self.role {
+            // Serve only once a quorum has confirmed this replica's leadership.
             Role::Following if self.replica.confirmed_at().is_some() => {
                 self.role = Role::Leading { term: self.replica.term() };
                 self.publish();

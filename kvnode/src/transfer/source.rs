@@ -1,6 +1,6 @@
 //! Shell. Drives the source side of one handoff: connects to the target with unlimited retries,
-//! streams the records, freezes the ranges and reports the outcome. The pure state machine in the
-//! shard's decisions chooses each transition.
+//! streams the records, freezes the ranges (blocks writes to them) and reports the outcome. The
+//! pure state machine in the `handoff` crate chooses each transition.
 
 mod capture;
 mod session;
@@ -40,6 +40,7 @@ pub(crate) struct Driver {
     terms: HandoffTerms,
     progress: Arc<Mutex<Progress>>,
     commands: mpsc::UnboundedReceiver<DriverCommand>,
+    /// Queues the writes that clients make to the ranges while they are being copied.
     capture: Option<Capture>,
     frozen_at: Option<Instant>,
     /// The newest batch with a write made before the freeze.
@@ -194,7 +195,7 @@ impl Driver {
         }
     }
 
-    /// Records the pause, which ends once either side serves. A target that sends YES already does.
+    /// Records how long writes were blocked. A target that sends YES already serves the ranges.
     fn end_pause(&mut self) {
         if let Some(frozen_at) = self.frozen_at.take() {
             self.context.metrics.record_pause(frozen_at.elapsed());

@@ -1,5 +1,5 @@
-//! Shell. Drives the target side of one handoff. The same task applies the records and makes the
-//! decision, so nothing can be applied after the decision.
+//! Shell. Drives the target side of one handoff. The same task applies the records and decides
+//! whether to take over the ranges, so nothing can be applied after that decision.
 
 mod receive;
 
@@ -158,6 +158,7 @@ impl Driver {
         }
     }
 
+    /// The key of the progress note: the stored cursor from which an interrupted stream resumes.
     fn note_name(&self) -> [u8; 16] {
         self.id.0.to_be_bytes()
     }

@@ -1,9 +1,9 @@
 //! Shell. Throttles all of a shard's outgoing handoffs. A configured rate limit always applies.
 //! Without one, scans run at full speed on an idle shard and pause between chunks on a busy one.
 //!
-//! Captured writes count against the limit but are never delayed, since that would block clients.
-//! The scan waits instead. At most one captured byte is charged per scanned byte, so the scan gets
-//! at least half of the rate under any write load, and every handoff finishes.
+//! Captured writes (client writes to the moving ranges) count against the limit, but only the scan
+//! is delayed, so clients are not blocked. At most one captured byte is charged per scanned byte,
+//! so the scan gets at least half of the rate under any write load, and every handoff finishes.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,8 +13,8 @@ use crate::view::View;
 type Operations = Vec<(String, HostOperation)>;
 
 impl Groups {
-    /// Plans the commands to send now. `accepted` lists the losses that a user has accepted. The
-    /// closure generates the ID of a new group, which is raised above the shard's reported IDs.
+    /// Plans the commands to send now. The slice lists the data losses that a user has accepted.
+    /// The closure generates the ID of a new group, which is raised above the shard's reported IDs.
     pub fn commands(
         &mut self,
         view: &View<'_>,
@@ -120,6 +120,7 @@ impl Groups {
     /// Plans the operations that move a group one step towards its desired hosts.
     fn reconcile_group(&self, view: &View<'_>, shard: &str, group: &mut Group) -> Operations {
         let mut operations = Operations::new();
+        // `None` if the host is unreachable or has no replica of the shard.
         let is_own = |host: &str| {
             let replica = self.hosts.reachable(host)?.replicas.get(shard)?;
             Some(replica.group == Some(group.id))

@@ -58,13 +58,14 @@ pub(crate) struct ReplicaStorage {
     snapshot_holds: RefCell<BTreeMap<ReplicaId, u64>>,
     /// A received snapshot that raft-rs has yet to accept or reject.
     pub(crate) staged: Option<CheckpointStaging>,
-    /// The result of the latest audit.
+    /// The result of the latest audit: a checksum of one range, to compare with other replicas.
     pub(crate) digest: Option<Digest>,
     /// Audits up to this index are skipped: after a crash, the tables may already hold changes from
     /// later entries in that range, which would cause false mismatches.
     replay_end: u64,
     /// The upper 64 bits of the point at which the next audit starts.
     next_audit: u64,
+    /// The encoded barrier entry, which changes no data and forces a log sync.
     barrier: Vec<u8>,
 }
 

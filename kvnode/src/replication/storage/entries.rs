@@ -42,6 +42,7 @@ impl LogEntries {
                 entries.truncate(position.index);
                 entries.locations.push_back((position.term, location));
             } else {
+                // After a gap the previous term is unknown, so this entry supplies only its term.
                 entries = Self::after(position);
             }
         }

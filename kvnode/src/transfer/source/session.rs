@@ -1,4 +1,5 @@
-//! Shell. One connection from a source to its target, from the handshake to the outcome.
+//! Shell. One connection from a source to its target, from the handshake to the outcome. It
+//! carries a scan of the stored records, and captured writes: those that clients make meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;

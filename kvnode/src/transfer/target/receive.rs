@@ -30,7 +30,7 @@ const CONFIRM_AFTER: Duration = Duration::from_millis(100);
 /// A connection from the source, with the data received on it.
 pub(super) struct Connection {
     pub(super) link: Link,
-    /// The source's latest watermark.
+    /// The source's latest watermark: the point and version up to which it has sent every record.
     pub(super) claimed: Cursor,
     /// The last point of the scan.
     last: Option<Point>,
