@@ -348,7 +348,7 @@ impl Executor {
         }
     }
 
-    /// Seals the open batch unless it is empty; see [`Writer::seal`].
+    /// Closes the open batch, unless empty, and submits it for commit; see [`Writer::seal`].
     pub(crate) fn seal(&mut self, patience: BlockingLimit) -> Option<BatchNo> {
         self.data.writer.seal(patience)
     }
@@ -365,6 +365,7 @@ impl Executor {
         Some(store.durable_watch())
     }
 
+    /// The newest batch whose replies may be sent.
     pub(crate) fn released(&self) -> BatchNo {
         self.data.writer.store().released()
     }

@@ -90,7 +90,8 @@ async fn sleep_unless_draining(drain: &DrainToken, pause: Duration) -> bool {
     timeout(pause, drain.signaled()).await.is_err()
 }
 
-/// Reserves versions ahead of time. This is a separate task from [`manage_space`], which may block.
+/// Persists an upper limit for record versions before writes reach it. This is a separate task from
+/// [`manage_space`], which may block.
 async fn reserve_versions(clock: HybridClock, drain: DrainToken) {
     loop {
         let reserved = clock.clone();

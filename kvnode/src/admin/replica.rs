@@ -83,6 +83,7 @@ impl ReplicaApi {
     fn update_membership(&self, membership: Membership) -> Result<(), ApiError> {
         check_replica_count(membership.addresses.len().max(membership.desired_voters.len()))?;
         self.membership.send_if_modified(|known| {
+            // Store it unless it is older, and wake the watchers only if it differs.
             membership.version >= known.version && std::mem::replace(known, membership) != *known
         });
         Ok(())

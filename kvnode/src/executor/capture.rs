@@ -22,7 +22,7 @@ pub(crate) struct CapturedWrite {
     pub(crate) record: Bytes,
 }
 
-/// The writes of one capture, in execution order.
+/// The writes to the ranges of one handoff (its capture), in execution order.
 ///
 /// `limit_bytes` is a soft limit. Above it, the data thread holds further writes to the captured
 /// ranges, so the queue exceeds the limit only by one command, plus the tombstones of records that

@@ -1,4 +1,5 @@
 //! Shell. Collects and hashes a command's keys, and checks whether it may use them now.
+//! `planted::is` injects bugs for tests, and is always false in a production build.
 
 use std::sync::Arc;
 
@@ -45,6 +46,7 @@ impl Guards<'_> {
             None => check_point(self.range_table, point),
         };
         let served_range = served_range.map_err(Blocked::Refused)?;
+        // A key is frozen while it migrates to the slot of its hash tag.
         if self.hash.hash_tags != HashTags::On
             && self.hash.destination(key.key()).is_some()
             && !planted::is(Bug::ServeMovingTags)

@@ -19,7 +19,7 @@ const WRITES_SLOWED: &str = "TRYAGAIN writes to the key's range are throttled by
 
 #[derive(Debug)]
 pub(crate) enum CommandOutcome {
-    /// The command has finished. The reply may be sent once this batch is released.
+    /// The command has finished. The reply may be sent once this batch is released (committed).
     Reply(Reply, BatchNo),
     /// Like [`Self::Reply`], but the batch must be durable first, in any durability mode.
     ReplyWhenDurable(Reply, BatchNo),
@@ -38,7 +38,7 @@ pub(crate) enum CommandOutcome {
 pub(crate) enum Hold {
     /// A new range table. The text is the error to send on timeout.
     RangeTable(Cow<'static, str>),
-    /// Room in a capture's queue.
+    /// Room in the queue of writes that a handoff has yet to send to its target.
     Capture(Arc<CaptureQueue>),
     /// The commit of the pending batches.
     Backlog,

@@ -90,6 +90,7 @@ impl Executor {
         let mut scan = self.data.writer.scan_from(range, None);
         for entry in &mut scan {
             let (key, record) = entry?;
+            // A SCAN cursor omits a point's lower half, so stop only when the upper half changes.
             let half = key.point().0 >> 64;
             let is_enough = n_seen - n_other_databases >= chunk.limit
                 || n_seen >= MAX_CHUNK_RECORDS

@@ -18,7 +18,7 @@ pub(crate) enum Admission {
     Waiting(String),
 }
 
-/// The state that decides whether a command may run here. A point without a claim is not owned.
+/// The state that decides whether a command may run here. A point outside `ranges` is unowned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RangeTable {
     pub(crate) admission: Admission,
@@ -26,7 +26,7 @@ pub(crate) struct RangeTable {
     pub(crate) ring_epoch: Epoch,
     /// Which keys are placed by their hash tags, according to that document.
     pub(crate) hash_tags: HashTags,
-    /// The owned ranges.
+    /// The owned ranges, each with its epoch and whether a handoff has frozen it.
     pub(crate) ranges: RangeMap<Claim>,
     /// The new owners of ranges that were handed off, for the hint in MOVED.
     pub(crate) given: RangeMap<Given>,

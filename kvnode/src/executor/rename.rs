@@ -1,7 +1,7 @@
 //! Shell. Executes the steps of a RENAME; the `renaming` crate decides what each step does.
 //!
-//! A key's intents are stored in a record with the same name in a reserved database. That record is
-//! in the key's slot, so it is replicated, handed off and migrated together with the key. Its
+//! A key's intents (its unfinished renames) are stored under its name in a reserved database. That
+//! record is in the key's slot, so it is replicated, handed off and migrated with the key. Its
 //! reserved expiry time lets the expiry index find all intents when a range is received.
 
 use commands::{CommandError, Entry, Keyspace as _, Session, Value};

@@ -7,7 +7,7 @@ use renaming::{Intents, Rename};
 use ring::Point;
 use store::RecordKey;
 
-/// The database that stores intents. No client can select it.
+/// The database that stores intents, the records of unfinished renames. No client can select it.
 pub(super) const DATABASE: u8 = 17;
 /// Maximum size of one report of abandoned renames. The rest follow in later reports.
 const MAX_REPORTED_BYTES: usize = 256 << 10;
@@ -35,6 +35,7 @@ impl Renames {
     /// Replaces the indexed intents of a record.
     pub(super) fn set(&mut self, record_key: &RecordKey, intents: Intents) {
         let key = |database: u8| {
+            // The database is XORed into the point, so this swaps one database for the other.
             let point = record_key.point().0 ^ u128::from(DATABASE ^ database);
             RecordKey::with_point(Point(point), record_key.key())
         };

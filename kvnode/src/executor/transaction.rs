@@ -27,6 +27,7 @@ const BYTES_PER_TIME_CHECK: usize = 64 << 10;
 /// Bytes charged per lookup towards the next time check, in addition to the value.
 const LOOKUP_BYTES: usize = 256;
 
+/// A handoff's subscription to all writes in its ranges.
 #[derive(Debug)]
 pub(super) struct Capture {
     pub(super) id: HandoffId,
@@ -240,6 +241,7 @@ impl Keyspace for Transaction<'_> {
         self.data.missing.removed(key.point());
         let is_captured = self.captures.iter().any(|capture| capture.ranges.contains(key.point()));
         if is_captured && !planted::is(Bug::DelNotTransferred) {
+            // Write a tombstone, so that the handoff sends the removal to its target.
             self.write(key, None, None, Op::Put);
         } else {
             // Only captured writes need a version.

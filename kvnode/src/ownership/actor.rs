@@ -1,5 +1,6 @@
-//! Shell. The sole writer of a shard's decisions. The actor handles a batch of messages, persists
-//! the result with one write, publishes it to the data thread, and only then replies.
+//! Shell. The sole writer of a shard's decisions: its durable record of owned ranges and handoffs.
+//! The actor handles a batch of messages, persists the result with one write, publishes it to the
+//! data thread, and only then replies.
 
 mod changes;
 mod trimming;

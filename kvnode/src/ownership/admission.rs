@@ -1,5 +1,5 @@
-//! Shell. Polls the committed ring document until the shard is admitted, and rereads it whenever
-//! the coordinator announces a new one.
+//! Shell. Polls the committed ring document until the shard is admitted (allowed to serve), and
+//! rereads it whenever the coordinator announces a new one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Shell. Persists a shard's decisions as JSON in the store's WAL, so that they never reach the
-//! disk before the records they depend on.
+//! Shell. Persists a shard's decisions (its owned ranges and handoffs) as JSON in the store's WAL,
+//! so that they never reach the disk before the records they depend on.
 
 use std::path::Path;
 

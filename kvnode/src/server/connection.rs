@@ -57,6 +57,7 @@ pub(super) struct Connection {
     view: watch::Receiver<PublishedView>,
     /// Marked as seen before each command; see [`DataThread::wait`].
     changed: watch::Receiver<()>,
+    /// A command that cannot run yet. Later commands wait behind it.
     held: Option<Held>,
     /// No more commands are read, because the client has finished or violated the protocol.
     is_closing: bool,

@@ -1,4 +1,5 @@
-//! Shell. The state shared by the data thread's tasks, and the task that seals batches.
+//! Shell. The state shared by the data thread's tasks, and the task that seals batches, that is,
+//! closes them to further writes and submits them for commit.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -28,7 +29,7 @@ pub(super) struct DataThread {
     pub(super) drain: DrainToken,
     /// The newest batch whose replies may be sent.
     pub(super) released: watch::Receiver<BatchNo>,
-    /// Notified whenever held commands should be retried.
+    /// Notified whenever held commands (those that could not run yet) should be retried.
     pub(super) changed: watch::Sender<()>,
     to_seal: Notify,
     is_sealing: Cell<bool>,
@@ -58,7 +59,7 @@ impl DataThread {
         }
     }
 
-    /// Schedules sealing of the open batch for after all currently ready connections have run.
+    /// Wakes the sealing task. Connections that are ready run first, so their writes share a batch.
     pub(super) fn seal_soon(&self) {
         if !self.is_sealing.replace(true) {
             self.to_seal.notify_one();

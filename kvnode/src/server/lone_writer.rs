@@ -23,8 +23,10 @@ pub(super) struct LoneWriter {
 }
 
 impl LoneWriter {
-    /// Decides how to commit the next batch. `n_others` is the running total of non-write commands.
+    /// Decides how to commit the next batch. `n_others` is the running total of non-write commands,
+    /// and `n_unreleased` is the number of earlier batches that are still being committed.
     pub(super) fn patience(&mut self, n_others: u64, n_unreleased: usize) -> BlockingLimit {
+        // Any other command since the last batch, or a batch in flight, means contention.
         if std::mem::replace(&mut self.n_others, n_others) != n_others || n_unreleased > 0 {
             self.streak = 0;
         }

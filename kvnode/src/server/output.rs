@@ -1,5 +1,5 @@
 //! Pure. A connection's output buffer. Replies are sent in order, and only after the batch that
-//! they depend on is released.
+//! they depend on is released (committed).
 
 use std::collections::VecDeque;
 
