@@ -29,7 +29,7 @@ pub struct Decisions {
     pub(crate) owned: RangeMap<Epoch>,
     pub(crate) given: RangeMap<Given>,
     pub(crate) fences: RangeMap<Epoch>,
-    /// The highest epoch that each point has ever had on this volume, in any role.
+    /// The epoch floor: the highest epoch that each point has ever had on this volume, in any role.
     pub(crate) floors: RangeMap<Epoch>,
     pub(crate) handoffs: BTreeMap<HandoffId, Handoff>,
     pub(crate) next_order: u64,
@@ -207,6 +207,7 @@ impl Decisions {
 
     /// Returns an open handoff that overlaps `ranges`, if any.
     pub(crate) fn open_handoff_in(&self, ranges: &RangeSet) -> Option<HandoffId> {
+        // `planted::is` injects a bug for testing, and is false in production builds.
         let binds = |handoff: &Handoff| match handoff.side {
             Side::Target(TargetState::Owned) => !planted::is(Bug::GiveOnBeforeSettled),
             side => side.is_open() && !planted::is(Bug::OverlappingHandoffs),
@@ -244,7 +245,7 @@ impl Decisions {
         }
     }
 
-    /// Removes `ranges` from the selected trims.
+    /// Removes `ranges` from the selected trims (pending background deletions).
     pub(crate) fn shorten_trims(&mut self, ranges: &RangeSet, which: impl Fn(&Trim) -> bool) {
         for trim in self.trims.iter_mut().filter(|trim| which(trim)) {
             trim.ranges = trim.ranges.subtract(ranges);

@@ -1,5 +1,5 @@
 //! Pure. Applies handoff events to a shard's state. A state machine transition and the resulting
-//! changes to ownership, epochs and trims are persisted in the same write.
+//! changes to ownership, epochs and trims (background deletions) are persisted in the same write.
 
 use std::fmt::Debug;
 
@@ -63,6 +63,7 @@ impl Decisions {
         self.set_side(id, Side::Source(state), data.moved);
         match state {
             SourceState::Given => self.give_away(id, &ranges, given, data.highest_version),
+            // A bug injected for testing; never taken in production builds.
             SourceState::Frozen if planted::is(Bug::DeleteSourceAtStreamEnd) => {
                 self.add_trim(id, TrimKind::Records, &ranges, data.highest_version);
             }

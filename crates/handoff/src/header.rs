@@ -24,6 +24,7 @@ impl Decisions {
     /// Fails if the request is for another volume, or its term is stale or exceeds [`MAX_TERM`].
     pub fn accept_header(&mut self, header: RequestHeader) -> Result<(), OwnershipError> {
         let (requested, own) = (header.incarnation, self.shard.incarnation);
+        // `planted::is` injects a bug for testing, and is false in production builds.
         if requested != own && !planted::is(Bug::RequestForOtherVolume) {
             return Err(OwnershipError::OtherIncarnation { requested, own });
         }

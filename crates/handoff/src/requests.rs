@@ -1,5 +1,6 @@
 //! Pure. The rules for accepting the coordinator's requests. Requests are idempotent, and a refused
 //! request changes nothing. The caller must call [`Decisions::accept_header`] before each of them.
+//! `planted::is` injects bugs for testing, and is false in production builds.
 
 use std::cmp::Ordering;
 
@@ -158,6 +159,7 @@ impl Decisions {
         if ranges.is_empty() {
             return Err(OwnershipError::NoRanges);
         }
+        // Epoch 1 is the bootstrap grant. Later grants reassign the ranges of a lost volume.
         let acceptance = if epoch <= 1 {
             self.check_bootstrap(ranges)
         } else {

@@ -128,6 +128,7 @@ impl Link {
     /// buffer, and records are never copied between buffers.
     async fn read(&mut self) -> Result<(), LinkError> {
         let frame = frame_len(&self.buffer, self.max_frame_bytes)?;
+        // This frame's prefix and, once its length is known, its content and the next prefix.
         let end = LENGTH_BYTES + frame.map_or(0, |length| length + LENGTH_BYTES);
         let n_bytes = end.saturating_sub(self.buffer.len()).min(READ_BYTES);
         self.buffer.reserve(n_bytes);

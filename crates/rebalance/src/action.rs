@@ -13,7 +13,7 @@ pub struct Plan {
     pub actions: Vec<Action>,
     /// A ring document to commit next.
     pub commit: Option<RingDocument>,
-    /// A ring document to commit after the current part of the hash tag migration has finished.
+    /// A ring document to commit once the tagged keys in the current part of the ring have moved.
     pub after_tags: Option<RingDocument>,
     /// The overall state of the cluster.
     pub state: ClusterState,

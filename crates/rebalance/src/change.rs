@@ -63,6 +63,7 @@ pub(crate) fn desired_document(
         return Err(waiting);
     }
     let next = with_members(next, &desired.members, observed).map_err(failed)?;
+    // The hash tag migration starts only when no other change is pending.
     if next != *document || !desired.hash_tags || document.hash_tags() != HashTags::Off {
         return Ok((next != *document).then_some(next));
     }

@@ -1,4 +1,5 @@
-//! Shell. Commits ring documents. Every live member must record a document before it is stored.
+//! Shell. Commits ring documents. Every live member must record (persist) a document before the
+//! coordinator writes it to the ring store, which is the commit point.
 
 use std::time::Duration;
 

@@ -113,8 +113,8 @@ fn attribute(
     RangeSet::default()
 }
 
-/// Returns the epoch at which to fence these ranges. An existing fence's epoch is reused if no
-/// later handoff of the ranges is known.
+/// Returns the epoch at which to fence these ranges, so that shards reject older claims to them. An
+/// existing fence's epoch is reused if no later handoff of the ranges is known.
 pub(crate) fn fence_epoch(view: &View<'_>, ranges: &RangeSet) -> Epoch {
     let fences = view.shards.iter().filter_map(|state| state.fences.greatest_in(ranges));
     let fence = fences.max().unwrap_or(0);

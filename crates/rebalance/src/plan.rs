@@ -174,6 +174,7 @@ impl<'a> Planner<'a> {
         let epoch = loss::fence_epoch(&self.view, &losses.accepted);
         let ring_epoch = self.input.document.epoch;
         let mut all_fenced = true;
+        // `planted::is` injects a bug for testing, and is false in production builds.
         let n_fenced = if planted::is(Bug::FenceOnlyFirstNode) { 1 } else { usize::MAX };
         for state in self.view.shards.clone().into_iter().take(n_fenced) {
             let fenced = state.fences.ranges_where(|fence| *fence >= epoch);
@@ -266,6 +267,7 @@ impl<'a> Planner<'a> {
         let (mut moves, mut waiting): (Vec<_>, Vec<_>) = moves
             .into_iter()
             .partition(|one| self.is_ready(&one.source) && self.is_ready_member(&one.target));
+        // Each handoff adds two entries: its source and its target.
         while busy.len() / 2 < self.input.parallel_handoffs && !moves.is_empty() {
             let load = |one: &Move| {
                 busy.iter().filter(|name| **name == one.source || **name == one.target).count()

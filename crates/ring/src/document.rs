@@ -320,6 +320,7 @@ impl RingDocument {
         check_format(self.format)?;
         let (format, found) = (self.format, self.tag_migration);
         let is_migrating = format == NEWEST_FORMAT;
+        // Migration progress must be present in the newest format, and only there.
         if !found.map_or(!is_migrating, |found| is_migrating && found.is_valid()) {
             return Err(DocumentError::TagMigration { format, found });
         }

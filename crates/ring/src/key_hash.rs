@@ -48,6 +48,7 @@ impl KeyHash {
     /// Whether keys at these points always share a shard, regardless of the ring's membership.
     #[must_use]
     pub fn are_colocated(self, one: Point, other: Point) -> bool {
+        // The XOR is within a mask exactly if the points differ only in the mask's bits.
         one.0 ^ other.0
             <= if self.hash_tags == HashTags::On { SLOT_OFFSET_MASK } else { DATABASE_MASK }
     }
@@ -62,6 +63,7 @@ fn in_slot_of(tag: &[u8], untagged: Point) -> Point {
 pub fn database_of(key: &[u8], point: Point) -> Option<u8> {
     let difference = Point::of(key).0 ^ point.0;
     let is_in_slot = |tag| Point::of(tag).0 ^ point.0 <= SLOT_OFFSET_MASK;
+    // Only the database bits may differ from the key's MD5, and the slot if it is the tag's.
     let is_valid = difference <= DATABASE_MASK
         || difference & SLOT_OFFSET_MASK <= DATABASE_MASK && hash_tag(key).is_some_and(is_in_slot);
     u8::try_from(difference & DATABASE_MASK).ok().filter(|_| is_valid)

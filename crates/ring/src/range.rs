@@ -146,6 +146,7 @@ impl<V: Clone + PartialEq> RangeMap<V> {
     {
         entries.sort_unstable_by_key(|(range, _)| range.start);
         let mut entries = entries.into_iter().peekable();
+        // The value and last point of each range that has started. Ended ones are popped lazily.
         let mut open: BinaryHeap<(V, Point)> = BinaryHeap::new();
         let mut map = Self::default();
         let mut at = entries.peek().map(|(range, _)| range.start);

@@ -65,6 +65,7 @@ impl Hosts {
             hosts.flat_map(|host| host.replicas.iter().map(move |(shard, it)| (shard, (host, it))));
         let mut candidates: Vec<_> =
             replicas.filter(|(shard, (_, it))| it.is_leader() && is_eligible(shard, it)).collect();
+        // Later entries overwrite earlier ones in the map, so the newest leader is sorted last.
         candidates.sort_by_key(|(_, (_, it))| it.group_and_term());
         let mut leaders = BTreeMap::new();
         leaders.extend(candidates);

@@ -1,4 +1,4 @@
-//! Shell. Serves an HTTP API that rejects cross-origin changes and reports errors as problems.
+//! Shell. Serves an HTTP API that rejects cross-origin changes and sends RFC 9457 error bodies.
 
 use axum::Router;
 use axum::extract::Request;
@@ -15,7 +15,7 @@ pub async fn serve(listener: TcpListener, routes: Router, drain: DrainToken) {
     net::http::serve(listener, routes.layer(from_fn(reject_cross_origin)), drain.signaled()).await;
 }
 
-/// Runs [`net::http::serve_writes`] behind [`check_origin`] until the drain starts.
+/// Like [`serve`], but executes a received request even if its client has disconnected.
 pub async fn serve_writes(listener: TcpListener, routes: Router, drain: DrainToken) {
     let routes = routes.layer(from_fn(reject_cross_origin));
     net::http::serve_writes(listener, routes, drain.signaled()).await;

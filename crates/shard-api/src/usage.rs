@@ -22,6 +22,7 @@ fn parse(stat: &str, status: &str, meminfo: &str) -> Option<ProcessUsage> {
     };
     // The second field is the program's name in parentheses, which may contain anything.
     let mut times = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
+    // The next two fields are utime and stime, in ticks.
     let mut time = || Some(TICK.mul_f64(times.next()?.parse::<u64>().ok()? as f64));
     Some(ProcessUsage {
         resident_bytes: bytes(status, "VmRSS:")?,

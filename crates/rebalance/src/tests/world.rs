@@ -285,7 +285,7 @@ impl World {
         }
     }
 
-    /// Sends a request to the shard's address, where a different volume may be running by now.
+    /// Sends a request by shard name. It is rejected if the shard's volume has been replaced.
     pub(crate) fn send(&mut self, shard: &Shard, change: Change) -> Result<(), OwnershipError> {
         let request = Request { term: Self::TERM, incarnation: shard.incarnation, change };
         self.handle(&shard.name, request)
@@ -350,7 +350,7 @@ impl World {
         View::new(&self.document, &self.observed).open.len()
     }
 
-    /// Runs rounds without starting handoffs, until one is planned and `done` returns true.
+    /// Runs rounds, skipping handoff starts, until a plan has such a start and `done` returns true.
     pub(crate) fn run_until(&mut self, mut done: impl FnMut(&mut Self) -> bool) {
         for _ in 0..200 {
             self.observe();
