@@ -14,7 +14,7 @@ pub struct Chunk {
     /// The range to work on.
     pub range: RingRange,
     /// How many records to examine. A chunk may exceed this, because it never splits records whose
-    /// points share their upper 64 bits.
+    /// ring positions share their upper 64 bits.
     pub limit: usize,
     /// The operation to perform.
     pub kind: ChunkKind,

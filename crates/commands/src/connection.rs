@@ -1,5 +1,6 @@
 //! Pure. A shard's per-connection state: the usual Redis session, whether the peer is a router, and
-//! which ranges are blocked for that router.
+//! which ranges are blocked for that router. After a rejection, a range stays blocked so that later
+//! pipelined commands cannot overtake the rejected one.
 
 use std::cell::Cell;
 use std::time::Duration;

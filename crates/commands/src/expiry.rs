@@ -49,6 +49,7 @@ pub(super) fn expire(ctx: &mut Context<'_>, form: ExpiryFormat) -> CommandResult
     })?;
     let Some(entry) = ctx.entry()? else { return Ok(Reply::flag(false)) };
     let old = entry.expiry_ms.map(|old| i64::try_from(old).unwrap_or(i64::MAX));
+    // A key without an expiry counts as expiring last, so it fails GT and passes LT.
     let holds = !(only_without && old.is_some() || only_with && old.is_none())
         && (!greater || old.is_some_and(|old| new > old))
         && (!less || old.is_none_or(|old| new < old));

@@ -41,8 +41,8 @@ const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong ki
 pub trait Keyspace {
     /// Returns the live record of a key.
     fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, CommandError>;
-    /// Returns a number that changes whenever the key does: its version, or a token if the key is
-    /// missing.
+    /// Returns a number that changes whenever the key does: its version, or a stand-in if the key
+    /// is missing.
     fn watch(&mut self, key: &RecordKey) -> Result<i64, CommandError>;
     /// Writes a record under a new version, which it returns.
     fn put(&mut self, key: &RecordKey, value: Value, expiry_ms: Option<u64>) -> Version;

@@ -39,6 +39,7 @@ fn found_reply(entry: Option<&Entry>) -> Reply {
     entry.map_or(Reply::Null, |entry| version_reply(entry.version))
 }
 
+/// The reply to a write whose condition failed: 0 and the current version.
 fn conflict(entry: Option<&Entry>) -> CommandResult {
     Ok(Reply::Array(vec![Reply::Integer(0), found_reply(entry)]))
 }

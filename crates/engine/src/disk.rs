@@ -116,6 +116,7 @@ impl DiskEngine {
         Self::recovered(dir, config, recover)
     }
 
+    /// Locks the directory, opens the SSTs, recovers the WAL with `recover`, and starts a new file.
     /// `recover` receives the last flushed position and the last position known to be synced.
     fn recovered(
         dir: &Path,

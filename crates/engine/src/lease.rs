@@ -20,8 +20,8 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Checks whether commands received by the time in `arrived` may be executed. If the lease has
-    /// expired and `arrived` is unset, sets it to the current time.
+    /// Checks whether the commands that had arrived by the time in `arrived` may be executed. If
+    /// the lease has expired and `arrived` is unset, sets it to the current time.
     ///
     /// # Errors
     /// Returns the time to pass to [`Lease::wait`] if leadership must be confirmed first.

@@ -28,6 +28,7 @@ pub(super) struct Recovered {
     /// The newest non-empty WAL file.
     pub(super) before: PreviousFile,
     pub(super) last: Position,
+    /// The number for the next WAL file.
     pub(super) next: u64,
 }
 
@@ -136,6 +137,7 @@ fn read(
     if own_number != number {
         return damaged(format!("its header belongs to WAL file {own_number}"));
     }
+    // The header records where the previous file ended. A mismatch means that data was lost.
     let is_missing = |before: PreviousFile| {
         before.number < wanted.number
             || (before.number == wanted.number && before.end != wanted.end)

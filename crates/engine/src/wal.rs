@@ -231,6 +231,7 @@ impl Wal {
         SyncPoint { files: wals, last: self.last, dir_to_sync }
     }
 
+    /// Records that `point` has been synced.
     pub(super) fn synced(&mut self, point: &SyncPoint) {
         let covers = |number, end| {
             point.files.iter().any(|synced| synced.number == number && synced.end >= end)
@@ -243,6 +244,7 @@ impl Wal {
         self.synced = self.synced.max(point.last);
     }
 
+    /// Makes everything appended so far durable.
     pub(super) fn sync_changes(&mut self) -> io::Result<()> {
         let point = self.sync_point();
         point.sync()?;

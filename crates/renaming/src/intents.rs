@@ -111,6 +111,7 @@ impl Intents {
                 reply(self.position(rename, State::Committed).is_some())
             }
             Step::Delete => match self.take(rename, State::Locked) {
+                // Keep a key that was written despite the lock; see `CurrentRecord::version`.
                 Some(lock) if lock.version == 0 || lock.version == version => Effect::Delete,
                 lock => reply(lock.is_some()),
             },

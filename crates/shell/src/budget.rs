@@ -150,6 +150,7 @@ impl Share {
         }
         let mut holders = self.budget.holders();
         let id = match self.id {
+            // A missing entry means that another connection has evicted this one.
             Some(id) => holders.remove(id).map(|_| id).ok_or(EvictionReason::OverBudget)?,
             None => {
                 holders.last_id += 1;

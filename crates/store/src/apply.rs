@@ -34,7 +34,8 @@ impl Store {
     /// writing anything if a record is corrupt. The writes are durable after [`Store::sync`].
     ///
     /// Before each commit, `note` is called with the statistics so far and whether this is the last
-    /// commit. It may return the name and value of a note to store atomically with the records.
+    /// commit. It may return the name and value of a note (the handoff's own metadata) to store
+    /// atomically with the records.
     pub fn apply_with_note(
         &self,
         records: &[(RecordKey, Bytes)],
@@ -75,6 +76,7 @@ fn newer(
         let header = RecordHeader::decode(record)?;
         let earlier = newest.get(key);
         let keeps = earlier.is_some_and(|earlier| earlier.version >= header.version);
+        // `planted::is` injects a bug to test the tests. It is always false in a release.
         if keeps && !planted::is(Bug::DeltaNewestByArrival) {
             continue;
         }

@@ -30,7 +30,8 @@ const COUNTER_BITS: u32 = 16;
 const RESERVED: u64 = 10_000 << COUNTER_BITS;
 /// Later than any plausible clock reading (the year 6429), yet far from overflowing.
 const MAX_UNIX_MS: u64 = 1 << 47;
-/// Replaces the last clock reading while a step is unconfirmed. No real time is close to it.
+/// Replaces the last clock reading while a step (a jump of the wall clock) is unconfirmed. No real
+/// time is close to it.
 const STEP_PENDING: u64 = 1 << 63;
 
 /// Returns the approximate time at which a version was issued, in Unix milliseconds.

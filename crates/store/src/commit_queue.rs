@@ -34,7 +34,7 @@ pub(super) struct Commit {
 #[derive(Default)]
 pub(super) struct Queue {
     pub(super) batches: VecDeque<Sealed>,
-    /// Batches have been dequeued but not yet released.
+    /// Batches have been dequeued, but their commit has not completed.
     pub(super) is_committing: bool,
     pub(super) group: Option<GroupCommit>,
     /// When the oldest unsynced commit must be on disk.

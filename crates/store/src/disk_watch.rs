@@ -19,6 +19,7 @@ pub(super) struct DiskWatch {
     reserve_bytes: u64,
     /// Bytes written since the last check.
     unchecked_bytes: AtomicU64,
+    /// When the volume was last checked, and whether it was full.
     last_check: Mutex<Option<(Instant, bool)>>,
 }
 

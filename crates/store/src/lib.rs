@@ -54,7 +54,7 @@ use record::key_range;
 pub type BatchNo = u64;
 
 /// A handle to a shard's records, which dereferences to its commit [`Pipeline`]. Cheap to clone.
-/// Dropping the last clone commits and syncs all sealed batches.
+/// Dropping the last clone commits and syncs all batches that the [`Writer`] has submitted.
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
 

@@ -1,4 +1,5 @@
-//! Shell. Metadata stored alongside the records: the shard's state and the notes of handoffs.
+//! Shell. Metadata stored alongside the records: the shard's state and handoff notes, which are
+//! named values that a handoff commits atomically with the records it applies.
 
 use bytes::Bytes;
 use engine::{Change, ColumnFamily};

@@ -1,4 +1,5 @@
-//! Shell. The commit pipeline, which passes batches to the engine in order.
+//! Shell. The commit pipeline, which passes batches to the engine in order. A batch is sealed when
+//! it accepts no more writes, and released when its writes may be acknowledged.
 //!
 //! The data thread commits a batch inline if that cannot block: with `EverySec` durability, or if
 //! the replication thread completes the commit. Committer threads handle all other batches, and
@@ -159,6 +160,7 @@ impl Pipeline {
         {
             drop(queue);
             if syncs_inline {
+                // The data thread had no other work, so do not wait for other clients afterwards.
                 commit.n_writers = 1;
             }
             self.begin_commit(commit, batches);
@@ -269,6 +271,7 @@ impl Pipeline {
         }
     }
 
+    /// The loop of a committer thread. Returns after a failure or a clean stop.
     pub(super) fn run(&self) {
         let mut queue = self.queue.lock();
         while queue.failed.is_none() {
@@ -344,6 +347,7 @@ impl Pipeline {
         self.records.changes(batches.iter().flat_map(|batch| &*batch.ops))
     }
 
+    /// Releases the batches of a completed commit, and marks them durable if it was synced.
     fn committed(&self, commit: Commit) {
         let mut queue = self.queue.lock();
         if self.syncs() {
@@ -361,6 +365,7 @@ impl Pipeline {
         }
     }
 
+    /// Publishes that batches up to `no` are durable, and completes the covered sync requests.
     fn synced(&self, queue: &mut Queue, no: BatchNo, n_covered: Option<u64>) {
         raise(&self.durable, no);
         queue.n_done = queue.n_done.max(n_covered.unwrap_or(0));

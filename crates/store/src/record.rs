@@ -1,9 +1,9 @@
 //! Pure. The record format, used on disk and in handoff streams. Integers are big-endian.
 //!
-//! A key consists of the point (16 bytes) and the client's key, so a range of the ring is a
-//! contiguous key range. A value consists of the format version (1), flags (1), the record version
-//! (8), an optional expiry in Unix milliseconds (8), and the client's value. The flags mark a
-//! tombstone, an expiry, and a hash.
+//! A key consists of the point (its position on the hash ring, 16 bytes) and the client's key, so a
+//! range of the ring is a contiguous key range. A value consists of the format version (1), flags
+//! (1), the record version (8), an optional expiry in Unix milliseconds (8), and the client's
+//! value. The flags mark a tombstone, an expiry, and a value of the Redis hash type.
 
 use std::fmt;
 use std::ops::Bound;

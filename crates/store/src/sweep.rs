@@ -25,6 +25,7 @@ const MAX_PRUNE_TIME: Duration = Duration::from_millis(5);
 /// Fewer stale entries are not worth a pass over the index.
 const MIN_STALE_ENTRIES: u64 = 10_000;
 
+/// Returns the key and value of a record's entry in the expiry index.
 pub(super) fn index_entry(expiry_ms: u64, key: &RecordKey) -> (Bytes, Bytes) {
     let mut key = key.as_bytes().clone();
     let rest = key.split_off(key.len().min(MAX_ENGINE_KEY_BYTES - EXPIRY_BYTES));
@@ -146,6 +147,7 @@ impl Sweeper {
         Ok(self.after.is_some())
     }
 
+    /// Whether an index entry still matches its record's expiry.
     fn is_current(&self, expiry_ms: u64, key: &RecordKey) -> Result<bool, StoreError> {
         let record = match self.store.records.get(key.as_bytes()) {
             Ok(Some(record)) => record,

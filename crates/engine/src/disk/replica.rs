@@ -120,6 +120,7 @@ impl DiskEngine {
 
     /// Flushes the memtables and returns a checkpoint with at least the changes applied so far.
     pub fn checkpoint(&self) -> Result<Checkpoint, StoreError> {
+        // `planted::is` injects a bug to test the tests. It is always false in a release.
         if !planted::is(Bug::FillSkipsLastWrites) {
             self.flush_all()?;
         }

@@ -20,6 +20,7 @@ const MAX_BYTES_PER_DEAD: u64 = 32;
 /// The longest key that lsm-tree accepts.
 const MAX_KEY_BYTES: usize = u16::MAX as usize;
 
+/// The progress of reclaiming space in all trees, carried from one step to the next.
 #[derive(Debug, Default)]
 pub(in super::super) struct ReclaimPass {
     /// Whether the middle levels are being drained, between two passes over the last level.
@@ -71,6 +72,7 @@ impl Tables {
     }
 }
 
+/// Processes the next last-level SST of the pass, and rewrites it if enough of it is dead.
 fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOutcome> {
     let levels = tree.lsm.current_version();
     let last = levels.level_count().saturating_sub(1);
