@@ -75,7 +75,13 @@ impl Volume {
         };
         let foreign =
             match serde_json::from_slice(&json).ok().filter(|_| ring::has_valid_checksum(&json)) {
-                None => return Err(OpenError::damaged(path, "bad syntax or checksum").into()),
+                None => {
+                    return Err(RunError::Refused(anyhow::anyhow!(
+                        "{} is damaged: bad syntax or checksum; check the disk, then, if the other \
+                         replicas are in sync, start this host with an empty volume",
+                        path.display()
+                    )));
+                }
                 Some(HostFile { format: found, .. }) if found != FORMAT => {
                     return Err(OpenError::Newer { path, found, supported: FORMAT }.into());
                 }
@@ -220,7 +226,7 @@ mod tests {
         own.store(&[("demo-2".into(), entry)].into()).unwrap();
         let written = fs::read_to_string(own.file()).unwrap();
         fs::write(own.file(), written.replace("true", "false")).unwrap();
-        assert!(load_error("demo-0", 1).contains("bad syntax or checksum"));
+        assert!(load_error("demo-0", 1).ends_with("start this host with an empty volume"));
     }
 
     #[test]
