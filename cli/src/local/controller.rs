@@ -268,7 +268,9 @@ impl Controller {
                 && is_vacated
                 && groups.all().all(is_independent)
         };
-        cluster.hosts.iter().map(|host| &host.name).find(|name| is_unused(name)).cloned()
+        // A removal that has begun must finish, even if the shard is desired again.
+        let host = cluster.hosts.iter().find(|host| host.removing || is_unused(&host.name));
+        host.map(|host| host.name.clone())
     }
 
     fn desired(&self, cluster: &ClusterFile) -> Desired {

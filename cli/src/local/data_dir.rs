@@ -117,7 +117,7 @@ impl DataDir {
         replace(&self.cluster_file(), ring::seal(&json).as_bytes())
     }
 
-    /// Deletes the volume of a host, if it exists. Data of other shards that was set aside stays.
+    /// Deletes the volume of a host, if it exists. Replicas of other shards stay.
     pub(super) fn delete(&self, host: &str) -> anyhow::Result<()> {
         let path = self.host(host);
         let is_ours =

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::cluster_file::{ClusterFile, Ports};
 use super::component::Component;
-use super::data_dir::DataDir;
+use super::data_dir::{DataDir, GUEST_REPLICAS_DIR};
 use super::ports;
 use super::secrets::Secrets;
 use super::supervised::{ProcessMode, Supervised};
@@ -153,6 +153,10 @@ impl Fleet {
     }
 
     fn delete(&self, name: &str) -> anyhow::Result<()> {
+        // A host that was down when it was removed has not discarded its replicas.
+        for shard in self.cluster().host(name).iter().flat_map(|host| host.replicas.keys()) {
+            self.data.delete(&format!("{name}/{GUEST_REPLICAS_DIR}/{shard}"))?;
+        }
         self.data.delete(name)?;
         self.edit(|cluster| cluster.hosts.retain(|host| host.name != name))
     }
