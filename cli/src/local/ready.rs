@@ -65,7 +65,7 @@ pub(super) fn waiting_text(status: &Status, router_ready: bool) -> String {
         waiting.push("the router".into());
     }
     if waiting.is_empty() {
-        waiting.push("the ring".into());
+        waiting.push("the shards to take their ranges (see `ringkv status`)".into());
     }
     format!("not ready yet; waiting for {}", waiting.join(", "))
 }

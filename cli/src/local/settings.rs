@@ -66,9 +66,10 @@ fn existing_cluster(args: &LocalArgs, stored: ClusterFile) -> Settings {
         || args.virtual_nodes.is_some_and(|tokens| tokens != stored.virtual_nodes)
     {
         notes.push(format!(
-            "the existing cluster keeps its {:?} placement and {} virtual nodes; \
+            "the existing cluster keeps its {} placement and {} virtual nodes; \
              these cannot be changed",
-            stored.placement, stored.virtual_nodes
+            format!("{:?}", stored.placement).to_lowercase(),
+            stored.virtual_nodes
         ));
     }
     let password_file = args.password_file.clone().or_else(|| stored.password_file.clone());
@@ -143,7 +144,7 @@ mod tests {
         assert_eq!(settings.cluster.placement, ring::Placement::Balanced);
         let [count, ring] = &settings.notes[..] else { panic!("{:?}", settings.notes) };
         assert!(count.contains("`ringkv scale 2`"), "{count}");
-        assert!(ring.contains("Balanced placement and 100 virtual nodes"), "{ring}");
+        assert!(ring.contains("balanced placement and 100 virtual nodes"), "{ring}");
     }
 
     #[test]

@@ -157,6 +157,7 @@ fn name_of(variable: &str) -> &str {
     match variable {
         "mix" => "mix of operations",
         "pipeline" => "requests in a pipeline",
+        "servers" => "shards",
         "value-size" => "value size in bytes",
         "rate" => "offered requests per second",
         other => other,
