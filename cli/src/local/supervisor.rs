@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use net::TcpListener;
+use net::{Sharing, TcpListener};
 use rebalance::{ChangeError, ClusterState, Coordinator, CoordinatorConfig, FileRingStore, Status};
 use shell::clock::{Clock, SystemClock};
 use shell::signal::Shutdown;
@@ -75,8 +75,8 @@ pub(super) async fn run(
         replace_after,
         console,
     } = options;
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, coordinator_port))
-        .await
+    let listener = net::listen((Ipv4Addr::LOCALHOST, coordinator_port).into(), Sharing::Exclusive)
+        .and_then(TcpListener::from_std)
         .context("cannot listen on the loopback address")?;
     let address = listener.local_addr().context("cannot get the coordinator's address")?;
     let coordinator_url = net::http::url_of(SocketAddr::new(reached_at, address.port()));
