@@ -121,7 +121,7 @@ fn invalid_requests_get_a_problem_with_a_remedy() {
     let (start, last) = (format!("{:032x}", 2), format!("{:032x}", 1));
     let ranges = format!(r#"[{{"start":"{start}","last":"{last}"}}]"#);
     let backwards = body(&cluster, "1", &format!(r#"{{"fence":{{"epoch":1,"arcs":{ranges}}}}}"#));
-    check_problem(&cluster, &change, backwards.as_bytes(), 400, "at or before its last point");
+    check_problem(&cluster, &change, backwards.as_bytes(), 400, "after its last point");
     assert_eq!(cluster.state("a").term, 0);
 }
 

@@ -87,7 +87,7 @@ fn invalid_migration_steps_are_rejected() {
         (4, put(record(&key, HashTags::Off)), "not migrating"),
         (4, put(record(&other, HashTags::On)), "not migrating"),
         (4, put(record(&key, HashTags::On)), "not migrating"),
-        (4, put(TaggedRecord { content: Bytes::new(), ..record(&key, HashTags::On) }), "short"),
+        (4, put(TaggedRecord { content: Bytes::new(), ..record(&key, HashTags::On) }), "truncated"),
         (4, TagStep::Remove(vec![record(&other, HashTags::On)]), "not migrating"),
     ] {
         let refused = fixture.migrate(ring_epoch, step.clone()).expect_err("refused");
