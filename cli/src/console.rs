@@ -83,7 +83,7 @@ impl Write for Console {
 pub(crate) struct ProgressView {
     console: Console,
     clock: SystemClock,
-    change: Option<ActiveRebalance>,
+    active: Option<ActiveRebalance>,
     /// The epoch of the last finished rebalance, or `None` before the first poll.
     last_epoch: Option<u64>,
 }
@@ -98,7 +98,7 @@ struct ActiveRebalance {
 
 impl ProgressView {
     pub(crate) fn new(console: Console) -> Self {
-        Self { console, clock: SystemClock::new(), change: None, last_epoch: None }
+        Self { console, clock: SystemClock::new(), active: None, last_epoch: None }
     }
 
     /// Writes one line above the bars.
@@ -110,7 +110,7 @@ impl ProgressView {
     pub(crate) fn show(&mut self, status: &Status) {
         let now = self.clock.monotonic();
         let Some(rebalance) = &status.rebalance else { return self.finish(now, status) };
-        let active = self.change.get_or_insert_with(|| ActiveRebalance {
+        let active = self.active.get_or_insert_with(|| ActiveRebalance {
             tracker: Tracker::new(now, rebalance),
             bars: BTreeMap::new(),
             last_line: None,
@@ -129,7 +129,7 @@ impl ProgressView {
         let epoch = last.map_or(0, |last| last.epoch);
         let is_new = self.last_epoch.is_some_and(|before| before != epoch);
         self.last_epoch = Some(epoch);
-        let was_active = self.change.take().is_some();
+        let was_active = self.active.take().is_some();
         if let Some(last) = last
             && (is_new || was_active)
         {
@@ -143,18 +143,18 @@ impl ProgressView {
 fn draw(bars: &MultiProgress, active: &mut ActiveRebalance) {
     let overall = (String::new(), active.tracker.overall());
     let pairs = active.tracker.pairs().map(|pair| (pair.title.clone(), pair));
-    for (name, part) in [overall].into_iter().chain(pairs) {
-        let needs_bar = !part.is_over && active.bars.len() <= MAX_PAIRS;
+    for (name, progress) in [overall].into_iter().chain(pairs) {
+        let needs_bar = !progress.is_finished && active.bars.len() <= MAX_PAIRS;
         let bar = match active.bars.entry(name) {
             Entry::Occupied(bar) => bar.into_mut(),
             Entry::Vacant(entry) if needs_bar => entry.insert(bars.add(new_bar(TEMPLATE))),
             Entry::Vacant(_) => continue,
         };
-        let (moved, total) = part.keys;
+        let (moved, total) = progress.keys;
         bar.set_length(total.max(1));
         bar.set_position(moved);
-        bar.set_message(part.bar_text());
-        bar.set_prefix(part.title);
+        bar.set_message(progress.bar_text());
+        bar.set_prefix(progress.title);
     }
 }
 
@@ -172,11 +172,11 @@ fn print_line(console: &Console, active: &mut ActiveRebalance, now: Duration) {
         return; // The keys have not been counted yet, or there are none to move.
     }
     let line = format!("{}: {}", active.tracker.title(), overall.text());
-    let due = match &active.last_line {
+    let should_print = match &active.last_line {
         Some((then, before)) => now.saturating_sub(*then) >= LINE_INTERVAL && *before != line,
         None => true,
     };
-    if due {
+    if should_print {
         console.eprintln(&line);
         active.last_line = Some((now, line));
     }

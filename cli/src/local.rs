@@ -175,13 +175,13 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
 
     let data = DataDir::open(&args.data)?;
     let new_id = ClusterId(OsRng.next_u128());
-    let Settings { mut cluster, new, notes } =
+    let Settings { mut cluster, is_new, notes } =
         settings::resolve(args, data.load().map_err(Failure::storage)?, new_id);
     for note in notes {
         console.eprintln(&format!("note: {note}"));
     }
     check_hosts(cluster.desired.len(), cluster.replication_factor).map_err(|reason| {
-        let remedy = if new {
+        let remedy = if is_new {
             "use --shards 3"
         } else {
             "start without --copies, and run `ringkv scale 3` first"
@@ -192,7 +192,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     if resp == http {
         return Err(Failure::usage("--resp-port and --http-port must differ"));
     }
-    let wait = if new { Duration::ZERO } else { PREVIOUS_RUN_TIMEOUT };
+    let wait = if is_new { Duration::ZERO } else { PREVIOUS_RUN_TIMEOUT };
     let resp = PublicPort {
         address: SocketAddr::new(args.bind, resp),
         option: "--resp-port",
@@ -222,8 +222,8 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     let options = RunOptions {
         public: http.address,
         coordinator_port: args.coordinator_port,
-        reached_at: args.reached_at,
-        max_clients: open_files::at_most(max_clients, Purpose::Clients),
+        advertised_ip: args.reached_at,
+        max_clients: open_files::cap_to_quota(max_clients, Purpose::Clients),
         secrets,
         mode,
         hash_tags: !args.without_hash_tags,

@@ -29,7 +29,7 @@ pub(crate) struct Progress {
     pub(crate) title: String,
     /// The keys moved so far, and the estimated total, which is never smaller.
     pub(crate) keys: (u64, u64),
-    pub(crate) is_over: bool,
+    pub(crate) is_finished: bool,
     bytes: u64,
     state: String,
     rate: Rate,
@@ -113,7 +113,7 @@ impl Progress {
 
     fn speed_and_eta(&self) -> [Option<String>; 2] {
         let (moved, total) = self.keys;
-        let rate = Some(self.rate).filter(|_| !self.is_over);
+        let rate = Some(self.rate).filter(|_| !self.is_finished);
         [rate.and_then(|rate| rate.speed()), rate.and_then(|rate| rate.eta(total - moved))]
     }
 }
@@ -154,14 +154,14 @@ impl Tracker {
     /// The overall progress, with a short title.
     pub(crate) fn overall(&self) -> Progress {
         let Rebalance { from, to, handoffs, keys_moved, keys_total, .. } = &self.latest;
-        let over = handoffs.iter().filter(|handoff| handoff.state.is_finished()).count();
-        let all = handoffs.len() + self.latest.handoffs_waiting;
+        let n_finished = handoffs.iter().filter(|handoff| handoff.state.is_finished()).count();
+        let n_handoffs = handoffs.len() + self.latest.handoffs_waiting;
         Progress {
             title: if from == to { "rebalance".into() } else { format!("{from} -> {to} shards") },
             keys: (*keys_moved, *keys_total.max(keys_moved)),
-            is_over: false,
+            is_finished: false,
             bytes: self.latest.bytes_moved,
-            state: format!("handoffs {over}/{all}"),
+            state: format!("handoffs {n_finished}/{n_handoffs}"),
             rate: self.rate,
         }
     }
@@ -174,7 +174,7 @@ impl Tracker {
             Progress {
                 title: format!("{} -> {}", pair.source, pair.target),
                 keys: (pair.keys_moved, pair.keys_total.max(pair.keys_moved)),
-                is_over: state.is_finished(),
+                is_finished: state.is_finished(),
                 bytes: pair.bytes_moved,
                 state: name_of(&state),
                 rate: self.pair_rates.get(&shards).copied().unwrap_or_default(),

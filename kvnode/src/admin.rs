@@ -59,11 +59,11 @@ pub(crate) struct Api {
 pub(crate) async fn serve(
     listener: TcpListener,
     api: Api,
-    more: Router,
+    extra_routes: Router,
     token: Option<Secret>,
     drain: DrainToken,
 ) {
-    shard_api::serve(listener, routes(api, more, token), drain).await;
+    shard_api::serve(listener, routes(api, extra_routes, token), drain).await;
 }
 
 /// Requires the bearer token on `routes`, if a token is configured.
@@ -77,7 +77,7 @@ pub(crate) fn require_token<S: Clone + Send + Sync + 'static>(
     }
 }
 
-fn routes(api: Api, more: Router, token: Option<Secret>) -> Router {
+fn routes(api: Api, extra_routes: Router, token: Option<Secret>) -> Router {
     let change = post(change).layer(DefaultBodyLimit::max(MAX_CHANGE_BODY_BYTES));
     let migrate_tags = post(migrate_tags).layer(DefaultBodyLimit::max(MAX_KEYS_BODY_BYTES));
     let administration = Router::new()
@@ -86,7 +86,7 @@ fn routes(api: Api, more: Router, token: Option<Secret>) -> Router {
         .route("/admin/v1/count", post(count))
         .route("/admin/v1/change", change)
         .route("/admin/v1/migrate-tags", migrate_tags)
-        .merge(more.with_state(()));
+        .merge(extra_routes.with_state(()));
     Router::new()
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready))
@@ -163,13 +163,13 @@ async fn migrate_tags(
     State(api): State<Api>,
     Body(request): Body<TagRequest>,
 ) -> Result<Json<TagResponse>, ApiError> {
-    let (done, answer) = oneshot::channel();
+    let (done, response) = oneshot::channel();
     let _ = api.control.send(ControlRequest::MigrateTags { request, done });
-    let answer = answer.await.map_err(|_| ChangeError::Stopping)?;
-    let (answer, batch) =
-        answer.map_err(|failure| ChangeError::Failed(failure.into_text().into_owned()))?;
+    let response = response.await.map_err(|_| ChangeError::Stopping)?;
+    let (response, batch) =
+        response.map_err(|failure| ChangeError::Failed(failure.into_text().into_owned()))?;
     store_work::durable(&api.store, batch).await;
-    Ok(Json(answer))
+    Ok(Json(response))
 }
 
 async fn count(

@@ -14,7 +14,7 @@ use tokio::sync::oneshot::error::RecvError;
 use tokio::task::JoinError;
 
 use crate::config::{Addresses, Config};
-use crate::control::{self, ControlParts, Opened};
+use crate::control::{self, ControlParts, OpenedVolume};
 use crate::executor::{Executor, ExecutorLimits};
 use crate::maintenance;
 use crate::metrics::Metrics;
@@ -77,7 +77,7 @@ pub(crate) fn serve(
     runtime: Runtime,
     config: &Config,
     listeners: Listeners,
-    opened: Opened,
+    opened: OpenedVolume,
     start: impl FnOnce(DataServer) -> io::Result<DataServerExit>,
     stop: impl Future<Output = io::Result<()>>,
 ) -> Result<(), RunError> {
@@ -105,7 +105,7 @@ pub(crate) struct Parts {
 pub(crate) fn assemble(
     config: &Config,
     listeners: Listeners,
-    opened: &Opened,
+    opened: &OpenedVolume,
 ) -> Result<Parts, RunError> {
     let mut registry = Registry::default();
     let metrics = Arc::new(Metrics::register(&mut registry));
@@ -134,8 +134,14 @@ pub(crate) fn assemble(
         drain: token,
         on_drained: Box::new(|| ()),
     };
-    let control =
-        ControlParts { config: config.clone(), http, peer, requests, registry, clients: metrics };
+    let control = ControlParts {
+        config: config.clone(),
+        http,
+        peer,
+        requests,
+        registry,
+        client_metrics: metrics,
+    };
     let Addresses { resp, http, peer, .. } = &config.addresses;
     tracing::info!(shard = %config.name, %resp, %http, %peer, "listening");
     Ok(Parts { data, control, drain })
@@ -143,14 +149,20 @@ pub(crate) fn assemble(
 
 /// Runs the control task until `stop` completes or a thread exits, then drains all components.
 pub(crate) async fn supervise(
-    opened: Opened,
+    opened: OpenedVolume,
     parts: ControlParts,
     drain: Drain,
     data: &mut DataServerExit,
     stop: impl Future<Output = io::Result<()>>,
 ) -> Result<(), RunError> {
     let drain_wait = parts.config.drain_wait;
-    maintenance::start(&opened.store, &opened.clock, &parts.requests, &parts.clients, &drain);
+    maintenance::start(
+        &opened.store,
+        &opened.clock,
+        &parts.requests,
+        &parts.client_metrics,
+        &drain,
+    );
     tokio::spawn(maintenance::sample(
         opened.replica.clone(),
         parts.requests.clone(),

@@ -8,7 +8,7 @@ use ring::RingRange;
 use store::{Durability, Kind, Op, Record, RecordKey, StoreConfig, StoreError, Sweeper};
 
 use crate::config::Config;
-use crate::control::Opened;
+use crate::control::OpenedVolume;
 use crate::unreplicated;
 
 /// Number of times the store is opened. The last run's records stay in the WAL, the rest in tables.
@@ -28,7 +28,7 @@ pub type ReadResult = Result<String, String>;
 /// Returns a message if the directory cannot be opened or written.
 pub fn create(dir: &Path) -> Result<(), String> {
     for run in 0..N_RUNS {
-        let Opened { store, clock, .. } = open(dir)?;
+        let OpenedVolume { store, clock, .. } = open(dir)?;
         let first = run * (KEYS_PER_RUN - N_OVERWRITTEN);
         for number in first..first + KEYS_PER_RUN {
             let record = |expiry_ms| {
@@ -53,7 +53,7 @@ pub fn create(dir: &Path) -> Result<(), String> {
 /// # Errors
 /// Returns a message if the directory cannot be opened.
 pub fn read(dir: &Path) -> Result<Vec<ReadResult>, String> {
-    let Opened { store, clock, decisions, .. } = &open(dir)?;
+    let OpenedVolume { store, clock, decisions, .. } = &open(dir)?;
     let n_keys = N_RUNS * (KEYS_PER_RUN - N_OVERWRITTEN) + N_OVERWRITTEN;
     let mut results: Vec<ReadResult> =
         (0..n_keys).map(|number| format_result(store.get(&key(number)))).collect();
@@ -72,7 +72,7 @@ fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-fn open(dir: &Path) -> Result<Opened, String> {
+fn open(dir: &Path) -> Result<OpenedVolume, String> {
     let mut config = Config::for_directory("kv-0".to_owned(), ClusterId(1), dir.to_owned());
     config.store = StoreConfig {
         memtable_bytes: 30_000,

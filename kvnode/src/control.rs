@@ -34,7 +34,7 @@ pub(crate) const STORE_DIR: &str = "store";
 const SHUTDOWN_RESERVE: Duration = Duration::from_secs(1);
 
 /// A shard's locked and opened data directory.
-pub(crate) struct Opened {
+pub(crate) struct OpenedVolume {
     pub(crate) identity: Identity,
     pub(crate) store: Store,
     pub(crate) clock: HybridClock,
@@ -58,7 +58,7 @@ pub(crate) struct ControlParts {
     pub(crate) requests: ControlSender,
     pub(crate) registry: Registry,
     /// Client metrics, from which the throttle detects load.
-    pub(crate) clients: Arc<Metrics>,
+    pub(crate) client_metrics: Arc<Metrics>,
 }
 
 /// Locks the data directory against other processes.
@@ -73,7 +73,7 @@ pub(crate) fn open_parts(
     lock: Arc<VolumeLock>,
     wall: Arc<dyn Clock>,
     open_store: impl FnOnce(&Path) -> Result<Store, OpenError>,
-) -> Result<Opened, RunError> {
+) -> Result<OpenedVolume, RunError> {
     let dir = &config.data_dir;
     let refused = |error: VolumeError| RunError::Refused(error.into());
     let store = open_store(&dir.join(STORE_DIR))?;
@@ -81,7 +81,7 @@ pub(crate) fn open_parts(
     let decisions = decisions.map_err(refused)?;
     let clock = HybridClock::open(dir, &store, wall)?;
     let identity = Identity { cluster: config.cluster, shard: decisions.shard().clone() };
-    Ok(Opened {
+    Ok(OpenedVolume {
         identity,
         store,
         clock,
@@ -94,12 +94,12 @@ pub(crate) fn open_parts(
 
 /// Runs the control thread's tasks until the drain signal, then shuts them down.
 pub(crate) async fn run(
-    opened: Opened,
+    opened: OpenedVolume,
     parts: ControlParts,
     drain: DrainToken,
 ) -> anyhow::Result<()> {
-    let Opened { identity, store, clock, decisions, lock: _lock, replica, routes } = opened;
-    let ControlParts { config, http, peer, requests, mut registry, clients } = parts;
+    let OpenedVolume { identity, store, clock, decisions, lock: _lock, replica, routes } = opened;
+    let ControlParts { config, http, peer, requests, mut registry, client_metrics } = parts;
     let token = config.access.token;
     let ring = Arc::new(RingReader::new(config.addresses.ring_source, token.as_ref()));
     let read_ring = Arc::new(Notify::new());
@@ -119,7 +119,7 @@ pub(crate) async fn run(
         clock: clock.clone(),
         control: requests.clone(),
         peers: known_peers.clone(),
-        throttle: Throttle::new(clients, config.scan_pauses, rate_limit, known_peers),
+        throttle: Throttle::new(client_metrics, config.scan_pauses, rate_limit, known_peers),
         metrics: HandoffMetrics::register(&mut registry),
         limits: config.handoff,
         drain: handoff_token,
@@ -134,7 +134,7 @@ pub(crate) async fn run(
         drivers: Arc::<Context>::clone(&context),
         peers,
         ring: Arc::clone(&ring),
-        read_ring: Arc::clone(&read_ring),
+        reread_ring: Arc::clone(&read_ring),
         trim_delay: config.handoff.trim_delay,
     };
     let actor = ownership::start(environment, decisions, mailbox).await;

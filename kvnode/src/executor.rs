@@ -88,7 +88,7 @@ pub(crate) struct Executor {
     /// The database of the current command.
     database: u8,
     /// Whether the last command was of a kind that can be slow.
-    was_long: bool,
+    may_have_been_slow: bool,
     /// The keys of the current command. A field, so that its allocation is reused.
     keys: Vec<RecordKey>,
 }
@@ -124,7 +124,7 @@ impl Executor {
             scripts: ScriptRunner::default(),
             script_cache: ScriptCache::default(),
             database: 0,
-            was_long: false,
+            may_have_been_slow: false,
             keys: Vec::new(),
         }
     }
@@ -159,7 +159,7 @@ impl Executor {
         } else {
             (command, spec)
         };
-        self.was_long = spec.spread != Spread::One || spec.kind == Kind::Internal;
+        self.may_have_been_slow = spec.spread != Spread::One || spec.kind == Kind::Internal;
         if !spec.accepts_arg_count(command.len()) {
             return error_reply(spec.arity_error());
         }
@@ -189,15 +189,15 @@ impl Executor {
                 let info = self.add_shard_info(server_info());
                 immediate_reply(execute_server_command(spec.id, command, &info))
             }
-            Kind::Range => Ok(CommandOutcome::Walk(spec.id)),
+            Kind::Range => Ok(CommandOutcome::RunInChunks(spec.id)),
             Kind::Internal => self.run_internal(session, command, spec.id),
         };
         outcome.unwrap_or_else(|blocked| self.resolve_blocked(session, blocked))
     }
 
     /// Whether the last command may have been slow enough that the connection should yield.
-    pub(crate) const fn was_long(&self) -> bool {
-        self.was_long
+    pub(crate) const fn may_have_been_slow(&self) -> bool {
+        self.may_have_been_slow
     }
 
     fn run_keyed(
@@ -207,14 +207,14 @@ impl Executor {
         spec: &CommandSpec,
     ) -> Result<CommandOutcome, Blocked> {
         let mut keys = std::mem::take(&mut self.keys);
-        let outcome = self.run_on(&mut keys, session, command, spec);
+        let outcome = self.run_with_key_buffer(&mut keys, session, command, spec);
         keys.clear();
         keys.shrink_to(MAX_RETAINED_KEYS);
         self.keys = keys;
         outcome
     }
 
-    fn run_on(
+    fn run_with_key_buffer(
         &mut self,
         keys: &mut Vec<RecordKey>,
         session: &Session,
@@ -277,7 +277,7 @@ impl Executor {
         for key in keys.iter().take(n_checked) {
             guards.check(key, is_write)?;
         }
-        self.check_capacity(is_write && commands::grows(spec.id))
+        self.check_capacity(is_write && commands::may_grow_data(spec.id))
     }
 
     fn check_capacity(&mut self, grows: bool) -> Result<(), Blocked> {
@@ -305,7 +305,7 @@ impl Executor {
             Blocked::Backlog => return CommandOutcome::Hold(Hold::Backlog),
             Blocked::NoLease(lease, at) => return CommandOutcome::Hold(Hold::Lease(lease, at)),
             Blocked::CaptureFull(_, queue) if !session.is_router => {
-                return CommandOutcome::Hold(Hold::Capture(queue));
+                return CommandOutcome::Hold(Hold::CaptureFull(queue));
             }
             Blocked::CaptureFull(range, _) => RangeRefusal::Frozen(range),
             Blocked::Refused(refusal) => refusal,
@@ -337,9 +337,9 @@ impl Executor {
                 session.resume(parse_range(command)?);
                 Ok(CommandOutcome::Reply(Reply::Ok, 0))
             }
-            Id::RingkvWatch => {
-                Ok(CommandOutcome::Watch(parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?))
-            }
+            Id::RingkvWatch => Ok(CommandOutcome::WatchView(
+                parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?,
+            )),
             _ => {
                 let done = self.try_chunk(session, &Chunk::parse(id, command)?)?;
                 let batch = done.depends_on;
@@ -349,8 +349,8 @@ impl Executor {
     }
 
     /// Closes the open batch, unless empty, and submits it for commit; see [`Writer::seal`].
-    pub(crate) fn seal(&mut self, patience: BlockingLimit) -> Option<BatchNo> {
-        self.data.writer.seal(patience)
+    pub(crate) fn seal(&mut self, blocking_limit: BlockingLimit) -> Option<BatchNo> {
+        self.data.writer.seal(blocking_limit)
     }
 
     /// Requests an fsync of all writes so far, and returns a watch of the newest durable batch.
@@ -366,7 +366,7 @@ impl Executor {
     }
 
     /// The newest batch whose replies may be sent.
-    pub(crate) fn released(&self) -> BatchNo {
+    pub(crate) fn released_batch(&self) -> BatchNo {
         self.data.writer.store().released()
     }
 
@@ -419,12 +419,12 @@ fn run_one(
     command: &Command,
     spec: &CommandSpec,
     keys: &[RecordKey],
-    space: &mut dyn Keyspace,
+    keyspace: &mut dyn Keyspace,
     limits: ExecutorLimits,
 ) -> Result<Reply, CommandError> {
     let Some(key) = keys.first() else { return Err(spec.arity_error().into()) };
     let ExecutorLimits { max_value_bytes, max_reply_bytes, .. } = limits;
-    let mut context = Context { command, key, keys, space, max_value_bytes, max_reply_bytes };
+    let mut context = Context { command, key, keys, keyspace, max_value_bytes, max_reply_bytes };
     commands::run(spec.id, &mut context)
 }
 

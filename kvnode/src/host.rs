@@ -127,9 +127,9 @@ async fn await_replicated_mode(mut commands: CommandQueue, volume: &Volume) -> H
             }
             _ => Err(ApiError::new(409, "not a host", "bootstrap its own shard's group first")),
         };
-        let is_host = stored.is_ok();
+        let has_switched = stored.is_ok();
         let _ = done.send(stored);
-        if is_host {
+        if has_switched {
             tracing::info!("switching to replicated mode");
             return command.operation;
         }

@@ -14,7 +14,7 @@ use prometheus_client::registry::Registry;
 use resp::redis::{Reply, ServerInfo};
 use resp::{Command, Protocol};
 use ring::{HashTags, Point, RangeMap, RingRange};
-use shard_api::Claim;
+use shard_api::RangeClaim;
 use shell::clock::Clock;
 use store::{BlockingLimit, Durability, HybridClock, RecordKey, Store, StoreConfig};
 use tokio::sync::oneshot;
@@ -94,7 +94,7 @@ fn range_table() -> RangeTable {
     let range = |n: u128| {
         let start = n * width;
         RingRange::new(Point(start), Point(start + (width - 1))).map(|range| {
-            (range, Claim { epoch: if n.is_multiple_of(2) { 1 } else { 2 }, frozen: false })
+            (range, RangeClaim { epoch: if n.is_multiple_of(2) { 1 } else { 2 }, frozen: false })
         })
     };
     RangeTable {

@@ -22,23 +22,23 @@ use crate::metrics::Metrics;
 /// Maximum number of records per sweep. The data thread removes them all between two commands.
 const SWEEP_RECORDS: usize = 256;
 /// Delay between sweeps when no more records have expired.
-const SWEEP_PAUSE: Duration = Duration::from_millis(500);
+const SWEEP_IDLE_DELAY: Duration = Duration::from_millis(500);
 /// Delay between sweeps when there is a backlog, so that clients are served in between.
-const SWEEP_GAP: Duration = Duration::from_millis(2);
-const RENAMES_PAUSE: Duration = Duration::from_millis(500);
-const SPACE_PAUSE: Duration = Duration::from_secs(1);
+const SWEEP_BUSY_DELAY: Duration = Duration::from_millis(2);
+const RENAMES_INTERVAL: Duration = Duration::from_millis(500);
+const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks of the version reservation.
-const RESERVE_PAUSE: Duration = Duration::from_secs(1);
+const RESERVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of records counted between checks for shutdown.
-const COUNTED_RECORDS: u64 = 16_384;
+const COUNT_CHUNK_RECORDS: u64 = 16_384;
 /// Minimum delay between key counts.
-const COUNT_PAUSE: Duration = Duration::from_secs(30);
+const MIN_COUNT_PAUSE: Duration = Duration::from_secs(30);
 /// Ratio of the pause after a count to the count's duration.
 const COUNT_PAUSE_FACTOR: u32 = 100;
 /// Ratio of the pause after a pruning batch, which blocks commits, to the batch's duration.
 const PRUNE_PAUSE_FACTOR: u32 = 30;
 /// Interval between samples for INFO. Each changed sample makes every router rebuild its table.
-const SAMPLE_PAUSE: Duration = Duration::from_secs(5);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Spawns the maintenance tasks, which run until the drain signal.
 pub(crate) fn start(
@@ -79,7 +79,7 @@ pub(crate) async fn sample(
             }
         };
         tokio::select! {
-            _ = timeout(SAMPLE_PAUSE, changed) => {}
+            _ = timeout(SAMPLE_INTERVAL, changed) => {}
             () = drain.signaled() => return,
         }
     }
@@ -96,7 +96,7 @@ async fn reserve_versions(clock: HybridClock, drain: DrainToken) {
     loop {
         let reserved = clock.clone();
         let reserved = shell::blocking::run(move || reserved.reserve_ahead()).await;
-        if reserved.is_err() || !sleep_unless_draining(&drain, RESERVE_PAUSE).await {
+        if reserved.is_err() || !sleep_unless_draining(&drain, RESERVE_INTERVAL).await {
             return;
         }
     }
@@ -108,10 +108,10 @@ async fn manage_space(store: Store, drain: DrainToken) {
         let managed = store.clone();
         match shell::blocking::run(move || managed.manage_space()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => report(error, "cannot manage disk space"),
+            Ok(Err(error)) => log_or_exit(error, "cannot manage disk space"),
             Err(_) => return,
         }
-        if !sleep_unless_draining(&drain, SPACE_PAUSE).await {
+        if !sleep_unless_draining(&drain, SPACE_INTERVAL).await {
             return;
         }
     }
@@ -123,23 +123,27 @@ async fn sweep(store: Store, clock: HybridClock, requests: ControlSender, drain:
     loop {
         let now_ms = clock.expiry_now();
         let batch = shell::blocking::run(move || {
-            let due = sweeper.next(now_ms, SWEEP_RECORDS);
-            (sweeper, due)
+            let expired = sweeper.next(now_ms, SWEEP_RECORDS);
+            (sweeper, expired)
         });
-        let Ok((back, due)) = batch.await else { return };
-        sweeper = back;
-        let due = due.unwrap_or_else(|error| {
-            report(error, "cannot scan for expired records");
+        let Ok((returned_sweeper, expired)) = batch.await else { return };
+        sweeper = returned_sweeper;
+        let expired = expired.unwrap_or_else(|error| {
+            log_or_exit(error, "cannot scan for expired records");
             ExpiredKeys::default()
         });
-        if !due.keys.is_empty() {
+        if !expired.keys.is_empty() {
             let (removed, reply) = oneshot::channel();
-            let _ = requests.send(ControlRequest::Expire { keys: due.keys, removed });
+            let _ = requests.send(ControlRequest::Expire { keys: expired.keys, removed });
             if reply.await.is_err() {
                 return;
             }
         }
-        if !sleep_unless_draining(&drain, if due.has_more { SWEEP_GAP } else { SWEEP_PAUSE }).await
+        if !sleep_unless_draining(
+            &drain,
+            if expired.has_more { SWEEP_BUSY_DELAY } else { SWEEP_IDLE_DELAY },
+        )
+        .await
         {
             return;
         }
@@ -149,7 +153,7 @@ async fn sweep(store: Store, clock: HybridClock, requests: ControlSender, drain:
 /// Triggers reports of abandoned renames to routers, and prunes index entries of finished ones.
 async fn report_renames(store: Store, requests: ControlSender, drain: DrainToken) {
     let mut had_finished = false;
-    while sleep_unless_draining(&drain, RENAMES_PAUSE).await {
+    while sleep_unless_draining(&drain, RENAMES_INTERVAL).await {
         let (reported, reply) = oneshot::channel();
         let _ = requests.send(ControlRequest::ReportRenames { reported });
         let Ok(has_finished) = reply.await else { return };
@@ -158,7 +162,7 @@ async fn report_renames(store: Store, requests: ControlSender, drain: DrainToken
             let store = store.clone();
             match shell::blocking::run(move || store.prune_index_from(INTENTS_EXPIRY_MS)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => report(error, "cannot prune the rename index"),
+                Ok(Err(error)) => log_or_exit(error, "cannot prune the rename index"),
                 Err(_) => return,
             }
         }
@@ -178,7 +182,7 @@ async fn count(
         let started = Instant::now();
         let (counted, now_ms, token) = (store.clone(), clock.expiry_now(), drain.clone());
         let count = shell::blocking::run(move || count_in_chunks(&counted, now_ms, &token)).await;
-        let pause = COUNT_PAUSE.max(started.elapsed() * COUNT_PAUSE_FACTOR);
+        let pause = MIN_COUNT_PAUSE.max(started.elapsed() * COUNT_PAUSE_FACTOR);
         match count {
             Ok(Ok(Some((count, stored)))) => {
                 metrics.set_stored(count.keys, count.bytes);
@@ -189,7 +193,7 @@ async fn count(
                 }
             }
             Ok(Ok(None)) | Err(_) => return,
-            Ok(Err(error)) => report(error, "cannot count keys"),
+            Ok(Err(error)) => log_or_exit(error, "cannot count keys"),
         }
         if !sleep_unless_draining(&drain, pause).await {
             return;
@@ -209,7 +213,7 @@ async fn prune(store: Store, n_expiring: u64, drain: DrainToken) {
         sweeper = match chunk.await {
             Ok((Ok(true), sweeper)) => sweeper,
             Ok((Ok(false), _)) | Err(_) => return,
-            Ok((Err(error), _)) => return report(error, "cannot prune the expiry index"),
+            Ok((Err(error), _)) => return log_or_exit(error, "cannot prune the expiry index"),
         };
         if !sleep_unless_draining(&drain, started.elapsed() * PRUNE_PAUSE_FACTOR).await {
             return;
@@ -229,7 +233,7 @@ fn count_in_chunks(
         if drain.is_draining() {
             return Ok(None);
         }
-        let counted = store.count_chunk(&rest, now_ms, COUNTED_RECORDS, |key, head| {
+        let counted = store.count_chunk(&rest, now_ms, COUNT_CHUNK_RECORDS, |key, head| {
             if let Some(database) = key.database().filter(|database| *database < DATABASES) {
                 let (keys, expiring) = databases.entry(database).or_default();
                 *keys += 1;
@@ -243,7 +247,7 @@ fn count_in_chunks(
 }
 
 /// Exits on a fatal error. Logs any other at debug level, since the store has already reported it.
-fn report(error: StoreError, what: &str) {
+fn log_or_exit(error: StoreError, what: &str) {
     let error = error.or_fatal();
     tracing::debug!(%error, "{what}");
 }

@@ -31,7 +31,7 @@ pub(crate) use persistence::read as read_decisions;
 pub(crate) use progress::Progress;
 pub(crate) use ring_source::RingReader;
 pub use ring_source::RingSource;
-pub(crate) use views::segments as fuzz_range_table;
+pub(crate) use views::range_table as fuzz_range_table;
 pub(crate) use volume::{VolumeError, VolumeLock};
 
 /// Capacity of the actor's mailbox.
@@ -79,9 +79,9 @@ impl Ownership {
         &self,
         message: impl FnOnce(Reply<T>) -> Message,
     ) -> Result<T, ChangeError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.notify(message(reply)).await;
-        answer.await.unwrap_or(Err(ChangeError::Stopping))
+        response.await.unwrap_or(Err(ChangeError::Stopping))
     }
 
     /// Sends a notification, which is dropped if the actor has stopped.

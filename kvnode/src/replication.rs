@@ -47,8 +47,12 @@ pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infall
     stop_on_signal(config, shutdown.clone(), events.clone())?;
     let lock = control::lock(config)?;
     let dir = config.data_dir.join(STORE_DIR);
-    let disk =
-        ReplicaStorage::join(&dir, &replication.assignment, config.store, &exit_on_failure(&dir))?;
+    let disk = ReplicaStorage::open_or_create(
+        &dir,
+        &replication.assignment,
+        config.store,
+        &exit_on_failure(&dir),
+    )?;
     let listener = app::listen(replication.address, "replication", "--copy")?;
     let http = app::listen(config.addresses.http, "HTTP", "--http")?;
     let api = ReplicaApi::new(address_file::load(&dir));

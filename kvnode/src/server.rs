@@ -26,7 +26,7 @@ use crate::executor::{ControlRequest, Executor};
 use crate::metrics::Metrics;
 use connection::Connection;
 use data_thread::DataThread;
-use lone_writer::LoneWriter;
+use lone_writer::InlineFsyncPolicy;
 
 /// Everything that the data thread needs to run.
 pub(crate) struct DataServer {
@@ -47,24 +47,25 @@ pub(crate) type DataServerExit = oneshot::Receiver<io::Result<()>>;
 impl DataServer {
     /// Runs the server on a dedicated thread; see [`DataServer::serve`].
     pub(crate) fn start(self) -> io::Result<DataServerExit> {
-        let (ended, end) = oneshot::channel();
-        let run = move || drop(ended.send(self.run()));
+        let (exit_tx, exit_rx) = oneshot::channel();
+        let run = move || drop(exit_tx.send(self.run()));
         std::thread::Builder::new().name("data".into()).spawn(run)?;
-        Ok(end)
+        Ok(exit_rx)
     }
 
     /// Runs the server on a thread of the pool.
     pub(crate) fn start_on(self, threads: &LocalPoolHandle) -> DataServerExit {
-        let (ended, end) = oneshot::channel();
-        threads.spawn_pinned(move || async move { drop(ended.send(self.serve().await)) });
-        end
+        let (exit_tx, exit_rx) = oneshot::channel();
+        threads.spawn_pinned(move || async move { drop(exit_tx.send(self.serve().await)) });
+        exit_rx
     }
 
     fn run(self) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         // Spawn a task, because a `LocalSet` polls its main future whenever it polls any task.
-        let task =
-            async { tokio::task::spawn_local(self.serve_with(Some(LoneWriter::default()))).await? };
+        let task = async {
+            tokio::task::spawn_local(self.serve_with(Some(InlineFsyncPolicy::default()))).await?
+        };
         runtime.block_on(LocalSet::new().run_until(task))
     }
 
@@ -75,14 +76,14 @@ impl DataServer {
     }
 
     /// Pass a `lone_writer` only on a dedicated thread, because it blocks the thread on fsync.
-    async fn serve_with(self, lone_writer: Option<LoneWriter>) -> io::Result<()> {
+    async fn serve_with(self, lone_writer: Option<InlineFsyncPolicy>) -> io::Result<()> {
         let Self { listener, executor, requests, config, metrics, drain, on_drained } = self;
         listener.set_nonblocking(true)?;
         let listener = StreamListener::from_std(listener)?;
         let thread = Rc::new(DataThread::new(executor, config, metrics, drain));
         let sealing = Rc::clone(&thread);
         let sealing =
-            tokio::task::spawn_local(async move { sealing.seal_each_tick(lone_writer).await });
+            tokio::task::spawn_local(async move { sealing.run_sealer(lone_writer).await });
         let control_task =
             tokio::task::spawn_local(serve_control_requests(Rc::clone(&thread), requests));
         accept(&thread, listener).await;
@@ -102,13 +103,13 @@ async fn serve_control_requests(
 ) {
     while let Some(request) = requests.recv().await {
         let mut executor = thread.executor.borrow_mut();
-        let is_changed = executor.control(request);
+        let should_retry_held = executor.control(request);
         if executor.has_open_writes() {
             thread.seal_soon();
         }
         drop(executor);
-        if is_changed {
-            thread.changed.send_replace(());
+        if should_retry_held {
+            thread.retry_tx.send_replace(());
         }
     }
 }
@@ -131,27 +132,27 @@ async fn accept(thread: &Rc<DataThread>, listener: StreamListener) {
 struct Clients<'a> {
     thread: &'a Rc<DataThread>,
     connections: JoinSet<()>,
-    refusals: ClientRejector,
+    rejector: ClientRejector,
     n_accepted: u64,
     clock: SystemClock,
 }
 
 impl<'a> Clients<'a> {
     fn new(thread: &'a Rc<DataThread>) -> Self {
-        let (connections, refusals) = (JoinSet::new(), ClientRejector::default());
-        Self { thread, connections, refusals, n_accepted: 0, clock: SystemClock::new() }
+        let (connections, rejector) = (JoinSet::new(), ClientRejector::default());
+        Self { thread, connections, rejector, n_accepted: 0, clock: SystemClock::new() }
     }
 
     fn admit(&mut self, stream: Stream, address: SocketAddr) {
-        let Self { thread, connections, refusals, n_accepted, clock } = self;
+        let Self { thread, connections, rejector, n_accepted, clock } = self;
         let max = thread.max_connections;
         if connections.len() >= max {
-            refusals.reject(stream, max, TOO_MANY_CLIENTS);
+            rejector.reject(stream, max, TOO_MANY_CLIENTS);
             thread.metrics.refused_connections.inc();
             return;
         }
         *n_accepted += 1;
-        let session = open(thread, &stream, address, *n_accepted, clock.unix_ms());
+        let session = open_session(thread, &stream, address, *n_accepted, clock.unix_ms());
         let connection = Connection::new(Rc::clone(thread), stream, session);
         connections.spawn_local(serve_connection(Rc::clone(thread), connection, address));
     }
@@ -169,7 +170,7 @@ impl<'a> Clients<'a> {
     }
 }
 
-fn open(
+fn open_session(
     thread: &DataThread,
     stream: &Stream,
     address: SocketAddr,

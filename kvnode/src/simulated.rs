@@ -8,7 +8,7 @@ use engine::Engine;
 use handoff::Decisions;
 use handoff::invariants::{Records, Stored};
 use ring::{RangeSet, RingRange};
-use shard_api::{Claim, ShardView};
+use shard_api::{RangeClaim, ShardView};
 use shell::clock::Clock;
 use shell::simulation;
 use store::{Durability, Record, Store, StoreConfig, StoreError};
@@ -26,7 +26,7 @@ use crate::run_error::RunError;
 const MAX_STEP_US: u64 = 3_000;
 
 /// The environment that the simulation provides to a shard.
-pub struct Outside {
+pub struct Environment {
     /// The storage engine, including unsynced writes.
     pub engine: Arc<dyn Engine>,
     /// The shard's wall clock.
@@ -42,11 +42,11 @@ pub struct Probe(watch::Receiver<PublishedView>);
 impl Probe {
     /// Returns the ranges being served, or `None` if the view is unchanged since the last call.
     pub fn serving(&mut self) -> Option<RangeSet> {
-        if !self.0.has_changed().unwrap_or(false) {
+        if !self.0.has_conflict().unwrap_or(false) {
             return None;
         }
         let view: ShardView = serde_json::from_slice(&self.0.borrow_and_update().json).ok()?;
-        let serves = |claim: &Claim| view.admitted && !claim.frozen;
+        let serves = |claim: &RangeClaim| view.admitted && !claim.frozen;
         Some(view.ranges.ranges_where(serves))
     }
 }
@@ -80,10 +80,10 @@ pub fn records(engine: Arc<dyn Engine>) -> Result<Records, StoreError> {
 /// Fails in the same cases as [`crate::run`].
 pub async fn run(
     config: &Config,
-    outside: Outside,
+    environment: Environment,
     stop: impl Future<Output = io::Result<()>>,
 ) -> Result<(), RunError> {
-    let Outside { engine, wall, on_start } = outside;
+    let Environment { engine, wall, on_start } = environment;
     let listeners = Listeners::open(config)?;
     let open = |_: &_| Ok(Store::without_thread(engine, config.store));
     let opened = control::open_parts(config, control::lock(config)?, wall, open)?;

@@ -8,7 +8,7 @@ use store::Store;
 
 use crate::app::{Listeners, runtime, serve};
 use crate::config::Config;
-use crate::control::{self, Opened};
+use crate::control::{self, OpenedVolume};
 use crate::replication::convert_to_unreplicated;
 use crate::run_error::RunError;
 use crate::server::DataServer;
@@ -24,7 +24,7 @@ pub(crate) fn run(config: &Config) -> Result<(), RunError> {
 }
 
 /// Locks and opens the data directory.
-pub(crate) fn open(config: &Config) -> Result<Opened, RunError> {
+pub(crate) fn open(config: &Config) -> Result<OpenedVolume, RunError> {
     let lock = control::lock(config)?;
     convert_to_unreplicated(config)?;
     let open_store = |dir: &Path| Store::open(dir, config.store);

@@ -3,7 +3,7 @@
 use kube::Error;
 
 /// Whether the object was deleted or modified since it was observed (404 or 409).
-pub(crate) fn has_changed(error: &Error) -> bool {
+pub(crate) fn is_conflict_or_gone(error: &Error) -> bool {
     matches!(error, Error::Api(status) if matches!(status.code, 404 | 409))
 }
 

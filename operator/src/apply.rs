@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use kube::{Client, Resource, ResourceExt};
 
-use crate::api_error::has_changed;
+use crate::api_error::is_conflict_or_gone;
 use crate::build::Manifest;
 use crate::error::ReconcileError;
 use crate::owner;
@@ -31,7 +31,7 @@ pub(crate) type WrittenObjects = BTreeMap<(String, String), Written>;
 #[derive(Debug)]
 pub(crate) struct Written {
     /// A hash of the desired object.
-    desired: u64,
+    desired_hash: u64,
     uid: Option<String>,
     version: Option<i64>,
 }
@@ -40,11 +40,11 @@ pub(crate) struct Written {
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
     /// Whether the StatefulSet was written.
-    pub(crate) is_set_written: bool,
+    pub(crate) is_stateful_set_written: bool,
     /// Whether the cache still has an older StatefulSet or Deployment than the API server.
     pub(crate) is_workload_stale: bool,
     /// Whether an object has changed since it was observed, which calls for another reconcile.
-    pub(crate) has_changed: bool,
+    pub(crate) has_conflict: bool,
     /// Whether a Role, RoleBinding or NetworkPolicy could not be applied.
     pub(crate) lacks_access: bool,
     /// The first error.
@@ -75,8 +75,8 @@ pub(crate) async fn apply(
         let gives_access = matches!(&*manifest.kind.kind, "Role" | "RoleBinding" | "NetworkPolicy");
         match apply_one(client, watched, written, manifest).await {
             Ok(ApplyOutcome::Unchanged) => {}
-            Ok(ApplyOutcome::Written) => applied.is_set_written |= is_set,
-            Ok(ApplyOutcome::Conflict) => applied.has_changed = true,
+            Ok(ApplyOutcome::Written) => applied.is_stateful_set_written |= is_set,
+            Ok(ApplyOutcome::Conflict) => applied.has_conflict = true,
             Err(error) => {
                 applied.lacks_access |= gives_access;
                 applied.error.get_or_insert(error);
@@ -112,9 +112,9 @@ async fn apply_one(
     }
     let key = (kind.kind.clone(), name);
     let based_on = object.metadata.resource_version.take();
-    let desired = hash(&object);
+    let desired_hash = hash(&object);
     object.metadata.resource_version = based_on;
-    let known = written.get(&key).filter(|known| known.desired == desired);
+    let known = written.get(&key).filter(|known| known.desired_hash == desired_hash);
     if known.zip(found.as_ref()).is_some_and(|(known, found)| known.is_current(found)) {
         return Ok(ApplyOutcome::Unchanged);
     }
@@ -122,10 +122,10 @@ async fn apply_one(
     match api.patch(&key.1, &parameters, &Patch::Apply(&object)).await {
         Ok(DynamicObject { metadata, .. }) => {
             let version = version(&metadata);
-            written.insert(key, Written { desired, uid: metadata.uid, version });
+            written.insert(key, Written { desired_hash, uid: metadata.uid, version });
             Ok(ApplyOutcome::Written)
         }
-        Err(error) if object.metadata.resource_version.is_some() && has_changed(&error) => {
+        Err(error) if object.metadata.resource_version.is_some() && is_conflict_or_gone(&error) => {
             Ok(ApplyOutcome::Conflict)
         }
         Err(error) => Err(ReconcileError::context(format!("apply {display_name}"))(error)),
@@ -168,7 +168,7 @@ mod tests {
             ..ObjectMeta::default()
         };
         let is_current = |own: &ObjectMeta, seen: &ObjectMeta| {
-            Written { desired: 0, uid: None, version: version(own) }.is_current(seen)
+            Written { desired_hash: 0, uid: None, version: version(own) }.is_current(seen)
         };
         let own = object(Some(3), "100");
         assert!(

@@ -40,9 +40,9 @@ pub(crate) async fn assign(
             "waiting for the PVCs of an earlier KvCluster named {name} to be deleted"
         )));
     }
-    let kept = pvcs.iter().map(ObservedPvc::of).filter(|pvc| pvc.is_bound);
-    let kept: BTreeSet<String> = kept.filter_map(|pvc| pvc.cluster_id).collect();
-    let ids: Vec<&str> = kept.iter().map(String::as_str).collect();
+    let retained = pvcs.iter().map(ObservedPvc::of).filter(|pvc| pvc.is_bound);
+    let retained: BTreeSet<String> = retained.filter_map(|pvc| pvc.cluster_id).collect();
+    let ids: Vec<&str> = retained.iter().map(String::as_str).collect();
     let id = match *ids {
         [] => parse(&uid.replace('-', ""))?,
         [id] => parse(id)?,

@@ -7,7 +7,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 const MAX_MESSAGE: usize = 1_000;
 /// The reasons for `Degraded` that need manual intervention. `Blocked` is not among them: an
 /// unschedulable pod may be waiting for an autoscaler.
-const STALLED: [&str; 3] = [reason::INVALID_SPEC, reason::DATA_LOST, reason::VOLUMES_CANNOT_GROW];
+const STALLED_REASONS: [&str; 3] =
+    [reason::INVALID_SPEC, reason::DATA_LOST, reason::VOLUMES_CANNOT_GROW];
 
 /// The status, reason and message of a condition.
 #[derive(Debug)]
@@ -29,20 +30,20 @@ impl ConditionState {
     /// Builds a condition of type `of`, keeping its transition time if its status is unchanged.
     pub(crate) fn condition(
         self,
-        of: ConditionType,
+        condition_type: ConditionType,
         generation: Option<i64>,
         before: &KvClusterStatus,
         now: &Time,
     ) -> Condition {
         let status = if self.is_true { "True" } else { "False" };
-        let known = before.condition(of).filter(|known| known.status == status);
+        let known = before.condition(condition_type).filter(|known| known.status == status);
         let mut message = self.message;
         if let Some((end, _)) = message.char_indices().nth(MAX_MESSAGE) {
             message.truncate(end);
             message.push_str("...");
         }
         Condition {
-            type_: of.as_str().to_owned(),
+            type_: condition_type.as_str().to_owned(),
             status: status.to_owned(),
             reason: self.reason.to_owned(),
             message,
@@ -60,12 +61,16 @@ pub(crate) fn summarize(
     now: &Time,
 ) -> KvClusterStatus {
     use ConditionType::{Available, Degraded, Progressing, Ready, Reconciling, Stalled};
-    let when = |of, value| status.condition(of).filter(|it| it.status == value).cloned();
+    let find_condition = |condition_type, value| {
+        status.condition(condition_type).filter(|it| it.status == value).cloned()
+    };
     // While the cluster is paused, the other conditions are not updated.
-    let paused = when(Progressing, "False").filter(|it| it.reason == reason::PAUSED);
-    let unavailable = when(Available, "False").filter(|it| it.reason != reason::BOOTSTRAPPING);
-    let degraded = when(Degraded, "True");
-    let stalled = degraded.clone().filter(|it| paused.is_none() && STALLED.contains(&&*it.reason));
+    let paused = find_condition(Progressing, "False").filter(|it| it.reason == reason::PAUSED);
+    let unavailable =
+        find_condition(Available, "False").filter(|it| it.reason != reason::BOOTSTRAPPING);
+    let degraded = find_condition(Degraded, "True");
+    let stalled =
+        degraded.clone().filter(|it| paused.is_none() && STALLED_REASONS.contains(&&*it.reason));
     let invalid = stalled.clone().filter(|it| it.reason == reason::INVALID_SPEC);
     let is_paused = paused.is_some();
     let worst = paused.or(invalid).or(unavailable).or(degraded);
@@ -81,17 +86,20 @@ pub(crate) fn summarize(
     let derived = [Ready, Reconciling, Stalled].map(ConditionType::as_str);
     status.conditions.retain(|it| !derived.contains(&&*it.type_));
     let generation = status.observed_generation;
-    let because = |of, is_true, cause: Condition| {
+    let derive_from = |condition_type, is_true, cause: Condition| {
         let state = ConditionState { is_true, reason: "", message: cause.message };
-        Condition { reason: cause.reason, ..state.condition(of, generation, before, now) }
+        Condition {
+            reason: cause.reason,
+            ..state.condition(condition_type, generation, before, now)
+        }
     };
     let ready =
         ConditionState::yes(reason::AS_SPECIFIED, "the cluster is available and matches its spec");
     status.conditions.push(match unready {
-        Some(cause) => because(Ready, false, cause),
+        Some(cause) => derive_from(Ready, false, cause),
         None => ready.condition(Ready, generation, before, now),
     });
-    status.conditions.extend(reconciling.map(|cause| because(Reconciling, true, cause)));
-    status.conditions.extend(stalled.map(|cause| because(Stalled, true, cause)));
+    status.conditions.extend(reconciling.map(|cause| derive_from(Reconciling, true, cause)));
+    status.conditions.extend(stalled.map(|cause| derive_from(Stalled, true, cause)));
     status
 }

@@ -51,12 +51,12 @@ pub(crate) async fn run(
         .unzip();
     tokio::select! {
         _ = future::join_all(controllers) => {}
-        _ = future::join(maintain, track(&clusters, metrics)) => {}
+        _ = future::join(maintain, track_backlog(&clusters, metrics)) => {}
     }
 }
 
 /// Keeps the backlog, the list of clusters that await a reconcile, up to date. Never returns.
-async fn track(clusters: &[Store<Cluster>], metrics: &Metrics) {
+async fn track_backlog(clusters: &[Store<Cluster>], metrics: &Metrics) {
     loop {
         let all = clusters.iter().flat_map(Store::state);
         let live = all.filter(|cluster| cluster.meta().deletion_timestamp.is_none());

@@ -120,7 +120,7 @@ pub(crate) fn of_scaling(
     plan: &Plan<'_>,
     is_written: bool,
 ) -> Option<Event> {
-    let (from, to) = (observed.stateful_set.as_ref()?.replicas, plan.pods);
+    let (from, to) = (observed.stateful_set.as_ref()?.replicas, plan.n_pods);
     let note = format!("scaled from {from} to {to} storage pods");
     (is_written && from != to).then(|| normal("PodsScaled", format!("Pods{from}To{to}"), &note))
 }
@@ -136,8 +136,8 @@ pub(crate) fn between(
     let changed = |of| {
         let (old, new) = (before.condition(of), after.condition(of)?);
         let is_same = old.is_some_and(|old| old.status == new.status && old.reason == new.reason);
-        let held = old.is_some_and(|old| old.status == "True");
-        (!is_same).then_some((held, new.status == "True", new))
+        let was_true = old.is_some_and(|old| old.status == "True");
+        (!is_same).then_some((was_true, new.status == "True", new))
     };
     match changed(ConditionType::Available) {
         Some((_, true, new)) => events.push(normal("Available", "Serve", &new.message)),
@@ -179,7 +179,7 @@ pub(crate) fn between(
         let note = format!("the leader of shard {shard} moved from pod {from} to pod {to}");
         normal("LeaderChanged", format!("Lead/{shard}/{to}"), &note)
     }));
-    events.extend(of_ring(before.rebalance.as_ref(), after.rebalance.as_ref(), ended));
+    events.extend(of_rebalance(before.rebalance.as_ref(), after.rebalance.as_ref(), ended));
     events
 }
 
@@ -194,7 +194,7 @@ pub(crate) fn leader_changes<'a>(
     })
 }
 
-fn of_ring(
+fn of_rebalance(
     before: Option<&RebalanceStatus>,
     after: Option<&RebalanceStatus>,
     ended: Option<&RebalanceStatus>,

@@ -39,7 +39,7 @@ pub(crate) struct Healer {
     now: Duration,
     /// The moves already tried: each pod that was restarted, with the nodes or zones that were free
     /// then. If the scheduler chose none of them, trying again would not help.
-    pub(crate) moved: BTreeSet<(String, String)>,
+    pub(crate) tried_moves: BTreeSet<(String, String)>,
     attempt: Option<Attempt>,
 }
 
@@ -65,26 +65,26 @@ enum Quorum {
 #[derive(Clone, Debug)]
 struct Countdown {
     /// The timer restarts if its subject changes.
-    subject: Subject,
+    subject: CountdownSubject,
     started: Duration,
     /// The wall-clock deadline, as announced to users.
     announced: Time,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Subject {
+struct CountdownSubject {
     pvc_uid: String,
     /// Whether the volume is healthy, and is replaced only to move its pod off a shared node.
     is_separation: bool,
-    length: Duration,
+    delay: Duration,
 }
 
 impl Healer {
     /// Starts without timers, and with the moves that the status has recorded.
     pub(crate) fn new(status: &KvClusterStatus) -> Self {
         let moves = status.attempted_moves.iter().filter_map(|it| it.split_once('/'));
-        let moved = moves.map(|(pod, place)| (pod.to_owned(), place.to_owned())).collect();
-        Self { moved, ..Self::default() }
+        let tried_moves = moves.map(|(pod, place)| (pod.to_owned(), place.to_owned())).collect();
+        Self { tried_moves, ..Self::default() }
     }
 
     /// Records the moves for which this PVC is about to be deleted.
@@ -95,7 +95,7 @@ impl Healer {
     /// The value of `status.attemptedMoves`.
     pub(crate) fn attempted_moves(&self) -> Vec<String> {
         let pending = self.attempt.iter().flat_map(|it| &it.moves);
-        let moves: BTreeSet<_> = self.moved.iter().chain(pending).collect();
+        let moves: BTreeSet<_> = self.tried_moves.iter().chain(pending).collect();
         moves.into_iter().map(|(pod, place)| format!("{pod}/{place}")).collect()
     }
 
@@ -126,7 +126,7 @@ impl Healer {
         let pvcs = view.observed.pvcs.iter().filter(|(pod_name, pvc)| {
             view.is_desired(pod_name) && pvc.is_bound && !pvc.is_terminating
         });
-        let separation = view.separation(self.separating());
+        let separation = view.separation(self.pod_to_separate());
         let (mut decisions, mut countdowns) = (BTreeMap::new(), BTreeMap::new());
         for (pod_name, pvc) in pvcs.filter(|_| !view.observed.replication.groups.is_empty()) {
             let to_separate = separation.clone().filter(|(pod, _)| pod == pod_name);
@@ -185,7 +185,7 @@ impl Healer {
         if needs_destination && view.destinations(pod_name).is_empty() {
             return VolumeDecision::Keep(cause, KeepReason::NoDestination);
         }
-        let is_due = is_announced && self.now >= countdown.started + countdown.subject.length;
+        let is_due = is_announced && self.now >= countdown.started + countdown.subject.delay;
         // A healthy volume is replaced only while the whole cluster is stable.
         let is_safe = self.quorum == Quorum::Present
             && view.has_quorum_without(pod_name)
@@ -198,7 +198,7 @@ impl Healer {
     }
 
     /// The pod whose healthy volume is about to be replaced. Its replicas move elsewhere meanwhile.
-    pub(crate) fn separating(&self) -> Option<&str> {
+    pub(crate) fn pod_to_separate(&self) -> Option<&str> {
         let mut countdowns = self.countdowns.iter();
         countdowns.find(|(_, it)| it.subject.is_separation).map(|(pod_name, _)| pod_name.as_str())
     }
@@ -217,10 +217,10 @@ impl Healer {
         cause: &ReplacementCause,
         wall: &Time,
     ) -> Countdown {
-        let (length, is_separation) = (view.cluster.replace_after(), cause.is_separation());
-        let subject = Subject { pvc_uid: pvc.uid.clone(), is_separation, length };
+        let (delay, is_separation) = (view.cluster.replace_after(), cause.is_separation());
+        let subject = CountdownSubject { pvc_uid: pvc.uid.clone(), is_separation, delay };
         let running = self.countdowns.get(pod_name).filter(|it| it.subject == subject).cloned();
-        let announced = Time(wall.0.checked_add(length).unwrap_or(wall.0));
+        let announced = Time(wall.0.checked_add(delay).unwrap_or(wall.0));
         running.unwrap_or(Countdown { subject, started: self.now, announced })
     }
 
@@ -229,8 +229,8 @@ impl Healer {
         let Some(attempt) = self.attempt.take() else { return };
         let mut pvcs = view.observed.pvcs.values();
         if !pvcs.any(|it| it.uid == attempt.pvc_uid && !it.is_terminating) {
-            self.moved.extend(attempt.moves);
-        } else if self.separating().is_some() {
+            self.tried_moves.extend(attempt.moves);
+        } else if self.pod_to_separate().is_some() {
             self.attempt = Some(attempt);
         }
     }
@@ -243,8 +243,8 @@ impl Healer {
             observed.site(pod).is_some_and(|it| [it.node, it.zone].contains(&Some(place.clone())))
         };
         let arrived: BTreeSet<String> =
-            self.moved.iter().filter(has_arrived).map(|(pod, _)| pod.clone()).collect();
-        self.moved.retain(|(pod, place)| {
+            self.tried_moves.iter().filter(has_arrived).map(|(pod, _)| pod.clone()).collect();
+        self.tried_moves.retain(|(pod, place)| {
             let is_zone = || observed.nodes.values().any(|it| it.labels.get(ZONE) == Some(place));
             let may_exist =
                 observed.lacks_infrastructure() || observed.nodes.contains_key(place) || is_zone();

@@ -64,7 +64,7 @@ impl Infrastructure {
     }
 
     /// Waits until the first list of each kind has either succeeded or failed.
-    pub(crate) async fn loaded(&self) {
+    pub(crate) async fn wait_until_loaded(&self) {
         async fn loaded<T>(mut cache: watch::Receiver<Cache<T>>) {
             drop(cache.wait_for(|it| it.state != State::Loading).await);
         }
@@ -74,7 +74,7 @@ impl Infrastructure {
     }
 
     /// Adds the nodes, and the volumes of the cluster's PVCs, to its observed state.
-    pub(crate) fn describe(&self, observed: ObservedState) -> ObservedState {
+    pub(crate) fn add_to_observed(&self, observed: ObservedState) -> ObservedState {
         let (nodes, volumes) = (self.nodes.borrow(), self.volumes.borrow());
         let attachments = self.attachments.borrow();
         let of_pvcs = observed.pvcs.iter().filter_map(|(pod_name, pvc)| {
@@ -127,13 +127,13 @@ impl Capacity {
         let (now, destinations) = (since_boot(), view.possible_destinations());
         self.0.retain(|name, _| destinations.contains_key(name));
         let measured_at = |name: &String| self.0.get(name).map(|(at, _)| *at);
-        let mut due: Vec<_> = destinations.into_iter().collect();
-        due.retain(|(name, _)| {
+        let mut to_measure: Vec<_> = destinations.into_iter().collect();
+        to_measure.retain(|(name, _)| {
             measured_at(name).is_none_or(|at| at < valid_since || at + MEASUREMENT_TTL <= now)
         });
-        due.sort_by_key(|(name, _)| measured_at(name));
-        due.truncate(MAX_MEASURED);
-        let measurements = due.into_iter().map(|(name, node)| async move {
+        to_measure.sort_by_key(|(name, _)| measured_at(name));
+        to_measure.truncate(MAX_MEASURED);
+        let measurements = to_measure.into_iter().map(|(name, node)| async move {
             let on_node = ListParams::default().fields(&format!("spec.nodeName={name}"));
             let pods = match Api::<Pod>::all(client.clone()).list(&on_node.match_any()).await {
                 Ok(pods) => pods.items,
@@ -162,10 +162,14 @@ mod tests {
             let (infrastructure, maintain) =
                 Infrastructure::new(&client(move |_, _, _| error_response(code)));
             tokio::spawn(maintain);
-            infrastructure.loaded().await;
+            infrastructure.wait_until_loaded().await;
             let expected =
                 ObservedState { is_infrastructure_stale: is_stale, ..ObservedState::default() };
-            assert_eq!(infrastructure.describe(ObservedState::default()), expected, "{code}");
+            assert_eq!(
+                infrastructure.add_to_observed(ObservedState::default()),
+                expected,
+                "{code}"
+            );
         }
     }
 }

@@ -13,7 +13,7 @@ use kube::{Client, Error, ResourceExt};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::api_error::{error_message, has_changed};
+use crate::api_error::{error_message, is_conflict_or_gone};
 use crate::config::Config;
 use crate::election::Election;
 
@@ -93,7 +93,7 @@ impl Candidate {
     async fn poll(&mut self) {
         let failure = match tokio::time::timeout(POLL_INTERVAL, self.try_acquire()).await {
             Ok(Ok(())) => None,
-            Ok(Err(error)) if has_changed(&error) => None,
+            Ok(Err(error)) if is_conflict_or_gone(&error) => None,
             Ok(Err(error)) => Some(error_message(&error)),
             Err(_) => Some(format!("no response within {} s", POLL_INTERVAL.as_secs())),
         };

@@ -21,7 +21,7 @@ use crate::reachability::Reachability;
 pub(crate) struct Metrics {
     registry: Registry,
     requests: Family<RequestLabels, Counter>,
-    unanswered: Counter,
+    failed_requests: Counter,
     reachability: Reachability,
     backlog: Mutex<Backlog>,
     unreconciled: Family<Labels, Gauge>,
@@ -50,7 +50,7 @@ impl Metrics {
         let help = "Requests to the API server by verb and resource";
         registry.register("requests", help, all.requests.clone());
         let help = "Requests to the API server that failed with a network error, 401, 429 or 5xx";
-        registry.register("requests_unanswered", help, all.unanswered.clone());
+        registry.register("requests_unanswered", help, all.failed_requests.clone());
         registry.register("reconciles", "Reconciles by outcome", all.reconciles.clone());
         let help = "Whether this operator is the leader";
         registry.register("leads", help, all.is_leader.clone());
@@ -71,7 +71,7 @@ impl Metrics {
     /// Records the result of a request to the API server.
     pub(crate) fn record_response<B, E: std::fmt::Display>(&self, result: &Result<Response<B>, E>) {
         if !self.reachability.record(result) {
-            self.unanswered.inc();
+            self.failed_requests.inc();
         }
     }
 

@@ -100,7 +100,7 @@ pub(crate) struct ObservedPvc {
     /// Whether it has ever been bound to a volume.
     pub(crate) is_bound: bool,
     /// The value of the [`RETIRED`] annotation.
-    pub(crate) retired: Option<String>,
+    pub(crate) retired_annotation: Option<String>,
     /// The requested size.
     pub(crate) size: String,
     /// The actual size of its volume.
@@ -220,7 +220,7 @@ impl ObservedPvc {
             resource_version: pvc.resource_version().unwrap_or_default(),
             is_terminating: pvc.metadata.deletion_timestamp.is_some(),
             is_bound: volume.is_some(),
-            retired: pvc.annotations().get(RETIRED).cloned(),
+            retired_annotation: pvc.annotations().get(RETIRED).cloned(),
             size: requested_size(pvc),
             capacity: capacity.map(|size| size.0.clone()).unwrap_or_default(),
             resize_error: resize_error(pvc),

@@ -26,7 +26,7 @@ pub(crate) struct Plan<'a> {
     /// The desired members of the ring.
     pub(crate) members: Vec<String>,
     /// The desired number of pods in the StatefulSet.
-    pub(crate) pods: i32,
+    pub(crate) n_pods: i32,
     /// Steps that do not depend on each other.
     pub(crate) steps: Vec<Step<'a>>,
     /// The number of pods that still have an older revision.
@@ -108,31 +108,32 @@ impl fmt::Display for Step<'_> {
 impl<'a> View<'a> {
     /// Plans the next steps towards the desired state.
     pub(crate) fn plan(&self) -> Plan<'a> {
-        let (pods, mark) = self.pods();
+        let (n_pods, mark) = self.plan_pod_count();
         let pvcs = self.observed.pvcs.iter().filter(|(_, pvc)| !pvc.is_terminating);
         let steps = pvcs.flat_map(|(pod_name, pvc)| {
-            [self.ownership(pod_name, pvc), self.pvc_step(pod_name, pvc, pods)]
+            [self.ownership_step(pod_name, pvc), self.pvc_step(pod_name, pvc, n_pods)]
         });
-        let of_pods = self.healing().or_else(|| self.replacement()).or_else(|| self.spreading());
-        let steps = steps.chain([mark, of_pods]).flatten().collect();
-        Plan { members: self.members(), pods, steps, outdated_pods: self.outdated().count() }
+        let pod_step =
+            self.healing_step().or_else(|| self.rollout_step()).or_else(|| self.spreading_step());
+        let steps = steps.chain([mark, pod_step]).flatten().collect();
+        Plan { members: self.members(), n_pods, steps, outdated_pods: self.outdated_pods().count() }
     }
 
     /// The desired members of the ring. A shard with a retired or terminating PVC cannot join.
     fn members(&self) -> Vec<String> {
-        let is_free = |shard: &String| {
+        let can_join = |shard: &String| {
             let pvc = self.observed.pvcs.get(shard);
-            pvc.is_none_or(|pvc| !pvc.is_terminating && pvc.retired.is_none())
+            pvc.is_none_or(|pvc| !pvc.is_terminating && pvc.retired_annotation.is_none())
         };
         let desired = self.cluster.shards().into_iter();
-        desired.filter(|shard| self.is_listed(shard) || is_free(shard)).collect()
+        desired.filter(|shard| self.is_listed(shard) || can_join(shard)).collect()
     }
 
     /// Returns how many pods are needed for the desired shards and for those that may still own
     /// data. Pods are removed from the highest ordinal down. If a pod's PVC will be deleted too, it
     /// must be annotated first; that step is returned as well.
-    fn pods(&self) -> (i32, Option<Step<'a>>) {
-        let needed = self.cluster.spec.replicas.max(self.pods_of_owners());
+    fn plan_pod_count(&self) -> (i32, Option<Step<'a>>) {
+        let needed = self.cluster.spec.replicas.max(self.n_pods_for_data());
         let Some(set) = &self.observed.stateful_set else { return (needed, None) };
         // A deliberate bug that tests must detect. Always false without the `planted` feature.
         if planted::is(Bug::ScaleSetBeforeDrainReport) {
@@ -148,7 +149,7 @@ impl<'a> View<'a> {
             && self.has_desired_members()
             && self.may_remove_pod(&pod_name(pods - 1))
         {
-            if let Some(mark) = self.mark(&pod_name(pods - 1)) {
+            if let Some(mark) = self.retirement_step(&pod_name(pods - 1)) {
                 return (pods, Some(mark));
             }
             pods -= 1;
@@ -159,7 +160,7 @@ impl<'a> View<'a> {
     /// The number of pods up to the highest shard that may own data, according to the ring
     /// document. Without a document, every existing volume must be read, since any may hold the
     /// latest one.
-    fn pods_of_owners(&self) -> i32 {
+    fn n_pods_for_data(&self) -> i32 {
         let ordinal = |shard: &String| self.cluster.names().ordinal(shard);
         let highest = match self.document {
             Some(document) => document.listed().filter_map(|one| ordinal(&one.name)).max(),
@@ -200,17 +201,17 @@ impl<'a> View<'a> {
 
     /// Returns the step that annotates a PVC for deletion, if its shard has retired, or if its
     /// shard never joined and the PVC was created for this cluster.
-    fn mark(&self, pod_name: &str) -> Option<Step<'a>> {
+    fn retirement_step(&self, pod_name: &str) -> Option<Step<'a>> {
         let (pod_name, pvc) = self.observed.pvcs.get_key_value(pod_name)?;
         let retired = self.shard(pod_name).filter(|one| one.role == ShardRole::Retired);
         let incarnation = match retired {
             Some(status) => status.incarnation.clone()?,
-            None if self.is_ours(pvc) && pvc.retired.is_none() => UNUSED.to_owned(),
+            None if self.is_ours(pvc) && pvc.retired_annotation.is_none() => UNUSED.to_owned(),
             None => return None,
         };
         let is_due = self.cluster.spec.pvc_retention_policy.when_scaled == PvcRetention::Delete
             && !pvc.is_terminating
-            && pvc.retired.as_ref() != Some(&incarnation);
+            && pvc.retired_annotation.as_ref() != Some(&incarnation);
         is_due.then_some(Step::MarkRetired { pod_name, pvc, incarnation })
     }
 
@@ -225,7 +226,7 @@ impl<'a> View<'a> {
     /// Returns the next step for a PVC, given the planned number of pods.
     fn pvc_step(&self, pod_name: &'a str, pvc: &'a ObservedPvc, pods: i32) -> Option<Step<'a>> {
         let ordinal = self.cluster.names().ordinal(pod_name)?;
-        let is_marked = pvc.retired.is_some();
+        let is_marked = pvc.retired_annotation.is_some();
         if self.is_desired(pod_name) || self.is_listed(pod_name) {
             let is_small = bytes(&pvc.size).is_some_and(|size| size < self.cluster.storage_bytes);
             return match is_marked {
@@ -239,7 +240,7 @@ impl<'a> View<'a> {
         if !is_marked {
             // The PVC was created too late to be annotated before its pod was removed. It holds no
             // data yet, but may still get bound.
-            return if pvc.is_bound { None } else { self.mark(pod_name) };
+            return if pvc.is_bound { None } else { self.retirement_step(pod_name) };
         }
         // Delete the PVC only once nothing uses it.
         let is_due = self.cluster.spec.pvc_retention_policy.when_scaled == PvcRetention::Delete
@@ -250,7 +251,7 @@ impl<'a> View<'a> {
 
     /// Makes a PVC's owner reference match the retention policy. Waits while its pod is being
     /// scheduled, to avoid conflicts with the scheduler's writes to the PVC.
-    fn ownership(&self, pod_name: &str, pvc: &'a ObservedPvc) -> Option<Step<'a>> {
+    fn ownership_step(&self, pod_name: &str, pvc: &'a ObservedPvc) -> Option<Step<'a>> {
         let pod = self.observed.pods.get(pod_name);
         let is_at_rest = pvc.is_bound || pod.is_none_or(|pod| pod.failure.is_some());
         let is_owned = self.cluster.spec.pvc_retention_policy.when_deleted == PvcRetention::Delete;
@@ -258,7 +259,7 @@ impl<'a> View<'a> {
         (self.is_ours(pvc) && is_at_rest && differs).then_some(Step::SetPvcOwner { pvc, is_owned })
     }
 
-    fn outdated(&self) -> impl Iterator<Item = (&'a String, &'a ObservedPod)> {
+    fn outdated_pods(&self) -> impl Iterator<Item = (&'a String, &'a ObservedPod)> {
         let set = self.observed.stateful_set.as_ref();
         let revision = set.and_then(|set| set.update_revision.as_deref());
         let pods = self.observed.pods.iter();
@@ -267,12 +268,12 @@ impl<'a> View<'a> {
 
     /// Picks the pod to replace now, if any. Outdated pods that cannot run are replaced at once;
     /// the others one at a time, and only while every shard is serving and no data is moving.
-    fn replacement(&self) -> Option<Step<'a>> {
+    fn rollout_step(&self) -> Option<Step<'a>> {
         // Skip a pod whose PVC is terminating: deleting the pod would delete its data.
         let spared = |pod_name: &str, pod: &ObservedPod| {
             pod.is_terminating || self.is_pvc_terminating(pod_name)
         };
-        let outdated = || self.outdated().filter(|(pod_name, pod)| !spared(pod_name, pod));
+        let outdated = || self.outdated_pods().filter(|(pod_name, pod)| !spared(pod_name, pod));
         // Replacing a pod that cannot run costs no availability. A pod that is merely unready may
         // be recovering, so it is given time.
         let is_broken =

@@ -40,7 +40,7 @@ impl Planner {
         now: Duration,
     ) {
         self.groups.observe(hosts, observed, document, now);
-        self.groups.vacating = self.healer.separating().map(str::to_owned);
+        self.groups.vacating = self.healer.pod_to_separate().map(str::to_owned);
     }
 
     /// Decides where replicas belong. Returns the observed state with that placement added, and the
@@ -52,9 +52,9 @@ impl Planner {
         new_id: impl Fn() -> u64,
     ) -> (ObservedState, Vec<HostCommand>) {
         let commands = self.groups.commands(&base, accepted, new_id);
-        let (moved, rejections) = (self.healer.moved.clone(), self.rejections.clone());
+        let (tried_moves, rejections) = (self.healer.tried_moves.clone(), self.rejections.clone());
         let replication =
-            ObservedReplication { moved, rejections, ..self.groups.observed(base.cluster) };
+            ObservedReplication { tried_moves, rejections, ..self.groups.observed(base.cluster) };
         (ObservedState { replication, ..base.observed.clone() }, commands)
     }
 
@@ -70,9 +70,9 @@ impl Planner {
     ) -> ObservedState {
         let observed = ObservedState { nodes_with_room, ..placed.observed.clone() };
         let announced = &stored.volume_replacements;
-        let volumes = self.healer.observe(&placed.with(&observed), announced, now, wall);
+        let volume_decisions = self.healer.observe(&placed.with(&observed), announced, now, wall);
         ObservedState {
-            replication: ObservedReplication { volumes, ..observed.replication },
+            replication: ObservedReplication { volume_decisions, ..observed.replication },
             ..observed
         }
     }

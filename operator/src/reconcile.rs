@@ -100,24 +100,26 @@ impl Reconcile<'_> {
         let (placed, commands) = hosting.planner.place_replicas(base, &accepted, new_group_id);
         let placed = base.with(&placed);
         self.publish(events::of_last_replicas(placed.observed, &accepted)).await;
-        let (room, turn) = self.measure_capacity(&placed, &mut hosting.capacity).await;
+        let (room, valid_since) = self.measure_capacity(&placed, &mut hosting.capacity).await;
 
         // Decide on volumes, plan, and build the objects (all pure).
         let before = self.stored_status();
         let reviewed = hosting.planner.review_volumes(placed, room, &before, since_boot(), &now());
         let view = base.with(&reviewed);
         let plan = view.plan();
-        let manifests = objects(&cluster, view.observed, plan.pods, &config.own_namespace);
+        let manifests = objects(&cluster, view.observed, plan.n_pods, &config.own_namespace);
 
         // Act on the ring, the objects, the hosts, and single pods and PVCs.
         act::update_ring(&coordinator, &cluster, &plan);
         let applied = apply(client, watched, &mut self.memory.written, manifests).await;
         let has_commands = hosting.send(view.observed, commands, applied.lacks_access).await;
-        self.publish(events::of_scaling(view.observed, &plan, applied.is_set_written)).await;
-        let taken = self.take_steps(&cluster, &plan, &mut hosting.planner.healer, turn).await;
+        self.publish(events::of_scaling(view.observed, &plan, applied.is_stateful_set_written))
+            .await;
+        let executed =
+            self.execute_steps(&cluster, &plan, &mut hosting.planner.healer, valid_since).await;
 
         // Derive the status (pure) and the metrics.
-        let is_stale = applied.is_workload_stale || applied.has_changed;
+        let is_stale = applied.is_workload_stale || applied.has_conflict;
         let status = hosting.planner.status(view, &plan, is_stale, self.stored_status(), &now());
         self.context.metrics.replication.set(&name_of(self.object), &view);
         let poll = (has_commands || hosting.planner.is_waiting(view)).then_some(POLL_INTERVAL);
@@ -125,8 +127,8 @@ impl Reconcile<'_> {
         Ok(Reconciled {
             status,
             last_rebalance: ring.last_rebalance.clone(),
-            requeue: (applied.has_changed || taken.has_changed).then_some(RETRY_DELAY).or(poll),
-            error: applied.error.or(taken.error),
+            requeue: (applied.has_conflict || executed.needs_retry).then_some(RETRY_DELAY).or(poll),
+            error: applied.error.or(executed.error),
         })
     }
 

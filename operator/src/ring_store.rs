@@ -64,11 +64,11 @@ impl RingStore for ResourceRingStore {
         expected: Option<&RingDocument>,
         next: &RingDocument,
     ) -> Result<(), RingStoreError> {
-        let mut last = None;
+        let mut last_error = None;
         for _ in 0..MAX_SWAP_ATTEMPTS {
             let (cluster, current) = self.read().await?;
             // An earlier attempt may have succeeded although its response was lost.
-            if last.is_some() && current.as_ref() == Some(next) {
+            if last_error.is_some() && current.as_ref() == Some(next) {
                 return Ok(());
             }
             if current.as_ref() != expected {
@@ -80,9 +80,9 @@ impl RingStore for ResourceRingStore {
             }));
             match self.api.patch_status(&self.name, &PatchParams::default(), &patch).await {
                 Ok(_) => return Ok(()),
-                Err(error) => last = Some(error_message(&error)),
+                Err(error) => last_error = Some(error_message(&error)),
             }
         }
-        Err(self.failed("write", last.unwrap_or_default()))
+        Err(self.failed("write", last_error.unwrap_or_default()))
     }
 }

@@ -132,11 +132,11 @@ fn satisfies(requirement: &NodeSelectorRequirement, value: Option<&String>) -> b
 
 fn tolerates(observed: &ObservedState, settings: &PodSettings, node: &ObservedNode) -> bool {
     let covers = |toleration: &Toleration, taint: &Taint| {
-        let is_any_or =
+        let is_wildcard_or_equal =
             |own: Option<&str>, other: &str| own.is_none_or(|it| ["", other].contains(&it));
         let values = [&toleration.value, &taint.value].map(|it| it.as_deref().unwrap_or_default());
-        is_any_or(toleration.key.as_deref(), &taint.key)
-            && is_any_or(toleration.effect.as_deref(), &taint.effect)
+        is_wildcard_or_equal(toleration.key.as_deref(), &taint.key)
+            && is_wildcard_or_equal(toleration.effect.as_deref(), &taint.effect)
             && (toleration.operator.as_deref() == Some("Exists") || values[0] == values[1])
     };
     // A soft taint outweighs the anti-affinity, unless the nodes of the other pods have it too.

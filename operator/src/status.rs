@@ -71,7 +71,7 @@ impl View<'_> {
             selector: Some(self.cluster.names().selector_text(Component::Storage)),
             ring: None,
             rebalance: self.ring.rebalance.as_ref().map(rebalance_status),
-            servers: self.ring.shards.iter().map(|one| self.shard_state(one)).collect(),
+            servers: self.ring.shards.iter().map(|one| self.shard_summary(one)).collect(),
             attempted_moves: Vec::new(),
             volume_replacements: self.volume_replacements(),
             conditions: conditions
@@ -95,12 +95,14 @@ impl View<'_> {
             let group = self.observed.replication.groups.get(&one.name);
             group.is_some_and(|group| group.status.leader.is_none() && group.loss.is_none())
         });
-        let others = others.into_iter().map(|one| format!("{} {}", one.name, self.cause(one)));
-        joined(others.chain(self.without_leader(leaderless.into_iter().map(|one| &one.name))))
+        let others = others
+            .into_iter()
+            .map(|one| format!("{} {}", one.name, self.unavailability_cause(one)));
+        joined(others.chain(self.describe_leaderless(leaderless.into_iter().map(|one| &one.name))))
     }
 
     /// Why a shard is unavailable. Its pod's status is more informative than a connection error.
-    fn cause(&self, shard: &ShardStatus) -> String {
+    fn unavailability_cause(&self, shard: &ShardStatus) -> String {
         if let Some(cause) = self.leaderless_cause(&shard.name) {
             return cause;
         }
@@ -117,10 +119,10 @@ impl View<'_> {
 
     fn available(&self) -> ConditionState {
         if !self.is_bootstrapped() {
-            let message = self.first_reason("bootstrapping the ring");
+            let message = self.waiting_reason_or("bootstrapping the ring");
             return ConditionState::no(reason::BOOTSTRAPPING, message);
         }
-        if let Some(loss) = self.loss() {
+        if let Some(loss) = self.describe_data_loss() {
             return ConditionState::no(reason::DATA_LOST, loss);
         }
         if let Some(unavailable) = self.unavailable_shards() {
@@ -135,10 +137,10 @@ impl View<'_> {
     fn progressing(&self, pending: Pending) -> ConditionState {
         let Pending { outdated_pods, growing_volumes, is_workload_stale } = pending;
         if !self.is_bootstrapped() {
-            let message = self.first_reason("bootstrapping the ring");
+            let message = self.waiting_reason_or("bootstrapping the ring");
             return ConditionState::yes(reason::BOOTSTRAPPING, message);
         }
-        if let Some(why) = self.blocked() {
+        if let Some(why) = self.blocking_problem() {
             return ConditionState::no(reason::BLOCKED, why);
         }
         if self.is_scaling() {
@@ -146,9 +148,10 @@ impl View<'_> {
                 Some(rebalance @ Rebalance { from, to, .. }) => {
                     format!("scaling from {from} to {to} shards: {}", progress(rebalance))
                 }
-                None => {
-                    self.first_reason(&format!("scaling to {} shards", self.cluster.spec.replicas))
-                }
+                None => self.waiting_reason_or(&format!(
+                    "scaling to {} shards",
+                    self.cluster.spec.replicas
+                )),
             };
             return ConditionState::yes(reason::SCALING, message);
         }
@@ -201,13 +204,13 @@ impl View<'_> {
         before: &KvClusterStatus,
         spread: Option<&ConditionState>,
     ) -> ConditionState {
-        if let Some(loss) = self.loss() {
+        if let Some(loss) = self.describe_data_loss() {
             return ConditionState::yes(reason::DATA_LOST, loss);
         }
         if let Some(unavailable) = self.unavailable_shards().filter(|_| self.is_bootstrapped()) {
             return ConditionState::yes(reason::SERVERS_UNAVAILABLE, unavailable);
         }
-        if let Some(why) = self.blocked() {
+        if let Some(why) = self.blocking_problem() {
             return ConditionState::yes(reason::BLOCKED, why);
         }
         if self.is_bootstrapped() && self.observed.routers_available == 0 {
@@ -260,7 +263,7 @@ impl View<'_> {
     }
 
     /// Describes a problem that blocks scaling and will not resolve itself, or that endangers data.
-    fn blocked(&self) -> Option<String> {
+    fn blocking_problem(&self) -> Option<String> {
         let is_member = |shard: &str| self.of_role(ShardRole::Member).any(|one| one.name == shard);
         if let Some(why) = self.terminating_pvc_problem() {
             return Some(why);
@@ -301,27 +304,27 @@ impl View<'_> {
     }
 
     /// The first pod failure, or else the coordinator's first reason for waiting, or `otherwise`.
-    fn first_reason(&self, otherwise: &str) -> String {
+    fn waiting_reason_or(&self, otherwise: &str) -> String {
         let stuck = self.observed.pods.keys().find_map(|pod| self.pod_failure(pod));
         let reason = || self.ring.reasons.first().cloned();
         stuck.or_else(reason).unwrap_or_else(|| otherwise.to_owned())
     }
 
     /// Describes any lost data, and how to accept the loss.
-    fn loss(&self) -> Option<String> {
+    fn describe_data_loss(&self) -> Option<String> {
         joined(self.ring.lost.iter().map(|lost| {
             let handoff::Shard { name: shard, incarnation } = &lost.shard;
             format!(
                 "volume {incarnation} of shard {shard} is lost, and with it {:.1}% of the ring. \
                  Restore the volume, or accept the data loss with: {}",
                 lost.share * 100.0,
-                self.acceptance(shard, *incarnation)
+                self.accept_loss_command(shard, *incarnation)
             )
         }))
     }
 
     /// The kubectl command that accepts a data loss.
-    fn acceptance(&self, shard: &str, loss: Incarnation) -> String {
+    fn accept_loss_command(&self, shard: &str, loss: Incarnation) -> String {
         let (name, namespace) = (&self.cluster.name, &self.cluster.namespace);
         format!(
             "kubectl annotate kvcluster {name} --namespace {namespace} --overwrite \
@@ -329,7 +332,7 @@ impl View<'_> {
         )
     }
 
-    fn shard_state(&self, one: &ShardStatus) -> ShardSummary {
+    fn shard_summary(&self, one: &ShardStatus) -> ShardSummary {
         let role = match one.role {
             ShardRole::Joining => "Joining",
             ShardRole::Member => "Member",
@@ -345,7 +348,7 @@ impl View<'_> {
             role: role.to_owned(),
             ready: one.ready,
             share: format!("{:.1} %", one.ring_share * 100.0),
-            error: if one.ready { one.error.clone() } else { Some(self.cause(one)) },
+            error: if one.ready { one.error.clone() } else { Some(self.unavailability_cause(one)) },
         }
     }
 }

@@ -9,7 +9,7 @@ use kube::{Client, Error};
 use planted::Bug;
 use serde_json::{Value, json};
 
-use crate::api_error::has_changed;
+use crate::api_error::is_conflict_or_gone;
 use crate::error::ReconcileError;
 use crate::observed::{
     NodeHealth, ObservedNode, ObservedPod, ObservedPvc, RETIRED, ReplacementCause,
@@ -20,7 +20,7 @@ use crate::watches::api;
 
 /// Executes one step. Returns false if it was skipped because the observed state was outdated or an
 /// eviction was refused, so that it must be planned again.
-pub(crate) async fn take(
+pub(crate) async fn execute(
     client: &Client,
     cluster: &ValidCluster,
     step: &Step<'_>,
@@ -38,7 +38,7 @@ pub(crate) async fn take(
             let spec = json!({ "resources": { "requests": requests } });
             patch(&pvcs, pvc, json!({ "spec": spec })).await
         }
-        Step::SetPvcOwner { pvc, is_owned } => own(client, cluster, pvc, *is_owned).await,
+        Step::SetPvcOwner { pvc, is_owned } => set_owner(client, cluster, pvc, *is_owned).await,
         Step::DeletePvc { pod_name, pvc } => delete(client, cluster, pod_name, pvc).await,
         Step::DiscardPvc { pvc, cause, .. } => discard(client, cluster, pvc, cause).await,
         Step::ReplacePod { pod_name, pod, why } => {
@@ -46,7 +46,7 @@ pub(crate) async fn take(
         }
     };
     match result {
-        Err(error) if has_changed(&error) => {
+        Err(error) if is_conflict_or_gone(&error) => {
             tracing::debug!(%step, %error, "skipped a step because the object has changed");
             Ok(false)
         }
@@ -106,7 +106,7 @@ async fn patch(
 
 /// Adds or removes the owner reference of a PVC. Checks the live KvCluster first, because a PVC
 /// whose owner is being deleted is garbage-collected.
-async fn own(
+async fn set_owner(
     client: &Client,
     cluster: &ValidCluster,
     pvc: &ObservedPvc,

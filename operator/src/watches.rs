@@ -41,20 +41,21 @@ pub(crate) struct Watched {
     pods: Store<Pod>,
     pvcs: Store<PersistentVolumeClaim>,
     pub(crate) secrets: Store<Secret>,
-    kinds: Kinds,
+    kinds: MetadataLookups,
     /// Completes when all stores are filled. [`Store::wait_until_ready`] wakes only the last task
     /// that polled it, so each store has one waiter, which all reconciles share.
     pub(crate) synced: Shared<BoxFuture<'static, ()>>,
 }
 
 /// Maps each kind to a function that looks up an object's metadata by namespace and name.
-type Kinds = BTreeMap<String, Box<dyn Fn(&str, &str) -> Option<ObjectMeta> + Send + Sync>>;
+type MetadataLookups =
+    BTreeMap<String, Box<dyn Fn(&str, &str) -> Option<ObjectMeta> + Send + Sync>>;
 
 impl Watched {
     /// Starts watching one namespace or all. The caches fill only while the triggers are polled.
     pub(crate) fn new(client: &Client, namespace: Option<&str>) -> (Self, Triggers) {
-        let (triggers, kinds, waiters) = (Triggers::new(), Kinds::new(), Vec::new());
-        let mut watches = Watches { client, namespace, triggers, kinds, waiters };
+        let (triggers, kinds, waiters) = (Triggers::new(), MetadataLookups::new(), Vec::new());
+        let mut watches = WatchBuilder { client, namespace, triggers, kinds, waiters };
         watches.watch::<Service>();
         watches.watch::<ServiceAccount>();
         watches.watch::<Role>();
@@ -140,15 +141,15 @@ where
 }
 
 /// Collects the triggers, lookups and waiters of the watches as they are started.
-struct Watches<'a> {
+struct WatchBuilder<'a> {
     client: &'a Client,
     namespace: Option<&'a str>,
     triggers: Triggers,
-    kinds: Kinds,
+    kinds: MetadataLookups,
     waiters: Vec<BoxFuture<'static, ()>>,
 }
 
-impl Watches<'_> {
+impl WatchBuilder<'_> {
     fn watch<K>(&mut self) -> Store<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>

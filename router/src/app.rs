@@ -110,7 +110,7 @@ pub(crate) struct Components {
 }
 
 pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
-    config.clients_max = open_files::at_most(config.clients_max, Purpose::Clients);
+    config.clients_max = open_files::cap_to_quota(config.clients_max, Purpose::Clients);
     let (source, administration) = source(&config)?;
     anyhow::ensure!(config.threads > 0, "a router needs at least one data thread");
     let http_listener = bind_exclusive(config.http_address, "HTTP")?;

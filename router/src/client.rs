@@ -32,7 +32,7 @@ pub(crate) use connection::Sink;
 use in_flight::InFlight;
 use pipeline::Pipeline;
 use retry::Retry;
-pub(crate) use slot::{Slot, Work, enter_database};
+pub(crate) use slot::{PipelineSlot, Work, tag_with_database};
 
 /// Growth of a client's unwritten replies, in bytes, that triggers the next memory check.
 const MEMORY_CHECK_BYTES: usize = 1024 * 1024;
@@ -50,14 +50,14 @@ pub(crate) enum RequestOutcome {
 
 /// A client served by one data thread.
 pub(crate) struct Client {
-    pub(crate) core: RefCell<Core>,
+    pub(crate) core: RefCell<ClientState>,
     pub(crate) waker: RefCell<Waker>,
     /// Whether the client is already queued for a flush.
-    to_flush: Cell<bool>,
+    is_flush_queued: Cell<bool>,
 }
 
 /// The state of a client. The methods that send its commands are in [`crate::dispatch`].
-pub(crate) struct Core {
+pub(crate) struct ClientState {
     pub(crate) thread: Rc<Thread>,
     pub(crate) session: Session,
     pub(crate) connection: Connection,
@@ -70,10 +70,10 @@ pub(crate) struct Core {
     pub(crate) hash_tags: HashTags,
     /// Whether the command may be sent to a range that is blocked for other clients. A rename step
     /// must not queue behind the commands that are waiting for that rename.
-    pub(crate) overtakes: bool,
+    pub(crate) bypasses_blocks: bool,
     /// This client's share of the memory budget for all clients.
-    share: Share,
-    /// Size of the unwritten replies, in bytes, that triggers the next [`Core::check_memory`].
+    memory_share: Share,
+    /// Size of the unwritten replies, in bytes, that triggers the next [`ClientState::check_memory`].
     check_memory_at: usize,
 }
 
@@ -89,21 +89,21 @@ impl Client {
         if matches!(sink, Sink::Stream(_)) && thread.config.access.password.is_some() {
             session = session.locked();
         }
-        let core = Core {
+        let core = ClientState {
             thread: Rc::clone(thread),
             connection: Connection::new(sink, thread.limits_for(&session)),
             session,
             pipeline: Pipeline::default(),
             in_flight: InFlight::default(),
             retry: Retry::default(),
-            generation: thread.generation(),
+            generation: thread.routing_generation(),
             hash_tags: thread.hash_tags.get(),
-            overtakes: false,
-            share: thread.metrics.clients_memory.share(),
+            bypasses_blocks: false,
+            memory_share: thread.metrics.clients_memory.share(),
             check_memory_at: MEMORY_CHECK_BYTES,
         };
         let waker = RefCell::new(Waker::noop().clone());
-        Rc::new(Self { core: RefCell::new(core), waker, to_flush: Cell::new(false) })
+        Rc::new(Self { core: RefCell::new(core), waker, is_flush_queued: Cell::new(false) })
     }
 
     pub(crate) fn wake(&self) {
@@ -124,7 +124,7 @@ impl Client {
         if core.may_retry() || has_room || core.reply_bytes() > core.check_memory_at {
             self.wake();
         }
-        !core.connection.output.is_empty() && !self.to_flush.replace(true)
+        !core.connection.output.is_empty() && !self.is_flush_queued.replace(true)
     }
 
     /// Adds the command with this sequence number to the slow log.
@@ -148,7 +148,7 @@ impl Client {
     /// Writes the replies that are ready. If more requests are in flight, leaves that to the
     /// client's task, so that replies from several shards share one write.
     pub(crate) fn flush(&self) {
-        self.to_flush.set(false);
+        self.is_flush_queued.set(false);
         let mut core = self.core.borrow_mut();
         let waker = self.waker.borrow();
         if core.in_flight.count() > 0 && !core.connection.awaits_exec {
@@ -157,13 +157,14 @@ impl Client {
         let is_large = core.connection.output.len() >= WAKE_OUTPUT_BYTES;
         core.flush(&mut Context::from_waker(&waker));
         let is_finished = !core.connection.is_open() && core.pipeline.is_empty();
-        if core.connection.is_closed() || is_large || is_finished || core.share.is_counted() {
+        if core.connection.is_closed() || is_large || is_finished || core.memory_share.is_counted()
+        {
             waker.wake_by_ref();
         }
     }
 }
 
-impl Core {
+impl ClientState {
     fn apply_outcome(&mut self, sequence: u64, part: u32, outcome: RequestOutcome) {
         let position = self.pipeline.position_of(sequence);
         let Some(slot) = self.pipeline.slot(position) else { return };
@@ -171,10 +172,10 @@ impl Core {
             RequestOutcome::Reply(reply) => {
                 let writes = slot.writes();
                 let reply = slot.on_reply(part, reply, &mut self.session);
-                if let Some(parked) = slot.take_parked(reply.is_some()) {
+                if let Some(wait) = slot.take_wait_record(reply.is_some()) {
                     self.retry.reset_backoff();
-                    if parked.handoff && writes {
-                        self.thread.metrics.record_write_pause(parked.sent - parked.since);
+                    if wait.includes_handoff && writes {
+                        self.thread.metrics.record_write_pause(wait.last_sent_at - wait.since);
                     }
                 }
                 if let Some(reply) = reply {
@@ -188,7 +189,7 @@ impl Core {
                 if let Some(reply) = slot.requeue(part, &mut self.session) {
                     return self.complete(position, reply);
                 }
-                slot.park(reason, now);
+                slot.record_wait(reason, now);
                 // A command that runs exclusively keeps its client stalled throughout, but must
                 // still back off between attempts.
                 if !self.retry.is_stalled() || slot.is_exclusive() {
@@ -283,7 +284,7 @@ impl Core {
             unread_bytes: self.connection.output.len(),
             must_read: self.has_unread_backlog() && self.is_read_ahead_full(),
         };
-        let reason = match self.share.update(usage, || now, cx.waker()) {
+        let reason = match self.memory_share.update(usage, || now, cx.waker()) {
             Err(excess) => excess.to_string(),
             Ok(_) if self.reply_bytes() > output_bytes_max => {
                 format!("its replies are over the limit of {output_bytes_max} bytes")

@@ -12,7 +12,7 @@ use resp::Command;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::client::{Client, Core, Disconnected, Sink};
+use crate::client::{Client, ClientState, Disconnected, Sink};
 use crate::dispatch::DispatchContext;
 use crate::worker::Worker;
 
@@ -39,7 +39,7 @@ pub(crate) async fn submit_step(request: &Request, worker: &Rc<Worker>) -> Optio
 async fn run_once(
     database: u8,
     worker: &Rc<Worker>,
-    accept: impl FnOnce(&mut Core, &DispatchContext),
+    accept: impl FnOnce(&mut ClientState, &DispatchContext),
 ) -> Option<Bytes> {
     let (sender, reply) = oneshot::channel();
     let client = Client::new(Sink::Once(Some(sender)), &worker.thread);
@@ -103,8 +103,8 @@ fn poll(
             return Poll::Ready(true);
         }
         if core.may_read() {
-            let is_held_up = core.is_paused();
-            if core.connection.poll_read(is_held_up, &core.thread.counters, cx).is_ready() {
+            let is_paused = core.is_paused();
+            if core.connection.poll_read(is_paused, &core.thread.counters, cx).is_ready() {
                 has_read = true;
                 continue;
             }
@@ -130,16 +130,18 @@ fn poll(
 
 /// Returns true if a stalled client should retry now, or the deadline `until` has passed.
 fn poll_timer(
-    core: &Core,
+    core: &ClientState,
     until: Option<Instant>,
     timer: &mut Option<Pin<Box<Sleep>>>,
     cx: &mut Context<'_>,
 ) -> bool {
     let may_retry = core.may_retry();
-    if may_retry && (core.generation != core.thread.generation() || core.retry.due().is_none()) {
+    if may_retry
+        && (core.generation != core.thread.routing_generation() || core.retry.retry_at().is_none())
+    {
         return true;
     }
-    let retry_at = core.retry.due().filter(|_| may_retry);
+    let retry_at = core.retry.retry_at().filter(|_| may_retry);
     let Some(at) = retry_at.into_iter().chain(until).min() else {
         *timer = None;
         return false;

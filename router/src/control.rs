@@ -61,13 +61,13 @@ pub(crate) async fn run(
 async fn follow(mut source: MembershipSource, updates: mpsc::Sender<Update>) {
     let mut known: Option<RingMembership> = None;
     let mut backoff = BACKOFF.0;
-    let mut reported = false;
+    let mut has_logged_error = false;
     loop {
         match source.next(known.as_ref()).await {
-            Ok(None) => (backoff, reported) = (BACKOFF.0, false),
+            Ok(None) => (backoff, has_logged_error) = (BACKOFF.0, false),
             Ok(Some(membership)) => {
-                (backoff, reported) = (BACKOFF.0, false);
-                if is_older(&membership, known.as_ref()) {
+                (backoff, has_logged_error) = (BACKOFF.0, false);
+                if is_stale_or_foreign(&membership, known.as_ref()) {
                     tracing::warn!(
                         epoch = membership.document.epoch,
                         "ignoring a membership from another cluster or an older epoch"
@@ -81,7 +81,7 @@ async fn follow(mut source: MembershipSource, updates: mpsc::Sender<Update>) {
                 }
             }
             Err(error) => {
-                if !std::mem::replace(&mut reported, true) {
+                if !std::mem::replace(&mut has_logged_error, true) {
                     match &known {
                         Some(_) => tracing::warn!(%error, "keeping the last known shards"),
                         None => tracing::warn!(%error, "no shards are known yet"),
@@ -96,7 +96,7 @@ async fn follow(mut source: MembershipSource, updates: mpsc::Sender<Update>) {
     }
 }
 
-fn is_older(membership: &RingMembership, known: Option<&RingMembership>) -> bool {
+fn is_stale_or_foreign(membership: &RingMembership, known: Option<&RingMembership>) -> bool {
     known.is_some_and(|known| {
         known.document.cluster != membership.document.cluster
             || known.document.epoch > membership.document.epoch
@@ -131,7 +131,7 @@ impl TableInputs {
         self.watchers.retain(|(shard, _)| table.shards.contains(shard));
         for shard in table.shards.iter().filter(|shard| shard.incarnation.is_some()) {
             if !self.watchers.iter().any(|(known, _)| known == shard) {
-                let (cluster, config) = (Arc::clone(&table.cluster), Arc::clone(config));
+                let (cluster, config) = (Arc::clone(&table.cluster_id), Arc::clone(config));
                 let task = watcher::watch(shard.clone(), cluster, sender.clone(), config);
                 self.watchers.push((shard.clone(), AbortOnDropHandle::new(spawn_local(task))));
             }

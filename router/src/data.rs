@@ -56,33 +56,33 @@ impl DataThread {
             spawn_local(async move { thread.busy_poll.run(|| thread.now()).await });
         }
         let requests = spawn_local(serve_requests(requests, Rc::clone(&worker)));
-        let mut refusals = ClientRejector::default();
+        let mut rejector = ClientRejector::default();
         let mut acceptor = Acceptor::new(listener);
         let accepting = async {
             loop {
-                admit(acceptor.accept().await.0, &worker, &mut refusals);
+                admit(acceptor.accept().await.0, &worker, &mut rejector);
             }
         };
         tokio::select! {
             () = accepting => {}
             () = drain.signaled() => {}
         }
-        acceptor.into_backlog().for_each(|(stream, _)| admit(stream, &worker, &mut refusals));
+        acceptor.into_backlog().for_each(|(stream, _)| admit(stream, &worker, &mut rejector));
         worker.drain_clients();
         let wait = worker.thread.config.drain_timeout;
         // Busy clients never go idle, so stop reading halfway to let pending commands finish.
-        let (busy, limit) = (Instant::now() + wait / 2, Instant::now() + wait);
-        let end_busy = Rc::clone(&worker);
+        let (stop_reading_at, deadline) = (Instant::now() + wait / 2, Instant::now() + wait);
+        let draining_worker = Rc::clone(&worker);
         spawn_local(async move {
-            tokio::time::sleep_until(busy).await;
-            end_busy.stop_reading_clients();
+            tokio::time::sleep_until(stop_reading_at).await;
+            draining_worker.stop_reading_clients();
         });
         let served = async {
             // The request channel closes when the HTTP server has stopped.
             let _ = requests.await;
             worker.wait_for_clients().await;
         };
-        if tokio::time::timeout_at(limit, served).await.is_err() {
+        if tokio::time::timeout_at(deadline, served).await.is_err() {
             tracing::warn!("the drain timed out with commands still pending");
         }
         // The thread may be shared and outlive the router, so stop our tasks explicitly.
@@ -93,11 +93,11 @@ impl DataThread {
     }
 }
 
-fn admit(stream: TcpStream, worker: &Rc<Worker>, refusals: &mut ClientRejector) {
+fn admit(stream: TcpStream, worker: &Rc<Worker>, rejector: &mut ClientRejector) {
     if worker.thread.register_client() {
         spawn_local(client_task::serve(stream, Rc::clone(worker)));
     } else {
-        refusals.reject(stream, worker.thread.config.clients_max, TOO_MANY_CLIENTS);
+        rejector.reject(stream, worker.thread.config.clients_max, TOO_MANY_CLIENTS);
     }
 }
 

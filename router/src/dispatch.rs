@@ -14,7 +14,7 @@ use shell::rng::{OsRng, Rng as _};
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
-use crate::client::{Client, Core, Slot, Work, enter_database};
+use crate::client::{Client, ClientState, PipelineSlot, Work, tag_with_database};
 use crate::merge::Gather;
 use crate::rename;
 use crate::route::{Route, route};
@@ -35,7 +35,7 @@ pub(crate) struct DispatchContext<'a> {
     pub(crate) now: Instant,
 }
 
-impl Core {
+impl ClientState {
     /// Sends everything that can be sent now.
     pub(crate) fn pump(&mut self, ctx: &DispatchContext) {
         while !self.connection.is_closed() && self.retry_waiting(ctx) && !self.is_full() {
@@ -43,7 +43,7 @@ impl Core {
                 Ok(None) => break,
                 Ok(Some(Decoded::Command(command))) => self.accept(command, ctx),
                 Ok(Some(Decoded::Rejected(refusal))) => {
-                    self.session.refuse_command();
+                    self.session.reject_command();
                     self.push_reply(|out| refusal.encode(out));
                 }
                 Err(error) => {
@@ -57,7 +57,7 @@ impl Core {
 
     /// Queues one step of a rename, which may overtake the commands that wait for that rename.
     pub(crate) fn accept_step(&mut self, request: &Request, ctx: &DispatchContext) {
-        self.overtakes = true;
+        self.bypasses_blocks = true;
         let (hash, [key, _]) = (self.key_hash(), request.keys());
         let (frame, point) = (request.command().into_raw(), hash.point(key));
         let work = Work::One { frame, point, writes: true, multi_key: false, sent: false };
@@ -66,13 +66,13 @@ impl Core {
 
     /// Resends waiting commands if a retry is due. Returns whether new commands may be sent.
     fn retry_waiting(&mut self, ctx: &DispatchContext) -> bool {
-        let changed = self.generation != self.thread.generation();
-        if (self.retry.is_stalled() || changed) && self.in_flight.count() > 0 {
+        let routing_changed = self.generation != self.thread.routing_generation();
+        if (self.retry.is_stalled() || routing_changed) && self.in_flight.count() > 0 {
             self.retry.stall();
             return false;
         }
-        self.generation = self.thread.generation();
-        if changed {
+        self.generation = self.thread.routing_generation();
+        if routing_changed {
             self.retry.reset_backoff();
             let hash_tags = self.thread.hash_tags.get();
             if std::mem::replace(&mut self.hash_tags, hash_tags) != hash_tags {
@@ -82,8 +82,8 @@ impl Core {
         if !self.retry.is_stalled() {
             return true;
         }
-        let due = self.retry.due().is_none_or(|at| at <= ctx.now);
-        if !due && !changed {
+        let is_due = self.retry.retry_at().is_none_or(|at| at <= ctx.now);
+        if !is_due && !routing_changed {
             return false;
         }
         let mut position = 0;
@@ -105,14 +105,14 @@ impl Core {
         let Some(slot) = self.pipeline.slot(position) else { return Attempt::Sent };
         let is_exclusive = slot.is_exclusive();
         // An exclusive command runs alone, so it blocks later commands even after it is sent.
-        let sent = if is_exclusive { Attempt::Blocked } else { Attempt::Sent };
-        if !slot.is_unsent() {
-            return sent;
+        let once_sent = if is_exclusive { Attempt::Blocked } else { Attempt::Sent };
+        if !slot.has_unsent_parts() {
+            return once_sent;
         }
-        if let Some(parked) = &slot.parked
-            && parked.since + slot.timeout(self.thread.retry_timeout()) <= ctx.now
+        if let Some(wait) = &slot.wait
+            && wait.since + slot.timeout(self.thread.retry_timeout()) <= ctx.now
         {
-            let error = parked.reason.error(ctx.now - parked.since);
+            let error = wait.reason.error(ctx.now - wait.since);
             let failed = slot.fail(error, &mut self.session);
             self.retry.reset_backoff();
             if self.connection.write_failed() && failed.is_some() {
@@ -129,9 +129,9 @@ impl Core {
         if self.in_flight.count() > 0 && (is_exclusive || slot.has_conflict(&self.in_flight)) {
             return Attempt::Blocked;
         }
-        let Err(reason) = self.send(position, ctx) else { return sent };
+        let Err(reason) = self.send(position, ctx) else { return once_sent };
         if let Some(slot) = self.pipeline.slot(position) {
-            slot.park(reason, ctx.now);
+            slot.record_wait(reason, ctx.now);
         }
         self.retry.blocked(ctx.now);
         Attempt::Blocked
@@ -238,16 +238,16 @@ impl Core {
     /// If the script lookup at this position has finished, replaces it with the original command or
     /// that command's reply, and returns true.
     pub(crate) fn continue_after_lookup(&mut self, position: usize) -> bool {
-        let lookup = self.pipeline.slot(position).and_then(Slot::take_lookup);
+        let lookup = self.pipeline.slot(position).and_then(PipelineSlot::take_lookup);
         let Some((gather, then)) = lookup else { return false };
         self.thread.scripts.cache_fetched(gather.finish(&mut self.session));
         let work = self.plan(then);
         let Some(slot) = self.pipeline.slot(position) else { return true };
-        slot.parked = None;
+        slot.wait = None;
         match work {
             Ok((database, mut work)) => {
                 if let Work::One { frame, .. } = &mut work {
-                    enter_database(frame, database);
+                    tag_with_database(frame, database);
                 }
                 (slot.database, slot.work) = (database, work);
             }
@@ -262,7 +262,7 @@ impl Core {
 
     fn enqueue(&mut self, database: u8, mut len: usize, mut work: Work, ctx: &DispatchContext) {
         if let Work::One { frame, .. } = &mut work {
-            enter_database(frame, database);
+            tag_with_database(frame, database);
             // Resolving a script may make the frame longer than what the client sent.
             len = frame.len();
         }
@@ -321,15 +321,16 @@ impl Core {
         let Some(slot) = self.pipeline.slot(position) else { return Ok(()) };
         let for_reads = self.in_flight.choose_read_connections(slot.writes());
         let to = |part| Destination { client: Rc::clone(client), sequence, part };
-        let Slot { work, parked, database, .. } = slot;
-        if let Some(parked) = parked {
-            parked.sent = now;
+        let PipelineSlot { work, wait, database, .. } = slot;
+        if let Some(wait) = wait {
+            wait.last_sent_at = now;
         }
         match work {
             Work::Done(_) => Ok(()),
             Work::One { frame, point, writes, sent, .. } => {
-                let upstream = worker.owner(*point, trust_table)?.upstream.link(for_reads);
-                upstream.check(*point, self.overtakes)?;
+                let upstream =
+                    worker.owner(*point, trust_table)?.upstream.connection_for(for_reads);
+                upstream.check(*point, self.bypasses_blocks)?;
                 upstream.send(frame, to(0), *writes, now);
                 *sent = true;
                 self.in_flight.add();
@@ -351,8 +352,8 @@ impl Core {
                         points.for_each(|at| self.in_flight.add_key(at, gather.writes()));
                     }
                     let mut frame = gather.frame(&keys);
-                    enter_database(&mut frame, *database);
-                    upstream.send(&frame, to(gather.sent(keys)), gather.writes(), now);
+                    tag_with_database(&mut frame, *database);
+                    upstream.send(&frame, to(gather.record_sent(keys)), gather.writes(), now);
                     self.in_flight.add();
                 }
                 result
@@ -360,10 +361,10 @@ impl Core {
             Work::Walk(walk) => {
                 while let Some(start) = walk.next_start() {
                     let ResolvedOwner { upstream, range, .. } = worker.owner(start, trust_table)?;
-                    let upstream = upstream.link(for_reads);
+                    let upstream = upstream.connection_for(for_reads);
                     upstream.check_range(&range)?;
                     if let Some((part, mut frame)) = walk.take_chunk(range.last()) {
-                        enter_database(&mut frame, *database);
+                        tag_with_database(&mut frame, *database);
                         upstream.send(&frame, to(part), walk.writes(), now);
                         self.in_flight.add();
                     }
@@ -398,7 +399,7 @@ fn group_by_shard(
         let point = gather.point(key);
         let found = worker.owner(point, trust_table).and_then(
             |ResolvedOwner { shard, upstream, .. }| {
-                let upstream = upstream.link(for_reads);
+                let upstream = upstream.connection_for(for_reads);
                 upstream.check(point, false)?;
                 groups.entry(shard).or_insert_with(|| (upstream, Vec::new())).1.push(key);
                 Ok(())

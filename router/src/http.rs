@@ -132,10 +132,10 @@ pub(crate) async fn serve(
             HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", NO_METHOD)
         })
         .with_state(api);
-    let over = drain.clone();
+    let drain_signal = drain.clone();
     tokio::select! {
-        () = shard_api::serve_writes(listener, routes, drain) => Ok(()),
-        () = async { over.signaled().await; tokio::time::sleep(drain_timeout).await } => {
+        () = shard_api::serve_with_half_close(listener, routes, drain) => Ok(()),
+        () = async { drain_signal.signaled().await; tokio::time::sleep(drain_timeout).await } => {
             tracing::warn!("the drain timed out with HTTP requests still pending");
             Ok(())
         }

@@ -39,7 +39,7 @@ pub(crate) struct Gather {
     /// The keys of each part that was sent.
     parts: Vec<Vec<KeyIndex>>,
     in_flight: usize,
-    applied: usize,
+    n_applied_keys: usize,
     n_reply_bytes: usize,
     sum: i64,
     /// One element per key, if the reply is an array.
@@ -105,7 +105,7 @@ impl Gather {
             points,
             parts: Vec::new(),
             in_flight: 0,
-            applied: 0,
+            n_applied_keys: 0,
             n_reply_bytes: 0,
             sum: 0,
             error: None,
@@ -178,7 +178,7 @@ impl Gather {
     }
 
     /// Records that these keys were sent as one part, and returns the part's number.
-    pub(crate) fn sent(&mut self, keys: Vec<KeyIndex>) -> u32 {
+    pub(crate) fn record_sent(&mut self, keys: Vec<KeyIndex>) -> u32 {
         self.in_flight += 1;
         self.parts.push(keys);
         u32::try_from(self.parts.len() - 1).unwrap_or(u32::MAX)
@@ -219,7 +219,7 @@ impl Gather {
             }
             _ => return merge_error(&mut self.error, UNEXPECTED_REPLY),
         }
-        self.applied += keys.len();
+        self.n_applied_keys += keys.len();
     }
 
     /// Whether every key has a result.
@@ -271,14 +271,14 @@ impl Gather {
 
     /// The suffix for an error that tells the client how much of a write was applied.
     fn note(&self) -> String {
-        if !self.writes() || self.applied == 0 {
+        if !self.writes() || self.n_applied_keys == 0 {
             return String::new();
         }
         let name = match &self.original {
             Original::Command(spec, _) => spec.name.to_ascii_uppercase(),
             Original::Transaction(..) => "EXEC".to_owned(),
         };
-        let (applied, all) = (self.applied, self.points.len());
+        let (applied, all) = (self.n_applied_keys, self.points.len());
         format!(" ({name} was applied to {applied} of its {all} keys; the error concerns the rest)")
     }
 

@@ -10,16 +10,16 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::AsyncWrite;
 
 /// Chunks up to this length are copied, which is cheaper than another entry in a `writev`.
-const MAX_COPY: usize = 8 * 1024;
+const MAX_COPY_BYTES: usize = 8 * 1024;
 /// The coalescing buffer is sealed at this length, so that memory is freed as it is written.
-const MAX_GATHER: usize = 64 * 1024;
+const MAX_TAIL_BYTES: usize = 64 * 1024;
 /// Maximum number of slices in one `writev`.
 const MAX_SLICES: usize = 16;
 
 /// A queue of bytes waiting to be written.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
-    closed: VecDeque<Bytes>,
+    sealed: VecDeque<Bytes>,
     tail: BytesMut,
     len: usize,
 }
@@ -35,13 +35,13 @@ impl Output {
 
     /// Appends a chunk, without copying it if it is large.
     pub(crate) fn push(&mut self, chunk: &Bytes) {
-        let is_long = chunk.len() > MAX_COPY;
-        if is_long || self.tail.len() + chunk.len() > MAX_GATHER {
-            self.close_tail();
+        let is_long = chunk.len() > MAX_COPY_BYTES;
+        if is_long || self.tail.len() + chunk.len() > MAX_TAIL_BYTES {
+            self.seal_tail();
         }
         self.len += chunk.len();
         if is_long {
-            self.closed.push_back(chunk.clone());
+            self.sealed.push_back(chunk.clone());
         } else {
             self.tail.extend_from_slice(chunk);
         }
@@ -49,8 +49,8 @@ impl Output {
 
     /// Lets `writer` append directly to the coalescing buffer.
     pub(crate) fn write(&mut self, writer: impl FnOnce(&mut BytesMut)) {
-        if self.tail.len() > MAX_GATHER {
-            self.close_tail();
+        if self.tail.len() > MAX_TAIL_BYTES {
+            self.seal_tail();
         }
         let before = self.tail.len();
         writer(&mut self.tail);
@@ -61,7 +61,7 @@ impl Output {
     pub(crate) fn advance(&mut self, mut n: usize) {
         self.len -= n;
         while n > 0 {
-            let Some(front) = self.closed.front_mut() else {
+            let Some(front) = self.sealed.front_mut() else {
                 self.tail.advance(n);
                 break;
             };
@@ -70,7 +70,7 @@ impl Output {
                 break;
             }
             n -= front.len();
-            self.closed.pop_front();
+            self.sealed.pop_front();
         }
         if self.len == 0 {
             self.tail.clear();
@@ -78,7 +78,7 @@ impl Output {
     }
 
     pub(crate) fn clear(&mut self) {
-        self.closed.clear();
+        self.sealed.clear();
         self.tail.clear();
         self.len = 0;
     }
@@ -113,7 +113,7 @@ impl Output {
 
     /// Iterates over the queued chunks in order.
     pub(crate) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
-        self.closed.iter().map(|chunk| &chunk[..]).chain([&self.tail[..]])
+        self.sealed.iter().map(|chunk| &chunk[..]).chain([&self.tail[..]])
     }
 
     /// Fills `slices` from the front of the queue, and returns how many were filled.
@@ -128,9 +128,9 @@ impl Output {
         n
     }
 
-    fn close_tail(&mut self) {
+    fn seal_tail(&mut self) {
         if !self.tail.is_empty() {
-            self.closed.push_back(self.tail.split().freeze());
+            self.sealed.push_back(self.tail.split().freeze());
         }
     }
 }

@@ -50,7 +50,7 @@ pub(crate) enum Owner {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Table {
     /// The cluster ID from the ring document; empty before the first membership arrives.
-    pub(crate) cluster: Arc<str>,
+    pub(crate) cluster_id: Arc<str>,
     pub(crate) ring_epoch: Epoch,
     pub(crate) hash_tags: HashTags,
     /// The shards, sorted by name.
@@ -118,7 +118,7 @@ impl Table {
             claimed.chain(expected_owners(document, &unclaimed, &shards)).collect();
         owners.sort_unstable_by_key(|(range, _)| range.start());
         Self {
-            cluster: document.cluster.as_str().into(),
+            cluster_id: document.cluster.as_str().into(),
             ring_epoch: document.epoch,
             hash_tags: document.hash_tags(),
             shards,
@@ -140,8 +140,8 @@ impl Table {
 
     /// Whether both tables route every command identically.
     pub(crate) fn has_same_routes(&self, other: &Self) -> bool {
-        (&self.cluster, self.hash_tags, &self.shards, &self.owners)
-            == (&other.cluster, other.hash_tags, &other.shards, &other.owners)
+        (&self.cluster_id, self.hash_tags, &self.shards, &self.owners)
+            == (&other.cluster_id, other.hash_tags, &other.shards, &other.owners)
     }
 
     /// The points that some shard claims.

@@ -35,7 +35,7 @@ pub(crate) struct Thread {
     pub(crate) scripts: SharedScripts,
     pub(crate) busy_poll: BusyPoll,
     pub(crate) stall_clock: StallClock,
-    generation: Cell<u64>,
+    routing_generation: Cell<u64>,
     /// The hash tag setting of the newest table.
     pub(crate) hash_tags: Cell<HashTags>,
     /// Whether all shards support databases other than 0, which older releases do not.
@@ -62,7 +62,7 @@ impl Thread {
             scripts,
             busy_poll: BusyPoll::default(),
             stall_clock: StallClock::start_at(Instant::now()),
-            generation: Cell::new(0),
+            routing_generation: Cell::new(0),
             hash_tags: Cell::new(HashTags::On),
             supports_databases: Cell::new(true),
             next_client: Cell::new(0),
@@ -76,14 +76,14 @@ impl Thread {
     }
 
     /// A counter that increases whenever routing changes.
-    pub(crate) fn generation(&self) -> u64 {
-        self.generation.get()
+    pub(crate) fn routing_generation(&self) -> u64 {
+        self.routing_generation.get()
     }
 
     /// Signals a routing change. Each client then waits for its requests in flight before it sends
     /// more.
     pub(crate) fn reroute(&self) {
-        self.generation.set(self.generation.get() + 1);
+        self.routing_generation.set(self.routing_generation.get() + 1);
     }
 
     /// The decoder limits for a client, which are tighter before it authenticates.

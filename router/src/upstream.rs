@@ -38,7 +38,7 @@ const MAX_ROUNDS: usize = 8;
 /// A connection from one data thread to one shard, which reconnects when it fails.
 pub(crate) struct Upstream {
     shard: ShardInfo,
-    cluster: Arc<str>,
+    cluster_id: Arc<str>,
     thread: Rc<Thread>,
     queue: RefCell<Queue>,
     waker: RefCell<Option<Waker>>,
@@ -54,7 +54,7 @@ pub(crate) struct Upstream {
     /// A second connection, opened if the shard acknowledges writes only after fsync. Replies
     /// arrive in command order, so a read behind another client's write would also wait for the
     /// disk. Clients with only reads in flight use this connection instead.
-    reads: RefCell<Option<Rc<Self>>>,
+    read_connection: RefCell<Option<Rc<Self>>>,
     /// Whether this is the read connection of another `Upstream`.
     is_for_reads: bool,
 }
@@ -63,13 +63,13 @@ impl Upstream {
     /// Spawns the connection task. Must be called inside a `LocalSet`.
     pub(crate) fn start(
         shard: ShardInfo,
-        cluster: Arc<str>,
+        cluster_id: Arc<str>,
         thread: Rc<Thread>,
         is_for_reads: bool,
     ) -> Rc<Self> {
         let upstream = Rc::new(Self {
             shard,
-            cluster,
+            cluster_id,
             queue: RefCell::new(Queue::new(thread.now())),
             thread,
             waker: RefCell::default(),
@@ -78,7 +78,7 @@ impl Upstream {
             has_moved: Cell::new(false),
             timed_out: Cell::new(false),
             to_flush: RefCell::default(),
-            reads: RefCell::default(),
+            read_connection: RefCell::default(),
             is_for_reads,
         });
         tokio::task::spawn_local(Rc::clone(&upstream).run());
@@ -98,22 +98,23 @@ impl Upstream {
     pub(crate) fn is_finished(&self) -> bool {
         let is_finished =
             self.retired.get() && !self.connected.get() && self.queue.borrow().is_empty();
-        is_finished && self.reads.borrow().as_ref().is_none_or(|reads| reads.is_finished())
+        is_finished
+            && self.read_connection.borrow().as_ref().is_none_or(|reads| reads.is_finished())
     }
 
     /// Returns the read connection if it is requested and connected, and otherwise this one.
-    pub(crate) fn link(self: Rc<Self>, for_reads: bool) -> Rc<Self> {
+    pub(crate) fn connection_for(self: Rc<Self>, for_reads: bool) -> Rc<Self> {
         if !for_reads {
             return self;
         }
-        let reads = self.reads.borrow().clone();
+        let reads = self.read_connection.borrow().clone();
         reads.filter(|reads| reads.is_connected()).unwrap_or(self)
     }
 
     /// Fails if a command on this point must wait. A rename step may bypass refused ranges.
     #[inline]
-    pub(crate) fn check(&self, point: Point, overtakes: bool) -> Result<(), WaitReason> {
-        self.admit(|queue| queue.blocks_point(point) && (!overtakes || queue.is_leaving()))
+    pub(crate) fn check(&self, point: Point, bypasses_blocks: bool) -> Result<(), WaitReason> {
+        self.admit(|queue| queue.blocks_point(point) && (!bypasses_blocks || queue.is_leaving()))
     }
 
     /// Fails if a command on this range must wait.
@@ -125,7 +126,11 @@ impl Upstream {
     fn admit(&self, is_blocked: impl FnOnce(&Queue) -> bool) -> Result<(), WaitReason> {
         let queue = self.queue.borrow();
         if is_blocked(&queue) {
-            return Err(if queue.is_leaving() { WaitReason::Lost } else { WaitReason::Frozen });
+            return Err(if queue.is_leaving() {
+                WaitReason::ConnectionLost
+            } else {
+                WaitReason::Frozen
+            });
         }
         if queue.output().len() >= self.thread.config.upstream_queue_bytes_max {
             return Err(WaitReason::Busy(self.shard.name.to_string()));
@@ -142,7 +147,7 @@ impl Upstream {
 
     /// Stops reconnecting because the shard has moved or left. Requests already sent may finish.
     pub(crate) fn retire(&self, has_moved: bool) {
-        if let Some(reads) = &*self.reads.borrow() {
+        if let Some(reads) = &*self.read_connection.borrow() {
             reads.retire(has_moved);
         }
         self.retired.set(true);
@@ -155,7 +160,7 @@ impl Upstream {
 
     /// Fails requests that waited too long for a connection, and closes an unresponsive connection.
     pub(crate) fn check_timeouts(&self, now: Instant) {
-        if let Some(reads) = &*self.reads.borrow() {
+        if let Some(reads) = &*self.read_connection.borrow() {
             reads.check_timeouts(now);
         }
         let wait =
@@ -190,15 +195,15 @@ impl Upstream {
     async fn run(self: Rc<Self>) {
         let Thread { config, .. } = &*self.thread;
         let mut backoff = BACKOFF.0;
-        let mut reported = false;
+        let mut has_logged_error = false;
         while !self.retired.get() {
             let (token, limits) = (config.access.token.as_ref(), self.thread.reply_limits());
-            let connecting = ShardConnection::open(&self.shard, &self.cluster, token, limits);
+            let connecting = ShardConnection::open(&self.shard, &self.cluster_id, token, limits);
             match timeout(config.shard_timeout, connecting).await {
                 // Retiring has already handed the queued requests back to their clients.
                 Ok(Ok(_)) if self.retired.get() => break,
                 Ok(Ok(connection)) => {
-                    (backoff, reported) = (BACKOFF.0, false);
+                    (backoff, has_logged_error) = (BACKOFF.0, false);
                     self.on_connected(&connection);
                     let end = self.drive(connection).await;
                     self.connected.set(false);
@@ -211,7 +216,7 @@ impl Upstream {
                     self.on_disconnected();
                 }
                 failed => {
-                    if !std::mem::replace(&mut reported, true) {
+                    if !std::mem::replace(&mut has_logged_error, true) {
                         let error = match failed {
                             Ok(Err(error)) => error.to_string(),
                             _ => "timed out".to_owned(),
@@ -234,16 +239,22 @@ impl Upstream {
         self.queue.borrow_mut().made_progress(self.thread.now());
         if self.is_for_reads {
             self.thread.reroute();
-        } else if connection.welcome.replies_after_fsync && self.reads.borrow().is_none() {
-            let (cluster, thread) = (Arc::clone(&self.cluster), Rc::clone(&self.thread));
-            self.reads.replace(Some(Self::start(self.shard.clone(), cluster, thread, true)));
+        } else if connection.welcome.replies_after_fsync && self.read_connection.borrow().is_none()
+        {
+            let (cluster, thread) = (Arc::clone(&self.cluster_id), Rc::clone(&self.thread));
+            self.read_connection.replace(Some(Self::start(
+                self.shard.clone(),
+                cluster,
+                thread,
+                true,
+            )));
         }
     }
 
     /// Whether the connection has no more work and can be closed.
     fn is_done(&self) -> bool {
         let queue = self.queue.borrow();
-        queue.is_over() || (queue.is_empty() && (self.retired.get() || queue.is_leaving()))
+        queue.has_received_bye() || (queue.is_empty() && (self.retired.get() || queue.is_leaving()))
     }
 
     async fn drive(&self, mut connection: ShardConnection) -> io::Result<()> {
@@ -309,9 +320,9 @@ impl Upstream {
             if reply.starts_with(b">") {
                 let mut queue = self.queue.borrow_mut();
                 if &reply[..] == BYE {
-                    queue.end();
+                    queue.on_bye();
                 } else {
-                    queue.leave();
+                    queue.on_leaving();
                 }
                 continue;
             }
@@ -356,14 +367,14 @@ impl Upstream {
                 self.thread.counters.outcomes_unknown.add(1);
                 RequestOutcome::Reply(error_replies::outcome_unknown(&self.shard.name))
             } else if retryable {
-                RequestOutcome::Retry(WaitReason::Lost)
+                RequestOutcome::Retry(WaitReason::ConnectionLost)
             } else {
                 RequestOutcome::Reply(error_replies::reply_lost(&self.shard.name))
             };
             self.finish(request, outcome);
         }
         for request in lost.unsent {
-            self.finish(request, RequestOutcome::Retry(WaitReason::Lost));
+            self.finish(request, RequestOutcome::Retry(WaitReason::ConnectionLost));
         }
         self.flush_clients();
     }

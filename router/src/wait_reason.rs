@@ -18,7 +18,7 @@ pub(crate) enum WaitReason {
     /// The queue to the named shard is full.
     Busy(String),
     /// The connection was lost before the command was sent, or before a read got its reply.
-    Lost,
+    ConnectionLost,
 }
 
 impl From<RangeRefusal> for WaitReason {
@@ -51,7 +51,7 @@ impl WaitReason {
             }
             Self::Unowned(None) => "no shard serves the key's range".to_owned(),
             Self::Busy(shard) => format!("shard {shard} is overloaded"),
-            Self::Lost => "the connection to the key's shard was lost".to_owned(),
+            Self::ConnectionLost => "the connection to the key's shard was lost".to_owned(),
         };
         let remedy = match self {
             Self::Unowned(_) => "; if this persists, check the cluster's status",

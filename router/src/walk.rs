@@ -32,8 +32,8 @@ pub(crate) struct Walk {
     todo: Vec<RingRange>,
     /// The chunks in flight, by number.
     chunks: BTreeMap<u32, RingRange>,
-    started: u32,
-    completed: usize,
+    next_chunk_number: u32,
+    n_completed: usize,
     keys: Vec<Value>,
     keys_bytes: usize,
     count: i64,
@@ -55,8 +55,8 @@ impl Walk {
             kind,
             todo: todo.into_iter().collect(),
             chunks: BTreeMap::new(),
-            started: 0,
-            completed: 0,
+            next_chunk_number: 0,
+            n_completed: 0,
             keys: Vec::new(),
             keys_bytes: 0,
             count: 0,
@@ -129,7 +129,7 @@ impl Walk {
                 MAX_CHUNKS_IN_FLIGHT
             }
         };
-        if self.chunks.len() >= max_in_flight || self.is_satisfied() {
+        if self.chunks.len() >= max_in_flight || self.can_stop_early() {
             return None;
         }
         self.todo.last().map(RingRange::start)
@@ -141,8 +141,8 @@ impl Walk {
         let todo = self.todo.pop()?;
         let chunk = RingRange::new(todo.start(), todo.last().min(range_last))?;
         self.todo.extend(chunk.last().next().and_then(|start| RingRange::new(start, todo.last())));
-        let number = self.started;
-        self.started += 1;
+        let number = self.next_chunk_number;
+        self.next_chunk_number += 1;
         self.chunks.insert(number, chunk);
         Some((number, self.frame(chunk)))
     }
@@ -162,7 +162,7 @@ impl Walk {
     /// Records a shard's reply to a chunk.
     pub(crate) fn on_reply(&mut self, number: u32, reply: &Bytes) {
         let Some(chunk) = self.chunks.remove(&number) else { return };
-        self.completed += 1;
+        self.n_completed += 1;
         let value = match Value::parse(reply) {
             Ok(Value::Error(error)) => return self.fail(error),
             parsed => parsed.ok(),
@@ -202,7 +202,7 @@ impl Walk {
     /// A value that changes whenever the first outstanding chunk completes.
     pub(crate) fn progress(&self) -> u128 {
         if let WalkKind::Scan { .. } | WalkKind::RandomKey = self.kind {
-            return self.completed as u128;
+            return self.n_completed as u128;
         }
         let first = self.chunks.values().chain(&self.todo).map(RingRange::start).min();
         first.map_or(u128::MAX, |point| point.0)
@@ -210,7 +210,7 @@ impl Walk {
 
     /// Whether no chunk is in flight or remains to be sent.
     pub(crate) fn is_done(&self) -> bool {
-        self.chunks.is_empty() && (self.todo.is_empty() || self.is_satisfied())
+        self.chunks.is_empty() && (self.todo.is_empty() || self.can_stop_early())
     }
 
     pub(crate) fn finish(self) -> Value {
@@ -249,7 +249,7 @@ impl Walk {
     }
 
     /// Whether the walk can stop before it has covered the whole ring.
-    fn is_satisfied(&self) -> bool {
+    fn can_stop_early(&self) -> bool {
         if self.error.is_some() {
             return true;
         }
@@ -259,7 +259,7 @@ impl Walk {
                 // A chunk may end between keys that share a cursor; continue until it advances.
                 let rest = self.todo.last();
                 let moved = rest.is_none_or(|range| cursor_at(range.start().0) > *cursor);
-                let enough = self.keys.len() >= *count || self.completed >= MAX_SCAN_CHUNKS;
+                let enough = self.keys.len() >= *count || self.n_completed >= MAX_SCAN_CHUNKS;
                 moved && enough
             }
             WalkKind::Keys { .. } | WalkKind::Count | WalkKind::Flush { .. } => false,

@@ -85,13 +85,14 @@ impl Worker {
             return;
         }
         let mut old = self.upstreams.take();
-        let same_cluster = self.table.borrow().cluster == table.cluster;
+        let same_cluster = self.table.borrow().cluster_id == table.cluster_id;
         let upstreams = table.shards.iter().map(|shard| {
             let known = old.iter().position(|upstream| same_cluster && upstream.shard() == shard);
             match known {
                 Some(position) => old.swap_remove(position),
                 None => {
-                    let (cluster, thread) = (Arc::clone(&table.cluster), Rc::clone(&self.thread));
+                    let (cluster, thread) =
+                        (Arc::clone(&table.cluster_id), Rc::clone(&self.thread));
                     Upstream::start(shard.clone(), cluster, thread, false)
                 }
             }

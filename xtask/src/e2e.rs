@@ -37,9 +37,9 @@ const RELEASES: [Release; 2] = [
 /// The cargo arguments that select the test program.
 const SUITE: [&str; 2] = ["--test", "kubernetes"];
 /// The argument that runs the replication tests at full size, one at a time.
-const LONG: &str = "--long";
+const LONG_FLAG: &str = "--long";
 /// If this variable is set, a missing Kubernetes cluster is an error instead of a reason to skip.
-const REQUIRED: &str = "RINGKV_REQUIRE_KUBERNETES";
+const REQUIRED_VARIABLE: &str = "RINGKV_REQUIRE_KUBERNETES";
 const THREADS: &str = "--test-threads=3";
 /// Must match the user in the Containerfile.
 const USER: &str = "65532:65532";
@@ -62,7 +62,7 @@ struct Release {
     commit: &'static str,
     /// The test that upgrades from this release, as a path within the `scenarios` module.
     scenario: &'static str,
-    /// Whether only a run with [`LONG`] upgrades from it.
+    /// Whether only a run with [`LONG_FLAG`] upgrades from it.
     needs_long: bool,
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn stages(options: Options) -> anyhow::Result<()> {
 
 fn scenarios(mut report: Report, options: Options, args: &[String]) -> anyhow::Result<()> {
     let mut names = Vec::from(RELEASES.map(|release| release.scenario));
-    names.extend(args.iter().map(String::as_str).filter(|word| *word != LONG));
+    names.extend(args.iter().map(String::as_str).filter(|word| *word != LONG_FLAG));
     report.call("scenario names", || {
         filters::require_matches(options.build().tests(options, &SUITE), &names)
     })?;
@@ -102,7 +102,10 @@ pub(crate) fn can_run() -> anyhow::Result<bool> {
     if !has_external_cluster()
         && let Err(reason) = cluster::can_run()
     {
-        ensure!(env::var_os(REQUIRED).is_none(), "{REQUIRED} is set, but {reason}");
+        ensure!(
+            env::var_os(REQUIRED_VARIABLE).is_none(),
+            "{REQUIRED_VARIABLE} is set, but {reason}"
+        );
         println!("\nskipped: the tests on Kubernetes; KUBECONFIG is not set, and {reason}");
         return Ok(false);
     }
@@ -161,7 +164,7 @@ fn pack(build: Build) -> anyhow::Result<Vec<PathBuf>> {
 
 /// The releases that the selected scenarios upgrade from.
 fn releases(args: &[String]) -> impl Iterator<Item = Release> {
-    let (long, args): (Vec<_>, Vec<_>) = args.iter().partition(|word| *word == LONG);
+    let (long, args): (Vec<_>, Vec<_>) = args.iter().partition(|word| *word == LONG_FLAG);
     RELEASES.into_iter().filter(move |release| {
         let test = format!("scenarios::{}", release.scenario);
         (!release.needs_long || !long.is_empty())
@@ -249,10 +252,10 @@ fn tests(
     report.call("applications", || {
         output_of(Command::new("sh").arg(script).current_dir(applications)).map(drop)
     })?;
-    let (long, args): (Vec<_>, Vec<_>) = args.iter().partition(|word| *word == LONG);
+    let (long, args): (Vec<_>, Vec<_>) = args.iter().partition(|word| *word == LONG_FLAG);
     let mut command = options.build().tests(options, &SUITE);
     command.args(["--", "--nocapture", if long.is_empty() { THREADS } else { "--test-threads=1" }]);
-    command.args(args).env(REQUIRED, "1");
+    command.args(args).env(REQUIRED_VARIABLE, "1");
     if !long.is_empty() {
         command.env("RINGKV_LONG", "1");
     }

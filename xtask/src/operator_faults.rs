@@ -8,9 +8,9 @@ use anyhow::bail;
 use cluster::ControlPlane;
 use stages::{Options, Report, release, root};
 
-const FAULTS: &str = "operator under faults";
+const FAULTS_STAGE: &str = "operator under faults";
 /// The variable that names the program under test.
-const PROGRAM: &str = "RINGKV_BIN";
+const PROGRAM_VARIABLE: &str = "RINGKV_BIN";
 /// The cases that CI runs.
 const SHORT_RUN: [&str; 9] = [
     "create/crash-before.5",
@@ -30,14 +30,14 @@ const SHORT_RUN: [&str; 9] = [
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     cluster::can_run_without_nodes()?;
     let mut report = Report::default();
-    let options = Options { full: env::var_os(PROGRAM).is_none(), ..Options::default() };
+    let options = Options { full: env::var_os(PROGRAM_VARIABLE).is_none(), ..Options::default() };
     if options.full {
         release::build(&mut report, options)?;
     }
     if args.is_empty() {
         on_control_plane(&mut report, options, &selection(Options::full()))?;
     } else {
-        on_control_plane(&mut report, options, &[(FAULTS, args.to_vec())])?;
+        on_control_plane(&mut report, options, &[(FAULTS_STAGE, args.to_vec())])?;
     }
     report.finish();
     Ok(())
@@ -61,10 +61,10 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
 /// restarts.
 fn selection(options: Options) -> Vec<(&'static str, Vec<String>)> {
     if !options.full {
-        return vec![(FAULTS, SHORT_RUN.map(str::to_owned).into())];
+        return vec![(FAULTS_STAGE, SHORT_RUN.map(str::to_owned).into())];
     }
     vec![
-        (FAULTS, Vec::new()),
+        (FAULTS_STAGE, Vec::new()),
         (
             "operator restarts, and every field changed and reverted",
             ["--restarts=30", "--sweep"].map(str::to_owned).into(),
@@ -94,6 +94,6 @@ fn on_control_plane(
 fn test(options: Options, plane: &ControlPlane) -> Command {
     let mut command = options.build().tests(options, &["--test", "operator"]);
     command.arg("--").env("KUBECONFIG", plane.kubeconfig());
-    command.envs(env::var_os(PROGRAM).map(|program| (PROGRAM, program)));
+    command.envs(env::var_os(PROGRAM_VARIABLE).map(|program| (PROGRAM_VARIABLE, program)));
     command
 }

@@ -42,7 +42,7 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     let (mut built, mut missed) = (BTreeMap::new(), Vec::new());
     let is_chosen = |bug: &&Bug| bugs.is_empty() || bugs.iter().any(|name| name == bug.name());
     for bug in Bug::ALL.iter().filter(is_chosen) {
-        for tier in tiers::catchers(*bug) {
+        for tier in tiers::required_tiers(*bug) {
             if !built.contains_key(tier) {
                 built.insert(*tier, cell::build(*tier)?);
             }

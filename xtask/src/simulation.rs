@@ -18,7 +18,7 @@ const JOBS: u64 = 2;
 /// CPU time limit per seed, in seconds. Seeds run at low priority alongside other tests, so the
 /// wall-clock limit is much longer and only catches deadlocks.
 const SEED_CPU_LIMIT: &str = "--cpu=120";
-const SEED_SECONDS: &str = "1800";
+const SEED_TIMEOUT_SECONDS: &str = "1800";
 /// A campaign stops after this many failures.
 const MAX_FAILURES: usize = 5;
 /// The campaign that CI runs.
@@ -53,7 +53,7 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
     report.call("simulation", || run_campaign(campaign))
 }
 
-fn sim() -> PathBuf {
+fn simulation_dir() -> PathBuf {
     root().join("testing/simulation")
 }
 
@@ -62,8 +62,8 @@ fn sim() -> PathBuf {
 fn build(options: Options) -> anyhow::Result<()> {
     for subcommand in ["build", "test"] {
         let mut command = cargo(options, subcommand);
-        command.env("CARGO_TARGET_DIR", sim().join("target"));
-        let status = command.arg("--quiet").current_dir(sim()).status()?;
+        command.env("CARGO_TARGET_DIR", simulation_dir().join("target"));
+        let status = command.arg("--quiet").current_dir(simulation_dir()).status()?;
         ensure!(status.success(), "`cargo {subcommand}` in testing/simulation failed");
     }
     Ok(())
@@ -71,7 +71,7 @@ fn build(options: Options) -> anyhow::Result<()> {
 
 fn run_campaign(campaign: Campaign) -> anyhow::Result<()> {
     let started = Instant::now();
-    let program = sim().join("target/debug/ringkv-sim");
+    let program = simulation_dir().join("target/debug/ringkv-sim");
     let (next, totals) = (AtomicU64::new(0), Mutex::new(Totals::default()));
     std::thread::scope(|scope| {
         for _ in 0..JOBS {
@@ -123,7 +123,7 @@ struct SeedReport {
 
 fn run_seed(program: &Path, seed: u64) -> Result<SeedReport, String> {
     let output = Command::new("timeout")
-        .args(["--signal=KILL", SEED_SECONDS, "prlimit", SEED_CPU_LIMIT])
+        .args(["--signal=KILL", SEED_TIMEOUT_SECONDS, "prlimit", SEED_CPU_LIMIT])
         .arg(program)
         .args(["--seed", &seed.to_string()])
         .stdin(Stdio::null())
@@ -141,8 +141,8 @@ fn run_seed(program: &Path, seed: u64) -> Result<SeedReport, String> {
 struct Totals {
     seeds: u64,
     /// The counters summed over all seeds.
-    all: SeedReport,
-    twice: u64,
+    sums: SeedReport,
+    n_reproduced: u64,
     failures: Vec<String>,
 }
 
@@ -162,16 +162,16 @@ impl Totals {
             self.fail(seed, violation);
         }
         match second_run {
-            Some(Ok(second_run)) if second_run.trace == outcome.trace => self.twice += 1,
+            Some(Ok(second_run)) if second_run.trace == outcome.trace => self.n_reproduced += 1,
             Some(Ok(_)) => self.fail(seed, "two runs of the seed produced different traces"),
             Some(Err(error)) => self.fail(seed, &error),
             None => {}
         }
-        self.all.operations += outcome.operations;
-        self.all.errors += outcome.errors;
-        self.all.scales += outcome.scales;
-        self.all.faults += outcome.faults;
-        self.all.simulated_ms += outcome.simulated_ms;
+        self.sums.operations += outcome.operations;
+        self.sums.errors += outcome.errors;
+        self.sums.scales += outcome.scales;
+        self.sums.faults += outcome.faults;
+        self.sums.simulated_ms += outcome.simulated_ms;
     }
 
     fn fail(&mut self, seed: u64, why: &str) {
@@ -182,14 +182,14 @@ impl Totals {
     }
 
     fn summary(&self) -> String {
-        let SeedReport { operations, errors, scales, faults, simulated_ms, .. } = self.all;
+        let SeedReport { operations, errors, scales, faults, simulated_ms, .. } = self.sums;
         let hours = Duration::from_millis(simulated_ms).as_secs_f64() / 3_600.0;
         format!(
             "{} seeds, {operations} operations ({errors} refused or uncertain), {scales} scale \
              changes, {faults} faults, {hours:.1} simulated hours, {} seeds reproduced, {} \
              violations",
             self.seeds,
-            self.twice,
+            self.n_reproduced,
             self.failures.len()
         )
     }

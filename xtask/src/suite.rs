@@ -91,18 +91,18 @@ fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> 
     // Built now, because cargo lets only one command use a target directory at a time.
     let suites = ["--no-run", "--test", "kubernetes", "--test", "foreign", "--test", "operator"];
     report.run("build of the other suites", &mut options.build().tests(options, &suites))?;
-    let mut waiting: Vec<BackgroundStage> = Vec::new();
+    let mut background_stages: Vec<BackgroundStage> = Vec::new();
     if e2e::can_run()? {
         // The cluster has deadlines to meet. Without root, `nice` leaves the priority unchanged.
         let mut nice = Command::new("nice");
         nice.args(["-n", "-10"]).arg(env::current_exe()?);
-        waiting.push(report.start_in_background(
+        background_stages.push(report.start_in_background(
             "tests on Kubernetes",
             &mut subtask(nice, "kubernetes", options),
         )?);
     }
     let mut faults = subtask(Command::new(env::current_exe()?), "faults", options);
-    waiting.push(report.start_in_background("tests under faults", &mut faults)?);
+    background_stages.push(report.start_in_background("tests under faults", &mut faults)?);
     // This fails harmlessly if the priority is already lower.
     let _ = rustix::process::setpriority_process(None, CPU_BOUND_NICE);
     simulation::stages(report, options)?;
@@ -111,7 +111,7 @@ fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> 
         planted::stages(report)?;
         instructions::stages(report, options)?;
     }
-    waiting.into_iter().try_for_each(|stage| report.wait_for(stage))?;
+    background_stages.into_iter().try_for_each(|stage| report.wait_for(stage))?;
     // Run last: alongside the test cluster, hundreds of cases starve the API server of CPU, and
     // operators lose their leases.
     if options.full { operator_faults::stages(report, options) } else { Ok(()) }

@@ -40,7 +40,7 @@ impl Cluster {
         let [resp, http] = free_ports().map_err(Failure::unavailable)?;
         let mut cluster = Self::spawn(shards, durability, resp, http)?;
         let client = ClusterClient::new(&net::http::url_of(format_args!("127.0.0.1:{http}")))?;
-        let serves = async {
+        let ready = async {
             loop {
                 if let Ok(response) = client.status("/status?count=false").await
                     && response.status.shards.len() == usize::from(shards)
@@ -53,9 +53,9 @@ impl Cluster {
             }
         };
         tokio::select! {
-            () = serves => Ok(cluster),
-            status = cluster.process.wait() => Err(cluster.failed("exited", status.ok())),
-            () = sleep(READY_TIMEOUT) => Err(cluster.failed("did not become ready in time", None)),
+            () = ready => Ok(cluster),
+            status = cluster.process.wait() => Err(cluster.failure_with_output("exited", status.ok())),
+            () = sleep(READY_TIMEOUT) => Err(cluster.failure_with_output("did not become ready in time", None)),
         }
     }
 
@@ -102,12 +102,12 @@ impl Cluster {
         }
         match timeout(STOP_TIMEOUT, self.process.wait()).await {
             Ok(Ok(status)) if status.success() => Ok(()),
-            Ok(status) => Err(self.failed("did not shut down cleanly", status.ok())),
-            Err(_) => Err(self.failed("did not shut down in time", None)),
+            Ok(status) => Err(self.failure_with_output("did not shut down cleanly", status.ok())),
+            Err(_) => Err(self.failure_with_output("did not shut down in time", None)),
         }
     }
 
-    fn failed(&self, what: &str, status: Option<ExitStatus>) -> Failure {
+    fn failure_with_output(&self, what: &str, status: Option<ExitStatus>) -> Failure {
         let status = status.map_or_else(String::new, |status| format!(" ({status})"));
         let text = fs::read_to_string(self.directory.path().join("output")).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();

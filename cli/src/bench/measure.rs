@@ -146,15 +146,20 @@ async fn run(args: &RunArgs, plan: &Plan, title: &str) -> Result<RunResult, Fail
         Some(url) => Some(watch::connect(url, plan.password_file.as_deref()).await?),
         None => None,
     };
-    let seen = RefCell::new(Vec::new());
+    let handoff_samples = RefCell::new(Vec::new());
     let mut outcome = tokio::select! {
         outcome = bench::run(plan, clock, Arc::clone(&progress)) => outcome.map_err(failure)?,
         never = view::show(title, plan, &progress) => match never {},
-        never = watch::poll_handoffs(watched.as_ref(), clock, &seen) => match never {},
+        never = watch::poll_handoffs(watched.as_ref(), clock, &handoff_samples) => match never {},
     };
     if let Some(interval) = plan.interval {
         let started = outcome.started;
-        timeline::mark_handoffs(&mut outcome.timeline, interval, started, &seen.borrow());
+        timeline::mark_handoffs(
+            &mut outcome.timeline,
+            interval,
+            started,
+            &handoff_samples.borrow(),
+        );
     }
     Ok(outcome)
 }

@@ -18,16 +18,16 @@ const TEMPLATE: &str = "{prefix} [{bar:30}] {wide_msg}";
 pub(super) async fn show(title: &str, plan: &Plan, progress: &Progress) -> Infallible {
     let console = Console::new();
     let bar = console.is_terminal().then(|| console.bar(TEMPLATE).with_prefix(title.to_owned()));
-    let every = if bar.is_some() { DRAW_INTERVAL } else { LINE_INTERVAL };
+    let interval = if bar.is_some() { DRAW_INTERVAL } else { LINE_INTERVAL };
     let mut started = (Phase::Connecting, Instant::now());
     loop {
-        tokio::time::sleep(every).await;
-        let (phase, replies) = progress.now();
+        tokio::time::sleep(interval).await;
+        let (phase, replies) = progress.snapshot();
         if phase != started.0 {
             started = (phase, Instant::now());
         }
         let elapsed = millis(started.1.elapsed());
-        let (label, done, all) = match (phase, plan.seconds) {
+        let (label, done, total) = match (phase, plan.seconds) {
             (Phase::Connecting, _) => ("connecting", 0, 1),
             (Phase::Preloading, _) => ("preloading keys", replies, plan.keys),
             (Phase::WarmingUp, _) => ("warming up", elapsed, millis(plan.warmup_seconds)),
@@ -37,8 +37,8 @@ pub(super) async fn show(title: &str, plan: &Plan, progress: &Progress) -> Infal
         let text = format!("{label}: {} replies", humanize::count(replies));
         match &bar {
             Some(bar) => {
-                bar.set_length(all);
-                bar.set_position(done.min(all));
+                bar.set_length(total);
+                bar.set_position(done.min(total));
                 bar.set_message(text);
             }
             None => console.eprintln(&format!("{title}: {text}")),

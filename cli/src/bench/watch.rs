@@ -29,22 +29,25 @@ pub(super) async fn connect(url: &str, password: Option<&Path>) -> Result<Cluste
 pub(super) async fn poll_handoffs(
     cluster: Option<&ClusterClient>,
     clock: SystemClock,
-    seen: &RefCell<Vec<(Duration, u64)>>,
+    samples: &RefCell<Vec<(Duration, u64)>>,
 ) -> Infallible {
     let Some(cluster) = cluster else { return std::future::pending().await };
-    let mut before = 0;
+    let mut n_active_before = 0;
     loop {
         let requested_at = clock.monotonic();
         // Ignore errors, because the coordinator may be restarting.
         if let Ok(response) = cluster.status(PATH).await {
             let handoffs =
                 response.status.rebalance.iter().flat_map(|rebalance| &rebalance.handoffs);
-            let now = handoffs.filter(|handoff| !handoff.state.is_finished()).count() as u64;
-            let mut seen = seen.borrow_mut();
-            if now != before && seen.len() < MAX_CHANGES {
+            let n_active = handoffs.filter(|handoff| !handoff.state.is_finished()).count() as u64;
+            let mut samples = samples.borrow_mut();
+            if n_active != n_active_before && samples.len() < MAX_CHANGES {
                 // The change happened during the request. Pick the time that widens the span.
-                seen.push((if now > before { requested_at } else { clock.monotonic() }, now));
-                before = now;
+                samples.push((
+                    if n_active > n_active_before { requested_at } else { clock.monotonic() },
+                    n_active,
+                ));
+                n_active_before = n_active;
             }
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -25,7 +25,8 @@ const HOSTS_FORMAT: u32 = 3;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ClusterFile {
     pub(super) format: u32,
-    pub(super) cluster: ClusterId,
+    #[serde(rename = "cluster")]
+    pub(super) cluster_id: ClusterId,
     pub(super) resp_port: u16,
     pub(super) http_port: u16,
     pub(super) durability: Durability,
@@ -38,8 +39,8 @@ pub(super) struct ClusterFile {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) no_leases: bool,
     /// The highest ID of any replica group that may still exist. A new group needs a higher one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) last_group: Option<u64>,
+    #[serde(rename = "last_group", default, skip_serializing_if = "Option::is_none")]
+    pub(super) highest_group_id: Option<u64>,
     #[serde(flatten)]
     pub(super) limits: Limits,
     /// Saved so that a restart without the option does not disable authentication.
@@ -121,7 +122,7 @@ pub(super) enum ClusterFileError {
     )]
     UnknownFormat(u32),
     #[error("the file lists no shards, or lists a shard twice")]
-    Shards,
+    InvalidShardList,
 }
 
 impl ClusterFile {
@@ -145,18 +146,18 @@ impl ClusterFile {
         let file: Self = serde_json::from_slice(json).map_err(unreadable)?;
         let names: BTreeSet<&str> = file.hosts.iter().map(|entry| entry.name.as_str()).collect();
         if file.desired.is_empty() || names.len() != file.hosts.len() {
-            return Err(ClusterFileError::Shards);
+            return Err(ClusterFileError::InvalidShardList);
         }
         Ok(file)
     }
 
     /// Sets or clears the password file, and updates the format version.
     pub(super) fn with_password_file(self, password_file: Option<PathBuf>) -> Self {
-        Self { password_file, ..self }.with_oldest_format()
+        Self { password_file, ..self }.with_oldest_safe_format()
     }
 
     /// Selects the oldest format version that no earlier release would misread.
-    pub(super) fn with_oldest_format(self) -> Self {
+    pub(super) fn with_oldest_safe_format(self) -> Self {
         let format = match &self.password_file {
             _ if self.is_replicated() => HOSTS_FORMAT,
             Some(_) => PASSWORD_FORMAT,
@@ -169,7 +170,7 @@ impl ClusterFile {
     pub(super) fn is_replicated(&self) -> bool {
         let has_replicas = |entry: &HostRecord| entry.group.is_some() || !entry.replicas.is_empty();
         self.replication_factor > 1
-            || self.last_group.is_some()
+            || self.highest_group_id.is_some()
             || self.hosts.iter().any(has_replicas)
     }
 
@@ -291,7 +292,7 @@ mod tests {
     #[test]
     fn the_fixture_round_trips() {
         let cluster = ClusterFile::example();
-        assert_eq!((cluster.cluster, cluster.durability), (ClusterId(7), Durability::Always));
+        assert_eq!((cluster.cluster_id, cluster.durability), (ClusterId(7), Durability::Always));
         assert_eq!(
             cluster.hosts.iter().map(|entry| entry.removing).collect::<Vec<_>>(),
             [false, true]
@@ -310,21 +311,24 @@ mod tests {
     #[test]
     fn replicas_raise_the_format_until_they_are_gone() {
         let fixture = include_str!("../../fixtures/cluster-3.json");
-        let mut cluster =
-            ClusterFile { replication_factor: 3, last_group: Some(9), ..ClusterFile::example() };
+        let mut cluster = ClusterFile {
+            replication_factor: 3,
+            highest_group_id: Some(9),
+            ..ClusterFile::example()
+        };
         let ports = ReplicaPorts { resp: 21, http: 22, peer: 23, raft: 24 };
         cluster.host_mut("kv-0").replicas.insert("kv-1".into(), ports);
-        let mut cluster = cluster.with_oldest_format();
+        let mut cluster = cluster.with_oldest_safe_format();
         assert_eq!(ClusterFile::from_json(fixture.as_bytes()).as_ref(), Ok(&cluster));
-        (cluster.replication_factor, cluster.last_group) = (1, None);
+        (cluster.replication_factor, cluster.highest_group_id) = (1, None);
         assert!(cluster.is_replicated());
         cluster.host_mut("kv-0").replicas.clear();
-        assert_eq!(cluster.with_oldest_format(), ClusterFile::example());
+        assert_eq!(cluster.with_oldest_safe_format(), ClusterFile::example());
     }
 
     #[test]
     fn a_file_resaved_by_an_editor_is_readable() {
-        let json = ring::seal(FIXTURE);
+        let json = ring::with_checksum(FIXTURE);
         let windows = format!("{BOM}{}", json.replace('\n', "\r\n"));
         for text in [&format!("{BOM}{json}\n\n"), json.trim_end(), &windows] {
             for encoding in [Encoding::Utf8, Encoding::Utf16Le] {
@@ -336,7 +340,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_unusable_file_has_its_own_error() {
-        let json = ring::seal(FIXTURE);
+        let json = ring::with_checksum(FIXTURE);
         assert_eq!(ClusterFile::from_json(json.as_bytes()), Ok(ClusterFile::example()));
         let damaged = ClusterFile::from_json(json.replace("6379", "6371").as_bytes());
         assert!(matches!(damaged, Err(ClusterFileError::Unreadable(_))), "{damaged:?}");
@@ -347,6 +351,6 @@ mod tests {
         let mut twice = ClusterFile::example();
         twice.hosts[1].name = "kv-0".into();
         let json = serde_json::to_vec(&twice).expect("serializable");
-        assert_eq!(ClusterFile::from_json(&json), Err(ClusterFileError::Shards));
+        assert_eq!(ClusterFile::from_json(&json), Err(ClusterFileError::InvalidShardList));
     }
 }

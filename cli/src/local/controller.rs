@@ -25,7 +25,7 @@ use super::fleet::{Fleet, addresses_of};
 /// The time between two reconciles. A failover does not wait for one.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay before retrying after a disk error.
-const RETRY_AFTER: Duration = Duration::from_secs(2);
+const DISK_ERROR_DELAY: Duration = Duration::from_secs(2);
 /// How long a host may take to execute a command. After that, the command is planned again.
 const MAX_COMMAND_TIME: Duration = Duration::from_secs(2);
 /// The HTTP status with which a host reports a failed or full disk.
@@ -67,8 +67,10 @@ impl Controller {
 
     /// Runs until it is dropped. The loops are separate, so a slow host cannot delay a failover.
     pub(super) async fn run(self: Arc<Self>) {
-        let mut hosts =
-            HostWatch::new(self.fleet.cluster().cluster, self.fleet.connectivity.secrets.token());
+        let mut hosts = HostWatch::new(
+            self.fleet.cluster().cluster_id,
+            self.fleet.connectivity.secrets.token(),
+        );
         let (mut reports, latest) = (hosts.subscribe(), hosts.subscribe());
         let mut cluster = self.fleet.watch();
         let observing = async {
@@ -85,7 +87,7 @@ impl Controller {
             loop {
                 self.observe(latest.borrow().clone());
                 let errors = self.reconcile().await.unwrap_or_else(|it| vec![format!("{it:#}")]);
-                let delay = if errors.is_empty() { RECONCILE_INTERVAL } else { RETRY_AFTER };
+                let delay = if errors.is_empty() { RECONCILE_INTERVAL } else { DISK_ERROR_DELAY };
                 self.state().errors = errors;
                 sleep(delay).await;
             }
@@ -167,7 +169,7 @@ impl Controller {
         if cluster.replication_factor == 1 && cluster.hosts.iter().all(is_unreplicated) {
             // This lowers the format, so that earlier releases can open the directory again.
             self.fleet.edit(|cluster| {
-                cluster.last_group = None;
+                cluster.highest_group_id = None;
                 cluster.hosts.iter_mut().for_each(|host| host.replicas.clear());
             })?;
         }
@@ -191,7 +193,7 @@ impl Controller {
 
     /// Plans the next host commands. The IDs of new groups are persisted before they are returned.
     /// `accepted` lists the shards whose loss of quorum the user has accepted.
-    fn plan(&self, accepted: &[Shard]) -> anyhow::Result<Vec<HostCommand>> {
+    fn plan(&self, accepted_losses: &[Shard]) -> anyhow::Result<Vec<HostCommand>> {
         let (cluster, membership) = (self.fleet.cluster(), self.membership());
         let ring = self.coordinator.status();
         let view = View {
@@ -203,14 +205,16 @@ impl Controller {
                 == BTreeSet::from_iter(&cluster.desired),
         };
         // Groups that were converted from format 1 or 2 have random IDs, which may be higher.
-        let base = cluster.last_group.unwrap_or(0).max(SystemClock::new().unix_ms() << RANDOM_BITS);
+        let base =
+            cluster.highest_group_id.unwrap_or(0).max(SystemClock::new().unix_ms() << RANDOM_BITS);
         let new_id = || base.saturating_add(1 + (OsRng.next_u64() >> (u64::BITS - RANDOM_BITS)));
-        let commands = self.state().groups.commands(&view, accepted, new_id);
+        let commands = self.state().groups.commands(&view, accepted_losses, new_id);
         let ids = commands.iter().filter_map(|command| match command.operation {
             HostOperation::Bootstrap(id) => Some(id),
             _ => None,
         });
-        self.fleet.edit(|cluster| cluster.last_group = cluster.last_group.max(ids.max()))?;
+        self.fleet
+            .edit(|cluster| cluster.highest_group_id = cluster.highest_group_id.max(ids.max()))?;
         Ok(commands)
     }
 
@@ -235,7 +239,7 @@ impl Controller {
             while let Some(host) = self.unused_host() {
                 if let Err(error) = self.fleet.remove(&host).await {
                     tracing::error!(host, error = format!("{error:#}"), "cannot remove the host");
-                    sleep(RETRY_AFTER).await;
+                    sleep(DISK_ERROR_DELAY).await;
                 }
             }
         }
@@ -286,7 +290,7 @@ impl Controller {
     fn infrastructure(&self, cluster: &ClusterFile) -> Infrastructure {
         let hosts: BTreeSet<_> = cluster.hosts.iter().map(|host| host.name.clone()).collect();
         let started = cluster.hosts.iter().filter(|host| host.ports.http != 0);
-        let ip = self.fleet.connectivity.reached_at;
+        let ip = self.fleet.connectivity.advertised_ip;
         let addresses = started.map(|it| (it.name.clone(), addresses_of(ip, it.ports))).collect();
         Infrastructure { volumes: hosts.clone(), hosts, addresses, ..Infrastructure::default() }
     }

@@ -33,7 +33,7 @@ pub(super) fn convert(
     document: Option<&RingDocument>,
 ) -> anyhow::Result<()> {
     let groups = || cluster.hosts.iter().flat_map(|host| &host.group);
-    let Some(last_group) = groups().map(|group| group.id).max() else { return Ok(()) };
+    let Some(highest_group_id) = groups().map(|group| group.id).max() else { return Ok(()) };
     ensure!(
         document.is_some() || groups().all(|group| group.is_withheld),
         "{} is missing, and is needed to convert this directory; start the release that wrote the \
@@ -41,7 +41,7 @@ pub(super) fn convert(
         data.ring_document().display()
     );
     let listed = document.iter().flat_map(|it| it.listed()).filter_map(Shard::of);
-    let new_group = last_group.saturating_add(1);
+    let new_group = highest_group_id.saturating_add(1);
     let plan = plan(cluster, &listed.map(|it| (it.name, it.incarnation)).collect(), new_group);
     for (host, _) in plan.hosts.iter().filter(|(_, it)| it.values().any(|it| it.is_bootstrapped)) {
         // A disk that is mounted later would have replicas, but no host file.
@@ -60,14 +60,14 @@ pub(super) fn convert(
         let volume = data.host(&host);
         let dir = if shard == host { volume } else { volume.join(GUEST_REPLICAS_DIR).join(&shard) };
         kvnode::discard_replica(
-            &Config::for_directory(shard, cluster.cluster, dir.clone()),
+            &Config::for_directory(shard, cluster.cluster_id, dir.clone()),
             group,
         )?;
         // This fails, as it should, if anything is left in the directory.
         let _ = std::fs::remove_dir(dir);
     }
     for (host, replicas) in plan.hosts {
-        let config = Config::for_directory(host.clone(), cluster.cluster, data.host(&host));
+        let config = Config::for_directory(host.clone(), cluster.cluster_id, data.host(&host));
         kvnode::create_host_file(&config, &replicas).with_context(|| format!("convert {host}"))?;
         // A host outlives its shard for as long as it holds replicas of other shards.
         cluster.host_mut(&host).removing &= replicas.is_empty();
@@ -78,7 +78,7 @@ pub(super) fn convert(
         }
     }
     cluster.hosts.iter_mut().for_each(|host| host.group = None);
-    cluster.last_group = Some(new_group);
+    cluster.highest_group_id = Some(new_group);
     data.store(cluster)
 }
 
@@ -138,7 +138,7 @@ mod tests {
         cluster.host_mut("r").group = Some(group(4, "r"));
         cluster.host_mut("r").removing = true;
         cluster.host_mut("u").group = Some(group(5, "u"));
-        cluster.with_oldest_format()
+        cluster.with_oldest_safe_format()
     }
 
     fn document() -> RingDocument {

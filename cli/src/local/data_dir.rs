@@ -39,7 +39,7 @@ impl DataDir {
         let (root, lock) = make().with_context(what).map_err(Failure::storage)?;
         // A failed start deletes its lock file, so check that the locked file is still in place.
         match lock.try_lock() {
-            Ok(()) if is_at(&lock, &root.join(LOCK_FILE)) => {
+            Ok(()) if is_same_file(&lock, &root.join(LOCK_FILE)) => {
                 fs::create_dir_all(root.join(LOGS)).with_context(what).map_err(Failure::storage)?;
                 Ok(Self { root, is_new, _lock: lock })
             }
@@ -114,7 +114,7 @@ impl DataDir {
             return Ok(());
         }
         let json = serde_json::to_string_pretty(cluster).context("cannot encode cluster.json")?;
-        replace(&self.cluster_file(), ring::seal(&json).as_bytes())
+        replace(&self.cluster_file(), ring::with_checksum(&json).as_bytes())
     }
 
     /// Deletes the volume of a host, if it exists. Replicas of other shards stay.
@@ -157,7 +157,7 @@ impl Drop for DataDir {
 }
 
 /// Whether `path` still refers to the open file.
-fn is_at(file: &File, path: &Path) -> bool {
+fn is_same_file(file: &File, path: &Path) -> bool {
     let inode = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
     let named = fs::metadata(path).map(inode);
     file.metadata().map(inode).is_ok_and(|file| named.is_ok_and(|named| named == file))
@@ -242,10 +242,10 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join(LOCK_FILE);
         let file = File::create(&path).expect("made");
-        assert!(is_at(&file, &path));
+        assert!(is_same_file(&file, &path));
         std::fs::remove_file(&path).expect("there");
-        assert!(!is_at(&file, &path));
+        assert!(!is_same_file(&file, &path));
         let another = File::create(&path).expect("made");
-        assert!(is_at(&another, &path) && !is_at(&file, &path));
+        assert!(is_same_file(&another, &path) && !is_same_file(&file, &path));
     }
 }

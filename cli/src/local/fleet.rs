@@ -27,7 +27,7 @@ const STOP_GRACE: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug)]
 pub(super) struct Connectivity {
     /// The IP address at which other processes reach the hosts.
-    pub(super) reached_at: IpAddr,
+    pub(super) advertised_ip: IpAddr,
     pub(super) coordinator_url: String,
     pub(super) secrets: Secrets,
 }
@@ -69,7 +69,7 @@ impl Fleet {
     pub(super) fn edit(&self, edit: impl FnOnce(&mut ClusterFile)) -> anyhow::Result<()> {
         let mut cluster = self.cluster();
         edit(&mut cluster);
-        let cluster = cluster.with_oldest_format();
+        let cluster = cluster.with_oldest_safe_format();
         if cluster != *self.cluster.borrow() {
             self.data.store(&cluster)?;
             self.cluster.send_replace(cluster);
@@ -88,12 +88,12 @@ impl Fleet {
     pub(super) fn host_addresses(&self, cluster: &ClusterFile) -> HostAddresses {
         let hosts = cluster.hosts.iter().filter(|host| host.ports.http != 0);
         hosts
-            .map(|it| (it.name.clone(), (self.connectivity.reached_at, it.ports.http).into()))
+            .map(|it| (it.name.clone(), (self.connectivity.advertised_ip, it.ports.http).into()))
             .collect()
     }
 
     /// Starts every host that cluster.json names, and finishes interrupted removals.
-    pub(super) fn start_known(self: &Arc<Self>) -> anyhow::Result<()> {
+    pub(super) fn restore_hosts(self: &Arc<Self>) -> anyhow::Result<()> {
         for host in self.cluster().hosts {
             if host.removing {
                 self.delete(&host.name)?;
@@ -120,7 +120,7 @@ impl Fleet {
     }
 
     /// Stops a host and deletes its volume. If this is interrupted by a crash,
-    /// [`Fleet::start_known`] completes the removal.
+    /// [`Fleet::restore_hosts`] completes the removal.
     pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
         self.edit(|cluster| cluster.host_mut(name).removing = true)?;
         let process = self.running().remove(name);
@@ -169,7 +169,8 @@ impl Fleet {
         let ports = Ports { resp, http, peer };
         self.edit(|cluster| cluster.host_mut(name).ports = ports)?;
 
-        let (id, coordinator) = (cluster.cluster.to_string(), &self.connectivity.coordinator_url);
+        let (id, coordinator) =
+            (cluster.cluster_id.to_string(), &self.connectivity.coordinator_url);
         let ShardAddresses { resp, http, peer } = addresses_of(Ipv4Addr::LOCALHOST.into(), ports);
         let args = ["node", "--exit-with-stdin", "--name", name, "--cluster", &id];
         let address_args =
@@ -179,7 +180,7 @@ impl Fleet {
         let args = args.into_iter().chain(address_args).chain(extra_args).map(OsString::from);
         let paths = [("--data", self.data.host(name)), ("--replica-logs", self.data.logs())];
         let paths = paths.into_iter().flat_map(|(option, path)| [option.into(), path.into()]);
-        let limits = cluster.limits.node_options().map(OsString::from);
+        let limits = cluster.limits.host_options().map(OsString::from);
         Ok(args.chain(paths).chain(limits).chain(self.connectivity.secrets.options()).collect())
     }
 

@@ -46,7 +46,7 @@ pub(super) fn routes(api: Api, token: Option<Secret>) -> Router {
         .route("/add-server", post(add_shard))
         .route("/remove-server", post(remove_shard))
         .route("/scale", post(scale))
-        .route("/copies", post(copies))
+        .route("/copies", post(set_replication_factor))
         .route("/plan", get(plan))
         .route("/membership", get(membership))
         .route("/hosts", post(hosts))
@@ -161,7 +161,7 @@ async fn scale(
     api.change(|coordinator, _| Ok(coordinator.set_shard_count(check_max_shards(shards.into())?)?))
 }
 
-async fn copies(
+async fn set_replication_factor(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
 ) -> ApiResult<Accepted> {

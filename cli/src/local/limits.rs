@@ -51,7 +51,7 @@ impl Limits {
     }
 
     /// The options for `ringkv node`. Omits `--max-clients`, which could lock the router out.
-    pub(super) fn node_options(self) -> impl Iterator<Item = String> {
+    pub(super) fn host_options(self) -> impl Iterator<Item = String> {
         self.router_options()
             .chain(option("cache-bytes", self.cache_bytes))
             .chain(option("disk-reserve-bytes", self.disk_reserve_bytes))

@@ -34,7 +34,7 @@ impl Logs {
     pub(super) fn poll(&mut self) -> Vec<String> {
         let mut errors = Vec::new();
         for (name, path) in list(&self.dir) {
-            let new = LogFile { path, offset: 0, partial: Vec::new() };
+            let new = LogFile { path, offset: 0, partial_line: Vec::new() };
             match self.files.entry(name.clone()).or_insert(new).poll() {
                 Ok(lines) => errors.extend(lines.iter().map(|line| format!("{name}: {line}"))),
                 Err(error) => tracing::debug!(name, %error, "cannot read the log"),
@@ -55,7 +55,7 @@ fn list(dir: &Path) -> impl Iterator<Item = (String, PathBuf)> + use<> {
 struct LogFile {
     path: PathBuf,
     offset: u64,
-    partial: Vec<u8>,
+    partial_line: Vec<u8>,
 }
 
 impl LogFile {
@@ -66,7 +66,7 @@ impl LogFile {
             fs::rename(path, path.with_extension("log.1"))?;
         }
         let offset = writer(path)?.metadata()?.len();
-        Ok(Self { path: path.to_owned(), offset, partial: Vec::new() })
+        Ok(Self { path: path.to_owned(), offset, partial_line: Vec::new() })
     }
 
     /// Returns the error lines that were written since the last call.
@@ -75,7 +75,7 @@ impl LogFile {
         let len = file.metadata()?.len();
         if len < self.offset {
             self.offset = 0;
-            self.partial.clear();
+            self.partial_line.clear();
         }
         file.seek(SeekFrom::Start(self.offset))?;
         let mut text = Vec::new();
@@ -93,18 +93,18 @@ impl LogFile {
     fn complete_lines(&mut self, text: &[u8]) -> Vec<String> {
         let mut lines = Vec::new();
         for piece in text.split_inclusive(|byte| *byte == b'\n') {
-            self.partial.extend_from_slice(piece);
+            self.partial_line.extend_from_slice(piece);
             if piece.ends_with(b"\n") {
-                let line = String::from_utf8_lossy(&self.partial);
+                let line = String::from_utf8_lossy(&self.partial_line);
                 let line = line.trim_end();
                 if should_show(line) {
                     lines.push(line.chars().take(MAX_LINE_CHARS).collect());
                 }
-                self.partial.clear();
+                self.partial_line.clear();
             }
         }
         // A character takes at most 4 bytes in UTF-8.
-        self.partial.truncate(MAX_LINE_CHARS * 4);
+        self.partial_line.truncate(MAX_LINE_CHARS * 4);
         lines
     }
 }

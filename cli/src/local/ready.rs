@@ -22,7 +22,7 @@ pub(super) fn text(
         humanize::plural(shards as u64, "shard"),
         data.display()
     );
-    let local = |address: SocketAddr| reachable(address).port();
+    let port_of = |address: SocketAddr| reachable(address).port();
     text.push_str(&format!("  Redis clients  {resp}\n  HTTP clients   {http}\n"));
     for shard in &status.shards {
         let address = shard.address.as_deref().unwrap_or("-");
@@ -35,15 +35,16 @@ pub(super) fn text(
         ));
     }
     // These options make redis-cli and curl prompt for the password.
-    let (askpass, user, file) = password_file.map_or_else(Default::default, |file| {
-        (" --askpass", " -u default", format!(" --password-file {}", file.display()))
-    });
+    let (askpass, curl_user, password_option) =
+        password_file.map_or_else(Default::default, |password_option| {
+            (" --askpass", " -u default", format!(" --password-file {}", password_option.display()))
+        });
     text.push_str(&format!(
         "try:\n  redis-cli -p {}{askpass} set greeting hello\n  \
-         curl{user} -X POST {}:{}/add-server\n  ringkv status{}{file}\n",
-        local(resp),
+         curl{curl_user} -X POST {}:{}/add-server\n  ringkv status{}{password_option}\n",
+        port_of(resp),
         host(http),
-        local(http),
+        port_of(http),
         url_option(http),
     ));
     text

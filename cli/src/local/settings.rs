@@ -15,7 +15,7 @@ pub(super) const DEFAULT_VIRTUAL_NODES: u16 = 100;
 pub(super) struct Settings {
     pub(super) cluster: ClusterFile,
     /// Whether the directory held no cluster before.
-    pub(super) new: bool,
+    pub(super) is_new: bool,
     pub(super) notes: Vec<String>,
 }
 
@@ -27,7 +27,7 @@ pub(super) fn resolve(
     new_id: ClusterId,
 ) -> Settings {
     match stored {
-        None => Settings { cluster: new_cluster(args, new_id), new: true, notes: vec![] },
+        None => Settings { cluster: new_cluster(args, new_id), is_new: true, notes: vec![] },
         Some(stored) => existing_cluster(args, stored),
     }
 }
@@ -35,7 +35,7 @@ pub(super) fn resolve(
 fn new_cluster(args: &LocalArgs, id: ClusterId) -> ClusterFile {
     ClusterFile {
         format: CLUSTER_FORMAT,
-        cluster: id,
+        cluster_id: id,
         resp_port: args.resp_port.unwrap_or(DEFAULT_RESP_PORT),
         http_port: args.http_port.unwrap_or(DEFAULT_HTTP_PORT),
         durability: args.durability.unwrap_or_default(),
@@ -44,7 +44,7 @@ fn new_cluster(args: &LocalArgs, id: ClusterId) -> ClusterFile {
         max_bytes_per_second: args.max_bytes_per_second.filter(|rate| *rate > 0),
         replication_factor: args.copies.unwrap_or(1),
         no_leases: args.leases == Some(false),
-        last_group: None,
+        highest_group_id: None,
         limits: args.limits,
         password_file: None,
         desired: initial_names(args.nodes.unwrap_or(DEFAULT_SHARDS)),
@@ -63,7 +63,7 @@ fn existing_cluster(args: &LocalArgs, stored: ClusterFile) -> Settings {
         ));
     }
     if args.placement.is_some_and(|placement| placement != stored.placement)
-        || args.virtual_nodes.is_some_and(|tokens| tokens != stored.virtual_nodes)
+        || args.virtual_nodes.is_some_and(|virtual_nodes| virtual_nodes != stored.virtual_nodes)
     {
         notes.push(format!(
             "the existing cluster keeps its {} placement and {} virtual nodes; \
@@ -87,7 +87,7 @@ fn existing_cluster(args: &LocalArgs, stored: ClusterFile) -> Settings {
         ..stored
     };
     let cluster = cluster.with_password_file(password_file.filter(|_| !args.no_password));
-    Settings { cluster, new: false, notes }
+    Settings { cluster, is_new: false, notes }
 }
 
 #[cfg(test)]
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn a_new_cluster_has_the_documented_defaults() {
         let settings = check("", None);
-        assert!(settings.new && settings.notes.is_empty());
+        assert!(settings.is_new && settings.notes.is_empty());
         let cluster = settings.cluster;
         assert_eq!(cluster.desired, ["kv-0", "kv-1", "kv-2"]);
         assert_eq!((cluster.resp_port, cluster.http_port), (6379, 5000));
@@ -128,7 +128,7 @@ mod tests {
             check("--nodes 5 --resp-port 7000 --durability everysec --leases false", None).cluster;
         assert!(stored.no_leases);
         let again = check("", Some(stored.clone()));
-        assert_eq!(again, Settings { cluster: stored.clone(), new: false, notes: vec![] });
+        assert_eq!(again, Settings { cluster: stored.clone(), is_new: false, notes: vec![] });
         let same = check("--nodes 5 --placement balanced --virtual-nodes 100", Some(stored));
         assert_eq!(same.notes, [""; 0]);
     }
@@ -152,7 +152,7 @@ mod tests {
         let stored = check("--cache-bytes 7 --max-value-bytes 8 --password-file pw", None).cluster;
         let json = serde_json::to_vec(&stored).expect("JSON");
         let restarted = check("--max-value-bytes 9", ClusterFile::from_json(&json).ok()).cluster;
-        assert!(restarted.limits.node_options().eq(["--max-value-bytes=9", "--cache-bytes=7"]));
+        assert!(restarted.limits.host_options().eq(["--max-value-bytes=9", "--cache-bytes=7"]));
         assert!(restarted.limits.router_options().eq(["--max-value-bytes=9"]));
         assert!(restarted.password_file.as_ref().is_some_and(|path| path.is_absolute()));
         assert_eq!(check("--no-password", Some(restarted)).cluster.password_file, None);

@@ -33,11 +33,15 @@ pub(super) struct Supervised {
 }
 
 /// Builds the arguments before each start, because the ports may have changed.
-type Arguments = Box<dyn FnMut() -> anyhow::Result<Vec<OsString>> + Send + Sync>;
+type BuildArguments = Box<dyn FnMut() -> anyhow::Result<Vec<OsString>> + Send + Sync>;
 
 impl Supervised {
     /// Starts the component and supervises it. Must be called inside a Tokio runtime.
-    pub(super) fn start(component: Component, mode: ProcessMode, arguments: Arguments) -> Self {
+    pub(super) fn start(
+        component: Component,
+        mode: ProcessMode,
+        arguments: BuildArguments,
+    ) -> Self {
         let (stop, stopped) = oneshot::channel();
         Self { stop, task: tokio::spawn(supervise(component, mode, arguments, stopped)) }
     }
@@ -54,7 +58,7 @@ impl Supervised {
 async fn supervise(
     component: Component,
     mode: ProcessMode,
-    mut arguments: Arguments,
+    mut arguments: BuildArguments,
     mut stop: StopReceiver,
 ) {
     let mut delay = Duration::ZERO;

@@ -45,7 +45,7 @@ pub(super) struct RunOptions {
     /// The coordinator's port, or 0 for any free port.
     pub(super) coordinator_port: u16,
     /// The IP address at which the coordinator and the shards reach each other.
-    pub(super) reached_at: IpAddr,
+    pub(super) advertised_ip: IpAddr,
     /// Maximum number of connected Redis clients.
     pub(super) max_clients: usize,
     pub(super) secrets: Secrets,
@@ -67,7 +67,7 @@ pub(super) async fn run(
     let RunOptions {
         public,
         coordinator_port,
-        reached_at,
+        advertised_ip,
         max_clients,
         secrets,
         mode,
@@ -79,7 +79,7 @@ pub(super) async fn run(
         .and_then(TcpListener::from_std)
         .context("cannot listen on the loopback address")?;
     let address = listener.local_addr().context("cannot get the coordinator's address")?;
-    let coordinator_url = net::http::url_of(SocketAddr::new(reached_at, address.port()));
+    let coordinator_url = net::http::url_of(SocketAddr::new(advertised_ip, address.port()));
 
     let store = FileRingStore::new(data.ring_document());
     let token = secrets.token().cloned();
@@ -87,7 +87,7 @@ pub(super) async fn run(
         CoordinatorConfig { hash_tags, token: token.clone(), ..coordinator_config(&cluster) };
     let desired = cluster.desired.clone();
     let resp = SocketAddr::new(public.ip(), cluster.resp_port);
-    let connectivity = Connectivity { reached_at, coordinator_url, secrets };
+    let connectivity = Connectivity { advertised_ip, coordinator_url, secrets };
     let arguments = router_arguments(resp, public, &connectivity, max_clients, cluster.limits);
     let mut logs = Logs::open(data.logs());
     let fleet = Arc::new(Fleet::new(data, cluster, console.clone(), connectivity, mode.clone()));
@@ -104,7 +104,7 @@ pub(super) async fn run(
     let api = Arc::clone(&controller);
     let http =
         tokio::spawn(net::http::serve(listener, http::routes(api, token), std::future::pending()));
-    fleet.start_known()?;
+    fleet.restore_hosts()?;
     let (name, log) = ("router".to_owned(), fleet.data.log("router"));
     let component = Component { name, log, console: console.clone() };
     let router = Supervised::start(component, mode, Box::new(move || Ok(arguments.clone())));
@@ -130,22 +130,22 @@ fn coordinator_config(cluster: &ClusterFile) -> CoordinatorConfig {
         placement: cluster.placement,
         virtual_nodes: cluster.virtual_nodes,
         max_bytes_per_second: cluster.max_bytes_per_second,
-        ..CoordinatorConfig::new(cluster.cluster, cluster.desired.clone())
+        ..CoordinatorConfig::new(cluster.cluster_id, cluster.desired.clone())
     }
 }
 
 /// Resumes a change that cluster.json records but the ring document does not yet reflect.
 fn resume_change(coordinator: &Coordinator, desired: &[String]) -> Result<(), Failure> {
-    let settled = |result: Result<_, ChangeError>| match result {
+    let ignore_if_applied = |result: Result<_, ChangeError>| match result {
         Ok(_) | Err(ChangeError::AlreadyMember(_) | ChangeError::UnknownShard { .. }) => Ok(()),
         Err(error) => Err(Failure::other(error)),
     };
     for name in desired {
-        settled(coordinator.add_shard(Some(name)))?;
+        ignore_if_applied(coordinator.add_shard(Some(name)))?;
     }
     let planned = coordinator.watch_desired_shards().borrow().clone();
     for name in planned.iter().filter(|name| !desired.contains(name)) {
-        settled(coordinator.remove_shard(Some(name)))?;
+        ignore_if_applied(coordinator.remove_shard(Some(name)))?;
     }
     Ok(())
 }

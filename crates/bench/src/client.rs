@@ -34,7 +34,7 @@ pub(crate) struct Run {
     pub(crate) progress: Arc<Progress>,
     pub(crate) pool: Arc<ValuePool>,
     /// Uniquely identifies the run.
-    pub(crate) number: u64,
+    pub(crate) id: u64,
 }
 
 impl Run {
@@ -45,7 +45,7 @@ impl Run {
 }
 
 pub(crate) struct Client {
-    number: u32,
+    index: u32,
     run: Arc<Run>,
     workload: Workload,
     connection: Connection,
@@ -56,11 +56,11 @@ pub(crate) struct Client {
 
 impl Client {
     /// Connects the client with the given index.
-    pub(crate) async fn connect(run: &Arc<Run>, number: u32) -> io::Result<Self> {
-        let workload = Workload::new(&run.plan, number, Arc::clone(&run.pool), run.number);
+    pub(crate) async fn connect(run: &Arc<Run>, index: u32) -> io::Result<Self> {
+        let workload = Workload::new(&run.plan, index, Arc::clone(&run.pool), run.id);
         let connection = run.connect().await?;
         let (run, out, phase_start) = (Arc::clone(run), BytesMut::new(), Duration::ZERO);
-        Ok(Self { number, run, workload, connection, out, phase_start })
+        Ok(Self { index, run, workload, connection, out, phase_start })
     }
 
     /// Runs this client's share of a phase that starts at the given time.
@@ -75,40 +75,43 @@ impl Client {
     ) -> io::Result<()> {
         self.phase_start = phase_start;
         tokio::time::sleep(phase_start.saturating_sub(self.run.clock.monotonic())).await;
-        let task = PhasePlan::new(&self.run.plan, phase, self.number, self.workload.preloads());
-        let pacer = task.schedule.map(|schedule| {
-            let first = schedule.intended(0).saturating_sub(self.now());
+        let phase_plan =
+            PhasePlan::new(&self.run.plan, phase, self.index, self.workload.n_preload_keys());
+        let pacer = phase_plan.schedule.map(|schedule| {
+            let first = schedule.scheduled_at(0).saturating_sub(self.now());
             Pacer::new(first, schedule.period())
         });
         let mut pacer = pacer.transpose()?;
         let mut sent = 0;
         loop {
             let now = self.now();
-            let due = task.due(now, sent, self.workload.in_flight());
-            for number in sent..due {
-                match task.schedule {
+            let n_due = phase_plan.n_due(now, sent, self.workload.in_flight());
+            for number in sent..n_due {
+                match phase_plan.schedule {
                     _ if phase == Phase::Preloading => {
                         self.workload.push_preload(&mut self.out, number);
                     }
-                    Some(schedule) => self.workload.push(&mut self.out, schedule.intended(number)),
+                    Some(schedule) => {
+                        self.workload.push(&mut self.out, schedule.scheduled_at(number))
+                    }
                     None => self.workload.push(&mut self.out, now),
                 }
             }
-            sent = due;
+            sent = n_due;
             let in_flight = self.workload.in_flight();
-            if task.is_over(now, sent, in_flight) {
+            if phase_plan.is_over(now, sent, in_flight) {
                 break;
             }
-            let pacer = pacer.as_mut().filter(|_| task.may_send(sent, in_flight));
+            let pacer = pacer.as_mut().filter(|_| phase_plan.may_send(sent, in_flight));
             if let Err(error) = self.exchange(pacer, tally).await {
-                self.reconnect(error, task.end, tally).await?;
+                self.reconnect(error, phase_plan.end, tally).await?;
             }
         }
         // Requests that were not sent or got no reply before the deadline count as errors.
         let (now, mut tally) = (self.now(), tally.borrow_mut());
         self.workload.fail_in_flight(now, &mut tally);
-        if task.schedule.is_some() && sent < task.requests {
-            tally.record_error(NOT_SENT, task.requests - sent, now);
+        if phase_plan.schedule.is_some() && sent < phase_plan.requests {
+            tally.record_error(NOT_SENT, phase_plan.requests - sent, now);
         }
         Ok(())
     }
@@ -124,7 +127,7 @@ impl Client {
         if !self.out.is_empty() {
             self.flush(tally).await?;
         }
-        let due = async {
+        let next_tick = async {
             match pacer {
                 Some(pacer) => pacer.tick().await,
                 None => std::future::pending().await,
@@ -133,7 +136,7 @@ impl Client {
         tokio::select! {
             biased;
             filled = self.connection.fill() => filled?,
-            ticked = due => return ticked,
+            ticked = next_tick => return ticked,
         }
         self.process_replies(tally)
     }

@@ -34,7 +34,7 @@ impl Connection {
     pub(crate) async fn open(
         addresses: &[SocketAddr],
         password: Option<&Secret>,
-        within: Duration,
+        timeout: Duration,
     ) -> io::Result<Self> {
         let connecting = async {
             let stream = net::connect(addresses).await?;
@@ -46,7 +46,7 @@ impl Connection {
             }
             Ok(connection)
         };
-        tokio::time::timeout(within, connecting).await.map_err(|_| io::ErrorKind::TimedOut)?
+        tokio::time::timeout(timeout, connecting).await.map_err(|_| io::ErrorKind::TimedOut)?
     }
 
     async fn authenticate(&mut self, password: &Secret) -> io::Result<()> {

@@ -46,7 +46,7 @@ impl KeyShare {
 
     /// Maps an index within the share, which must be below `keys`, to a key number.
     #[inline]
-    pub(crate) const fn number(self, place: u64) -> u64 {
+    pub(crate) const fn key_number(self, place: u64) -> u64 {
         self.first + place * self.step
     }
 }
@@ -71,11 +71,11 @@ mod tests {
             for client in 0..clients {
                 let share = KeyShare::of_client(keys, client, clients);
                 for place in 0..share.keys {
-                    assert!(seen.insert(share.number(place)), "duplicate key");
+                    assert!(seen.insert(share.key_number(place)), "duplicate key");
                 }
             }
             assert_eq!(seen, (0..keys).collect());
         }
-        assert_eq!(KeyShare::whole(5).number(4), 4);
+        assert_eq!(KeyShare::whole(5).key_number(4), 4);
     }
 }

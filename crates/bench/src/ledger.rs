@@ -29,7 +29,7 @@ struct ValueState {
     acknowledged: u64,
     deleted: bool,
     /// The sequence number of the first write with an unknown outcome, or 0 if there is none.
-    unknown: u64,
+    first_unknown: u64,
     deletion_unknown: bool,
 }
 
@@ -37,7 +37,7 @@ struct ValueState {
 struct CounterState {
     last: Option<i64>,
     /// Increments with an unknown outcome that have not been observed yet.
-    unknown: i64,
+    n_unknown: i64,
 }
 
 impl Ledger {
@@ -51,7 +51,7 @@ impl Ledger {
     }
 
     /// Records that a write is being sent, and returns the stamp for its value.
-    pub(crate) fn change(&mut self, index: usize) -> Stamp {
+    pub(crate) fn stamp_write(&mut self, index: usize) -> Stamp {
         let counter = self.values.get_mut(index).map_or(0, |state| {
             state.sent += 1;
             state.sent
@@ -70,8 +70,8 @@ impl Ledger {
     /// Records that the write with sequence number `counter` got an error or no reply.
     pub(crate) fn mark_unknown(&mut self, index: usize, counter: u64, change: Change) {
         if let Some(state) = self.values.get_mut(index) {
-            if state.unknown == 0 {
-                state.unknown = counter;
+            if state.first_unknown == 0 {
+                state.first_unknown = counter;
             }
             state.deletion_unknown |= change == Change::Delete;
         }
@@ -87,7 +87,7 @@ impl Ledger {
         self.check_presence(index, true)?;
         let Some(state) = self.values.get(index) else { return Ok(()) };
         // A write with an unknown outcome may have been applied after later, acknowledged ones.
-        let min = match state.unknown {
+        let min = match state.first_unknown {
             0 => state.acknowledged,
             unknown => state.acknowledged.min(unknown),
         };
@@ -105,7 +105,7 @@ impl Ledger {
         let Some(state) = self.values.get(index) else { return Ok(()) };
         let known = state.acknowledged > 0;
         if found {
-            let is_allowed = !known || !state.deleted || state.unknown > 0;
+            let is_allowed = !known || !state.deleted || state.first_unknown > 0;
             return if is_allowed { Ok(()) } else { Err(Violation::Undeleted) };
         }
         let is_allowed = !known || state.deleted || state.deletion_unknown;
@@ -121,17 +121,17 @@ impl Ledger {
         if extra < 0 {
             return Err(Violation::IncrementLost);
         }
-        if extra > state.unknown {
+        if extra > state.n_unknown {
             return Err(Violation::IncrementTwice);
         }
-        state.unknown -= extra;
+        state.n_unknown -= extra;
         Ok(())
     }
 
     /// Records that an `INCR` got an error or no reply.
     pub(crate) fn mark_increment_unknown(&mut self, index: usize) {
         if let Some(state) = self.counters.get_mut(index) {
-            state.unknown += 1;
+            state.n_unknown += 1;
         }
     }
 }
@@ -160,7 +160,7 @@ mod tests {
     fn reads_older_than_an_acknowledged_write_are_stale() {
         let mut ledger = Ledger::new(RUN, 1);
         for counter in 1..=3 {
-            assert_eq!(ledger.change(0).counter, counter);
+            assert_eq!(ledger.stamp_write(0).counter, counter);
         }
         ledger.acknowledge(0, 2, Change::Set);
         assert_eq!(ledger.check_value(0, stamp(1)), Err(Violation::Stale));
@@ -176,12 +176,12 @@ mod tests {
     fn a_deletion_lasts_until_the_next_write() {
         let mut ledger = Ledger::new(RUN, 1);
         for (counter, change) in [(1, Change::Set), (2, Change::Delete)] {
-            ledger.change(0);
+            ledger.stamp_write(0);
             ledger.acknowledge(0, counter, change);
         }
         assert_eq!(ledger.check_presence(0, false), Ok(()));
         assert_eq!(ledger.check_value(0, stamp(1)), Err(Violation::Undeleted));
-        ledger.change(0);
+        ledger.stamp_write(0);
         ledger.acknowledge(0, 3, Change::Set);
         assert_eq!(ledger.check_value(0, stamp(3)), Ok(()));
     }
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn a_write_without_a_reply_may_take_effect_late() {
         let mut ledger = Ledger::new(RUN, 1);
-        let counters: Vec<u64> = (0..4).map(|_| ledger.change(0).counter).collect();
+        let counters: Vec<u64> = (0..4).map(|_| ledger.stamp_write(0).counter).collect();
         ledger.acknowledge(0, counters[0], Change::Set);
         ledger.mark_unknown(0, counters[1], Change::Set);
         ledger.acknowledge(0, counters[3], Change::Set);

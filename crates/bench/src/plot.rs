@@ -63,8 +63,8 @@ pub fn draw(
 }
 
 fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<scene::Scene> {
-    let sheet = Sheet::parse(csv, |columns| guess(columns).is_some())?;
-    match kind.or_else(|| guess(&sheet.columns)).context("the columns match no chart type")? {
+    let sheet = Sheet::parse(csv, |columns| infer_kind(columns).is_some())?;
+    match kind.or_else(|| infer_kind(&sheet.columns)).context("the columns match no chart type")? {
         Kind::Sweep => {
             let mut rows: Vec<Row> = sheet.read()?;
             for row in &mut rows {
@@ -107,7 +107,7 @@ fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<s
 }
 
 /// Infers the chart type from the column names.
-fn guess(columns: &[String]) -> Option<Kind> {
+fn infer_kind(columns: &[String]) -> Option<Kind> {
     let kinds = [
         (Kind::Distribution, &["series", "server", "keys"][..]),
         (Kind::Sweep, &["sweep", "point"]),

@@ -26,7 +26,7 @@ pub struct Progress {
 
 impl Progress {
     /// Returns the current phase and the number of requests completed in it.
-    pub fn now(&self) -> (Phase, u64) {
+    pub fn snapshot(&self) -> (Phase, u64) {
         (*self.phase(), self.replies.load(Ordering::Relaxed))
     }
 

@@ -132,16 +132,16 @@ mod tests {
             tally.record(Kind::Set, Duration::from_micros(number), Duration::from_millis(number));
         }
         tally.record_error("MOVED", 3, Duration::from_millis(1));
-        let outcome = RunResult::new(tally, Duration::from_secs(5));
-        assert_eq!((outcome.operations, outcome.elapsed_s, outcome.throughput), (1_000, 1.0, 1e3));
-        let set = outcome.kinds["set"];
-        assert_eq!((outcome.kinds.len(), set), (1, outcome.latency));
+        let result = RunResult::new(tally, Duration::from_secs(5));
+        assert_eq!((result.operations, result.elapsed_s, result.throughput), (1_000, 1.0, 1e3));
+        let set = result.kinds["set"];
+        assert_eq!((result.kinds.len(), set), (1, result.latency));
         for (figure, expected) in
             [(set.min_us, 1.0), (set.p50_us, 500.0), (set.p99_us, 990.0), (set.max_us, 1_000.0)]
         {
             assert!((figure - expected).abs() <= expected / 500.0, "{figure} for {expected}");
         }
-        assert_eq!(outcome.error_kinds["MOVED"], 3);
+        assert_eq!(result.error_kinds["MOVED"], 3);
         let nothing = RunResult::new(Tally::new(None), Duration::ZERO);
         assert_eq!((nothing.operations, nothing.throughput, nothing.elapsed_s), (0, 0.0, 0.0));
     }

@@ -73,7 +73,7 @@ pub struct Row {
 impl Row {
     /// Builds the row for a run that ended at `ended_unix_ms` on a machine with `cpus` CPUs. The
     /// sweep columns are left empty.
-    pub fn new(plan: &Plan, outcome: &RunResult, cpus: u64, ended_unix_ms: u64) -> Self {
+    pub fn new(plan: &Plan, result: &RunResult, cpus: u64, ended_unix_ms: u64) -> Self {
         let ended = i64::try_from(ended_unix_ms / 1_000).unwrap_or(i64::MAX);
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -96,30 +96,30 @@ impl Row {
             preload: plan.preload,
             verify: plan.verify,
             seed: plan.seed,
-            ..Self::results(outcome)
+            ..Self::results(result)
         }
     }
 
-    fn results(outcome: &RunResult) -> Self {
-        let kinds = outcome.error_kinds.iter().map(|(kind, count)| format!("{kind}={count}"));
+    fn results(result: &RunResult) -> Self {
+        let kinds = result.error_kinds.iter().map(|(kind, count)| format!("{kind}={count}"));
         let [get, set, incr, del, exists] = ["get", "set", "incr", "del", "exists"]
-            .map(|kind| outcome.kinds.get(kind).copied().unwrap_or_default());
+            .map(|kind| result.kinds.get(kind).copied().unwrap_or_default());
         Self {
             repetition: 1,
-            elapsed_s: outcome.elapsed_s,
-            operations: outcome.operations,
-            throughput: outcome.throughput,
-            errors: outcome.errors,
+            elapsed_s: result.elapsed_s,
+            operations: result.operations,
+            throughput: result.throughput,
+            errors: result.errors,
             error_kinds: kinds.collect::<Vec<_>>().join(" "),
-            violations: outcome.violations,
-            bytes_sent: outcome.bytes_sent,
-            bytes_received: outcome.bytes_received,
-            min_us: outcome.latency.min_us,
-            p50_us: outcome.latency.p50_us,
-            p90_us: outcome.latency.p90_us,
-            p99_us: outcome.latency.p99_us,
-            p999_us: outcome.latency.p999_us,
-            max_us: outcome.latency.max_us,
+            violations: result.violations,
+            bytes_sent: result.bytes_sent,
+            bytes_received: result.bytes_received,
+            min_us: result.latency.min_us,
+            p50_us: result.latency.p50_us,
+            p90_us: result.latency.p90_us,
+            p99_us: result.latency.p99_us,
+            p999_us: result.latency.p999_us,
+            max_us: result.latency.max_us,
             get_operations: get.operations,
             get_p50_us: get.p50_us,
             get_p99_us: get.p99_us,

@@ -47,7 +47,7 @@ pub async fn run(
         }
     }
     if plan.warmup_seconds > Duration::ZERO {
-        before.add(&client_pool.run_phase(Phase::WarmingUp).await?.0);
+        before.merge(&client_pool.run_phase(Phase::WarmingUp).await?.0);
     }
     let (mut tally, phase_start) = client_pool.run_phase(Phase::Measuring).await?;
     // Violations during preload and warm-up count too.
@@ -87,7 +87,7 @@ impl ClientPool {
             clock,
             progress,
             pool: Arc::new(ValuePool::new(plan.seed, plan.value_size as usize)),
-            number: clock.unix_ms(),
+            id: clock.unix_ms(),
         });
         let threads = LocalPoolHandle::new(plan.threads_used(cpus()) as usize);
         let mut client_pool = Self { run, threads, clients: Vec::new() };
@@ -120,7 +120,7 @@ impl ClientPool {
         let mut all = Tally::new(interval);
         for (clients, tally) in self.join_threads(phase, working).await? {
             self.clients.push(clients);
-            all.add(&tally);
+            all.merge(&tally);
         }
         Ok((all, phase_start))
     }
@@ -137,9 +137,9 @@ impl ClientPool {
         });
         let stalled = async {
             loop {
-                let before = self.run.progress.now();
+                let before = self.run.progress.snapshot();
                 tokio::time::sleep(MAX_STALL).await;
-                if self.run.progress.now() == before {
+                if self.run.progress.snapshot() == before {
                     break;
                 }
             }

@@ -34,26 +34,27 @@ impl PhasePlan {
         }
         let time = if phase == Phase::WarmingUp { Some(plan.warmup_seconds) } else { plan.seconds };
         let (number, clients) = (u64::from(client), u64::from(plan.clients));
-        let part = plan.requests / clients + u64::from(number < plan.requests % clients);
+        let client_requests = plan.requests / clients + u64::from(number < plan.requests % clients);
         let Some(rate) = plan.rate else {
             return match time {
                 Some(end) => Self { end, ..closed },
-                None => Self { requests: part, ..closed },
+                None => Self { requests: client_requests, ..closed },
             };
         };
         let schedule = Schedule::new(rate, client, plan.clients);
-        let within = |time: Duration| schedule.due(time.saturating_sub(Duration::from_nanos(1)));
-        let requests = time.map_or(part, within);
-        let end = schedule.intended(requests.saturating_sub(1)).saturating_add(MAX_OVERRUN);
+        let within =
+            |time: Duration| schedule.n_scheduled_by(time.saturating_sub(Duration::from_nanos(1)));
+        let requests = time.map_or(client_requests, within);
+        let end = schedule.scheduled_at(requests.saturating_sub(1)).saturating_add(MAX_OVERRUN);
         Self { requests, end, schedule: Some(schedule), pipeline }
     }
 
     /// Returns the total number of requests that should have been sent by `now`.
     #[inline]
-    pub(crate) fn due(&self, now: Duration, sent: u64, in_flight: u64) -> u64 {
+    pub(crate) fn n_due(&self, now: Duration, sent: u64, in_flight: u64) -> u64 {
         let room = self.pipeline.saturating_sub(in_flight);
         let due = match self.schedule {
-            Some(schedule) => schedule.due(now).min(sent + room),
+            Some(schedule) => schedule.n_scheduled_by(now).min(sent + room),
             None if in_flight == 0 && now < self.end => sent.saturating_add(room),
             None => sent,
         };
@@ -86,7 +87,7 @@ pub(crate) struct Schedule {
     clients: u64,
 }
 
-const SECOND: u128 = 1_000_000_000;
+const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 impl Schedule {
     /// One client's share of `rate` requests per second. `rate` and `clients` must not be 0.
@@ -96,24 +97,24 @@ impl Schedule {
 
     /// The scheduled time of request `number` (counting from 0), from the start of the phase.
     #[inline]
-    pub(crate) fn intended(self, number: u64) -> Duration {
+    pub(crate) fn scheduled_at(self, number: u64) -> Duration {
         let slot = u128::from(self.client) + u128::from(number) * u128::from(self.clients);
-        let nanos = slot * SECOND / u128::from(self.rate.max(1));
+        let nanos = slot * NANOS_PER_SECOND / u128::from(self.rate.max(1));
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
     /// The number of this client's requests that are scheduled at or before `elapsed`.
-    pub(crate) fn due(self, elapsed: Duration) -> u64 {
+    pub(crate) fn n_scheduled_by(self, elapsed: Duration) -> u64 {
         let nanos = elapsed.as_nanos();
         // Count the requests of all clients whose slot satisfies `slot * SECOND / rate <= nanos`.
-        let all = ((nanos + 1) * u128::from(self.rate) - 1) / SECOND + 1;
+        let all = ((nanos + 1) * u128::from(self.rate) - 1) / NANOS_PER_SECOND + 1;
         let all = u64::try_from(all).unwrap_or(u64::MAX);
         if all <= self.client { 0 } else { (all - self.client).div_ceil(self.clients.max(1)) }
     }
 
     /// The time between two consecutive requests of this client.
     pub(crate) fn period(self) -> Duration {
-        self.intended(1).saturating_sub(self.intended(0))
+        self.scheduled_at(1).saturating_sub(self.scheduled_at(0))
     }
 }
 
@@ -129,7 +130,7 @@ mod tests {
     #[test]
     fn clients_take_turns() {
         let times =
-            |client| [0, 1].map(|n| Schedule::new(1_000, client, 4).intended(n).as_millis());
+            |client| [0, 1].map(|n| Schedule::new(1_000, client, 4).scheduled_at(n).as_millis());
         assert_eq!([0, 1, 2, 3].map(times), [[0, 4], [1, 5], [2, 6], [3, 7]]);
         assert_eq!(Schedule::new(1_000, 3, 4).period(), Duration::from_millis(4));
     }
@@ -137,10 +138,10 @@ mod tests {
     #[test]
     fn due_requests_match_the_rate() {
         let second = Duration::from_secs(1) - Duration::from_nanos(1);
-        let due = |client| Schedule::new(10_001, client, 3).due(second);
+        let due = |client| Schedule::new(10_001, client, 3).n_scheduled_by(second);
         assert_eq!((0..3).map(due).sum::<u64>(), 10_001);
-        assert_eq!(Schedule::new(10, 0, 1).due(Duration::ZERO), 1);
-        assert_eq!(Schedule::new(10, 1, 2).due(Duration::ZERO), 0);
+        assert_eq!(Schedule::new(10, 0, 1).n_scheduled_by(Duration::ZERO), 1);
+        assert_eq!(Schedule::new(10, 1, 2).n_scheduled_by(Duration::ZERO), 0);
     }
 
     proptest! {
@@ -150,10 +151,10 @@ mod tests {
             number in 0_u64..1_000_000,
         ) {
             let schedule = Schedule::new(rate, client % clients, clients);
-            let time = schedule.intended(number);
-            prop_assert!(schedule.due(time) > number);
+            let time = schedule.scheduled_at(number);
+            prop_assert!(schedule.n_scheduled_by(time) > number);
             if let Some(before) = time.checked_sub(Duration::from_nanos(1)) {
-                prop_assert!(schedule.due(before) <= number);
+                prop_assert!(schedule.n_scheduled_by(before) <= number);
             }
         }
     }

@@ -131,7 +131,7 @@ impl Tally {
         }
     }
 
-    pub(crate) fn add(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         for (mine, theirs) in self.latencies.iter_mut().zip(&other.latencies) {
             // This cannot fail, because both histograms have the same range.
             let _ = mine.add(theirs);
@@ -145,7 +145,7 @@ impl Tally {
         self.first_send = self.first_send.min(other.first_send);
         self.last_reply = self.last_reply.max(other.last_reply);
         if let (Some(mine), Some(theirs)) = (&mut self.intervals, &other.intervals) {
-            mine.add(theirs);
+            mine.merge(theirs);
         }
     }
 
@@ -225,15 +225,15 @@ mod tests {
         one.record(Kind::Get, ms(1), ms(10));
         other.record(Kind::Get, ms(3), ms(7));
         other.record(Kind::Set, Duration::from_secs(1_000_000), ms(20));
-        one.add(&other);
+        one.merge(&other);
         let gets = one.latencies(Kind::Get);
         assert_eq!((gets.len(), one.all_latencies().len()), (2, 3));
         assert!(gets.max() >= 3_000_000 && gets.max() < 3_010_000);
         one.record_send(ms(4), 10);
         other.record_send(ms(2), 10);
-        one.add(&Tally::new(None));
+        one.merge(&Tally::new(None));
         assert_eq!(one.elapsed(), ms(16));
-        one.add(&other);
+        one.merge(&other);
         assert_eq!((one.elapsed(), one.bytes_sent), (ms(18), 20));
         assert!(one.all_latencies().max() >= 1_000_000_000_000, "clamped, not dropped");
     }

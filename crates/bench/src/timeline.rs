@@ -33,7 +33,7 @@ pub struct IntervalRow {
 #[derive(Debug)]
 pub(crate) struct Intervals {
     interval: Duration,
-    parts: BTreeMap<u64, IntervalSamples>,
+    samples: BTreeMap<u64, IntervalSamples>,
 }
 
 #[derive(Debug, Default)]
@@ -45,35 +45,35 @@ struct IntervalSamples {
 
 impl Intervals {
     pub(crate) const fn new(interval: Duration) -> Self {
-        Self { interval, parts: BTreeMap::new() }
+        Self { interval, samples: BTreeMap::new() }
     }
 
     pub(crate) fn record(&mut self, latency: Duration, at: Duration) {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX).max(1);
         let dropped = micros.ilog2().saturating_sub(PRECISION_BITS);
-        if let Some(part) = self.part(at) {
-            *part.latencies.entry(micros >> dropped << dropped).or_default() += 1;
+        if let Some(samples) = self.samples_at(at) {
+            *samples.latencies.entry(micros >> dropped << dropped).or_default() += 1;
         }
     }
 
     pub(crate) fn record_errors(&mut self, count: u64, at: Duration) {
-        if let Some(part) = self.part(at) {
-            part.errors += count;
+        if let Some(samples) = self.samples_at(at) {
+            samples.errors += count;
         }
     }
 
-    fn part(&mut self, at: Duration) -> Option<&mut IntervalSamples> {
+    fn samples_at(&mut self, at: Duration) -> Option<&mut IntervalSamples> {
         let index = at.as_nanos() / self.interval.as_nanos().max(1);
         let index = u64::try_from(index).ok().filter(|index| *index < MAX_INTERVALS)?;
-        Some(self.parts.entry(index).or_default())
+        Some(self.samples.entry(index).or_default())
     }
 
-    pub(crate) fn add(&mut self, other: &Self) {
-        for (index, theirs) in &other.parts {
-            let part = self.parts.entry(*index).or_default();
-            part.errors += theirs.errors;
+    pub(crate) fn merge(&mut self, other: &Self) {
+        for (index, theirs) in &other.samples {
+            let samples = self.samples.entry(*index).or_default();
+            samples.errors += theirs.errors;
             for (micros, count) in &theirs.latencies {
-                *part.latencies.entry(*micros).or_default() += count;
+                *samples.latencies.entry(*micros).or_default() += count;
             }
         }
     }
@@ -81,17 +81,17 @@ impl Intervals {
     /// Returns a row for every interval up to the last one with activity, including empty ones. The
     /// last interval is treated as full-length, so throughput appears to drop at the end of a run.
     pub(crate) fn rows(&self) -> Vec<IntervalRow> {
-        let count = self.parts.last_key_value().map_or(0, |(last, _)| last + 1);
+        let count = self.samples.last_key_value().map_or(0, |(last, _)| last + 1);
         let none = IntervalSamples::default();
-        let rows = (0..count).map(|index| (index, self.parts.get(&index).unwrap_or(&none)));
-        rows.map(|(index, part)| part.row(index, self.interval)).collect()
+        let rows = (0..count).map(|index| (index, self.samples.get(&index).unwrap_or(&none)));
+        rows.map(|(index, samples)| samples.row(index, self.interval)).collect()
     }
 }
 
 impl IntervalSamples {
     fn row(&self, index: u64, interval: Duration) -> IntervalRow {
         let (seconds, replies) = (interval.as_secs_f64(), self.latencies.values().sum::<u64>());
-        let below = |share: f64| {
+        let quantile = |share: f64| {
             let mut passed = 0;
             let found = self.latencies.iter().find(|(_, count)| {
                 passed += **count;
@@ -102,9 +102,9 @@ impl IntervalSamples {
         IntervalRow {
             seconds: (index as f64 * seconds * 1e6).round() / 1e6,
             throughput: (replies as f64 / seconds * 10.0).round() / 10.0,
-            p50_us: below(0.5),
-            p99_us: below(0.99),
-            max_us: below(1.0),
+            p50_us: quantile(0.5),
+            p99_us: quantile(0.99),
+            max_us: quantile(1.0),
             errors: self.errors,
             handoffs: 0,
         }
@@ -146,7 +146,7 @@ mod tests {
         one.record(MS(3), MS(350));
         other.record(MS(2), MS(50));
         other.record_errors(2, MS(350));
-        one.add(&other);
+        one.merge(&other);
         let rows = one.rows();
         let figures: Vec<_> = rows.iter().map(|r| (r.seconds, r.throughput, r.errors)).collect();
         assert_eq!(figures, [(0.0, 20.0, 0), (0.1, 0.0, 0), (0.2, 0.0, 0), (0.3, 10.0, 2)]);

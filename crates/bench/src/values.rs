@@ -9,9 +9,9 @@ pub(crate) const MIN_VERIFIED_BYTES: usize = 64;
 /// The number of offsets into the pool at which a value can start, so that few values are equal.
 const POOL_STARTS: usize = 4 * 1024;
 /// The size of a verifiable value without its filler.
-const FRAME_BYTES: usize = KEY_BYTES + 2 + 2 * HEX + CHECKSUM;
-const HEX: usize = 16;
-const CHECKSUM: usize = 8;
+const FRAME_BYTES: usize = KEY_BYTES + 2 + 2 * HEX_DIGITS + CHECKSUM_BYTES;
+const HEX_DIGITS: usize = 16;
+const CHECKSUM_BYTES: usize = 8;
 
 /// Incompressible bytes from which values are sliced.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Stamp {
 
     /// Reads the stamp from a value, after checking that the value is intact and belongs to `key`.
     pub(crate) fn read(key: &[u8; KEY_BYTES], value: &[u8]) -> Result<Self, Violation> {
-        let (body, sum) = value.split_last_chunk::<CHECKSUM>().ok_or(Violation::Damaged)?;
+        let (body, sum) = value.split_last_chunk::<CHECKSUM_BYTES>().ok_or(Violation::Damaged)?;
         if *sum != *checksum(body) {
             return Err(Violation::Damaged);
         }
@@ -74,10 +74,10 @@ impl Stamp {
             return Err(Violation::OtherKey);
         }
         let hex = |start: usize| {
-            let digits = str::from_utf8(rest.get(start..start + HEX)?).ok()?;
+            let digits = str::from_utf8(rest.get(start..start + HEX_DIGITS)?).ok()?;
             u64::from_str_radix(digits, 16).ok()
         };
-        let stamp = hex(1).zip(hex(1 + HEX)).ok_or(Violation::Damaged)?;
+        let stamp = hex(1).zip(hex(1 + HEX_DIGITS)).ok_or(Violation::Damaged)?;
         Ok(Self { run: stamp.0, counter: stamp.1 })
     }
 }

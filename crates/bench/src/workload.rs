@@ -26,7 +26,7 @@ pub(crate) struct Workload {
     sampler: Sampler,
     mix: Mix,
     /// The keys that this client writes during preload.
-    own: KeyShare,
+    preload_share: KeyShare,
     /// The keys that this client accesses after preload.
     share: KeyShare,
     pool: Arc<ValuePool>,
@@ -51,25 +51,25 @@ struct Pending {
 impl Workload {
     /// Creates the workload for the client with index `client`. `run` uniquely identifies the run.
     pub(crate) fn new(plan: &Plan, client: u32, pool: Arc<ValuePool>, run: u64) -> Self {
-        let own = KeyShare::of_client(plan.keys, client, plan.clients);
-        let share = if plan.verify { own } else { KeyShare::whole(plan.keys) };
+        let preload_share = KeyShare::of_client(plan.keys, client, plan.clients);
+        let share = if plan.verify { preload_share } else { KeyShare::whole(plan.keys) };
         Self {
             random: Random::new(plan.seed, u64::from(client)),
             sampler: Sampler::new(plan.distribution, share.keys),
             mix: plan.mix.clone(),
-            own,
+            preload_share,
             share,
             pool,
             value_bytes: plan.value_size as usize,
             value: Vec::new(),
-            ledger: plan.verify.then(|| Ledger::new(run, own.keys as usize)),
+            ledger: plan.verify.then(|| Ledger::new(run, preload_share.keys as usize)),
             in_flight: VecDeque::with_capacity(plan.pipeline as usize),
         }
     }
 
     /// The number of keys that this client writes during preload.
-    pub(crate) const fn preloads(&self) -> u64 {
-        self.own.keys
+    pub(crate) const fn n_preload_keys(&self) -> u64 {
+        self.preload_share.keys
     }
 
     pub(crate) fn in_flight(&self) -> u64 {
@@ -78,7 +78,7 @@ impl Workload {
 
     /// Appends a `SET` for the key at the given index in this client's own share.
     pub(crate) fn push_preload(&mut self, out: &mut BytesMut, index: u64) {
-        self.push_request(out, Kind::Set, self.own, index, Duration::ZERO);
+        self.push_request(out, Kind::Set, self.preload_share, index, Duration::ZERO);
     }
 
     /// Appends the next request.
@@ -98,11 +98,12 @@ impl Workload {
         index: u64,
         start: Duration,
     ) {
-        let key = key(kind, share.number(index));
+        let key = key(kind, share.key_number(index));
         // Only the ledger uses this index, and with a ledger it always fits in a `usize`.
         let index = usize::try_from(index).unwrap_or(usize::MAX);
         let is_change = matches!(kind, Kind::Set | Kind::Del);
-        let stamp = self.ledger.as_mut().filter(|_| is_change).map(|ledger| ledger.change(index));
+        let stamp =
+            self.ledger.as_mut().filter(|_| is_change).map(|ledger| ledger.stamp_write(index));
         match kind {
             Kind::Set => {
                 let value = match stamp {
@@ -186,7 +187,7 @@ impl Workload {
     ) {
         const SHOWN: usize = 100;
         tally.violations.add(violation, || {
-            let key = key(pending.kind, self.share.number(pending.index as u64));
+            let key = key(pending.kind, self.share.key_number(pending.index as u64));
             let shown = reply.get(..SHOWN).unwrap_or(reply).escape_ascii();
             format!("{} {}: {shown}", pending.kind.name(), String::from_utf8_lossy(&key))
         });
@@ -205,7 +206,7 @@ fn check(
     match kind {
         Kind::Get => match bulk(reply) {
             Some(Some(value)) => {
-                let key = key(kind, share.number(index as u64));
+                let key = key(kind, share.key_number(index as u64));
                 ledger.check_value(index, Stamp::read(&key, value))
             }
             Some(None) => ledger.check_presence(index, false),

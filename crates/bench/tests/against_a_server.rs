@@ -21,11 +21,11 @@ enum Fault {
     /// Holds back all replies between these two times, measured from the server's start.
     Stall(Duration, Duration),
     /// On every nth command, if it is a `SET`, acknowledges it without storing the value.
-    Forgets(u64),
+    DropWrite(u64),
     /// Replies to every nth command with an error.
-    Refuses(u64),
+    ReplyError(u64),
     /// Closes the connection on every nth command.
-    HangsUp(u64),
+    Disconnect(u64),
     /// Rejects clients that have not authenticated with this password.
     Password(&'static str),
 }
@@ -95,11 +95,11 @@ impl Server {
         let number = self.commands.fetch_add(1, Ordering::Relaxed) + 1;
         let mut values = self.values.lock().expect("no panic");
         match (name, self.fault) {
-            (_, Fault::HangsUp(every)) if number.is_multiple_of(every) => return false,
-            (_, Fault::Refuses(every)) if number.is_multiple_of(every) => {
+            (_, Fault::Disconnect(every)) if number.is_multiple_of(every) => return false,
+            (_, Fault::ReplyError(every)) if number.is_multiple_of(every) => {
                 encode::error(out, "TRYAGAIN later");
             }
-            (b"SET", Fault::Forgets(every)) if number.is_multiple_of(every) => encode::ok(out),
+            (b"SET", Fault::DropWrite(every)) if number.is_multiple_of(every) => encode::ok(out),
             (b"SET", _) => {
                 values.insert(key.clone(), args[2].clone());
                 encode::ok(out);
@@ -150,7 +150,7 @@ async fn every_request_is_sent_and_counted_once() {
         let outcome = run(&plan, SystemClock::new(), progress.clone()).await.expect("a run");
         assert_eq!((outcome.operations, outcome.errors, outcome.violations), (2_000, 0, 0));
         assert_eq!(server.commands.load(Ordering::Relaxed), 2_200, "includes the preload");
-        assert_eq!(progress.now(), (Phase::Measuring, 2_000));
+        assert_eq!(progress.snapshot(), (Phase::Measuring, 2_000));
         assert_eq!(outcome.kinds.values().map(|kind| kind.operations).sum::<u64>(), 2_000);
         assert_eq!(outcome.kinds.len(), 5);
         assert!(outcome.bytes_sent > 2_000 * 36 && outcome.bytes_received > 2_000 * 4);
@@ -180,7 +180,7 @@ async fn open_loop_avoids_coordinated_omission() {
 
 #[tokio::test]
 async fn lost_writes_are_detected() {
-    let (target, _) = Server::start(Fault::Forgets(50)).await;
+    let (target, _) = Server::start(Fault::DropWrite(50)).await;
     let outcome = measure(&plan(&target, "--verify --preload")).await.expect("a run");
     assert!(outcome.violations > 0 && !outcome.violation_examples.is_empty(), "{outcome:?}");
     let unverified = measure(&plan(&target, "--preload")).await.expect("a run");
@@ -189,7 +189,7 @@ async fn lost_writes_are_detected() {
 
 #[tokio::test]
 async fn errors_are_counted_but_are_not_violations() {
-    let (target, _) = Server::start(Fault::Refuses(100)).await;
+    let (target, _) = Server::start(Fault::ReplyError(100)).await;
     let outcome = measure(&plan(&target, "--verify")).await.expect("a run");
     assert_eq!(outcome.error_kinds.get("TRYAGAIN"), Some(&20));
     assert_eq!((outcome.operations, outcome.violations), (1_980, 0));
@@ -198,7 +198,7 @@ async fn errors_are_counted_but_are_not_violations() {
 #[tokio::test]
 async fn clients_reconnect_after_a_lost_connection() {
     for load in ["--verify", "--verify --rate 20000"] {
-        let (target, _) = Server::start(Fault::HangsUp(500)).await;
+        let (target, _) = Server::start(Fault::Disconnect(500)).await;
         let outcome = measure(&plan(&target, load)).await.expect("a run");
         let lost = outcome.error_kinds.get("connection").copied().unwrap_or_default();
         assert!((3..=4).contains(&lost), "{outcome:?}");

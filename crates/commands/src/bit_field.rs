@@ -151,7 +151,7 @@ pub(super) fn bit_field(ctx: &mut Context<'_>, read_only: bool) -> CommandResult
         return Err("ERR BITFIELD_RO only supports the GET subcommand".into());
     }
     ctx.check_length(end.unwrap_or(0))?;
-    let (value, expiry_ms) = ctx.get_or("")?;
+    let (value, expiry_ms) = ctx.get_string_or("")?;
     let mut bytes = value.to_vec();
     bytes.resize(value.len().max(end.unwrap_or(0)), 0);
     let replies = operations.iter().map(|operation| operation.apply(&mut bytes)).collect();

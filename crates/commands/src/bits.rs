@@ -45,7 +45,7 @@ pub(super) fn set_bit(ctx: &mut Context<'_>) -> CommandResult {
         _ => return Err("ERR bit is not an integer or out of range".into()),
     };
     ctx.check_length(offset / 8 + 1)?;
-    let (value, expiry_ms) = ctx.get_or("")?;
+    let (value, expiry_ms) = ctx.get_string_or("")?;
     let old = bit_at(&value, offset);
     let mut new = value.to_vec();
     new.resize(value.len().max(offset / 8 + 1), 0);
@@ -56,7 +56,7 @@ pub(super) fn set_bit(ctx: &mut Context<'_>) -> CommandResult {
 
 pub(super) fn get_bit(ctx: &mut Context<'_>) -> CommandResult {
     let offset = read_offset(ctx.arg(2), 1)?;
-    Ok(Reply::flag(bit_at(&ctx.get_or("")?.0, offset)))
+    Ok(Reply::flag(bit_at(&ctx.get_string_or("")?.0, offset)))
 }
 
 /// Converts inclusive byte or bit indexes to a bit range. Negative indexes count from the end.
@@ -98,7 +98,7 @@ fn count_ones(bytes: &[u8], bits: Range<usize>) -> usize {
 }
 
 pub(super) fn bit_count(ctx: &mut Context<'_>) -> CommandResult {
-    let Some(entry) = ctx.get()? else { return Ok(Reply::Integer(0)) };
+    let Some(entry) = ctx.get_string()? else { return Ok(Reply::Integer(0)) };
     let bits = match ctx.command.len() {
         2 => 0..entry.value.len() * 8,
         4 | 5 => {
@@ -119,7 +119,9 @@ pub(super) fn bit_pos(ctx: &mut Context<'_>) -> CommandResult {
         1 => true,
         _ => return Err("ERR The bit argument must be 1 or 0.".into()),
     };
-    let Some(entry) = ctx.get()? else { return Ok(Reply::Integer(if wanted { -1 } else { 0 })) };
+    let Some(entry) = ctx.get_string()? else {
+        return Ok(Reply::Integer(if wanted { -1 } else { 0 }));
+    };
     let (value, n_args) = (entry.value, ctx.command.len());
     if n_args > 6 {
         return Err(SYNTAX_ERROR.into());
@@ -158,14 +160,14 @@ pub(super) fn bit_op(ctx: &mut Context<'_>) -> CommandResult {
         _ => return Err(SYNTAX_ERROR.into()),
     };
     let Some((target, sources)) = ctx.keys.split_first() else { return Err(SYNTAX_ERROR.into()) };
-    let (mut result, mut n_seen) = (Vec::new(), 0);
+    let (mut result, mut n_processed_bytes) = (Vec::new(), 0);
     for (number, key) in sources.iter().enumerate() {
-        let value = match ctx.space.get(key)? {
+        let value = match ctx.keyspace.get(key)? {
             Some(entry) if entry.kind != Kind::String => return Err(WRONG_TYPE.into()),
             entry => entry.map(|entry| entry.value).unwrap_or_default(),
         };
-        n_seen += value.len().max(result.len());
-        if n_seen > MAX_OPERATION_BYTES {
+        n_processed_bytes += value.len().max(result.len());
+        if n_processed_bytes > MAX_OPERATION_BYTES {
             let text = format!("ERR BITOP input exceeds the limit of {MAX_OPERATION_BYTES} bytes");
             return Err(CommandError::limit(text));
         }
@@ -182,9 +184,9 @@ pub(super) fn bit_op(ctx: &mut Context<'_>) -> CommandResult {
     }
     let length = result.len();
     if length > 0 {
-        ctx.space.put(target, result.into(), None);
-    } else if ctx.space.get(target)?.is_some() {
-        ctx.space.remove(target);
+        ctx.keyspace.put(target, result.into(), None);
+    } else if ctx.keyspace.get(target)?.is_some() {
+        ctx.keyspace.remove(target);
     }
     Ok(Reply::count(length))
 }

@@ -25,7 +25,7 @@ pub struct Session {
     /// Ranges in which this router's commands are rejected until it resumes them.
     blocked_ranges: RangeSet,
     /// A time by which every command read so far had arrived. Set only while there is no lease.
-    pub arrived: Cell<Option<Duration>>,
+    pub arrived_by: Cell<Option<Duration>>,
 }
 
 impl Session {
@@ -36,7 +36,7 @@ impl Session {
             is_router: false,
             router_protocol: Protocol::Resp2WithMaps,
             blocked_ranges: RangeSet::default(),
-            arrived: Cell::new(None),
+            arrived_by: Cell::new(None),
         }
     }
 

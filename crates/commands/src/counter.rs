@@ -16,7 +16,7 @@ pub(super) fn decr_by(ctx: &mut Context<'_>) -> CommandResult {
 }
 
 pub(super) fn add(ctx: &mut Context<'_>, amount: i64) -> CommandResult {
-    let (value, expiry_ms) = ctx.get_or("0")?;
+    let (value, expiry_ms) = ctx.get_string_or("0")?;
     let value = parse_integer(&value).ok_or(NOT_AN_INTEGER)?;
     let sum = value.checked_add(amount).ok_or("ERR increment or decrement would overflow")?;
     ctx.put(sum.to_string(), expiry_ms);
@@ -24,7 +24,7 @@ pub(super) fn add(ctx: &mut Context<'_>, amount: i64) -> CommandResult {
 }
 
 pub(super) fn incr_by_float(ctx: &mut Context<'_>) -> CommandResult {
-    let (value, expiry_ms) = ctx.get_or("0")?;
+    let (value, expiry_ms) = ctx.get_string_or("0")?;
     let value = Decimal::parse(&value).ok_or(NOT_A_FLOAT)?;
     let amount = Decimal::parse(ctx.arg(2)).ok_or(NOT_A_FLOAT)?;
     let sum = value.add(amount).ok_or("ERR increment would produce NaN or Infinity")?.to_string();

@@ -110,8 +110,8 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
     // Redis would probably accept a payload with a valid checksum, so this counts as our limit.
     let value = decode(&payload, ctx.max_value_bytes)
         .map_err(|text| if text == BAD_DATA { CommandError::limit(text) } else { text.into() })?;
-    let from_ms = if is_absolute || ttl == 0 { 0 } else { ctx.space.ttl_base_ms() };
-    ctx.put_unless_past(value, (ttl > 0).then(|| from_ms.saturating_add(ttl)));
+    let from_ms = if is_absolute || ttl == 0 { 0 } else { ctx.keyspace.ttl_base_ms() };
+    ctx.put_unless_expired(value, (ttl > 0).then(|| from_ms.saturating_add(ttl)));
     Ok(Reply::Ok)
 }
 

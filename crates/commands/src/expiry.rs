@@ -33,7 +33,7 @@ pub(super) fn read_expiry(
     command: &str,
 ) -> Result<u64, CommandError> {
     let number = parse_integer(arg).ok_or(NOT_AN_INTEGER)?;
-    let expiry_ms = form.expiry_ms(number, ctx.space).filter(|_| number > 0);
+    let expiry_ms = form.expiry_ms(number, ctx.keyspace).filter(|_| number > 0);
     let expiry_ms = expiry_ms.and_then(|expiry_ms| u64::try_from(expiry_ms).ok());
     Ok(expiry_ms.ok_or_else(|| invalid_expiry(command))?)
 }
@@ -43,20 +43,20 @@ fn invalid_expiry(command: &str) -> String {
 }
 
 pub(super) fn expire(ctx: &mut Context<'_>, form: ExpiryFormat) -> CommandResult {
-    let [only_without, only_with, greater, less] = conditions(ctx)?;
-    let new = form.expiry_ms(ctx.integer(2)?, ctx.space).ok_or_else(|| {
+    let [only_if_no_ttl, only_if_has_ttl, greater, less] = conditions(ctx)?;
+    let new = form.expiry_ms(ctx.integer(2)?, ctx.keyspace).ok_or_else(|| {
         invalid_expiry(&String::from_utf8_lossy(ctx.command.name()).to_ascii_lowercase())
     })?;
     let Some(entry) = ctx.entry()? else { return Ok(Reply::flag(false)) };
     let old = entry.expiry_ms.map(|old| i64::try_from(old).unwrap_or(i64::MAX));
     // A key without an expiry counts as expiring last, so it fails GT and passes LT.
-    let holds = !(only_without && old.is_some() || only_with && old.is_none())
+    let conditions_hold = !(only_if_no_ttl && old.is_some() || only_if_has_ttl && old.is_none())
         && (!greater || old.is_some_and(|old| new > old))
         && (!less || old.is_none_or(|old| new < old));
-    if holds {
+    if conditions_hold {
         ctx.set_expiry(&entry, Some(u64::try_from(new).unwrap_or(0)));
     }
-    Ok(Reply::flag(holds))
+    Ok(Reply::flag(conditions_hold))
 }
 
 /// Parses the flags of EXPIRE, returned in the order NX, XX, GT, LT.
@@ -79,7 +79,7 @@ fn conditions(ctx: &Context<'_>) -> Result<[bool; 4], CommandError> {
 }
 
 pub(super) fn ttl(ctx: &mut Context<'_>, form: ExpiryFormat) -> CommandResult {
-    let from_ms = if form.is_relative { ctx.space.now_ms() } else { 0 };
+    let from_ms = if form.is_relative { ctx.keyspace.now_ms() } else { 0 };
     let Some(entry) = ctx.entry()? else { return Ok(Reply::Integer(-2)) };
     let Some(expiry_ms) = entry.expiry_ms else { return Ok(Reply::Integer(-1)) };
     let unit_ms = u64::from(form.unit_ms);

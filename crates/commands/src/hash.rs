@@ -75,7 +75,7 @@ impl Hash {
         if n_existing == 0 && bytes.len() == self.bytes.len() {
             // There was nothing to delete.
         } else if bytes.is_empty() {
-            ctx.space.remove(ctx.key);
+            ctx.keyspace.remove(ctx.key);
         } else if bytes.len() > limit {
             let text = format!(
                 "ERR hash is over the limit of {limit} bytes; split it into several hashes or \
@@ -148,7 +148,7 @@ impl Changes {
     }
 
     /// A change to the command's first field.
-    fn one(ctx: &Context<'_>, value: Bytes) -> Result<Self, CommandError> {
+    fn single_field(ctx: &Context<'_>, value: Bytes) -> Result<Self, CommandError> {
         Self::new(ctx, [Ok((ctx.value(2)?, Some(value)))])
     }
 
@@ -207,7 +207,7 @@ pub(super) fn set_nx(ctx: &mut Context<'_>) -> CommandResult {
     let hash = Hash::read(ctx)?;
     let is_new = hash.get(ctx.arg(2))?.is_none();
     if is_new {
-        let changes = Changes::one(ctx, ctx.value(3)?)?;
+        let changes = Changes::single_field(ctx, ctx.value(3)?)?;
         hash.apply(ctx, &changes)?;
     }
     Ok(Reply::flag(is_new))
@@ -220,16 +220,16 @@ pub(super) fn get(ctx: &mut Context<'_>) -> CommandResult {
 pub(super) fn get_many(ctx: &mut Context<'_>) -> CommandResult {
     let hash = Hash::read(ctx)?;
     let mut fields = Fields(&hash.bytes);
-    let all: Option<HashMap<_, _>> =
+    let by_name: Option<HashMap<_, _>> =
         (ctx.command.len() >= MIN_ARGS_FOR_MAP).then(|| fields.by_ref().collect());
-    if all.is_some() {
+    if by_name.is_some() {
         fields.check_end()?;
     }
     let mut n_bytes = 0;
     let mut values = Vec::new();
     for field in ctx.command.args().skip(2) {
-        let value = match &all {
-            Some(all) => all.get(field).map(|value| hash.bytes.slice_ref(value)),
+        let value = match &by_name {
+            Some(by_name) => by_name.get(field).map(|value| hash.bytes.slice_ref(value)),
             None => hash.get(field)?,
         };
         n_bytes += value.as_ref().map_or(0, Bytes::len);
@@ -282,7 +282,7 @@ pub(super) fn incr_by(ctx: &mut Context<'_>) -> CommandResult {
     let value = hash.get(ctx.arg(2))?.map_or(Some(0), |value| parse_integer(&value));
     let value = value.ok_or("ERR hash value is not an integer")?;
     let sum = value.checked_add(amount).ok_or("ERR increment or decrement would overflow")?;
-    let changes = Changes::one(ctx, sum.to_string().into())?;
+    let changes = Changes::single_field(ctx, sum.to_string().into())?;
     hash.apply(ctx, &changes)?;
     Ok(Reply::Integer(sum))
 }
@@ -296,7 +296,7 @@ pub(super) fn incr_by_float(ctx: &mut Context<'_>) -> CommandResult {
     let value = hash.get(ctx.arg(2))?.map_or(Some(Decimal::ZERO), |value| Decimal::parse(&value));
     let value = value.ok_or("ERR hash value is not a float")?;
     let sum = value.add(amount).ok_or("ERR increment would produce NaN or Infinity")?.to_string();
-    let changes = Changes::one(ctx, sum.clone().into())?;
+    let changes = Changes::single_field(ctx, sum.clone().into())?;
     hash.apply(ctx, &changes)?;
     Ok(Reply::text(sum))
 }

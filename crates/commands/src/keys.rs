@@ -12,18 +12,18 @@ pub(super) fn delete(ctx: &mut Context<'_>) -> CommandResult {
     // Read all keys first, so that a failed read deletes nothing.
     let mut found = Vec::new();
     for key in ctx.keys {
-        found.extend(ctx.space.get(key)?.map(|_| key));
+        found.extend(ctx.keyspace.get(key)?.map(|_| key));
     }
     found.sort_unstable();
     found.dedup();
-    found.iter().for_each(|key| ctx.space.remove(key));
+    found.iter().for_each(|key| ctx.keyspace.remove(key));
     Ok(Reply::count(found.len()))
 }
 
 pub(super) fn exists(ctx: &mut Context<'_>) -> CommandResult {
     let mut found = 0;
     for key in ctx.keys {
-        found += i64::from(ctx.space.get(key)?.is_some());
+        found += i64::from(ctx.keyspace.get(key)?.is_some());
     }
     Ok(Reply::Integer(found))
 }
@@ -57,7 +57,7 @@ impl CopyOptions {
 /// Returns the argument index and database of the destination key of a MOVE, or of a COPY with the
 /// DB option. Returns `None` for other commands, and fails on invalid options.
 #[inline]
-pub fn target(id: Id, command: &Command) -> Result<Option<(usize, u8)>, CommandError> {
+pub fn destination(id: Id, command: &Command) -> Result<Option<(usize, u8)>, CommandError> {
     Ok(match id {
         Id::Move => Some((1, parse_database(command.arg(2).unwrap_or_default())?)),
         Id::Copy => CopyOptions::parse(command)?.database.map(|database| (2, database)),
@@ -74,14 +74,14 @@ fn copy_record(
     let Some(Entry { kind, value: bytes, expiry_ms, .. }) = ctx.entry()? else {
         return Ok(CopyOutcome::SourceMissing);
     };
-    let Some(target) = ctx.keys.get(1) else { return Err(SYNTAX_ERROR.into()) };
-    if !replace && ctx.space.get(target)?.is_some() {
+    let Some(destination) = ctx.keys.get(1) else { return Err(SYNTAX_ERROR.into()) };
+    if !replace && ctx.keyspace.get(destination)?.is_some() {
         return Ok(CopyOutcome::TargetExists);
     }
-    if target != ctx.key {
-        ctx.space.put(target, Value { kind, bytes }, expiry_ms);
+    if destination != ctx.key {
+        ctx.keyspace.put(destination, Value { kind, bytes }, expiry_ms);
         if !keep_source {
-            ctx.space.remove(ctx.key);
+            ctx.keyspace.remove(ctx.key);
         }
     }
     Ok(CopyOutcome::Copied)

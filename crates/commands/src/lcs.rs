@@ -108,7 +108,7 @@ fn matches(one: &[u8], other: &[u8]) -> Vec<Match> {
 pub(super) fn lcs(ctx: &mut Context<'_>) -> CommandResult {
     let mut strings = Vec::with_capacity(2);
     for key in ctx.keys {
-        match ctx.space.get(key)? {
+        match ctx.keyspace.get(key)? {
             Some(entry) if entry.kind != Kind::String => {
                 return Err("ERR The specified keys must contain string values".into());
             }

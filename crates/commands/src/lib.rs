@@ -33,7 +33,7 @@ pub use chunk::{Chunk, ChunkKind};
 pub use connection::Session;
 #[doc(hidden)]
 pub use dump::fuzz_payload;
-pub use keys::target;
+pub use keys::destination;
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
@@ -147,7 +147,7 @@ pub struct Context<'a> {
     /// All of the command's keys, including the first.
     pub keys: &'a [RecordKey],
     /// The records to operate on.
-    pub space: &'a mut dyn Keyspace,
+    pub keyspace: &'a mut dyn Keyspace,
     /// Maximum size of a written value, in bytes.
     pub max_value_bytes: usize,
     /// Maximum size of the reply, in bytes.
@@ -207,11 +207,11 @@ impl<'a> Context<'a> {
 
     /// Reads the first key, regardless of its type.
     fn entry(&mut self) -> Result<Option<Entry>, CommandError> {
-        self.space.get(self.key)
+        self.keyspace.get(self.key)
     }
 
     /// Reads the first key, which must hold a string.
-    fn get(&mut self) -> Result<Option<Entry>, CommandError> {
+    fn get_string(&mut self) -> Result<Option<Entry>, CommandError> {
         self.entry_of(Kind::String)
     }
 
@@ -223,19 +223,22 @@ impl<'a> Context<'a> {
     }
 
     /// Reads the first key's string value and expiry, with a default value if the key is missing.
-    fn get_or(&mut self, absent: &'static str) -> Result<(Bytes, Option<u64>), CommandError> {
-        let entry = self.get()?.map(|entry| (entry.value, entry.expiry_ms));
+    fn get_string_or(
+        &mut self,
+        absent: &'static str,
+    ) -> Result<(Bytes, Option<u64>), CommandError> {
+        let entry = self.get_string()?.map(|entry| (entry.value, entry.expiry_ms));
         Ok(entry.unwrap_or((absent.into(), None)))
     }
 
     fn put(&mut self, value: impl Into<Value>, expiry_ms: Option<u64>) -> Version {
-        self.space.put(self.key, value.into(), expiry_ms)
+        self.keyspace.put(self.key, value.into(), expiry_ms)
     }
 
     /// Writes a value, or removes the key if the expiry is in the past.
-    fn put_unless_past(&mut self, value: impl Into<Value>, expiry_ms: Option<u64>) {
+    fn put_unless_expired(&mut self, value: impl Into<Value>, expiry_ms: Option<u64>) {
         if self.is_past(expiry_ms) {
-            self.space.remove(self.key);
+            self.keyspace.remove(self.key);
         } else {
             self.put(value, expiry_ms);
         }
@@ -244,14 +247,14 @@ impl<'a> Context<'a> {
     /// Changes the expiry, or removes the key if the new expiry is in the past.
     fn set_expiry(&mut self, entry: &Entry, expiry_ms: Option<u64>) {
         if self.is_past(expiry_ms) {
-            self.space.remove(self.key);
+            self.keyspace.remove(self.key);
         } else {
-            self.space.set_expiry(self.key, entry, expiry_ms);
+            self.keyspace.set_expiry(self.key, entry, expiry_ms);
         }
     }
 
     fn is_past(&self, expiry_ms: Option<u64>) -> bool {
-        expiry_ms.is_some_and(|expiry| expiry <= self.space.now_ms())
+        expiry_ms.is_some_and(|expiry| expiry <= self.keyspace.now_ms())
     }
 }
 
@@ -329,7 +332,7 @@ pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, CommandError> {
 
 /// Whether a command can increase the stored data, and must be rejected when the disk is full.
 #[inline]
-pub fn grows(id: Id) -> bool {
+pub fn may_grow_data(id: Id) -> bool {
     !matches!(
         id,
         Id::Del

@@ -8,7 +8,7 @@ use super::{CommandResult, Context, Entry, Kind, Reply, SYNTAX_ERROR, hash, pars
 /// Strings up to this length are `embstr` in Redis.
 const MAX_EMBEDDED_BYTES: usize = 44;
 /// Maximum field count and field size of a hash that Redis encodes as a `listpack`.
-const MAX_PACKED: (usize, usize) = (128, 64);
+const LISTPACK_LIMITS: (usize, usize) = (128, 64);
 /// Approximate storage overhead of a record, in addition to its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 48;
 
@@ -24,7 +24,7 @@ pub(super) fn object(ctx: &mut Context<'_>) -> CommandResult {
         b"encoding" => Ok(Reply::text(encoding(&entry))),
         b"refcount" => Ok(Reply::Integer(1)),
         b"idletime" => {
-            let idle_ms = ctx.space.now_ms().saturating_sub(unix_ms_of(entry.version));
+            let idle_ms = ctx.keyspace.now_ms().saturating_sub(unix_ms_of(entry.version));
             Ok(Reply::Integer(i64::try_from(idle_ms / 1_000).unwrap_or(i64::MAX)))
         }
         _ => Err("ERR ringkv does not evict keys, so access frequency is not tracked".into()),
@@ -39,11 +39,11 @@ fn encoding(entry: &Entry) -> &'static str {
         Kind::String => "raw",
         Kind::Hash => {
             let fields = hash::decode(&entry.value).unwrap_or_default();
-            let (max, longest) = MAX_PACKED;
+            let (max_fields, max_field_bytes) = LISTPACK_LIMITS;
             let is_short = |(field, value): &(bytes::Bytes, bytes::Bytes)| {
-                field.len().max(value.len()) <= longest
+                field.len().max(value.len()) <= max_field_bytes
             };
-            let is_packed = fields.len() <= max && fields.iter().all(is_short);
+            let is_packed = fields.len() <= max_fields && fields.iter().all(is_short);
             if is_packed { "listpack" } else { "hashtable" }
         }
     }

@@ -6,7 +6,7 @@ use super::{CommandResult, Context, Reply};
 
 pub(super) fn append(ctx: &mut Context<'_>) -> CommandResult {
     let suffix = ctx.arg(2);
-    let old = ctx.get()?;
+    let old = ctx.get_string()?;
     let is_new = old.is_none();
     let (value, expiry_ms) = old.map_or_else(Default::default, |old| (old.value, old.expiry_ms));
     let length = value.len() + suffix.len();
@@ -18,12 +18,12 @@ pub(super) fn append(ctx: &mut Context<'_>) -> CommandResult {
 }
 
 pub(super) fn strlen(ctx: &mut Context<'_>) -> CommandResult {
-    Ok(Reply::count(ctx.get_or("")?.0.len()))
+    Ok(Reply::count(ctx.get_string_or("")?.0.len()))
 }
 
 pub(super) fn get_range(ctx: &mut Context<'_>) -> CommandResult {
     let (start, end) = (ctx.integer(2)?, ctx.integer(3)?);
-    let (value, _) = ctx.get_or("")?;
+    let (value, _) = ctx.get_string_or("")?;
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
     let is_backwards = start < 0 && end < 0 && start > end;
     let from_end =
@@ -38,7 +38,7 @@ pub(super) fn get_range(ctx: &mut Context<'_>) -> CommandResult {
 pub(super) fn set_range(ctx: &mut Context<'_>) -> CommandResult {
     let offset = usize::try_from(ctx.integer(2)?).map_err(|_| "ERR offset is out of range")?;
     let patch = ctx.arg(3);
-    let (value, expiry_ms) = ctx.get_or("")?;
+    let (value, expiry_ms) = ctx.get_string_or("")?;
     if patch.is_empty() {
         return Ok(Reply::count(value.len()));
     }

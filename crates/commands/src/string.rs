@@ -9,7 +9,7 @@ use super::expiry::{
 use super::{CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR};
 
 pub(super) fn get(ctx: &mut Context<'_>) -> CommandResult {
-    Ok(Reply::value(ctx.get()?.map(|entry| entry.value)))
+    Ok(Reply::value(ctx.get_string()?.map(|entry| entry.value)))
 }
 
 /// The options of SET and GETEX.
@@ -70,14 +70,14 @@ pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
     let value = ctx.value(2)?;
     let is_conditional = options.only_absent || options.only_present;
     if !is_conditional && !options.get && !options.keep_ttl {
-        ctx.put_unless_past(value, expiry_ms);
+        ctx.put_unless_expired(value, expiry_ms);
         return Ok(Reply::Ok);
     }
-    let old = if options.get { ctx.get()? } else { ctx.entry()? };
+    let old = if options.get { ctx.get_string()? } else { ctx.entry()? };
     let refused = (options.only_absent && old.is_some()) || (options.only_present && old.is_none());
     if !refused {
         let kept = old.as_ref().and_then(|entry| entry.expiry_ms).filter(|_| options.keep_ttl);
-        ctx.put_unless_past(value, expiry_ms.or(kept));
+        ctx.put_unless_expired(value, expiry_ms.or(kept));
     }
     Ok(match (options.get, refused) {
         (true, _) => Reply::value(old.map(|entry| entry.value)),
@@ -99,7 +99,7 @@ pub(super) fn set_ex(ctx: &mut Context<'_>, form: ExpiryFormat) -> CommandResult
     let name = if form == SECONDS { "setex" } else { "psetex" };
     let expiry_ms = read_expiry(ctx, ctx.arg(2), form, name)?;
     let value = ctx.value(3)?;
-    ctx.put_unless_past(value, Some(expiry_ms));
+    ctx.put_unless_expired(value, Some(expiry_ms));
     Ok(Reply::Ok)
 }
 
@@ -113,14 +113,14 @@ pub(super) fn get_set(ctx: &mut Context<'_>) -> CommandResult {
 pub(super) fn get_del(ctx: &mut Context<'_>) -> CommandResult {
     let old = get(ctx)?;
     if old != Reply::Null {
-        ctx.space.remove(ctx.key);
+        ctx.keyspace.remove(ctx.key);
     }
     Ok(old)
 }
 
 pub(super) fn get_ex(ctx: &mut Context<'_>) -> CommandResult {
     let options = Options::parse(ctx, 2, false)?;
-    let Some(entry) = ctx.get()? else { return Ok(Reply::Null) };
+    let Some(entry) = ctx.get_string()? else { return Ok(Reply::Null) };
     let expiry_ms = options.expiry_ms(ctx, "getex")?;
     if expiry_ms.is_some() || options.persist && entry.expiry_ms.is_some() {
         ctx.set_expiry(&entry, expiry_ms);
@@ -132,7 +132,7 @@ pub(super) fn mget(ctx: &mut Context<'_>) -> CommandResult {
     let mut values = Vec::with_capacity(ctx.keys.len());
     let mut n_bytes = 0;
     for key in ctx.keys {
-        let entry = ctx.space.get(key)?.filter(|entry| entry.kind == Kind::String);
+        let entry = ctx.keyspace.get(key)?.filter(|entry| entry.kind == Kind::String);
         let value = entry.map(|entry| entry.value);
         n_bytes += value.as_ref().map_or(0, Bytes::len);
         ctx.check_reply(n_bytes, "keys")?;
@@ -151,7 +151,7 @@ pub(super) fn mset_nx(ctx: &mut Context<'_>) -> CommandResult {
     let values = values(ctx)?;
     let mut is_absent = true;
     for key in ctx.keys {
-        is_absent &= ctx.space.get(key)?.is_none();
+        is_absent &= ctx.keyspace.get(key)?.is_none();
     }
     if is_absent {
         put_all(ctx, values);
@@ -166,6 +166,6 @@ fn values(ctx: &Context<'_>) -> Result<Vec<Bytes>, CommandError> {
 
 fn put_all(ctx: &mut Context<'_>, values: Vec<Bytes>) {
     for (key, value) in ctx.keys.iter().zip(values) {
-        ctx.space.put(key, value.into(), None);
+        ctx.keyspace.put(key, value.into(), None);
     }
 }

@@ -35,29 +35,29 @@ fn version_reply(version: Version) -> Reply {
 }
 
 /// The entry's version, or null if the key is missing.
-fn found_reply(entry: Option<&Entry>) -> Reply {
+fn version_or_null(entry: Option<&Entry>) -> Reply {
     entry.map_or(Reply::Null, |entry| version_reply(entry.version))
 }
 
 /// The reply to a write whose condition failed: 0 and the current version.
 fn conflict(entry: Option<&Entry>) -> CommandResult {
-    Ok(Reply::Array(vec![Reply::Integer(0), found_reply(entry)]))
+    Ok(Reply::Array(vec![Reply::Integer(0), version_or_null(entry)]))
 }
 
 /// Runs WATCH: replies with the number that EXEC later compares for each key.
 pub(super) fn versions(ctx: &mut Context<'_>) -> CommandResult {
-    let versions = ctx.keys.iter().map(|key| ctx.space.watch(key).map(Reply::Integer));
+    let versions = ctx.keys.iter().map(|key| ctx.keyspace.watch(key).map(Reply::Integer));
     Ok(Reply::Array(versions.collect::<Result<_, _>>()?))
 }
 
 pub(super) fn get(ctx: &mut Context<'_>) -> CommandResult {
-    let now_ms = ctx.space.now_ms();
-    let Some(entry) = ctx.get()? else { return Ok(Reply::Null) };
-    let left = entry.expiry_ms.map_or(-1, |expiry_ms| {
+    let now_ms = ctx.keyspace.now_ms();
+    let Some(entry) = ctx.get_string()? else { return Ok(Reply::Null) };
+    let ttl_ms = entry.expiry_ms.map_or(-1, |expiry_ms| {
         i64::try_from(expiry_ms.saturating_sub(now_ms)).unwrap_or(i64::MAX)
     });
     let version = version_reply(entry.version);
-    Ok(Reply::Array(vec![Reply::Bulk(entry.value), version, Reply::Integer(left)]))
+    Ok(Reply::Array(vec![Reply::Bulk(entry.value), version, Reply::Integer(ttl_ms)]))
 }
 
 pub(super) fn put(ctx: &mut Context<'_>) -> CommandResult {
@@ -87,7 +87,7 @@ pub(super) fn put(ctx: &mut Context<'_>) -> CommandResult {
     }
     let version = ctx.put(value, expiry_ms);
     let mut reply = vec![Reply::Integer(1), version_reply(version)];
-    reply.extend(returns_old.then(|| found_reply(old.as_ref())));
+    reply.extend(returns_old.then(|| version_or_null(old.as_ref())));
     Ok(Reply::Array(reply))
 }
 
@@ -101,6 +101,6 @@ pub(super) fn remove(ctx: &mut Context<'_>) -> CommandResult {
     if entry.is_none() || !condition.holds(entry.as_ref()) {
         return conflict(entry.as_ref());
     }
-    ctx.space.remove(ctx.key);
-    Ok(Reply::Array(vec![Reply::Integer(1), found_reply(entry.as_ref())]))
+    ctx.keyspace.remove(ctx.key);
+    Ok(Reply::Array(vec![Reply::Integer(1), version_or_null(entry.as_ref())]))
 }

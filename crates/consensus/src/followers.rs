@@ -66,7 +66,7 @@ impl Followers {
         self.0.get(&id).is_some_and(|tracker| tracker.in_sync_since.is_some())
     }
 
-    pub(crate) fn all(&self, voters: &[ReplicaId], now: Duration) -> Vec<Follower> {
+    pub(crate) fn states(&self, voters: &[ReplicaId], now: Duration) -> Vec<Follower> {
         let followers = self.0.iter().map(|(id, tracker)| Follower {
             id: *id,
             is_voter: voters.contains(id),

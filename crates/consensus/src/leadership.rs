@@ -64,7 +64,7 @@ pub fn transfer_reason(own: Fitness, others: &[(Follower, Fitness)]) -> Option<T
 
 /// Whether the leader's data may be discarded: two other voters are healthy and in sync.
 #[must_use]
-pub fn is_spare(others: &[(Follower, Fitness)]) -> bool {
+pub fn may_discard_data(others: &[(Follower, Fitness)]) -> bool {
     candidates(others).filter(|(_, fitness)| fitness.health_issue.is_none()).count() >= 2
 }
 

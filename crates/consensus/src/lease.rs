@@ -16,7 +16,7 @@ pub(crate) struct Lease {
     /// The send time of the latest request that a quorum has confirmed.
     confirmed: Option<Duration>,
     /// The commit index at that time.
-    committed: u64,
+    read_index: u64,
     /// Set once a leadership transfer has started, because the transfer may complete at any time.
     is_revoked: bool,
 }
@@ -39,29 +39,29 @@ impl Lease {
             && pending <= number
         {
             self.pending.pop_front();
-            self.confirmed = Some(if planted::is(Bug::LeaseFromAnswer) { now } else { at });
+            self.confirmed = Some(if planted::is(Bug::LeaseFromResponse) { now } else { at });
         }
-        self.committed = self.committed.max(committed);
+        self.read_index = self.read_index.max(committed);
     }
 
     /// Revokes the lease for the rest of the term. Each read then needs a later ReadIndex request.
     pub(crate) fn revoke(&mut self) {
-        self.is_revoked = !planted::is(Bug::LeaseDuringHandover);
+        self.is_revoked = !planted::is(Bug::LeaseDuringTransfer);
     }
 
     /// Whether a read that arrived at the given time may be served from the applied state.
     pub(crate) fn covers(&self, arrived: Duration, applied: u64, now: Duration) -> bool {
         self.confirmed(applied).is_some_and(|confirmed| arrived <= confirmed)
-            || self.until(applied).is_some_and(|until| now < until)
+            || self.expiry(applied).is_some_and(|until| now < until)
     }
 
     /// Reads that arrived by the returned time may be served from the applied state indefinitely.
     pub(crate) fn confirmed(&self, applied: u64) -> Option<Duration> {
-        self.confirmed.filter(|_| applied >= self.committed)
+        self.confirmed.filter(|_| applied >= self.read_index)
     }
 
     /// When the lease expires; `None` if there is none or `applied` is behind its read index.
-    pub(crate) fn until(&self, applied: u64) -> Option<Duration> {
+    pub(crate) fn expiry(&self, applied: u64) -> Option<Duration> {
         self.confirmed(applied)
             .filter(|_| !self.is_revoked)
             .map(|confirmed| confirmed + LEASE_DURATION)

@@ -28,7 +28,7 @@ pub use followers::Follower;
 pub use guard::LogFault;
 pub use id::{ReplicaId, replica_id};
 pub use leadership::{
-    Fitness, HealthIssue, TransferReason, is_spare, transfer_reason, transfer_target,
+    Fitness, HealthIssue, TransferReason, may_discard_data, transfer_reason, transfer_target,
 };
 pub use log::{Log, Write};
 pub use message::{

@@ -31,26 +31,29 @@ pub(crate) fn next_step<L: Storage>(
         // An earlier leader entered the joint configuration and did not leave it.
         return Some(ConfChangeV2::default());
     }
-    let without = |all: &[ReplicaId], some: &[ReplicaId]| -> BTreeSet<ReplicaId> {
+    let difference = |all: &[ReplicaId], some: &[ReplicaId]| -> BTreeSet<ReplicaId> {
         all.iter().copied().filter(|id| !some.contains(id)).collect()
     };
-    if let Some(removed) = without(&members.learners, replicas).first().filter(|_| is_full_list) {
+    if let Some(removed) = difference(&members.learners, replicas).first().filter(|_| is_full_list)
+    {
         return Some(change([(RemoveNode, *removed)]));
     }
-    let (new, removed) = (without(replicas, &members.voters), without(&members.voters, replicas));
+    let (new, removed) =
+        (difference(replicas, &members.voters), difference(&members.voters, replicas));
     if let Some(unknown) = new.iter().find(|id| !members.learners.contains(id)) {
         return Some(change([(AddLearnerNode, *unknown)]));
     }
     let are_in_sync =
-        new.iter().all(|id| followers.is_in_sync(*id)) || planted::is(Bug::VotesBeforeFull);
+        new.iter().all(|id| followers.is_in_sync(*id)) || planted::is(Bug::PromoteBeforeCatchUp);
     let is_in_sync = |id: &ReplicaId| *id == raft.id || followers.is_in_sync(*id);
     // Keep an in-sync voter until every desired replica is in sync.
-    let weakens = removed.iter().any(is_in_sync) && !replicas.iter().all(is_in_sync);
+    let reduces_redundancy = removed.iter().any(is_in_sync) && !replicas.iter().all(is_in_sync);
     // A leader must transfer leadership before it is removed.
-    let may_remove = !weakens && !removed.contains(&raft.id);
-    let is_due = is_full_list && are_in_sync && may_remove && new.len() + removed.len() > 0;
+    let may_remove = !reduces_redundancy && !removed.contains(&raft.id);
+    let may_change_voters =
+        is_full_list && are_in_sync && may_remove && new.len() + removed.len() > 0;
     let added = new.into_iter().map(|id| (AddNode, id));
-    is_due.then(|| change(added.chain(removed.into_iter().map(|id| (RemoveNode, id)))))
+    may_change_voters.then(|| change(added.chain(removed.into_iter().map(|id| (RemoveNode, id)))))
 }
 
 fn change(changes: impl IntoIterator<Item = (ConfChangeType, ReplicaId)>) -> ConfChangeV2 {

@@ -89,11 +89,11 @@ fn put_snapshot(bytes: &mut Vec<u8>, snapshot: &Snapshot) {
 }
 
 fn put_members(bytes: &mut Vec<u8>, members: &ConfState) {
-    let groups =
+    let id_lists =
         [&members.voters, &members.learners, &members.voters_outgoing, &members.learners_next];
-    for group in groups {
-        bytes.put_u8(u8::try_from(group.len()).unwrap_or(u8::MAX));
-        group.iter().for_each(|id| bytes.put_u64(*id));
+    for ids in id_lists {
+        bytes.put_u8(u8::try_from(ids.len()).unwrap_or(u8::MAX));
+        ids.iter().for_each(|id| bytes.put_u64(*id));
     }
     bytes.put_u8(u8::from(members.auto_leave));
 }
@@ -169,17 +169,17 @@ fn decode_snapshot(mut bytes: Bytes) -> Result<Snapshot, MessageError> {
 
 fn take_members(bytes: &mut Bytes) -> Result<ConfState, MessageError> {
     let truncated = |_| MessageError::Truncated;
-    let mut group = || {
+    let mut ids = || {
         let n_replicas = bytes.try_get_u8().map_err(truncated)?;
         (0..n_replicas)
             .map(|_| bytes.try_get_u64().map_err(truncated))
             .collect::<Result<Vec<_>, _>>()
     };
     let members = ConfState {
-        voters: group()?,
-        learners: group()?,
-        voters_outgoing: group()?,
-        learners_next: group()?,
+        voters: ids()?,
+        learners: ids()?,
+        voters_outgoing: ids()?,
+        learners_next: ids()?,
         ..ConfState::default()
     };
     Ok(ConfState { auto_leave: flag(bytes)?, ..members })

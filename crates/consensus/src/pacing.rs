@@ -75,7 +75,7 @@ impl Pacing {
             }
         }
         self.outboxes.retain(|_, outbox| {
-            if outbox.due().is_some_and(|due| due <= now) {
+            if outbox.send_at().is_some_and(|due| due <= now) {
                 sent.extend(outbox.take(now));
             }
             now < outbox.next_send_at
@@ -83,8 +83,8 @@ impl Pacing {
         sent
     }
 
-    pub(crate) fn next_due(&self) -> Option<Duration> {
-        self.outboxes.values().filter_map(Outbox::due).min()
+    pub(crate) fn next_send_time(&self) -> Option<Duration> {
+        self.outboxes.values().filter_map(Outbox::send_at).min()
     }
 }
 
@@ -105,7 +105,7 @@ impl Outbox {
         None
     }
 
-    fn due(&self) -> Option<Duration> {
+    fn send_at(&self) -> Option<Duration> {
         let held = self.held.as_ref()?;
         let is_full = held.append.entries.len() >= MAX_HELD || held.n_bytes >= MAX_HELD_BYTES;
         let overdue = held.unconfirmed_since.map_or(Duration::MAX, |since| since + HEDGE_DELAY);

@@ -30,7 +30,7 @@ impl<T> Proposals<T> {
         // A rejected proposal (`None`) at the front blocks all later ones.
         let first = self.0.front()?.0?;
         // Planted bugs exist only in test builds; otherwise `planted::is` is a constant `false`.
-        let is_own = first.term == entry.term || planted::is(Bug::DeposedLeaderFinishes);
-        if first.index == entry.index && is_own { Some(self.0.pop_front()?.1) } else { None }
+        let is_same_term = first.term == entry.term || planted::is(Bug::DeposedLeaderFinishes);
+        if first.index == entry.index && is_same_term { Some(self.0.pop_front()?.1) } else { None }
     }
 }

@@ -128,8 +128,8 @@ impl<L: Log> Replica<L> {
 
     /// Returns the new membership if the latest batch of committed entries changed it.
     pub fn members_after(&self, committed: &[Entry]) -> Option<ConfState> {
-        let changes = committed.iter().any(|it| it.entry_type != EntryType::EntryNormal);
-        changes.then(|| self.members())
+        let has_changed = committed.iter().any(|it| it.entry_type != EntryType::EntryNormal);
+        has_changed.then(|| self.members())
     }
 
     /// The membership as of [`Replica::applied`], to be stored with a snapshot taken now.
@@ -187,7 +187,7 @@ impl<L: Log> Replica<L> {
 
     /// The state of the other replicas; empty unless this replica is the leader.
     pub fn followers(&self, now: Duration) -> Vec<Follower> {
-        self.followers.all(&self.members().voters, now)
+        self.followers.states(&self.members().voters, now)
     }
 
     /// Whether this replica considers itself the leader.
@@ -244,7 +244,7 @@ impl<L: Log> Replica<L> {
             matches!(kind, MsgAppend | MsgHeartbeat | MsgSnapshot) && message.term >= raft.term;
         if is_from_leader {
             guard::compare_logs(&mut message, &raft.raft_log)?;
-            if !planted::is(Bug::PromiseLeftToLibrary) {
+            if !planted::is(Bug::NoVoteHoldoff) {
                 self.no_vote_until = now + VOTE_HOLDOFF;
             }
         }
@@ -307,7 +307,7 @@ impl<L: Log> Replica<L> {
 
     /// Until when reads may be served from the applied state; `None` without a lease.
     pub fn lease_expiry(&self) -> Option<Duration> {
-        if self.is_leader() { self.lease.until(self.applied()) } else { None }
+        if self.is_leader() { self.lease.expiry(self.applied()) } else { None }
     }
 
     /// Reads that arrived by the returned time may be served from the applied state, with no lease.
@@ -368,9 +368,9 @@ impl<L: Log> Replica<L> {
         messages.extend(ready.take_persisted_messages());
         let mut committed = ready.take_committed_entries();
         let reads = ready.take_read_states();
-        let mut done = self.node.advance_append(ready);
-        messages.extend(done.take_messages());
-        committed.extend(done.take_committed_entries());
+        let mut light_ready = self.node.advance_append(ready);
+        messages.extend(light_ready.take_messages());
+        committed.extend(light_ready.take_committed_entries());
         self.apply_members(&committed)?;
         self.node.advance_apply();
         if !self.is_leader() {
@@ -388,14 +388,14 @@ impl<L: Log> Replica<L> {
     }
 
     /// Returns the new and held messages that should be sent now. Appends to a follower that is not
-    /// needed for commits may be held until [`Replica::next_due`].
+    /// needed for commits may be held until [`Replica::next_send_time`].
     pub fn pace(&mut self, messages: Vec<Message>, now: Duration) -> Vec<Message> {
         self.pacing.pace(messages, now)
     }
 
     /// When [`Replica::pace`] will next release held messages.
-    pub fn next_due(&self) -> Option<Duration> {
-        self.pacing.next_due()
+    pub fn next_send_time(&self) -> Option<Duration> {
+        self.pacing.next_send_time()
     }
 
     /// Applies committed membership changes and persists the commit index before anything more is
@@ -431,9 +431,9 @@ impl<L: Log> Replica<L> {
     fn choose_timeout(&mut self) {
         let raft = &mut self.node.raft;
         let voters = raft.prs().conf().voters();
-        let place =
+        let rank =
             raft.prs().iter().filter(|(id, _)| **id < raft.id && voters.contains(**id)).count();
-        let turn = place.wrapping_add(raft.term as usize) % CAMPAIGN_TICKS.len();
+        let turn = rank.wrapping_add(raft.term as usize) % CAMPAIGN_TICKS.len();
         raft.set_randomized_election_timeout(CAMPAIGN_TICKS[turn]);
     }
 }

@@ -33,7 +33,7 @@ use super::read_failures::ReadFailures;
 use super::recovery::{Recovered, recover};
 use super::reserve::Reserve;
 use super::tables::Tables;
-use super::wal::{Wal, numbers, path_of};
+use super::wal::{Wal, list_wal_numbers, wal_path};
 use super::{Change, ColumnFamily, Engine, Scan};
 use crate::durable_file::sync_dir;
 use crate::{OnFailure, OpenError, StoreConfig, StoreError};
@@ -60,11 +60,11 @@ pub(super) struct Shared {
     /// WAL files from this number on are retained even after they have been flushed.
     first_retained_wal: AtomicU64,
     /// Serializes the deletion of WAL files.
-    removing: Mutex<()>,
+    wal_removal: Mutex<()>,
     memtables: RwLock<Memtables>,
     tables: Tables,
     reserve: Reserve,
-    work: Mutex<BackgroundState>,
+    background: Mutex<BackgroundState>,
     /// Wakes background threads and stalled commits after a state change.
     changed: Condvar,
     read_failures: ReadFailures,
@@ -79,7 +79,7 @@ struct Memtables {
 #[derive(Debug, Default)]
 struct BackgroundState {
     /// Why the engine stopped. Once this is set, commits fail and background threads exit.
-    stopped: Option<String>,
+    stop_reason: Option<String>,
     /// SSTs have changed since the compactor last ran.
     needs_compaction: bool,
     /// The volume is full, so the space of deleted and overwritten records must be reclaimed.
@@ -106,19 +106,19 @@ impl DiskEngine {
     fn with_threads(mut self, on_failure: &OnFailure) -> Result<Self, OpenError> {
         let dir = self.shared.dir.clone();
         let io_error = |error| OpenError::from_io(&dir, error);
-        self.start("flusher", Shared::run_flusher, on_failure).map_err(io_error)?;
-        self.start("compactor", Shared::run_compactor, on_failure).map_err(io_error)?;
+        self.spawn_thread("flusher", Shared::run_flusher, on_failure).map_err(io_error)?;
+        self.spawn_thread("compactor", Shared::run_compactor, on_failure).map_err(io_error)?;
         Ok(self)
     }
 
     /// Opens the engine without flushing or compaction.
     pub(super) fn without_threads(dir: &Path, config: StoreConfig) -> Result<Self, OpenError> {
-        Self::recovered(dir, config, recover)
+        Self::open_with_recovery(dir, config, recover)
     }
 
     /// Locks the directory, opens the SSTs, recovers the WAL with `recover`, and starts a new file.
     /// `recover` receives the last flushed position and the last position known to be synced.
-    fn recovered(
+    fn open_with_recovery(
         dir: &Path,
         config: StoreConfig,
         recover: impl FnOnce(&Path, Position, Position) -> Result<Recovered, OpenError>,
@@ -131,11 +131,12 @@ impl DiskEngine {
         let tables = Tables::open(dir, config)?;
         let last_sync = LastSync::open(dir).map_err(io_error)?;
         let recovered = recover(dir, read_flushed_position(dir, &tables)?, last_sync.last())?;
-        let (next, before, last) = (recovered.next, recovered.before, recovered.last);
+        let (next, before, last) =
+            (recovered.next_wal_number, recovered.previous_file, recovered.last);
         let wal = sync_dir(dir).and_then(|()| Wal::create(dir, next, before, last));
         let wal = wal.map_err(io_error)?;
         let memtables = Memtables {
-            active: Arc::new(Memtable::new(recovered.next)),
+            active: Arc::new(Memtable::new(recovered.next_wal_number)),
             immutable: recovered.memtables.into_iter().rev().map(Arc::new).collect(),
         };
         let shared = Arc::new(Shared {
@@ -144,12 +145,12 @@ impl DiskEngine {
             wal: Mutex::new(wal),
             last_sync: Mutex::new(last_sync),
             first_retained_wal: AtomicU64::new(u64::MAX),
-            removing: Mutex::new(()),
+            wal_removal: Mutex::new(()),
             memtables: RwLock::new(memtables),
             tables,
             reserve,
             // An earlier process may have left many tables to compact.
-            work: Mutex::new(BackgroundState {
+            background: Mutex::new(BackgroundState {
                 needs_compaction: true,
                 ..BackgroundState::default()
             }),
@@ -159,7 +160,7 @@ impl DiskEngine {
         Ok(Self { shared, threads: Vec::new(), _lock: lock })
     }
 
-    fn start(
+    fn spawn_thread(
         &mut self,
         name: &str,
         work: fn(&Shared) -> Result<(), StoreError>,
@@ -182,7 +183,7 @@ impl Drop for DiskEngine {
         if let Err(error) = self.sync() {
             tracing::warn!(%error, "cannot sync the store while closing it");
         }
-        self.shared.notify(|work| work.stopped = Some("the engine is closed".to_owned()));
+        self.shared.notify(|work| work.stop_reason = Some("the engine is closed".to_owned()));
         for thread in self.threads.drain(..) {
             // The panic hook has already reported any panic.
             let _ = thread.join();
@@ -192,9 +193,9 @@ impl Drop for DiskEngine {
 
 impl Engine for DiskEngine {
     fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let (shared, wanted) = (&self.shared, Key::new(key));
+        let (shared, memtable_key) = (&self.shared, Key::new(key));
         let memtables = shared.memtables.read();
-        let newest = memtables.newest_first().find_map(|memtable| memtable.get(cf, &wanted));
+        let newest = memtables.newest_first().find_map(|memtable| memtable.get(cf, &memtable_key));
         drop(memtables);
         newest
             .map_or_else(|| shared.tables.get(cf, key), Ok)
@@ -271,7 +272,7 @@ impl Engine for DiskEngine {
 
 impl BackgroundState {
     fn check(&self) -> Result<(), StoreError> {
-        self.stopped.clone().map_or(Ok(()), |why| Err(StoreError::Stopped(why)))
+        self.stop_reason.clone().map_or(Ok(()), |why| Err(StoreError::Stopped(why)))
     }
 }
 
@@ -294,26 +295,26 @@ impl Shared {
     }
 
     /// Returns the memtable for the next commit, rotating the memtable and WAL if either is full.
-    /// Rotation stalls while `max_full` memtables are waiting to be flushed.
+    /// Rotation stalls while `max_immutable` memtables are waiting to be flushed.
     fn memtable_with_room(
         &self,
         wal: &mut Wal,
-        max_full: usize,
+        max_immutable: usize,
     ) -> Result<Arc<Memtable>, StoreError> {
         let active = Arc::clone(&self.memtables.read().active);
-        self.work.lock().check()?;
+        self.background.lock().check()?;
         if !self.is_full(&active) {
             return Ok(active);
         }
         let is_stalled = |work: &mut BackgroundState| {
-            work.stopped.is_none() && self.memtables.read().immutable.len() >= max_full
+            work.stop_reason.is_none() && self.memtables.read().immutable.len() >= max_immutable
         };
-        if is_stalled(&mut self.work.lock()) {
+        if is_stalled(&mut self.background.lock()) {
             // The stall may be long, and no other thread can sync the WAL until it ends.
             wal.sync_changes()?;
             self.record_sync(wal)?;
         }
-        let mut work = self.work.lock();
+        let mut work = self.background.lock();
         self.changed.wait_while(&mut work, is_stalled);
         work.check()?;
         work.filled_at = Some(Instant::now());
@@ -335,12 +336,12 @@ impl Shared {
 
     /// Records the WAL's synced position in the `SYNCED` file.
     fn record_sync(&self, wal: &Wal) -> Result<(), StoreError> {
-        Ok(self.last_sync.lock().record(wal.synced_up_to())?)
+        Ok(self.last_sync.lock().record(wal.synced_position())?)
     }
 
     /// Updates the background state and wakes all waiters.
     fn notify(&self, change: impl FnOnce(&mut BackgroundState)) {
-        change(&mut self.work.lock());
+        change(&mut self.background.lock());
         self.changed.notify_all();
     }
 
@@ -351,7 +352,7 @@ impl Shared {
             Err(_) => String::new(),
         };
         let text = format!("a background write failed: {error}{free}");
-        self.notify(|work| work.stopped = Some(text.clone()));
+        self.notify(|work| work.stop_reason = Some(text.clone()));
         StoreError::Stopped(text)
     }
 
@@ -359,9 +360,12 @@ impl Shared {
         while let Some(oldest) = self.next_to_flush() {
             // Without this sync, a power loss could leave the SSTs ahead of the WAL. Open the file
             // directly, because a commit that waits for this thread may hold the WAL lock.
-            File::options().write(true).open(path_of(&self.dir, oldest.wal_number))?.sync_data()?;
+            File::options()
+                .write(true)
+                .open(wal_path(&self.dir, oldest.wal_number))?
+                .sync_data()?;
             let written = self.tables.flush_memtable(&oldest, self.is_flush_behind());
-            if self.unless_no_space(written)?.is_none() {
+            if self.recover_from_no_space(written)?.is_none() {
                 continue;
             }
             let removed = self.remove_wals(oldest.wal_number + 1)?;
@@ -382,11 +386,11 @@ impl Shared {
 
     /// Unlinks the WAL files before number `end`, except retained ones, and returns open handles.
     fn remove_wals(&self, end: u64) -> io::Result<Vec<File>> {
-        let _removing = self.removing.lock();
+        let _removing = self.wal_removal.lock();
         let end = self.first_retained_wal.load(Ordering::Relaxed).min(end);
         let mut removed = Vec::new();
-        for number in numbers(&self.dir)?.into_iter().take_while(|number| *number < end) {
-            let path = path_of(&self.dir, number);
+        for number in list_wal_numbers(&self.dir)?.into_iter().take_while(|number| *number < end) {
+            let path = wal_path(&self.dir, number);
             removed.push(File::options().write(true).open(&path)?);
             std::fs::remove_file(path)?;
         }
@@ -399,9 +403,9 @@ impl Shared {
 
     /// Waits until a memtable can be flushed. Returns `None` once the engine has stopped.
     fn next_to_flush(&self) -> Option<Arc<Memtable>> {
-        let mut work = self.work.lock();
+        let mut work = self.background.lock();
         loop {
-            if work.stopped.is_some() {
+            if work.stop_reason.is_some() {
                 return None;
             }
             let oldest = self.memtables.read().immutable.back().cloned();
@@ -415,10 +419,10 @@ impl Shared {
 
 fn read_flushed_position(dir: &Path, tables: &Tables) -> Result<Position, OpenError> {
     let found = tables.get(ColumnFamily::Meta, POSITION_KEY);
-    let found = found.map_err(|error| OpenError::damaged(dir, error.to_string()))?;
+    let found = found.map_err(|error| OpenError::corrupt(dir, error.to_string()))?;
     let position = found.map(|found| found[..].try_into().map(Position::decode)).transpose();
     position
-        .map_err(|_| OpenError::damaged(dir, "the flushed position has an invalid length"))
+        .map_err(|_| OpenError::corrupt(dir, "the flushed position has an invalid length"))
         .map(Option::unwrap_or_default)
 }
 

@@ -86,7 +86,7 @@ impl OpenError {
     }
 
     /// Creates an error for corruption in `path`.
-    pub fn damaged(path: impl Into<PathBuf>, detail: impl Into<String>) -> Self {
+    pub fn corrupt(path: impl Into<PathBuf>, detail: impl Into<String>) -> Self {
         Self::Corrupt { path: path.into(), detail: detail.into() }
     }
 }

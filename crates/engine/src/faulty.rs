@@ -85,7 +85,7 @@ impl FaultyEngine {
     }
 
     /// Durably overwrites a record, bypassing the store, to simulate disk corruption.
-    pub fn damage(&self, key: &Bytes, record: &'static [u8]) -> Result<(), StoreError> {
+    pub fn corrupt(&self, key: &Bytes, record: &'static [u8]) -> Result<(), StoreError> {
         self.engine.commit(&[Change::Put(ColumnFamily::Records, key.clone(), record.into())], true)
     }
 

@@ -16,9 +16,9 @@ const FORMAT_VERSION: u32 = 6;
 /// bit flip in the file turns one of the two current formats into the other.
 const REPLICATED_FORMAT: u32 = 8;
 /// The format without hash values. This and later formats are upgraded without rewriting data.
-const WITHOUT_HASHES: u32 = 3;
+const FORMAT_WITHOUT_HASHES: u32 = 3;
 /// The format that also lacks [`ColumnFamily::Headers`].
-const WITHOUT_HEADERS: u32 = 2;
+const FORMAT_WITHOUT_HEADERS: u32 = 2;
 /// The name of the engine's subdirectory in a store's directory.
 pub const ENGINE_DIR: &str = "engine";
 
@@ -53,10 +53,10 @@ pub struct Prepared {
     /// The column families that must already exist.
     pub column_families: &'static [ColumnFamily],
     /// Whether the format is current. If not, call [`finish_creation`] after opening the engine.
-    pub is_newest: bool,
+    pub is_current: bool,
 }
 
-const EMPTY: Prepared = Prepared { column_families: &[], is_newest: false };
+const EMPTY: Prepared = Prepared { column_families: &[], is_current: false };
 
 /// Checks a store's directory, creating it if necessary. Fails if it holds unrelated files, a
 /// damaged store, or a store with an incompatible format.
@@ -67,7 +67,7 @@ pub fn prepare(dir: &Path, mode: StoreMode) -> Result<Prepared, OpenError> {
         let prepared = check_format(dir, &format, mode)?;
         if_exists(fs::remove_file(dir.join(CREATING_FILE))).map_err(io_error)?;
         if !dir.join(ENGINE_DIR).try_exists().map_err(io_error)? {
-            return Err(OpenError::damaged(dir, format!("directory {ENGINE_DIR} is missing")));
+            return Err(OpenError::corrupt(dir, format!("directory {ENGINE_DIR} is missing")));
         }
         return Ok(prepared);
     }
@@ -108,21 +108,21 @@ fn check_format(dir: &Path, bytes: &[u8], mode: StoreMode) -> Result<Prepared, O
     let text = text.trim_end();
     match text.strip_prefix(FORMAT_PREFIX).and_then(|version| version.parse().ok()) {
         Some(found) if found == mode.format() => {
-            Ok(Prepared { column_families: &ColumnFamily::ALL, is_newest: true })
+            Ok(Prepared { column_families: &ColumnFamily::ALL, is_current: true })
         }
         Some(REPLICATED_FORMAT) => Err(OpenError::Replicated(dir.to_owned())),
-        Some(WITHOUT_HASHES..=FORMAT_VERSION) => {
-            Ok(Prepared { column_families: &ColumnFamily::ALL, is_newest: false })
+        Some(FORMAT_WITHOUT_HASHES..=FORMAT_VERSION) => {
+            Ok(Prepared { column_families: &ColumnFamily::ALL, is_current: false })
         }
-        Some(WITHOUT_HEADERS) => {
-            Ok(Prepared { column_families: &ColumnFamily::OF_FORMAT_2, is_newest: false })
+        Some(FORMAT_WITHOUT_HEADERS) => {
+            Ok(Prepared { column_families: &ColumnFamily::FORMAT_2, is_current: false })
         }
         Some(found) if found > REPLICATED_FORMAT => {
             Err(OpenError::Newer { path, found, supported: REPLICATED_FORMAT })
         }
         _ if dir.join(ENGINE_DIR).is_dir() => {
-            let right = format!("{FORMAT_PREFIX}{FORMAT_VERSION}");
-            Err(OpenError::damaged(path, format!("found {text:?}, expected {right:?}")))
+            let expected = format!("{FORMAT_PREFIX}{FORMAT_VERSION}");
+            Err(OpenError::corrupt(path, format!("found {text:?}, expected {expected:?}")))
         }
         _ => {
             let found = format!("its {FORMAT_FILE} file contains {text:?}");

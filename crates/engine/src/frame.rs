@@ -20,7 +20,7 @@ pub(super) const HEADER_BYTES: usize = 41;
 
 const MAGIC: &[u8; 7] = b"rkv-jnl";
 pub(super) const FORMAT: u8 = 2;
-const WITHOUT_POSITIONS: u8 = 1;
+const FORMAT_WITHOUT_POSITIONS: u8 = 1;
 const MARKER: [u8; 4] = *b"\xf7cmt";
 const REMOVED: u8 = 0x80;
 const CHECKSUM_BYTES: usize = 4;
@@ -66,7 +66,7 @@ pub(super) struct PreviousFile {
 pub(super) struct WalHeader {
     pub(super) format: u8,
     pub(super) number: u64,
-    pub(super) before: PreviousFile,
+    pub(super) previous: PreviousFile,
     pub(super) salt: u32,
 }
 
@@ -77,7 +77,7 @@ pub(super) enum WalHeaderError {
     #[error("the WAL header is missing")]
     Missing,
     #[error("the WAL header is corrupt")]
-    Damaged,
+    Corrupt,
     #[error("the WAL has format {0}, but the newest supported is {FORMAT}")]
     Format(u8),
 }
@@ -88,9 +88,9 @@ impl WalHeader {
         bytes.put_slice(MAGIC);
         bytes.put_u8(self.format);
         bytes.put_u64_le(self.number);
-        bytes.put_u64_le(self.before.number);
-        bytes.put_u64_le(self.before.end);
-        bytes.put_u8(u8::from(self.before.is_synced));
+        bytes.put_u64_le(self.previous.number);
+        bytes.put_u64_le(self.previous.end);
+        bytes.put_u8(u8::from(self.previous.is_synced));
         bytes.put_u32_le(self.salt);
         bytes.put_u32_le(crc32fast::hash(&bytes));
         bytes
@@ -105,20 +105,20 @@ impl WalHeader {
         };
         let (mut header, mut checksum) = bytes.split_at(HEADER_BYTES - CHECKSUM_BYTES);
         if crc32fast::hash(header) != checksum.get_u32_le() || !header.starts_with(MAGIC) {
-            return Err(WalHeaderError::Damaged);
+            return Err(WalHeaderError::Corrupt);
         }
         header.advance(MAGIC.len());
         let format = header.get_u8();
-        if !(WITHOUT_POSITIONS..=FORMAT).contains(&format) {
+        if !(FORMAT_WITHOUT_POSITIONS..=FORMAT).contains(&format) {
             return Err(WalHeaderError::Format(format));
         }
         let number = header.get_u64_le();
-        let before = PreviousFile {
+        let previous = PreviousFile {
             number: header.get_u64_le(),
             end: header.get_u64_le(),
             is_synced: header.get_u8() == 1,
         };
-        Ok(Self { format, number, before, salt: header.get_u32_le() })
+        Ok(Self { format, number, previous, salt: header.get_u32_le() })
     }
 }
 
@@ -127,7 +127,7 @@ impl WalHeader {
 pub(super) fn encode_frame(
     put_body: impl FnOnce(&mut Vec<u8>),
     position: Position,
-    on_disk: u64,
+    synced_bytes: u64,
     salt: u32,
     frame: &mut Vec<u8>,
 ) {
@@ -139,7 +139,7 @@ pub(super) fn encode_frame(
     let mut rest = &mut *header;
     rest.put_slice(&MARKER);
     rest.put_u32_le(u32::try_from(body.len()).unwrap_or(u32::MAX));
-    rest.put_u64_le(on_disk);
+    rest.put_u64_le(synced_bytes);
     rest.put_u64_le(position.term);
     rest.put_u64_le(position.index);
     rest.put_u32_le(crc32fast::hash(body));
@@ -160,7 +160,7 @@ pub fn encode_changes(changes: &[Change], bytes: &mut Vec<u8>) {
 }
 
 const fn frame_header_bytes(format: u8) -> usize {
-    if format == WITHOUT_POSITIONS { 24 } else { 24 + Position::BYTES }
+    if format == FORMAT_WITHOUT_POSITIONS { 24 } else { 24 + Position::BYTES }
 }
 
 /// A WAL frame whose body has not been decoded.
@@ -191,7 +191,7 @@ impl<'a> Frame<'a> {
         let mut fields = header.strip_prefix(&MARKER)?;
         let (length, synced_bytes) = (fields.get_u32_le(), fields.get_u64_le());
         let position = match format {
-            WITHOUT_POSITIONS => Position::default(),
+            FORMAT_WITHOUT_POSITIONS => Position::default(),
             _ => Position { term: fields.get_u64_le(), index: fields.get_u64_le() },
         };
         Some(Self { header, body: rest.get(..length as usize)?, position, synced_bytes })
@@ -212,8 +212,9 @@ pub(super) fn max_synced_bytes(bytes: &[u8], wal: &WalHeader) -> u64 {
 /// is a heuristic, because frames cannot be verified without the header's salt.
 pub(super) fn seems_synced(wal: &[u8]) -> bool {
     let synced = HEADER_BYTES as u64..=wal.len() as u64;
-    let mut frames = frame_candidates(wal)
-        .flat_map(|rest| (WITHOUT_POSITIONS..=FORMAT).filter_map(|it| Frame::parse(rest, it)));
+    let mut frames = frame_candidates(wal).flat_map(|rest| {
+        (FORMAT_WITHOUT_POSITIONS..=FORMAT).filter_map(|it| Frame::parse(rest, it))
+    });
     frames.any(|frame| synced.contains(&frame.synced_bytes))
 }
 

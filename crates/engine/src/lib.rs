@@ -66,7 +66,7 @@ impl ColumnFamily {
     /// All column families, indexed by discriminant.
     pub(crate) const ALL: [Self; 4] = [Self::Records, Self::Expiry, Self::Meta, Self::Headers];
     /// The column families that exist in store format 2.
-    pub const OF_FORMAT_2: [Self; 3] = [Self::Records, Self::Expiry, Self::Meta];
+    pub const FORMAT_2: [Self; 3] = [Self::Records, Self::Expiry, Self::Meta];
 
     /// Returns the name of the column family's directory.
     pub fn dir(self) -> String {

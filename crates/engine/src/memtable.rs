@@ -111,17 +111,17 @@ impl Memtable {
     pub(super) fn apply(&self, changes: &[Change]) {
         for chunk in changes.chunks(MAX_ENTRIES_PER_LOCK) {
             let mut contents = self.contents.write();
-            let (mut more, mut less) = (0, 0);
+            let (mut added_bytes, mut freed_bytes) = (0, 0);
             for change in chunk {
                 let (cf, key, value) = change.parts();
-                more += value.map_or(0, Bytes::len);
+                added_bytes += value.map_or(0, Bytes::len);
                 match contents.insert(cf, Key::new(key), value.map(|value| &value[..])) {
-                    Some(n_earlier_bytes) => less += n_earlier_bytes,
-                    None => more += key.len() + ENTRY_BYTES,
+                    Some(n_earlier_bytes) => freed_bytes += n_earlier_bytes,
+                    None => added_bytes += key.len() + ENTRY_BYTES,
                 }
             }
             // Commits are serialized, so no other thread updates the size.
-            let n_bytes = (self.n_bytes() + more as u64).saturating_sub(less as u64);
+            let n_bytes = (self.n_bytes() + added_bytes as u64).saturating_sub(freed_bytes as u64);
             self.n_bytes.store(n_bytes, Ordering::Relaxed);
         }
     }

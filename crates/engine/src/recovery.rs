@@ -17,7 +17,7 @@ use super::frame::{
     max_synced_bytes, seems_synced,
 };
 use super::memtable::Memtable;
-use super::wal::{FrameLocation, numbers, path_of};
+use super::wal::{FrameLocation, list_wal_numbers, wal_path};
 use crate::OpenError;
 use crate::durable_file::sync_dir;
 
@@ -26,10 +26,10 @@ pub(super) struct Recovered {
     /// One memtable per non-empty WAL file, oldest first.
     pub(super) memtables: Vec<Memtable>,
     /// The newest non-empty WAL file.
-    pub(super) before: PreviousFile,
+    pub(super) previous_file: PreviousFile,
     pub(super) last: Position,
     /// The number for the next WAL file.
-    pub(super) next: u64,
+    pub(super) next_wal_number: u64,
 }
 
 /// Replays the WAL into memtables, deletes unneeded files, and syncs the rest. Commits up to
@@ -64,12 +64,14 @@ pub(super) fn recover_log(
     synced: Position,
     mut on_commit: impl FnMut(Commit),
 ) -> Result<Recovered, OpenError> {
-    let numbers = numbers(dir).map_err(|error| OpenError::from_io(dir, error))?;
-    let next = numbers.last().map_or(0, |last| last + 1);
-    let mut recovered = Recovered { next, last: flushed_position, ..Recovered::default() };
+    let numbers = list_wal_numbers(dir).map_err(|error| OpenError::from_io(dir, error))?;
+    let next_wal_number = numbers.last().map_or(0, |last| last + 1);
+    let mut recovered =
+        Recovered { next_wal_number, last: flushed_position, ..Recovered::default() };
     let (mut obsolete, mut before) = (Vec::new(), None);
     for (index, &number) in numbers.iter().enumerate() {
-        let Some(wal) = read(&path_of(dir, number), number, before, synced, &mut on_commit)? else {
+        let Some(wal) = read(&wal_path(dir, number), number, before, synced, &mut on_commit)?
+        else {
             let later = numbers.get(index..).unwrap_or_default();
             check_loss(dir, later, before, synced)?;
             obsolete.extend(later);
@@ -79,7 +81,7 @@ pub(super) fn recover_log(
         recovered.last = last.unwrap_or(recovered.last);
         let read = PreviousFile { number, end, is_synced: true };
         if end > HEADER_BYTES as u64 {
-            recovered.before = read;
+            recovered.previous_file = read;
             // Keep the preceding empty files, because this file's header refers to them.
             obsolete.clear();
         } else {
@@ -92,8 +94,8 @@ pub(super) fn recover_log(
     if recovered.last.index < synced.index {
         let (left, synced) = (recovered.last.index, synced.index);
         let detail = format!("the WAL ends at commit {left}, but commit {synced} was synced");
-        let path = before.map_or(dir.to_owned(), |before| path_of(dir, before.number));
-        return Err(OpenError::damaged(path, detail));
+        let path = before.map_or(dir.to_owned(), |before| wal_path(dir, before.number));
+        return Err(OpenError::corrupt(path, detail));
     }
     remove(dir, &obsolete).map_err(|error| OpenError::from_io(dir, error))?;
     Ok(recovered)
@@ -121,34 +123,34 @@ fn read(
     on_commit: &mut impl FnMut(Commit),
 ) -> Result<Option<RecoveredFile>, OpenError> {
     let io_error = |error| OpenError::from_io(path, error);
-    let damaged = |detail: String| Err(OpenError::damaged(path, detail));
+    let corrupt = |detail: String| Err(OpenError::corrupt(path, detail));
     let wal = Bytes::from(fs::read(path).map_err(io_error)?);
     let mut reader = match WalReader::new(wal.clone(), synced) {
         Ok(reader) => reader,
         Err(WalHeaderError::Missing) if seems_synced(&wal) => {
-            return damaged("the WAL header was synced but is missing".to_owned());
+            return corrupt("the WAL header was synced but is missing".to_owned());
         }
         Err(WalHeaderError::Missing) => {
             return Ok(Some(RecoveredFile { end: 0, last: None }));
         }
-        Err(error) => return damaged(error.to_string()),
+        Err(error) => return corrupt(error.to_string()),
     };
-    let WalHeader { number: own_number, before: wanted, .. } = reader.header;
+    let WalHeader { number: own_number, previous: expected, .. } = reader.header;
     if own_number != number {
-        return damaged(format!("its header belongs to WAL file {own_number}"));
+        return corrupt(format!("its header belongs to WAL file {own_number}"));
     }
     // The header records where the previous file ended. A mismatch means that data was lost.
     let is_missing = |before: PreviousFile| {
-        before.number < wanted.number
-            || (before.number == wanted.number && before.end != wanted.end)
+        before.number < expected.number
+            || (before.number == expected.number && before.end != expected.end)
     };
     if before.is_some_and(is_missing) {
         return Ok(None);
     }
     reader.by_ref().for_each(&mut *on_commit);
-    if reader.is_damaged() {
+    if reader.is_corrupt() {
         let at = reader.at;
-        return damaged(format!("the commit at byte {at} is corrupt, but later ones are valid"));
+        return corrupt(format!("the commit at byte {at} is corrupt, but later ones are valid"));
     }
     reader.rewrite_unsynced(path).map_err(io_error)?;
     let last = Some(reader.last).filter(|last| *last > Position::default());
@@ -164,14 +166,14 @@ fn check_loss(
     synced: Position,
 ) -> Result<(), OpenError> {
     for number in later {
-        let path = path_of(dir, *number);
+        let path = wal_path(dir, *number);
         let wal = fs::read(&path).map_err(|error| OpenError::from_io(&path, error))?;
         let Ok(mut reader) = WalReader::new(wal.into(), synced) else { continue };
         reader.by_ref().for_each(drop);
         if reader.proves_earlier_files_synced() {
             let detail = format!("its tail is missing, but {} depends on it", path.display());
-            let path = before.map_or(path, |before| path_of(dir, before.number));
-            return Err(OpenError::damaged(path, detail));
+            let path = before.map_or(path, |before| wal_path(dir, before.number));
+            return Err(OpenError::corrupt(path, detail));
         }
     }
     tracing::warn!(files = ?later, "discarding WAL files that follow lost unsynced writes");
@@ -181,7 +183,7 @@ fn check_loss(
 /// Deletes WAL files newest first, so that an interruption leaves no gap.
 fn remove(dir: &Path, numbers: &[u64]) -> io::Result<()> {
     for number in numbers.iter().rev() {
-        fs::remove_file(path_of(dir, *number))?;
+        fs::remove_file(wal_path(dir, *number))?;
     }
     if numbers.is_empty() { Ok(()) } else { sync_dir(dir) }
 }
@@ -210,11 +212,11 @@ impl WalReader {
 
     /// Whether this file proves that all earlier files were synced.
     pub(super) const fn proves_earlier_files_synced(&self) -> bool {
-        self.header.before.is_synced || self.synced_bytes > 0
+        self.header.previous.is_synced || self.synced_bytes > 0
     }
 
     /// Whether later frames prove that the invalid frame at the current offset had been synced.
-    fn is_damaged(&self) -> bool {
+    fn is_corrupt(&self) -> bool {
         let rest = self.wal.get(self.at..).unwrap_or_default();
         max_synced_bytes(rest, &self.header) > self.at as u64
     }

@@ -39,12 +39,12 @@ pub(super) struct TableList {
 
 impl Tree {
     pub(super) fn new(lsm: AnyTree) -> Self {
-        Self { tables: RwLock::new(Arc::new(TableList::now(&lsm))), lsm }
+        Self { tables: RwLock::new(Arc::new(TableList::snapshot(&lsm))), lsm }
     }
 
     /// Updates the snapshot after the tree has changed. May be called concurrently.
     pub(super) fn refresh(&self) {
-        let mut other = Arc::new(TableList::now(&self.lsm));
+        let mut other = Arc::new(TableList::snapshot(&self.lsm));
         let mut current = self.tables.write();
         if other.number > current.number {
             std::mem::swap(&mut *current, &mut other);
@@ -67,7 +67,7 @@ impl Tree {
 }
 
 impl TableList {
-    fn now(tree: &AnyTree) -> Self {
+    fn snapshot(tree: &AnyTree) -> Self {
         let list = tree.current_version();
         Self {
             number: list.id(),
@@ -112,7 +112,7 @@ impl TableList {
             Bound::Included(key) | Bound::Excluded(key) => key,
             Bound::Unbounded => &[],
         };
-        let begins_in_range = |table: &&lsm_tree::Table| match to {
+        let starts_in_range = |table: &&lsm_tree::Table| match to {
             Bound::Included(key) | Bound::Excluded(key) => {
                 table.metadata.key_range.min()[..] <= *key
             }
@@ -120,7 +120,7 @@ impl TableList {
         };
         let runs = self.runs.iter().filter_map(|run| {
             let first = run.partition_point(|table| table.metadata.key_range.max()[..] < *lowest);
-            let tables = run[first..].iter().take_while(begins_in_range).cloned();
+            let tables = run[first..].iter().take_while(starts_in_range).cloned();
             let tables: Vec<_> = tables.collect();
             (!tables.is_empty()).then(|| scan_run(tables, range.clone()))
         });

@@ -61,8 +61,8 @@ pub(super) struct Tables {
     trees: [Tree; ColumnFamily::ALL.len()],
     rows: RowCache,
     /// Assigns a sequence number to each flush. For a given key, the highest number wins.
-    numbers: SequenceNumberCounter,
-    table_bytes: u64,
+    seqnos: SequenceNumberCounter,
+    target_table_bytes: u64,
     /// Read-locked while writing SSTs, and write-locked when the set of files must not change.
     writing: RwLock<()>,
     n_compactions: AtomicU64,
@@ -70,10 +70,10 @@ pub(super) struct Tables {
 
 impl Tables {
     pub(super) fn open(dir: &Path, config: StoreConfig) -> Result<Self, OpenError> {
-        let numbers = SequenceNumberCounter::default();
+        let seqnos = SequenceNumberCounter::default();
         let rows = RowCache::new(config.cache_bytes / 2);
         let blocks = Arc::new(Cache::with_capacity_bytes(config.cache_bytes / 2));
-        let max_open = open_files::at_most(MAX_OPEN_TABLES, Purpose::Tables);
+        let max_open = open_files::cap_to_quota(MAX_OPEN_TABLES, Purpose::Tables);
         let descriptors = Arc::new(DescriptorTable::new(max_open));
         let open = |cf: ColumnFamily| {
             let dir = dir.join(cf.dir());
@@ -83,7 +83,7 @@ impl Tables {
                 BloomConstructionPolicy::FalsePositiveRate(0.000_1),
                 BloomConstructionPolicy::BitsPerKey(10.0),
             ];
-            Config::new(&dir, numbers.clone(), SequenceNumberCounter::default())
+            Config::new(&dir, seqnos.clone(), SequenceNumberCounter::default())
                 .use_cache(Arc::clone(&blocks))
                 .use_descriptor_table(Some(Arc::clone(&descriptors)))
                 .filter_policy(FilterPolicy::new(filters.map(FilterPolicyEntry::Bloom)))
@@ -99,10 +99,17 @@ impl Tables {
             open(ColumnFamily::Headers)?,
         ];
         let highest = trees.iter().filter_map(|tree| tree.lsm.get_highest_persisted_seqno()).max();
-        numbers.fetch_max(highest.map_or(1, |highest| highest + 1));
+        seqnos.fetch_max(highest.map_or(1, |highest| highest + 1));
         // Small SSTs keep each compaction short.
-        let (table_bytes, writing) = (config.memtable_bytes, RwLock::default());
-        Ok(Self { trees, rows, numbers, table_bytes, writing, n_compactions: AtomicU64::new(0) })
+        let (target_table_bytes, writing) = (config.memtable_bytes, RwLock::default());
+        Ok(Self {
+            trees,
+            rows,
+            seqnos,
+            target_table_bytes,
+            writing,
+            n_compactions: AtomicU64::new(0),
+        })
     }
 
     pub(super) fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
@@ -134,7 +141,7 @@ impl Tables {
                 ColumnFamily::Headers,
                 ColumnFamily::Meta,
             ] {
-                let (tree, number) = (&self.trees[cf as usize], self.numbers.next());
+                let (tree, number) = (&self.trees[cf as usize], self.seqnos.next());
                 let tables = memtable.with_entries(cf, |entries| {
                     if parallel && entries.len() >= MIN_PARALLEL_ENTRIES {
                         write_halves(&tree.lsm, entries, number)
@@ -154,7 +161,7 @@ impl Tables {
     /// Runs one compaction in each tree that needs it. Returns whether any ran.
     pub(super) fn compact(&self, parallel: bool) -> Result<bool, StoreError> {
         let l0_trigger = if parallel { PARALLEL_L0_TRIGGER } else { L0_TRIGGER };
-        let strategy = Leveled::default().with_table_target_size(self.table_bytes);
+        let strategy = Leveled::default().with_table_target_size(self.target_table_bytes);
         self.compact_with(&strategy.with_l0_threshold(l0_trigger))
     }
 
@@ -164,7 +171,7 @@ impl Tables {
         // level score low in comparison; the ratio keeps the size of deeper levels unchanged.
         let ratio = 10.0 * f32::from(L0_TRIGGER) / f32::from(RECLAIMED_TABLE_FACTOR);
         let new_tables = Leveled::default()
-            .with_table_target_size(u64::from(RECLAIMED_TABLE_FACTOR) * self.table_bytes)
+            .with_table_target_size(u64::from(RECLAIMED_TABLE_FACTOR) * self.target_table_bytes)
             .with_l0_threshold(1)
             .with_level_ratio_policy(vec![ratio, 10.0]);
         if self.compact_with(&new_tables)? || self.compact_l0_down()? {
@@ -173,7 +180,7 @@ impl Tables {
         let rewritten = self.rewrite_next(pass)?;
         if rewritten == RewriteOutcome::Mergeable {
             // With a threshold of 0, even the smallest level is merged into the next one.
-            let all = Leveled::default().with_table_target_size(self.table_bytes);
+            let all = Leveled::default().with_table_target_size(self.target_table_bytes);
             self.compact_with(&all.with_l0_threshold(0))?;
         }
         Ok(rewritten != RewriteOutcome::End)
@@ -186,10 +193,10 @@ impl Tables {
         pass: &mut ReclaimPass,
         max_bytes: u64,
     ) -> Result<bool, StoreError> {
-        if self.n_bytes() <= max_bytes.min(MAX_MERGED_MEMTABLES * self.table_bytes) {
+        if self.n_bytes() <= max_bytes.min(MAX_MERGED_MEMTABLES * self.target_table_bytes) {
             self.compact_each(|tree| match tree.table_count() {
                 0 => Ok(()),
-                _ => tree.major_compact(self.table_bytes, NEWEST),
+                _ => tree.major_compact(self.target_table_bytes, NEWEST),
             })?;
             return Ok(false);
         }
@@ -200,7 +207,7 @@ impl Tables {
         // into it. Each is limited to one table, except the first sorted level: if all levels were
         // over their limits, lsm-tree would add another one.
         let drain = Leveled::default()
-            .with_table_target_size(self.table_bytes)
+            .with_table_target_size(self.target_table_bytes)
             .with_l0_threshold(u8::MAX)
             .with_level_ratio_policy(vec![1.0 / f32::from(u8::MAX), 1.0]);
         let was_draining = pass.is_draining;

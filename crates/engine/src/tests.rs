@@ -21,7 +21,7 @@ use tempfile::TempDir;
 use super::memtable::Memtable;
 use super::merge::merge;
 use super::tables::Tables;
-use super::wal::{numbers, path_of};
+use super::wal::{list_wal_numbers, wal_path};
 use super::*;
 use crate::{Durability, OnFailure, OpenError, StoreConfig};
 
@@ -100,7 +100,7 @@ fn table_files(dir: &Path) -> Vec<PathBuf> {
 
 /// Returns the total size of the WAL files and record SSTs.
 fn disk_bytes(dir: &Path) -> u64 {
-    let wals = numbers(dir).unwrap().into_iter().map(|number| path_of(dir, number));
+    let wals = list_wal_numbers(dir).unwrap().into_iter().map(|number| wal_path(dir, number));
     // Skip files that were deleted concurrently.
     let files = wals.chain(table_files(dir)).filter_map(|path| fs::metadata(path).ok());
     files.map(|file| file.len()).sum()

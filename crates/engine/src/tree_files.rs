@@ -47,7 +47,7 @@ pub fn require_column_families(
         let path = dir.join(cf.dir());
         let current = path.join(CURRENT_FILE);
         if !exists(&current)? {
-            return Err(OpenError::damaged(path, format!("file {CURRENT_FILE} is missing")));
+            return Err(OpenError::corrupt(path, format!("file {CURRENT_FILE} is missing")));
         }
     }
     Ok(())
@@ -62,22 +62,22 @@ impl TreeFiles {
         }
         let pointer = fs::read(&current).map_err(|error| open_error(&current, error))?;
         let (number, checksum) = parse_current(&pointer)
-            .ok_or_else(|| OpenError::damaged(&current, "invalid manifest pointer"))?;
+            .ok_or_else(|| OpenError::corrupt(&current, "invalid manifest pointer"))?;
         let path = tree.join(format!("v{number}"));
         let manifest = fs::read(&path).map_err(|error| match error.kind() {
             ErrorKind::NotFound => {
                 let detail = format!("the file is missing, but {} refers to it", current.display());
-                OpenError::damaged(&path, detail)
+                OpenError::corrupt(&path, detail)
             }
             _ => OpenError::from_io(&path, error),
         })?;
         if checksum_of(&manifest) != checksum {
             let detail = format!("its checksum differs from the one in {}", current.display());
-            return Err(OpenError::damaged(path, detail));
+            return Err(OpenError::corrupt(path, detail));
         }
         let numbers = section(&manifest, b"tables").and_then(parse_tables);
         let numbers =
-            numbers.ok_or_else(|| OpenError::damaged(&path, "unknown manifest format"))?;
+            numbers.ok_or_else(|| OpenError::corrupt(&path, "unknown manifest format"))?;
         let dir = tree.join(TABLES_FOLDER);
         rename_stray_files(&dir).map_err(|error| open_error(&dir, error))?;
         let tables: Vec<_> = numbers.iter().map(|number| dir.join(number.to_string())).collect();
@@ -85,7 +85,7 @@ impl TreeFiles {
             let is_valid = has_valid_toc(table).map_err(|error| open_error(table, error))?;
             if !is_valid {
                 let detail = "its table of contents is corrupt";
-                return Err(OpenError::damaged(table, detail));
+                return Err(OpenError::corrupt(table, detail));
             }
         }
         Ok(Self(tables))
@@ -101,7 +101,7 @@ impl TreeFiles {
         let found = self.0.iter().find_map(|path| Some((&**path, open(path).err()?)));
         match found.unwrap_or((tree, error)) {
             (path, lsm_tree::Error::Io(error)) => open_error(path, error),
-            (path, error) => OpenError::damaged(path, describe(&error)),
+            (path, error) => OpenError::corrupt(path, describe(&error)),
         }
     }
 }
@@ -215,8 +215,8 @@ fn exists(path: &Path) -> Result<bool, OpenError> {
 /// Converts an I/O error on a required file. A missing or truncated file counts as corruption.
 fn open_error(path: &Path, error: io::Error) -> OpenError {
     match error.kind() {
-        ErrorKind::NotFound => OpenError::damaged(path, "the file is missing"),
-        ErrorKind::UnexpectedEof => OpenError::damaged(path, "the file is truncated"),
+        ErrorKind::NotFound => OpenError::corrupt(path, "the file is missing"),
+        ErrorKind::UnexpectedEof => OpenError::corrupt(path, "the file is truncated"),
         _ => OpenError::from_io(path, error),
     }
 }

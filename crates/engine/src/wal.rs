@@ -24,24 +24,24 @@ const EXTENSION: &str = ".jnl";
 /// Size of the zero padding that is written at a time.
 const PADDING_BYTES: usize = 256 << 10;
 /// Larger commits gain nothing from padding, because their own data dominates the fsync.
-const MAX_COMMIT_BYTES: usize = PADDING_BYTES / 8;
+const MAX_PADDED_COMMIT_BYTES: usize = PADDING_BYTES / 8;
 /// The frame buffer is shrunk to this capacity after each write.
 const MAX_BUFFER_BYTES: usize = 1 << 20;
 
-pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {
+pub(super) fn wal_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number}{EXTENSION}"))
 }
 
 /// Lists the numbers of the WAL files in a directory, oldest first.
-pub(super) fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
-    let mut numbers = Vec::new();
+pub(super) fn list_wal_numbers(dir: &Path) -> io::Result<Vec<u64>> {
+    let mut list_wal_numbers = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let name = entry?.file_name();
         let number = name.to_str().and_then(|name| name.strip_suffix(EXTENSION)?.parse().ok());
-        numbers.extend::<Option<u64>>(number);
+        list_wal_numbers.extend::<Option<u64>>(number);
     }
-    numbers.sort_unstable();
-    Ok(numbers)
+    list_wal_numbers.sort_unstable();
+    Ok(list_wal_numbers)
 }
 
 /// Appends to the newest WAL file, and tracks older files that still need a sync.
@@ -79,7 +79,7 @@ pub struct FrameLocation {
 
 /// Reads a frame, verifies it, and returns its body.
 pub(super) fn read_body(dir: &Path, location: FrameLocation) -> io::Result<Bytes> {
-    let file = File::open(path_of(dir, location.wal_number))?;
+    let file = File::open(wal_path(dir, location.wal_number))?;
     let mut header = [0; HEADER_BYTES];
     file.read_exact_at(&mut header, 0)?;
     let header = WalHeader::decode(&header).map_err(io::Error::other)?;
@@ -112,11 +112,11 @@ impl Wal {
     pub(super) fn create(
         dir: &Path,
         number: u64,
-        before: PreviousFile,
+        previous: PreviousFile,
         last: Position,
     ) -> io::Result<Self> {
-        let header = WalHeader { format: FORMAT, number, before, salt: OsRng.next_u64() as u32 };
-        let path = path_of(dir, number);
+        let header = WalHeader { format: FORMAT, number, previous, salt: OsRng.next_u64() as u32 };
+        let path = wal_path(dir, number);
         let file = File::options().write(true).create_new(true).open(&path)?;
         file.write_all_at(&header.encode(), 0).inspect_err(|_| {
             // A leftover file would make the retry fail. If removal fails, the retry reports it.
@@ -174,7 +174,7 @@ impl Wal {
     }
 
     /// Returns the position up to which all commits are durable.
-    pub(super) const fn synced_up_to(&self) -> Position {
+    pub(super) const fn synced_position(&self) -> Position {
         self.synced
     }
 
@@ -197,7 +197,7 @@ impl Wal {
             return Err(io::Error::other("a commit is too long for its length field"));
         }
         let end = self.end + n_bytes as u64;
-        let is_padded = syncs && end > self.padding_end && n_bytes <= MAX_COMMIT_BYTES;
+        let is_padded = syncs && end > self.padding_end && n_bytes <= MAX_PADDED_COMMIT_BYTES;
         if is_padded {
             self.buffer.resize(n_bytes + PADDING_BYTES, 0);
         }

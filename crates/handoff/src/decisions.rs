@@ -200,19 +200,19 @@ impl Decisions {
         self.ring.as_ref().is_some_and(|document| shard.is_dead_in(document))
     }
 
-    fn ranges_of(&self, fits: impl Fn(Side) -> bool) -> RangeSet {
-        let fitting = self.handoffs.values().filter(|handoff| fits(handoff.side));
-        fitting.flat_map(|handoff| handoff.ranges.iter()).collect()
+    fn ranges_of(&self, predicate: impl Fn(Side) -> bool) -> RangeSet {
+        let matching = self.handoffs.values().filter(|handoff| predicate(handoff.side));
+        matching.flat_map(|handoff| handoff.ranges.iter()).collect()
     }
 
     /// Returns an open handoff that overlaps `ranges`, if any.
     pub(crate) fn open_handoff_in(&self, ranges: &RangeSet) -> Option<HandoffId> {
         // `planted::is` injects a bug for testing, and is false in production builds.
-        let binds = |handoff: &Handoff| match handoff.side {
-            Side::Target(TargetState::Owned) => !planted::is(Bug::GiveOnBeforeSettled),
+        let blocks = |handoff: &Handoff| match handoff.side {
+            Side::Target(TargetState::Owned) => !planted::is(Bug::HandOffBeforeSettled),
             side => side.is_open() && !planted::is(Bug::OverlappingHandoffs),
         };
-        let mut open = self.handoffs.iter().filter(|(_, handoff)| binds(handoff));
+        let mut open = self.handoffs.iter().filter(|(_, handoff)| blocks(handoff));
         open.find(|(_, handoff)| handoff.ranges.overlaps(ranges)).map(|(id, _)| *id)
     }
 
@@ -246,8 +246,8 @@ impl Decisions {
     }
 
     /// Removes `ranges` from the selected trims (pending background deletions).
-    pub(crate) fn shorten_trims(&mut self, ranges: &RangeSet, which: impl Fn(&Trim) -> bool) {
-        for trim in self.trims.iter_mut().filter(|trim| which(trim)) {
+    pub(crate) fn shorten_trims(&mut self, ranges: &RangeSet, is_selected: impl Fn(&Trim) -> bool) {
+        for trim in self.trims.iter_mut().filter(|trim| is_selected(trim)) {
             trim.ranges = trim.ranges.subtract(ranges);
         }
         self.trims.retain(|trim| !trim.ranges.is_empty());

@@ -62,7 +62,7 @@ impl Decisions {
         let given = Given { epoch: handoff.epoch, target: handoff.peer.clone() };
         self.set_side(id, Side::Source(state), data.moved);
         match state {
-            SourceState::Given => self.give_away(id, &ranges, given, data.highest_version),
+            SourceState::Given => self.record_given(id, &ranges, given, data.highest_version),
             // A bug injected for testing; never taken in production builds.
             SourceState::Frozen if planted::is(Bug::DeleteSourceAtStreamEnd) => {
                 self.add_trim(id, TrimKind::Records, &ranges, data.highest_version);
@@ -132,13 +132,13 @@ impl Decisions {
     }
 
     /// Records that a trim has finished deleting the ranges in `done`.
-    pub fn trimmed(&mut self, id: HandoffId, kind: TrimKind, done: &RangeSet) {
+    pub fn record_trimmed(&mut self, id: HandoffId, kind: TrimKind, done: &RangeSet) {
         self.shorten_trims(done, |trim| trim.id == id && trim.kind == kind);
     }
 
     /// The unfinished handoffs whose peer the recorded ring document declares dead.
     #[must_use]
-    pub fn with_dead_peer(&self) -> Vec<HandoffId> {
+    pub fn handoffs_with_dead_peer(&self) -> Vec<HandoffId> {
         let dead = |handoff: &Handoff| self.is_declared_dead(&handoff.peer);
         let waiting = self.handoffs.iter().filter(|(_, handoff)| !handoff.side.is_finished());
         waiting.filter(|(_, handoff)| dead(handoff)).map(|(id, _)| *id).collect()
@@ -155,7 +155,7 @@ impl Decisions {
         self.mark_changed();
     }
 
-    fn give_away(&mut self, id: HandoffId, ranges: &RangeSet, given: Given, highest: Version) {
+    fn record_given(&mut self, id: HandoffId, ranges: &RangeSet, given: Given, highest: Version) {
         self.owned.remove(ranges);
         self.given.insert(ranges.clone(), given);
         // The new trim subsumes any that earlier handoffs left in these ranges.

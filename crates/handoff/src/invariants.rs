@@ -122,14 +122,15 @@ pub fn no_serve_before_data(
     target: &Snapshot<'_>,
 ) -> Verdict {
     for (id, handoff) in target.decisions.handoffs() {
-        let was = target_before.handoffs().get(id).and_then(Handoff::target);
-        let decided = handoff.target() == Some(TargetState::Owned) && was != handoff.target();
+        let state_before = target_before.handoffs().get(id).and_then(Handoff::target_state);
+        let decided = handoff.target_state() == Some(TargetState::Owned)
+            && state_before != handoff.target_state();
         if !decided || handoff.peer != *source.decisions.shard() {
             continue;
         }
-        let given = source.decisions.handoffs().get(id).and_then(Handoff::source);
-        verdict(given == Some(SourceState::Frozen), "NoServeBeforeData", || {
-            format!("{} took ownership in {id} while its source is {given:?}", target.name())
+        let source_state = source.decisions.handoffs().get(id).and_then(Handoff::source_state);
+        verdict(source_state == Some(SourceState::Frozen), "NoServeBeforeData", || {
+            format!("{} took ownership in {id} while its source is {source_state:?}", target.name())
         })?;
         for (name, expected) in
             source.records.iter().filter(|(name, _)| handoff.ranges.contains(name.0))
@@ -165,10 +166,10 @@ pub fn no_delete_before_owned(before: &Snapshot<'_>, after: &Snapshot<'_>) -> Ve
 /// Fails if the target has a record that is missing or older at the source.
 pub fn no_denied_write(source: &Snapshot<'_>, target: &Snapshot<'_>) -> Verdict {
     for (id, handoff) in target.decisions.handoffs() {
-        let given = source.decisions.handoffs().get(id).and_then(Handoff::source);
-        let is_undecided = handoff.target() == Some(TargetState::Receiving)
+        let source_state = source.decisions.handoffs().get(id).and_then(Handoff::source_state);
+        let is_undecided = handoff.target_state() == Some(TargetState::Receiving)
             && handoff.peer == *source.decisions.shard()
-            && given.is_some_and(SourceState::is_open);
+            && source_state.is_some_and(SourceState::is_open);
         if !is_undecided {
             continue;
         }

@@ -124,7 +124,7 @@ impl Handoff {
 
     /// The state, if this shard is the source.
     #[must_use]
-    pub const fn source(&self) -> Option<SourceState> {
+    pub const fn source_state(&self) -> Option<SourceState> {
         match self.side {
             Side::Source(state) => Some(state),
             Side::Target(_) => None,
@@ -133,7 +133,7 @@ impl Handoff {
 
     /// The state, if this shard is the target.
     #[must_use]
-    pub const fn target(&self) -> Option<TargetState> {
+    pub const fn target_state(&self) -> Option<TargetState> {
         match self.side {
             Side::Target(state) => Some(state),
             Side::Source(_) => None,

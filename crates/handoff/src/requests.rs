@@ -25,7 +25,10 @@ pub enum Acceptance {
 }
 
 /// Accepts a duplicate of a recorded request, and refuses one that conflicts with it.
-fn repeat(is_same: bool, otherwise: OwnershipError) -> Result<Acceptance, OwnershipError> {
+fn accept_if_repeat(
+    is_same: bool,
+    otherwise: OwnershipError,
+) -> Result<Acceptance, OwnershipError> {
     if is_same { Ok(Acceptance::Repeat) } else { Err(otherwise) }
 }
 
@@ -87,8 +90,8 @@ impl Decisions {
     ) -> Result<Acceptance, OwnershipError> {
         check_epoch_limit(terms.epoch)?;
         if let Some(known) = self.handoffs.get(&id) {
-            let is_same = known.target().is_some() && known.has_terms(terms);
-            return repeat(is_same, OwnershipError::OtherHandoff { id });
+            let is_same = known.target_state().is_some() && known.has_terms(terms);
+            return accept_if_repeat(is_same, OwnershipError::OtherHandoff { id });
         }
         self.check_terms(terms)?;
         self.check_not_retired()?;
@@ -131,8 +134,8 @@ impl Decisions {
     ) -> Result<Acceptance, OwnershipError> {
         check_epoch_limit(terms.epoch)?;
         if let Some(known) = self.handoffs.get(&id) {
-            let is_same = known.source().is_some() && known.has_terms(terms);
-            return repeat(is_same, OwnershipError::OtherHandoff { id });
+            let is_same = known.source_state().is_some() && known.has_terms(terms);
+            return accept_if_repeat(is_same, OwnershipError::OtherHandoff { id });
         }
         self.check_terms(terms)?;
         if let Some(range) = terms.ranges.subtract(&self.owned.ranges()).iter().next() {
@@ -294,7 +297,7 @@ impl Decisions {
     /// Requires an epoch above the floor, so that a stale request cannot override a later owner.
     fn check_epoch(&self, ranges: &RangeSet, requested: Epoch) -> Result<(), OwnershipError> {
         let highest = highest_in(&self.floors, ranges);
-        let is_later = requested > highest || planted::is(Bug::SkipEpochCheckOnNode);
+        let is_later = requested > highest || planted::is(Bug::SkipEpochCheckOnShard);
         if is_later { Ok(()) } else { Err(OwnershipError::EpochTooLow { requested, highest }) }
     }
 
@@ -312,7 +315,7 @@ impl Decisions {
 
     fn check_bootstrap(&self, ranges: &RangeSet) -> Result<Acceptance, OwnershipError> {
         if let Some(granted) = &self.granted {
-            return repeat(granted == ranges, OwnershipError::AlreadyGranted);
+            return accept_if_repeat(granted == ranges, OwnershipError::AlreadyGranted);
         }
         self.check_not_retired()?;
         let bootstrapping =

@@ -5,7 +5,7 @@ mod header;
 mod requests;
 mod tables;
 
-use ring::{DOCUMENT_FORMAT, Member, Phase, Placement, Point, RangeSet, RingDocument, RingRange};
+use ring::{DEFAULT_FORMAT, Member, Phase, Placement, Point, RangeSet, RingDocument, RingRange};
 
 use crate::{ClusterId, Decisions, HandoffId, HandoffTerms, Incarnation, RequestHeader, Shard};
 
@@ -43,7 +43,7 @@ pub(crate) fn document(epoch: u64, members: &[u128]) -> RingDocument {
         salts: Vec::new(),
     };
     RingDocument {
-        format: DOCUMENT_FORMAT,
+        format: DEFAULT_FORMAT,
         cluster: CLUSTER.to_string(),
         epoch,
         term: 1,

@@ -105,27 +105,27 @@ impl Accept for super::StreamListener {
 pub struct BoundedListener<L> {
     kind: &'static str,
     max_connections: usize,
-    slots: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     acceptor: Acceptor<L>,
-    refusals: LogLimiter,
+    rejections: LogLimiter,
 }
 
 impl<L: Accept> BoundedListener<L> {
     /// Wraps a listener. `kind` describes its connections in log messages.
     pub fn new(listener: L, kind: &'static str, max_connections: usize) -> Self {
-        let slots = Arc::new(Semaphore::new(max_connections));
-        let (acceptor, refusals) = (Acceptor::new(listener), LogLimiter::default());
-        Self { kind, max_connections, slots, acceptor, refusals }
+        let permits = Arc::new(Semaphore::new(max_connections));
+        let (acceptor, rejections) = (Acceptor::new(listener), LogLimiter::default());
+        Self { kind, max_connections, permits, acceptor, rejections }
     }
 
     /// Returns the next connection and a permit. Dropping the permit frees the connection's slot.
     pub async fn accept(&mut self) -> (L::Stream, OwnedSemaphorePermit) {
         loop {
             let (stream, _) = self.acceptor.accept().await;
-            if let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
-                return (stream, slot);
+            if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
+                return (stream, permit);
             }
-            if let Some(times) = self.refusals.record() {
+            if let Some(times) = self.rejections.record() {
                 let (kind, max_connections) = (self.kind, self.max_connections);
                 tracing::warn!(
                     max_connections,
@@ -141,13 +141,16 @@ impl<L: Accept> BoundedListener<L> {
 /// are already in progress.
 #[derive(Debug)]
 pub struct ClientRejector {
-    slots: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     log_limiter: LogLimiter,
 }
 
 impl Default for ClientRejector {
     fn default() -> Self {
-        Self { slots: Arc::new(Semaphore::new(MAX_REJECTIONS)), log_limiter: LogLimiter::default() }
+        Self {
+            permits: Arc::new(Semaphore::new(MAX_REJECTIONS)),
+            log_limiter: LogLimiter::default(),
+        }
     }
 }
 
@@ -163,10 +166,10 @@ impl ClientRejector {
         if let Some(times) = self.log_limiter.record() {
             tracing::warn!(limit, times, "too many clients; rejecting new connections");
         }
-        if let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
+        if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
             spawn_local(async move {
                 close(stream, final_bytes).await;
-                drop(slot);
+                drop(permit);
             });
         }
     }

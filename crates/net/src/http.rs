@@ -6,5 +6,5 @@ mod server;
 mod url;
 
 pub use client::{HttpClient, HttpError, MAX_RESPONSE_BYTES};
-pub use server::{serve, serve_writes};
+pub use server::{serve, serve_with_half_close};
 pub use url::{address_of, base_url, url_of, without_scheme};

@@ -20,7 +20,7 @@ pub const MAX_FRAME_BYTES: usize = 640 << 20;
 /// The longest frame before the handshake, which limits an unauthenticated peer's memory use.
 pub const MAX_SHORT_FRAME_BYTES: usize = 2 << 20;
 /// The largest single read, so that memory for a long frame is allocated only as its data arrives.
-const READ_BYTES: usize = 1 << 20;
+const MAX_READ_BYTES: usize = 1 << 20;
 
 /// Why a link failed.
 #[derive(Debug, thiserror::Error)]
@@ -117,7 +117,7 @@ impl Link {
     /// Returns the next frame without its length prefix. Cancel safe.
     pub async fn next(&mut self) -> Result<Bytes, LinkError> {
         loop {
-            if let Some(frame) = self.buffered()? {
+            if let Some(frame) = self.take_buffered_frame()? {
                 return Ok(frame);
             }
             self.read().await?;
@@ -130,7 +130,7 @@ impl Link {
         let frame = frame_len(&self.buffer, self.max_frame_bytes)?;
         // This frame's prefix and, once its length is known, its content and the next prefix.
         let end = LENGTH_BYTES + frame.map_or(0, |length| length + LENGTH_BYTES);
-        let n_bytes = end.saturating_sub(self.buffer.len()).min(READ_BYTES);
+        let n_bytes = end.saturating_sub(self.buffer.len()).min(MAX_READ_BYTES);
         self.buffer.reserve(n_bytes);
         match self.reader.read_buf(&mut (&mut self.buffer).limit(n_bytes)).await? {
             0 => Err(LinkError::Closed),
@@ -138,7 +138,7 @@ impl Link {
         }
     }
 
-    fn buffered(&mut self) -> Result<Option<Bytes>, LinkError> {
+    fn take_buffered_frame(&mut self) -> Result<Option<Bytes>, LinkError> {
         let Some(length) = frame_len(&self.buffer, self.max_frame_bytes)? else { return Ok(None) };
         if self.buffer.len() < LENGTH_BYTES + length {
             return Ok(None);

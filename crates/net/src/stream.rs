@@ -40,11 +40,11 @@ impl StreamListener {
     pub fn from_std(listening: StdListener) -> io::Result<Self> {
         let address = listening.local_addr()?;
         let tcp = TcpListener::from_std(listening)?;
-        let (sender, near) = mpsc::channel(BACKLOG);
+        let (sender, receiver) = mpsc::channel(BACKLOG);
         if address.ip().is_loopback() {
             lock(&LISTENERS).insert(address, sender);
         }
-        Ok(Self { memory: Mutex::new(near), unix: unix::listen(address), tcp, address })
+        Ok(Self { memory: Mutex::new(receiver), unix: unix::listen(address), tcp, address })
     }
 
     /// Returns the next connection and the peer's address. The port is 0 for a local transport.

@@ -51,17 +51,17 @@ impl Socket {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let full = match &mut self.blocked_writer {
-            Some(full) => full,
+        let writer = match &mut self.blocked_writer {
+            Some(writer) => writer,
             None => match writev(&self.input, slices) {
                 Err(Errno::WOULDBLOCK) => {
-                    let same = self.input.as_fd().try_clone_to_owned()?;
-                    self.blocked_writer.insert(Sender::from_owned_fd_unchecked(same)?)
+                    let duplicate = self.input.as_fd().try_clone_to_owned()?;
+                    self.blocked_writer.insert(Sender::from_owned_fd_unchecked(duplicate)?)
                 }
                 written => return Poll::Ready(Ok(written?)),
             },
         };
-        let written = ready!(Pin::new(full).poll_write_vectored(cx, slices));
+        let written = ready!(Pin::new(writer).poll_write_vectored(cx, slices));
         self.blocked_writer = None;
         Poll::Ready(written)
     }

@@ -100,7 +100,7 @@ impl Groups {
         (self.hosts, self.now) = (hosts, now);
         self.sites.extend(sites);
         for shard in self.shards() {
-            if let Some(mut group) = self.choose(&shard) {
+            if let Some(mut group) = self.take_current_group(&shard) {
                 returned.iter().for_each(|host| group.replicas.mark_reachable(host));
                 group.observe(&shard, &self.hosts);
                 if !self.is_dissolved(&shard, &group) {
@@ -178,7 +178,7 @@ impl Groups {
                 n_present: present.count(),
                 last_leader: group.leader.clone().map(|(host, _)| host),
                 health_issues: health_issues.collect(),
-                loss: group.loss(shard, &self.hosts),
+                loss: group.survivor_and_loss_id(shard, &self.hosts),
             };
             (shard.clone(), observed)
         };
@@ -203,7 +203,7 @@ impl Groups {
     /// Removes the shard's group from the map and returns the one that now represents the shard:
     /// the newest group, preferring those whose incarnation the ring document lists. Neither an
     /// empty volume nor an outdated one can therefore prevail.
-    fn choose(&mut self, shard: &str) -> Option<Group> {
+    fn take_current_group(&mut self, shard: &str) -> Option<Group> {
         let known = self.by_shard.remove(shard);
         let reported =
             self.hosts.replicas_of(shard).filter(|(.., it)| !self.is_obsolete_replica(shard, it));
@@ -311,7 +311,7 @@ impl Group {
 
     /// If only one replica survives, returns its host and the ID with which a user accepts the
     /// loss. The ID combines the group ID and the term, so it never applies to a later loss.
-    fn loss(&self, shard: &str, hosts: &Hosts) -> Option<(String, Incarnation)> {
+    fn survivor_and_loss_id(&self, shard: &str, hosts: &Hosts) -> Option<(String, Incarnation)> {
         let survivor = self.replicas.survivor().filter(|survivor| survivor.has_data)?;
         let term = hosts.reachable(&survivor.host)?.replicas.get(shard)?.state.as_ref()?.term;
         Some((survivor.host, Incarnation(u128::from(self.id) << 64 | u128::from(term))))

@@ -14,7 +14,7 @@ use shard_api::{Membership, ReplicaState, SyncState};
 
 /// How long a host is avoided after its replica was given up. When the host is tried again, the
 /// substitute stays until the new replica is in sync.
-const RETRY_AFTER: Duration = Duration::from_secs(3_600);
+const AVOID_DURATION: Duration = Duration::from_secs(3_600);
 
 /// The number of consecutive hosts among which a shard's replicas are placed. Without this limit,
 /// the only host in a zone would get a replica of every shard.
@@ -32,7 +32,7 @@ pub struct Site {
 impl Site {
     /// Returns whether the two sites are known to be on the same node, and in the same zone.
     #[must_use]
-    pub fn shares(&self, other: &Self) -> (bool, bool) {
+    pub fn shares_node_and_zone(&self, other: &Self) -> (bool, bool) {
         let is_same = |own: &Option<String>, other| own.is_some() && own == other;
         (is_same(&self.node, &other.node), is_same(&self.zone, &other.zone))
     }
@@ -284,10 +284,12 @@ impl ReplicaGroup {
         hosts.extend(avoided);
         let mut chosen: Vec<String> = Vec::new();
         for _ in 0..policy.replication_factor {
-            let shares = |a, b| Some(policy.sites.get(a)?.shares(policy.sites.get(b)?));
+            let shares_node_and_zone =
+                |a, b| Some(policy.sites.get(a)?.shares_node_and_zone(policy.sites.get(b)?));
             // Waiting for a missing replica is safer than putting a quorum on one node.
             let cost = |host| {
-                let overlap = chosen.iter().filter_map(|other| shares(host, other)).max();
+                let overlap =
+                    chosen.iter().filter_map(|other| shares_node_and_zone(host, other)).max();
                 let (shares_node, shares_zone) = overlap.unwrap_or_default();
                 (shares_node, self.avoided.contains_key(host), shares_zone)
             };
@@ -312,7 +314,7 @@ impl ReplicaGroup {
                 self.avoided.remove(host);
             } else if now.saturating_sub(*replica.missing_since.get_or_insert(now)) >= replace_after
             {
-                self.avoided.insert(host.clone(), now + RETRY_AFTER);
+                self.avoided.insert(host.clone(), now + AVOID_DURATION);
             }
         }
     }

@@ -54,11 +54,11 @@ bugs! {
     /// The target keeps the record that arrives last instead of the newest version.
     DeltaNewestByArrival = "delta-newest-by-arrival",
     /// A shard accepts handoffs and grants at any epoch.
-    SkipEpochCheckOnNode = "skip-epoch-check-on-node",
+    SkipEpochCheckOnShard = "skip-epoch-check-on-node",
     /// A router never updates its first ring.
     RouterKeepsOldRing = "router-keeps-old-ring",
     /// Lost ranges are granted again after only one shard has fenced them.
-    FenceOnlyFirstNode = "fence-only-first-node",
+    FenceOnlyFirstShard = "fence-only-first-node",
     /// The operator deletes whichever PVC currently has the name.
     OperatorDeletesPvcByName = "operator-deletes-pvc-by-name",
     /// The operator scales the StatefulSet down before the shards have handed off their ranges.
@@ -72,7 +72,7 @@ bugs! {
     /// A shard takes part in two undecided handoffs of the same ranges.
     OverlappingHandoffs = "overlapping-handoffs",
     /// A target hands ranges off again before their source has recorded GIVEN.
-    GiveOnBeforeSettled = "give-on-before-settled",
+    HandOffBeforeSettled = "give-on-before-settled",
     /// A shard accepts a grant that was planned for a ring other than its recorded one.
     GrantOfOtherRing = "grant-of-other-ring",
     /// A shard executes a request intended for another volume with the same name.
@@ -86,7 +86,7 @@ bugs! {
     /// A script that runs out of memory fails with an ordinary error, and keeps its writes.
     ScriptOutOfMemoryCommits = "script-out-of-memory-commits",
     /// A command's writes go to disk one by one, so a crash can leave only some of them.
-    WritesApart = "writes-apart",
+    NonAtomicWrites = "writes-apart",
     /// Keys are served while they move to the slots of their hash tags.
     ServeMovingTags = "serve-moving-tags",
     /// A script or transaction that hits a limit keeps its earlier writes.
@@ -104,11 +104,11 @@ bugs! {
     /// The leader serves reads without confirming that it is still the leader.
     ReadWithoutLease = "read-without-lease",
     /// The lease starts when the responses arrive instead of when the request was sent.
-    LeaseFromAnswer = "lease-from-answer",
+    LeaseFromResponse = "lease-from-answer",
     /// A replica votes right after a restart, although it may have confirmed a running lease.
     VoteAfterStart = "vote-after-start",
     /// A leader keeps its lease during a leadership transfer.
-    LeaseDuringHandover = "lease-during-handover",
+    LeaseDuringTransfer = "lease-during-handover",
     /// A replica forgets its vote when it restarts.
     VoteForgotten = "vote-forgotten",
     /// A replica acknowledges entries that are not yet on its disk.
@@ -116,15 +116,15 @@ bugs! {
     /// A replica serves its shard although another replica may have taken over.
     ServeWithoutLease = "serve-without-lease",
     /// A write is acknowledged when it is proposed, before a quorum has it.
-    AnswerBeforeCommit = "answer-before-commit",
+    AckBeforeCommit = "answer-before-commit",
     /// A replica treats its whole log as committed when it starts.
-    TailCountsAtStart = "tail-counts-at-start",
+    CommitTailAtStart = "tail-counts-at-start",
     /// The snapshot for a new replica lacks the latest writes, which are only in memory.
-    FillSkipsLastWrites = "fill-skips-last-writes",
+    SnapshotSkipsMemtable = "fill-skips-last-writes",
     /// A replica that has lost its disk votes under its old id.
-    EmptiedCopyKeepsName = "emptied-copy-keeps-name",
+    WipedReplicaKeepsId = "emptied-copy-keeps-name",
     /// A new replica becomes a voter before it has caught up.
-    VotesBeforeFull = "votes-before-full",
+    PromoteBeforeCatchUp = "votes-before-full",
     /// The version clock's limit is stored only on the leader instead of being replicated.
     ClockLimitNotInLog = "clock-limit-not-in-log",
     /// Entries enter the memtable when they are appended, so tables hold uncommitted data.
@@ -136,7 +136,7 @@ bugs! {
     /// Leadership is transferred to a lagging replica.
     LaggingSuccessor = "lagging-successor",
     /// Refusing votes during a lease is left to raft-rs, which stops doing so in a later term.
-    PromiseLeftToLibrary = "promise-left-to-library",
+    NoVoteHoldoff = "promise-left-to-library",
     /// The commit index is stored with the term, before its entries, and is trusted at startup.
     CommitBeforeEntries = "commit-before-entries",
     /// A heartbeat commits whatever entries the follower has up to its commit index.
@@ -166,7 +166,7 @@ bugs! {
     /// A target refuses an unknown handoff without recording the refusal.
     RefuseWithoutRecord = "refuse-without-record",
     /// A target replies based on its current ownership instead of the handoff's record.
-    AnswerByOwnership = "answer-by-ownership",
+    ReplyByOwnership = "answer-by-ownership",
     /// A source takes frozen ranges back after a timeout.
     TakeBackFrozen = "take-back-frozen",
 }

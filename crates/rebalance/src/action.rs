@@ -14,22 +14,22 @@ pub struct Plan {
     /// A ring document to commit next.
     pub commit: Option<RingDocument>,
     /// A ring document to commit once the tagged keys in the current part of the ring have moved.
-    pub after_tags: Option<RingDocument>,
+    pub commit_after_migration: Option<RingDocument>,
     /// The overall state of the cluster.
     pub state: ClusterState,
     /// The highest term recorded by any shard. Exceeds the coordinator's own if it is superseded.
-    pub seen_term: u64,
+    pub highest_term: u64,
     /// Messages for users about what is pending or blocked.
     pub reasons: Vec<String>,
     /// Volumes that have been lost.
     pub lost: Vec<LostVolume>,
     /// Required moves for which no handoff has started yet.
-    pub waiting: Waiting,
+    pub pending_moves: PendingMoves,
 }
 
 /// A summary of the moves that have not started yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Waiting {
+pub struct PendingMoves {
     /// The number of handoffs they require.
     pub handoffs: usize,
     /// The fraction of the ring that they will move, in `0.0..=1.0`.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use handoff::{Incarnation, Shard};
 use ring::{
-    DOCUMENT_FORMAT, DocumentError, FIRST_FORMAT, HashTags, Move, NEWEST_FORMAT, Ring, RingDocument,
+    DEFAULT_FORMAT, DocumentError, FIRST_FORMAT, HashTags, Move, NEWEST_FORMAT, Ring, RingDocument,
 };
 use shard_api::{Count, ShardState};
 
@@ -45,8 +45,8 @@ pub(crate) fn desired_document(
     desired: &DesiredState,
     observed: &Observed,
 ) -> Result<Option<RingDocument>, Vec<String>> {
-    let failed = |error: DocumentError| vec![error.to_string()];
-    let next = with_accepted_losses(document, desired, observed).map_err(failed)?;
+    let to_reasons = |error: DocumentError| vec![error.to_string()];
+    let next = with_accepted_losses(document, desired, observed).map_err(to_reasons)?;
     if document.hash_tags().moving().is_some() {
         // Membership changes wait until the current part of the hash tag migration has finished.
         return Ok((next != *document).then_some(next));
@@ -62,13 +62,13 @@ pub(crate) fn desired_document(
     if !waiting.is_empty() {
         return Err(waiting);
     }
-    let next = with_members(next, &desired.members, observed).map_err(failed)?;
+    let next = with_members(next, &desired.members, observed).map_err(to_reasons)?;
     // The hash tag migration starts only when no other change is pending.
     if next != *document || !desired.hash_tags || document.hash_tags() != HashTags::Off {
         return Ok((next != *document).then_some(next));
     }
-    let old = observed.states.values().filter(|state| state.ring_format < NEWEST_FORMAT);
-    let old: Vec<String> = old
+    let outdated = observed.states.values().filter(|state| state.ring_format < NEWEST_FORMAT);
+    let outdated: Vec<String> = outdated
         .map(|state| {
             format!(
                 "{} runs a version that does not support hash tags; upgrade it",
@@ -76,7 +76,11 @@ pub(crate) fn desired_document(
             )
         })
         .collect();
-    if old.is_empty() { document.with_hash_tags().map(Some).map_err(failed) } else { Err(old) }
+    if outdated.is_empty() {
+        document.with_hash_tags().map(Some).map_err(to_reasons)
+    } else {
+        Err(outdated)
+    }
 }
 
 /// Returns the document with exactly these members. Shards that do not exist yet get a placeholder
@@ -112,7 +116,7 @@ fn with_accepted_losses(
     observed: &Observed,
 ) -> Result<RingDocument, DocumentError> {
     let mut next = document.clone();
-    for shard in &desired.accepted {
+    for shard in &desired.accepted_losses {
         if shard.is_dead_in(&next) {
             continue;
         }
@@ -177,10 +181,10 @@ pub(crate) fn first_document(
     }
     let members = found.iter().map(|(name, incarnation)| (*name, &**incarnation));
     let formats = observed.states.values().map(|state| state.ring_format);
-    let desired = if config.hash_tags { DOCUMENT_FORMAT } else { FIRST_FORMAT };
-    let format = formats.min().unwrap_or(desired).min(desired);
-    let (cluster, placement) = (config.cluster.to_string(), config.placement);
-    RingDocument::bootstrap_in(format, &cluster, placement, config.virtual_nodes, members)
+    let desired_format = if config.hash_tags { DEFAULT_FORMAT } else { FIRST_FORMAT };
+    let format = formats.min().unwrap_or(desired_format).min(desired_format);
+    let (cluster, placement) = (config.cluster_id.to_string(), config.placement);
+    RingDocument::bootstrap_with_format(format, &cluster, placement, config.virtual_nodes, members)
         .map_err(|error| vec![error.to_string()])
 }
 
@@ -190,14 +194,15 @@ pub(crate) fn latest_committable(
     recorded: Vec<RingDocument>,
     observed: &Observed,
 ) -> Option<RingDocument> {
-    let may_be = |document: &RingDocument| {
+    let may_be_committed = |document: &RingDocument| {
         observed
             .states
             .values()
             .all(|state| state.ring_epoch >= document.epoch || !state.shard.is_member_of(document))
     };
     let bootstrapped = |one: &RingDocument| one.phase == ring::Phase::Bootstrapped;
-    let committable = recorded.into_iter().filter(|one| !bootstrapped(one) || may_be(one));
+    let committable =
+        recorded.into_iter().filter(|one| !bootstrapped(one) || may_be_committed(one));
     committable.max_by_key(|document| (document.epoch, document.term))
 }
 
@@ -217,17 +222,18 @@ pub fn propose(
     term: u64,
     observed: &Observed,
 ) -> Result<(RingDocument, Vec<Shard>), Vec<String>> {
-    let recorded = observed.states.values().map(|state| state.ring_epoch).max().unwrap_or(0);
-    let before = committed.map_or(0, |document| document.epoch);
-    let next = RingDocument { epoch: recorded.max(before).saturating_add(1), term, ..next };
-    let recorders = must_record(committed, &next);
-    let errors = recorders.iter().filter_map(|one| cannot_record(committed, one, observed));
+    let recorded_epoch = observed.states.values().map(|state| state.ring_epoch).max().unwrap_or(0);
+    let committed_epoch = committed.map_or(0, |document| document.epoch);
+    let next =
+        RingDocument { epoch: recorded_epoch.max(committed_epoch).saturating_add(1), term, ..next };
+    let required_shards = shards_that_must_record(committed, &next);
+    let errors = required_shards.iter().filter_map(|one| cannot_record(committed, one, observed));
     let errors: Vec<String> = errors.collect();
-    if errors.is_empty() { Ok((next, recorders)) } else { Err(errors) }
+    if errors.is_empty() { Ok((next, required_shards)) } else { Err(errors) }
 }
 
 /// Returns the members of either document that are not marked dead.
-fn must_record(current: Option<&RingDocument>, next: &RingDocument) -> Vec<Shard> {
+fn shards_that_must_record(current: Option<&RingDocument>, next: &RingDocument) -> Vec<Shard> {
     let before = current.iter().flat_map(|document| &document.members);
     let listed = next.members.iter().chain(before).filter_map(Shard::of);
     let mut shards: Vec<Shard> = listed.filter(|shard| !shard.is_dead_in(next)).collect();

@@ -36,9 +36,9 @@ impl<S: RingStore> Driver<S> {
         self.commit(next).await?;
         if let Some(document) = &self.document {
             self.shared.desired.send_if_modified(|desired| {
-                let before = desired.accepted.len();
-                desired.accepted.retain(|shard| !shard.is_dead_in(document));
-                before != desired.accepted.len()
+                let before = desired.accepted_losses.len();
+                desired.accepted_losses.retain(|shard| !shard.is_dead_in(document));
+                before != desired.accepted_losses.len()
             });
         }
         Ok(true)
@@ -48,8 +48,8 @@ impl<S: RingStore> Driver<S> {
     async fn check_space(&mut self, next: &RingDocument) -> Result<(), Vec<String>> {
         let members: Vec<String> = next.members.iter().map(|one| one.name.clone()).collect();
         let now = self.shared.clock.monotonic();
-        if let Some((of, since, reasons)) = &self.failed_space_check
-            && *of == members
+        if let Some((checked_members, since, reasons)) = &self.failed_space_check
+            && *checked_members == members
             && now.saturating_sub(*since) < RECOUNT_AFTER
         {
             return Err(reasons.clone());
@@ -59,7 +59,7 @@ impl<S: RingStore> Driver<S> {
             moves_to(next, &observation.observed).map_err(|error| vec![error.to_string()])?;
         let (client, precision) = (&self.shared.client, Precision::Estimate);
         let counted = count_moves(client, &observation.addresses, moves, precision).await;
-        let counted = counted.map_err(|problem| vec![problem])?;
+        let counted = counted.map_err(|message| vec![message])?;
         let reasons = targets_without_space(&counted, &observation.observed);
         if reasons.is_empty() {
             self.failed_space_check = None;
@@ -72,22 +72,25 @@ impl<S: RingStore> Driver<S> {
     /// Has every live member record the document, then replaces the stored one.
     pub(crate) async fn commit(&mut self, next: RingDocument) -> Result<(), Vec<String>> {
         let (committed, observed) = (self.document.as_ref(), &self.observation.observed);
-        let (next, recorders) = propose(committed, next, self.term, observed)?;
+        let (next, required_shards) = propose(committed, next, self.term, observed)?;
         let requester = self.requester();
-        let records = recorders.into_iter();
-        let records = records.map(|shard| requester.send((shard, Change::Ring(next.clone()))));
-        let missing = join_all(records).await.into_iter().filter_map(Result::err);
-        let missing: Vec<String> = missing.collect();
-        if !missing.is_empty() {
-            return Err(missing);
+        let requests = required_shards.into_iter();
+        let requests = requests.map(|shard| requester.send((shard, Change::Ring(next.clone()))));
+        let errors = join_all(requests).await.into_iter().filter_map(Result::err);
+        let errors: Vec<String> = errors.collect();
+        if !errors.is_empty() {
+            return Err(errors);
         }
         let (epoch, members) = (next.epoch, next.members.len());
-        self.swap(next).await.map_err(|error| vec![error.to_string()])?;
+        self.store_document(next).await.map_err(|error| vec![error.to_string()])?;
         tracing::info!(epoch, members, "committed a ring document");
         Ok(())
     }
 
-    pub(crate) async fn swap(&mut self, next: RingDocument) -> Result<(), RingStoreError> {
+    pub(crate) async fn store_document(
+        &mut self,
+        next: RingDocument,
+    ) -> Result<(), RingStoreError> {
         let swapped = self.store.compare_and_swap(self.document.as_ref(), &next).await;
         self.has_conflict |= matches!(swapped, Err(RingStoreError::Conflict));
         swapped?;

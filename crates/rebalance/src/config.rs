@@ -16,7 +16,7 @@ pub const DEFAULT_VIRTUAL_NODES: u16 = 100;
 #[derive(Clone, Debug)]
 pub struct CoordinatorConfig {
     /// The cluster's ID. Shards of other clusters are treated as unreachable.
-    pub cluster: ClusterId,
+    pub cluster_id: ClusterId,
     /// The members of the first ring. Used only if there is no ring document yet.
     pub initial_members: Vec<String>,
     /// The prefix for new shard names: `kv` gives `kv-0`, `kv-1`, and so on.
@@ -44,9 +44,9 @@ pub struct CoordinatorConfig {
 impl CoordinatorConfig {
     /// Returns the default configuration for this cluster.
     #[must_use]
-    pub fn new(cluster: ClusterId, initial_members: Vec<String>) -> Self {
+    pub fn new(cluster_id: ClusterId, initial_members: Vec<String>) -> Self {
         Self {
-            cluster,
+            cluster_id,
             initial_members,
             name_prefix: "kv".to_owned(),
             placement: Placement::default(),

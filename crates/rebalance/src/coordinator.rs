@@ -34,7 +34,7 @@ impl Coordinator {
         directory: Directory,
     ) -> Result<Self, RingStoreError> {
         let document = store.load().await?;
-        let own = config.cluster.to_string();
+        let own = config.cluster_id.to_string();
         if let Some(other) = document.as_ref().filter(|document| document.cluster != own) {
             return Err(RingStoreError::OtherCluster { found: other.cluster.clone(), own });
         }
@@ -62,8 +62,8 @@ impl Coordinator {
             removable: watch::Sender::new(BTreeSet::new()),
             observation: watch::Sender::default(),
             counts: watch::Sender::default(),
-            counting: Mutex::default(),
-            planning: Mutex::default(),
+            count_lock: Mutex::default(),
+            preview_lock: Mutex::default(),
             clock: SystemClock::new(),
         });
         let alive = watch::Sender::new(());
@@ -101,8 +101,8 @@ impl Coordinator {
             let incarnation = shard.incarnation.to_string();
             return Err(ChangeError::NotLost { name: shard.name, incarnation });
         }
-        self.shared.request(|desired| {
-            desired.accepted.insert(shard);
+        self.shared.update_desired(|desired| {
+            desired.accepted_losses.insert(shard);
         });
         Ok(())
     }
@@ -110,7 +110,7 @@ impl Coordinator {
     /// Enables hash tags on a ring that was created without them, which migrates tagged keys to
     /// their tags' slots. Does nothing if hash tags are already enabled.
     pub fn add_hash_tags(&self) {
-        self.shared.request(|desired| desired.hash_tags = true);
+        self.shared.update_desired(|desired| desired.hash_tags = true);
     }
 
     /// Reports what scaling to this number of shards would move, and what would block it. This
@@ -166,10 +166,10 @@ impl Coordinator {
         self.shared.desired.send_modify(|desired| {
             let removable = self.shared.removable.borrow().contains(name);
             let is_desired = desired.members.iter().any(|member| member == name);
-            claimed = removable && !is_desired && !desired.departing.contains(name);
+            claimed = removable && !is_desired && !desired.being_removed.contains(name);
             if claimed {
                 desired.leavers.retain(|leaver| leaver != name);
-                desired.departing.insert(name.to_owned());
+                desired.being_removed.insert(name.to_owned());
             }
         });
         self.shared.publish_desired_shards();
@@ -181,7 +181,7 @@ impl Coordinator {
         change: impl FnOnce(&mut DesiredState) -> Result<MemberChange, ChangeError>,
     ) -> Result<MemberChange, ChangeError> {
         let mut result = Err(ChangeError::Starting);
-        self.shared.request(|desired| {
+        self.shared.update_desired(|desired| {
             let mut next = desired.clone();
             result = change(&mut next);
             if result.is_ok() {

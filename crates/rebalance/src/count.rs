@@ -15,7 +15,7 @@ use crate::status::{ChangeError, MemberChange, Preview, PreviewMove};
 
 /// Recounts each shard's keys and bytes, unless the last count is more recent than `max_age`.
 pub(crate) async fn count_shards(shared: &Shared, max_age: Duration) {
-    let _guard = shared.counting.lock().await;
+    let _guard = shared.count_lock.lock().await;
     let now = shared.clock.monotonic();
     let last = shared.counts.borrow().counted_at;
     if last.is_some_and(|last| now.saturating_sub(last) < max_age) {
@@ -74,7 +74,7 @@ async fn moves_of(
     observation: &Arc<Observation>,
     members: &[String],
 ) -> Result<Vec<Move>, ChangeError> {
-    let _guard = shared.planning.lock().await;
+    let _guard = shared.preview_lock.lock().await;
     let (observation, members) = (Arc::clone(observation), members.to_vec());
     let computed = shell::blocking::run(move || {
         let document = observation.document.clone().ok_or(ChangeError::Starting)?;
@@ -118,7 +118,7 @@ pub(crate) async fn preview(shared: &Shared, shard_count: usize) -> Result<Previ
             });
             preview.moves = moves.collect();
         }
-        Err(problem) => preview.refused.push(problem),
+        Err(message) => preview.refused.push(message),
     }
     Ok(preview)
 }

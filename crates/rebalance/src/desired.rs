@@ -15,9 +15,9 @@ pub struct DesiredState {
     /// Former members that still exist, in the order of their removal.
     pub leavers: Vec<String>,
     /// Retired shards whose process and volume are being removed.
-    pub departing: BTreeSet<String>,
+    pub being_removed: BTreeSet<String>,
     /// Losses that have been accepted and are not yet in the ring document.
-    pub accepted: BTreeSet<Shard>,
+    pub accepted_losses: BTreeSet<Shard>,
     /// Whether to enable hash tags on a ring that lacks them.
     pub hash_tags: bool,
 }
@@ -37,7 +37,7 @@ impl DesiredState {
         if self.members.contains(&name) {
             return Err(ChangeError::AlreadyMember(name));
         }
-        if self.departing.contains(&name) {
+        if self.being_removed.contains(&name) {
             return Err(ChangeError::BeingRemoved(name));
         }
         if !ring::is_valid_name(&name) {
@@ -98,7 +98,7 @@ impl DesiredState {
         }
         let before = self.members.clone();
         for name in members {
-            if !self.members.contains(name) && !self.departing.contains(name) {
+            if !self.members.contains(name) && !self.being_removed.contains(name) {
                 self.add(Some(name), "")?;
             }
         }
@@ -112,8 +112,8 @@ impl DesiredState {
 
     /// Whether both describe the same cluster, ignoring shards that are still leaving.
     pub(crate) fn has_same_goal(&self, other: &Self) -> bool {
-        (&self.members, &self.accepted, self.hash_tags)
-            == (&other.members, &other.accepted, other.hash_tags)
+        (&self.members, &self.accepted_losses, self.hash_tags)
+            == (&other.members, &other.accepted_losses, other.hash_tags)
     }
 
     /// All shards that should exist, including those that are still leaving.
@@ -127,7 +127,7 @@ impl DesiredState {
         }
         let number =
             |name: &String| name.strip_prefix(prefix)?.strip_prefix('-')?.parse::<u64>().ok();
-        let highest = self.members.iter().chain(&self.departing).filter_map(number).max();
+        let highest = self.members.iter().chain(&self.being_removed).filter_map(number).max();
         format!("{prefix}-{}", highest.map_or(0, |highest| highest.saturating_add(1)))
     }
 }

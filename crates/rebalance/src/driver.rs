@@ -119,35 +119,35 @@ impl<S: RingStore> Driver<S> {
         }
         let plan = self.plan();
         if plan.state == ClusterState::Superseded {
-            return match self.handle_higher_term(plan.seen_term).await {
+            return match self.handle_higher_term(plan.highest_term).await {
                 Ok(true) => NextRound::Immediately,
                 Ok(false) => {
-                    tracing::warn!(term = plan.seen_term, "another coordinator has taken over");
-                    let term = plan.seen_term;
+                    tracing::warn!(term = plan.highest_term, "another coordinator has taken over");
+                    let term = plan.highest_term;
                     let reason = format!("another coordinator has taken over with term {term}");
                     self.report(Some(&plan), vec![reason]);
                     NextRound::Never
                 }
-                Err(problem) => {
-                    self.report(Some(&plan), vec![problem]);
+                Err(message) => {
+                    self.report(Some(&plan), vec![message]);
                     NextRound::After(poll_idle)
                 }
             };
         }
-        let committed = match plan.after_tags.clone() {
+        let committed = match plan.commit_after_migration.clone() {
             Some(next) => {
                 self.report(Some(&plan), Vec::new());
                 self.migrate_tags(next).await.map(|()| true)
             }
             None => self.commit_next(&plan).await,
         };
-        let waiting = match committed {
+        let wait_reasons = match committed {
             Ok(true) => return NextRound::Immediately,
             Ok(false) => Vec::new(),
-            Err(waiting) => waiting,
+            Err(wait_reasons) => wait_reasons,
         };
-        let is_idle = plan.state == ClusterState::Converged && waiting.is_empty();
-        self.report(Some(&plan), waiting);
+        let is_idle = plan.state == ClusterState::Converged && wait_reasons.is_empty();
+        self.report(Some(&plan), wait_reasons);
         if self.execute(plan.actions).await {
             return NextRound::Immediately;
         }
@@ -170,18 +170,18 @@ impl<S: RingStore> Driver<S> {
     async fn poll_once(&mut self) {
         let addresses = self.directory.borrow_and_update().clone();
         self.shared.desired.send_if_modified(|desired| {
-            let before = desired.departing.len();
-            desired.departing.retain(|name| addresses.contains_key(name));
-            desired.departing.len() != before
+            let before = desired.being_removed.len();
+            desired.being_removed.retain(|name| addresses.contains_key(name));
+            desired.being_removed.len() != before
         });
         self.desired = self.shared.desired.borrow().clone();
         if let Some(document) = &self.document {
-            publish(&self.shared, document, &addresses);
+            publish_membership(&self.shared, document, &addresses);
         }
         let listed = self.document.iter().flat_map(RingDocument::listed);
         let listed = listed.map(|member| member.name.clone());
         let names: BTreeSet<String> = listed.chain(addresses.keys().cloned()).collect();
-        let (client, cluster) = (&self.shared.client, self.shared.config.cluster);
+        let (client, cluster) = (&self.shared.client, self.shared.config.cluster_id);
         let observed = observe(client, cluster, names, &addresses).await;
         self.observation =
             Arc::new(Observation { document: self.document.clone(), addresses, observed });
@@ -203,11 +203,11 @@ impl<S: RingStore> Driver<S> {
             }
         };
         let seen = states.values().map(|state| state.term).max().unwrap_or(0);
-        let term = term_above(next.term.max(seen)).map_err(|problem| vec![problem])?;
+        let term = term_above(next.term.max(seen)).map_err(|message| vec![message])?;
         next.term = term;
         let members: Vec<String> = next.members.iter().map(|one| one.name.clone()).collect();
         let is_first = self.document.is_none();
-        self.swap(next).await.map_err(|error| vec![error.to_string()])?;
+        self.store_document(next).await.map_err(|error| vec![error.to_string()])?;
         self.term = term;
         if is_first {
             self.shared.desired.send_modify(|desired| {
@@ -230,12 +230,12 @@ impl<S: RingStore> Driver<S> {
     /// Recovers a missing ring document from the documents that the shards have recorded.
     async fn rebuild(&self) -> Result<RingDocument, Vec<String>> {
         let mut recorded = Vec::new();
-        for (name, at) in &self.observation.addresses {
+        for (name, shard_addresses) in &self.observation.addresses {
             let state = self.observation.observed.states.get(name).ok_or_else(|| {
                 vec![format!("cannot rebuild the missing ring document: {name} is unreachable")]
             })?;
             if state.ring_epoch > 0 {
-                let document = self.shared.client.ring(&at.http).await;
+                let document = self.shared.client.ring(&shard_addresses.http).await;
                 recorded.push(document.map_err(|error| {
                     vec![format!("cannot read the ring document from {name}: {error}")]
                 })?);
@@ -250,7 +250,9 @@ impl<S: RingStore> Driver<S> {
         let Some(document) = &self.document else { return Plan::default() };
         let addresses = self.observation.addresses.iter();
         let peers = Peers {
-            addresses: addresses.map(|(name, at)| (name.clone(), at.peer.clone())).collect(),
+            addresses: addresses
+                .map(|(name, shard_addresses)| (name.clone(), shard_addresses.peer.clone()))
+                .collect(),
             max_bytes_per_second: self.shared.config.max_bytes_per_second,
         };
         let input = PlanInput {
@@ -274,7 +276,7 @@ impl<S: RingStore> Driver<S> {
             return Ok(false);
         };
         let term = term_above(seen)?;
-        let swapped = self.swap(RingDocument { term, ..document }).await;
+        let swapped = self.store_document(RingDocument { term, ..document }).await;
         swapped.map_err(|error| error.to_string())?;
         self.term = term;
         Ok(true)
@@ -294,10 +296,10 @@ impl<S: RingStore> Driver<S> {
         let errors = self.requester().execute_all(&actions).await;
         // RETIRE is expected to fail until the shard has deleted the data it handed off.
         let retires = |action: &Action| matches!(action, Action::Send(_, Change::Retire { .. }));
-        for problem in errors.iter().filter(|problem| !self.errors.contains(problem)) {
+        for message in errors.iter().filter(|message| !self.errors.contains(message)) {
             match actions.iter().all(retires) {
-                true => tracing::debug!("{problem}"),
-                false => tracing::warn!("{problem}"),
+                true => tracing::debug!("{message}"),
+                false => tracing::warn!("{message}"),
             }
         }
         let starts = actions.iter().any(|action| matches!(action, Action::Start(_)));
@@ -319,7 +321,7 @@ impl<S: RingStore> Driver<S> {
     }
 
     /// Publishes the status at the end of a round.
-    fn report(&mut self, plan: Option<&Plan>, waiting: Vec<String>) {
+    fn report(&mut self, plan: Option<&Plan>, wait_reasons: Vec<String>) {
         let now_ms = u64::try_from(self.shared.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
         if let (Some(plan), Some(document)) = (plan, &self.document) {
             let states = &self.observation.observed.states;
@@ -327,14 +329,14 @@ impl<S: RingStore> Driver<S> {
         }
         let (observation, counts) = (&*self.observation, self.shared.counts.borrow());
         let document = self.document.as_ref();
-        let seen =
+        let input =
             StatusInput { document, desired: &self.desired, observation, counts: &counts.by_shard };
         let state = match plan.map(|plan| plan.state) {
             // A pending change means that the cluster has not converged.
-            Some(ClusterState::Converged) if !waiting.is_empty() => ClusterState::Blocked,
+            Some(ClusterState::Converged) if !wait_reasons.is_empty() => ClusterState::Blocked,
             state => state.unwrap_or_default(),
         };
-        let mut reasons = waiting;
+        let mut reasons = wait_reasons;
         reasons.extend(plan.iter().flat_map(|plan| plan.reasons.clone()));
         reasons.extend(self.errors.iter().cloned());
         reasons.dedup();
@@ -342,14 +344,14 @@ impl<S: RingStore> Driver<S> {
             epoch: self.document.as_ref().map_or(0, |document| document.epoch),
             state,
             reasons,
-            shards: seen.shards(),
+            shards: input.shards(),
             rebalance: self.progress.current(now_ms),
             last_rebalance: self.progress.last().cloned(),
             lost: plan.map(|plan| plan.lost.clone()).unwrap_or_default(),
             hash_tags: document.map_or(0.0, |document| document.hash_tags().share()),
             desired_members: self.desired.members.clone(),
         };
-        send_if_changed(&self.shared.removable, seen.removable());
+        send_if_changed(&self.shared.removable, input.removable());
         self.shared.publish_status(status, &self.desired);
     }
 }
@@ -364,13 +366,17 @@ async fn relay_addresses(mut directory: Directory, shared: Arc<Shared>) -> Infal
     while directory.changed().await.is_ok() {
         let known = shared.membership.borrow().clone();
         if let Some(known) = known {
-            publish(&shared, &known.document, &directory.borrow_and_update());
+            publish_membership(&shared, &known.document, &directory.borrow_and_update());
         }
     }
     std::future::pending().await
 }
 
-fn publish(shared: &Shared, document: &RingDocument, shards: &BTreeMap<String, ShardAddresses>) {
+fn publish_membership(
+    shared: &Shared,
+    document: &RingDocument,
+    shards: &BTreeMap<String, ShardAddresses>,
+) {
     shared.membership.send_if_modified(|membership| {
         let before = membership.as_ref();
         let generation = 1 + before.map_or(0, |one| one.generation);

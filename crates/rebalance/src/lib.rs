@@ -28,7 +28,7 @@ mod view;
 #[cfg(test)]
 mod tests;
 
-pub use action::{Action, Handoff, Plan, Waiting};
+pub use action::{Action, Handoff, PendingMoves, Plan};
 pub use change::{next_document, propose};
 pub use config::{CoordinatorConfig, DEFAULT_PARALLEL_HANDOFFS, DEFAULT_VIRTUAL_NODES};
 pub use coordinator::Coordinator;

@@ -18,7 +18,7 @@ pub(crate) struct Losses {
     /// Lost volumes that are not marked dead yet, with their ranges.
     pub(crate) lost: Vec<LostVolume>,
     /// Ranges that may be granted again because their loss has been accepted.
-    pub(crate) accepted: RangeSet,
+    pub(crate) accepted_ranges: RangeSet,
     /// Messages for users about unowned ranges that are not known to be lost.
     pub(crate) reasons: Vec<String>,
     /// Whether every volume is present and every range has an owner.
@@ -48,13 +48,14 @@ pub(crate) fn find(view: &View<'_>, assignment: &RangeMap<String>) -> Losses {
         return losses;
     }
     // A lost target may already have taken ownership of the ranges that its source froze.
-    for one in view.open.values().filter(|one| one.at_source == Some(Step::Frozen)) {
+    for one in view.open_handoffs.values().filter(|one| one.at_source == Some(Step::Frozen)) {
         let target = &one.handoff.target;
         if view.presence(target) == Presence::Replaced && !target.is_dead_in(view.document) {
             lost.entry(target.clone()).or_default().extend(one.handoff.ranges.iter());
         }
     }
-    losses.accepted = attribute(view, assignment, &unowned, &mut lost, &mut losses.reasons);
+    losses.accepted_ranges =
+        attribute_unowned(view, assignment, &unowned, &mut lost, &mut losses.reasons);
     losses.lost = lost
         .into_iter()
         .map(|(shard, ranges)| {
@@ -68,7 +69,7 @@ pub(crate) fn find(view: &View<'_>, assignment: &RangeMap<String>) -> Losses {
 
 /// Attributes each unowned range to a lost volume. Returns the remaining ranges, which were lost
 /// with volumes that are already marked dead.
-fn attribute(
+fn attribute_unowned(
     view: &View<'_>,
     assignment: &RangeMap<String>,
     unowned: &RangeSet,

@@ -20,7 +20,7 @@ pub(crate) async fn observe(
             Some(at) => client.state(&at.http).await.map_err(|error| error.to_string()),
             None => Err("it is not running".to_owned()),
         };
-        let state = state.and_then(|state| check(cluster, &name, state));
+        let state = state.and_then(|state| check_identity(cluster, &name, state));
         (name, state)
     });
     let mut observed = Observed::default();
@@ -33,7 +33,7 @@ pub(crate) async fn observe(
     observed
 }
 
-fn check(cluster: ClusterId, name: &str, state: ShardState) -> Result<ShardState, String> {
+fn check_identity(cluster: ClusterId, name: &str, state: ShardState) -> Result<ShardState, String> {
     if state.cluster != cluster {
         return Err(format!(
             "its volume belongs to cluster {}; start it with its volume from cluster {}",

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use handoff::{HandoffId, Shard};
 use planted::Bug;
-use ring::{MIGRATED_PARTS, Move, Phase, RangeMap, RingDocument, TagMigration};
+use ring::{MIGRATION_PARTS, Move, Phase, RangeMap, RingDocument, TagMigration};
 use shard_api::{Change, Peers, Phase as Step, ShardState};
 
-use crate::action::{Action, Handoff, Plan, Waiting};
+use crate::action::{Action, Handoff, PendingMoves, Plan};
 use crate::desired::DesiredState;
 use crate::loss::{self, Losses};
 use crate::status::ClusterState;
@@ -39,10 +39,10 @@ pub struct PlanInput<'a> {
 /// Plans one round. The callback must return a new, unique handoff ID on each call.
 pub fn plan(input: &PlanInput<'_>, new_id: &mut dyn FnMut() -> HandoffId) -> Plan {
     let view = View::new(input.document, input.observed);
-    let seen_term = view.shards.iter().map(|state| state.term).max().unwrap_or(0);
-    let plan = Plan { seen_term, ..Plan::default() };
+    let highest_term = view.shards.iter().map(|state| state.term).max().unwrap_or(0);
+    let plan = Plan { highest_term, ..Plan::default() };
     let mut planner = Planner { input, view, plan, unready: BTreeSet::new() };
-    if seen_term > input.term {
+    if highest_term > input.term {
         planner.plan.state = ClusterState::Superseded;
     } else {
         planner.run(new_id);
@@ -105,8 +105,8 @@ impl<'a> Planner<'a> {
             if is_retired && !self.is_listed(state) && !input.desired.members.contains(name) {
                 continue;
             }
-            if let Some(problem) = rollback_error(document, state) {
-                self.plan.reasons.push(problem);
+            if let Some(message) = rollback_error(document, state) {
+                self.plan.reasons.push(message);
                 self.unready.insert(name);
                 continue;
             }
@@ -140,7 +140,7 @@ impl<'a> Planner<'a> {
     /// Grants each member its initial ranges. A shard accepts only one bootstrap grant.
     fn bootstrap(&mut self) {
         let document = self.input.document;
-        let mut recorded = 0;
+        let mut n_granted = 0;
         for member in &document.members {
             let Some(state) = self.view.shard(&member.name) else { continue };
             if !state.shard.is_member_of(document) {
@@ -150,14 +150,14 @@ impl<'a> Planner<'a> {
                     member.name
                 ));
             } else if state.granted {
-                recorded += 1;
+                n_granted += 1;
             } else {
                 let ranges = self.input.assignment.ranges_where(|owner| *owner == member.name);
                 let grant = Change::Grant { ranges, epoch: 1, ring_epoch: document.epoch };
                 self.send(&state.shard, grant);
             }
         }
-        if recorded == document.members.len() && self.plan.commit.is_none() {
+        if n_granted == document.members.len() && self.plan.commit.is_none() {
             self.plan.commit = Some(document.bootstrapped());
         }
     }
@@ -165,25 +165,28 @@ impl<'a> Planner<'a> {
     /// Reassigns the ranges of accepted losses: fences them on every shard, then grants them to the
     /// owners that the ring assigns.
     fn settle_losses(&mut self, losses: &Losses) {
-        if losses.accepted.is_empty() {
+        if losses.accepted_ranges.is_empty() {
             if self.view.has_unsettled_dead() && losses.is_clean && self.plan.commit.is_none() {
                 self.plan.commit = self.input.document.with_dead_settled().ok();
             }
             return;
         }
-        let epoch = loss::fence_epoch(&self.view, &losses.accepted);
+        let epoch = loss::fence_epoch(&self.view, &losses.accepted_ranges);
         let ring_epoch = self.input.document.epoch;
         let mut all_fenced = true;
         // `planted::is` injects a bug for testing, and is false in production builds.
-        let n_fenced = if planted::is(Bug::FenceOnlyFirstNode) { 1 } else { usize::MAX };
+        let n_fenced = if planted::is(Bug::FenceOnlyFirstShard) { 1 } else { usize::MAX };
         for state in self.view.shards.clone().into_iter().take(n_fenced) {
             let fenced = state.fences.ranges_where(|fence| *fence >= epoch);
             // A shard with a different ring epoch could still accept a delayed grant for that
             // epoch.
             all_fenced &= state.retired.is_some() || state.ring_epoch == ring_epoch;
-            if !fenced.covers(&losses.accepted) {
+            if !fenced.covers(&losses.accepted_ranges) {
                 all_fenced = false;
-                self.send(&state.shard, Change::Fence { ranges: losses.accepted.clone(), epoch });
+                self.send(
+                    &state.shard,
+                    Change::Fence { ranges: losses.accepted_ranges.clone(), epoch },
+                );
             }
         }
         if !all_fenced {
@@ -191,7 +194,7 @@ impl<'a> Planner<'a> {
         }
         for member in &self.input.document.members {
             let ranges = self.input.assignment.ranges_where(|owner| *owner == member.name);
-            let ranges = ranges.intersection(&losses.accepted);
+            let ranges = ranges.intersection(&losses.accepted_ranges);
             let shard = self.view.shard(&member.name).filter(|_| self.is_ready(&member.name));
             if let Some(state) = shard.filter(|_| !ranges.is_empty()) {
                 self.send(&state.shard, Change::Grant { ranges, epoch, ring_epoch });
@@ -202,7 +205,7 @@ impl<'a> Planner<'a> {
     /// Cancels open handoffs that are no longer needed, and resumes the others.
     fn reconcile_open_handoffs(&mut self) {
         let mut actions = Vec::new();
-        for one in self.view.open.values().filter(|one| !one.is_decided()) {
+        for one in self.view.open_handoffs.values().filter(|one| !one.is_decided()) {
             let handoff = &one.handoff;
             let source = self.view.presence(&handoff.source);
             let is_needed = self.is_needed(handoff);
@@ -258,24 +261,27 @@ impl<'a> Planner<'a> {
     /// Starts handoffs for misplaced ranges that are not already moving, on the least busy shards.
     fn start_handoffs(&mut self, new_id: &mut dyn FnMut() -> HandoffId) {
         let epoch = self.view.next_epoch();
-        let running = self.view.open.values().filter(|one| !one.is_decided());
+        let running = self.view.open_handoffs.values().filter(|one| !one.is_decided());
         let sides = running.flat_map(|one| [&one.handoff.source, &one.handoff.target]);
-        let mut busy: Vec<String> = sides.map(|shard| shard.name.clone()).collect();
-        let idle = self.view.busy().complement();
-        let ownership = self.view.ownership().restrict(&idle);
+        let mut busy_shards: Vec<String> = sides.map(|shard| shard.name.clone()).collect();
+        let idle_ranges = self.view.busy_ranges().complement();
+        let ownership = self.view.ownership().restrict(&idle_ranges);
         let moves = ring::diff(&ownership, self.input.assignment);
         let (mut moves, mut waiting): (Vec<_>, Vec<_>) = moves
             .into_iter()
             .partition(|one| self.is_ready(&one.source) && self.is_ready_member(&one.target));
         // Each handoff adds two entries: its source and its target.
-        while busy.len() / 2 < self.input.parallel_handoffs && !moves.is_empty() {
+        while busy_shards.len() / 2 < self.input.parallel_handoffs && !moves.is_empty() {
             let load = |one: &Move| {
-                busy.iter().filter(|name| **name == one.source || **name == one.target).count()
+                busy_shards
+                    .iter()
+                    .filter(|name| **name == one.source || **name == one.target)
+                    .count()
             };
             let lightest = (0..moves.len()).min_by_key(|index| load(&moves[*index]));
             let Move { source, target, ranges } = moves.remove(lightest.unwrap_or(0));
             let shards = self.view.shard(&source).zip(self.view.shard(&target));
-            busy.extend([source, target]);
+            busy_shards.extend([source, target]);
             if let Some((source, target)) = shards {
                 let (source, target) = (source.shard.clone(), target.shard.clone());
                 let handoff = Handoff { id: new_id(), source, target, ranges, epoch };
@@ -284,7 +290,7 @@ impl<'a> Planner<'a> {
         }
         waiting.extend(moves);
         let ring_share = waiting.iter().map(|one| one.ranges.share()).sum();
-        self.plan.waiting = Waiting { handoffs: waiting.len(), ring_share };
+        self.plan.pending_moves = PendingMoves { handoffs: waiting.len(), ring_share };
     }
 
     /// Retires former members once they own nothing, then removes them from the document.
@@ -305,7 +311,7 @@ impl<'a> Planner<'a> {
                 }
                 continue;
             }
-            let mut open = self.view.open.values().map(|one| &one.handoff);
+            let mut open = self.view.open_handoffs.values().map(|one| &one.handoff);
             let is_in_handoff =
                 open.any(|one| one.source == state.shard || one.target == state.shard);
             if state.owned.is_empty() && !is_in_handoff {
@@ -326,13 +332,13 @@ impl<'a> Planner<'a> {
         }
         let next = document.with_tags_migrated(has_desired_members).ok();
         if moving {
-            self.plan.after_tags = next;
+            self.plan.commit_after_migration = next;
         } else {
             self.plan.commit = next;
         }
         self.plan.state = ClusterState::Moving;
         self.plan.reasons.push(format!(
-            "migrating keys to their hash tag slots: {done} of {MIGRATED_PARTS} parts done"
+            "migrating keys to their hash tag slots: {done} of {MIGRATION_PARTS} parts done"
         ));
     }
 
@@ -340,7 +346,9 @@ impl<'a> Planner<'a> {
         if !losses.lost.is_empty() {
             return ClusterState::Lost;
         }
-        if !self.plan.actions.is_empty() || self.plan.commit.is_some() || !self.view.open.is_empty()
+        if !self.plan.actions.is_empty()
+            || self.plan.commit.is_some()
+            || !self.view.open_handoffs.is_empty()
         {
             return ClusterState::Moving;
         }

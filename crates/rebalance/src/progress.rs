@@ -6,7 +6,7 @@ use handoff::{HandoffId, Shard};
 use ring::RingDocument;
 use shard_api::{HandoffStatus, Phase, Role, ShardState};
 
-use crate::action::{Action, Handoff, Plan, Waiting};
+use crate::action::{Action, Handoff, PendingMoves, Plan};
 use crate::status::{ClusterState, HandoffProgress, HandoffState, PairProgress, Rebalance};
 
 /// The maximum number of handoffs listed for a rebalance. Older ones only count towards the totals.
@@ -15,23 +15,23 @@ pub(crate) const MAX_LISTED_HANDOFFS: usize = 10_000;
 /// Tracks the current rebalance and remembers the previous one.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    current: Option<Running>,
+    current: Option<RunningRebalance>,
     last: Option<Rebalance>,
     /// The number of members when the cluster was last converged.
     settled_members: Option<usize>,
 }
 
 #[derive(Debug, Default)]
-struct Running {
-    since_ms: u64,
+struct RunningRebalance {
+    started_ms: u64,
     from: usize,
     to: usize,
     epoch: u64,
     /// Each handoff with its sequence number, which records the start order.
     handoffs: BTreeMap<HandoffId, (usize, HandoffProgress)>,
     /// The last sequence number assigned.
-    next: usize,
-    waiting: Waiting,
+    last_sequence: usize,
+    pending_moves: PendingMoves,
 }
 
 impl Progress {
@@ -57,16 +57,18 @@ impl Progress {
             started.clone().next().is_some() || statuses().any(|(_, one)| !one.finished);
         if self.current.is_none() && is_active {
             let from = self.settled_members.unwrap_or(members);
-            self.current = Some(Running { since_ms: now_ms, from, ..Running::default() });
+            self.current =
+                Some(RunningRebalance { started_ms: now_ms, from, ..RunningRebalance::default() });
         }
         if let Some(running) = &mut self.current {
-            (running.to, running.epoch, running.waiting) = (members, epoch, plan.waiting);
+            (running.to, running.epoch, running.pending_moves) =
+                (members, epoch, plan.pending_moves);
             running.forget_refused(states);
             started.for_each(|handoff| running.track(handoff));
             statuses().for_each(|(shard, status)| running.update(shard, status));
         }
         // The hash tag migration uses no handoffs, so it does not count as a rebalance.
-        if plan.state == ClusterState::Converged || plan.after_tags.is_some() {
+        if plan.state == ClusterState::Converged || plan.commit_after_migration.is_some() {
             self.settled_members = Some(members);
             if let Some(running) = self.current.take() {
                 self.last = Some(running.summary(now_ms));
@@ -85,11 +87,11 @@ impl Progress {
     }
 }
 
-impl Running {
+impl RunningRebalance {
     fn track(&mut self, handoff: &Handoff) {
         self.handoffs.entry(handoff.id).or_insert_with(|| {
-            self.next += 1;
-            (self.next, initial_progress(handoff))
+            self.last_sequence += 1;
+            (self.last_sequence, initial_progress(handoff))
         });
     }
 
@@ -137,11 +139,11 @@ impl Running {
             from: self.from,
             to: self.to,
             epoch: self.epoch,
-            duration_ms: now_ms.saturating_sub(self.since_ms),
-            handoffs_waiting: self.waiting.handoffs,
+            duration_ms: now_ms.saturating_sub(self.started_ms),
+            handoffs_waiting: self.pending_moves.handoffs,
             ..Rebalance::default()
         };
-        let (mut counted_share, mut uncounted_share) = (0.0, self.waiting.ring_share);
+        let (mut counted_share, mut uncounted_share) = (0.0, self.pending_moves.ring_share);
         let mut pairs: BTreeMap<(&str, &str), PairProgress> = BTreeMap::new();
         for one in handoffs.iter().filter(|one| one.state != HandoffState::Cancelled) {
             let pair = pairs.entry((&one.source, &one.target)).or_insert_with(|| {
@@ -160,9 +162,9 @@ impl Running {
         }
         // Keys are distributed uniformly, so extrapolate to the ranges that are not counted yet.
         if counted_share > 0.0 {
-            let all = 1.0 + uncounted_share / counted_share;
-            summary.keys_total = scale(summary.keys_total, all);
-            summary.bytes_total = scale(summary.bytes_total, all);
+            let factor = 1.0 + uncounted_share / counted_share;
+            summary.keys_total = scale(summary.keys_total, factor);
+            summary.bytes_total = scale(summary.bytes_total, factor);
         }
         summary.pairs = pairs.into_values().collect();
         let first = handoffs.len().saturating_sub(MAX_LISTED_HANDOFFS);

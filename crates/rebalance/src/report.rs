@@ -61,7 +61,7 @@ impl StatusInput<'_> {
     pub(crate) fn removable(&self) -> BTreeSet<String> {
         let mut names: BTreeSet<String> = self.observation.addresses.keys().cloned().collect();
         names.retain(|name| {
-            self.role(name) == ShardRole::Retired && !self.desired.departing.contains(name)
+            self.role(name) == ShardRole::Retired && !self.desired.being_removed.contains(name)
         });
         names
     }

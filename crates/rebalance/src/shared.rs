@@ -29,9 +29,9 @@ pub(crate) struct Shared {
     pub(crate) observation: watch::Sender<Arc<Observation>>,
     pub(crate) counts: watch::Sender<Counts>,
     /// Serializes key counts.
-    pub(crate) counting: Mutex<()>,
+    pub(crate) count_lock: Mutex<()>,
     /// Serializes the ring computations for previews.
-    pub(crate) planning: Mutex<()>,
+    pub(crate) preview_lock: Mutex<()>,
     pub(crate) clock: SystemClock,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Counts {
 impl Shared {
     /// Changes the desired state. A status computed for the previous one will no longer be reported
     /// as `converged`.
-    pub(crate) fn request(&self, change: impl FnOnce(&mut DesiredState)) {
+    pub(crate) fn update_desired(&self, change: impl FnOnce(&mut DesiredState)) {
         self.desired.send_if_modified(|desired| {
             let before = desired.clone();
             change(desired);

@@ -86,7 +86,7 @@ impl FileRingStore {
             }
             Ok(json) => RingDocument::from_json(&json).map(Some).map_err(invalid),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(self.failed("read", &error)),
+            Err(error) => Err(self.io_error("read", &error)),
         }
     }
 
@@ -98,11 +98,11 @@ impl FileRingStore {
         if self.read()?.as_ref() != expected {
             return Err(RingStoreError::Conflict);
         }
-        replace(&self.path, ring::seal(&next.to_json()).as_bytes())
-            .map_err(|error| self.failed("write", &error))
+        replace(&self.path, ring::with_checksum(&next.to_json()).as_bytes())
+            .map_err(|error| self.io_error("write", &error))
     }
 
-    fn failed(&self, action: &'static str, error: &io::Error) -> RingStoreError {
+    fn io_error(&self, action: &'static str, error: &io::Error) -> RingStoreError {
         let location = self.path.display().to_string();
         RingStoreError::Io { action, location, error: error.to_string() }
     }

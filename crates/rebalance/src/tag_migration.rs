@@ -41,7 +41,7 @@ impl<S: RingStore> Driver<S> {
     fn owners(&self) -> Owners {
         let Some(document) = &self.document else { return Owners::default() };
         let view = View::new(document, &self.observation.observed);
-        if !view.open.is_empty() {
+        if !view.open_handoffs.is_empty() {
             return Owners::default();
         }
         view.claims.iter().map(|(range, (epoch, one))| (range, (*epoch, (*one).clone()))).collect()
@@ -65,8 +65,8 @@ impl<S: RingStore> Driver<S> {
             let puts =
                 puts.map(|(target, records)| self.send_tag_step(target, TagStep::Put(records)));
             try_join_all(puts).await?;
-            let bare = |record| TaggedRecord { content: Default::default(), ..record };
-            let removed = taken.records.into_iter().map(bare).collect();
+            let without_content = |record| TaggedRecord { content: Default::default(), ..record };
+            let removed = taken.records.into_iter().map(without_content).collect();
             self.send_tag_step(source, TagStep::Remove(removed)).await?;
         }
         Ok(())

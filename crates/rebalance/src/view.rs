@@ -58,7 +58,7 @@ pub(crate) struct View<'a> {
     /// The epoch and owner of each range. If two shards claim a range, the higher epoch wins.
     pub(crate) claims: RangeMap<(Epoch, &'a Shard)>,
     /// Handoffs that at least one side has not finished.
-    pub(crate) open: BTreeMap<HandoffId, OpenHandoff>,
+    pub(crate) open_handoffs: BTreeMap<HandoffId, OpenHandoff>,
 }
 
 impl<'a> View<'a> {
@@ -69,8 +69,8 @@ impl<'a> View<'a> {
             state.owned.iter().map(|(range, epoch)| (range, (*epoch, &state.shard)))
         });
         let claims = RangeMap::of_greatest(claims.collect());
-        let open = open_handoffs(&shards);
-        Self { document, shards, claims, open }
+        let open_handoffs = open_handoffs(&shards);
+        Self { document, shards, claims, open_handoffs }
     }
 
     /// Looks up a shard by name, regardless of its incarnation.
@@ -111,17 +111,17 @@ impl<'a> View<'a> {
 
     /// The ranges that are part of an open handoff. A handoff that its source has dropped counts
     /// only while its target is still receiving the ranges or owns them.
-    pub(crate) fn busy(&self) -> RangeSet {
-        let binding = self.open.values().filter(|one| {
+    pub(crate) fn busy_ranges(&self) -> RangeSet {
+        let blocking = self.open_handoffs.values().filter(|one| {
             one.at_source != Some(Phase::Dropped)
                 || matches!(one.at_target, Some(Phase::Receiving | Phase::Owned))
         });
-        binding.flat_map(|one| one.handoff.ranges.iter()).collect()
+        blocking.flat_map(|one| one.handoff.ranges.iter()).collect()
     }
 
     /// The ranges that no reachable shard owns or is receiving.
     pub(crate) fn unowned(&self) -> RangeSet {
-        let in_transit = self.open.values().filter(|one| {
+        let in_transit = self.open_handoffs.values().filter(|one| {
             self.presence(&one.handoff.source) != Presence::Replaced
                 && self.presence(&one.handoff.target) == Presence::Present
                 && one.at_target.is_some()

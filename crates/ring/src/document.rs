@@ -11,7 +11,7 @@ use crate::{HashTags, Point, TagMigration};
 pub use member::{DeadShard, Member};
 
 /// The JSON format version used for new rings.
-pub const DOCUMENT_FORMAT: u32 = 2;
+pub const DEFAULT_FORMAT: u32 = 2;
 /// The newest format version, used only while keys migrate to the slots of their hash tags.
 pub const NEWEST_FORMAT: u32 = 3;
 /// The oldest format version, used by rings without hash tags.
@@ -138,11 +138,11 @@ impl RingDocument {
         virtual_nodes: u16,
         members: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, DocumentError> {
-        Self::bootstrap_in(DOCUMENT_FORMAT, cluster, placement, virtual_nodes, members)
+        Self::bootstrap_with_format(DEFAULT_FORMAT, cluster, placement, virtual_nodes, members)
     }
 
     /// Like [`Self::bootstrap`], but in the given format, for shards that cannot read a newer one.
-    pub fn bootstrap_in<'a>(
+    pub fn bootstrap_with_format<'a>(
         format: u32,
         cluster: &str,
         placement: Placement,
@@ -258,7 +258,7 @@ impl RingDocument {
         self.next_with(|next| {
             next.tag_migration = next.tag_migration.and_then(|done| done.next(may_start));
             if next.tag_migration.is_none() {
-                next.format = DOCUMENT_FORMAT;
+                next.format = DEFAULT_FORMAT;
             }
             Ok(())
         })
@@ -289,7 +289,7 @@ impl RingDocument {
 
     /// Iterates over a member's tokens in index order.
     pub fn tokens<'a>(&self, member: &'a Member) -> impl Iterator<Item = Point> + use<'a> {
-        let (tokens, virtual_nodes) = (self.tokens_of(&member.name), self.virtual_nodes);
+        let (tokens, virtual_nodes) = (self.token_fn(&member.name), self.virtual_nodes);
         (0..virtual_nodes).map(move |index| {
             tokens(index, member.salts.get(usize::from(index)).copied().unwrap_or(0))
         })
@@ -297,7 +297,7 @@ impl RingDocument {
 
     /// Returns a function from (index, salt) to token. If the ring has hash tags or is migrating to
     /// them, tokens are aligned to slot boundaries so that no slot is split between shards.
-    fn tokens_of<'a>(&self, name: &'a str) -> impl Fn(u16, u8) -> Point + use<'a> {
+    fn token_fn<'a>(&self, name: &'a str) -> impl Fn(u16, u8) -> Point + use<'a> {
         let (placement, splits_slots) = (self.placement, self.format == FIRST_FORMAT);
         move |index, salt| {
             let token = token(placement, name, index, salt);
@@ -427,9 +427,7 @@ impl RingDocument {
             }
             let salts = match self.placement {
                 Placement::Classic => Vec::new(),
-                Placement::Balanced => {
-                    layout.add_balanced(self.virtual_nodes, self.tokens_of(name))
-                }
+                Placement::Balanced => layout.add_balanced(self.virtual_nodes, self.token_fn(name)),
             };
             let (name, incarnation) = (name.to_owned(), incarnation.to_owned());
             self.members.push(Member { name, incarnation, salts });

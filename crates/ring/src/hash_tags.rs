@@ -7,7 +7,7 @@ use crate::{Point, RingRange};
 
 /// Number of equal parts into which the migration divides the ring. The tagged keys of a part are
 /// unavailable while they move.
-pub const MIGRATED_PARTS: u16 = 256;
+pub const MIGRATION_PARTS: u16 = 256;
 
 /// Which tagged keys are placed by their hash tag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -24,7 +24,7 @@ pub enum HashTags {
 /// Progress of moving keys to the slots of their hash tags.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TagMigration {
-    /// Number of fully migrated parts, out of [`MIGRATED_PARTS`].
+    /// Number of fully migrated parts, out of [`MIGRATION_PARTS`].
     pub done: u16,
     /// Whether the keys of the next part are being moved.
     pub moving: bool,
@@ -45,7 +45,7 @@ impl HashTags {
     pub fn share(self) -> f64 {
         match self {
             Self::Off => 0.0,
-            Self::Migrating(migration) => f64::from(migration.done) / f64::from(MIGRATED_PARTS),
+            Self::Migrating(migration) => f64::from(migration.done) / f64::from(MIGRATION_PARTS),
             Self::On => 1.0,
         }
     }
@@ -63,19 +63,19 @@ impl TagMigration {
     /// Returns the next step, or `None` after the last. A new part starts only if `may_start`.
     pub(crate) const fn next(self, may_start: bool) -> Option<Self> {
         let done = self.done + self.moving as u16;
-        if done == MIGRATED_PARTS && !self.moving {
+        if done == MIGRATION_PARTS && !self.moving {
             return None;
         }
-        Some(Self { done, moving: may_start && done < MIGRATED_PARTS })
+        Some(Self { done, moving: may_start && done < MIGRATION_PARTS })
     }
 
     pub(crate) const fn is_valid(self) -> bool {
-        self.done < MIGRATED_PARTS || self.done == MIGRATED_PARTS && !self.moving
+        self.done < MIGRATION_PARTS || self.done == MIGRATION_PARTS && !self.moving
     }
 }
 
 /// Number of points in one part.
-const PART_WIDTH: u128 = 1 << (u128::BITS - MIGRATED_PARTS.ilog2());
+const PART_WIDTH: u128 = 1 << (u128::BITS - MIGRATION_PARTS.ilog2());
 
 const fn part_of(point: Point) -> u16 {
     (point.0 / PART_WIDTH) as u16
@@ -108,9 +108,9 @@ mod tests {
             }
             assert_eq!(hash.destination(b"no tag"), None);
         }
-        assert_eq!((migration.done, moved, point), (MIGRATED_PARTS, 1, on));
+        assert_eq!((migration.done, moved, point), (MIGRATION_PARTS, 1, on));
         assert_eq!(HashTags::Migrating(migration).moving(), None);
-        let last = TagMigration { done: MIGRATED_PARTS - 1, moving: true };
+        let last = TagMigration { done: MIGRATION_PARTS - 1, moving: true };
         assert_eq!(HashTags::Migrating(last).moving().unwrap().last(), Point::MAX);
     }
 }

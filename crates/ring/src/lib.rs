@@ -17,14 +17,14 @@ pub use diff::{Move, diff};
 pub use digits::InvalidDigits;
 pub use distribution::{Distribution, ShardShare};
 pub use document::{
-    DOCUMENT_FORMAT, DeadShard, DocumentError, FIRST_FORMAT, MAX_DEAD, MAX_EPOCH, MAX_MEMBERS,
+    DEFAULT_FORMAT, DeadShard, DocumentError, FIRST_FORMAT, MAX_DEAD, MAX_EPOCH, MAX_MEMBERS,
     MAX_NAME_BYTES, MAX_VIRTUAL_NODES, Member, NEWEST_FORMAT, Phase, Placement, RingDocument,
     is_valid_name,
 };
-pub use hash_tags::{HashTags, MIGRATED_PARTS, TagMigration};
+pub use hash_tags::{HashTags, MIGRATION_PARTS, TagMigration};
 pub use key_hash::{KeyHash, database_of};
 pub use placement::{CANDIDATES, token};
 pub use point::Point;
 pub use range::{RangeMap, RangeSet, RingRange};
 pub use ring::Ring;
-pub use seal::{has_valid_checksum, seal};
+pub use seal::{has_valid_checksum, with_checksum};

@@ -88,12 +88,13 @@ impl TokenLayout {
 
     /// The greedy pass: picks the candidate for each token that is closest to the desired width.
     fn choose_greedily(&mut self, member: usize, candidates: &[Vec<Point>]) -> Vec<(u8, Point)> {
-        let target = 1.0 / self.shares.len() as f64;
+        let fair_share = 1.0 / self.shares.len() as f64;
         let mut chosen = Vec::with_capacity(candidates.len());
         for (index, points) in candidates.iter().enumerate() {
-            let desired_width = (target - self.shares[member]) / (candidates.len() - index) as f64;
+            let desired_width =
+                (fair_share - self.shares[member]) / (candidates.len() - index) as f64;
             let best = cheapest_candidate(points, |point| {
-                self.distance(point, member, target, desired_width)
+                self.distance(point, member, fair_share, desired_width)
             });
             self.insert(best.1, member);
             chosen.push(best);
@@ -123,12 +124,12 @@ impl TokenLayout {
 
     /// Scores a candidate by how far its width is from the desired width; lower is better.
     /// Candidates that take nothing, or take from a member at or below `target`, rank last.
-    fn distance(&self, point: Point, member: usize, target: f64, desired_width: f64) -> f64 {
+    fn distance(&self, point: Point, member: usize, fair_share: f64, desired_width: f64) -> f64 {
         match self.share_taken_by(point) {
             None => 0.0,
             Some((_, 0.0)) => 4.0,
             Some((donor, _)) if donor == member => 3.0,
-            Some((donor, width)) if self.shares[donor] <= target => {
+            Some((donor, width)) if self.shares[donor] <= fair_share => {
                 2.0 + (width - desired_width).abs()
             }
             Some((_, width)) => (width - desired_width).abs(),

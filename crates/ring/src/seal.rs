@@ -7,26 +7,26 @@ const CHECKSUM_PREFIX: &str = ",\n  \"checksum\": \"";
 
 /// Appends a checksum field to a non-empty JSON object.
 #[must_use]
-pub fn seal(json: &str) -> String {
+pub fn with_checksum(json: &str) -> String {
     let json = json.trim_end();
-    let members = json.strip_suffix('}').unwrap_or(json).trim_end();
-    format!("{members}{}", checksum_suffix(members.as_bytes()))
+    let fields = json.strip_suffix('}').unwrap_or(json).trim_end();
+    format!("{fields}{}", checksum_suffix(fields.as_bytes()))
 }
 
-/// Whether `json` is unchanged since [`seal`]. A file without a checksum passes, because older
+/// Whether `json` is unchanged since [`with_checksum`]. A file without a checksum passes, because older
 /// releases wrote none. Trailing whitespace is ignored, because editors add and remove it.
 #[must_use]
 pub fn has_valid_checksum(json: &[u8]) -> bool {
     let at = json
         .windows(CHECKSUM_PREFIX.len())
         .rposition(|window| window == CHECKSUM_PREFIX.as_bytes());
-    at.and_then(|at| json.split_at_checked(at)).is_none_or(|(members, end)| {
-        end.trim_ascii_end() == checksum_suffix(members).trim_end().as_bytes()
+    at.and_then(|at| json.split_at_checked(at)).is_none_or(|(fields, end)| {
+        end.trim_ascii_end() == checksum_suffix(fields).trim_end().as_bytes()
     })
 }
 
-fn checksum_suffix(members: &[u8]) -> String {
-    format!("{CHECKSUM_PREFIX}{}\"\n}}\n", Point::of(members))
+fn checksum_suffix(fields: &[u8]) -> String {
+    format!("{CHECKSUM_PREFIX}{}\"\n}}\n", Point::of(fields))
 }
 
 #[cfg(test)]
@@ -42,7 +42,7 @@ mod tests {
             has_valid_checksum(document.to_json().as_bytes()),
             "a file without a checksum is accepted"
         );
-        let sealed = seal(&document.to_json());
+        let sealed = with_checksum(&document.to_json());
         assert!(has_valid_checksum(sealed.as_bytes()));
         assert_eq!(RingDocument::from_json(sealed.as_bytes()), Ok(document.clone()));
         for bit in 0..sealed.len() * 8 {

@@ -136,7 +136,7 @@ impl<'a> Matcher<'a> {
     /// Greedily matches the class at `p`, and backtracks until the rest of the pattern matches.
     fn match_greedy(
         &mut self,
-        least: usize,
+        min: usize,
         mut s: usize,
         p: usize,
         end: usize,
@@ -148,7 +148,7 @@ impl<'a> Matcher<'a> {
             if let Some(end) = self.match_at(s, end + 1)? {
                 return Ok(Some(end));
             }
-            if s == least {
+            if s == min {
                 return Ok(None);
             }
             s -= 1;

@@ -20,7 +20,7 @@ use crate::types::{
 const COUNT_BATCH_RECORDS: u64 = 50_000;
 
 /// The minimum timeout for requests that transfer keys and values, which can be large.
-const KEYS_TIMEOUT: Duration = Duration::from_secs(20);
+const MIGRATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -91,7 +91,7 @@ impl ShardClient {
             let counted = self.count_some(address, &request).await?;
             // Without this check, a shard that makes no progress would be polled forever.
             if counted.rest == request.ranges || !request.ranges.covers(&counted.rest) {
-                return Err(protocol(address, &"the count is not making progress"));
+                return Err(protocol_error(address, &"the count is not making progress"));
             }
             total += counted.count;
             rest = counted.rest;
@@ -121,7 +121,7 @@ impl ShardClient {
         request: &TagRequest,
     ) -> Result<TagResponse, ClientError> {
         let body = encode(address, request)?;
-        let client = Self { timeout: self.timeout.max(KEYS_TIMEOUT), ..self.clone() };
+        let client = Self { timeout: self.timeout.max(MIGRATION_TIMEOUT), ..self.clone() };
         client.send(address, Method::POST, "admin/v1/migrate-tags", body).await
     }
 
@@ -133,7 +133,7 @@ impl ShardClient {
         membership: &Membership,
         known: Option<u64>,
     ) -> Result<ReplicaState, ClientError> {
-        let query = after(known);
+        let query = long_poll_query(known);
         let body = encode(address, membership)?;
         self.send(address, Method::POST, &format!("admin/v1/copy{query}"), body).await
     }
@@ -141,7 +141,7 @@ impl ShardClient {
     /// Fetches a host's state (`GET /host`). Long-polls for about a second while the state still
     /// has the given generation.
     pub async fn host(&self, address: &str, known: Option<u64>) -> Result<HostState, ClientError> {
-        let path = format!("admin/v1/host{}", after(known));
+        let path = format!("admin/v1/host{}", long_poll_query(known));
         self.send(address, Method::GET, &path, Bytes::new()).await
     }
 
@@ -163,7 +163,7 @@ impl ShardClient {
         coordinator: &str,
         known: Option<u64>,
     ) -> Result<RingMembership, ClientError> {
-        let query = after(known);
+        let query = long_poll_query(known);
         self.send(coordinator, Method::GET, &format!("membership{query}"), Bytes::new()).await
     }
 
@@ -201,12 +201,12 @@ impl ShardClient {
     }
 }
 
-fn after(known: Option<u64>) -> String {
+fn long_poll_query(known: Option<u64>) -> String {
     known.map_or_else(String::new, |generation| format!("?after={generation}"))
 }
 
 fn encode<R: Serialize>(address: &str, request: &R) -> Result<Bytes, ClientError> {
-    serde_json::to_vec(request).map(Bytes::from).map_err(|error| protocol(address, &error))
+    serde_json::to_vec(request).map(Bytes::from).map_err(|error| protocol_error(address, &error))
 }
 
 fn decode<A: DeserializeOwned>(
@@ -215,15 +215,17 @@ fn decode<A: DeserializeOwned>(
     body: &[u8],
 ) -> Result<A, ClientError> {
     if status.is_success() {
-        return serde_json::from_slice(body).map_err(|error| protocol(address, &error));
+        return serde_json::from_slice(body).map_err(|error| protocol_error(address, &error));
     }
     Err(match serde_json::from_slice::<Problem>(body) {
         Ok(problem) => ClientError::Refused(problem),
-        Err(_) => protocol(address, &format_args!("HTTP status {status} without problem details")),
+        Err(_) => {
+            protocol_error(address, &format_args!("HTTP status {status} without problem details"))
+        }
     })
 }
 
-fn protocol(address: &str, cause: &dyn std::fmt::Display) -> ClientError {
+fn protocol_error(address: &str, cause: &dyn std::fmt::Display) -> ClientError {
     ClientError::Protocol { address: address.to_owned(), cause: cause.to_string() }
 }
 

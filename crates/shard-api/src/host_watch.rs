@@ -23,7 +23,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from
 pub struct HostWatch {
     client: ShardClient,
     cluster: ClusterId,
-    followed: BTreeMap<String, (SocketAddr, AbortOnDropHandle<()>)>,
+    pollers: BTreeMap<String, (SocketAddr, AbortOnDropHandle<()>)>,
     known: watch::Sender<Hosts>,
 }
 
@@ -32,7 +32,7 @@ impl HostWatch {
     #[must_use]
     pub fn new(cluster: ClusterId, token: Option<&Secret>) -> Self {
         let client = ShardClient::new(POLL_TIMEOUT).with_token(token);
-        Self { client, cluster, followed: BTreeMap::new(), known: watch::Sender::default() }
+        Self { client, cluster, pollers: BTreeMap::new(), known: watch::Sender::default() }
     }
 
     /// Subscribes to changes in the hosts' reported state.
@@ -43,16 +43,16 @@ impl HostWatch {
 
     /// Polls exactly these hosts from now on. Must be called inside a tokio runtime.
     pub fn follow(&mut self, hosts: &BTreeMap<String, SocketAddr>) {
-        self.followed.retain(|name, (address, _)| hosts.get(name) == Some(address));
+        self.pollers.retain(|name, (address, _)| hosts.get(name) == Some(address));
         self.known.send_if_modified(|Hosts(known)| {
             let n_before = known.len();
             known.retain(|name, host| hosts.get(name) == Some(&host.address));
             known.len() != n_before
         });
         for (name, address) in hosts {
-            if !self.followed.contains_key(name) {
+            if !self.pollers.contains_key(name) {
                 let task = AbortOnDropHandle::new(tokio::spawn(self.poll(name.clone(), *address)));
-                self.followed.insert(name.clone(), (*address, task));
+                self.pollers.insert(name.clone(), (*address, task));
             }
         }
     }

@@ -8,7 +8,7 @@ use axum::http::{Method, Uri};
 
 use crate::Problem;
 
-const DETAIL: &str = "a web page may only make changes if it was served from this same address, \
+const FOREIGN_ORIGIN_DETAIL: &str = "a web page may only make changes if it was served from this same address, \
     using an IP address or localhost; a proxy that authenticates its clients can remove the \
     Origin and Sec-Fetch-Site headers";
 
@@ -36,7 +36,7 @@ pub fn check_origin(method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<(
     if is_read_only || is_same_origin {
         return Ok(());
     }
-    Err(Problem::new(403, "foreign origin", DETAIL))
+    Err(Problem::new(403, "foreign origin", FOREIGN_ORIGIN_DETAIL))
 }
 
 fn origin_matches(origin: &HeaderValue, host: &str) -> bool {
@@ -48,8 +48,8 @@ fn origin_matches(origin: &HeaderValue, host: &str) -> bool {
 fn is_ip_or_localhost(host: &str) -> bool {
     let Ok(authority) = host.parse::<axum::http::uri::Authority>() else { return false };
     let name = authority.host();
-    let number = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
-    name.eq_ignore_ascii_case("localhost") || number.parse::<IpAddr>().is_ok()
+    let ip = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
+    name.eq_ignore_ascii_case("localhost") || ip.parse::<IpAddr>().is_ok()
 }
 
 #[cfg(test)]

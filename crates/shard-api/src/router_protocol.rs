@@ -323,7 +323,7 @@ pub struct ShardView {
     pub admitted: bool,
     /// The ranges that the shard claims to own.
     #[serde(rename = "arcs")]
-    pub ranges: RangeMap<Claim>,
+    pub ranges: RangeMap<RangeClaim>,
     /// Whether the shard supports databases other than 0. Older releases do not.
     #[serde(rename = "takes_databases", default)]
     pub supports_databases: bool,
@@ -401,7 +401,7 @@ impl AddAssign<&Self> for Stored {
 
 /// A shard's claim to own a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
+pub struct RangeClaim {
     /// The epoch at which the shard acquired the range.
     pub epoch: Epoch,
     /// Whether commands on the range are held until a handoff is decided.

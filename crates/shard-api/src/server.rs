@@ -16,9 +16,9 @@ pub async fn serve(listener: TcpListener, routes: Router, drain: DrainToken) {
 }
 
 /// Like [`serve`], but executes a received request even if its client has disconnected.
-pub async fn serve_writes(listener: TcpListener, routes: Router, drain: DrainToken) {
+pub async fn serve_with_half_close(listener: TcpListener, routes: Router, drain: DrainToken) {
     let routes = routes.layer(from_fn(reject_cross_origin));
-    net::http::serve_writes(listener, routes, drain.signaled()).await;
+    net::http::serve_with_half_close(listener, routes, drain.signaled()).await;
 }
 
 async fn reject_cross_origin(request: Request, next: Next) -> Result<Response, Problem> {

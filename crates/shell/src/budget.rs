@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Connections that use at most this many bytes are not counted, so most never take the lock.
-pub const FREE_BYTES: usize = 64 << 10;
+pub const UNCOUNTED_BYTES: usize = 64 << 10;
 
 /// A connection's memory usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,7 +70,7 @@ struct Holder {
 }
 
 impl Budget {
-    /// Creates a budget with a limit in bytes, which excludes connections within [`FREE_BYTES`],
+    /// Creates a budget with a limit in bytes, which excludes connections within [`UNCOUNTED_BYTES`],
     /// and a timeout for stalled clients.
     pub fn new(max_bytes: usize, unread_timeout: Duration) -> Arc<Self> {
         Arc::new(Self { max_bytes, unread_timeout, holders: Mutex::default() })
@@ -99,7 +99,7 @@ impl Holders {
     }
 
     /// The connection to evict. Clients that read their replies are evicted last.
-    fn largest(&self) -> Option<u64> {
+    fn eviction_candidate(&self) -> Option<u64> {
         let size = |holder: &Holder| (holder.usage.unread_bytes > 0, holder.usage.bytes);
         let largest = self.by_id.iter().max_by_key(|(_, holder)| size(holder));
         largest.map(|(id, _)| *id)
@@ -139,12 +139,12 @@ impl Share {
             _ => now,
         };
         self.unread = Some((usage.unread_bytes, since));
-        let limit = since + self.budget.unread_timeout;
-        if limit <= now { Err(EvictionReason::ReadTimeout) } else { Ok(Some(limit)) }
+        let deadline = since + self.budget.unread_timeout;
+        if deadline <= now { Err(EvictionReason::ReadTimeout) } else { Ok(Some(deadline)) }
     }
 
     fn count(&mut self, usage: MemoryUsage, waker: &Waker) -> Result<(), EvictionReason> {
-        if usage.bytes <= FREE_BYTES {
+        if usage.bytes <= UNCOUNTED_BYTES {
             self.release();
             return Ok(());
         }
@@ -161,7 +161,7 @@ impl Share {
         holders.bytes += usage.bytes;
         holders.by_id.insert(id, Holder { usage, waker: waker.clone() });
         while holders.bytes > self.budget.max_bytes
-            && let Some(largest) = holders.largest()
+            && let Some(largest) = holders.eviction_candidate()
         {
             let chosen = holders.remove(largest);
             if largest == id {
@@ -203,7 +203,7 @@ impl Drop for Share {
 mod tests {
     use super::*;
 
-    const MAX: usize = 10 * FREE_BYTES;
+    const MAX: usize = 10 * UNCOUNTED_BYTES;
     const WAIT: Duration = Duration::from_secs(1);
 
     fn usage(bytes: usize) -> MemoryUsage {
@@ -224,8 +224,8 @@ mod tests {
     fn small_connections_are_not_counted() {
         let budget = Budget::new(0, WAIT);
         let mut share = budget.share();
-        assert!(update(&mut share, unread(FREE_BYTES)));
-        assert!(!update(&mut share, unread(FREE_BYTES + 1)));
+        assert!(update(&mut share, unread(UNCOUNTED_BYTES)));
+        assert!(!update(&mut share, unread(UNCOUNTED_BYTES + 1)));
         assert_eq!(budget.bytes(), 0);
     }
 

@@ -11,7 +11,7 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
 pub struct LogLimiter {
     interval: Duration,
     logged_at: Option<Instant>,
-    times: u64,
+    n_unlogged: u64,
 }
 
 impl Default for LogLimiter {
@@ -23,7 +23,7 @@ impl Default for LogLimiter {
 impl LogLimiter {
     /// Creates a limiter with this minimum interval between messages.
     pub const fn new(interval: Duration) -> Self {
-        Self { interval, logged_at: None, times: 0 }
+        Self { interval, logged_at: None, n_unlogged: 0 }
     }
 
     /// Records an occurrence. If it should be logged, returns the count since the last message.
@@ -32,12 +32,12 @@ impl LogLimiter {
     }
 
     fn record_at(&mut self, now: Instant) -> Option<u64> {
-        self.times += 1;
+        self.n_unlogged += 1;
         if self.logged_at.is_some_and(|logged_at| now < logged_at + self.interval) {
             return None;
         }
         self.logged_at = Some(now);
-        Some(std::mem::take(&mut self.times))
+        Some(std::mem::take(&mut self.n_unlogged))
     }
 }
 

@@ -30,7 +30,7 @@ impl Purpose {
 }
 
 /// Returns the requested number of file descriptors, capped at the quota for this purpose.
-pub fn at_most(requested: usize, purpose: Purpose) -> usize {
+pub fn cap_to_quota(requested: usize, purpose: Purpose) -> usize {
     let limit = raise();
     let allowed = quota(requested, purpose, limit);
     if allowed < requested && purpose == Purpose::Clients {

@@ -31,7 +31,7 @@ pub struct Shutdown {
     terminate: Signal,
     interrupt: Signal,
     /// `None` if standard input is not watched, or once its EOF has been reported.
-    stdin_ended: Option<oneshot::Receiver<()>>,
+    stdin_eof: Option<oneshot::Receiver<()>>,
 }
 
 impl Shutdown {
@@ -51,15 +51,15 @@ impl Shutdown {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
-            stdin_ended: exit_with_stdin.then_some(end),
+            stdin_eof: exit_with_stdin.then_some(end),
         })
     }
 
     /// Waits for the next shutdown request.
     pub async fn recv(&mut self) -> Reason {
-        let stdin_ended = self.stdin_ended.as_mut();
+        let stdin_eof = self.stdin_eof.as_mut();
         let parent_gone = async {
-            match stdin_ended {
+            match stdin_eof {
                 Some(end) => drop(end.await),
                 None => std::future::pending().await,
             }
@@ -70,7 +70,7 @@ impl Shutdown {
             () = parent_gone => Reason::ParentGone,
         };
         if reason == Reason::ParentGone {
-            self.stdin_ended = None;
+            self.stdin_eof = None;
         }
         reason
     }

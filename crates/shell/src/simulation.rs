@@ -8,14 +8,14 @@ use std::time::Duration;
 
 thread_local! {
     static RANDOM: Cell<u64> = const { Cell::new(1) };
-    static SLOWEST: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static MAX_DISK_DELAY: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     static CLOCK_OFFSETS: RefCell<BTreeMap<IpAddr, i64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// Resets the state for a new simulation with this seed.
 pub fn seed(seed: u64) {
     RANDOM.set(seed);
-    SLOWEST.set(Duration::ZERO);
+    MAX_DISK_DELAY.set(Duration::ZERO);
     CLOCK_OFFSETS.take();
 }
 
@@ -29,8 +29,8 @@ pub fn next_u64() -> u64 {
 }
 
 /// Sets the maximum delay before and after each piece of blocking work.
-pub fn set_slowest_disk(slowest: Duration) {
-    SLOWEST.set(slowest);
+pub fn set_max_disk_delay(max_delay: Duration) {
+    MAX_DISK_DELAY.set(max_delay);
 }
 
 /// Sets the skew of a host's wall clock from the simulation's clock, in milliseconds.
@@ -45,8 +45,8 @@ pub fn clock_offset(host: IpAddr) -> i64 {
 
 /// Sleeps for a random disk latency.
 pub async fn delay() {
-    let slowest_us = u64::try_from(SLOWEST.get().as_micros()).unwrap_or(u64::MAX);
-    if slowest_us > 0 {
-        tokio::time::sleep(Duration::from_micros(next_u64() % slowest_us)).await;
+    let max_delay_us = u64::try_from(MAX_DISK_DELAY.get().as_micros()).unwrap_or(u64::MAX);
+    if max_delay_us > 0 {
+        tokio::time::sleep(Duration::from_micros(next_u64() % max_delay_us)).await;
     }
 }

@@ -16,7 +16,7 @@ use super::{Op, RecordKey, Store, StoreError};
 
 /// Maximum number of records per commit, which limits how long other writers wait. The thread
 /// yields after each commit.
-const MAX_CHANGED: usize = 64;
+const MAX_RECORDS_PER_COMMIT: usize = 64;
 
 /// Statistics of applying handoff records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,9 +47,9 @@ impl Store {
         }
         let mut rest = records;
         loop {
-            let (chunk, later) = rest.split_at(rest.len().min(MAX_CHANGED));
-            self.change(|stored| {
-                let mut changes = newer(stored, chunk, &mut applied)?;
+            let (chunk, later) = rest.split_at(rest.len().min(MAX_RECORDS_PER_COMMIT));
+            self.commit_with(|stored| {
+                let mut changes = changes_for_newer(stored, chunk, &mut applied)?;
                 if let Some((name, text)) = note(&applied, later.is_empty()) {
                     changes.push(Change::Put(ColumnFamily::Meta, note_key(&name), text));
                 }
@@ -65,7 +65,7 @@ impl Store {
 }
 
 /// Returns the changes that write the records that are newer than the stored ones.
-fn newer(
+fn changes_for_newer(
     stored: &Records,
     records: &[(RecordKey, Bytes)],
     applied: &mut ApplyStats,
@@ -75,9 +75,9 @@ fn newer(
     for (key, record) in records {
         let header = RecordHeader::decode(record)?;
         let earlier = newest.get(key);
-        let keeps = earlier.is_some_and(|earlier| earlier.version >= header.version);
+        let is_stale = earlier.is_some_and(|earlier| earlier.version >= header.version);
         // `planted::is` injects a bug to test the tests. It is always false in a release.
-        if keeps && !planted::is(Bug::DeltaNewestByArrival) {
+        if is_stale && !planted::is(Bug::DeltaNewestByArrival) {
             continue;
         }
         let had_value = earlier.is_some_and(|earlier| !earlier.is_tombstone);

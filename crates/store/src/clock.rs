@@ -27,7 +27,7 @@ const LEGACY_FORMAT: u8 = 1;
 /// Width of the counter that orders versions within a millisecond.
 const COUNTER_BITS: u32 = 16;
 /// How far ahead versions are reserved: ten seconds.
-const RESERVED: u64 = 10_000 << COUNTER_BITS;
+const RESERVATION_SPAN: u64 = 10_000 << COUNTER_BITS;
 /// Later than any plausible clock reading (the year 6429), yet far from overflowing.
 const MAX_UNIX_MS: u64 = 1 << 47;
 /// Replaces the last clock reading while a step (a jump of the wall clock) is unconfirmed. No real
@@ -49,7 +49,7 @@ struct Inner {
     wall: Arc<dyn Clock>,
     last: AtomicU64,
     /// The persisted limit up to which versions may be issued.
-    reserved: AtomicU64,
+    version_limit: AtomicU64,
     /// Serializes updates of the limit.
     reserving: Mutex<()>,
     time: Mutex<WallTime>,
@@ -63,14 +63,14 @@ impl HybridClock {
     pub fn open(dir: &Path, store: &Store, wall: Arc<dyn Clock>) -> Result<Self, OpenError> {
         let failed = |error: StoreError| match error {
             StoreError::Io(error) => OpenError::from_io(dir, error),
-            error => OpenError::damaged(dir, error.to_string()),
+            error => OpenError::corrupt(dir, error.to_string()),
         };
         let legacy = dir.join(LEGACY_FILE);
         let limit = match store.get_meta(MetaKey::VersionLimit).map_err(failed)? {
             Some(limit) => limit[..]
                 .try_into()
                 .map(u64::from_be_bytes)
-                .map_err(|_| OpenError::damaged(dir, "the version limit has an invalid length"))?,
+                .map_err(|_| OpenError::corrupt(dir, "the version limit has an invalid length"))?,
             None => match read_legacy(&legacy).map_err(|error| failed(error.into()))? {
                 Some(limit) => limit,
                 None => store.max_version().map_err(failed)?,
@@ -81,7 +81,7 @@ impl HybridClock {
             store: store.clone(),
             wall,
             last: AtomicU64::new(limit),
-            reserved: AtomicU64::new(limit),
+            version_limit: AtomicU64::new(limit),
             reserving: Mutex::default(),
             time: Mutex::new(time),
             last_reading_ms: AtomicU64::new(0),
@@ -96,9 +96,9 @@ impl HybridClock {
     pub fn next_version(&self) -> u64 {
         let now = self.wall_version();
         let next = |last: u64| now.max(last.saturating_add(1));
-        let given =
+        let updated =
             self.0.last.fetch_update(Ordering::AcqRel, Ordering::Acquire, |last| Some(next(last)));
-        let (Ok(last) | Err(last)) = given;
+        let (Ok(last) | Err(last)) = updated;
         self.wait_until_reserved(next(last));
         next(last)
     }
@@ -117,7 +117,7 @@ impl HybridClock {
     /// wait for an fsync. Call about once per second.
     pub fn reserve_ahead(&self) {
         // If the failure persists, it becomes fatal when the reservation runs out.
-        if let Err(error) = self.reserve(RESERVED / 2) {
+        if let Err(error) = self.reserve(RESERVATION_SPAN / 2) {
             tracing::warn!(%error, "cannot reserve versions yet");
         }
     }
@@ -167,7 +167,7 @@ impl HybridClock {
     }
 
     fn wait_until_reserved(&self, version: u64) {
-        if version > self.0.reserved.load(Ordering::Acquire)
+        if version > self.0.version_limit.load(Ordering::Acquire)
             && let Err(error) = self.reserve(0)
         {
             fatal(&error);
@@ -178,13 +178,13 @@ impl HybridClock {
     fn reserve(&self, n_left: u64) -> Result<(), StoreError> {
         let _reserving = self.0.reserving.lock();
         let last = self.last_version();
-        if last.saturating_add(n_left) <= self.0.reserved.load(Ordering::Acquire) {
+        if last.saturating_add(n_left) <= self.0.version_limit.load(Ordering::Acquire) {
             return Ok(());
         }
-        let limit = last.max(self.wall_version()).saturating_add(RESERVED);
+        let limit = last.max(self.wall_version()).saturating_add(RESERVATION_SPAN);
         let bytes = Bytes::copy_from_slice(&limit.to_be_bytes());
         self.0.store.put_meta(MetaKey::VersionLimit, bytes)?;
-        self.0.reserved.store(limit, Ordering::Release);
+        self.0.version_limit.store(limit, Ordering::Release);
         Ok(())
     }
 }

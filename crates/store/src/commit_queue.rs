@@ -14,7 +14,7 @@ const MAX_MERGED_BYTES: usize = 8 << 20;
 
 /// A batch that accepts no more writes. Each key occurs at most once.
 #[derive(Clone)]
-pub(super) struct Sealed {
+pub(super) struct SealedBatch {
     pub(super) no: BatchNo,
     pub(super) ops: Arc<Vec<Op>>,
     pub(super) n_bytes: usize,
@@ -27,13 +27,13 @@ pub(super) struct Commit {
     /// Upper limit on the number of clients waiting for this commit.
     pub(super) n_writers: usize,
     /// Number of sync requests that syncing this commit satisfies. `None` if batches remain queued.
-    pub(super) n_covered: Option<u64>,
+    pub(super) n_syncs_covered: Option<u64>,
     started: Instant,
 }
 
 #[derive(Default)]
 pub(super) struct Queue {
-    pub(super) batches: VecDeque<Sealed>,
+    pub(super) batches: VecDeque<SealedBatch>,
     /// Batches have been dequeued, but their commit has not completed.
     pub(super) is_committing: bool,
     pub(super) group: Option<GroupCommit>,
@@ -42,8 +42,8 @@ pub(super) struct Queue {
     /// A sync is in progress. Only one runs at a time.
     pub(super) is_syncing: bool,
     /// Running totals of requested and completed syncs.
-    pub(super) n_requested: u64,
-    pub(super) n_done: u64,
+    pub(super) n_syncs_requested: u64,
+    pub(super) n_syncs_done: u64,
     pub(super) is_stopping: bool,
     pub(super) failed: Option<String>,
 }
@@ -58,19 +58,19 @@ impl Queue {
     }
 
     /// Returns how much longer the next commit should wait for more writes, if at all.
-    pub(super) fn waits_for_group(&self, now: Instant) -> Option<Duration> {
-        let is_urgent = self.is_stopping || self.n_requested > self.n_done;
+    pub(super) fn remaining_group_wait(&self, now: Instant) -> Option<Duration> {
+        let is_urgent = self.is_stopping || self.n_syncs_requested > self.n_syncs_done;
         self.group.filter(|_| !is_urgent)?.remaining(n_writes(&self.batches), now)
     }
 
     /// Returns the time until work is due, or `None` if nothing is scheduled.
     pub(super) fn next_work_in(&self, now: Instant) -> Option<Duration> {
-        let rest = self.waits_for_group(now);
+        let rest = self.remaining_group_wait(now);
         if rest.is_some() {
             return rest;
         }
         let may_commit = !self.batches.is_empty() && !self.is_committing;
-        if may_commit || !self.is_syncing && self.n_requested > self.n_done {
+        if may_commit || !self.is_syncing && self.n_syncs_requested > self.n_syncs_done {
             return Some(Duration::ZERO);
         }
         let sync_at = self.sync_at.filter(|_| !self.is_syncing)?;
@@ -78,7 +78,7 @@ impl Queue {
     }
 
     /// Dequeues the batches for the next commit, if there are any.
-    pub(super) fn take_batches(&mut self, started: Instant) -> Option<(Commit, Vec<Sealed>)> {
+    pub(super) fn take_batches(&mut self, started: Instant) -> Option<(Commit, Vec<SealedBatch>)> {
         self.group = None;
         let (mut taken, mut n_bytes) = (Vec::new(), 0);
         while let Some(batch) = self.batches.front() {
@@ -90,8 +90,8 @@ impl Queue {
         }
         let last = taken.last()?.no;
         self.is_committing = true;
-        let n_covered = self.batches.is_empty().then_some(self.n_requested);
-        Some((Commit { last, n_writers: n_writes(&taken), n_covered, started }, taken))
+        let n_syncs_covered = self.batches.is_empty().then_some(self.n_syncs_requested);
+        Some((Commit { last, n_writers: n_writes(&taken), n_syncs_covered, started }, taken))
     }
 
     /// Starts a group commit window for the clients whose writes `commit` has just made durable.
@@ -99,11 +99,11 @@ impl Queue {
         let n_writes = commit.n_writers + n_writes(&self.batches);
         // If batches did not fit into this commit, the next one is already large enough.
         self.group = commit
-            .n_covered
+            .n_syncs_covered
             .and_then(|_| GroupCommit::after(n_writes, now - commit.started, is_replicated, now));
     }
 }
 
-fn n_writes<'a>(batches: impl IntoIterator<Item = &'a Sealed>) -> usize {
+fn n_writes<'a>(batches: impl IntoIterator<Item = &'a SealedBatch>) -> usize {
     batches.into_iter().map(|batch| batch.ops.len()).sum()
 }

@@ -8,13 +8,13 @@ use super::{RecordKey, Store, StoreError};
 
 impl Store {
     /// Counts committed records in `ranges`, and passes each live one to the callback. Stops after
-    /// `records_max` records, but always finishes the current point, and returns the remaining
+    /// `max_records` records, but always finishes the current point, and returns the remaining
     /// ranges.
     pub fn count_chunk(
         &self,
         ranges: &RangeSet,
         now_ms: u64,
-        records_max: u64,
+        max_records: u64,
         mut visit: impl FnMut(&RecordKey, &RecordHeader),
     ) -> Result<CountResponse, StoreError> {
         let mut count = Count::default();
@@ -22,7 +22,7 @@ impl Store {
         for entry in ranges.iter().flat_map(|range| self.scan(range, None)) {
             let (key, record) = entry?;
             let point = key.point();
-            if count.records >= records_max && last.is_some_and(|last| last != point) {
+            if count.records >= max_records && last.is_some_and(|last| last != point) {
                 let rest = RingRange::new(point, Point::MAX).into_iter().collect();
                 return Ok(CountResponse { count, rest: ranges.intersection(&rest) });
             }

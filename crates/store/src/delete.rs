@@ -74,7 +74,7 @@ impl Store {
         is_deletable: impl Fn(&RecordKey, &[u8]) -> bool,
     ) -> Result<u64, StoreError> {
         let mut n_deleted = 0;
-        self.change(|records| {
+        self.commit_with(|records| {
             let mut changes = Vec::new();
             for (n_seen, entry) in self.scan(range, after.take().as_ref()).enumerate() {
                 let (key, record) = entry?;

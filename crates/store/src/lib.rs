@@ -72,7 +72,7 @@ impl Store {
         engine::require_column_families(&engine_dir, prepared.column_families)?;
         let on_failure = exit_on_failure(dir);
         let engine = DiskEngine::open(&engine_dir, config, &on_failure)?;
-        if !prepared.is_newest {
+        if !prepared.is_current {
             format::finish_creation(dir, StoreMode::Unreplicated)?;
         }
         Self::with_engine(Arc::new(engine), config, on_failure)
@@ -142,7 +142,7 @@ impl Store {
     /// Commits the operations atomically, together with their expiry index entries. They are
     /// visible immediately, and durable after the next [`Pipeline::sync`].
     pub fn commit(&self, ops: &[Op]) -> Result<(), StoreError> {
-        self.change(|records| Ok(records.changes(ops)))
+        self.commit_with(|records| Ok(records.changes(ops)))
     }
 }
 

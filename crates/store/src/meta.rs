@@ -38,7 +38,9 @@ impl Store {
 
     /// Writes an item of metadata, and blocks until it and all earlier commits are durable.
     pub fn put_meta(&self, meta_key: MetaKey, value: Bytes) -> Result<(), StoreError> {
-        self.change(|_| Ok(vec![Change::Put(ColumnFamily::Meta, meta_key.key().into(), value)]))?;
+        self.commit_with(|_| {
+            Ok(vec![Change::Put(ColumnFamily::Meta, meta_key.key().into(), value)])
+        })?;
         self.sync()
     }
 
@@ -49,7 +51,7 @@ impl Store {
 
     /// Removes the handoff note with this name, if it exists.
     pub fn remove_note(&self, name: &[u8]) -> Result<(), StoreError> {
-        self.change(|_| Ok(vec![Change::Remove(ColumnFamily::Meta, note_key(name))]))
+        self.commit_with(|_| Ok(vec![Change::Remove(ColumnFamily::Meta, note_key(name))]))
     }
 }
 

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::BatchNo;
-use super::commit_queue::{Commit, Queue, Sealed};
+use super::commit_queue::{Commit, Queue, SealedBatch};
 use super::disk_watch::DiskWatch;
 use super::records::Records;
 
@@ -51,7 +51,7 @@ pub struct Pipeline {
     /// [`Pipeline::step`] does the remaining work.
     has_threads: bool,
     /// The commit lock, held while running or starting a commit.
-    commits: Mutex<()>,
+    commit_lock: Mutex<()>,
     queue: Mutex<Queue>,
     work: Condvar,
     done: Condvar,
@@ -76,7 +76,7 @@ impl Pipeline {
             disk: DiskWatch::new(config.disk_reserve_bytes),
             on_failure,
             has_threads,
-            commits: Mutex::default(),
+            commit_lock: Mutex::default(),
             queue: Mutex::default(),
             work: Condvar::new(),
             done: Condvar::new(),
@@ -143,19 +143,21 @@ impl Pipeline {
     }
 
     /// Commits a sealed batch inline if possible, and otherwise queues it for a committer thread.
-    pub(super) fn submit(self: &Arc<Self>, batch: Sealed, blocking: BlockingLimit) {
+    pub(super) fn submit(self: &Arc<Self>, batch: SealedBatch, blocking: BlockingLimit) {
         self.disk.record_write(batch.n_bytes);
         let mut queue = self.queue.lock();
         queue.batches.push_back(batch);
         let waits_for_disk = self.durability == Durability::Always && self.lease.is_none();
         let syncs_inline = waits_for_disk && blocking == BlockingLimit::OneFsync;
-        if queue.is_committing || !syncs_inline && queue.waits_for_group(Instant::now()).is_some() {
+        if queue.is_committing
+            || !syncs_inline && queue.remaining_group_wait(Instant::now()).is_some()
+        {
             return;
         }
         if queue.batches.len() == 1
             && (syncs_inline || !waits_for_disk)
             && self.engine.can_commit_now()
-            && let Some(_commits) = self.commits.try_lock()
+            && let Some(_commits) = self.commit_lock.try_lock()
             && let Some((mut commit, batches)) = self.take_batches(&mut queue)
         {
             drop(queue);
@@ -169,10 +171,10 @@ impl Pipeline {
         }
     }
 
-    fn begin_commit(self: &Arc<Self>, commit: Commit, batches: Vec<Sealed>) {
+    fn begin_commit(self: &Arc<Self>, commit: Commit, batches: Vec<SealedBatch>) {
         let pipeline = Arc::clone(self);
-        let done = Box::new(move || pipeline.committed(commit));
-        match self.engine.begin_commit(&self.changes(&batches), self.syncs(), done) {
+        let done = Box::new(move || pipeline.complete_commit(commit));
+        match self.engine.begin_commit(&self.changes(&batches), self.syncs_each_commit(), done) {
             Ok(()) => {}
             // Requeue the batches for a committer thread, which can wait for space.
             Err(error) if error.is_no_space() => {
@@ -185,13 +187,13 @@ impl Pipeline {
     }
 
     /// Whether each commit of batches includes an fsync.
-    fn syncs(&self) -> bool {
+    fn syncs_each_commit(&self) -> bool {
         self.durability == Durability::Always && !planted::is(Bug::AckBeforeFsync)
     }
 
     /// Takes the commit lock, and waits for any commit that the data thread has started.
     fn lock_commits(&self) -> Result<MutexGuard<'_, ()>, StoreError> {
-        let (commits, mut queue) = (self.commits.lock(), self.queue.lock());
+        let (commits, mut queue) = (self.commit_lock.lock(), self.queue.lock());
         self.done.wait_while(&mut queue, |queue| queue.is_committing && queue.failed.is_none());
         queue.check().map(|()| commits)
     }
@@ -214,7 +216,7 @@ impl Pipeline {
 
     /// Calls `decide` under the commit lock and commits the changes that it returns. They are
     /// visible immediately, and durable after the next [`Pipeline::sync`].
-    pub(super) fn change(
+    pub(super) fn commit_with(
         &self,
         decide: impl FnOnce(&Records) -> Result<Vec<Change>, StoreError>,
     ) -> Result<(), StoreError> {
@@ -237,13 +239,13 @@ impl Pipeline {
         if queue.is_clean() && queue.failed.is_none() {
             return Ok(());
         }
-        queue.n_requested += 1;
-        let ticket = queue.n_requested;
-        while !self.has_threads && queue.n_done < ticket {
+        queue.n_syncs_requested += 1;
+        let ticket = queue.n_syncs_requested;
+        while !self.has_threads && queue.n_syncs_done < ticket {
             MutexGuard::unlocked(&mut queue, || self.run_once())?;
         }
         self.work.notify_one();
-        let waits = |queue: &mut Queue| queue.failed.is_none() && queue.n_done < ticket;
+        let waits = |queue: &mut Queue| queue.failed.is_none() && queue.n_syncs_done < ticket;
         self.done.wait_while(&mut queue, waits);
         queue.check()
     }
@@ -252,7 +254,7 @@ impl Pipeline {
     pub fn request_sync(&self) {
         let mut queue = self.queue.lock();
         if !queue.is_clean() {
-            queue.n_requested += 1;
+            queue.n_syncs_requested += 1;
             self.work.notify_one();
         }
     }
@@ -308,17 +310,18 @@ impl Pipeline {
     fn commit_and_sync(&self) -> Result<(), StoreError> {
         let commits = self.lock_commits()?;
         let mut queue = self.queue.lock();
-        let mut n_covered = Some(queue.n_requested);
+        let mut n_syncs_covered = Some(queue.n_syncs_requested);
         if let Some((commit, batches)) = self.take_batches(&mut queue) {
             MutexGuard::unlocked(&mut queue, || {
-                let result = self.commit_changes(&self.changes(&batches), self.syncs());
-                result.map(|()| self.committed(commit))
+                let result = self.commit_changes(&self.changes(&batches), self.syncs_each_commit());
+                result.map(|()| self.complete_commit(commit))
             })?;
-            n_covered = commit.n_covered;
+            n_syncs_covered = commit.n_syncs_covered;
         }
-        let is_late = queue.sync_at.is_some_and(|at| queue.is_stopping || at <= Instant::now());
-        let is_requested = n_covered.is_some_and(|n_covered| n_covered > queue.n_done);
-        if queue.is_syncing || !is_late && !is_requested {
+        let is_sync_due = queue.sync_at.is_some_and(|at| queue.is_stopping || at <= Instant::now());
+        let is_requested =
+            n_syncs_covered.is_some_and(|n_syncs_covered| n_syncs_covered > queue.n_syncs_done);
+        if queue.is_syncing || !is_sync_due && !is_requested {
             return Ok(());
         }
         queue.sync_at = None;
@@ -329,34 +332,34 @@ impl Pipeline {
         self.engine.sync()?;
         let mut queue = self.queue.lock();
         queue.is_syncing = false;
-        self.synced(&mut queue, no, n_covered);
+        self.complete_sync(&mut queue, no, n_syncs_covered);
         self.work.notify_all();
         Ok(())
     }
 
     /// Dequeues the batches for the next commit. The caller must hold the commit lock.
-    fn take_batches(&self, queue: &mut Queue) -> Option<(Commit, Vec<Sealed>)> {
+    fn take_batches(&self, queue: &mut Queue) -> Option<(Commit, Vec<SealedBatch>)> {
         let taken = queue.take_batches(Instant::now())?;
-        if !self.syncs() {
+        if !self.syncs_each_commit() {
             self.mark_unsynced(queue);
         }
         Some(taken)
     }
 
-    fn changes(&self, batches: &[Sealed]) -> Vec<Change> {
+    fn changes(&self, batches: &[SealedBatch]) -> Vec<Change> {
         self.records.changes(batches.iter().flat_map(|batch| &*batch.ops))
     }
 
     /// Releases the batches of a completed commit, and marks them durable if it was synced.
-    fn committed(&self, commit: Commit) {
+    fn complete_commit(&self, commit: Commit) {
         let mut queue = self.queue.lock();
-        if self.syncs() {
+        if self.syncs_each_commit() {
             queue.start_group_window(commit, self.lease.is_some(), Instant::now());
             queue.sync_at = None;
-            self.synced(&mut queue, commit.last, commit.n_covered);
+            self.complete_sync(&mut queue, commit.last, commit.n_syncs_covered);
         }
         self.released_no.store(commit.last, Ordering::Release);
-        raise(&self.released, commit.last);
+        publish_if_higher(&self.released, commit.last);
         queue.is_committing = false;
         self.done.notify_all();
         // A needless wakeup would take CPU time from the data thread when it serves one writer.
@@ -366,9 +369,9 @@ impl Pipeline {
     }
 
     /// Publishes that batches up to `no` are durable, and completes the covered sync requests.
-    fn synced(&self, queue: &mut Queue, no: BatchNo, n_covered: Option<u64>) {
-        raise(&self.durable, no);
-        queue.n_done = queue.n_done.max(n_covered.unwrap_or(0));
+    fn complete_sync(&self, queue: &mut Queue, no: BatchNo, n_syncs_covered: Option<u64>) {
+        publish_if_higher(&self.durable, no);
+        queue.n_syncs_done = queue.n_syncs_done.max(n_syncs_covered.unwrap_or(0));
         self.done.notify_all();
     }
 
@@ -396,6 +399,6 @@ impl Pipeline {
 }
 
 /// Publishes `no` if it is higher than the current value.
-fn raise(watched: &watch::Sender<BatchNo>, no: BatchNo) {
+fn publish_if_higher(watched: &watch::Sender<BatchNo>, no: BatchNo) {
     watched.send_if_modified(|current| std::mem::replace(current, no.max(*current)) < no);
 }

@@ -60,8 +60,8 @@ impl RecordKey {
     /// Returns the key's point on the ring.
     #[inline]
     pub fn point(&self) -> Point {
-        let header = self.0.first_chunk::<POINT_BYTES>().copied().unwrap_or_default();
-        Point(u128::from_be_bytes(header))
+        let prefix = self.0.first_chunk::<POINT_BYTES>().copied().unwrap_or_default();
+        Point(u128::from_be_bytes(prefix))
     }
 
     /// Returns the client's key.

@@ -107,7 +107,7 @@ impl Sweeper {
         let has_more = n_seen == limit;
         self.after = last.filter(|_| has_more);
         if !stale.is_empty() {
-            self.store.change(|_| Ok(stale))?;
+            self.store.commit_with(|_| Ok(stale))?;
         }
         Ok(ExpiredKeys { keys, has_more })
     }
@@ -129,7 +129,7 @@ impl Sweeper {
         let mut last =
             entries.last().filter(|_| entries.len() == limit).map(|(key, _)| key.clone());
         // Check under the commit lock, because a commit could give a key the same expiry again.
-        self.store.change(|_| {
+        self.store.commit_with(|_| {
             let (mut stale, started) = (Vec::new(), Instant::now());
             for (entry_key, rest) in entries {
                 match decode_entry(&entry_key, &rest) {
@@ -157,7 +157,7 @@ impl Sweeper {
             Err(error) => return Err(error),
         };
         match RecordHeader::decode(&record) {
-            Ok(prefix) => Ok(prefix.expiry_ms == Some(expiry_ms)),
+            Ok(header) => Ok(header.expiry_ms == Some(expiry_ms)),
             Err(error) => {
                 tracing::warn!(?key, %error, "cannot expire a corrupt record");
                 Ok(false)

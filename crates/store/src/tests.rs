@@ -61,8 +61,8 @@ fn all(store: &Store) -> Model {
     store.scan(RingRange::FULL, None).map(decoded).collect()
 }
 
-fn n_entries(store: &Store, table: ColumnFamily) -> usize {
-    store.engine.scan(table, Bound::Unbounded, Bound::Unbounded).count()
+fn n_entries(store: &Store, cf: ColumnFamily) -> usize {
+    store.engine.scan(cf, Bound::Unbounded, Bound::Unbounded).count()
 }
 
 fn apply(store: &Store, records: &[(RecordKey, Bytes)]) -> Result<ApplyStats, StoreError> {

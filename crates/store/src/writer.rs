@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ring::RingRange;
 
-use super::commit_queue::Sealed;
+use super::commit_queue::SealedBatch;
 use super::record::key_range;
 use super::{BatchNo, BlockingLimit, Op, Record, RecordKey, Store, StoreError, decode};
 
@@ -19,9 +19,9 @@ pub struct Writer {
     store: Store,
     /// The newest write of each key in the unreleased batches.
     overlay: BTreeMap<RecordKey, Pending>,
-    open: BatchNo,
+    open_batch_no: BatchNo,
     ops: Vec<Op>,
-    sealed: VecDeque<Sealed>,
+    sealed: VecDeque<SealedBatch>,
     /// Total size of the open batch and the unreleased sealed ones.
     n_pending_bytes: usize,
 }
@@ -37,7 +37,7 @@ struct Pending {
 impl Writer {
     pub(super) fn new(store: Store) -> Self {
         let (overlay, sealed) = (BTreeMap::new(), VecDeque::new());
-        Self { store, overlay, open: 1, ops: Vec::new(), sealed, n_pending_bytes: 0 }
+        Self { store, overlay, open_batch_no: 1, ops: Vec::new(), sealed, n_pending_bytes: 0 }
     }
 
     /// Returns the underlying store.
@@ -60,9 +60,13 @@ impl Writer {
     #[inline]
     pub fn write(&mut self, op: Op) {
         self.n_pending_bytes += op.n_bytes();
-        let next =
-            Pending { batch: self.open, index: self.ops.len(), record: op.record().cloned() };
-        let earlier = self.overlay.get_mut(op.key()).filter(|earlier| earlier.batch == self.open);
+        let next = Pending {
+            batch: self.open_batch_no,
+            index: self.ops.len(),
+            record: op.record().cloned(),
+        };
+        let earlier =
+            self.overlay.get_mut(op.key()).filter(|earlier| earlier.batch == self.open_batch_no);
         let earlier = earlier.and_then(|earlier| Some((self.ops.get_mut(earlier.index)?, earlier)));
         if let Some((earlier_op, earlier)) = earlier {
             self.n_pending_bytes -= earlier_op.n_bytes();
@@ -87,13 +91,13 @@ impl Writer {
     /// Returns the number of the open batch.
     #[inline]
     pub const fn open_batch(&self) -> BatchNo {
-        self.open
+        self.open_batch_no
     }
 
     /// Returns the newest non-empty batch, or 0 if nothing has been written.
     #[inline]
     pub fn last_batch(&self) -> BatchNo {
-        if self.ops.is_empty() { self.open - 1 } else { self.open }
+        if self.ops.is_empty() { self.open_batch_no - 1 } else { self.open_batch_no }
     }
 
     /// Submits the open batch and returns its number, or `None` if it is empty. Call it after each
@@ -104,9 +108,9 @@ impl Writer {
         }
         let n_bytes = self.ops.iter().map(Op::n_bytes).sum();
         let ops = Arc::new(std::mem::take(&mut self.ops));
-        let no = self.open;
-        let batch = Sealed { no, ops, n_bytes };
-        self.open += 1;
+        let no = self.open_batch_no;
+        let batch = SealedBatch { no, ops, n_bytes };
+        self.open_batch_no += 1;
         self.sealed.push_back(batch.clone());
         self.store.0.pipeline.submit(batch, blocking);
         self.forget_released();

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// After this long the unchanged state is returned, which serves as a heartbeat.
-const WAIT: Duration = Duration::from_secs(1);
+const MAX_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 pub(crate) struct LongPollQuery {
@@ -16,7 +16,7 @@ pub(crate) struct LongPollQuery {
 }
 
 impl LongPollQuery {
-    /// Returns the state as soon as its generation differs from the client's, or after [`WAIT`].
+    /// Returns the state as soon as its generation differs from the client's, or after [`MAX_WAIT`].
     pub(crate) async fn wait_for_change<T: Clone>(
         &self,
         state: &watch::Sender<T>,
@@ -24,7 +24,7 @@ impl LongPollQuery {
     ) -> T {
         let mut changes = state.subscribe();
         let changed = changes.wait_for(|state| Some(generation(state)) != self.after);
-        let _ = timeout(WAIT, changed).await.is_ok();
+        let _ = timeout(MAX_WAIT, changed).await.is_ok();
         state.borrow().clone()
     }
 }

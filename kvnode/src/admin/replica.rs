@@ -42,7 +42,7 @@ impl ReplicaApi {
 
     /// Returns the routes that every replica serves.
     pub(crate) fn routes(&self) -> Router {
-        Router::new().route("/admin/v1/copy", post(exchange)).with_state(self.clone())
+        Router::new().route("/admin/v1/copy", post(update_and_poll)).with_state(self.clone())
     }
 
     /// Forwards the peer addresses and rate limit of each membership update to the handoff drivers.
@@ -75,8 +75,8 @@ impl ReplicaApi {
         if !has_quorum_follower {
             return Replication::default();
         }
-        let complete = state.followers.values().filter(|it| **it == SyncState::InSync).count();
-        Replication { followers: u8::try_from(complete).unwrap_or(u8::MAX), quorum_followers: 1 }
+        let n_in_sync = state.followers.values().filter(|it| **it == SyncState::InSync).count();
+        Replication { followers: u8::try_from(n_in_sync).unwrap_or(u8::MAX), quorum_followers: 1 }
     }
 
     /// Adopts the membership, unless it is older than the current one.
@@ -159,7 +159,7 @@ pub(crate) async fn serve_follower(
 }
 
 /// Accepts a membership update and long-polls the replica's state.
-async fn exchange(
+async fn update_and_poll(
     State(api): State<ReplicaApi>,
     Query(known): Query<LongPollQuery>,
     Body(membership): Body<Membership>,
@@ -178,13 +178,13 @@ mod tests {
             (ReplicaApi::new(Membership::default()), Replication::default());
         // From one replica to three, through a replacement, and back.
         let steps = [(1, 1, 0), (3, 1, 0), (3, 0, 0), (3, 3, 1), (3, 0, 1), (3, 3, 1), (1, 3, 0)];
-        for (n_desired, n_voters, promised) in steps {
+        for (n_desired, n_voters, expected) in steps {
             api.membership.send_modify(|membership| {
                 membership.desired_voters = vec![String::new(); n_desired];
             });
             api.state.send_modify(|state| state.voters = (0..n_voters).collect());
             replication = api.replication(replication);
-            assert_eq!(replication.quorum_followers, promised, "{n_desired} {n_voters}");
+            assert_eq!(replication.quorum_followers, expected, "{n_desired} {n_voters}");
         }
     }
 

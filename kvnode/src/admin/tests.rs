@@ -69,11 +69,11 @@ fn cross_origin_requests_are_rejected() {
 fn ownership_errors_reach_the_client_unchanged() {
     let cluster = new_shard();
     let incarnation = cluster.shard("a").incarnation;
-    let ask = |term, incarnation, change| {
+    let send_change = |term, incarnation, change| {
         let request = Request { term, incarnation, change };
         cluster.request("a", async |client, at| client.change(at, &request).await)
     };
-    ask(5, incarnation, Change::Term).unwrap();
+    send_change(5, incarnation, Change::Term).unwrap();
     let (id, before) = (HandoffId(7), cluster.state("a"));
     let retire = Change::Retire { ring_epoch: MAX_EPOCH + 1 };
     for (term, incarnation, change, status, title, expected) in [
@@ -84,7 +84,7 @@ fn ownership_errors_reach_the_client_unchanged() {
         (5, incarnation, Change::Cancel { id }, 404, "unknown handoff", ""),
         (5, incarnation, Change::Retire { ring_epoch: 1 }, 409, "refused", ""),
     ] {
-        let refused = ask(term, incarnation, change);
+        let refused = send_change(term, incarnation, change);
         let Err(ClientError::Refused(problem)) = refused else { panic!("{refused:?}") };
         assert_eq!((problem.status, problem.title.as_str()), (status, title));
         assert!(problem.detail.contains(expected), "{problem}");

@@ -69,11 +69,11 @@ impl Executor {
     /// Publishes a new view to routers if its content has changed.
     pub(super) fn publish_view(&mut self) {
         let shard = &self.identity.shard;
-        self.view.send_if_modified(|known| {
-            let view = self.range_table.view(shard, known.number, &self.data.stats);
-            let has_changed = PublishedView::new(&view) != *known;
+        self.view.send_if_modified(|published| {
+            let view = self.range_table.view(shard, published.number, &self.data.stats);
+            let has_changed = PublishedView::new(&view) != *published;
             if has_changed {
-                *known = PublishedView::new(&ShardView { view: known.number + 1, ..view });
+                *published = PublishedView::new(&ShardView { view: published.number + 1, ..view });
             }
             has_changed
         });

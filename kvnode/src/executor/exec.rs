@@ -53,23 +53,23 @@ impl Executor {
         for (key, _) in &versions {
             guards.check(key, false)?;
         }
-        let (mut parts, mut grows) = (Vec::with_capacity(commands.len()), false);
+        let (mut queued, mut grows) = (Vec::with_capacity(commands.len()), false);
         for command in &commands {
             let spec = lookup(command.name()).filter(|spec| spec.accepts_arg_count(command.len()));
             let spec = spec.filter(|spec| may_be_queued(spec)).ok_or(MALFORMED)?;
             let mut keys = Vec::new();
             collect_keys(command, spec, hash, &mut keys)?;
             let is_write = spec.kind == Kind::Write;
-            if parts.is_empty() || !planted::is(Bug::ExecChecksFirstCommand) {
+            if queued.is_empty() || !planted::is(Bug::ExecChecksFirstCommand) {
                 for key in &keys {
                     guards.check(key, is_write)?;
                 }
             }
-            grows |= is_write && commands::grows(spec.id);
-            parts.push((command, spec, keys));
+            grows |= is_write && commands::may_grow_data(spec.id);
+            queued.push((command, spec, keys));
         }
         self.check_capacity(grows)?;
-        self.run_queued(session, &versions, &parts)
+        self.run_queued(session, &versions, &queued)
     }
 
     fn run_queued(
@@ -116,7 +116,7 @@ impl Executor {
                 space.commit();
                 Reply::Array(replies)
             }
-            Err(Blocked::Failed(error)) => Reply::Error(aborted(&error.into_text()).into()),
+            Err(Blocked::Failed(error)) => Reply::Error(exec_abort_text(&error.into_text()).into()),
             Err(blocked) => return Err(blocked),
         };
         Ok(CommandOutcome::Reply(reply, space.depends_on()))
@@ -124,7 +124,7 @@ impl Executor {
 }
 
 /// Formats the reply to a transaction that was aborted by `error`.
-fn aborted(error: &str) -> String {
+fn exec_abort_text(error: &str) -> String {
     let reason = error.strip_prefix("ERR ").unwrap_or(error);
     format!("EXECABORT Transaction discarded because of: {reason}")
 }

@@ -76,10 +76,10 @@ impl Guards<'_> {
 /// capture's ranges that the write touches.
 pub(super) fn check_captures(
     captures: &[Capture],
-    part: impl Fn(&RangeSet) -> Option<RingRange>,
+    touched_range: impl Fn(&RangeSet) -> Option<RingRange>,
 ) -> Result<(), Blocked> {
     for capture in captures {
-        if let Some(range) = part(&capture.ranges)
+        if let Some(range) = touched_range(&capture.ranges)
             && capture.queue.over_limit()
         {
             return Err(Blocked::CaptureFull(range, Arc::clone(&capture.queue)));
@@ -109,7 +109,7 @@ impl Executor {
     /// and while the lease is unconfirmed, because another replica may be the leader.
     pub(super) fn check_admission(&self, session: &Session) -> Result<(), Blocked> {
         if let Some(lease) = self.data.writer.store().lease()
-            && let Err(arrived) = lease.check(&session.arrived)
+            && let Err(arrived) = lease.check(&session.arrived_by)
             && !planted::is(Bug::ServeWithoutLease)
         {
             return Err(Blocked::NoLease(Arc::clone(lease), arrived));
@@ -136,7 +136,7 @@ pub(super) fn collect_keys(
         keys.push(RecordKey::of(hash, key));
     }
     if matches!(spec.id, Id::Move | Id::Copy)
-        && let Some((index, database)) = commands::target(spec.id, command)?
+        && let Some((index, database)) = commands::destination(spec.id, command)?
     {
         keys.truncate(1);
         let key = command.arg(index).unwrap_or_default();

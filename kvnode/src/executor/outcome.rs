@@ -28,9 +28,9 @@ pub(crate) enum CommandOutcome {
     /// The command cannot run yet and must be retried. Nothing was applied.
     Hold(Hold),
     /// A cluster-wide command, which the connection must run in chunks.
-    Walk(Id),
+    RunInChunks(Id),
     /// Reply once the view number differs from this one, or after a timeout.
-    Watch(u64),
+    WatchView(u64),
 }
 
 /// What a held command waits for.
@@ -39,7 +39,7 @@ pub(crate) enum Hold {
     /// A new range table. The text is the error to send on timeout.
     RangeTable(Cow<'static, str>),
     /// Room in the queue of writes that a handoff has yet to send to its target.
-    Capture(Arc<CaptureQueue>),
+    CaptureFull(Arc<CaptureQueue>),
     /// The commit of the pending batches.
     Backlog,
     /// Confirmation by a quorum, after the given time, that this replica is still the leader.
@@ -51,7 +51,7 @@ impl Hold {
     pub(crate) fn timeout_error(&self) -> Cow<'static, str> {
         match self {
             Self::RangeTable(text) => text.clone(),
-            Self::Capture(_) => WRITES_SLOWED.into(),
+            Self::CaptureFull(_) => WRITES_SLOWED.into(),
             Self::Backlog => "TRYAGAIN the disk is overloaded; the command was not applied".into(),
             Self::Lease(..) => {
                 "TRYAGAIN the other replicas are not responding; the command was not applied".into()

@@ -85,25 +85,25 @@ impl Executor {
         };
         let mut done = ChunkResult::default();
         let mut removals = Vec::new();
-        let (mut n_seen, mut n_other_databases, mut last_half) = (0, 0, None);
+        let (mut n_seen, mut n_other_databases, mut last_upper_half) = (0, 0, None);
         let mut n_bytes = 0;
         let mut scan = self.data.writer.scan_from(range, None);
         for entry in &mut scan {
             let (key, record) = entry?;
             // A SCAN cursor omits a point's lower half, so stop only when the upper half changes.
-            let half = key.point().0 >> 64;
-            let is_enough = n_seen - n_other_databases >= chunk.limit
+            let upper_half = key.point().0 >> 64;
+            let is_chunk_full = n_seen - n_other_databases >= chunk.limit
                 || n_seen >= MAX_CHUNK_RECORDS
                 || n_bytes >= MAX_CHUNK_BYTES;
-            if is_enough && last_half != Some(half) {
-                done.next = Some(Point(half << 64).max(range.start()));
+            if is_chunk_full && last_upper_half != Some(upper_half) {
+                done.next = Some(Point(upper_half << 64).max(range.start()));
                 break;
             }
             n_seen += 1;
             n_bytes += key.key().len() + record.len();
-            last_half = Some(half);
-            let head = RecordHeader::decode(&record).map_err(StoreError::from)?;
-            if !head.is_live(now_ms) {
+            last_upper_half = Some(upper_half);
+            let header = RecordHeader::decode(&record).map_err(StoreError::from)?;
+            if !header.is_live(now_ms) {
                 continue;
             }
             if !key.database().is_some_and(|one| databases.contains(&one)) {
@@ -113,7 +113,7 @@ impl Executor {
             match &chunk.kind {
                 ChunkKind::Count => {}
                 ChunkKind::Flush { .. } => removals.push(key),
-                ChunkKind::Keys(options) if options.matches(key.key(), head.kind.name())? => {
+                ChunkKind::Keys(options) if options.matches(key.key(), header.kind.name())? => {
                     done.keys.push(Bytes::copy_from_slice(key.key()));
                 }
                 ChunkKind::Keys(_) => continue,

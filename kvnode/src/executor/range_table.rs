@@ -7,7 +7,7 @@ use renaming::Rename;
 use resp::redis::Sampler;
 use ring::{HashTags, Point, RangeMap, RingRange};
 use shard_api::router_protocol::{Lookups, Replication, Stored};
-use shard_api::{Claim, Given, ShardView};
+use shard_api::{Given, RangeClaim, ShardView};
 
 /// Whether the shard may serve at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(crate) struct RangeTable {
     /// Which keys are placed by their hash tags, according to that document.
     pub(crate) hash_tags: HashTags,
     /// The owned ranges, each with its epoch and whether a handoff has frozen it.
-    pub(crate) ranges: RangeMap<Claim>,
+    pub(crate) ranges: RangeMap<RangeClaim>,
     /// The new owners of ranges that were handed off, for the hint in MOVED.
     pub(crate) given: RangeMap<Given>,
 }

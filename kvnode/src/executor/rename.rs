@@ -12,7 +12,7 @@ use ring::{HashTags, KeyHash};
 use store::{Record, RecordKey, StoreError};
 
 use super::keys::Guards;
-use super::rename_index::DATABASE;
+use super::rename_index::INTENTS_DATABASE;
 use super::{Blocked, CommandOutcome, Executor, Transaction};
 
 /// The expiry time of intent records. It is never reached, and no client can set it.
@@ -33,7 +33,7 @@ impl Executor {
         if request.step == Step::Try {
             return self.rename_locally(session, &key, &RecordKey::of(hash, other));
         }
-        let record_key = RecordKey::of(KeyHash { database: DATABASE, ..hash }, name);
+        let record_key = RecordKey::of(KeyHash { database: INTENTS_DATABASE, ..hash }, name);
         // A step must overtake the commands that were rejected because of the lock it releases.
         let guards = Guards { blocked_ranges: None, ..self.guards(session) };
         guards.check_served(&key, true)?;
@@ -104,7 +104,7 @@ impl Executor {
 
     /// Rebuilds the intent index after the owned ranges or the key placement have changed.
     pub(super) fn load_renames(&mut self) {
-        let known = std::mem::take(&mut self.renames).into_record_keys();
+        let indexed_keys = std::mem::take(&mut self.renames).into_record_keys();
         let stored = self.data.writer.store().indexed_from(INTENTS_EXPIRY_MS);
         // The expiry index may contain entries for deleted records.
         self.renames.has_removed = true;
@@ -113,7 +113,7 @@ impl Executor {
             tracing::error!(%error, "cannot read unfinished renames; their keys are not locked");
         };
         let stored = stored.map_while(|record_key| record_key.map_err(unreadable).ok());
-        for record_key in known.chain(stored) {
+        for record_key in indexed_keys.chain(stored) {
             self.load_rename(&record_key).unwrap_or_else(unreadable);
         }
     }

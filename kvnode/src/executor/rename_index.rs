@@ -8,7 +8,7 @@ use ring::Point;
 use store::RecordKey;
 
 /// The database that stores intents, the records of unfinished renames. No client can select it.
-pub(super) const DATABASE: u8 = 17;
+pub(super) const INTENTS_DATABASE: u8 = 17;
 /// Maximum size of one report of abandoned renames. The rest follow in later reports.
 const MAX_REPORTED_BYTES: usize = 256 << 10;
 /// Bytes charged per reported rename, in addition to its two key names.
@@ -36,7 +36,7 @@ impl Renames {
     pub(super) fn set(&mut self, record_key: &RecordKey, intents: Intents) {
         let key = |database: u8| {
             // The database is XORed into the point, so this swaps one database for the other.
-            let point = record_key.point().0 ^ u128::from(DATABASE ^ database);
+            let point = record_key.point().0 ^ u128::from(INTENTS_DATABASE ^ database);
             RecordKey::with_point(Point(point), record_key.key())
         };
         for database in self.intents.remove(record_key).iter().flat_map(Intents::locked_databases) {

@@ -35,9 +35,9 @@ struct Run<'a, 'data> {
 }
 
 impl ScriptRunner {
-    fn scripts(&mut self) -> Result<&mut Interpreter, String> {
+    fn interpreter(&mut self) -> Result<&mut Interpreter, String> {
         match &mut self.0 {
-            Some(scripts) => Ok(scripts),
+            Some(interpreter) => Ok(interpreter),
             none => Ok(none.insert(Interpreter::new()?)),
         }
     }
@@ -80,8 +80,8 @@ impl ScriptRunner {
             read_only: spec.kind == Kind::Read || declares_read_only,
             aborted: None,
         };
-        let scripts = self.scripts().map_err(CommandError::limit)?;
-        match scripts.run(&script, limits.max_reply_bytes, &mut run) {
+        let interpreter = self.interpreter().map_err(CommandError::limit)?;
+        match interpreter.run(&script, limits.max_reply_bytes, &mut run) {
             // Without the prefix, a router would take this for a refusal and resend the script.
             Ok(Reply::Error(text)) if RangeRefusal::matches_text(&text) => {
                 Ok(Reply::Error(format!("ERR {text}").into()))
@@ -122,7 +122,7 @@ impl Run<'_, '_> {
         if self.read_only && is_write {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
-        if is_write && commands::grows(spec.id) && self.space.is_disk_full() {
+        if is_write && commands::may_grow_data(spec.id) && self.space.is_disk_full() {
             return Err(CommandError::limit(DISK_FULL).into());
         }
         let keys = self.keys_of(command, spec)?;
@@ -142,8 +142,9 @@ impl Run<'_, '_> {
         spec: &CommandSpec,
     ) -> Result<Vec<RecordKey>, CommandError> {
         // Most calls use the first key, which does not need to be hashed again.
-        let is_named = |key: &&RecordKey| spec.has_one_key() && command.arg(1) == Some(key.key());
-        let mut keys = Vec::from_iter(self.first_key.filter(is_named).cloned());
+        let is_command_key =
+            |key: &&RecordKey| spec.has_one_key() && command.arg(1) == Some(key.key());
+        let mut keys = Vec::from_iter(self.first_key.filter(is_command_key).cloned());
         if keys.is_empty() {
             collect_keys(command, spec, self.guards.hash, &mut keys)?;
         }

@@ -23,19 +23,24 @@ impl Executor {
         &mut self,
         request: TagRequest,
     ) -> Result<(TagResponse, BatchNo), CommandError> {
-        let part = self.range_table.hash_tags.moving();
-        let part = part.filter(|_| self.range_table.ring_epoch == request.ring_epoch);
-        let part = part.ok_or(RING_MISMATCH)?;
+        let migrating_range = self.range_table.hash_tags.moving();
+        let migrating_range =
+            migrating_range.filter(|_| self.range_table.ring_epoch == request.ring_epoch);
+        let migrating_range = migrating_range.ok_or(RING_MISMATCH)?;
         match request.step {
-            TagStep::Take { from } => Ok((self.take_tagged(part, from)?, 0)),
+            TagStep::Take { from } => Ok((self.take_tagged(migrating_range, from)?, 0)),
             TagStep::Put(records) => self.put_tagged(records),
             TagStep::Remove(records) => self.remove_tagged(&records),
         }
     }
 
-    fn take_tagged(&mut self, part: RingRange, from: Point) -> Result<TagResponse, StoreError> {
+    fn take_tagged(
+        &mut self,
+        migrating_range: RingRange,
+        from: Point,
+    ) -> Result<TagResponse, StoreError> {
         let now_ms = self.now_ms();
-        let rest = RingRange::new(from.max(part.start()), part.last());
+        let rest = RingRange::new(from.max(migrating_range.start()), migrating_range.last());
         let rest = self.range_table.ranges.ranges().intersection(&rest.into_iter().collect());
         let (mut response, mut n_seen, mut n_bytes) = (TagResponse::default(), 0, 0);
         for range in rest.iter() {
@@ -69,20 +74,20 @@ impl Executor {
         if self.data.writer.store().is_disk_full() {
             return Err(DISK_FULL.into());
         }
-        let mut found = Vec::with_capacity(records.len());
+        let mut validated = Vec::with_capacity(records.len());
         for record in records {
-            let hash = self.hash_of(&record)?;
+            let hash = self.key_hash_of(&record)?;
             let Record { expiry_ms, kind, value, .. } =
                 Record::decode(record.content).map_err(|error| error.to_string())?;
             let value = value.filter(|_| hash.destination(&record.key) == Some(record.point));
             let is_local = check_point(&self.range_table, record.point).is_ok();
             let bytes = value.filter(|_| is_local).ok_or(NOT_MIGRATING)?;
             let key = RecordKey::with_point(record.point, &record.key);
-            found.push((key, Value { kind, bytes }, expiry_ms));
+            validated.push((key, Value { kind, bytes }, expiry_ms));
         }
         let now_ms = self.now_ms();
         let mut transaction = self.transaction(now_ms);
-        for (key, value, expiry_ms) in found {
+        for (key, value, expiry_ms) in validated {
             transaction.put(&key, value, expiry_ms);
         }
         Ok((TagResponse::default(), transaction.depends_on()))
@@ -95,7 +100,7 @@ impl Executor {
         let now_ms = self.now_ms();
         let mut last = 0;
         for record in records {
-            let hash = self.hash_of(record)?;
+            let hash = self.key_hash_of(record)?;
             hash.destination(&record.key).ok_or(NOT_MIGRATING)?;
             let key = RecordKey::of(hash, &record.key);
             let mut transaction = self.transaction(now_ms);
@@ -108,7 +113,7 @@ impl Executor {
         Ok((TagResponse::default(), last))
     }
 
-    fn hash_of(&self, record: &TaggedRecord) -> Result<KeyHash, CommandError> {
+    fn key_hash_of(&self, record: &TaggedRecord) -> Result<KeyHash, CommandError> {
         let database = database_of(&record.key, record.point);
         let database =
             database.filter(|_| record.key.len() <= MAX_KEY_BYTES).ok_or(NOT_MIGRATING)?;

@@ -20,7 +20,7 @@ use prometheus_client::registry::Registry;
 use resp::Command;
 use resp::redis::ServerInfo;
 use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
-use shard_api::Claim;
+use shard_api::RangeClaim;
 use shard_api::router_protocol::exec;
 use shell::clock::TestClock;
 use store::{Durability, Record, Store, StoreConfig};
@@ -121,7 +121,7 @@ impl Fixture {
 
     /// Overwrites a stored record with raw bytes; see [`FaultyEngine::damage`].
     fn damage(&self, key: &[u8], record: &'static [u8]) {
-        self.engine.damage(RecordKey::new(key).as_bytes(), record).unwrap();
+        self.engine.corrupt(RecordKey::new(key).as_bytes(), record).unwrap();
     }
 
     fn reply(&mut self, line: &str) -> Reply {
@@ -150,7 +150,7 @@ impl Fixture {
     fn sync(&mut self) {
         let batch = self.executor.seal(BlockingLimit::None);
         self.store.sync().expect("synced");
-        while batch.is_some_and(|batch| batch > self.executor.released()) {
+        while batch.is_some_and(|batch| batch > self.executor.released_batch()) {
             std::thread::yield_now();
         }
     }
@@ -178,7 +178,7 @@ fn reply_of(outcome: CommandOutcome) -> (Reply, BatchNo) {
 fn serving() -> RangeTable {
     let mut range_table = RangeTable::waiting("");
     (range_table.admission, range_table.hash_tags) = (Admission::Admitted, HashTags::On);
-    range_table.ranges.insert(RingRange::FULL, Claim { epoch: 1, frozen: false });
+    range_table.ranges.insert(RingRange::FULL, RangeClaim { epoch: 1, frozen: false });
     range_table
 }
 
@@ -191,7 +191,7 @@ fn range_of(key: &str) -> RingRange {
 /// Serves the whole ring, except that the key's point is frozen.
 fn frozen(key: &str) -> RangeTable {
     let mut range_table = serving();
-    range_table.ranges.insert(range_of(key), Claim { epoch: 1, frozen: true });
+    range_table.ranges.insert(range_of(key), RangeClaim { epoch: 1, frozen: true });
     range_table
 }
 

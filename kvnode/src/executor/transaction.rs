@@ -54,7 +54,7 @@ pub(super) struct Transaction<'a> {
     depends_on: BatchNo,
     /// Whether the command sets a TTL relative to the current time.
     sets_relative_ttl: bool,
-    time: TimeLimit,
+    time_limit: TimeLimit,
     n_unchecked_bytes: usize,
     staged: Option<Staged>,
 }
@@ -81,7 +81,7 @@ impl<'a> Transaction<'a> {
             now_ms,
             depends_on: 0,
             sets_relative_ttl: false,
-            time: TimeLimit::new(max_time),
+            time_limit: TimeLimit::new(max_time),
             n_unchecked_bytes: 0,
             staged: None,
         }
@@ -89,7 +89,7 @@ impl<'a> Transaction<'a> {
 
     /// Stages all further writes, up to `max_bytes`. They are lost without [`Self::commit`].
     pub(super) fn stage(&mut self, max_bytes: usize) {
-        self.time.start();
+        self.time_limit.start();
         if !planted::is(Bug::LimitKeepsWrites) {
             self.staged = Some(Staged { writes: BTreeMap::new(), n_bytes: 0, max_bytes });
         }
@@ -104,7 +104,7 @@ impl<'a> Transaction<'a> {
                 "ERR a script or transaction may write at most {max_bytes} bytes; split it"
             )));
         }
-        self.time.check()
+        self.time_limit.check()
     }
 
     /// Applies the staged writes, all in the open batch.
@@ -187,7 +187,7 @@ impl<'a> Transaction<'a> {
     /// Passes a write to the writer and to the handoffs that capture it.
     fn apply(&mut self, version: Version, op: Op) {
         let writer = &mut self.data.writer;
-        if planted::is(Bug::WritesApart) {
+        if planted::is(Bug::NonAtomicWrites) {
             writer.seal(BlockingLimit::None);
         }
         let (batch, key) = (writer.open_batch(), op.key());
@@ -210,7 +210,7 @@ impl Keyspace for Transaction<'_> {
         self.n_unchecked_bytes += LOOKUP_BYTES + entry.as_ref().map_or(0, |it| it.value.len());
         if self.n_unchecked_bytes >= BYTES_PER_TIME_CHECK {
             self.n_unchecked_bytes = 0;
-            self.time.check()?;
+            self.time_limit.check()?;
         }
         Ok(entry)
     }

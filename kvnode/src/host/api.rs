@@ -16,18 +16,18 @@ use crate::config::Config;
 /// The capacity of the command queue. Further commands are rejected.
 const MAX_QUEUED_COMMANDS: usize = 16;
 
-type Done = oneshot::Sender<Result<(), ApiError>>;
+type ResultSender = oneshot::Sender<Result<(), ApiError>>;
 
 /// The state that the HTTP handlers share with the host.
 #[derive(Clone)]
 pub(super) struct HostApi {
     pub(super) state: watch::Sender<HostState>,
-    commands: mpsc::Sender<(HostCommand, Done)>,
+    commands: mpsc::Sender<(HostCommand, ResultSender)>,
 }
 
 pub(super) struct CommandQueue {
     api: HostApi,
-    receiver: mpsc::Receiver<(HostCommand, Done)>,
+    receiver: mpsc::Receiver<(HostCommand, ResultSender)>,
 }
 
 impl HostApi {
@@ -73,7 +73,7 @@ impl HostApi {
 impl CommandQueue {
     /// Returns the next command whose sender is still waiting and that was planned for this host
     /// and its current replica. Other commands are rejected.
-    pub(super) async fn next(&mut self) -> (HostCommand, Done) {
+    pub(super) async fn next(&mut self) -> (HostCommand, ResultSender) {
         while let Some((command, done)) = self.receiver.recv().await {
             let current = self.api.replica(&command.shard).map(|replica| replica.identity());
             let is_current =

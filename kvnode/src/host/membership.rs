@@ -23,7 +23,7 @@ pub(super) fn waiting_shards<'a>(own: &'a HostState, hosts: &Hosts) -> Vec<&'a s
     let leaders = hosts.leaders(|shard, replica| {
         own.replicas.get(shard).is_some_and(|it| it.group == replica.group)
     });
-    let is_served = |shard: &String| {
+    let is_covered = |shard: &String| {
         let Some(state) = leaders.get(shard).and_then(|(_, it)| it.state.as_ref()) else {
             return false;
         };
@@ -40,7 +40,7 @@ pub(super) fn waiting_shards<'a>(own: &'a HostState, hosts: &Hosts) -> Vec<&'a s
         in_sync.clone().count() >= 2 || in_sync.clone().any(|(host, _)| *host == own.name)
     };
     let missing =
-        own.replicas.iter().filter(|(shard, replica)| !replica.is_leader() && !is_served(shard));
+        own.replicas.iter().filter(|(shard, replica)| !replica.is_leader() && !is_covered(shard));
     missing.map(|(shard, _)| shard.as_str()).collect()
 }
 

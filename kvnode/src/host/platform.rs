@@ -44,9 +44,9 @@ pub(super) fn initial_ports(config: &Config, shard: &str) -> Option<ReplicaPorts
         #[cfg(feature = "kubernetes")]
         RingSource::Kubernetes(cluster) => {
             let ordinal = u16::try_from(crd::names::Names(&cluster.name).ordinal(shard)?).ok()?;
-            let [resp, http, peer, replica] =
+            let [resp, http, peer, raft_port] =
                 crd::names::REPLICA_BASE_PORTS.map(|first| first + ordinal);
-            Some(ReplicaPorts { resp, http, peer, raft: replica })
+            Some(ReplicaPorts { resp, http, peer, raft: raft_port })
         }
         RingSource::Coordinator(_) => ring::is_valid_name(shard).then(ReplicaPorts::default),
     }

@@ -73,10 +73,10 @@ impl Process {
             None => *ports.insert(platform::allocate_ports(&self.config, &self.shard).await?),
         };
         self.edit(|replica| replica.ports = current);
-        let hangs = Notify::new();
+        let unresponsive = Notify::new();
         let status = tokio::select! {
-            status = self.run(current, &hangs) => status?,
-            never = self.poll(current.http, &hangs) => match never {},
+            status = self.run(current, &unresponsive) => status?,
+            never = self.poll(current.http, &unresponsive) => match never {},
         };
         if status.code() == Some(shell::exit::UNAVAILABLE.into()) {
             *ports = None;
@@ -119,7 +119,7 @@ impl Process {
 
     /// Returns only once the process has exited, so that a second one never starts on its store.
     /// Even a killed process does not exit while it is in uninterruptible disk sleep.
-    async fn run(&self, ports: ReplicaPorts, hangs: &Notify) -> io::Result<ExitStatus> {
+    async fn run(&self, ports: ReplicaPorts, unresponsive: &Notify) -> io::Result<ExitStatus> {
         let mut child = self.command(ports)?.spawn()?;
         let (mut stdin, shard) = (child.stdin.take(), &self.shard);
         let mut log = child.stderr.take().map(|pipe| BufReader::new(pipe).lines());
@@ -127,7 +127,7 @@ impl Process {
             tokio::select! {
                 // Stop the replica by closing stdin: a signal could be lost while it re-executes.
                 () = self.stop.cancelled(), if stdin.is_some() => stdin = None,
-                () = hangs.notified() => {
+                () = unresponsive.notified() => {
                     let timeout = MAX_UNRESPONSIVE;
                     tracing::error!(shard, ?timeout, "replica is unresponsive; killing it");
                     child.start_kill()?;
@@ -143,12 +143,12 @@ impl Process {
         }
     }
 
-    async fn poll(&self, port: u16, hangs: &Notify) -> Infallible {
+    async fn poll(&self, port: u16, unresponsive: &Notify) -> Infallible {
         let address = SocketAddr::new(own_address(&self.config), port).to_string();
         let client =
             ShardClient::new(MAX_RESPONSE_TIME).with_token(self.config.access.token.as_ref());
         let (mut own, mut hosts) = (self.api.state.subscribe(), self.hosts.clone());
-        let (mut known, mut watchdog) = (None, Watchdog::default());
+        let (mut known_generation, mut watchdog) = (None, Watchdog::default());
         loop {
             let sent = self.membership();
             let outdated = async {
@@ -160,16 +160,16 @@ impl Process {
                 }
             };
             let state = tokio::select! {
-                state = client.sync_replica(&address, &sent, known) => state,
+                state = client.sync_replica(&address, &sent, known_generation) => state,
                 () = outdated => continue,
             };
             if watchdog.observe(state.as_ref().err()) {
-                hangs.notify_one();
+                unresponsive.notify_one();
             }
             let state = state.ok();
-            known = state.as_ref().map(|state| state.generation);
+            known_generation = state.as_ref().map(|state| state.generation);
             self.set_state(state);
-            if known.is_none() {
+            if known_generation.is_none() {
                 sleep(POLL_RETRY_DELAY).await;
             }
         }

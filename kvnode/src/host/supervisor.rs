@@ -104,10 +104,9 @@ impl Supervisor<'_> {
     /// Without the host file, the next start of the host would not recognize them.
     async fn restore_host_file(&self) {
         let entries = self.entries.clone();
-        if let Err(ApiError(problem)) =
-            self.volume.run_blocking(move |it| it.restore(&entries)).await
+        if let Err(ApiError(error)) = self.volume.run_blocking(move |it| it.restore(&entries)).await
         {
-            tracing::debug!(%problem, "the host file is missing and cannot be written");
+            tracing::debug!(%error, "the host file is missing and cannot be written");
         }
     }
 
@@ -130,20 +129,26 @@ impl Supervisor<'_> {
                     None => self.volume.run_blocking(move |it| it.create(&name)).await?,
                 };
                 self.running.remove(&shard);
-                self.record(&shard, Some(Entry { incarnation, group, is_bootstrapped: false }))
-                    .await?;
+                self.persist_entry(
+                    &shard,
+                    Some(Entry { incarnation, group, is_bootstrapped: false }),
+                )
+                .await?;
             }
             (HostOperation::Join(incarnation, group), None) => {
                 tracing::info!(shard, "adding a replica");
                 self.volume.run_blocking(move |it| it.discard(&name, group)).await?;
-                self.record(&shard, Some(Entry { incarnation, group, is_bootstrapped: true }))
-                    .await?;
+                self.persist_entry(
+                    &shard,
+                    Some(Entry { incarnation, group, is_bootstrapped: true }),
+                )
+                .await?;
             }
             (HostOperation::Discard, Some(HostedReplica { group: Some(group), .. })) => {
                 tracing::info!(shard, "deleting a replica that is no longer needed");
                 self.running.remove(&shard);
                 self.volume.run_blocking(move |it| it.discard(&name, group)).await?;
-                self.record(&shard, None).await?;
+                self.persist_entry(&shard, None).await?;
             }
             (HostOperation::Dissolve, _) if self.can_dissolve() => {
                 tracing::info!("switching to unreplicated mode");
@@ -170,7 +175,7 @@ impl Supervisor<'_> {
     }
 
     /// Persists the shard's entry in `host.json`, then publishes it.
-    async fn record(&mut self, shard: &str, entry: Option<Entry>) -> Result<(), ApiError> {
+    async fn persist_entry(&mut self, shard: &str, entry: Option<Entry>) -> Result<(), ApiError> {
         let mut entries = self.entries.clone();
         entries.remove(shard);
         entries.extend(entry.map(|entry| (shard.to_owned(), entry)));
@@ -197,9 +202,9 @@ impl Supervisor<'_> {
     async fn start_all(&mut self) {
         for (shard, entry) in self.entries.clone() {
             if !self.running.contains_key(&shard)
-                && let Err(ApiError(problem)) = self.start(&shard, entry).await
+                && let Err(ApiError(error)) = self.start(&shard, entry).await
             {
-                tracing::error!(shard, %problem, "cannot start a replica; will retry");
+                tracing::error!(shard, %error, "cannot start a replica; will retry");
             }
         }
     }
@@ -209,7 +214,7 @@ impl Supervisor<'_> {
         let name = shard.to_owned();
         if !entry.is_bootstrapped {
             self.volume.run_blocking(move |it| it.bootstrap(&name, entry.group)).await?;
-            self.record(shard, Some(Entry { is_bootstrapped: true, ..entry })).await?;
+            self.persist_entry(shard, Some(Entry { is_bootstrapped: true, ..entry })).await?;
         }
         let process = Process {
             config: self.config.clone(),

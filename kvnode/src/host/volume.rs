@@ -101,7 +101,7 @@ impl Volume {
         let (cluster, host, path) = (self.0.cluster, self.0.name.clone(), self.file());
         let file = HostFile { format: FORMAT, cluster, host, replicas: replicas.clone() };
         let json = serde_json::to_string_pretty(&file).map_err(io::Error::from);
-        json.and_then(|json| replace(&path, ring::seal(&json).as_bytes()))
+        json.and_then(|json| replace(&path, ring::with_checksum(&json).as_bytes()))
             .map_err(io_error_at(&path))
     }
 

@@ -39,7 +39,7 @@ pub(crate) struct Environment {
     pub(crate) peers: watch::Sender<Peers>,
     pub(crate) ring: Arc<RingReader>,
     /// Triggers another read of the ring document.
-    pub(crate) read_ring: Arc<Notify>,
+    pub(crate) reread_ring: Arc<Notify>,
     /// Delay before obsolete records are deleted.
     pub(crate) trim_delay: Duration,
 }
@@ -96,9 +96,9 @@ impl Actor {
     async fn resume(&mut self) {
         self.raise_clock(self.decisions.version_floor());
         let handoffs = self.decisions.handoffs().iter();
-        let open = handoffs.filter(|(_, handoff)| !handoff.side.is_finished());
-        let open: Vec<HandoffId> = open.map(|(id, _)| *id).collect();
-        for id in open {
+        let unfinished = handoffs.filter(|(_, handoff)| !handoff.side.is_finished());
+        let unfinished: Vec<HandoffId> = unfinished.map(|(id, _)| *id).collect();
+        for id in unfinished {
             self.start_driver(id);
         }
         self.notify_dead_peers();
@@ -122,15 +122,15 @@ impl Actor {
                 }
             };
             let Some(first) = first else { return };
-            let mut stops = matches!(first, Message::Stop(_));
+            let mut should_stop = matches!(first, Message::Stop(_));
             self.handle(first).await;
             for _ in 1..MAX_BATCH {
                 let Ok(next) = messages.try_recv() else { break };
-                stops |= matches!(next, Message::Stop(_));
+                should_stop |= matches!(next, Message::Stop(_));
                 self.handle(next).await;
             }
             self.commit_batch().await;
-            if stops {
+            if should_stop {
                 return;
             }
         }
@@ -146,7 +146,7 @@ impl Actor {
                 let _ = reply.send(Ok(actor.decisions.ring().cloned()));
             }),
             Message::Change(request, reply) => self.change(request, reply).await,
-            Message::Prepared { ranges, emptied } => self.prepared(&ranges, emptied),
+            Message::Prepared { ranges, emptied } => self.finish_preparation(&ranges, emptied),
             Message::Source { id, event, data, reply } => {
                 let outcome = self.decisions.source_event(id, event, &data);
                 self.defer_event_reply(id, reply, outcome);
@@ -162,14 +162,14 @@ impl Actor {
                 let outcome = self.decisions.target_event(id, &terms, event, &data);
                 self.defer_event_reply(id, reply, outcome);
             }
-            Message::RingRead(read) => self.ring_read(read),
+            Message::RingRead(read) => self.on_ring_read(read),
             Message::CaptureClosed(id) => {
                 self.captures.remove(&id);
             }
             Message::Trimmed { id, kind, done } => {
-                self.trims.end();
+                self.trims.finish();
                 if let Some(done) = done {
-                    self.decisions.trimmed(id, kind, &done);
+                    self.decisions.record_trimmed(id, kind, &done);
                 }
             }
             Message::Stop(reply) => self.defer_reply(reply, Ok(())),
@@ -253,7 +253,7 @@ impl Actor {
         if let Some(contradiction) = &self.contradiction {
             self.admission = Admission::Waiting(contradiction.clone());
         }
-        let range_table = views::segments(&self.decisions, &self.admission);
+        let range_table = views::range_table(&self.decisions, &self.admission);
         self.admission_tx.send_if_modified(|seen| {
             let is_new = *seen != self.admission;
             seen.clone_from(&self.admission);
@@ -274,7 +274,7 @@ impl Actor {
         }
     }
 
-    fn ring_read(&mut self, read: Result<RingDocument, String>) {
+    fn on_ring_read(&mut self, read: Result<RingDocument, String>) {
         let verdict = match read {
             Ok(committed) => {
                 self.decisions.observe_committed(&committed);
@@ -315,13 +315,13 @@ impl Actor {
     /// Returns whether this shard is the handoff's target and is preparing or has yet to decide.
     fn is_receiving(&self, id: HandoffId) -> bool {
         let handoff = self.decisions.handoffs().get(&id);
-        handoff.and_then(handoff::Handoff::target).is_some_and(TargetState::is_open)
+        handoff.and_then(handoff::Handoff::target_state).is_some_and(TargetState::is_open)
             || self.preparations.iter().any(|preparation| preparation.is_receive(id))
     }
 
     fn start_driver(&mut self, id: HandoffId) {
         let Some(handoff) = self.decisions.handoffs().get(&id) else { return };
-        if handoff.source() == Some(SourceState::Copying) {
+        if handoff.source_state() == Some(SourceState::Copying) {
             self.captures.insert(id);
         }
         let progress = Arc::clone(self.progress.entry(id).or_default());
@@ -329,7 +329,7 @@ impl Actor {
     }
 
     fn notify_dead_peers(&self) {
-        for id in self.decisions.with_dead_peer() {
+        for id in self.decisions.handoffs_with_dead_peer() {
             self.env.drivers.send_command(id, DriverCommand::PeerDead);
         }
     }

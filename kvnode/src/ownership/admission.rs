@@ -18,7 +18,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(2);
 pub(crate) async fn run(
     ownership: Ownership,
     source: Arc<RingReader>,
-    again: Arc<Notify>,
+    reread: Arc<Notify>,
     drain: DrainToken,
 ) {
     let mut admission = ownership.admission.clone();
@@ -33,7 +33,7 @@ pub(crate) async fn run(
         ownership.notify(Message::RingRead(read)).await;
         let is_done = *admission.borrow_and_update() == Admission::Admitted && is_read;
         tokio::select! {
-            () = again.notified() => pause = MIN_PAUSE,
+            () = reread.notified() => pause = MIN_PAUSE,
             () = drain.signaled() => return,
             () = tokio::time::sleep(pause), if !is_done => pause = next_backoff(pause),
             changed = admission.changed(), if is_done => if changed.is_err() { return },

@@ -39,9 +39,9 @@ pub(super) fn read(dir: &Path, store: &Store) -> Result<Option<Decisions>, Volum
     let known = u64::from_be_bytes(stamp);
     let [a, b] = FILES.map(|name| read_file(&dir.join(name)));
     let found: Vec<_> = [a?, b?].into_iter().flatten().collect();
-    let has_known = found.iter().any(|written| written.stamp == known);
+    let has_store_stamp = found.iter().any(|written| written.stamp == known);
     let is_committed = |written: &DecisionsFile| {
-        !(has_known && written.together && written.stamp == known.saturating_add(1))
+        !(has_store_stamp && written.together && written.stamp == known.saturating_add(1))
     };
     let Some(newest) = found.into_iter().filter(is_committed).max_by_key(|written| written.stamp)
     else {
@@ -88,15 +88,15 @@ fn read_file(path: &Path) -> Result<Option<DecisionsFile>, VolumeError> {
 }
 
 fn decode(bytes: &[u8]) -> Result<DecisionsFile, String> {
-    let cut = || "the file is truncated".to_owned();
-    let (&format, rest) = bytes.split_first().ok_or_else(cut)?;
+    let truncated = || "the file is truncated".to_owned();
+    let (&format, rest) = bytes.split_first().ok_or_else(truncated)?;
     if format != FORMAT {
         return Err(format!("unknown format {format}"));
     }
-    let (length, rest) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
-    let (crc, rest) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
-    let length = usize::try_from(u32::from_be_bytes(*length)).map_err(|_| cut())?;
-    let json = rest.get(..length).ok_or_else(cut)?;
+    let (length, rest) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
+    let (crc, rest) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
+    let length = usize::try_from(u32::from_be_bytes(*length)).map_err(|_| truncated())?;
+    let json = rest.get(..length).ok_or_else(truncated)?;
     if crc32fast::hash(json) != u32::from_be_bytes(*crc) {
         return Err("checksum mismatch".to_owned());
     }
@@ -105,10 +105,10 @@ fn decode(bytes: &[u8]) -> Result<DecisionsFile, String> {
 
 /// Decodes arbitrary bytes both as a file and as its JSON payload, and returns what decoded.
 pub(crate) fn fuzz(bytes: &[u8]) -> Vec<Decisions> {
-    let mut sealed = vec![FORMAT];
-    sealed.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
-    sealed.extend(crc32fast::hash(bytes).to_be_bytes());
-    sealed.extend(bytes);
-    let found = [bytes, &sealed[..]].into_iter().flat_map(decode);
+    let mut with_header = vec![FORMAT];
+    with_header.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
+    with_header.extend(crc32fast::hash(bytes).to_be_bytes());
+    with_header.extend(bytes);
+    let found = [bytes, &with_header[..]].into_iter().flat_map(decode);
     found.map(|written| written.decisions).collect()
 }

@@ -24,7 +24,7 @@ pub(crate) struct Progress {
 impl Progress {
     /// Records an error and returns whether to log it. A handoff may fail and resume many times per
     /// second.
-    pub(crate) fn fail(&mut self, error: String, now: Instant) -> bool {
+    pub(crate) fn record_error(&mut self, error: String, now: Instant) -> bool {
         self.error = Some(error.clone());
         self.logged.retain(|(_, since)| now.duration_since(*since) < LOG_INTERVAL);
         let is_known = self.logged.iter().any(|(logged, _)| *logged == error);
@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn repeated_error_is_logged_once_a_minute() {
         let (mut progress, now) = (Progress::default(), Instant::now());
-        let mut logs = |why: &str, now| progress.fail(why.to_owned(), now);
+        let mut logs = |why: &str, now| progress.record_error(why.to_owned(), now);
         assert!(logs("no space", now));
         assert!(!logs("no space", now));
         assert!(logs("no connection", now));
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn distinct_errors_per_minute_are_limited() {
         let (mut progress, now) = (Progress::default(), Instant::now());
-        let mut logs = |n: usize, now| progress.fail(n.to_string(), now);
+        let mut logs = |n: usize, now| progress.record_error(n.to_string(), now);
         assert!((0..MAX_LOGGED).all(|n| logs(n, now)));
         assert!(!logs(MAX_LOGGED, now));
         assert!(logs(MAX_LOGGED, now + LOG_INTERVAL));

@@ -123,13 +123,13 @@ fn legacy_files_are_migrated_completely() {
 #[test]
 fn newest_committed_legacy_file_wins() {
     let (before, after) = (file(4, 40, false), file(5, 50, false));
-    let beside = file(5, 50, true);
+    let concurrent = file(5, 50, true);
     for (known, files, term) in [
         (5, [&before, &after], 50),
         (5, [&after, &before], 50),
         // A concurrently written decision counts only if its stamp reached the store.
-        (4, [&beside, &before], 40),
-        (5, [&beside, &before], 50),
+        (4, [&concurrent, &before], 40),
+        (5, [&concurrent, &before], 50),
         // The process crashed before it wrote the next file.
         (6, [&before, &after], 50),
     ] {
@@ -141,12 +141,12 @@ fn newest_committed_legacy_file_wins() {
 #[test]
 fn legacy_files_inconsistent_with_the_store_are_refused() {
     let (before, after) = (file(4, 40, false), file(5, 50, false));
-    let beside = file(5, 50, true);
+    let concurrent = file(5, 50, true);
     let newer = [&[2][..], &after[1..]].concat();
     for (known, files, expected) in [
         (3, [&before, &after], ["has lost data", "up to 3", "5 were made"]),
-        (3, [&before, &beside], ["has lost data", "up to 3", "5 were made"]),
-        (4, [&beside, &after], ["has lost data", "up to 4", "5 were made"]),
+        (3, [&before, &concurrent], ["has lost data", "up to 3", "5 were made"]),
+        (4, [&concurrent, &after], ["has lost data", "up to 4", "5 were made"]),
         (7, [&before, &after], ["is damaged", "7 decisions is missing", "restore"]),
         (7, [&vec![], &vec![]], ["is damaged", "no intact file", "restore"]),
         (5, [&newer, &before], ["has format 2", "start the version", ""]),

@@ -6,18 +6,20 @@ use std::sync::Arc;
 use handoff::{Decisions, HandoffId};
 use parking_lot::Mutex;
 use ring::RingDocument;
-use shard_api::{Claim, Peers, ShardState};
+use shard_api::{Peers, RangeClaim, ShardState};
 
 use super::Progress;
 use crate::executor::{Admission, RangeTable};
 
 /// Builds the range table against which the data thread checks commands.
-pub(crate) fn segments(decisions: &Decisions, admission: &Admission) -> RangeTable {
+pub(crate) fn range_table(decisions: &Decisions, admission: &Admission) -> RangeTable {
     let frozen = decisions.frozen();
     let mut claims = Vec::new();
     for (part, frozen) in [(&frozen.complement(), false), (&frozen, true)] {
         let owned = decisions.owned().restrict(part);
-        claims.extend(owned.iter().map(|(range, epoch)| (range, Claim { epoch: *epoch, frozen })));
+        claims.extend(
+            owned.iter().map(|(range, epoch)| (range, RangeClaim { epoch: *epoch, frozen })),
+        );
     }
     claims.sort_unstable_by_key(|(range, _)| *range);
     RangeTable {

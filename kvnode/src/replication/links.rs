@@ -87,11 +87,11 @@ pub(super) enum PeerError {
 impl Links {
     pub(super) fn new(
         config: &Config,
-        replicas: &ReplicaConfig,
+        replication: &ReplicaConfig,
         disk: &ReplicaStorage,
         events: mpsc::UnboundedSender<Event>,
     ) -> Self {
-        let (assignment, access) = (replicas.assignment.clone(), config.access.clone());
+        let (assignment, access) = (replication.assignment.clone(), config.access.clone());
         Self {
             id: disk.id(),
             assignment,

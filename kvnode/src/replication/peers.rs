@@ -94,7 +94,7 @@ impl Peers {
 
     /// The IDs of the desired voters. An unreachable host yields `None`, because its replica may
     /// have been replaced by one with a new ID.
-    pub(super) fn desired(&self, own: ReplicaId) -> Vec<Option<ReplicaId>> {
+    pub(super) fn desired_voter_ids(&self, own: ReplicaId) -> Vec<Option<ReplicaId>> {
         let id = |host: &String| match *host == self.links.assignment.host {
             true => Some(own),
             false => Some(self.by_host.get(host)?.connected.as_ref()?.id),

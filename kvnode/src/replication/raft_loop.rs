@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use consensus::{
     Entry, HealthIssue, Message, MessageType, Proposals, Replica, ReplicaId, StartError, TICK,
-    TransferReason, is_spare, transfer_reason, transfer_target,
+    TransferReason, may_discard_data, transfer_reason, transfer_target,
 };
 use engine::OnCommit;
 use shell::clock::since_boot;
@@ -132,11 +132,11 @@ impl RaftLoop {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         membership.mark_changed();
         while self.role != Role::Stopped {
-            let due = self.replica.next_due();
-            let is_due =
-                async { sleep(due.unwrap_or_default().saturating_sub(since_boot())).await };
+            let send_at = self.replica.next_send_time();
+            let send_timer =
+                async { sleep(send_at.unwrap_or_default().saturating_sub(since_boot())).await };
             tokio::select! {
-                () = is_due, if due.is_some() => self.send(Vec::new()),
+                () = send_timer, if send_at.is_some() => self.send(Vec::new()),
                 Some(event) = self.events.recv() => self.handle_event(event)?,
                 Some(Proposal { entry, done }) = self.proposals.recv() => {
                     self.pending.push(self.replica.propose(entry), done);
@@ -156,7 +156,7 @@ impl RaftLoop {
             }
             self.replica.tick(since_boot());
             self.write().await?;
-            self.advance()?;
+            self.advance_role()?;
         }
         let is_clean_shutdown = self.shutdown.stop.is_cancelled() && !self.may_have_lost_entries;
         if is_clean_shutdown { self.replica.log().close() } else { Ok(()) }
@@ -206,13 +206,13 @@ impl RaftLoop {
         Ok(())
     }
 
-    fn allows(&self, message: &Message) -> bool {
+    fn vote_guard_allows(&self, message: &Message) -> bool {
         !self.may_have_lost_entries
             || self.peers.vote_guard(self.replica.id(), self.replica.members()).allows(message)
     }
 
     fn receive(&mut self, message: Message) -> io::Result<()> {
-        if !self.allows(&message) {
+        if !self.vote_guard_allows(&message) {
             return Ok(());
         }
         if message.msg_type == MessageType::MsgTimeoutNow {
@@ -248,7 +248,7 @@ impl RaftLoop {
             self.maintain_storage()?;
         }
         if self.n_ticks.is_multiple_of(AUDIT_TICKS) {
-            let audit = self.replica.log().audit();
+            let audit = self.replica.log().next_audit_entry();
             self.replica.propose(audit);
         }
         self.run_leader_duties();
@@ -294,7 +294,7 @@ impl RaftLoop {
                 self.shutdown.drain.cancel();
             }
             None => {
-                let desired = self.peers.desired(own);
+                let desired = self.peers.desired_voter_ids(own);
                 // The leader remains a member until a desired replica can take over.
                 let known: Vec<_> = desired.iter().flatten().copied().chain([own]).collect();
                 if desired.is_empty() || desired.contains(&None) {
@@ -322,13 +322,13 @@ impl RaftLoop {
         // Revoke the lease before the target can start its election.
         self.engine.lease.renew(None, None);
         self.replica.transfer_leadership(next);
-        let should_wipe =
-            reason == TransferReason::Unhealthy(HealthIssue::Unreadable) && is_spare(&others);
+        let should_wipe = reason == TransferReason::Unhealthy(HealthIssue::Unreadable)
+            && may_discard_data(&others);
         self.role = Role::Transferring { next, reason, should_wipe, until: now + TRANSFER_TIMEOUT };
     }
 
     /// Renews the lease and makes any role transition that is due.
-    fn advance(&mut self) -> io::Result<()> {
+    fn advance_role(&mut self) -> io::Result<()> {
         let (now, is_leader) = (since_boot(), self.replica.is_leader());
         // Stay until the transfer completes, as the new leader may need this replica's vote and
         // acknowledgements: during a replacement the group has four voters and a quorum of three.
@@ -429,7 +429,7 @@ impl RaftLoop {
 
     fn send(&mut self, messages: Vec<Message>) {
         let messages = self.replica.pace(messages, since_boot());
-        for message in messages.into_iter().filter(|message| self.allows(message)) {
+        for message in messages.into_iter().filter(|message| self.vote_guard_allows(message)) {
             match (self.peers.get(message.to), message.msg_type) {
                 (Some(connected), MessageType::MsgSnapshot) => {
                     let (links, engine, api) =

@@ -62,7 +62,7 @@ impl SnapshotSender {
         let (mut n_sent, mut n_unacked, n_bytes) = (0, 0, checkpoint.n_bytes.max(1));
         loop {
             let (files, mut started, load) =
-                (self.links.files.clone(), Instant::now(), self.load());
+                (self.links.files.clone(), Instant::now(), self.activity_counters());
             let chunk;
             (chunk, checkpoint) =
                 blocking::run(move || (files.read(&mut checkpoint), checkpoint)).await?;
@@ -92,7 +92,7 @@ impl SnapshotSender {
                     replica,
                     (n_sent * 100 / n_bytes).min(100) as u8,
                 ));
-                let pause = pause(started.elapsed(), self.load() != load);
+                let pause = pause(started.elapsed(), self.activity_counters() != load);
                 if !pause.is_zero() {
                     sleep(pause).await;
                 }
@@ -125,7 +125,7 @@ impl SnapshotSender {
     }
 
     /// Counters that change with every read and commit, to detect client activity.
-    fn load(&self) -> (u64, u64) {
+    fn activity_counters(&self) -> (u64, u64) {
         (self.engine.reads.count(), self.api.metrics.entries.get())
     }
 }

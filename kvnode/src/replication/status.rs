@@ -33,7 +33,7 @@ impl Status {
         replica: &mut Replica<ReplicaStorage>,
         peers: &Peers,
         is_serving: bool,
-        health_issue: Option<String>,
+        error_message: Option<String>,
         now: Duration,
     ) {
         self.record_leader(api, replica, peers);
@@ -58,7 +58,7 @@ impl Status {
                 leaderless_since_ms: self.leaderless_since_ms,
                 has_data: !replica.log().is_empty(),
                 voters: replica.voters(),
-                error: health_issue,
+                error: error_message,
                 followers: followers.iter().filter_map(follower_state).collect(),
             };
             let is_new = state != *known;

@@ -26,7 +26,7 @@ use super::walk::walk;
 use crate::executor::{CommandOutcome, Hold, PublishedView};
 
 /// Minimum buffer space reserved for a read.
-const READ_BYTES: usize = 16 << 10;
+const MIN_READ_BYTES: usize = 16 << 10;
 /// Maximum buffer space reserved at once for a large value.
 const MAX_READ_BYTES: usize = 1 << 20;
 /// Maximum number of commands that a connection runs before it yields.
@@ -47,16 +47,16 @@ pub(super) struct Connection {
     decoder: CommandDecoder,
     input: BytesMut,
     /// Input received while replies are unread. Many clients write a whole pipeline before reading.
-    ahead: ReadAhead,
+    read_ahead: ReadAhead,
     output: Output,
     memory: Share,
     /// The newest batch whose replies may be sent.
     released: watch::Receiver<BatchNo>,
     /// Until this batch is durable, `released` tracks durable batches instead.
-    syncing: Option<BatchNo>,
+    awaited_durable_batch: Option<BatchNo>,
     view: watch::Receiver<PublishedView>,
-    /// Marked as seen before each command; see [`DataThread::wait`].
-    changed: watch::Receiver<()>,
+    /// Marked as seen before each command; see [`DataThread::wait_for_retry`].
+    retry_rx: watch::Receiver<()>,
     /// A command that cannot run yet. Later commands wait behind it.
     held: Option<Held>,
     /// No more commands are read, because the client has finished or violated the protocol.
@@ -85,12 +85,12 @@ impl Connection {
         Self {
             decoder: CommandDecoder::new(limits(&thread, &session)),
             released: thread.released.clone(),
-            syncing: None,
+            awaited_durable_batch: None,
             input: BytesMut::new(),
-            ahead: ReadAhead::default(),
+            read_ahead: ReadAhead::default(),
             output: Output::default(),
             memory: thread.memory.share(),
-            changed: thread.changed.subscribe(),
+            retry_rx: thread.retry_tx.subscribe(),
             held: None,
             is_closing: false,
             is_draining: false,
@@ -107,15 +107,15 @@ impl Connection {
         let token = self.thread.drain.clone();
         let draining = token.signaled();
         tokio::pin!(draining);
-        let mut last_read = Instant::now();
+        let mut input_deadline = Instant::now();
         loop {
             if !self.is_draining && self.thread.drain.is_draining() {
                 self.start_drain();
-                last_read = Instant::now() + self.thread.config.last_commands_wait();
+                input_deadline = Instant::now() + self.thread.config.last_commands_wait();
             }
             let turn = self.run_commands().await;
             self.write_ready().await?;
-            let is_room_again = matches!(turn, Turn::Full) && self.has_room();
+            let is_room_again = matches!(turn, Turn::Full) && self.has_output_room();
             if matches!(turn, Turn::Yield) || is_room_again {
                 tokio::task::yield_now().await;
                 continue;
@@ -141,29 +141,29 @@ impl Connection {
                 Ok(read_by) => read_by,
                 Err(excess) => return Ok(Some(excess)),
             };
-            let input = match self.has_room() {
+            let input = match self.has_output_room() {
                 _ if !wants_input => &mut self.input,
                 true => reserve_input(&self.decoder, &mut self.input),
-                false => self.ahead.write_buffer(),
+                false => self.read_ahead.write_buffer(),
             };
             tokio::select! {
                 biased;
                 changed = self.released.changed(), if is_gated => {
                     changed.map_err(io::Error::other)?;
                 }
-                n_read = exchange(&mut self.stream, input, wants_input, &mut self.output, released),
+                n_read = write_or_read(&mut self.stream, input, wants_input, &mut self.output, released),
                     if wants_input || has_ready => {
                     match n_read {
                         Ok(n_read) => n_read.into_iter().for_each(|n_bytes| self.on_read(n_bytes)),
                         Err(error) => self.handle_write_error(error)?,
                     }
                 }
-                () = wait_held(&self.thread, self.held.as_ref(), &mut self.changed),
+                () = wait_held(&self.thread, self.held.as_ref(), &mut self.retry_rx),
                     if self.held.is_some() => self.retry_held().await,
                 () = &mut draining, if !self.is_draining => {}
                 () = self.memory.evicted() => {}
-                () = reached(read_by) => {}
-                () = async { sleep_until(last_read).await },
+                () = sleep_until_or_forever(read_by) => {}
+                () = async { sleep_until(input_deadline).await },
                     if self.is_draining && !self.is_closing => {
                     self.is_closing = true;
                 }
@@ -199,7 +199,7 @@ impl Connection {
         !self.session.is_router
             && self.held.is_none()
             && self.output.is_empty()
-            && self.ahead.is_empty()
+            && self.read_ahead.is_empty()
             && self.decoder.is_between_commands(&self.input)
     }
 
@@ -209,29 +209,35 @@ impl Connection {
     }
 
     /// Whether to read more input, either to run it or, while replies are unread, to buffer it.
-    fn wants_input(&self, is_unread: bool) -> bool {
-        let has_room = self.has_room() || (is_unread && self.has_room_ahead());
-        !self.is_closing && self.held.is_none() && has_room
+    fn wants_input(&self, has_unread_replies: bool) -> bool {
+        let has_output_room =
+            self.has_output_room() || (has_unread_replies && self.has_read_ahead_room());
+        !self.is_closing && self.held.is_none() && has_output_room
     }
 
-    fn has_room(&self) -> bool {
+    fn has_output_room(&self) -> bool {
         self.output.len() < self.thread.config.output_bytes_pause
     }
 
-    fn has_room_ahead(&self) -> bool {
-        self.ahead.len() < self.thread.config.ahead_bytes_max
+    fn has_read_ahead_room(&self) -> bool {
+        self.read_ahead.len() < self.thread.config.ahead_bytes_max
     }
 
     /// Reports the connection's memory usage to the shared budget. Returns the deadline by which
     /// the client must read some replies, if there is one.
-    async fn report_memory(&mut self, is_unread: bool) -> Result<Option<Instant>, EvictionReason> {
+    async fn report_memory(
+        &mut self,
+        has_unread_replies: bool,
+    ) -> Result<Option<Instant>, EvictionReason> {
         let held_bytes = self.held.as_ref().map_or(0, |held| held.command.raw().len());
-        let command_bytes =
-            self.input.len() + self.ahead.len() + held_bytes + self.session.client.queued_bytes();
+        let command_bytes = self.input.len()
+            + self.read_ahead.len()
+            + held_bytes
+            + self.session.client.queued_bytes();
         let usage = MemoryUsage {
             bytes: command_bytes + self.output.len(),
-            unread_bytes: if is_unread { self.output.len() } else { 0 },
-            must_read: is_unread && !self.has_room() && !self.has_room_ahead(),
+            unread_bytes: if has_unread_replies { self.output.len() } else { 0 },
+            must_read: has_unread_replies && !self.has_output_room() && !self.has_read_ahead_room(),
         };
         let memory = &mut self.memory;
         poll_fn(|cx| Poll::Ready(memory.update(usage, Instant::now, cx.waker()))).await
@@ -248,13 +254,13 @@ impl Connection {
 
     fn on_read(&mut self, n_bytes: usize) {
         self.is_closing |= n_bytes == 0;
-        self.session.arrived.set(None);
+        self.session.arrived_by.set(None);
     }
 
     /// The newest batch whose replies may be sent.
     fn released(&mut self) -> BatchNo {
         let released = *self.released.borrow_and_update();
-        if self.syncing.take_if(|batch| *batch <= released).is_none() {
+        if self.awaited_durable_batch.take_if(|batch| *batch <= released).is_none() {
             return released;
         }
         self.released = self.thread.released.clone();
@@ -296,15 +302,15 @@ impl Connection {
             if self.held.is_some() {
                 return Turn::Done;
             }
-            if !self.has_room() {
+            if !self.has_output_room() {
                 return Turn::Full;
             }
             let command = match self.decoder.decode(&mut self.input) {
-                Ok(None) if self.ahead.refill(&mut self.input) => continue,
+                Ok(None) if self.read_ahead.refill(&mut self.input) => continue,
                 Ok(None) => return Turn::Done,
                 Ok(Some(Decoded::Command(command))) => command,
                 Ok(Some(Decoded::Rejected(refusal))) => {
-                    self.session.client.refuse_command();
+                    self.session.client.reject_command();
                     self.output.push(0, 0, |out| refusal.encode(out));
                     continue;
                 }
@@ -326,7 +332,7 @@ impl Connection {
             let outcome = self.execute(&command);
             self.handle_outcome(outcome, command, None).await;
             let checks_time = index.is_multiple_of(COMMANDS_PER_TIME_CHECK)
-                || self.thread.executor.borrow().was_long();
+                || self.thread.executor.borrow().may_have_been_slow();
             if checks_time && started.elapsed() > MAX_TURN_TIME {
                 break;
             }
@@ -336,11 +342,11 @@ impl Connection {
 
     fn discard_input(&mut self) {
         self.input.clear();
-        self.ahead = ReadAhead::default();
+        self.read_ahead = ReadAhead::default();
     }
 
     fn execute(&mut self, command: &Command) -> CommandOutcome {
-        self.changed.mark_unchanged();
+        self.retry_rx.mark_unchanged();
         let was_locked = self.session.is_locked();
         let thread = &self.thread;
         let mut executor = thread.executor.borrow_mut();
@@ -365,7 +371,7 @@ impl Connection {
             CommandOutcome::ReplyWhenDurable(reply, batch) => {
                 self.push_reply_when_durable(&reply, batch);
                 // The command may have unlocked a key that others wait for.
-                self.thread.changed.send_replace(());
+                self.thread.retry_tx.send_replace(());
             }
             CommandOutcome::Close(reply) => {
                 self.push_reply(&reply, 0);
@@ -384,12 +390,12 @@ impl Connection {
                 });
                 self.held = Some(Held { command, hold, deadline });
             }
-            CommandOutcome::Walk(id) => {
+            CommandOutcome::RunInChunks(id) => {
                 let thread = Rc::clone(&self.thread);
                 let (reply, batch) = walk(&thread, &mut self.session, id, &command).await;
                 self.push_reply(&reply, batch);
             }
-            CommandOutcome::Watch(number) => self.reply_with_view(number).await,
+            CommandOutcome::WatchView(number) => self.reply_with_view(number).await,
         }
     }
 
@@ -398,7 +404,7 @@ impl Connection {
             self.thread.metrics.errors.inc();
         }
         let protocol = self.session.protocol();
-        let released = self.thread.executor.borrow().released();
+        let released = self.thread.executor.borrow().released_batch();
         self.output.push(batch, released, |out| reply.encode(out, protocol));
     }
 
@@ -407,7 +413,7 @@ impl Connection {
         let Some(durable) = durable else { return self.push_reply(reply, batch) };
         let (protocol, synced) = (self.session.protocol(), *durable.borrow());
         self.output.push(batch, synced, |out| reply.encode(out, protocol));
-        (self.released, self.syncing) = (durable, Some(batch));
+        (self.released, self.awaited_durable_batch) = (durable, Some(batch));
     }
 
     /// Retries the held command, or fails it if its deadline has passed.
@@ -440,7 +446,7 @@ const fn is_cancelled_by_drain(hold: &Hold) -> bool {
 
 fn reserve_input<'a>(decoder: &CommandDecoder, input: &'a mut BytesMut) -> &'a mut BytesMut {
     let missing = decoder.missing_bytes(input).min(MAX_READ_BYTES);
-    input.reserve(missing.max(READ_BYTES));
+    input.reserve(missing.max(MIN_READ_BYTES));
     input
 }
 
@@ -452,7 +458,7 @@ fn limits(thread: &DataThread, session: &Session) -> resp::Limits {
 
 /// Writes replies and returns `None`, or reads and returns the byte count. After a short read, the
 /// runtime treats the socket as empty, which saves a system call.
-async fn exchange(
+async fn write_or_read(
     stream: &mut Stream,
     input: &mut BytesMut,
     wants_input: bool,
@@ -486,7 +492,7 @@ fn write(
 }
 
 /// Sleeps until `instant`, or forever if it is `None`.
-async fn reached(instant: Option<Instant>) {
+async fn sleep_until_or_forever(instant: Option<Instant>) {
     match instant {
         Some(instant) => sleep_until(instant).await,
         None => std::future::pending().await,
@@ -495,6 +501,6 @@ async fn reached(instant: Option<Instant>) {
 
 async fn wait_held(thread: &DataThread, held: Option<&Held>, changed: &mut watch::Receiver<()>) {
     if let Some(Held { hold, deadline, .. }) = held {
-        thread.wait(hold, changed, *deadline).await;
+        thread.wait_for_retry(hold, changed, *deadline).await;
     }
 }

@@ -13,7 +13,7 @@ use store::{BatchNo, BlockingLimit, Durability};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::lone_writer::LoneWriter;
+use super::lone_writer::InlineFsyncPolicy;
 use crate::config::Config;
 use crate::executor::{Executor, Hold};
 use crate::metrics::Metrics;
@@ -30,9 +30,9 @@ pub(super) struct DataThread {
     /// The newest batch whose replies may be sent.
     pub(super) released: watch::Receiver<BatchNo>,
     /// Notified whenever held commands (those that could not run yet) should be retried.
-    pub(super) changed: watch::Sender<()>,
-    to_seal: Notify,
-    is_sealing: Cell<bool>,
+    pub(super) retry_tx: watch::Sender<()>,
+    seal_requested: Notify,
+    is_seal_scheduled: Cell<bool>,
     started: Instant,
 }
 
@@ -46,40 +46,40 @@ impl DataThread {
         let released = executor.released_watch();
         Self {
             executor: RefCell::new(executor),
-            max_connections: open_files::at_most(config.clients_max, Purpose::Clients),
+            max_connections: open_files::cap_to_quota(config.clients_max, Purpose::Clients),
             metrics,
             memory: Budget::new(config.clients_bytes_max, config.unread_wait),
             config,
             drain,
             released,
-            changed: watch::Sender::new(()),
-            to_seal: Notify::new(),
-            is_sealing: Cell::new(false),
+            retry_tx: watch::Sender::new(()),
+            seal_requested: Notify::new(),
+            is_seal_scheduled: Cell::new(false),
             started: Instant::now(),
         }
     }
 
     /// Wakes the sealing task. Connections that are ready run first, so their writes share a batch.
     pub(super) fn seal_soon(&self) {
-        if !self.is_sealing.replace(true) {
-            self.to_seal.notify_one();
+        if !self.is_seal_scheduled.replace(true) {
+            self.seal_requested.notify_one();
         }
     }
 
     /// Seals a batch whenever `seal_soon` requests it, and measures commit latency. Runs until it
     /// is dropped or the store closes.
-    pub(super) async fn seal_each_tick(&self, mut lone_writer: Option<LoneWriter>) {
+    pub(super) async fn run_sealer(&self, mut lone_writer: Option<InlineFsyncPolicy>) {
         let mut released = self.released.clone();
         let mut sealed: VecDeque<(BatchNo, Instant)> = VecDeque::new();
         loop {
             tokio::select! {
-                () = self.to_seal.notified() => {
-                    self.is_sealing.set(false);
+                () = self.seal_requested.notified() => {
+                    self.is_seal_scheduled.set(false);
                     let now = Instant::now();
-                    let patience = lone_writer.as_mut().map_or(BlockingLimit::None, |lone_writer| {
-                        lone_writer.patience(self.metrics.total_non_writes(), sealed.len())
+                    let blocking_limit = lone_writer.as_mut().map_or(BlockingLimit::None, |lone_writer| {
+                        lone_writer.blocking_limit(self.metrics.total_non_writes(), sealed.len())
                     });
-                    if let Some(batch) = self.executor.borrow_mut().seal(patience) {
+                    if let Some(batch) = self.executor.borrow_mut().seal(blocking_limit) {
                         self.metrics.batches.inc();
                         sealed.push_back((batch, now));
                     }
@@ -104,16 +104,16 @@ impl DataThread {
 
     /// Waits until a held command can be retried, or until the deadline. `changed` must have been
     /// marked as seen before the command ran, so that no change is missed.
-    pub(super) async fn wait(
+    pub(super) async fn wait_for_retry(
         &self,
         hold: &Hold,
         changed: &mut watch::Receiver<()>,
         deadline: Instant,
     ) {
-        let is_over = async {
+        let hold_cleared = async {
             match hold {
                 Hold::RangeTable(_) => std::future::pending().await,
-                Hold::Capture(queue) => {
+                Hold::CaptureFull(queue) => {
                     let drained = queue.drained();
                     if queue.over_limit() {
                         drained.await;
@@ -131,7 +131,7 @@ impl DataThread {
             }
         };
         tokio::select! {
-            () = is_over => {}
+            () = hold_cleared => {}
             _ = changed.changed() => {}
             () = tokio::time::sleep_until(deadline) => {}
         }

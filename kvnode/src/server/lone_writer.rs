@@ -17,17 +17,23 @@ const MAX_INLINE_COMMIT_TIME: Duration = Duration::from_millis(1);
 
 /// Tracks the current streak of fast, uncontended batches.
 #[derive(Debug, Default)]
-pub(super) struct LoneWriter {
-    n_others: u64,
+pub(super) struct InlineFsyncPolicy {
+    n_non_writes: u64,
     streak: u16,
 }
 
-impl LoneWriter {
-    /// Decides how to commit the next batch. `n_others` is the running total of non-write commands,
+impl InlineFsyncPolicy {
+    /// Decides how to commit the next batch. `n_non_writes` is the running total of non-write commands,
     /// and `n_unreleased` is the number of earlier batches that are still being committed.
-    pub(super) fn patience(&mut self, n_others: u64, n_unreleased: usize) -> BlockingLimit {
+    pub(super) fn blocking_limit(
+        &mut self,
+        n_non_writes: u64,
+        n_unreleased: usize,
+    ) -> BlockingLimit {
         // Any other command since the last batch, or a batch in flight, means contention.
-        if std::mem::replace(&mut self.n_others, n_others) != n_others || n_unreleased > 0 {
+        if std::mem::replace(&mut self.n_non_writes, n_non_writes) != n_non_writes
+            || n_unreleased > 0
+        {
             self.streak = 0;
         }
         if self.streak >= MIN_STREAK { BlockingLimit::OneFsync } else { BlockingLimit::None }
@@ -48,13 +54,13 @@ mod tests {
     type Batch = (u64, usize, Duration);
     const UNCONTENDED: Batch = (0, 0, MAX_INLINE_COMMIT_TIME);
 
-    fn n_own_fsyncs(batches: &[Batch]) -> usize {
-        let (mut writer, mut n_others) = (LoneWriter::default(), 0);
+    fn n_inline_fsyncs(batches: &[Batch]) -> usize {
+        let (mut writer, mut n_non_writes) = (InlineFsyncPolicy::default(), 0);
         let own = batches.iter().filter(|(n_reads, n_unreleased, latency)| {
-            n_others += n_reads;
-            let patience = writer.patience(n_others, *n_unreleased);
+            n_non_writes += n_reads;
+            let blocking_limit = writer.blocking_limit(n_non_writes, *n_unreleased);
             writer.record_commit(*latency);
-            patience == BlockingLimit::OneFsync
+            blocking_limit == BlockingLimit::OneFsync
         });
         own.count()
     }
@@ -62,7 +68,7 @@ mod tests {
     #[test]
     fn a_read_another_writer_or_a_slow_fsync_ends_a_streak() {
         let streak = vec![UNCONTENDED; MIN_STREAK.into()];
-        let around = |batch| n_own_fsyncs(&[&streak[..], &[batch], &streak[1..]].concat());
+        let around = |batch| n_inline_fsyncs(&[&streak[..], &[batch], &streak[1..]].concat());
         assert_eq!(around(UNCONTENDED), streak.len());
         assert_eq!(around((1, 0, MAX_INLINE_COMMIT_TIME)), 0);
         assert_eq!(around((0, 1, MAX_INLINE_COMMIT_TIME)), 0);
@@ -72,7 +78,7 @@ mod tests {
     #[test]
     fn a_streak_restarts_periodically() {
         let (min, max) = (usize::from(MIN_STREAK), usize::from(MAX_STREAK));
-        assert_eq!(n_own_fsyncs(&vec![UNCONTENDED; max + min]), max - min);
-        assert_eq!(n_own_fsyncs(&vec![UNCONTENDED; 3 * max]), 3 * (max - min));
+        assert_eq!(n_inline_fsyncs(&vec![UNCONTENDED; max + min]), max - min);
+        assert_eq!(n_inline_fsyncs(&vec![UNCONTENDED; 3 * max]), 3 * (max - min));
     }
 }

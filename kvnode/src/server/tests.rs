@@ -25,7 +25,7 @@ use tokio::task::{JoinHandle, LocalSet};
 
 use crate::app::{self, Listeners, Parts};
 use crate::config::{Addresses, Config};
-use crate::control::{self, Opened};
+use crate::control::{self, OpenedVolume};
 use crate::executor::{Admission, ControlRequest, ControlSender, RangeTable};
 use crate::metrics::Metrics;
 use crate::ownership::RingSource;
@@ -40,7 +40,7 @@ struct Harness {
     server: JoinHandle<std::io::Result<()>>,
     /// The handshake command that a router sends to this shard.
     hello: String,
-    _opened: Opened,
+    _opened: OpenedVolume,
     _dir: TempDir,
 }
 
@@ -99,7 +99,7 @@ impl Harness {
             engine,
             requests: control.requests,
             drain,
-            metrics: control.clients,
+            metrics: control.client_metrics,
             server: tokio::task::spawn_local(data.serve()),
             hello: format!("RINGKV.HELLO 1 ROUTER {} {incarnation}", config.cluster),
             _opened: opened,
@@ -223,7 +223,7 @@ fn text_of(reply: Option<Value>) -> String {
 fn serving() -> RangeTable {
     let mut range_table = RangeTable::waiting("");
     range_table.admission = Admission::Admitted;
-    range_table.ranges.insert(RingRange::FULL, shard_api::Claim { epoch: 1, frozen: false });
+    range_table.ranges.insert(RingRange::FULL, shard_api::RangeClaim { epoch: 1, frozen: false });
     range_table
 }
 
@@ -235,7 +235,7 @@ fn range_of(key: &str) -> RingRange {
 
 fn frozen(key: &str) -> RangeTable {
     let mut range_table = serving();
-    range_table.ranges.insert(range_of(key), shard_api::Claim { epoch: 1, frozen: true });
+    range_table.ranges.insert(range_of(key), shard_api::RangeClaim { epoch: 1, frozen: true });
     range_table
 }
 

@@ -26,8 +26,8 @@ pub(super) async fn walk(
     command: &Command,
 ) -> (Reply, BatchNo) {
     let deadline = Instant::now() + thread.config.hold_wait;
-    let changed = thread.changed.subscribe();
-    let mut walker = Walker { thread, session, changed, deadline, depends_on: 0 };
+    let retry_rx = thread.retry_tx.subscribe();
+    let mut walker = Walker { thread, session, retry_rx, deadline, depends_on: 0 };
     let outcome = match id {
         Id::DbSize => walker.dbsize().await,
         Id::FlushAll => walker.flush(command, true).await,
@@ -44,7 +44,7 @@ struct Walker<'a> {
     thread: &'a DataThread,
     session: &'a mut Session,
     /// Marked as seen before each chunk; see [`DataThread::wait`].
-    changed: watch::Receiver<()>,
+    retry_rx: watch::Receiver<()>,
     deadline: Instant,
     depends_on: BatchNo,
 }
@@ -133,7 +133,7 @@ impl Walker<'_> {
     ) -> Result<Option<ChunkResult>, Reply> {
         loop {
             let Some(from) = *at else { return Ok(None) };
-            self.changed.mark_unchanged();
+            self.retry_rx.mark_unchanged();
             let (outcome, range) = {
                 let mut executor = self.thread.executor.borrow_mut();
                 let range = match owned_from(executor.range_table(), from) {
@@ -177,7 +177,7 @@ impl Walker<'_> {
     async fn wait(&mut self, hold: &Hold) -> Result<(), Reply> {
         let drain = self.thread.drain.clone();
         tokio::select! {
-            () = self.thread.wait(hold, &mut self.changed, self.deadline) => {}
+            () = self.thread.wait_for_retry(hold, &mut self.retry_rx, self.deadline) => {}
             () = drain.signaled() => return Err(Reply::Error(STOPPING.into())),
         }
         if Instant::now() < self.deadline {

@@ -355,11 +355,11 @@ impl Cluster {
         for due in self.moves() {
             self.start_handoff(&due.source, &due.target, &due.ranges);
         }
-        self.wait_until_quiet();
+        self.wait_for_handoffs();
         assert_eq!(self.moves(), Vec::new());
     }
 
-    pub(crate) fn wait_until_quiet(&self) {
+    pub(crate) fn wait_for_handoffs(&self) {
         for name in self.shards.keys() {
             self.wait_for(name, |state| state.handoffs.iter().all(|handoff| handoff.finished));
         }
@@ -402,10 +402,10 @@ impl Cluster {
         stream.write_all(format!("{head}\r\n{rest}").as_bytes()).unwrap();
         // The server may reject a long body without reading all of it.
         let _ = stream.write_all(body);
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer);
-        let answer = String::from_utf8(answer).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response);
+        let response = String::from_utf8(response).unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         (head.to_owned(), body.to_owned())
     }
 

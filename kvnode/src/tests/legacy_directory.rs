@@ -8,7 +8,7 @@ use handoff::ClusterId;
 use store::{Durability, RecordKey, StoreConfig};
 
 use crate::config::Config;
-use crate::control::Opened;
+use crate::control::OpenedVolume;
 use crate::unreplicated;
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/fixtures/server_of_format_5");
@@ -27,7 +27,7 @@ fn format_5_directory_is_migrated_without_loss() {
         StoreConfig { disk_reserve_bytes: 0, ..StoreConfig::small(Durability::EverySec) };
     let mut highest = LAST_VERSION;
     for _start in 0..3 {
-        let Opened { store, clock, decisions, .. } = unreplicated::open(&config).unwrap();
+        let OpenedVolume { store, clock, decisions, .. } = unreplicated::open(&config).unwrap();
         assert_eq!((decisions.term(), decisions.shard().incarnation.0), (8, INCARNATION));
         for n in 0..30 {
             let record = store.get(&RecordKey::new(format!("key:{n}").as_bytes())).unwrap();

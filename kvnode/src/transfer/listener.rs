@@ -20,7 +20,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Accepts connections until shutdown.
 pub(crate) async fn listen(context: Arc<Context>, listener: TcpListener) {
-    let max_connections = open_files::at_most(MAX_CONNECTIONS, Purpose::Handoffs);
+    let max_connections = open_files::cap_to_quota(MAX_CONNECTIONS, Purpose::Handoffs);
     let mut listener = BoundedListener::new(listener, "peer", max_connections);
     let drain = context.drain.clone();
     loop {
@@ -56,7 +56,7 @@ async fn handle_connection(context: &Context, stream: TcpStream) -> Result<(), L
         let _ = driver.send((link, hello));
         return Ok(());
     }
-    let (terms, event) = (terms_of(&hello), event_of(hello.standing));
+    let (terms, event) = (terms_of(&hello), event_of(hello.status));
     let (id, data) = (hello.id, TargetEventData::default());
     let message = |reply| Message::Target { id, terms, event, data, is_driver: false, reply };
     match context.ownership.request(message).await {
@@ -108,8 +108,8 @@ async fn read_handshake(
 }
 
 /// Maps the source's state in a hello frame to an event of the target's state machine.
-pub(super) const fn event_of(standing: SourceStatus) -> TargetEvent {
-    match standing {
+pub(super) const fn event_of(status: SourceStatus) -> TargetEvent {
+    match status {
         SourceStatus::Copying => TargetEvent::Hello,
         SourceStatus::Frozen => TargetEvent::Decide,
         SourceStatus::Given => TargetEvent::Given,

@@ -15,11 +15,11 @@ use super::wire::RECORD_OVERHEAD_BYTES;
 use crate::store_work;
 
 /// Maximum number of records examined per chunk, including skipped ones.
-const MAX_SEEN: usize = 8_192;
+const MAX_CHUNK_RECORDS: usize = 8_192;
 const READ_AHEAD: usize = 1;
 /// How long a store iterator is reused. Seeking costs about half as much as reading a chunk, but an
 /// open iterator pins old memtables and tables.
-const VIEW_AGE: Duration = Duration::from_millis(100);
+const MAX_VIEW_AGE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(crate) struct Chunk {
@@ -28,10 +28,10 @@ pub(crate) struct Chunk {
     /// The highest version in `records`.
     max_version: Version,
     /// Every record up to this point has been examined.
-    pub(crate) passed: Option<Point>,
+    pub(crate) scanned_up_to: Option<Point>,
     pub(crate) is_last: bool,
     /// CPU time spent reading the chunk.
-    pub(crate) reading: Duration,
+    pub(crate) read_time: Duration,
 }
 
 /// Starts a scan at `from`, which runs until it completes or the receiver is dropped. Versions up
@@ -41,13 +41,13 @@ pub(crate) fn start(
     store: Store,
     ranges: RangeSet,
     from: Cursor,
-    durable: Version,
+    durable_version: Version,
     chunk_bytes: usize,
 ) -> mpsc::Receiver<anyhow::Result<Chunk>> {
     let (chunks, receiver) = mpsc::channel(READ_AHEAD);
     let clock = SystemClock::new();
     let mut scan =
-        Scan { store, ranges, from, durable, chunk_bytes, clock, after: None, view: None };
+        Scan { store, ranges, from, durable_version, chunk_bytes, clock, after: None, view: None };
     tokio::spawn(async move {
         loop {
             let read = store_work::run(move || {
@@ -64,8 +64,8 @@ pub(crate) fn start(
                     return;
                 }
             };
-            let ends = chunk.is_last;
-            if chunks.send(Ok(chunk)).await.is_err() || ends {
+            let is_last = chunk.is_last;
+            if chunks.send(Ok(chunk)).await.is_err() || is_last {
                 return;
             }
         }
@@ -77,7 +77,7 @@ struct Scan {
     store: Store,
     ranges: RangeSet,
     from: Cursor,
-    durable: Version,
+    durable_version: Version,
     chunk_bytes: usize,
     clock: SystemClock,
     after: Option<RecordKey>,
@@ -89,7 +89,7 @@ struct Scan {
 /// the next stream's scan picks up.
 struct View {
     range: RingRange,
-    since: Duration,
+    opened_at: Duration,
     records: Box<dyn Iterator<Item = Result<(RecordKey, Bytes), StoreError>> + Send>,
 }
 
@@ -97,10 +97,10 @@ impl Scan {
     fn next_durable(&mut self) -> Result<Chunk, StoreError> {
         let before = thread_time();
         let mut chunk = self.next()?;
-        chunk.reading = thread_time().saturating_sub(before);
-        if chunk.max_version > self.durable {
+        chunk.read_time = thread_time().saturating_sub(before);
+        if chunk.max_version > self.durable_version {
             self.store.sync()?;
-            self.durable = chunk.max_version;
+            self.durable_version = chunk.max_version;
         }
         Ok(chunk)
     }
@@ -128,23 +128,23 @@ impl Scan {
                     chunk.max_version = chunk.max_version.max(head.version);
                 }
                 n_seen += 1;
-                let is_full = chunk.n_bytes >= self.chunk_bytes || n_seen >= MAX_SEEN;
+                let is_full = chunk.n_bytes >= self.chunk_bytes || n_seen >= MAX_CHUNK_RECORDS;
                 let last = is_full.then(|| key.clone());
                 if is_missing {
                     chunk.records.push((key, record));
                 }
                 if let Some(last) = last {
                     // Another key may have the same point.
-                    chunk.passed = last.point().previous();
+                    chunk.scanned_up_to = last.point().previous();
                     self.after = Some(last);
                     self.view = Some(view);
                     return Ok(chunk);
                 }
             }
-            chunk.passed = Some(range.last());
+            chunk.scanned_up_to = Some(range.last());
         }
         chunk.is_last = true;
-        chunk.passed = ranges.last_point();
+        chunk.scanned_up_to = ranges.last_point();
         Ok(chunk)
     }
 
@@ -152,10 +152,14 @@ impl Scan {
     fn view_of(&mut self, range: RingRange) -> View {
         let now = self.clock.monotonic();
         match self.view.take() {
-            Some(view) if view.range == range && now.saturating_sub(view.since) < VIEW_AGE => view,
+            Some(view)
+                if view.range == range && now.saturating_sub(view.opened_at) < MAX_VIEW_AGE =>
+            {
+                view
+            }
             _ => {
                 let records = Box::new(self.store.scan(range, self.after.as_ref()));
-                View { range, since: now, records }
+                View { range, opened_at: now, records }
             }
         }
     }

@@ -48,7 +48,7 @@ pub(crate) struct Driver {
     /// Set if the target must be asked to decide at the next opportunity.
     wants_decision: bool,
     /// Number of END frames sent.
-    attempt: u32,
+    n_end_frames: u32,
     /// Delay after the next failure.
     backoff: Duration,
 }
@@ -74,7 +74,7 @@ impl Driver {
             commands,
             frozen_batch: 0,
             wants_decision: false,
-            attempt: 0,
+            n_end_frames: 0,
             backoff: MIN_BACKOFF,
         }
     }
@@ -84,19 +84,19 @@ impl Driver {
         let (id, peer) = (self.id, self.terms.peer.name.clone());
         tracing::info!(%id, peer, state = ?self.state, "handoff source state");
         if self.state.is_open() {
-            self.estimate();
+            self.spawn_size_estimate();
         }
-        while !self.is_over() {
-            let Err(error) = self.session().await else { continue };
+        while !self.should_exit() {
+            let Err(error) = self.run_session().await else { continue };
             let text = error.to_string();
-            if self.progress.lock().fail(text.clone(), Instant::now()) {
+            if self.progress.lock().record_error(text.clone(), Instant::now()) {
                 tracing::warn!(%id, peer, error = text, "handoff failed; retrying");
             }
-            let longest = match self.state {
+            let max_backoff = match self.state {
                 SourceState::Frozen => MAX_FROZEN_BACKOFF,
                 _ => MAX_BACKOFF,
             };
-            let backoff = self.backoff.min(longest);
+            let backoff = self.backoff.min(max_backoff);
             self.backoff = backoff * 2;
             self.wait(backoff).await;
         }
@@ -105,7 +105,7 @@ impl Driver {
     }
 
     /// During shutdown the driver exits, unless it is frozen and must wait for the decision.
-    fn is_over(&self) -> bool {
+    fn should_exit(&self) -> bool {
         let stops = self.context.drain.is_draining() && self.state != SourceState::Frozen;
         self.state.is_finished() || stops
     }
@@ -117,7 +117,7 @@ impl Driver {
         peers.mark_unchanged();
         let drain = self.context.drain.clone();
         let mut delay = std::pin::pin!(sleep(backoff));
-        while !self.is_over() {
+        while !self.should_exit() {
             // Keep the queue empty, so that an unreachable target does not block writes.
             let queue = self.capture.as_mut().map(|capture| {
                 capture.discard();
@@ -144,18 +144,18 @@ impl Driver {
             DriverCommand::Cancel => SourceEvent::Cancel,
             DriverCommand::PeerDead => SourceEvent::TargetDead,
         };
-        let outcome = self.event(event).await?;
+        let outcome = self.handle_event(event).await?;
         self.wants_decision |= outcome.effects.contains(&SourceEffect::RequestDecision);
         Ok(outcome)
     }
 
     /// Applies an event to the state machine and waits until the result is durable and in effect.
-    async fn event(&mut self, event: SourceEvent) -> anyhow::Result<SourceOutcome> {
-        let outcome = self.record(event).await?;
+    async fn handle_event(&mut self, event: SourceEvent) -> anyhow::Result<SourceOutcome> {
+        let outcome = self.persist_event(event).await?;
         Ok(self.apply_outcome(event, outcome).await)
     }
 
-    async fn record(&self, event: SourceEvent) -> Result<SourceOutcome, ChangeError> {
+    async fn persist_event(&self, event: SourceEvent) -> Result<SourceOutcome, ChangeError> {
         let highest_version = self.context.clock.last_version();
         let data = SourceEventData { highest_version, moved: self.progress.lock().moved };
         let message = |reply| Message::Source { id: self.id, event, data, reply };
@@ -215,7 +215,7 @@ impl Driver {
     }
 
     fn hello(&self) -> ToTarget {
-        let standing = match self.state {
+        let status = match self.state {
             SourceState::Copying => SourceStatus::Copying,
             SourceState::Frozen => SourceStatus::Frozen,
             SourceState::Given | SourceState::GivenSettled => SourceStatus::Given,
@@ -228,12 +228,12 @@ impl Driver {
             target: self.terms.peer.clone(),
             ranges: self.terms.ranges.clone(),
             epoch: self.terms.epoch,
-            standing,
+            status,
         }))
     }
 
     /// Estimates in the background how much data there is to move.
-    fn estimate(&self) {
+    fn spawn_size_estimate(&self) {
         let (store, ranges) = (self.context.store.clone(), self.terms.ranges.clone());
         let now_ms = self.context.clock.expiry_now();
         let progress = Arc::clone(&self.progress);

@@ -70,7 +70,7 @@ impl Driver {
                     };
                     self.decide(event, TargetEventData::default()).await
                 }
-                Some((link, hello)) = connections.recv() => self.connect(link, &hello).await,
+                Some((link, hello)) = connections.recv() => self.accept_connection(link, &hello).await,
                 event = next_event(self.connection.as_mut()) => match event {
                     Event::Synced(synced) => self.confirm(synced).await,
                     Event::Frame(frame) => self.handle_frame(frame).await,
@@ -98,11 +98,11 @@ impl Driver {
     }
 
     /// Replaces the current connection. Nothing more is applied from the old one.
-    async fn connect(&mut self, link: Link, hello: &Hello) -> anyhow::Result<()> {
+    async fn accept_connection(&mut self, link: Link, hello: &Hello) -> anyhow::Result<()> {
         self.connection = Some(Connection::new(link, &self.terms.ranges));
         ensure!(terms_of(hello) == self.terms, "the hello frame's terms differ from the record");
         self.reload().await?;
-        self.decide(event_of(hello.standing), TargetEventData::default()).await
+        self.decide(event_of(hello.status), TargetEventData::default()).await
     }
 
     /// Syncs the store and reloads the handoff's progress from it.
@@ -117,7 +117,7 @@ impl Driver {
             None => Received::default(),
         };
         if let Some(connection) = &mut self.connection {
-            connection.claimed = self.received.cursor;
+            connection.source_cursor = self.received.cursor;
         }
         self.progress.lock().moved = self.received.moved;
         Ok(())
@@ -146,7 +146,7 @@ impl Driver {
         }
         let text = error.to_string();
         connection.link.send(ToSource::Failed(text.clone()).encode());
-        if self.progress.lock().fail(text.clone(), Instant::now()) {
+        if self.progress.lock().record_error(text.clone(), Instant::now()) {
             tracing::warn!(id = %self.id, error = text, "handoff stream aborted");
         }
     }

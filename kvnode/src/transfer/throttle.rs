@@ -94,15 +94,15 @@ impl Throttle {
     /// Waits until the next chunk may be sent.
     pub(crate) async fn ready(&self) {
         while !self.is_ready() {
-            tokio::time::sleep(self.owed().min(MAX_SCAN_PAUSE)).await;
+            tokio::time::sleep(self.remaining_delay().min(MAX_SCAN_PAUSE)).await;
         }
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        self.owed().is_zero()
+        self.remaining_delay().is_zero()
     }
 
-    fn owed(&self) -> Duration {
+    fn remaining_delay(&self) -> Duration {
         match self.rate() {
             None => self.scan_pauses.remaining(Instant::now()),
             Some(rate) => self.limit.owed(rate, Instant::now()),
@@ -154,11 +154,11 @@ mod tests {
         let (throttle, peers) = throttle();
         set_rate(&peers, Some(10_000));
         throttle.charge_captured(1_000_000);
-        assert_eq!(throttle.owed(), Duration::ZERO);
+        assert_eq!(throttle.remaining_delay(), Duration::ZERO);
         throttle.charge_scan(1_000, Duration::ZERO);
         throttle.charge_captured(600);
         throttle.charge_captured(1_000_000);
-        assert!(throttle.owed() <= 200 * MS, "{:?}", throttle.owed());
+        assert!(throttle.remaining_delay() <= 200 * MS, "{:?}", throttle.remaining_delay());
     }
 
     #[test]
@@ -186,16 +186,22 @@ mod tests {
     fn scan_pauses_only_under_client_load() {
         let (throttle, peers) = throttle();
         throttle.charge_scan(1_000, 10 * MS);
-        assert_eq!(throttle.owed(), Duration::ZERO);
+        assert_eq!(throttle.remaining_delay(), Duration::ZERO);
         throttle.account.lock().clients.is_busy = true;
         throttle.charge_scan(1_000, 10 * MS);
-        let owed = throttle.owed();
-        assert!(owed > 100 * MS && owed <= 10 * PAUSE_FACTOR * MS, "{owed:?}");
+        let remaining_delay = throttle.remaining_delay();
+        assert!(
+            remaining_delay > 100 * MS && remaining_delay <= 10 * PAUSE_FACTOR * MS,
+            "{remaining_delay:?}"
+        );
         assert_eq!(throttle.pause_after(Duration::from_secs(10)), MAX_SCAN_PAUSE);
         set_rate(&peers, Some(u64::MAX));
-        assert!(throttle.owed() <= MS, "a rate limit replaces the pauses");
+        assert!(throttle.remaining_delay() <= MS, "a rate limit replaces the pauses");
         throttle.charge_scan(1_000, 10 * MS);
         set_rate(&peers, None);
-        assert!(throttle.owed() <= owed, "no pauses accrue under a rate limit");
+        assert!(
+            throttle.remaining_delay() <= remaining_delay,
+            "no pauses accrue under a rate limit"
+        );
     }
 }

@@ -44,18 +44,19 @@ pub(super) async fn run(context: Arc<Context>, job: TrimJob) {
 }
 
 fn delete(context: &Context, job: &TrimJob) -> Result<TrimProgress, StoreError> {
-    let stops = || job.stop.load(Ordering::Acquire) || context.drain.is_draining();
+    let should_stop = || job.stop.load(Ordering::Acquire) || context.drain.is_draining();
     let records_per_second = context.limits.trim_records_per_second.max(1);
-    let (mut worked, mut n_before, mut resume_at) = (thread_time(), 0, Instant::now());
+    let (mut cpu_time_before, mut n_before, mut resume_at) = (thread_time(), 0, Instant::now());
     context.store.delete_ranges(&job.ranges, job.max_version, job.kind, |trimmed| {
-        let work = thread_time().saturating_sub(worked);
+        let work = thread_time().saturating_sub(cpu_time_before);
         let pause_until = Instant::now() + context.throttle.pause_after(work);
-        let us = (trimmed.n_records - n_before).saturating_mul(1_000_000) / records_per_second;
-        resume_at = pause_until.max(resume_at + Duration::from_micros(us));
-        while !stops() {
+        let min_delay_us =
+            (trimmed.n_records - n_before).saturating_mul(1_000_000) / records_per_second;
+        resume_at = pause_until.max(resume_at + Duration::from_micros(min_delay_us));
+        while !should_stop() {
             let pause = resume_at.saturating_duration_since(Instant::now());
             if pause.is_zero() {
-                (worked, n_before) = (thread_time(), trimmed.n_records);
+                (cpu_time_before, n_before) = (thread_time(), trimmed.n_records);
                 return true;
             }
             thread::sleep(pause.min(STOP_POLL_INTERVAL));

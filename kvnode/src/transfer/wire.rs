@@ -69,7 +69,8 @@ pub(crate) struct Hello {
     #[serde(rename = "arcs")]
     pub(crate) ranges: RangeSet,
     pub(crate) epoch: Epoch,
-    pub(crate) standing: SourceStatus,
+    #[serde(rename = "standing")]
+    pub(crate) status: SourceStatus,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

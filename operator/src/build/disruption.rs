@@ -25,9 +25,9 @@ pub(super) fn for_storage(
     if !observed.replication.groups.is_empty() {
         return for_replicated_storage(cluster, observed, n_pods);
     }
-    let (max_unavailable, unhealthy) =
+    let (max_unavailable, unhealthy_policy) =
         if observed.is_any_starting() { (0, "IfHealthyBudget") } else { (1, "AlwaysAllow") };
-    budget(cluster, Component::Storage, max_unavailable, unhealthy)
+    budget(cluster, Component::Storage, max_unavailable, unhealthy_policy)
 }
 
 /// With replication, allows one eviction at a time while all replicas are in sync. This holds even
@@ -101,12 +101,12 @@ fn budget(
     cluster: &ValidCluster,
     component: Component,
     max_unavailable: i32,
-    unhealthy: &str,
+    unhealthy_policy: &str,
 ) -> Manifest {
     let spec = json!({
         "maxUnavailable": max_unavailable,
         "selector": selector(cluster, component),
-        "unhealthyPodEvictionPolicy": unhealthy,
+        "unhealthyPodEvictionPolicy": unhealthy_policy,
     });
     with_spec(cluster, component, &spec)
 }

@@ -126,12 +126,12 @@ fn with_common_settings(
 /// volume's files at every start, which is slow when there are many.
 fn security_context(settings: &PodSettings) -> Value {
     // OpenShift rejects any fixed UID, so a user-supplied security context removes the default.
-    let user = settings.security_context.is_none().then_some(USER);
+    let default_uid = settings.security_context.is_none().then_some(USER);
     let restricted = json!({
         "runAsNonRoot": true,
-        "runAsUser": user,
-        "runAsGroup": user,
-        "fsGroup": user,
+        "runAsUser": default_uid,
+        "runAsGroup": default_uid,
+        "fsGroup": default_uid,
         "fsGroupChangePolicy": "OnRootMismatch",
         "seccompProfile": { "type": "RuntimeDefault" },
     });

@@ -61,7 +61,7 @@ fn a_rebalance_is_reported_even_if_it_finished_between_reconciles() {
         (&None, &four, &five, &[started, moved, next]),
         (&five, &four, &five, &[moved, next]),
     ] {
-        let events = of_ring(before.as_ref(), after.as_ref(), ended.as_ref()).into_iter();
+        let events = of_rebalance(before.as_ref(), after.as_ref(), ended.as_ref()).into_iter();
         let events: Vec<_> =
             events.map(|one| format!("{}: {}", one.reason, one.note.unwrap_or_default())).collect();
         assert_eq!(events, expected, "{before:?} {after:?} {ended:?}");

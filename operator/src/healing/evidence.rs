@@ -92,7 +92,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether a pod's volume can be used on this node.
-    fn can_follow(&self, pod_name: &str, (name, node): (&String, &ObservedNode)) -> bool {
+    fn can_volume_follow(&self, pod_name: &str, (name, node): (&String, &ObservedNode)) -> bool {
         let volume = self.observed.volumes.get(pod_name);
         volume.is_some_and(|volume| selects(volume.affinity.as_ref(), name, node))
     }
@@ -106,14 +106,15 @@ impl<'a> View<'a> {
             } else {
                 self.destinations(pod_name)
             };
-            let reachable = nodes.into_iter().filter(|node| self.can_follow(pod_name, *node));
+            let reachable =
+                nodes.into_iter().filter(|node| self.can_volume_follow(pod_name, *node));
             let places = reachable.filter_map(|(name, node)| match shares_node {
                 true => Some(name),
                 false => self.free_zone(node),
             });
             let mut places: Vec<String> = places.cloned().collect();
             places.retain(|place| {
-                !observed.replication.moved.contains(&(pod_name.to_owned(), place.clone()))
+                !observed.replication.tried_moves.contains(&(pod_name.to_owned(), place.clone()))
             });
             (!places.is_empty()).then_some((pod_name, places))
         })
@@ -139,8 +140,8 @@ impl<'a> View<'a> {
         chosen.into_iter().chain(colocated).find_map(|pod_name| {
             observed.volumes.get(pod_name)?;
             let untried = self.emptier_nodes(pod_name).into_iter().filter(|node| {
-                !self.can_follow(pod_name, *node)
-                    && !observed.replication.moved.iter().any(|(_, place)| place == node.0)
+                !self.can_volume_follow(pod_name, *node)
+                    && !observed.replication.tried_moves.iter().any(|(_, place)| place == node.0)
             });
             let nodes: Vec<String> = untried.map(|(name, _)| name.clone()).collect();
             (!nodes.is_empty()).then_some((pod_name, nodes))

@@ -46,11 +46,11 @@ impl Fixture {
             self.second += 1;
             let now = Duration::from_secs(self.second);
             let wall = Time(Timestamp::UNIX_EPOCH + now);
-            self.case.observed.replication.volumes =
+            self.case.observed.replication.volume_decisions =
                 self.case.view(|view| self.healer.observe(&view, &self.announced, now, &wall));
             self.announced = self.status().volume_replacements;
         }
-        match self.case.observed.replication.volumes.get("demo-1") {
+        match self.case.observed.replication.volume_decisions.get("demo-1") {
             None => "nothing".to_owned(),
             Some(VolumeDecision::Keep(_, why)) => format!("keep {why:?}"),
             Some(VolumeDecision::Schedule(_, time)) => format!("at {}", time.0.as_second()),
@@ -200,10 +200,10 @@ fn stale_infrastructure_is_no_evidence_and_restarts_the_timer() {
 #[test]
 fn attempted_moves_are_kept_while_nodes_cannot_be_read() {
     let mut fixture = colocated();
-    fixture.healer.moved.insert((pod_name(1), "spare".to_owned()));
+    fixture.healer.tried_moves.insert((pod_name(1), "spare".to_owned()));
     fixture.case.nodes().clear();
     fixture.run(1);
-    assert_eq!(fixture.healer.moved.len(), 1);
+    assert_eq!(fixture.healer.tried_moves.len(), 1);
 }
 
 #[test]
@@ -211,12 +211,12 @@ fn an_attempted_move_is_kept_until_its_pod_has_replicas_again() {
     for (is_vacated, n_kept) in [(true, 1), (false, 0)] {
         let mut fixture = Fixture { case: replicated_cluster(4), ..unreachable_pod() };
         fixture.case.add_node("spare");
-        fixture.healer.moved.insert((pod_name(1), "spare".to_owned()));
+        fixture.healer.tried_moves.insert((pod_name(1), "spare".to_owned()));
         for group in fixture.case.observed.replication.groups.values_mut().filter(|_| is_vacated) {
             group.desired_hosts = [0, 2, 3].map(pod_name).into();
         }
         fixture.run(1);
-        assert_eq!(fixture.healer.moved.len(), n_kept);
+        assert_eq!(fixture.healer.tried_moves.len(), n_kept);
     }
 }
 
@@ -228,9 +228,9 @@ fn a_node_that_the_scheduler_did_not_choose_costs_no_second_volume() {
     fixture.healer.attempt(fixture.case.pvc("demo-1"), moves);
     let attempted_moves = fixture.healer.attempted_moves();
     fixture.healer = Healer::new(&KvClusterStatus { attempted_moves, ..fixture.status() });
-    fixture.case.observed.replication.moved.clone_from(&fixture.healer.moved);
+    fixture.case.observed.replication.tried_moves.clone_from(&fixture.healer.tried_moves);
     fixture.run(1);
-    assert_eq!(fixture.case.observed.replication.volumes, BTreeMap::new());
+    assert_eq!(fixture.case.observed.replication.volume_decisions, BTreeMap::new());
 }
 
 #[test]
@@ -242,12 +242,12 @@ fn a_deletion_with_an_unknown_result_is_retried_until_observed_or_canceled() {
         fixture.healer.attempt(fixture.case.pvc("demo-1"), vec![(pod_name(1), "spare".to_owned())]);
         assert_eq!(fixture.run(1), "delete SharedMachine");
         assert_eq!(fixture.healer.attempted_moves(), ["demo-1/spare"]);
-        assert_eq!(fixture.healer.moved.len(), 0);
+        assert_eq!(fixture.healer.tried_moves.len(), 0);
 
         fixture.case.pvc("demo-1").is_terminating = is_deleted;
         fixture.case.node("spare").is_cordoned = true;
         fixture.run(2);
-        assert_eq!(fixture.healer.moved.len(), usize::from(is_deleted));
+        assert_eq!(fixture.healer.tried_moves.len(), usize::from(is_deleted));
         assert_eq!(fixture.healer.attempted_moves().len(), usize::from(is_deleted));
     }
 }

@@ -13,7 +13,7 @@ const MAX_TURN: Duration = Duration::from_secs(60);
 pub(crate) struct Turn {
     holder: Option<Holder>,
     /// When the last turn started or ended. Earlier capacity measurements are outdated.
-    changed: Duration,
+    changed_at: Duration,
 }
 
 /// The PVC that is being replaced.
@@ -39,17 +39,17 @@ impl Turn {
             let is_replaced = holder.cluster_uid == cluster_uid
                 && pvc.is_some_and(|pvc| pvc.uid != holder.pvc_uid)
                 && pod.is_some_and(|pod| pod.node_name.is_some() || pod.failure.is_some());
-            is_replaced || now >= self.changed + MAX_TURN
+            is_replaced || now >= self.changed_at + MAX_TURN
         };
         if self.holder.take_if(is_over).is_some() {
-            self.changed = now;
+            self.changed_at = now;
         }
-        self.changed
+        self.changed_at
     }
 
     /// Tries to acquire the turn to delete this PVC. `valid_since` is what [`Self::observe`]
     /// returned before the capacity was measured.
-    pub(crate) fn take(
+    pub(crate) fn try_acquire(
         &mut self,
         [cluster_uid, pod_name, pvc_uid]: [&str; 3],
         valid_since: Duration,
@@ -60,8 +60,8 @@ impl Turn {
             pod_name: pod_name.into(),
             pvc_uid: pvc_uid.into(),
         });
-        if self.holder.is_none() && self.changed == valid_since {
-            (self.holder, self.changed) = (holder, now);
+        if self.holder.is_none() && self.changed_at == valid_since {
+            (self.holder, self.changed_at) = (holder, now);
             return true;
         }
         self.holder == holder
@@ -79,14 +79,19 @@ mod tests {
             (Turn::default(), replicated_cluster(3), Duration::from_secs);
         let (first, second) = (["a", "demo-1", ""], ["b", "demo-1", ""]);
         let valid_since = turn.observe("a", &case.observed, at(1));
-        assert!(turn.take(first, valid_since, at(1)) && turn.take(first, valid_since, at(2)));
+        assert!(
+            turn.try_acquire(first, valid_since, at(1))
+                && turn.try_acquire(first, valid_since, at(2))
+        );
         let valid_since = turn.observe("a", &case.observed, at(3));
-        assert!(!turn.take(second, valid_since, at(3)));
+        assert!(!turn.try_acquire(second, valid_since, at(3)));
 
         case.pvc("demo-1").uid = "new".to_owned();
         assert_eq!(turn.observe("b", &case.observed, at(4)), at(1));
         assert_eq!(turn.observe("a", &case.observed, at(5)), at(5));
-        assert!(!turn.take(second, valid_since, at(6)) && turn.take(second, at(5), at(6)));
+        assert!(
+            !turn.try_acquire(second, valid_since, at(6)) && turn.try_acquire(second, at(5), at(6))
+        );
         assert_eq!(turn.observe("a", &case.observed, at(6) + MAX_TURN), at(6) + MAX_TURN);
     }
 }

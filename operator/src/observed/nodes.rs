@@ -98,7 +98,7 @@ impl ObservedState {
             for (host, site) in sites() {
                 let others = sites().filter(|(other, _)| *other != host);
                 // Pairs of (same node, same zone), so the maximum prefers a shared node.
-                let shared = others.map(|(_, other)| site.shares(&other)).max();
+                let shared = others.map(|(_, other)| site.shares_node_and_zone(&other)).max();
                 if let Some((node, _)) = shared.filter(|shared| *shared != (false, false)) {
                     *colocated.entry(host.as_str()).or_default() |= node;
                 }

@@ -15,9 +15,9 @@ pub(crate) struct ObservedReplication {
     /// The reachable pods, each with its number of replicas.
     pub(crate) reachable: BTreeMap<String, usize>,
     /// The moves that were already attempted, as pairs of a pod and a node or zone.
-    pub(crate) moved: BTreeSet<(String, String)>,
+    pub(crate) tried_moves: BTreeSet<(String, String)>,
     /// The decision for each volume that is unreachable or misplaced, by pod.
-    pub(crate) volumes: BTreeMap<String, VolumeDecision>,
+    pub(crate) volume_decisions: BTreeMap<String, VolumeDecision>,
     /// Storage errors with which pods have rejected commands, including their remedies.
     pub(crate) rejections: Vec<String>,
 }

@@ -120,7 +120,7 @@ fn a_pvc_is_summarized() {
         resource_version: "9".to_owned(),
         is_terminating: false,
         is_bound: true,
-        retired: Some("i".to_owned()),
+        retired_annotation: Some("i".to_owned()),
         size: "1Gi".to_owned(),
         capacity: "512Mi".to_owned(),
         resize_error: Some("no room".to_owned()),

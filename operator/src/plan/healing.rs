@@ -6,7 +6,7 @@ use crate::view::View;
 
 impl<'a> View<'a> {
     /// Replaces a pod whose PVC is terminating, or otherwise deletes a PVC whose timer has expired.
-    pub(super) fn healing(&self) -> Option<Step<'a>> {
+    pub(super) fn healing_step(&self) -> Option<Step<'a>> {
         let observed = self.observed;
         let mut losing = observed.pods.iter().filter(|(pod_name, _)| {
             self.is_desired(pod_name)
@@ -22,7 +22,7 @@ impl<'a> View<'a> {
             Some(Step::ReplacePod { pod_name, pod, why })
         });
         replacement.or_else(|| {
-            observed.replication.volumes.iter().find_map(|(pod_name, decision)| {
+            observed.replication.volume_decisions.iter().find_map(|(pod_name, decision)| {
                 let VolumeDecision::Delete(cause, _) = decision else { return None };
                 Some(Step::DiscardPvc { pod_name, pvc: observed.pvcs.get(pod_name)?, cause })
             })
@@ -41,7 +41,7 @@ impl<'a> View<'a> {
 
     /// The scheduler spreads new pods but never moves a running one. So a pod that was placed next
     /// to another replica is restarted once its volume can follow it to a better node or zone.
-    pub(super) fn spreading(&self) -> Option<Step<'a>> {
+    pub(super) fn spreading_step(&self) -> Option<Step<'a>> {
         let is_stable = self.observed.replication.is_settled() && self.is_stable();
         let (pod_name, places) = self.relocation().filter(|_| is_stable)?;
         let pod = self.observed.pods.get(pod_name)?;

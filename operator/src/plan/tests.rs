@@ -30,7 +30,7 @@ impl Case {
         self.view(|view| {
             let plan = view.plan();
             assert_eq!(plan.members, (0..members).map(pod_name).collect::<Vec<_>>(), "members");
-            assert_eq!(plan.pods, pods, "pods");
+            assert_eq!(plan.n_pods, pods, "pods");
             assert_eq!(plan.steps.iter().map(ToString::to_string).collect::<Vec<_>>(), steps);
         });
     }
@@ -59,7 +59,7 @@ fn a_leaving_shard_keeps_its_pod_until_it_has_retired_and_its_pvc_is_deleted_las
     case.check(2, 3, &[]);
     case.shard_status("demo-2").role = ShardRole::Retired;
     case.check(2, 3, &["annotate retired PVC data-demo-2"]);
-    case.pvc("demo-2").retired = Some(incarnation("demo-2"));
+    case.pvc("demo-2").retired_annotation = Some(incarnation("demo-2"));
     // Nothing is removed before the coordinator has the desired members.
     case.ring.desired_members = (0..3).map(pod_name).collect();
     case.check(2, 3, &[]);
@@ -73,7 +73,7 @@ fn a_leaving_shard_keeps_its_pod_until_it_has_retired_and_its_pvc_is_deleted_las
     case.retention().when_scaled = PvcRetention::Retain;
     case.check(2, 2, &[]);
     case.retention().when_scaled = PvcRetention::Delete;
-    case.pvc("demo-2").retired = None;
+    case.pvc("demo-2").retired_annotation = None;
     case.check(2, 2, &[]);
 }
 
@@ -98,10 +98,10 @@ fn a_pvc_created_after_its_pod_was_removed_is_annotated_before_it_is_bound() {
     case.observed.pods.remove("demo-3");
     case.pvc("demo-3").is_bound = false;
     case.check(3, 3, &["annotate retired PVC data-demo-3"]);
-    case.pvc("demo-3").retired = Some(UNUSED.to_owned());
+    case.pvc("demo-3").retired_annotation = Some(UNUSED.to_owned());
     case.check(3, 3, &["delete PVC data-demo-3"]);
     // Another cluster's PVC is left alone, and so is every PVC until there is a ring document.
-    case.pvc("demo-3").retired = None;
+    case.pvc("demo-3").retired_annotation = None;
     let id = case.pvc("demo-3").cluster_id.take();
     case.check(3, 3, &[]);
     case.pvc("demo-3").cluster_id = id;
@@ -113,14 +113,14 @@ fn a_pvc_created_after_its_pod_was_removed_is_annotated_before_it_is_bound() {
 fn a_shard_that_is_desired_again_joins_once_its_pvc_is_no_longer_annotated() {
     let mut case = stable_cluster(3);
     case.left("demo-2", ShardRole::Retired);
-    case.pvc("demo-2").retired = Some(incarnation("demo-2"));
+    case.pvc("demo-2").retired_annotation = Some(incarnation("demo-2"));
     case.check(2, 3, &["remove the annotation from PVC data-demo-2"]);
-    case.pvc("demo-2").retired = None;
+    case.pvc("demo-2").retired_annotation = None;
     case.check(3, 3, &[]);
 
     let mut case = stable_cluster(4);
     case.pvc("demo-3").is_bound = false;
-    case.pvc("demo-3").retired = Some(UNUSED.to_owned());
+    case.pvc("demo-3").retired_annotation = Some(UNUSED.to_owned());
     case.check(4, 4, &["remove the annotation from PVC data-demo-3"]);
 }
 
@@ -132,7 +132,7 @@ fn a_shard_waits_for_its_previous_pvc_to_be_deleted() {
     case.observed.pods.remove("demo-2");
     case.pvc("demo-2").is_terminating = true;
     let members = vec![pod_name(0), pod_name(1), pod_name(3)];
-    case.view(|view| assert_eq!((view.plan().pods, view.plan().members), (2, members)));
+    case.view(|view| assert_eq!((view.plan().n_pods, view.plan().members), (2, members)));
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn a_pod_that_never_ran_is_removed_without_waiting() {
     case.pods(4);
     case.shard_status("demo-3").incarnation = None;
     case.pod("demo-3").address = None;
-    case.pvc("demo-3").retired = Some(UNUSED.to_owned());
+    case.pvc("demo-3").retired_annotation = Some(UNUSED.to_owned());
     case.check(3, 3, &[]);
     // The coordinator does not list the shard at all.
     case.ring.shards.pop();
@@ -166,14 +166,14 @@ fn the_pvc_of_a_shard_that_never_joined_is_deleted() {
     case.pod("demo-3").address = None;
     case.pvc("demo-3").is_bound = false;
     case.check(3, 4, &["annotate retired PVC data-demo-3"]);
-    case.pvc("demo-3").retired = Some(UNUSED.to_owned());
+    case.pvc("demo-3").retired_annotation = Some(UNUSED.to_owned());
     case.check(3, 3, &[]);
     case.pods(3);
     case.observed.pods.remove("demo-3");
     case.pvc("demo-3").is_bound = true;
     case.check(3, 3, &["delete PVC data-demo-3"]);
     // Another cluster's PVC is left alone.
-    case.pvc("demo-3").retired = None;
+    case.pvc("demo-3").retired_annotation = None;
     case.pvc("demo-3").cluster_id = None;
     case.check(3, 3, &[]);
     case.pods(4);
@@ -351,7 +351,7 @@ fn each_colocated_pod_is_offered_a_free_node_once() {
     case.node("m0").health = NodeHealth::Ready;
     for number in [1, 0] {
         case.check(3, 3, &[&format!("replace colocated pod demo-{number}")]);
-        case.observed.replication.moved.insert((pod_name(number), "m0".to_owned()));
+        case.observed.replication.tried_moves.insert((pod_name(number), "m0".to_owned()));
     }
     case.check(3, 3, &[]);
 }
@@ -369,7 +369,10 @@ fn a_pod_that_did_not_move_to_a_free_zone_is_not_restarted_for_each_node_there()
     case.check(3, 3, &[]);
     add(&mut case, "m4", "c");
     case.check(3, 3, &["replace colocated pod demo-1"]);
-    case.observed.replication.moved.extend([0, 1].map(|number| (pod_name(number), "c".to_owned())));
+    case.observed
+        .replication
+        .tried_moves
+        .extend([0, 1].map(|number| (pod_name(number), "c".to_owned())));
     add(&mut case, "m5", "c");
     case.check(3, 3, &[]);
 }

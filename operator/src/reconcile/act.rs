@@ -16,9 +16,9 @@ use crate::{events, steps};
 
 /// The result of executing the steps of a plan.
 #[derive(Default)]
-pub(super) struct Taken {
+pub(super) struct StepsOutcome {
     /// Whether a step was skipped, and must be planned again.
-    pub(super) has_changed: bool,
+    pub(super) needs_retry: bool,
     /// The first failure.
     pub(super) error: Option<ReconcileError>,
 }
@@ -60,35 +60,35 @@ impl Reconcile<'_> {
     }
 
     /// Executes the steps of the plan. They are independent, so a failure does not stop the others.
-    pub(super) async fn take_steps(
+    pub(super) async fn execute_steps(
         &mut self,
         cluster: &ValidCluster,
         plan: &Plan<'_>,
         healer: &mut Healer,
-        turn: Duration,
-    ) -> Taken {
-        let mut taken = Taken::default();
+        valid_since: Duration,
+    ) -> StepsOutcome {
+        let mut outcome = StepsOutcome::default();
         for step in &plan.steps {
-            match self.take_step(cluster, step, healer, turn).await {
-                Ok(is_taken) => taken.has_changed |= !is_taken,
-                Err(error) => taken.error = taken.error.or(Some(error)),
+            match self.execute_step(cluster, step, healer, valid_since).await {
+                Ok(is_executed) => outcome.needs_retry |= !is_executed,
+                Err(error) => outcome.error = outcome.error.or(Some(error)),
             }
         }
-        taken
+        outcome
     }
 
     /// Returns false if the step was skipped, and has to be planned again.
-    async fn take_step(
+    async fn execute_step(
         &mut self,
         cluster: &ValidCluster,
         step: &Step<'_>,
         healer: &mut Healer,
-        turn: Duration,
+        valid_since: Duration,
     ) -> Result<bool, ReconcileError> {
         if let Step::DiscardPvc { pod_name, pvc, cause } = step {
             // Only one volume is replaced at a time across all clusters.
             let holder = [&*cluster.uid, pod_name, &pvc.uid];
-            if !self.context.infrastructure.turn().take(holder, turn, since_boot()) {
+            if !self.context.infrastructure.turn().try_acquire(holder, valid_since, since_boot()) {
                 return Ok(false);
             }
             // Without a record of this move, the next operator would delete another healthy volume.
@@ -99,12 +99,12 @@ impl Reconcile<'_> {
                 }
             }
         }
-        let is_taken = steps::take(&self.context.client, cluster, step).await?;
-        if is_taken {
-            healer.moved.extend(step.moves());
+        let is_executed = steps::execute(&self.context.client, cluster, step).await?;
+        if is_executed {
+            healer.tried_moves.extend(step.moves());
             self.publish(events::of_step(step, cluster)).await;
         }
-        Ok(is_taken)
+        Ok(is_executed)
     }
 }
 
@@ -171,9 +171,9 @@ mod tests {
             let (mut memory, mut healer) = (ClusterMemory::default(), Healer::default());
             let mut reconcile =
                 Reconcile { context: &context, object: &object, memory: &mut memory };
-            let taken =
-                reconcile.take_step(&case.cluster, &step, &mut healer, Duration::ZERO).await;
-            assert_ne!(taken, Ok(true));
+            let outcome =
+                reconcile.execute_step(&case.cluster, &step, &mut healer, Duration::ZERO).await;
+            assert_ne!(outcome, Ok(true));
             assert_eq!(*writes.lock().unwrap(), expected, "{code}");
         }
     }

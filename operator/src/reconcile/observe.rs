@@ -43,11 +43,11 @@ impl<'a> Reconcile<'a> {
         resource: &KvCluster,
     ) -> Result<(ClusterId, ObservedState), ReconcileError> {
         self.context.watched.synced.clone().await;
-        self.context.infrastructure.loaded().await;
+        self.context.infrastructure.wait_until_loaded().await;
         let id = cluster_id::assign(&self.context.client, resource).await?;
         let ClusterName { namespace, name } = name_of(self.object);
         let observed = self.context.watched.observed(&namespace, &name);
-        Ok((id, self.context.infrastructure.describe(observed)))
+        Ok((id, self.context.infrastructure.add_to_observed(observed)))
     }
 
     /// Validates the spec. While it is invalid, the coordinator still receives new pod addresses.
@@ -124,11 +124,11 @@ impl<'a> Reconcile<'a> {
             }
         }
         // Any volume may hold the latest ring document, so rebuilding it must wait for all of them.
-        let is_ready =
+        let may_contact_shards =
             has_ring(resource) || knows_ring(self.memory) || observed.all_volumes_have_address();
         let groups = &hosting.planner.groups;
         let addresses =
-            if is_ready { groups.addresses(cluster, observed) } else { BTreeMap::new() };
+            if may_contact_shards { groups.addresses(cluster, observed) } else { BTreeMap::new() };
         let usable = self.memory.coordinator.take().filter(|it| it.is_usable(cluster, &token));
         let running = match usable {
             Some(running) => {
@@ -153,7 +153,8 @@ impl<'a> Reconcile<'a> {
         capacity: &mut Capacity,
     ) -> (BTreeSet<String>, Duration) {
         let infrastructure = &self.context.infrastructure;
-        let turn = infrastructure.turn().observe(&view.cluster.uid, view.observed, since_boot());
-        (capacity.measure(&self.context.client, view, turn).await, turn)
+        let valid_since =
+            infrastructure.turn().observe(&view.cluster.uid, view.observed, since_boot());
+        (capacity.measure(&self.context.client, view, valid_since).await, valid_since)
     }
 }

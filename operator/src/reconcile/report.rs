@@ -10,7 +10,7 @@ use rebalance::Rebalance;
 use serde_json::{Value, json};
 
 use super::{RETRY_DELAY, Reconcile, Reconciled, now};
-use crate::api_error::has_changed;
+use crate::api_error::is_conflict_or_gone;
 use crate::context::{name_of, revision_of};
 use crate::error::ReconcileError;
 use crate::events;
@@ -100,7 +100,7 @@ impl Reconcile<'_> {
         let clusters = api::<Cluster>(&self.context.client, Some(&namespace));
         match clusters.patch_status(&name, &PatchParams::default(), &Patch::Merge(patch)).await {
             Ok(_) => self.memory.last_status = Some(status.clone()),
-            Err(error) if has_changed(&error) => return Ok(false),
+            Err(error) if is_conflict_or_gone(&error) => return Ok(false),
             Err(error) => return Err(ReconcileError::context("update the status")(error)),
         }
         Ok(true)

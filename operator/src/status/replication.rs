@@ -38,13 +38,13 @@ impl View<'_> {
             Some((last, loss)) => format!(
                 "has only one replica left, on {last}. Restore another replica or, if both are \
                  permanently lost, accept losing the writes that only they had with: {}",
-                self.acceptance(shard, *loss)
+                self.accept_loss_command(shard, *loss)
             ),
         })
     }
 
     /// Names these leaderless shards, and describes the state of their replicas.
-    pub(super) fn without_leader<'a>(
+    pub(super) fn describe_leaderless<'a>(
         &self,
         shards: impl Iterator<Item = &'a String>,
     ) -> Option<String> {

@@ -347,7 +347,7 @@ fn a_cluster_that_continues_from_its_last_replica_stays_degraded() {
 
 #[test]
 fn a_terminating_pvc_is_reported_with_an_applicable_remedy() {
-    let blocked = |case: &Case| case.view(|view| view.blocked()).unwrap_or_default();
+    let blocked = |case: &Case| case.view(|view| view.blocking_problem()).unwrap_or_default();
     let (mut single, mut case) = (stable_cluster(3), replicated_cluster(3));
     single.pod("demo-1").node_name = Some("m1".to_owned());
     single.pvc("demo-1").is_terminating = true;

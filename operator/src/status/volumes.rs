@@ -44,7 +44,7 @@ impl View<'_> {
 
     /// Describes the pods that are down because their volumes are unreachable.
     pub(super) fn unreachable_volumes(&self) -> Option<String> {
-        let pods = self.observed.replication.volumes.keys();
+        let pods = self.observed.replication.volume_decisions.keys();
         let down = pods.filter(|pod| self.observed.is_unreachable(pod));
         joined(down.map(|pod| format!("the replicas of pod {pod} have moved to other pods")))
     }
@@ -78,7 +78,7 @@ impl View<'_> {
     }
 
     fn decisions(&self) -> impl Iterator<Item = (&str, &VolumeDecision)> {
-        let decisions = self.observed.replication.volumes.iter();
+        let decisions = self.observed.replication.volume_decisions.iter();
         decisions.filter_map(|(pod_name, it)| Some((&*self.observed.pvcs.get(pod_name)?.name, it)))
     }
 }

@@ -61,7 +61,7 @@ async fn a_pvc_is_deleted_only_at_the_observed_uid_and_version() {
         };
         let step = Step::DeletePvc { pod_name: "demo-1", pvc: &planned };
         let cluster = valid(&json!({ "replicas": 1 }));
-        assert_eq!(take(&client, &cluster, &step).await, Ok(is_deleted), "{existing:?}");
+        assert_eq!(execute(&client, &cluster, &step).await, Ok(is_deleted), "{existing:?}");
         assert_eq!(pvc.lock().unwrap().is_none(), is_deleted, "{existing:?}");
     }
 }
@@ -86,6 +86,6 @@ async fn a_pvc_is_kept_if_its_node_has_just_recovered_or_the_spec_has_changed() 
         let pvc = ObservedPvc { name: "data-demo-1".to_owned(), ..ObservedPvc::default() };
         let cause = ReplacementCause::NodeUnreachable("m1".to_owned());
         let step = Step::DiscardPvc { pod_name: "demo-1", pvc: &pvc, cause: &cause };
-        assert_eq!(take(&client, &valid(&json!({})), &step).await, Ok(is_deleted), "{ready}");
+        assert_eq!(execute(&client, &valid(&json!({})), &step).await, Ok(is_deleted), "{ready}");
     }
 }

@@ -15,7 +15,7 @@ use crate::metrics::Counters;
 use crate::output::Output;
 
 /// Initial and maximum read size. A long argument may exceed the maximum.
-const READ_BYTES: (usize, usize) = (4 * 1024, 64 * 1024);
+const MIN_MAX_READ_BYTES: (usize, usize) = (4 * 1024, 64 * 1024);
 /// Maximum buffer space reserved at a time for a long argument.
 const LONG_READ_BYTES: usize = 1024 * 1024;
 
@@ -55,8 +55,8 @@ pub(crate) struct Connection {
     decoder: CommandDecoder,
     input: BytesMut,
     /// Input that was read while no command could be accepted. It is decoded after `input`.
-    ahead: ReadAhead,
-    read_bytes: usize,
+    read_ahead: ReadAhead,
+    next_read_size: usize,
     write_failed: bool,
     pub(super) output: Output,
     /// Whether output is delayed so that the QUEUED replies and EXEC's go out in one socket write.
@@ -70,8 +70,8 @@ impl Connection {
             lifecycle: Lifecycle::Open,
             decoder: CommandDecoder::new(limits),
             input: BytesMut::new(),
-            ahead: ReadAhead::default(),
-            read_bytes: READ_BYTES.0,
+            read_ahead: ReadAhead::default(),
+            next_read_size: MIN_MAX_READ_BYTES.0,
             write_failed: false,
             output: Output::default(),
             awaits_exec: false,
@@ -100,7 +100,7 @@ impl Connection {
     pub(crate) fn discard_input(&mut self) {
         self.stop_reading();
         self.input.clear();
-        self.ahead = ReadAhead::default();
+        self.read_ahead = ReadAhead::default();
     }
 
     pub(super) fn close(&mut self) {
@@ -125,9 +125,9 @@ impl Connection {
     /// Decodes the next command. Returns `None` until it has arrived in full.
     #[inline]
     pub(crate) fn decode(&mut self) -> Result<Option<Decoded>, ProtocolError> {
-        while self.is_open() || !self.input.is_empty() || !self.ahead.is_empty() {
+        while self.is_open() || !self.input.is_empty() || !self.read_ahead.is_empty() {
             match self.decoder.decode(&mut self.input) {
-                Ok(None) if self.ahead.refill(&mut self.input) => {}
+                Ok(None) if self.read_ahead.refill(&mut self.input) => {}
                 decoded => return decoded,
             }
         }
@@ -137,12 +137,12 @@ impl Connection {
     /// Whether nothing is buffered in either direction, not even a part of a command.
     pub(super) fn is_idle(&self) -> bool {
         self.output.is_empty()
-            && self.ahead.is_empty()
+            && self.read_ahead.is_empty()
             && self.decoder.is_between_commands(&self.input)
     }
 
     pub(super) fn ahead_bytes(&self) -> usize {
-        self.ahead.len()
+        self.read_ahead.len()
     }
 
     pub(crate) fn input(&mut self) -> &mut BytesMut {
@@ -161,15 +161,15 @@ impl Connection {
         let mut read =
             |to: &mut BytesMut| pin!(stream.read_buf(to)).poll(cx).map(|n| n.unwrap_or(0));
         let n = if is_paused {
-            ready!(read(self.ahead.write_buffer()))
+            ready!(read(self.read_ahead.write_buffer()))
         } else {
             let missing = self.decoder.missing_bytes(&self.input).min(LONG_READ_BYTES);
-            let capacity = missing.max(self.read_bytes);
+            let capacity = missing.max(self.next_read_size);
             self.input.reserve(capacity);
             let n = ready!(read(&mut self.input));
             // A read that filled the buffer suggests that more is waiting, so read more next time.
             if self.input.len() >= capacity.min(self.input.capacity()) {
-                self.read_bytes = (self.read_bytes * 2).min(READ_BYTES.1);
+                self.next_read_size = (self.next_read_size * 2).min(MIN_MAX_READ_BYTES.1);
             }
             n
         };

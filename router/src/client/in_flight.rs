@@ -19,7 +19,7 @@ pub(crate) struct InFlight {
     keys: BTreeMap<Point, bool>,
     on_read_connections: bool,
     /// Whether the client has ever sent a write over a read connection.
-    mixes: bool,
+    has_mixed_writes: bool,
 }
 
 impl InFlight {
@@ -60,9 +60,9 @@ impl InFlight {
     /// would delay other clients' reads, so it stops using them.
     pub(crate) fn choose_read_connections(&mut self, writes: bool) -> bool {
         if self.count == 0 {
-            self.on_read_connections = !writes && !self.mixes;
+            self.on_read_connections = !writes && !self.has_mixed_writes;
         }
-        self.mixes |= writes && self.on_read_connections;
+        self.has_mixed_writes |= writes && self.on_read_connections;
         self.on_read_connections
     }
 }

@@ -6,16 +6,16 @@ use bytes::Bytes;
 use resp::Protocol;
 use ring::HashTags;
 
-use super::slot::{Slot, Work};
+use super::slot::{PipelineSlot, Work};
 use crate::output::Output;
 
 /// The commands whose replies have not reached the output buffer. A command's *sequence* number
 /// never changes; its *position* is its index from the front of the queue.
 #[derive(Default)]
 pub(crate) struct Pipeline {
-    slots: VecDeque<Slot>,
+    slots: VecDeque<PipelineSlot>,
     /// The sequence number of the first slot.
-    first: u64,
+    first_sequence: u64,
     command_bytes: usize,
     reply_bytes: usize,
 }
@@ -40,14 +40,14 @@ impl Pipeline {
     }
 
     pub(super) fn position_of(&self, sequence: u64) -> usize {
-        usize::try_from(sequence - self.first).unwrap_or(usize::MAX)
+        usize::try_from(sequence - self.first_sequence).unwrap_or(usize::MAX)
     }
 
     pub(crate) fn sequence_of(&self, position: usize) -> u64 {
-        self.first + position as u64
+        self.first_sequence + position as u64
     }
 
-    pub(crate) fn slot(&mut self, position: usize) -> Option<&mut Slot> {
+    pub(crate) fn slot(&mut self, position: usize) -> Option<&mut PipelineSlot> {
         self.slots.get_mut(position)
     }
 
@@ -58,7 +58,7 @@ impl Pipeline {
     /// Appends a command of `len` bytes.
     pub(crate) fn push(&mut self, protocol: Protocol, database: u8, len: usize, work: Work) {
         self.command_bytes += len;
-        self.slots.push_back(Slot { protocol, database, len, work, parked: None });
+        self.slots.push_back(PipelineSlot { protocol, database, len, work, wait: None });
     }
 
     /// Appends a reply that is already known. The queue must not be empty.
@@ -77,16 +77,16 @@ impl Pipeline {
             return;
         }
         if let Some(slot) = self.slots.pop_front() {
-            self.first += 1;
+            self.first_sequence += 1;
             self.command_bytes -= slot.len;
         }
         output.push(&reply);
-        while let Some(Slot { work: Work::Done(reply), len, .. }) = self.slots.front() {
+        while let Some(PipelineSlot { work: Work::Done(reply), len, .. }) = self.slots.front() {
             self.reply_bytes -= reply.len();
             self.command_bytes -= len;
             output.push(reply);
             self.slots.pop_front();
-            self.first += 1;
+            self.first_sequence += 1;
         }
     }
 }

@@ -8,14 +8,14 @@ use tokio::time::Instant;
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 /// Attempts after which a command is sent even though the table shows its range as frozen. The
 /// table may be stale, and only the shard knows.
-const ATTEMPTS_BY_TABLE: u32 = 4;
+const MAX_ATTEMPTS_TRUSTING_TABLE: u32 = 4;
 
 /// A stalled client accepts no new command until it has sent all of its waiting ones.
 #[derive(Default)]
 pub(crate) struct Retry {
     is_stalled: bool,
     /// When a stalled client retries. `None` means as soon as nothing is in flight.
-    due: Option<Instant>,
+    retry_at: Option<Instant>,
     /// Attempts since the table changed or a waiting command got its reply.
     attempts: u32,
 }
@@ -25,13 +25,13 @@ impl Retry {
         self.is_stalled
     }
 
-    pub(crate) fn due(&self) -> Option<Instant> {
-        self.due
+    pub(crate) fn retry_at(&self) -> Option<Instant> {
+        self.retry_at
     }
 
     /// Whether to hold back commands for a range that the table shows as frozen.
     pub(crate) fn trusts_table(&self) -> bool {
-        self.attempts < ATTEMPTS_BY_TABLE
+        self.attempts < MAX_ATTEMPTS_TRUSTING_TABLE
     }
 
     /// Stalls without counting an attempt.
@@ -43,7 +43,7 @@ impl Retry {
     pub(super) fn refused(&mut self, now: Instant) {
         let pause = |retries: u32| BACKOFF.0.saturating_mul(1 << retries.min(6)).min(BACKOFF.1);
         self.stall();
-        self.due = self.attempts.checked_sub(1).map(|retries| now + pause(retries));
+        self.retry_at = self.attempts.checked_sub(1).map(|retries| now + pause(retries));
         self.attempts = self.attempts.saturating_add(1);
     }
 
@@ -58,6 +58,6 @@ impl Retry {
     }
 
     pub(crate) fn resume(&mut self) {
-        (self.is_stalled, self.due) = (false, None);
+        (self.is_stalled, self.retry_at) = (false, None);
     }
 }

@@ -20,24 +20,24 @@ use crate::walk::Walk;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A command that is waiting for its reply, or whose reply is waiting for earlier ones.
-pub(crate) struct Slot {
+pub(crate) struct PipelineSlot {
     pub(crate) protocol: Protocol,
     pub(crate) database: u8,
     /// Size of the command, in bytes.
     pub(crate) len: usize,
     pub(crate) work: Work,
     /// Boxed to keep slots cheap to move, since most commands never wait.
-    pub(crate) parked: Option<Box<Parked>>,
+    pub(crate) wait: Option<Box<WaitRecord>>,
 }
 
 /// Records why, and since when, a command has been waiting to be sent.
-pub(crate) struct Parked {
+pub(crate) struct WaitRecord {
     pub(crate) since: Instant,
     pub(crate) reason: WaitReason,
     /// Whether a handoff caused part of the wait.
-    pub(crate) handoff: bool,
+    pub(crate) includes_handoff: bool,
     /// When the command was last sent.
-    pub(crate) sent: Instant,
+    pub(crate) last_sent_at: Instant,
     /// The value of [`Walk::progress`] when the wait began.
     progress: u128,
 }
@@ -66,13 +66,13 @@ pub(crate) enum Work {
 }
 
 /// Rewrites an encoded command so that it runs in `database`. Shards default to database 0.
-pub(crate) fn enter_database(frame: &mut Bytes, database: u8) {
+pub(crate) fn tag_with_database(frame: &mut Bytes, database: u8) {
     if database != 0 {
         *frame = in_database(frame, database);
     }
 }
 
-impl Slot {
+impl PipelineSlot {
     /// Recomputes the points of the keys after the hash tag setting has changed.
     pub(crate) fn rehash(&mut self, hash_tags: HashTags) {
         let hash = KeyHash { hash_tags, database: self.database };
@@ -110,7 +110,7 @@ impl Slot {
     }
 
     /// Whether any part of the command is ready to be sent.
-    pub(crate) fn is_unsent(&self) -> bool {
+    pub(crate) fn has_unsent_parts(&self) -> bool {
         match &self.work {
             Work::Done(_) => false,
             Work::One { sent, .. } => !sent,
@@ -153,20 +153,26 @@ impl Slot {
         }
     }
 
-    pub(crate) fn park(&mut self, reason: WaitReason, now: Instant) {
-        let (handoff, progress) = (reason.is_handoff(), self.progress());
-        let new = Parked { since: now, reason: WaitReason::Lost, handoff, sent: now, progress };
-        let parked = self.parked.get_or_insert_with(|| Box::new(new));
-        parked.handoff |= handoff;
-        parked.reason = reason;
+    pub(crate) fn record_wait(&mut self, reason: WaitReason, now: Instant) {
+        let (includes_handoff, progress) = (reason.is_handoff(), self.progress());
+        let new = WaitRecord {
+            since: now,
+            reason: WaitReason::ConnectionLost,
+            includes_handoff,
+            last_sent_at: now,
+            progress,
+        };
+        let wait = self.wait.get_or_insert_with(|| Box::new(new));
+        wait.includes_handoff |= includes_handoff;
+        wait.reason = reason;
     }
 
     /// Ends the wait if the command is done, or if it is a [`Walk`] that has advanced. The timeout
     /// thus applies to each wait of a walk, not to the whole walk.
-    pub(crate) fn take_parked(&mut self, is_done: bool) -> Option<Box<Parked>> {
-        self.parked.as_ref()?;
+    pub(crate) fn take_wait_record(&mut self, is_done: bool) -> Option<Box<WaitRecord>> {
+        self.wait.as_ref()?;
         let progress = self.progress();
-        self.parked.take_if(|parked| is_done || parked.progress != progress)
+        self.wait.take_if(|wait| is_done || wait.progress != progress)
     }
 
     fn progress(&self) -> u128 {

@@ -23,14 +23,14 @@ pub(super) async fn watch(
     config: Arc<Config>,
 ) {
     let mut backoff = BACKOFF.0;
-    let mut reported = false;
+    let mut has_logged_error = false;
     while !updates.is_closed() {
         let mut view = None;
         if let Err(error) = follow(&shard, &cluster, &updates, &config, &mut view).await {
             if view.is_some() {
-                (backoff, reported) = (BACKOFF.0, false);
+                (backoff, has_logged_error) = (BACKOFF.0, false);
             }
-            if !std::mem::replace(&mut reported, true) {
+            if !std::mem::replace(&mut has_logged_error, true) {
                 tracing::warn!(shard = %shard, %error, "cannot watch a shard");
             }
         }

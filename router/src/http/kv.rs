@@ -39,10 +39,11 @@ pub(super) async fn get(
                 StatusCode::NOT_MODIFIED.into_response()
             };
             // A cached response may be stale, so caches must revalidate it every time.
-            let always = [(header::ETAG, &*etag(&version)), (header::CACHE_CONTROL, "no-cache")];
+            let common_headers =
+                [(header::ETAG, &*etag(&version)), (header::CACHE_CONTROL, "no-cache")];
             let ttl_ms = ttl_ms.as_integer().filter(|ms| *ms >= 0);
             let ttl = ttl_ms.map(|ms| [(TTL_HEADER, ((ms + 999) / 1_000).to_string())]);
-            Ok((always, ttl, response).into_response())
+            Ok((common_headers, ttl, response).into_response())
         }
         value if value.is_null() => Err(not_found()),
         _ => Err(unexpected_reply()),
@@ -99,9 +100,9 @@ async fn conditional_write(
     conditions: &Conditions,
 ) -> Result<WriteResult, HttpError> {
     let is_put = args.first().is_some_and(|name| *name == b"RINGKV.PUT");
-    let exact = conditions.guard().filter(|guard| is_put || *guard != Guard::Absent);
+    let exact_guard = conditions.guard().filter(|guard| is_put || *guard != Guard::Absent);
     // Without an exact guard, the first attempt fails on purpose to fetch the current version.
-    let mut guard = exact.clone().unwrap_or_else(|| Guard::Version(NO_VERSION.to_owned()));
+    let mut guard = exact_guard.clone().unwrap_or_else(|| Guard::Version(NO_VERSION.to_owned()));
     for _ in 0..MAX_WRITE_ATTEMPTS {
         let reply = match &guard {
             Guard::Nothing if is_put => put_unconditional(api, args).await?,
@@ -125,7 +126,7 @@ async fn conditional_write(
         }
         let version = version.as_deref();
         let holds = conditions.match_holds(version) && conditions.none_match_holds(version);
-        if exact.is_some() || !holds {
+        if exact_guard.is_some() || !holds {
             return Err(precondition_failed(version));
         }
         guard = version.map_or(Guard::Absent, |version| Guard::Version(version.to_owned()));

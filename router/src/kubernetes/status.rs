@@ -49,15 +49,15 @@ pub(crate) fn status(cluster: &ClusterName, observed: &ObservedState, table: &Ta
 
 /// Parses each status field separately, so that one malformed field does not hide the others.
 fn read(object: &DynamicObject) -> KvClusterStatus {
-    fn part<T: DeserializeOwned + Default>(object: &DynamicObject, path: &str) -> T {
+    fn parse_field<T: DeserializeOwned + Default>(object: &DynamicObject, path: &str) -> T {
         let value = object.data.pointer(path);
         value.and_then(|value| T::deserialize(value).ok()).unwrap_or_default()
     }
     KvClusterStatus {
-        observed_generation: part(object, "/status/observedGeneration"),
-        rebalance: part(object, "/status/rebalance"),
-        servers: part(object, "/status/servers"),
-        conditions: part(object, "/status/conditions"),
+        observed_generation: parse_field(object, "/status/observedGeneration"),
+        rebalance: parse_field(object, "/status/rebalance"),
+        servers: parse_field(object, "/status/servers"),
+        conditions: parse_field(object, "/status/conditions"),
         ..KvClusterStatus::default()
     }
 }

@@ -32,7 +32,7 @@ pub(super) struct WatchState {
     cluster: ClusterName,
     observed: ObservedState,
     /// Whether the list in progress has included the KvCluster.
-    is_listed: bool,
+    list_has_cluster: bool,
     slices: Writer<EndpointSlice>,
     /// Whether a list of EndpointSlices has completed.
     has_slices: bool,
@@ -49,7 +49,7 @@ impl WatchState {
         Self {
             cluster,
             observed: ObservedState::default(),
-            is_listed: false,
+            list_has_cluster: false,
             slices: Writer::default(),
             has_slices: false,
             hosts: None,
@@ -68,14 +68,14 @@ impl WatchState {
         event: Event<DynamicObject>,
     ) -> Result<(), String> {
         match event {
-            Event::Init => self.is_listed = false,
+            Event::Init => self.list_has_cluster = false,
             Event::Apply(object) | Event::InitApply(object) => {
-                self.is_listed = true;
+                self.list_has_cluster = true;
                 let ring = committed_ring(&self.cluster, &object);
                 self.observed.object = Some(Arc::new(object));
                 self.apply_ring(ring.map_err(|error| error.to_string())?)?;
             }
-            Event::InitDone if self.is_listed => {}
+            Event::InitDone if self.list_has_cluster => {}
             Event::InitDone | Event::Delete(_) => {
                 self.observed.object = None;
                 return Err(format!("there is no KvCluster {}", self.cluster));
@@ -147,10 +147,11 @@ impl WatchState {
         for (shard, (host, replica)) in reported_leaders {
             // Ignore older groups and terms: replicas whose loss was accepted may return, and a
             // replica with a hung disk keeps reporting itself as leader.
-            let known = self.leaders.get(shard).and_then(|(reign, _)| *reign);
-            let reign = replica.group_and_term();
-            if reign.is_none() || reign >= known {
-                self.leaders.insert(shard.clone(), (reign.or(known), host.addresses(replica)));
+            let known = self.leaders.get(shard).and_then(|(group_and_term, _)| *group_and_term);
+            let group_and_term = replica.group_and_term();
+            if group_and_term.is_none() || group_and_term >= known {
+                self.leaders
+                    .insert(shard.clone(), (group_and_term.or(known), host.addresses(replica)));
             }
         }
     }

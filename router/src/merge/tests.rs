@@ -20,7 +20,7 @@ impl Case {
         let frame = self.gather.frame(keys);
         let Ok(Value::Array(Some(args))) = Value::parse(&frame) else { panic!("{frame:?}") };
         let args: Vec<_> = args.iter().filter_map(Value::as_bytes).map(text).collect();
-        (self.gather.sent(keys.to_vec()), args.join(" "))
+        (self.gather.record_sent(keys.to_vec()), args.join(" "))
     }
 
     fn on_reply(&mut self, part: u32, reply: &'static str) {
@@ -154,7 +154,7 @@ fn of_two_sets() -> Gather {
 /// Sends each key as a separate part, delivers these replies, and returns the resulting error.
 fn error_after(mut gather: Gather, replies: [Bytes; 2]) -> String {
     for (key, reply) in gather.take_unsent().into_iter().zip(replies) {
-        let part = gather.sent(vec![key]);
+        let part = gather.record_sent(vec![key]);
         gather.on_reply(part, &reply);
     }
     let mut session = Session::new(1, String::new(), String::new(), 0);

@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 use ring::Point;
-use shard_api::{Claim, ShardAddresses};
+use shard_api::{RangeClaim, ShardAddresses};
 
 use super::*;
 
@@ -29,7 +29,7 @@ fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
     let mut ranges = RangeMap::default();
     for (start, last, epoch, frozen) in claims {
         let range = RingRange::new(Point(*start), Point(*last)).expect("a range");
-        ranges.insert(range, Claim { epoch: *epoch, frozen: *frozen });
+        ranges.insert(range, RangeClaim { epoch: *epoch, frozen: *frozen });
     }
     let name = NAMES[index].to_owned();
     let shard = handoff::Shard { name: name.clone(), incarnation: incarnation(index) };

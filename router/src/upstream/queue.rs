@@ -34,14 +34,14 @@ pub(crate) struct PendingRequest {
     pub(crate) destination: Option<Destination>,
     /// Whether the request may modify data.
     pub(crate) writes: bool,
-    queued: Instant,
+    queued_at: Instant,
     /// The offset in the connection's byte stream at which the request ends.
-    end: u64,
+    end_offset: u64,
 }
 
 /// A refused range.
 #[derive(Debug)]
-struct Block {
+struct BlockedRange {
     range: RingRange,
     /// The number of requests queued when the refusal arrived. All of them must get replies first.
     barrier: u64,
@@ -85,17 +85,17 @@ impl LostRequests {
 pub(crate) struct Queue {
     output: Output,
     pending: VecDeque<PendingRequest>,
-    blocks: Vec<Block>,
+    blocks: Vec<BlockedRange>,
     /// Bytes queued and bytes written since the connection opened.
     queued_bytes: u64,
     written_bytes: u64,
     /// Requests queued and replies received since the connection opened.
-    queued: u64,
-    replied: u64,
+    n_queued: u64,
+    n_replied: u64,
     /// When input last arrived, or the oldest pending request was queued or last written to.
-    progress: Instant,
+    last_progress_at: Instant,
     /// Whether the shard has sent `BYE`, which means it executed none of the pending requests.
-    over: bool,
+    has_received_bye: bool,
 }
 
 impl Queue {
@@ -106,10 +106,10 @@ impl Queue {
             blocks: Vec::new(),
             queued_bytes: 0,
             written_bytes: 0,
-            queued: 0,
-            replied: 0,
-            progress: now,
-            over: false,
+            n_queued: 0,
+            n_replied: 0,
+            last_progress_at: now,
+            has_received_bye: false,
         }
     }
 
@@ -136,16 +136,16 @@ impl Queue {
         now: Instant,
     ) {
         if self.pending.is_empty() {
-            self.progress = now;
+            self.last_progress_at = now;
         }
         self.output.push(frame);
         self.queued_bytes += frame.len() as u64;
-        self.queued += 1;
+        self.n_queued += 1;
         self.pending.push_back(PendingRequest {
             destination,
             writes,
-            queued: now,
-            end: self.queued_bytes,
+            queued_at: now,
+            end_offset: self.queued_bytes,
         });
     }
 
@@ -156,8 +156,8 @@ impl Queue {
     /// Records that `n` bytes were written. The reply timeout starts at the last byte of the oldest
     /// request, and writing later requests does not extend it.
     pub(crate) fn wrote(&mut self, n: usize, now: Instant) {
-        if self.pending.front().is_some_and(|first| first.end > self.written_bytes) {
-            self.progress = now;
+        if self.pending.front().is_some_and(|first| first.end_offset > self.written_bytes) {
+            self.last_progress_at = now;
         }
         self.advance(n);
     }
@@ -169,14 +169,14 @@ impl Queue {
 
     /// The latency of a request whose reply arrived in the latest read.
     pub(crate) fn latency(&self, request: &PendingRequest) -> Duration {
-        self.progress.saturating_duration_since(request.queued)
+        self.last_progress_at.saturating_duration_since(request.queued_at)
     }
 
     /// Removes the oldest request when its reply arrives. Also returns the reply's number.
     pub(crate) fn pop(&mut self) -> Option<(PendingRequest, u64)> {
         let request = self.pending.pop_front()?;
-        self.replied += 1;
-        Some((request, self.replied - 1))
+        self.n_replied += 1;
+        Some((request, self.n_replied - 1))
     }
 
     /// Blocks `range`, which the reply with this number refused.
@@ -187,13 +187,13 @@ impl Queue {
                 && range.last() <= block.range.last()
         });
         if !known {
-            self.blocks.push(Block { range, barrier: self.queued });
+            self.blocks.push(BlockedRange { range, barrier: self.n_queued });
         }
     }
 
     /// Blocks all new requests because the shard is shutting down. Pending ones still get replies.
-    pub(crate) fn leave(&mut self) {
-        self.blocks.push(Block { range: RingRange::FULL, barrier: NEVER });
+    pub(crate) fn on_leaving(&mut self) {
+        self.blocks.push(BlockedRange { range: RingRange::FULL, barrier: NEVER });
     }
 
     /// Whether the shard has announced that it is shutting down.
@@ -202,12 +202,12 @@ impl Queue {
     }
 
     /// Records that the shard has replied to everything it executed and accepts nothing more.
-    pub(crate) fn end(&mut self) {
-        self.over = true;
+    pub(crate) fn on_bye(&mut self) {
+        self.has_received_bye = true;
     }
 
-    pub(crate) fn is_over(&self) -> bool {
-        self.over
+    pub(crate) fn has_received_bye(&self) -> bool {
+        self.has_received_bye
     }
 
     /// Unblocks the ranges whose barrier has been reached, and tells the shard to resume them.
@@ -216,7 +216,7 @@ impl Queue {
             return;
         }
         let mut resumed = Vec::new();
-        let replied = self.replied;
+        let replied = self.n_replied;
         self.blocks.retain(|block| {
             let reached = block.barrier <= replied;
             if reached {
@@ -231,22 +231,22 @@ impl Queue {
 
     /// Restarts the reply timeout, after connecting or receiving input.
     pub(crate) fn made_progress(&mut self, now: Instant) {
-        self.progress = now;
+        self.last_progress_at = now;
     }
 
     /// The start of the reply timeout, or `None` if no request is pending.
     pub(crate) fn silent_since(&self) -> Option<Instant> {
-        (!self.pending.is_empty()).then_some(self.progress)
+        (!self.pending.is_empty()).then_some(self.last_progress_at)
     }
 
     /// Removes the requests queued up to `limit`. Must only be called while disconnected.
     pub(crate) fn expire(&mut self, limit: Instant) -> Vec<PendingRequest> {
         let mut expired = Vec::new();
-        while self.pending.front().is_some_and(|request| request.queued <= limit) {
+        while self.pending.front().is_some_and(|request| request.queued_at <= limit) {
             let Some(request) = self.pending.pop_front() else { break };
-            let len = request.end - self.written_bytes;
+            let len = request.end_offset - self.written_bytes;
             self.advance(usize::try_from(len).unwrap_or(usize::MAX));
-            self.replied += 1;
+            self.n_replied += 1;
             expired.push(request);
         }
         expired
@@ -255,8 +255,9 @@ impl Queue {
     /// Removes all pending requests after the connection was lost, and resets the queue.
     pub(crate) fn take_lost(&mut self, now: Instant) -> LostRequests {
         let old = std::mem::replace(self, Self::new(now));
-        let may_be_applied =
-            |request: &PendingRequest| !old.over && request.end <= old.written_bytes;
+        let may_be_applied = |request: &PendingRequest| {
+            !old.has_received_bye && request.end_offset <= old.written_bytes
+        };
         let (sent, unsent) = old.pending.into_iter().partition(may_be_applied);
         LostRequests { sent, unsent }
     }

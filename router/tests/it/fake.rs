@@ -15,7 +15,7 @@ use ring::{Point, RangeMap, RangeSet, RingRange};
 use shard_api::router_protocol::{
     self, BYE, Hello, LEAVING, Lookups, RangeRefusal, Replication, Stored, Welcome,
 };
-use shard_api::{Claim, ShardView};
+use shard_api::{RangeClaim, ShardView};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -54,7 +54,7 @@ pub(crate) enum Cut {
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) records: Records,
-    pub(crate) ranges: RangeMap<Claim>,
+    pub(crate) ranges: RangeMap<RangeClaim>,
     /// The token that routers must present.
     pub(crate) token: Option<&'static str>,
     /// If set, every command is refused as loading, with this reason.
@@ -136,7 +136,7 @@ impl FakeShard {
     pub(crate) fn freeze(&self, range: RingRange, frozen: bool) {
         self.change(|state| {
             for (range, claim) in state.ranges.restrict(&range.into()).iter() {
-                state.ranges.insert(range, Claim { frozen, ..*claim });
+                state.ranges.insert(range, RangeClaim { frozen, ..*claim });
             }
         });
     }
@@ -145,7 +145,7 @@ impl FakeShard {
     pub(crate) fn own(&self, range: RingRange, epoch: u64, records: Records) {
         self.change(|state| {
             state.records.extend(records);
-            state.ranges.insert(range, Claim { epoch, frozen: false });
+            state.ranges.insert(range, RangeClaim { epoch, frozen: false });
         });
     }
 

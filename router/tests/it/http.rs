@@ -175,8 +175,8 @@ fn admin_requests_are_forwarded_or_report_an_unreachable_coordinator() {
 
     let closed = std::net::TcpListener::bind(any_port()).and_then(|port| port.local_addr());
     let source = Source::Coordinator(format!("http://{}", closed.expect("an address")));
-    let alone = Router::start(Config::new(any_port(), any_port(), source));
-    let world = World { router: alone.expect("it needs no coordinator to start"), ..world };
+    let isolated = Router::start(Config::new(any_port(), any_port(), source));
+    let world = World { router: isolated.expect("it needs no coordinator to start"), ..world };
     assert_eq!(world.get("/healthz").status, 200);
     for (path, status, cause) in
         [("/readyz", 503, "not known yet"), ("/status", 502, "cannot reach the coordinator")]

@@ -12,7 +12,7 @@ use axum::routing::{get, post};
 use handoff::Incarnation;
 use ring::{Point, RangeMap, RingDocument, RingRange};
 use router::{Config, Router, Source};
-use shard_api::{Claim, RingMembership, ShardAddresses};
+use shard_api::{RangeClaim, RingMembership, ShardAddresses};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 
@@ -74,7 +74,7 @@ pub(crate) fn serve(background: &Handle, routes: axum::Router) -> SocketAddr {
 /// Starts one shard at each address, splitting the ring evenly among them.
 pub(crate) fn start_shards(background: &Handle, at: &[SocketAddr]) -> Vec<FakeShard> {
     let start = |(index, address): (usize, &SocketAddr)| {
-        let claim = Claim { epoch: 1, frozen: false };
+        let claim = RangeClaim { epoch: 1, frozen: false };
         let ranges = RangeMap::from_iter([(part(index, at.len()), claim)]);
         let volume = (&*format!("kv-{index}"), Incarnation(index as u128 + 1));
         FakeShard::start(

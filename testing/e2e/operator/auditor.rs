@@ -105,8 +105,8 @@ impl Auditor {
     /// Checks the deletion of a PVC that is terminating or already gone.
     pub(crate) async fn check_pvc_deletion(&self, pvc: &Value) -> anyhow::Result<()> {
         let metadata = &pvc["metadata"];
-        if let Some(fate) = lock(&self.volume_faults).get(&text(&metadata["uid"])) {
-            if matches!(fate, VolumeFault::NodeLost(since) if since.elapsed() < REPLACE_AFTER) {
+        if let Some(fault) = lock(&self.volume_faults).get(&text(&metadata["uid"])) {
+            if matches!(fault, VolumeFault::NodeLost(since) if since.elapsed() < REPLACE_AFTER) {
                 self.record_violation(pvc, "deleted before replaceAfterSeconds had elapsed");
             }
             return Ok(());

@@ -149,7 +149,7 @@ async fn handle(
     if info.is_list && lock(&state.armed).slow == Some(&*info.kind) {
         tokio::time::sleep(LIST_DELAY).await;
     }
-    let harm = {
+    let fault = {
         let mut armed = lock(&state.armed);
         let verb = if info.is_watch { "WATCH" } else { head.method.as_str() };
         *armed.requests.entry((verb.to_owned(), info.kind.clone())).or_default() += 1;
@@ -173,7 +173,7 @@ async fn handle(
         }
         if line.contains(BYSTANDER) { None } else { armed.injector.request(&info, &line) }
     };
-    match harm {
+    match fault {
         Some(RequestFault::CrashBefore) => return Err(state.crash()),
         Some(RequestFault::Conflict) => {
             return Ok(error_response(StatusCode::CONFLICT, "Conflict"));
@@ -187,7 +187,7 @@ async fn handle(
     let request = Request::from_parts(head, Body::from(body));
     let mut response = state.upstream.send(request).await.map_err(|_| ConnectionBroken)?;
     drop_framing(response.headers_mut());
-    match harm {
+    match fault {
         Some(RequestFault::CrashAfter) => Err(state.crash()),
         Some(RequestFault::ResponseLost) => Err(ConnectionBroken),
         Some(RequestFault::Unanswered) => std::future::pending().await,
@@ -239,8 +239,8 @@ impl Relay {
         // Bookmarks and errors of the watch itself do not count as events.
         let kinds = ["ADDED", "MODIFIED", "DELETED"].map(|kind| format!("{{\"type\":\"{kind}\""));
         if kinds.iter().any(|start| event.starts_with(start.as_bytes())) {
-            let passage = lock(&self.state.armed).injector.event(&self.kind);
-            match passage {
+            let action = lock(&self.state.armed).injector.event(&self.kind);
+            match action {
                 EventAction::Forward => {}
                 EventAction::Delay => self.held = Some(Instant::now() + WATCH_DELAY),
                 EventAction::Discard => {

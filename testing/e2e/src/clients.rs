@@ -297,8 +297,8 @@ impl Worker {
         match self.random.below(6) {
             0 | 1 => self.write("DEL", own, Write::Next(sequence::Write::Delete), &[]),
             2 => {
-                let most = u32::try_from(MAX_TTL.as_millis()).unwrap_or(u32::MAX);
-                let ttl_ms = 100 + self.random.below(most - 100);
+                let max = u32::try_from(MAX_TTL.as_millis()).unwrap_or(u32::MAX);
+                let ttl_ms = 100 + self.random.below(max - 100);
                 let write = sequence::Write::SetExpiring(value, u64::from(ttl_ms) * 1_000_000);
                 let more = [bytes, b"PX".to_vec(), ttl_ms.to_string().into_bytes()];
                 self.write("SET", own, Write::Next(write), &more)
@@ -349,8 +349,8 @@ impl Worker {
     }
 
     fn random_sized_value(&mut self, value: u64) -> Vec<u8> {
-        let most = u32::try_from(2 * self.plan.value_bytes).unwrap_or(u32::MAX);
-        value_bytes(value, self.random.below(most) as usize)
+        let max = u32::try_from(2 * self.plan.value_bytes).unwrap_or(u32::MAX);
+        value_bytes(value, self.random.below(max) as usize)
     }
 
     /// Sends `commands` as one pipeline and returns their outcomes. Records errors, and drops the

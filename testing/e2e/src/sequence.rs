@@ -82,11 +82,11 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
     let mut open = BinaryHeap::new();
     let mut oldest = 0;
     for (read, value) in reads {
-        while let Some((_, index)) = certain.next_if(|(surely, _)| *surely < read.called) {
+        while let Some((_, index)) = certain.next_if(|(visible_by, _)| *visible_by < read.called) {
             oldest = oldest.max(index);
         }
-        while let Some(Reverse((answered, index))) = open.peek().copied()
-            && answered < read.called
+        while let Some(Reverse((replied_at, index))) = open.peek().copied()
+            && replied_at < read.called
         {
             oldest = oldest.max(index);
             open.pop();
@@ -118,7 +118,7 @@ fn versions(operations: &[Operation]) -> Result<Vec<Version>, String> {
     let mut has_uncertain_write = false;
     for operation in operations {
         let Action::Write(write, outcome) = operation.action else { continue };
-        let answered = match outcome {
+        let replied_at = match outcome {
             Outcome::Refused => continue,
             // The order of the writes would be unknown.
             _ if has_uncertain_write => {
@@ -139,14 +139,14 @@ fn versions(operations: &[Operation]) -> Result<Vec<Version>, String> {
             Write::Delete => (NIL, None),
         };
         let from = operation.called;
-        versions.push(Version { value, is_expiry: false, from, visible_by: answered });
+        versions.push(Version { value, is_expiry: false, from, visible_by: replied_at });
         if let Some(ttl) = ttl {
             let end = operation.called.saturating_add(ttl);
             versions.push(Version {
                 value: NIL,
                 is_expiry: true,
                 from: end.saturating_sub(EXPIRY_TOLERANCE),
-                visible_by: answered.saturating_add(ttl).saturating_add(EXPIRY_TOLERANCE),
+                visible_by: replied_at.saturating_add(ttl).saturating_add(EXPIRY_TOLERANCE),
             });
         }
     }

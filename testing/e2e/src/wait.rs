@@ -25,8 +25,8 @@ pub async fn until<T, E: Debug>(
                 bail!("{what}: timed out after {limit:?}; last seen: {seen:?}")
             }
             Err(_) => {
-                let [least, most] = POLL_INTERVAL;
-                tokio::time::sleep((started.elapsed() / 10).clamp(least, most)).await;
+                let [min, max] = POLL_INTERVAL;
+                tokio::time::sleep((started.elapsed() / 10).clamp(min, max)).await;
             }
         }
     }

@@ -79,9 +79,9 @@ impl Process {
     }
 
     /// Connects up to `most` clients. Also returns the error of the first rejected client, if any.
-    async fn connect(&self, most: usize) -> anyhow::Result<(Vec<Client>, String)> {
-        let mut clients = Vec::with_capacity(most);
-        while clients.len() < most {
+    async fn connect(&self, max: usize) -> anyhow::Result<(Vec<Client>, String)> {
+        let mut clients = Vec::with_capacity(max);
+        while clients.len() < max {
             let mut client = Client::connect(&self.resp).await?;
             let reply = client.words("PING").await?;
             if reply != "PONG" {

@@ -68,7 +68,7 @@ fn read<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
 fn event(decisions: &mut Decisions, number: usize) -> Result<(), OwnershipError> {
     let Some((id, handoff)) = decisions.handoffs().iter().next_back() else { return Ok(()) };
     let (id, handoff) = (*id, handoff.clone());
-    if handoff.source().is_some() {
+    if handoff.source_state().is_some() {
         let event = SourceEvent::ALL[number % SourceEvent::ALL.len()];
         return decisions.source_event(id, event, &SourceEventData::default()).map(drop);
     }

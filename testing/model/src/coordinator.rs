@@ -54,7 +54,7 @@ impl World {
             scenario.memberships[self.membership].iter().map(|shard| shard_id(*shard, 0).name);
         DesiredState {
             members: members.collect(),
-            accepted: self.accepted.clone(),
+            accepted_losses: self.accepted.clone(),
             ..DesiredState::default()
         }
     }
@@ -67,7 +67,7 @@ impl World {
         if planned.state == ClusterState::Superseded {
             // The higher term belongs to another coordinator, or was never committed.
             if self.document.term == document.term {
-                self.swap(coordinator, RingDocument { term: planned.seen_term + 1, ..document });
+                self.swap(coordinator, RingDocument { term: planned.highest_term + 1, ..document });
             } else {
                 self.coordinators.remove(coordinator);
             }

@@ -109,7 +109,7 @@ impl World {
             to.extend(
                 (self.budget.cancels > 0 && is_undecided).then_some(Action::Cancel(index, *id)),
             );
-            if let Some(state) = handoff.source().filter(|state| !state.is_finished()) {
+            if let Some(state) = handoff.source_state().filter(|state| !state.is_finished()) {
                 let act = |what| Action::Source(index, *id, what);
                 to.extend(self.steps_of_source(shard, *id, state).into_iter().map(act));
             }

@@ -75,7 +75,7 @@ impl ShardModel {
 
     /// The state of a handoff, if this shard is its source.
     pub(crate) fn source(&self, id: HandoffId) -> Option<SourceState> {
-        self.decisions.handoffs().get(&id)?.source()
+        self.decisions.handoffs().get(&id)?.source_state()
     }
 
     /// Whether the handoff's freeze is recorded but not yet in effect.

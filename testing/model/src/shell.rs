@@ -49,7 +49,8 @@ impl Shell<'_> {
         self.shard.clock = self.shard.clock.max(self.shard.decisions.version_floor());
         self.shard.durable = self.shard.clock;
         let handoffs = self.shard.decisions.handoffs().iter();
-        let sources = handoffs.filter(|(_, one)| one.source().is_some() && !one.side.is_finished());
+        let sources =
+            handoffs.filter(|(_, one)| one.source_state().is_some() && !one.side.is_finished());
         for id in sources.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.source(id, SourceEvent::Resume)?;
         }
@@ -143,7 +144,7 @@ impl Shell<'_> {
     }
 
     fn handle_dead_peers(&mut self) -> CheckResult {
-        for id in self.shard.decisions.with_dead_peer() {
+        for id in self.shard.decisions.handoffs_with_dead_peer() {
             match self.shard.decisions.handoffs()[&id].side {
                 Side::Source(_) => self.source(id, SourceEvent::TargetDead)?,
                 Side::Target(_) => self.local_target_event(id, TargetEvent::SourceDead)?,
@@ -210,7 +211,7 @@ impl Shell<'_> {
     /// Opens a new connection. Records lost on the previous one are found again by their versions.
     pub(crate) fn connect(&mut self, id: HandoffId) {
         let handoff = &self.shard.decisions.handoffs()[&id];
-        let Some(state) = handoff.source() else { return };
+        let Some(state) = handoff.source_state() else { return };
         self.links.close_source(self.shard.index, id);
         if let Some(sending) = self.shard.sending.get_mut(&id) {
             sending.disconnect();
@@ -240,7 +241,7 @@ impl Shell<'_> {
         if !is_known && planted::is(Bug::RefuseWithoutRecord) {
             return Ok(Some(Reply::No));
         }
-        if event == TargetEvent::Decide && planted::is(Bug::AnswerByOwnership) {
+        if event == TargetEvent::Decide && planted::is(Bug::ReplyByOwnership) {
             let owns = self.shard.decisions.owned().ranges().covers(&terms.ranges);
             return Ok(Some(if owns { Reply::Yes } else { Reply::No }));
         }
@@ -259,7 +260,8 @@ impl Shell<'_> {
 
     /// If the target has finished the handoff, drops its cursor and closes its connection.
     pub(crate) fn end_target(&mut self, id: HandoffId) {
-        let state = self.shard.decisions.handoffs().get(&id).and_then(handoff::Handoff::target);
+        let state =
+            self.shard.decisions.handoffs().get(&id).and_then(handoff::Handoff::target_state);
         if !state.is_none_or(TargetState::is_finished) {
             return;
         }
@@ -281,7 +283,7 @@ impl Shell<'_> {
             is_of_kind && trim.ranges.contains(*point) && stored.version <= trim.max_version
         };
         self.shard.store.records.retain(|name, stored| !is_trimmed(name, stored));
-        self.shard.decisions.trimmed(trim.id, trim.kind, &trim.ranges);
+        self.shard.decisions.record_trimmed(trim.id, trim.kind, &trim.ranges);
         self.persist();
     }
 }

@@ -58,7 +58,7 @@ impl Shell<'_> {
     fn greet(&mut self, index: usize, event: TargetEvent) -> Option<TargetEvent> {
         let link = &mut self.links.0[index];
         let (id, is_for_this) = (link.id, link.target == *self.shard.decisions.shard());
-        let known = self.shard.decisions.handoffs().get(&id).and_then(Handoff::target);
+        let known = self.shard.decisions.handoffs().get(&id).and_then(Handoff::target_state);
         if !is_for_this || !known.is_some_and(TargetState::is_open) {
             link.close_target();
             return is_for_this.then_some(event);
@@ -73,7 +73,7 @@ impl Shell<'_> {
 
     fn is_receiving(&self, id: HandoffId) -> bool {
         let known = self.shard.decisions.handoffs().get(&id);
-        known.and_then(Handoff::target) == Some(TargetState::Receiving)
+        known.and_then(Handoff::target_state) == Some(TargetState::Receiving)
     }
 
     /// Applies records and updates the cursor in one commit.

@@ -51,7 +51,7 @@ pub(crate) fn run(seed: u64, is_shown: bool) -> (Report, anyhow::Result<()>) {
 fn attempt(seed: u64, is_shown: bool, report: &mut Report) -> anyhow::Result<()> {
     let plan = Plan::of(seed);
     simulation::seed(seed);
-    simulation::set_slowest_disk(Duration::from_micros(plan.disk_max_us));
+    simulation::set_max_disk_delay(Duration::from_micros(plan.disk_max_us));
     // Use tmpfs: the file system is not simulated, so its speed should not matter.
     let root = tempfile::Builder::new().prefix("ringkv-sim").tempdir_in("/dev/shm")?;
     let shared = Shared::new(plan, Trace::new(is_shown), root.path());
@@ -261,7 +261,7 @@ impl World<'_> {
                     simulation::set_clock_offset(address, offset_ms);
                 }
             }
-            Event::SlowDisk(us) => simulation::set_slowest_disk(Duration::from_micros(us)),
+            Event::SlowDisk(us) => simulation::set_max_disk_delay(Duration::from_micros(us)),
             Event::Cut(..) | Event::CutOneWay(..) => {}
         }
         Ok(())
@@ -363,7 +363,7 @@ impl World<'_> {
         for host in std::mem::take(&mut self.down) {
             self.sim.bounce(host.name());
         }
-        simulation::set_slowest_disk(Duration::from_micros(self.shared.plan.disk_max_us));
+        simulation::set_max_disk_delay(Duration::from_micros(self.shared.plan.disk_max_us));
     }
 }
 

@@ -28,7 +28,7 @@ const USAGE_ERROR: i32 = 2;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TierResult {
     /// No test caught the bug.
-    Passed,
+    Missed,
     /// This test failed.
     Caught { after: Duration, test: String },
     /// The tier exceeded its time limit.
@@ -38,7 +38,7 @@ pub(crate) enum TierResult {
 impl fmt::Display for TierResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Passed => f.write_str("-"),
+            Self::Missed => f.write_str("-"),
             Self::TimedOut => f.write_str("timed out"),
             Self::Caught { after, test } => write!(f, "{:.1} s (`{test}`)", after.as_secs_f64()),
         }
@@ -48,8 +48,8 @@ impl fmt::Display for TierResult {
 /// Builds a tier's executables with the planted bugs compiled in, and returns their paths.
 pub(crate) fn build(tier: Tier) -> anyhow::Result<Vec<PathBuf>> {
     println!("\n==> build of {tier}");
-    let (directory, _) = tier.parts();
-    if let Tier::Search(_) = tier {
+    let (directory, _) = tier.directory_and_filter();
+    if let Tier::ModelCheck(_) = tier {
         run_cargo(&mut model(Options::default()))?;
         return Ok(vec![release::program(directory)]);
     }
@@ -87,7 +87,7 @@ pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<
         let output = tempfile::tempfile().context("cannot create a temporary file")?;
         let into = || output.try_clone().map(Stdio::from);
         let mut command = Command::new(program);
-        command.arg(tier.parts().1);
+        command.arg(tier.directory_and_filter().1);
         // Keep the failures that a planted bug causes out of the regression files and snapshots.
         command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true").env("INSTA_UPDATE", "no");
         command.current_dir(root()).env(VARIABLE, bug.name()).env("RUST_BACKTRACE", "0");
@@ -97,11 +97,11 @@ pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<
         // Ignore errors: the process may have exited already. Further test failures do not matter.
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
         child.wait()?;
-        if !matches!(outcome, Ok(TierResult::Passed)) {
+        if !matches!(outcome, Ok(TierResult::Missed)) {
             return outcome;
         }
     }
-    Ok(TierResult::Passed)
+    Ok(TierResult::Missed)
 }
 
 /// Waits until the process exits, reports a failed test, or exceeds the time limit.
@@ -113,7 +113,7 @@ fn watch(child: &mut Child, output: &File, started: Instant) -> anyhow::Result<T
             return Ok(TierResult::Caught { after, test: test.to_owned() });
         }
         match status {
-            Some(status) if status.success() => return Ok(TierResult::Passed),
+            Some(status) if status.success() => return Ok(TierResult::Missed),
             Some(status) if status.code() == Some(USAGE_ERROR) => bail!("usage error: {text}"),
             Some(status) => return Ok(TierResult::Caught { after, test: status.to_string() }),
             None if after > TIME_LIMIT => return Ok(TierResult::TimedOut),

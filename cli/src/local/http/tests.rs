@@ -34,9 +34,9 @@ fn check(requests: &[(&str, &str, &str, u16, &str)]) -> Vec<String> {
     block_on(async {
         let store = FileRingStore::new(data.ring_document());
         let config = CoordinatorConfig::new(ClusterId(7), cluster.desired.clone());
-        let reached_at = Ipv4Addr::LOCALHOST.into();
+        let advertised_ip = Ipv4Addr::LOCALHOST.into();
         let connectivity = Connectivity {
-            reached_at,
+            advertised_ip,
             coordinator_url: String::new(),
             secrets: Secrets::default(),
         };

@@ -96,7 +96,7 @@ pub(crate) fn is_wide(values: &[f64]) -> bool {
 }
 
 /// Formats a number compactly: `15 k`, `20 M`, `0.25`.
-pub(crate) fn short(value: f64) -> String {
+pub(crate) fn format_number(value: f64) -> String {
     let (scaled, unit) = match value.abs() {
         size if size >= 1e9 => (value / 1e9, " G"),
         size if size >= 1e6 => (value / 1e6, " M"),
@@ -110,11 +110,11 @@ pub(crate) fn short(value: f64) -> String {
 }
 
 /// Formats a duration given in microseconds with a suitable unit.
-pub(crate) fn time(micros: f64) -> String {
+pub(crate) fn format_micros(micros: f64) -> String {
     match micros {
-        us if us >= 1e6 => format!("{} s", short(us / 1e6)),
-        us if us >= 1e3 => format!("{} ms", short(us / 1e3)),
-        us => format!("{} µs", short(us)),
+        us if us >= 1e6 => format!("{} s", format_number(us / 1e6)),
+        us if us >= 1e3 => format!("{} ms", format_number(us / 1e3)),
+        us => format!("{} µs", format_number(us)),
     }
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn time(micros: f64) -> String {
 mod tests {
     use proptest::prelude::*;
 
-    use super::{Scale, short, time};
+    use super::{Scale, format_micros, format_number};
 
     #[test]
     fn wide_values_are_logarithmic_and_narrow_ones_linear() {
@@ -137,8 +137,8 @@ mod tests {
     #[test]
     fn numbers_are_short() {
         let cases = [0.0, 0.25, 7.0, 1_500.0, 15_000.0, 150_000.0, 2.5e6];
-        assert_eq!(cases.map(short), ["0", "0.25", "7", "1500", "15 k", "150 k", "2.5 M"]);
-        assert_eq!([50.0, 1_500.0, 2e6].map(time), ["50 µs", "1.5 ms", "2 s"]);
+        assert_eq!(cases.map(format_number), ["0", "0.25", "7", "1500", "15 k", "150 k", "2.5 M"]);
+        assert_eq!([50.0, 1_500.0, 2e6].map(format_micros), ["50 µs", "1.5 ms", "2 s"]);
     }
 
     proptest! {

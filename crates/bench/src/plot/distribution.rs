@@ -22,8 +22,8 @@ pub(super) struct DistributionRow {
 
 /// Draws at most [`MAX_SERIES`] series.
 pub(crate) fn draw(rows: &[DistributionRow], caption: &str, title: Option<&str>) -> Scene {
-    let series = in_order(rows.iter().map(|row| row.series.as_str()));
-    let shards = in_order(rows.iter().map(|row| row.server.as_str()));
+    let series = distinct_in_order(rows.iter().map(|row| row.series.as_str()));
+    let shards = distinct_in_order(rows.iter().map(|row| row.server.as_str()));
     let keys = |series: &str, server: &str| {
         let found = rows.iter().find(|row| row.series == series && row.server == server);
         found.map_or(0.0, |row| row.keys)
@@ -51,7 +51,7 @@ pub(crate) fn draw(rows: &[DistributionRow], caption: &str, title: Option<&str>)
     let panel = panel.without_right_axis();
     let highest = rows.iter().map(|row| row.keys).fold(0.0, f64::max);
     let scale = Scale::from_zero(highest * 1.05);
-    panel.value_axis(&mut scene, Side::Left, &scale, ("keys", BLACK), axis::short);
+    panel.value_axis(&mut scene, Side::Left, &scale, ("keys", BLACK), axis::format_number);
     let values = |server: &&str| series.iter().map(|name| keys(name, server)).collect();
     let bars: Vec<Vec<f64>> = shards.iter().map(values).collect();
     draw_bars(&mut scene, &panel, &scale, &bars);
@@ -66,13 +66,13 @@ pub(crate) fn draw(rows: &[DistributionRow], caption: &str, title: Option<&str>)
 
 /// Draws a group of bars for each shard, labelled with their values if those fit.
 fn draw_bars(scene: &mut Scene, panel: &Panel, scale: &Scale, groups: &[Vec<f64>]) {
-    let part = (panel.right - panel.left) / groups.len().max(1) as f64;
+    let group_width = (panel.right - panel.left) / groups.len().max(1) as f64;
     let count = groups.iter().map(Vec::len).max().unwrap_or(1).max(1);
-    let width = part * 0.8 / count as f64;
+    let width = group_width * 0.8 / count as f64;
     let texts = groups.iter().flatten().map(|keys| font::width(&grouped(*keys), SMALL_SIZE));
     let is_room = texts.fold(0.0, f64::max) + 2.0 <= width;
     for (index, group) in groups.iter().enumerate() {
-        let left = panel.left + part * (index as f64 + 0.1);
+        let left = panel.left + group_width * (index as f64 + 0.1);
         for ((place, keys), colour) in group.iter().enumerate().zip(SERIES) {
             let x = left + width * place as f64;
             let top = panel.y(scale.position(*keys));
@@ -92,7 +92,7 @@ fn mean(rows: &[DistributionRow], series: &str) -> f64 {
     keys.iter().sum::<f64>() / keys.len().max(1) as f64
 }
 
-fn in_order<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+fn distinct_in_order<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let mut seen = Vec::new();
     for name in names {
         if !seen.contains(&name) {

@@ -23,7 +23,7 @@ impl Line {
     }
 
     pub(crate) fn width(&self, text: &str) -> f64 {
-        self.places(text).1
+        self.positions(text).1
     }
 
     /// The height of a capital letter in pixels.
@@ -34,7 +34,7 @@ impl Line {
     /// Calls `pixel` with the position and coverage of every pixel that the text touches. The
     /// origin is at the left edge of the text, level with the top of the capital letters.
     pub(crate) fn draw(&self, text: &str, mut pixel: impl FnMut(i32, i32, f64)) {
-        for (letter, x) in self.places(text).0 {
+        for (letter, x) in self.positions(text).0 {
             let mut glyph = self.font.scaled_glyph(letter);
             glyph.position = ab_glyph::point(x as f32, self.capital() as f32);
             let Some(outline) = self.font.outline_glyph(glyph) else { continue };
@@ -47,17 +47,17 @@ impl Line {
     }
 
     /// Returns the x position of each character, and the total width.
-    fn places(&self, text: &str) -> (Vec<(char, f64)>, f64) {
-        let (mut places, mut x, mut before) = (Vec::new(), 0.0, None);
+    fn positions(&self, text: &str) -> (Vec<(char, f64)>, f64) {
+        let (mut positions, mut x, mut before) = (Vec::new(), 0.0, None);
         for letter in text.chars() {
             let glyph = self.font.glyph_id(letter);
             if let Some(before) = before.replace(glyph) {
                 x += f64::from(self.font.kern(before, glyph));
             }
-            places.push((letter, x));
+            positions.push((letter, x));
             x += f64::from(self.font.h_advance(glyph));
         }
-        (places, x)
+        (positions, x)
     }
 }
 

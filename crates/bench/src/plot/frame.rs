@@ -7,15 +7,15 @@ use super::scene::{Anchor, BLACK, Colour, GREY, LIGHT, Scene};
 const WIDTH: f64 = 960.0;
 const HEIGHT: f64 = 560.0;
 /// The width reserved for a vertical axis with its ticks and title.
-const SIDE: f64 = 92.0;
-const EDGE: f64 = 16.0;
+const Y_AXIS_WIDTH: f64 = 92.0;
+const MARGIN: f64 = 16.0;
 const TITLE_SIZE: f64 = 18.0;
 const TEXT_SIZE: f64 = 13.0;
 pub(crate) const SMALL_SIZE: f64 = 11.0;
 const LEGEND_LINE: f64 = 22.0;
 const CAPTION_LINE: f64 = 16.0;
 /// The height reserved for the horizontal axis with its ticks and title.
-const BELOW: f64 = 62.0;
+const X_AXIS_HEIGHT: f64 = 62.0;
 /// The minimum gap between two tick labels.
 const GAP: f64 = 8.0;
 
@@ -53,28 +53,28 @@ pub(crate) enum Side {
 /// Creates a scene with a title, legend and caption. Returns it with the remaining plot area.
 pub(crate) fn new_chart(title: &str, caption: &str, entries: &[Entry]) -> (Scene, Panel) {
     let mut scene = Scene::new(WIDTH, HEIGHT);
-    let title = fit(title, TITLE_SIZE, WIDTH - 2.0 * EDGE);
-    scene.text(&title, (EDGE, 26.0), TITLE_SIZE, Anchor::Start, BLACK);
+    let title = fit(title, TITLE_SIZE, WIDTH - 2.0 * MARGIN);
+    scene.text(&title, (MARGIN, 26.0), TITLE_SIZE, Anchor::Start, BLACK);
     let top = legend(&mut scene, entries);
-    let lines = wrap(caption, SMALL_SIZE, WIDTH - 2.0 * EDGE);
-    let caption_top = HEIGHT - EDGE - CAPTION_LINE * (lines.len() as f64 - 0.5);
+    let lines = wrap(caption, SMALL_SIZE, WIDTH - 2.0 * MARGIN);
+    let caption_top = HEIGHT - MARGIN - CAPTION_LINE * (lines.len() as f64 - 0.5);
     let mut y = caption_top;
     for line in &lines {
-        scene.text(line, (EDGE, y), SMALL_SIZE, Anchor::Start, GREY);
+        scene.text(line, (MARGIN, y), SMALL_SIZE, Anchor::Start, GREY);
         y += CAPTION_LINE;
     }
-    let bottom = caption_top - CAPTION_LINE - BELOW;
-    (scene, Panel { left: SIDE, right: WIDTH - SIDE, top, bottom })
+    let bottom = caption_top - CAPTION_LINE - X_AXIS_HEIGHT;
+    (scene, Panel { left: Y_AXIS_WIDTH, right: WIDTH - Y_AXIS_WIDTH, top, bottom })
 }
 
 /// Draws the legend, wrapping as needed. Returns the y coordinate below it.
 fn legend(scene: &mut Scene, entries: &[Entry]) -> f64 {
     const SAMPLE: f64 = 26.0;
-    let (mut x, mut y) = (EDGE, 54.0);
+    let (mut x, mut y) = (MARGIN, 54.0);
     for entry in entries {
         let width = SAMPLE + 6.0 + font::width(&entry.text, TEXT_SIZE);
-        if x > EDGE && x + width > WIDTH - EDGE {
-            (x, y) = (EDGE, y + LEGEND_LINE);
+        if x > MARGIN && x + width > WIDTH - MARGIN {
+            (x, y) = (MARGIN, y + LEGEND_LINE);
         }
         match entry.mark {
             Mark::Line => scene.line(&[(x, y), (x + SAMPLE, y)], entry.colour, 2.0),
@@ -101,7 +101,7 @@ pub(crate) fn dashes(scene: &mut Scene, (from, to): (f64, f64), y: f64, colour: 
 impl Panel {
     /// Widens the panel into the space reserved for a right axis.
     pub(crate) const fn without_right_axis(self) -> Self {
-        Self { right: WIDTH - 2.0 * EDGE, ..self }
+        Self { right: WIDTH - 2.0 * MARGIN, ..self }
     }
 
     /// Converts a fraction of the panel's width to an x coordinate.
@@ -147,7 +147,12 @@ impl Panel {
             }
         }
         let middle = f64::midpoint(self.top, self.bottom);
-        scene.upright(name, (edge + (SIDE - EDGE) * out, middle), TEXT_SIZE, colour);
+        scene.vertical_text(
+            name,
+            (edge + (Y_AXIS_WIDTH - MARGIN) * out, middle),
+            TEXT_SIZE,
+            colour,
+        );
     }
 
     /// Draws ticks below the panel from left to right, omitting labels that would overlap.
@@ -165,13 +170,13 @@ impl Panel {
 
     /// Draws evenly spaced category labels below the panel, each on up to two lines.
     pub(crate) fn labels_below(&self, scene: &mut Scene, names: &[String]) {
-        let part = (self.right - self.left) / names.len().max(1) as f64;
-        let mut x = self.left + part / 2.0;
+        let column_width = (self.right - self.left) / names.len().max(1) as f64;
+        let mut x = self.left + column_width / 2.0;
         for name in names {
-            for (line, y) in two_lines(name, part - GAP).iter().zip([15.0, 29.0]) {
+            for (line, y) in two_lines(name, column_width - GAP).iter().zip([15.0, 29.0]) {
                 scene.text(line, (x, self.bottom + y), SMALL_SIZE, Anchor::Middle, BLACK);
             }
-            x += part;
+            x += column_width;
         }
     }
 

@@ -34,12 +34,16 @@ pub(crate) fn svg(scene: &Scene) -> anyhow::Result<String> {
 
 pub(crate) fn png(scene: &Scene) -> anyhow::Result<Vec<u8>> {
     let scale = PNG_SCALE * SAMPLES;
-    let (wide, high) = size(scene, scale);
+    let (width, height) = size(scene, scale);
     // Start with a white background.
-    let mut fine = vec![u8::MAX; 3 * wide as usize * high as usize];
-    draw(scene, f64::from(scale), &mut BitMapBackend::with_buffer(&mut fine, (wide, high)))?;
-    let pixels = shrink(&fine, wide as usize, high as usize);
-    Ok(encode(&pixels, wide / SAMPLES, high / SAMPLES)?)
+    let mut supersampled = vec![u8::MAX; 3 * width as usize * height as usize];
+    draw(
+        scene,
+        f64::from(scale),
+        &mut BitMapBackend::with_buffer(&mut supersampled, (width, height)),
+    )?;
+    let pixels = downsample(&supersampled, width as usize, height as usize);
+    Ok(encode(&pixels, width / SAMPLES, height / SAMPLES)?)
 }
 
 fn size(scene: &Scene, scale: u32) -> (u32, u32) {
@@ -48,16 +52,16 @@ fn size(scene: &Scene, scale: u32) -> (u32, u32) {
 }
 
 /// Downsamples the image by averaging each square of samples into one pixel.
-fn shrink(fine: &[u8], wide: usize, high: usize) -> Vec<u8> {
+fn downsample(supersampled: &[u8], width: usize, height: usize) -> Vec<u8> {
     let samples = SAMPLES as usize;
-    let mut pixels = Vec::with_capacity(fine.len() / samples / samples);
-    for y in (0..high).step_by(samples) {
-        for x in (0..wide).step_by(samples) {
+    let mut pixels = Vec::with_capacity(supersampled.len() / samples / samples);
+    for y in (0..height).step_by(samples) {
+        for x in (0..width).step_by(samples) {
             for channel in 0..3 {
                 let square = (0..samples * samples).map(|sample| {
                     let (right, down) = (sample % samples, sample / samples);
-                    let at = 3 * ((y + down) * wide + x + right) + channel;
-                    u32::from(fine.get(at).copied().unwrap_or(u8::MAX))
+                    let at = 3 * ((y + down) * width + x + right) + channel;
+                    u32::from(supersampled.get(at).copied().unwrap_or(u8::MAX))
                 });
                 pixels.push((square.sum::<u32>() / (SAMPLES * SAMPLES)) as u8);
             }
@@ -66,9 +70,9 @@ fn shrink(fine: &[u8], wide: usize, high: usize) -> Vec<u8> {
     pixels
 }
 
-fn encode(pixels: &[u8], wide: u32, high: u32) -> Result<Vec<u8>, png::EncodingError> {
+fn encode(pixels: &[u8], width: u32, height: u32) -> Result<Vec<u8>, png::EncodingError> {
     let mut bytes = Vec::new();
-    let mut encoder = png::Encoder::new(&mut bytes, wide, high);
+    let mut encoder = png::Encoder::new(&mut bytes, width, height);
     encoder.set_color(png::ColorType::Rgb);
     encoder.set_depth(png::BitDepth::Eight);
     let mut writer = encoder.write_header()?;
@@ -152,7 +156,7 @@ impl BackendTextStyle for TextStyle<'_> {
     }
 
     fn transform(&self) -> FontTransform {
-        if self.text.upright { FontTransform::Rotate270 } else { FontTransform::None }
+        if self.text.is_vertical { FontTransform::Rotate270 } else { FontTransform::None }
     }
 
     fn anchor(&self) -> Pos {

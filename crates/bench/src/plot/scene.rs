@@ -42,7 +42,7 @@ pub(crate) struct Text {
     pub(crate) size: f64,
     pub(crate) anchor: Anchor,
     /// Whether the text is rotated to read from bottom to top.
-    pub(crate) upright: bool,
+    pub(crate) is_vertical: bool,
     pub(crate) colour: Colour,
 }
 
@@ -80,11 +80,11 @@ impl Scene {
         colour: Colour,
     ) {
         let text = text.to_owned();
-        self.shapes.push(Shape::Text(Text { text, at, size, anchor, upright: false, colour }));
+        self.shapes.push(Shape::Text(Text { text, at, size, anchor, is_vertical: false, colour }));
     }
 
-    pub(crate) fn upright(&mut self, text: &str, at: (f64, f64), size: f64, colour: Colour) {
+    pub(crate) fn vertical_text(&mut self, text: &str, at: (f64, f64), size: f64, colour: Colour) {
         let (text, anchor) = (text.to_owned(), Anchor::Middle);
-        self.shapes.push(Shape::Text(Text { text, at, size, anchor, upright: true, colour }));
+        self.shapes.push(Shape::Text(Text { text, at, size, anchor, is_vertical: true, colour }));
     }
 }

@@ -67,21 +67,21 @@ fn draw_series(
         Scale::from_zero(highest(&latencies))
     };
     let right = Scale::from_zero(highest(&series[2].points.concat()));
-    panel.value_axis(scene, Side::Left, &left, ("latency", BLACK), axis::time);
+    panel.value_axis(scene, Side::Left, &left, ("latency", BLACK), axis::format_micros);
     let name = ("throughput in operations per second", SERIES[2]);
-    panel.value_axis(scene, Side::Right, &right, name, axis::short);
-    let places = below(scene, panel, points);
+    panel.value_axis(scene, Side::Right, &right, name, axis::format_number);
+    let positions = draw_x_axis(scene, panel, points);
     panel.title_below(scene, name_of(variable));
     panel.outline(scene);
     for (one, (scale, shift)) in
         series.iter().zip([(&left, -SERIES_OFFSET), (&left, 0.0), (&right, SERIES_OFFSET)])
     {
-        line(scene, panel, one, &places, scale, shift);
+        line(scene, panel, one, &positions, scale, shift);
     }
 }
 
 /// Draws the horizontal axis and returns the x coordinate of each point.
-fn below(scene: &mut Scene, panel: &Panel, points: &Points<'_>) -> Vec<f64> {
+fn draw_x_axis(scene: &mut Scene, panel: &Panel, points: &Points<'_>) -> Vec<f64> {
     let Some(numbers) = &points.numbers else {
         let names: Vec<String> = points.names.iter().map(|name| (*name).to_owned()).collect();
         panel.labels_below(scene, &names);
@@ -90,22 +90,22 @@ fn below(scene: &mut Scene, panel: &Panel, points: &Points<'_>) -> Vec<f64> {
     };
     let scale = Scale::over(numbers);
     let place = |number: &f64| panel.x(INSET + (1.0 - 2.0 * INSET) * scale.position(*number));
-    let places: Vec<f64> = numbers.iter().map(place).collect();
+    let positions: Vec<f64> = numbers.iter().map(place).collect();
     let texts = points.names.iter().map(|name| (*name).to_owned());
-    panel.ticks_below(scene, &places.iter().copied().zip(texts).collect::<Vec<_>>());
-    places
+    panel.ticks_below(scene, &positions.iter().copied().zip(texts).collect::<Vec<_>>());
+    positions
 }
 
 fn line(
     scene: &mut Scene,
     panel: &Panel,
     series: &Series,
-    places: &[f64],
+    positions: &[f64],
     scale: &Scale,
     shift: f64,
 ) {
     let y = |value: f64| panel.y(scale.position(value));
-    let medians: Vec<(f64, f64)> = places
+    let medians: Vec<(f64, f64)> = positions
         .iter()
         .zip(&series.points)
         .map(|(x, [_, median, _])| (x + shift, y(*median)))

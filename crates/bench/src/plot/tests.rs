@@ -62,7 +62,7 @@ fn text_boxes(scene: &Scene) -> Vec<(&str, [f64; 4])> {
             Anchor::Middle => x - wide / 2.0,
             Anchor::End => x - wide,
         };
-        if text.upright {
+        if text.is_vertical {
             [x - high / 2.0, y - wide / 2.0, x + high / 2.0, y + wide / 2.0]
         } else {
             [left, y - high / 2.0, left + wide, y + high / 2.0]
@@ -91,8 +91,8 @@ fn labels_do_not_overlap_or_overflow() {
             let inside = inside && *right <= scene.width && *bottom <= scene.height;
             assert!(inside, "{name}: {text:?} at {left} {top} {right} {bottom}");
             for (other, [l, t, r, b]) in boxes.iter().skip(index + 1) {
-                let apart = right <= l || r <= left || bottom <= t || b <= top;
-                assert!(apart, "{name}: {text:?} and {other:?}");
+                let are_disjoint = right <= l || r <= left || bottom <= t || b <= top;
+                assert!(are_disjoint, "{name}: {text:?} and {other:?}");
             }
         }
     }

@@ -48,7 +48,7 @@ pub(crate) fn draw(rows: &[IntervalRow], caption: &str, title: Option<&str>) -> 
     let marks: Vec<(f64, String)> = time
         .ticks()
         .iter()
-        .map(|mark| (lower.x(time.position(*mark)), axis::short(*mark)))
+        .map(|mark| (lower.x(time.position(*mark)), axis::format_number(*mark)))
         .collect();
     lower.ticks_below(&mut scene, &marks);
     lower.title_below(&mut scene, "time in seconds");
@@ -68,7 +68,7 @@ fn draw_latencies(
 ) {
     let all: Vec<f64> = rows.iter().flat_map(|row| [row.p50_us, row.p99_us, row.max_us]).collect();
     let scale = Scale::logarithmic(&all);
-    panel.value_axis(scene, Side::Left, &scale, ("latency", BLACK), axis::time);
+    panel.value_axis(scene, Side::Left, &scale, ("latency", BLACK), axis::format_micros);
     // The maximum is drawn first and wider, so it stays visible where it coincides with p99.
     let series: [(Colour, f64, Metric); 3] = [
         (SERIES[3], 4.0, |row| row.max_us),
@@ -100,7 +100,13 @@ fn draw_throughput(
 ) {
     let highest = rows.iter().map(|row| row.throughput).fold(0.0, f64::max);
     let scale = Scale::from_zero(highest);
-    panel.value_axis(scene, Side::Left, &scale, ("operations per second", SERIES[2]), axis::short);
+    panel.value_axis(
+        scene,
+        Side::Left,
+        &scale,
+        ("operations per second", SERIES[2]),
+        axis::format_number,
+    );
     let points: Vec<(f64, f64)> = rows
         .iter()
         .map(|row| {

@@ -29,7 +29,7 @@ pub(super) struct Profile {
     /// Whether most elections are disrupted.
     has_contested_elections: bool,
     /// Whether crashes target the writes of votes, snapshots and conflicting entries.
-    has_aimed_crashes: bool,
+    has_targeted_crashes: bool,
 }
 
 impl Profile {
@@ -51,7 +51,7 @@ impl Profile {
             is_everysec: random.once_in(4),
             n_operations_per_write: *random.one_of(&[2, 20, 1_000, 1_000]),
             has_contested_elections: random.once_in(2),
-            has_aimed_crashes: random.once_in(2),
+            has_targeted_crashes: random.once_in(2),
         }
     }
 }
@@ -120,10 +120,10 @@ impl World {
 
     /// Sometimes schedules a crash during the host's next few disk operations.
     pub(super) fn disturb_write(&mut self, host: usize) {
-        let is_aimed = self.profile.has_aimed_crashes && self.hosts[host].has_unusual_write();
+        let is_targeted = self.profile.has_targeted_crashes && self.hosts[host].has_unusual_write();
         if self.now >= FAULTS_END {
             self.hosts[host].disk.crash_after(None);
-        } else if self.random.once_in(if is_aimed { 5 } else { 2_000 }) {
+        } else if self.random.once_in(if is_targeted { 5 } else { 2_000 }) {
             self.hosts[host].disk.crash_after(Some(self.random.below(6)));
         }
     }

@@ -23,14 +23,14 @@ fn invalid_messages_are_ignored() {
     let of = |msg_type, from, to| Message { msg_type, from, to, term, ..Message::default() };
     let members =
         |voters: &[u64], learners: &[u64]| ConfState::from((voters.to_vec(), learners.to_vec()));
-    let (forced, of_no_term) =
+    let (forced, without_term) =
         (raft::CAMPAIGN_TRANSFER, Entry { index: last + 1, ..Entry::default() });
     let after_last = Message { index: last, log_term: term, commit: 1_000, ..of(MsgAppend, 1, 2) };
     for message in [
         Message { term: 0, context: forced.into(), ..of(MsgRequestVote, 3, 2) },
         Message { term: MAX_TERM_OR_INDEX + 1, ..of(MsgAppend, 1, 2) },
         Message { index: 1_000, commit: 1_000, ..of(MsgAppend, 1, 2) },
-        Message { entries: vec![of_no_term].into(), ..after_last },
+        Message { entries: vec![without_term].into(), ..after_last },
         of(MsgAppend, 0, 2),
         of(MsgAppend, 2, 2),
         Message { index: 1_000, ..of(MsgAppendResponse, 2, 1) },

@@ -228,8 +228,8 @@ impl Process {
                 .collect();
         }
         let (replica, value) = (&self.replica, self.value);
-        let answered =
+        let completed =
             self.reads.extract_if(.., |(arrived, _)| replica.can_serve_read(*arrived, now));
-        answered.map(|(_, operation_id)| (operation_id, OpResult::Done(value))).collect()
+        completed.map(|(_, operation_id)| (operation_id, OpResult::Done(value))).collect()
     }
 }

@@ -3,7 +3,7 @@
 use super::group::Group;
 use crate::timing::MIN_STABLE_TIME;
 use crate::{
-    Fitness, Follower, HealthIssue, Proposals, Replica, TICK, TransferReason, is_spare,
+    Fitness, Follower, HealthIssue, Proposals, Replica, TICK, TransferReason, may_discard_data,
     transfer_reason, transfer_target,
 };
 
@@ -39,7 +39,7 @@ fn an_unhealthy_leader_transfers_leadership_to_a_healthier_replica() {
         assert_eq!(found, expected.map(|it| it.then_some(TransferReason::Unhealthy(health_issue))));
     }
     assert_eq!([&two, &one, &none].map(|it| transfer_target(it)), [Some(2), Some(3), Some(3)]);
-    assert_eq!([&two, &one].map(|it| is_spare(it)), [true, false]);
+    assert_eq!([&two, &one].map(|it| may_discard_data(it)), [true, false]);
     assert_eq!(transfer_reason(healthy(0), &two), None);
     let not_desired = Fitness { health_issue: None, rank: None };
     assert_eq!(transfer_reason(not_desired, &two), Some(TransferReason::NotDesired));

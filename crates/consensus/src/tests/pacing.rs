@@ -42,10 +42,10 @@ fn one_follower_gets_each_entry_at_once_and_the_other_gets_batches() {
     for _ in 0..5 {
         assert_eq!((write(&mut group, 1), n_uncommitted(&mut group)), (vec![(2, 1)], 0));
     }
-    assert_eq!(group.leader().next_due(), Some(group.now + BATCH_INTERVAL));
+    assert_eq!(group.leader().next_send_time(), Some(group.now + BATCH_INTERVAL));
     group.now += BATCH_INTERVAL;
     assert_eq!(exchange(&mut group), [(3, 5)]);
-    assert_eq!(group.leader().next_due(), None);
+    assert_eq!(group.leader().next_send_time(), None);
     let last = |id| group.replicas.get_mut(&id).unwrap().log().last_index().unwrap();
     let [first, second, third] = [1, 2, 3].map(last);
     assert_eq!((second, third), (first, first));
@@ -58,7 +58,7 @@ fn an_unresponsive_follower_delays_only_one_commit() {
     group.replicas.remove(&2);
     write(&mut group, 1);
     assert_eq!(n_uncommitted(&mut group), 1);
-    assert_eq!(group.leader().next_due(), Some(group.now + HEDGE_DELAY));
+    assert_eq!(group.leader().next_send_time(), Some(group.now + HEDGE_DELAY));
     group.now += HEDGE_DELAY;
     assert_eq!((exchange(&mut group), n_uncommitted(&mut group)), (vec![(3, 2)], 0));
     for _ in 0..3 {

@@ -30,7 +30,7 @@ const CLIENT_TIMEOUT: u64 = 1_500 * MS;
 const TIME_SCALE: u64 = 1_000_000;
 
 /// Stands for a read without a result, which does not constrain the history.
-const UNREAD: Action = Action::Refused(u64::MAX);
+const PENDING_READ: Action = Action::Refused(u64::MAX);
 
 #[derive(Debug)]
 pub(super) enum Event {
@@ -386,7 +386,7 @@ impl World {
             process.read(operation_id, now)
         };
         if is_accepted {
-            let action = if writes { Action::Uncertain(value) } else { UNREAD };
+            let action = if writes { Action::Uncertain(value) } else { PENDING_READ };
             self.history.push(Operation { action, called: self.time(), replied: u64::MAX });
             self.in_flight[client] = Some((operation_id, self.now));
             self.advance(host);
@@ -399,19 +399,19 @@ impl World {
     }
 
     fn record_results(&mut self, responses: OpResults) {
-        let answered = self.time();
+        let completed = self.time();
         for (operation_id, response) in responses {
             let operation = &mut self.history[operation_id];
             let writes = matches!(operation.action, Action::Uncertain(_));
             match response {
                 OpResult::Done(value) if writes => {
-                    (operation.action, operation.replied) = (Action::Write(value), answered);
+                    (operation.action, operation.replied) = (Action::Write(value), completed);
                     if operation.called > FAULTS_END * TIME_SCALE {
                         self.recovered_at.get_or_insert(self.invariants.last_applied());
                     }
                 }
                 OpResult::Done(value) => {
-                    (operation.action, operation.replied) = (Action::Read(value), answered);
+                    (operation.action, operation.replied) = (Action::Read(value), completed);
                 }
                 OpResult::Refused => operation.action = Action::Refused(operation_id as u64 + 1),
                 OpResult::Unknown => {}

@@ -17,7 +17,7 @@ use crate::tables::ReclaimPass;
 /// The pause after an estimate is at least this many times as long as the estimate took.
 const PAUSE_FACTOR: u32 = 50;
 /// Timeout for the WAL lock, because the commit that holds it may be waiting for this thread.
-const MAX_LOG_WAIT: Duration = Duration::from_millis(100);
+const MAX_WAL_LOCK_WAIT: Duration = Duration::from_millis(100);
 /// A step may use one of this many equal shares of the free space. Replicas on the same volume
 /// collect at the same time, and must not fill the volume between them.
 const FREE_SPACE_SHARES: u64 = 12;
@@ -27,7 +27,7 @@ const BACKOFF_INTERVALS: u32 = 12;
 pub(super) struct Collector {
     next_estimate: Instant,
     /// Set during a collection, which waits until the memtables before this WAL number are flushed.
-    wal_number: Option<u64>,
+    awaited_wal: Option<u64>,
     /// Whether the collection has needed more than one step.
     is_incremental: bool,
 }
@@ -35,7 +35,7 @@ pub(super) struct Collector {
 impl Collector {
     pub(super) fn new(shared: &Shared) -> Self {
         let next_estimate = Instant::now() + shared.config.garbage_interval;
-        Self { next_estimate, wal_number: None, is_incremental: false }
+        Self { next_estimate, awaited_wal: None, is_incremental: false }
     }
 
     /// When [`Collector::step`] is due even if no table has changed.
@@ -75,7 +75,7 @@ impl Collector {
             shared.remove_released_wals()?;
             self.estimate(shared)?;
         }
-        if self.wal_number.is_none_or(|wal_number| shared.oldest_memtable() < wal_number) {
+        if self.awaited_wal.is_none_or(|wal_number| shared.oldest_unflushed_wal() < wal_number) {
             return Ok(false);
         }
         let max_bytes = shared.reserve.free_bytes()? / FREE_SPACE_SHARES;
@@ -84,7 +84,7 @@ impl Collector {
         } else if self.is_incremental {
             self.back_off(shared);
         } else {
-            self.wal_number = None;
+            self.awaited_wal = None;
         }
         Ok(true)
     }
@@ -98,25 +98,25 @@ impl Collector {
         })?;
         let pause = shared.config.garbage_interval.max(started.elapsed() * PAUSE_FACTOR);
         self.next_estimate = Instant::now() + pause;
-        let since_full_memtable = shared.work.lock().filled_at.map(|at| at.elapsed());
+        let since_full_memtable = shared.background.lock().filled_at.map(|at| at.elapsed());
         if !garbage.is_worth_collecting(&shared.config, since_full_memtable) {
-            self.wal_number = None;
-        } else if self.wal_number.is_none() {
+            self.awaited_wal = None;
+        } else if self.awaited_wal.is_none() {
             tracing::debug!(?garbage, "collecting garbage");
-            (self.wal_number, self.is_incremental) = (shared.flush_active()?, false);
+            (self.awaited_wal, self.is_incremental) = (shared.flush_active()?, false);
         }
         Ok(())
     }
 
     fn back_off(&mut self, shared: &Shared) {
-        self.wal_number = None;
+        self.awaited_wal = None;
         self.next_estimate = Instant::now() + shared.config.garbage_interval * BACKOFF_INTERVALS;
     }
 }
 
 impl Shared {
     /// Returns the WAL number of the oldest unflushed memtable.
-    fn oldest_memtable(&self) -> u64 {
+    fn oldest_unflushed_wal(&self) -> u64 {
         let memtables = self.memtables.read();
         memtables.immutable.back().unwrap_or(&memtables.active).wal_number
     }
@@ -124,7 +124,7 @@ impl Shared {
     /// Queues the active memtable for flushing unless it is empty, and returns the WAL number that
     /// is active afterwards. Returns `None` if commits are stalled or about to stall.
     fn flush_active(&self) -> Result<Option<u64>, StoreError> {
-        let Some(mut wal) = self.wal.try_lock_for(MAX_LOG_WAIT) else { return Ok(None) };
+        let Some(mut wal) = self.wal.try_lock_for(MAX_WAL_LOCK_WAIT) else { return Ok(None) };
         let memtables = self.memtables.read();
         if memtables.active.n_bytes() == 0 {
             return Ok(Some(memtables.active.wal_number));
@@ -139,9 +139,9 @@ impl Shared {
     /// Deletes the WAL files that are no longer retained for a lagging replica. Otherwise they
     /// would remain until the next flush, which never happens in an idle store.
     fn remove_released_wals(&self) -> Result<(), StoreError> {
-        let kept = self.first_retained_wal.load(Ordering::Relaxed);
-        if kept != u64::MAX {
-            self.remove_wals(kept.min(self.oldest_memtable()))?;
+        let first_retained = self.first_retained_wal.load(Ordering::Relaxed);
+        if first_retained != u64::MAX {
+            self.remove_wals(first_retained.min(self.oldest_unflushed_wal()))?;
         }
         Ok(())
     }

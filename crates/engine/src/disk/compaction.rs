@@ -46,12 +46,12 @@ impl Shared {
         let mut collector = Collector::new(self);
         loop {
             let is_idle = |work: &mut BackgroundState| {
-                work.stopped.is_none() && !std::mem::take(&mut work.needs_compaction)
+                work.stop_reason.is_none() && !std::mem::take(&mut work.needs_compaction)
             };
-            let mut work = self.work.lock();
+            let mut work = self.background.lock();
             let until_due = collector.deadline().saturating_duration_since(Instant::now());
             self.changed.wait_while_for(&mut work, is_idle, until_due.min(RETRY_DELAY));
-            if work.stopped.is_some() {
+            if work.stop_reason.is_some() {
                 return Ok(());
             }
             let (is_full, max_l0_runs) = (work.is_disk_full, work.max_l0_runs());
@@ -87,7 +87,7 @@ impl Shared {
                     CompactionScope::Nothing
                 };
                 paused_until = Instant::now() + RETRY_DELAY;
-            } else if self.unless_no_space(compacted)? == Some(false) {
+            } else if self.recover_from_no_space(compacted)? == Some(false) {
                 continue;
             }
             self.notify(|work| {

@@ -38,7 +38,7 @@ impl DiskEngine {
         marks: fn(&[Change]) -> bool,
     ) -> Result<(Self, RecoveredLog), OpenError> {
         let (mut entries, mut marked) = (Vec::new(), Vec::new());
-        let engine = Self::recovered(dir, config, |dir, flushed_position, synced| {
+        let engine = Self::open_with_recovery(dir, config, |dir, flushed_position, synced| {
             recover_log(dir, flushed_position, synced, |it| {
                 entries.push((it.position, it.location));
                 marked.extend(marks(&it.changes).then_some(it.position));
@@ -67,7 +67,7 @@ impl DiskEngine {
 
     /// Appends an entry with an already encoded body. The entry is durable after the next
     /// [`super::Engine::sync`]; `syncs` is a hint that one will follow immediately.
-    pub fn log_entry(
+    pub fn append_entry(
         &self,
         position: Position,
         body: &[u8],
@@ -101,9 +101,10 @@ impl DiskEngine {
 
     /// Blocks while the flush backlog is too long to accept more changes.
     pub fn wait_for_room(&self) -> Result<(), StoreError> {
-        let mut work = self.shared.work.lock();
-        let waits =
-            |work: &mut super::BackgroundState| work.stopped.is_none() && !self.can_commit_now();
+        let mut work = self.shared.background.lock();
+        let waits = |work: &mut super::BackgroundState| {
+            work.stop_reason.is_none() && !self.can_commit_now()
+        };
         self.shared.changed.wait_while(&mut work, waits);
         work.check()
     }
@@ -121,7 +122,7 @@ impl DiskEngine {
     /// Flushes the memtables and returns a checkpoint with at least the changes applied so far.
     pub fn checkpoint(&self) -> Result<Checkpoint, StoreError> {
         // `planted::is` injects a bug to test the tests. It is always false in a release.
-        if !planted::is(Bug::FillSkipsLastWrites) {
+        if !planted::is(Bug::SnapshotSkipsMemtable) {
             self.flush_all()?;
         }
         Ok(self.shared.tables.checkpoint()?)
@@ -137,10 +138,10 @@ impl DiskEngine {
     fn flush_all(&self) -> Result<(), StoreError> {
         let shared = &self.shared;
         let next = shared.rotate_memtable(&mut shared.wal.lock())?.wal_number;
-        let is_left =
+        let has_unflushed =
             || shared.memtables.read().immutable.back().is_some_and(|it| it.wal_number < next);
-        let mut work = shared.work.lock();
-        shared.changed.wait_while(&mut work, |work| work.stopped.is_none() && is_left());
+        let mut work = shared.background.lock();
+        shared.changed.wait_while(&mut work, |work| work.stop_reason.is_none() && has_unflushed());
         work.check()
     }
 }

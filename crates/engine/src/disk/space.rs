@@ -27,7 +27,7 @@ impl Shared {
             is_due = is_full && work.flushed_at.is_none_or(|at| at.elapsed() >= FLUSH_INTERVAL);
         });
         if is_due && self.flush_removals()? {
-            self.work.lock().flushed_at = Some(Instant::now());
+            self.background.lock().flushed_at = Some(Instant::now());
         }
         Ok(())
     }
@@ -47,7 +47,7 @@ impl Shared {
 
     /// Handles the result of a flush or compaction. If it ran out of space, releases the reserve or
     /// sleeps briefly, and returns `None` so that the caller retries.
-    pub(super) fn unless_no_space<T>(
+    pub(super) fn recover_from_no_space<T>(
         &self,
         written: Result<T, StoreError>,
     ) -> Result<Option<T>, StoreError> {
@@ -55,9 +55,9 @@ impl Shared {
             Err(error) if error.is_no_space() => {
                 if !self.reserve.release() {
                     tracing::warn!(%error, "no space for a flush or compaction; retrying");
-                    let should_continue = |work: &mut BackgroundState| work.stopped.is_none();
+                    let should_continue = |work: &mut BackgroundState| work.stop_reason.is_none();
                     self.changed.wait_while_for(
-                        &mut self.work.lock(),
+                        &mut self.background.lock(),
                         should_continue,
                         RETRY_DELAY,
                     );

@@ -16,7 +16,7 @@ use super::{NEWEST, Tables, Tree};
 use crate::{ColumnFamily, StoreError};
 
 /// An SST is rewritten if at least one in this many bytes is dead.
-const MAX_BYTES_PER_DEAD: u64 = 32;
+const DEAD_BYTES_DIVISOR: u64 = 32;
 /// The longest key that lsm-tree accepts.
 const MAX_KEY_BYTES: usize = u16::MAX as usize;
 
@@ -32,10 +32,10 @@ pub(in super::super) struct ReclaimPass {
 #[derive(Debug, Default)]
 struct TreePass {
     /// The largest key processed so far.
-    done: Option<UserKey>,
+    last_key: Option<UserKey>,
     /// The manifest number at the start of the pass. If it differs at the end, another pass
     /// follows, because new deletions may affect SSTs that were already processed.
-    started: Option<u64>,
+    start_manifest: Option<u64>,
 }
 
 /// The result of processing one SST.
@@ -77,38 +77,38 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOu
     let levels = tree.lsm.current_version();
     let last = levels.level_count().saturating_sub(1);
     // The copy passes through level 0, which must otherwise be empty.
-    let is_free = levels.level(0).is_some_and(|first| first.is_empty());
-    if !is_free || pass.done.is_none() && pass.started == Some(levels.id()) {
+    let is_l0_empty = levels.level(0).is_some_and(|first| first.is_empty());
+    if !is_l0_empty || pass.last_key.is_none() && pass.start_manifest == Some(levels.id()) {
         return Ok(RewriteOutcome::End);
     }
-    if pass.done.is_none() {
-        pass.started = Some(levels.id());
+    if pass.last_key.is_none() {
+        pass.start_manifest = Some(levels.id());
     }
     let tables = |level: usize| levels.level(level).into_iter().flat_map(|level| level.iter());
     let is_next = |table: &&lsm_tree::Table| {
-        pass.done.as_ref().is_none_or(|done| table.metadata.key_range.min() > done)
+        pass.last_key.as_ref().is_none_or(|done| table.metadata.key_range.min() > done)
     };
     let Some(old) = tables(last).flat_map(|run| run.iter()).find(is_next) else {
-        pass.done = None;
+        pass.last_key = None;
         return Ok(RewriteOutcome::Kept);
     };
     let range = &old.metadata.key_range;
-    pass.done = Some(range.max().clone());
+    pass.last_key = Some(range.max().clone());
     let newer = (0..last).flat_map(tables).flat_map(|run| run.iter());
     let Some(dead) = keys_within(newer, range)? else { return Ok(RewriteOutcome::Mergeable) };
     if range.max().len() == MAX_KEY_BYTES || !is_worth_rewriting(old, &dead)? {
         return Ok(RewriteOutcome::Kept);
     }
 
-    let is_left =
+    let is_live =
         |entry: &InternalValue| !entry.is_tombstone() && !dead.contains(&entry.key.user_key);
-    let mut left = old.iter().filter(|entry| entry.as_ref().map_or(true, is_left)).peekable();
-    if left.peek().is_some() {
+    let mut live = old.iter().filter(|entry| entry.as_ref().map_or(true, is_live)).peekable();
+    if live.peek().is_some() {
         // Dropping the old SST drops every SST within its key range, so the copy must extend past
         // that range. No record has the added key, because it would hash to a different point.
         let beyond = [range.max().as_ref(), &[0]].concat();
         let end = InternalValue::new_tombstone(beyond, old.get_highest_seqno());
-        let copy = tree.lsm.flush_to_tables(left.chain([Ok(end)]))?;
+        let copy = tree.lsm.flush_to_tables(live.chain([Ok(end)]))?;
         let copy = copy.map(|(tables, _)| tables).unwrap_or_default();
         if copy.len() != 1 {
             return Ok(RewriteOutcome::Kept);
@@ -151,11 +151,11 @@ fn is_worth_rewriting(table: &lsm_tree::Table, dead: &HashSet<UserKey>) -> lsm_t
     if n_dead == 0 {
         return Ok(false);
     }
-    if n_dead < table.metadata.item_count / MAX_BYTES_PER_DEAD {
+    if n_dead < table.metadata.item_count / DEAD_BYTES_DIVISOR {
         // Few entries are dead, but they may be large.
         let blocks = data_blocks(table)?.into_iter().filter(|it| dead.contains(it.end_key()));
         let dead_bytes: u64 = blocks.map(|block| u64::from(block.size())).sum();
-        if dead_bytes < table.metadata.file_size / MAX_BYTES_PER_DEAD {
+        if dead_bytes < table.metadata.file_size / DEAD_BYTES_DIVISOR {
             return Ok(false);
         }
     }
@@ -168,5 +168,5 @@ fn is_worth_rewriting(table: &lsm_tree::Table, dead: &HashSet<UserKey>) -> lsm_t
             n_dead_bytes += entry_bytes;
         }
     }
-    Ok(n_dead_bytes > 0 && n_dead_bytes >= n_bytes / MAX_BYTES_PER_DEAD)
+    Ok(n_dead_bytes > 0 && n_dead_bytes >= n_bytes / DEAD_BYTES_DIVISOR)
 }

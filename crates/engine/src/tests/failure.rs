@@ -7,12 +7,11 @@ use super::*;
 #[test]
 fn a_background_failure_is_reported_before_the_next_commit() {
     let dir = tempfile::tempdir().unwrap();
-    let (reported_errors, failures) = mpsc::channel();
-    let on_failure: OnFailure =
-        Arc::new(move |error| reported_errors.send(error.to_string()).unwrap());
+    let (sender, failures) = mpsc::channel();
+    let on_failure: OnFailure = Arc::new(move |error| sender.send(error.to_string()).unwrap());
     let engine = DiskEngine::open(dir.path(), SMALL, &on_failure).unwrap();
     fs::remove_dir_all(dir.path().join("1/tables")).unwrap();
-    let is_first_memtable = || numbers(dir.path()).unwrap().len() == 1;
+    let is_first_memtable = || list_wal_numbers(dir.path()).unwrap().len() == 1;
     while is_first_memtable() {
         engine.commit(&[put("key", &"x".repeat(1_000))], false).unwrap();
     }

@@ -8,7 +8,7 @@ use super::*;
 const HEADER: WalHeader = WalHeader {
     format: FORMAT,
     number: 7,
-    before: PreviousFile { number: 5, end: 900, is_synced: true },
+    previous: PreviousFile { number: 5, end: 900, is_synced: true },
     salt: 0xfeed,
 };
 const FIRST: Position = Position { term: 3, index: 1 << 40 };
@@ -78,7 +78,7 @@ fn a_truncated_or_corrupt_header_is_rejected() {
     for bit in 0..HEADER_BYTES * 8 {
         let mut damaged = bytes.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);
-        assert_eq!(WalHeader::decode(&damaged), Err(WalHeaderError::Damaged), "bit {bit}");
+        assert_eq!(WalHeader::decode(&damaged), Err(WalHeaderError::Corrupt), "bit {bit}");
     }
 }
 

@@ -61,7 +61,7 @@ impl Written {
     }
 
     fn path(&self, commit: usize) -> PathBuf {
-        path_of(self.dir.path(), self.ends[commit].0)
+        wal_path(self.dir.path(), self.ends[commit].0)
     }
 
     /// Simulates a torn write of this commit, leaving later frames intact.
@@ -126,7 +126,7 @@ fn a_missing_header_discards_the_file_unless_it_was_synced() {
     let lost = written("uu uu");
     lost.wipe(0, 0..HEADER_BYTES);
     assert_eq!(lost.recovered(), Ok(0));
-    assert_eq!(numbers(lost.dir.path()).unwrap(), [0; 0]);
+    assert_eq!(list_wal_numbers(lost.dir.path()).unwrap(), [0; 0]);
     let synced = written("su");
     synced.wipe(0, 0..HEADER_BYTES);
     assert!(synced.recovered().unwrap_err().contains("header was synced but is missing"));
@@ -134,7 +134,7 @@ fn a_missing_header_discards_the_file_unless_it_was_synced() {
 
 /// Whether recovery rewrites the first WAL file. Its contents must not change.
 fn is_rewritten(dir: &Path) -> bool {
-    let path = path_of(dir, 0);
+    let path = wal_path(dir, 0);
     let intact = fs::read(&path).unwrap();
     let file = fs::File::options().write(true).open(&path).unwrap();
     file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
@@ -161,7 +161,7 @@ fn the_wal_is_synced_before_a_write_stall() {
     while engine.can_commit_now() {
         engine.commit(&[put("key", &"x".repeat(1_000))], false).unwrap();
     }
-    let newest = path_of(dir.path(), *numbers(dir.path()).unwrap().last().unwrap());
+    let newest = wal_path(dir.path(), *list_wal_numbers(dir.path()).unwrap().last().unwrap());
     let is_recorded_as_synced = || {
         let synced = LastSync::open(dir.path()).unwrap().last();
         let mut reader = WalReader::new(fs::read(&newest).unwrap().into(), synced).unwrap();
@@ -184,11 +184,11 @@ fn the_wal_is_synced_before_a_write_stall() {
 fn file_numbers_continue_and_empty_files_are_deleted() {
     let written = written("us u ");
     let recovered = recover_in(written.dir.path()).unwrap();
-    assert_eq!(recovered.next, 3);
-    assert_eq!((recovered.before.number, recovered.before.end), written.ends[2]);
+    assert_eq!(recovered.next_wal_number, 3);
+    assert_eq!((recovered.previous_file.number, recovered.previous_file.end), written.ends[2]);
     assert_eq!(recovered.last, Position { term: 0, index: 3 });
-    assert_eq!(numbers(written.dir.path()).unwrap(), [0, 1]);
-    fs::rename(written.path(0), path_of(written.dir.path(), 5)).unwrap();
+    assert_eq!(list_wal_numbers(written.dir.path()).unwrap(), [0, 1]);
+    fs::rename(written.path(0), wal_path(written.dir.path(), 5)).unwrap();
     assert!(open_error_message(written.dir.path()).contains("belongs to WAL file 0"));
 }
 
@@ -199,7 +199,7 @@ fn closed() -> (TempDir, Vec<u8>) {
         engine.commit(&[put("key", &format!("value {n}"))], false).unwrap();
     }
     drop(engine);
-    let wal = fs::read(path_of(dir.path(), 0)).unwrap();
+    let wal = fs::read(wal_path(dir.path(), 0)).unwrap();
     (dir, wal)
 }
 
@@ -210,11 +210,11 @@ fn corruption_anywhere_in_the_wal_of_a_closed_store_is_detected() {
         let mut damaged = intact.clone();
         damaged[at] ^= 1 << (at % 8);
         for damaged in [&damaged[..], &intact[..at]] {
-            fs::write(path_of(dir.path(), 0), damaged).unwrap();
+            fs::write(wal_path(dir.path(), 0), damaged).unwrap();
             assert!(open_error_message(dir.path()).contains("restore"), "{at}");
         }
     }
-    fs::remove_file(path_of(dir.path(), 0)).unwrap();
+    fs::remove_file(wal_path(dir.path(), 0)).unwrap();
     assert!(open_error_message(dir.path()).contains("ends at commit 0, but commit 10 was synced"));
 }
 
@@ -231,7 +231,7 @@ fn a_store_opens_with_a_corrupt_sync_marker() {
 #[test]
 fn positions_continue_after_a_flush_and_restart() {
     let (dir, engine) = new_engine();
-    while numbers(dir.path()).unwrap().contains(&0) {
+    while list_wal_numbers(dir.path()).unwrap().contains(&0) {
         engine.commit(&[put("key", &"x".repeat(1_000))], false).unwrap();
     }
     let last = |engine: &DiskEngine| engine.last_position();

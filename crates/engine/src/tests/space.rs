@@ -146,9 +146,9 @@ fn an_idle_follower_deletes_dead_ssts_and_released_wal_files() {
     engine.apply(&Vec::from_iter((0..50).map(|n| remove(&hashed(n)))), at(2)).unwrap();
     assert!(eventually(|| table_bytes(dir.path()) == 0));
     assert_eq!(engine.flushed_position().unwrap(), at(2));
-    assert_eq!(numbers(dir.path()).unwrap(), [0, 1, 2]);
+    assert_eq!(list_wal_numbers(dir.path()).unwrap(), [0, 1, 2]);
     engine.retain_wals_from(1);
-    assert!(eventually(|| numbers(dir.path()).unwrap() == [1, 2]));
+    assert!(eventually(|| list_wal_numbers(dir.path()).unwrap() == [1, 2]));
 }
 
 #[test]

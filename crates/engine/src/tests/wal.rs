@@ -6,10 +6,10 @@ use super::super::wal::Wal;
 use super::*;
 
 fn read(dir: &Path, number: u64) -> WalReader {
-    WalReader::new(fs::read(path_of(dir, number)).unwrap().into(), Position::default()).unwrap()
+    WalReader::new(fs::read(wal_path(dir, number)).unwrap().into(), Position::default()).unwrap()
 }
 
-fn new_log() -> (TempDir, Wal) {
+fn new_wal() -> (TempDir, Wal) {
     let dir = tempfile::tempdir().unwrap();
     let wal = Wal::create(dir.path(), 0, PreviousFile::default(), Position::default()).unwrap();
     (dir, wal)
@@ -26,7 +26,7 @@ fn commits_round_trip_with_and_without_zero_padding() {
         for text in texts {
             wal.append(&[put("k", text), remove("l")], syncs).unwrap();
         }
-        let n_bytes = fs::metadata(path_of(dir.path(), number)).unwrap().len();
+        let n_bytes = fs::metadata(wal_path(dir.path(), number)).unwrap().len();
         assert_eq!(n_bytes > wal.n_bytes(), syncs, "zeros");
         let expected: Vec<Change> =
             texts.iter().flat_map(|text| [put("k", text), remove("l")]).collect();
@@ -35,12 +35,12 @@ fn commits_round_trip_with_and_without_zero_padding() {
                 == expected
         );
     }
-    assert_eq!(numbers(dir.path()).unwrap(), [1, 2]);
+    assert_eq!(list_wal_numbers(dir.path()).unwrap(), [1, 2]);
 }
 
 #[test]
 fn a_sync_covers_older_files_and_later_frames_record_it() {
-    let (dir, mut wal) = new_log();
+    let (dir, mut wal) = new_wal();
     let mut was_on_disk = Vec::new();
     for syncs in [false, true, false] {
         wal.append(&[put("k", "v")], false).unwrap();
@@ -58,12 +58,12 @@ fn a_sync_covers_older_files_and_later_frames_record_it() {
     wal.append(&[put("k", "v")], false).unwrap();
     wal.sync_changes().unwrap();
     wal.rotate().unwrap();
-    assert!(read(dir.path(), 4).header.before.is_synced);
+    assert!(read(dir.path(), 4).header.previous.is_synced);
 }
 
 #[test]
 fn writes_during_a_sync_are_covered_by_the_next_sync() {
-    let (_dir, mut wal) = new_log();
+    let (_dir, mut wal) = new_wal();
     wal.append(&[put("k", "v")], false).unwrap();
     let point = wal.sync_point();
     point.sync().unwrap();
@@ -83,9 +83,9 @@ fn positions_are_consecutive_across_rotations() {
     for index in 9..12 {
         wal.append(&[put("k", "v")], false).unwrap();
         assert_eq!(wal.last(), Position { term: 3, index });
-        assert_eq!(wal.synced_up_to(), before);
+        assert_eq!(wal.synced_position(), before);
         wal.rotate().unwrap();
     }
     wal.sync_changes().unwrap();
-    assert_eq!(wal.synced_up_to(), wal.last());
+    assert_eq!(wal.synced_position(), wal.last());
 }

@@ -209,7 +209,7 @@ fn a_dead_peer_stays_recorded_and_its_handoff_can_be_cancelled() {
     let incarnation = shard(1).incarnation.to_string();
     ring.dead = vec![DeadShard { name: shard(1).name, incarnation, settled: false }];
     decisions.record_ring(ring).unwrap();
-    assert_eq!(decisions.with_dead_peer(), vec![id(1)]);
+    assert_eq!(decisions.handoffs_with_dead_peer(), vec![id(1)]);
     let forgetful = decisions.record_ring(document(3, &[0, 2]));
     assert!(matches!(forgetful, Err(OwnershipError::DeadForgotten { .. })));
     let dead = Err(OwnershipError::PeerDead { shard: shard(1) });

@@ -21,22 +21,27 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// Serves until `stop` completes, then waits for the requests in flight.
 pub async fn serve(listener: TcpListener, routes: Router, stop: impl Future<Output = ()>) {
-    serve_with_limits(listener, routes, stop, max_connections(), protocol(HEADER_TIMEOUT)).await;
+    serve_with_limits(listener, routes, stop, max_connections(), http1_builder(HEADER_TIMEOUT))
+        .await;
 }
 
 /// Like [`serve`], but executes a request that has arrived even if its client closes the connection
 /// without waiting for the response.
-pub async fn serve_writes(listener: TcpListener, routes: Router, stop: impl Future<Output = ()>) {
-    let mut http = protocol(HEADER_TIMEOUT);
+pub async fn serve_with_half_close(
+    listener: TcpListener,
+    routes: Router,
+    stop: impl Future<Output = ()>,
+) {
+    let mut http = http1_builder(HEADER_TIMEOUT);
     http.half_close(true);
     serve_with_limits(listener, routes, stop, max_connections(), http).await;
 }
 
 fn max_connections() -> usize {
-    open_files::at_most(MAX_CONNECTIONS, Purpose::Requests)
+    open_files::cap_to_quota(MAX_CONNECTIONS, Purpose::Requests)
 }
 
-fn protocol(header_timeout: Duration) -> http1::Builder {
+fn http1_builder(header_timeout: Duration) -> http1::Builder {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(header_timeout);
     http
@@ -50,14 +55,14 @@ async fn serve_with_limits(
     http: http1::Builder,
 ) {
     let mut listener = BoundedListener::new(listener, "HTTP", max_connections);
-    let (open, mut stop) = (GracefulShutdown::new(), pin!(stop));
+    let (graceful, mut stop) = (GracefulShutdown::new(), pin!(stop));
     loop {
         let (stream, slot) = tokio::select! {
             accepted = listener.accept() => accepted,
             () = &mut stop => break,
         };
         let service = TowerToHyperService::new(routes.clone());
-        let connection = open.watch(http.serve_connection(TokioIo::new(stream), service));
+        let connection = graceful.watch(http.serve_connection(TokioIo::new(stream), service));
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "HTTP connection failed");
@@ -66,7 +71,7 @@ async fn serve_with_limits(
         });
     }
     drop(listener);
-    open.shutdown().await;
+    graceful.shutdown().await;
 }
 
 #[cfg(test)]
@@ -95,7 +100,7 @@ mod tests {
             routes,
             stop,
             max_connections,
-            protocol(header_timeout),
+            http1_builder(header_timeout),
         ));
         (address, drain)
     }

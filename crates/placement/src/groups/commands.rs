@@ -18,15 +18,16 @@ impl Groups {
     pub fn commands(
         &mut self,
         view: &View<'_>,
-        accepted: &[Shard],
+        accepted_losses: &[Shard],
         new_id: impl Fn() -> u64,
     ) -> Vec<HostCommand> {
         let mut commands = Vec::new();
         for shard in self.shards() {
-            let known =
+            let max_group_id =
                 self.hosts.replicas_of(&shard).filter_map(|(.., replica)| replica.group).max();
-            let bootstrap =
-                || HostOperation::Bootstrap(new_id().max(known.unwrap_or(0).saturating_add(1)));
+            let bootstrap = || {
+                HostOperation::Bootstrap(new_id().max(max_group_id.unwrap_or(0).saturating_add(1)))
+            };
             let mut operations = Operations::new();
             match self.by_shard.remove(&shard) {
                 Some(group) if self.is_obsolete(view, &shard, &group) => {
@@ -34,15 +35,16 @@ impl Groups {
                 }
                 Some(mut group) => {
                     let is_accepted = |(_, loss): &(String, _)| {
-                        accepted.iter().any(|it| it.name == shard && it.incarnation == *loss)
+                        accepted_losses.iter().any(|it| it.name == shard && it.incarnation == *loss)
                     };
-                    operations = match group.loss(&shard, &self.hosts).filter(is_accepted) {
-                        Some((survivor, _)) => vec![(survivor, bootstrap())],
-                        None => self.reconcile_group(view, &shard, &mut group),
-                    };
+                    operations =
+                        match group.survivor_and_loss_id(&shard, &self.hosts).filter(is_accepted) {
+                            Some((survivor, _)) => vec![(survivor, bootstrap())],
+                            None => self.reconcile_group(view, &shard, &mut group),
+                        };
                     self.by_shard.insert(shard.clone(), group);
                 }
-                None if self.is_contested(view, &shard) => continue,
+                None if self.may_be_superseded(view, &shard) => continue,
                 None if self.may_bootstrap(view, &shard) => {
                     operations.push((shard.clone(), bootstrap()))
                 }
@@ -54,7 +56,7 @@ impl Groups {
                 }
                 None => {}
             }
-            operations.extend(self.leftovers(&shard));
+            operations.extend(self.discard_former_replicas(&shard));
             commands.extend(operations.into_iter().filter_map(|(host, operation)| {
                 let expected =
                     self.hosts.reachable(&host)?.replicas.get(&shard).map(|it| it.identity());
@@ -67,7 +69,7 @@ impl Groups {
     /// Whether the shard's unreplicated store may be a restored backup, while a quorum of its group
     /// is about to elect a leader. A dissolved group leaves at most one replica that still
     /// considers itself a voter. Unreachable hosts together count as one possible voter.
-    fn is_contested(&self, view: &View<'_>, shard: &str) -> bool {
+    fn may_be_superseded(&self, view: &View<'_>, shard: &str) -> bool {
         let Some(unreplicated) = self.unreplicated_shard(shard) else { return false };
         let may_vote = |replica: &HostedReplica| {
             (replica.group.is_some() && replica.incarnation == unreplicated.incarnation)
@@ -121,7 +123,7 @@ impl Groups {
     fn reconcile_group(&self, view: &View<'_>, shard: &str, group: &mut Group) -> Operations {
         let mut operations = Operations::new();
         // `None` if the host is unreachable or has no replica of the shard.
-        let is_own = |host: &str| {
+        let is_in_group = |host: &str| {
             let replica = self.hosts.reachable(host)?.replicas.get(shard)?;
             Some(replica.group == Some(group.id))
         };
@@ -133,7 +135,7 @@ impl Groups {
             Some(PlacementStep::Remove(host)) => {
                 group.replicas.mark_removed(&host);
                 operations.extend(
-                    (is_own(&host) == Some(true)).then_some((host, HostOperation::Discard)),
+                    (is_in_group(&host) == Some(true)).then_some((host, HostOperation::Discard)),
                 );
             }
             Some(PlacementStep::Dissolve) if self.n_replicas_on(shard) == Some(1) => {
@@ -155,7 +157,7 @@ impl Groups {
         // voter until a new replica on its host proves that it is gone.
         for host in &desired_hosts {
             group.replicas.mark_added(host);
-            if is_own(host).is_none() && self.unreplicated_shard(host).is_none() {
+            if is_in_group(host).is_none() && self.unreplicated_shard(host).is_none() {
                 operations.push((host.clone(), HostOperation::Join(group.incarnation, group.id)));
             }
         }
@@ -169,7 +171,7 @@ impl Groups {
     }
 
     /// Discards the replicas of former groups once they cannot hold the shard's only data.
-    fn leftovers(&self, shard: &str) -> Operations {
+    fn discard_former_replicas(&self, shard: &str) -> Operations {
         let group = self.by_shard.get(shard);
         let serving = match group {
             Some(group) => group.replicas.leader().map(|_| group.incarnation),

@@ -102,7 +102,7 @@ fn an_unreachable_host_is_replaced_and_retried_later() {
     report(&mut group, "acd", "acd");
     assert_eq!(plan(&mut group, "abcd", 3, REPLACE_AFTER), Some(Remove("b".into())));
     group.mark_removed("b");
-    let again = REPLACE_AFTER + RETRY_AFTER.as_secs();
+    let again = REPLACE_AFTER + AVOID_DURATION.as_secs();
     assert_eq!(plan(&mut group, "abcd", 3, again - 1), None);
     assert_eq!(plan(&mut group, "abcd", 3, again), Some(Add("b".into())));
 }

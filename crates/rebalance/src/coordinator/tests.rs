@@ -244,11 +244,11 @@ async fn a_full_disk_blocks_even_an_empty_handoff() {
 #[tokio::test]
 async fn a_change_proceeds_after_a_count_times_out() {
     let (shards, coordinator) = cluster(2).await;
-    shards.world().counts_lost = 1;
+    shards.world().n_count_requests_to_drop = 1;
     shards.scale(&coordinator, 3).await.unwrap();
     settled(&coordinator).await;
     assert_eq!(shards.world().document.members.len(), 3);
-    assert_eq!(shards.world().counts_lost, 0, "a count was requested");
+    assert_eq!(shards.world().n_count_requests_to_drop, 0, "a count was requested");
 }
 
 #[tokio::test]
@@ -256,7 +256,7 @@ async fn a_lost_document_is_rebuilt_from_the_shards() {
     let (shards, coordinator) = cluster(3).await;
     drop(coordinator);
     let before = shards.world().document.clone();
-    shards.world().commits = 0;
+    shards.world().n_commits = 0;
     let coordinator = shards.coordinator(&["kv-0", "kv-1", "kv-2"]).await;
     settled(&coordinator).await;
     assert_eq!(shards.world().document.members, before.members);
@@ -270,7 +270,7 @@ async fn a_rebuild_ignores_a_document_that_only_one_shard_recorded() {
     let before = shards.world().document.clone();
     let proposed = before.with_member_removed("kv-2").unwrap();
     shards.world().shards.get_mut("kv-0").unwrap().record_ring(proposed).unwrap();
-    shards.world().commits = 0;
+    shards.world().n_commits = 0;
     let coordinator = shards.coordinator(&["kv-0", "kv-1", "kv-2"]).await;
     settled(&coordinator).await;
     assert_eq!(shards.world().document.members, before.members);
@@ -293,7 +293,7 @@ async fn a_loss_is_accepted_by_name_and_incarnation() {
     let early = coordinator.accept_data_loss(shard.clone());
     assert!(matches!(early, Err(ChangeError::NotLost { .. })));
 
-    shards.world().fault(Fault::Wiped("kv-1".to_owned()));
+    shards.world().inject_fault(Fault::Wiped("kv-1".to_owned()));
     let status = status_with(&coordinator, |one| one.state == ClusterState::Lost).await;
     assert_eq!(status.lost[0].shard, shard);
     coordinator.accept_data_loss(shard).unwrap();
@@ -307,7 +307,7 @@ async fn a_loss_is_accepted_by_name_and_incarnation() {
 async fn a_pending_change_does_not_block_accepting_a_loss() {
     let (shards, coordinator) = cluster(3).await;
     let shard = shards.world().shards["kv-1"].shard().clone();
-    shards.world().fault(Fault::Wiped("kv-1".to_owned()));
+    shards.world().inject_fault(Fault::Wiped("kv-1".to_owned()));
     status_with(&coordinator, |one| one.state == ClusterState::Lost).await;
     shards.scale(&coordinator, 4).await.unwrap();
     let waits = |status: &Status| status.reasons.iter().any(|one| one.contains("different volume"));

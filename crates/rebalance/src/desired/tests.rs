@@ -29,7 +29,7 @@ fn the_most_recently_removed_shard_rejoins_first() {
 #[test]
 fn the_name_of_a_shard_being_removed_is_not_reused() {
     let mut desired = desired(&["kv-0"]);
-    desired.departing.insert("kv-1".to_owned());
+    desired.being_removed.insert("kv-1".to_owned());
     assert_eq!(desired.add(Some("kv-1"), "kv"), Err(ChangeError::BeingRemoved("kv-1".to_owned())));
     desired.add(None, "kv").unwrap();
     check(&desired, &["kv-0", "kv-2"], &[]);
@@ -58,7 +58,7 @@ fn a_new_name_follows_the_highest_number_in_use() {
     assert_eq!(added(desired(&["kv-0", "kv-2"])), ["kv-3"]);
     assert_eq!(added(desired(&["other"])), ["kv-0"]);
     let mut departing = desired(&["kv-0"]);
-    departing.departing.insert("kv-4".to_owned());
+    departing.being_removed.insert("kv-4".to_owned());
     assert_eq!(added(departing), ["kv-5"]);
 }
 
@@ -66,7 +66,7 @@ fn a_new_name_follows_the_highest_number_in_use() {
 fn set_replaces_the_members_and_skips_shards_being_removed() {
     let mut desired = desired(&["kv-0", "kv-2", "kv-1"]);
     desired.leavers.push("kv-3".to_owned());
-    desired.departing.insert("kv-4".to_owned());
+    desired.being_removed.insert("kv-4".to_owned());
     let change = desired.set(&names(&["kv-0", "kv-1", "kv-3", "kv-4"])).unwrap();
     check(&desired, &["kv-0", "kv-1", "kv-3"], &["kv-2"]);
     assert_eq!((change.joining, change.leaving), (names(&["kv-3"]), names(&["kv-2"])));

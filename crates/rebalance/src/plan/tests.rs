@@ -15,7 +15,10 @@ fn check_plan(world: &World, plan: &Plan) {
     for action in &plan.actions {
         let Action::Start(handoff) = action else { continue };
         assert!(handoff.epoch >= epoch, "a new handoff needs a new epoch");
-        assert!(view.busy().intersection(&handoff.ranges).is_empty(), "overlaps an open handoff");
+        assert!(
+            view.busy_ranges().intersection(&handoff.ranges).is_empty(),
+            "overlaps an open handoff"
+        );
         assert!(started.intersection(&handoff.ranges).is_empty(), "overlaps another new handoff");
         started = started.union(&handoff.ranges);
         assert!(view.owned_by(&handoff.source).covers(&handoff.ranges), "wrong source");
@@ -25,7 +28,7 @@ fn check_plan(world: &World, plan: &Plan) {
             touched.entry(name.clone()).or_default();
         }
     }
-    let running = view.open.values().filter(|one| !one.is_decided()).count();
+    let running = view.open_handoffs.values().filter(|one| !one.is_decided()).count();
     let starts = plan.actions.iter().filter(|one| matches!(one, Action::Start(_))).count();
     assert!(starts == 0 || running + starts <= World::PARALLEL, "too many concurrent handoffs");
 }
@@ -87,7 +90,7 @@ fn started_handoffs_match_the_ring_diff() {
     let mut world = bootstrapped(3, 2);
     let before = world.ownership();
     world.scale_to(5);
-    while world.commits < 3 {
+    while world.n_commits < 3 {
         world.observe();
         let plan = world.plan();
         world.execute(&plan);
@@ -121,7 +124,7 @@ fn a_scale_down_can_be_cancelled_halfway() {
         let plan = world.plan();
         world.execute(&plan);
     }
-    assert!(world.n_open() > 0);
+    assert!(world.n_open_handoffs() > 0);
     world.scale_to(5);
     run_until_converged(&mut world, 400);
     assert_eq!(world.ownership(), before);
@@ -157,7 +160,7 @@ fn a_retired_shard_can_rejoin_while_it_still_exists() {
 #[test]
 fn an_unreachable_shard_is_not_reported_lost() {
     let mut world = bootstrapped(3, 5);
-    world.fault(Fault::Down("kv-1".into()));
+    world.inject_fault(Fault::Down("kv-1".into()));
     world.observe();
     let plan = world.plan();
     assert_eq!(plan.state, ClusterState::Blocked);
@@ -170,7 +173,7 @@ fn a_lost_volume_is_reassigned_only_after_the_loss_is_accepted() {
     let mut world = bootstrapped(3, 6);
     let lost = world.shards["kv-1"].shard().clone();
     let ranges = world.shards["kv-1"].owned().ranges();
-    world.fault(Fault::Wiped("kv-1".into()));
+    world.inject_fault(Fault::Wiped("kv-1".into()));
     for _ in 0..5 {
         world.observe();
         let plan = world.plan();
@@ -182,13 +185,13 @@ fn a_lost_volume_is_reassigned_only_after_the_loss_is_accepted() {
         );
         world.execute(&plan);
     }
-    world.accept(lost.clone());
+    world.accept_loss(lost.clone());
     run_until_converged(&mut world, 200);
     assert!(world.document.is_dead("kv-1", &lost.incarnation.to_string()));
     assert!(world.document.dead.iter().all(|dead| dead.settled));
 
     // An acceptance covers one incarnation, so a second loss is reported again.
-    world.fault(Fault::Wiped("kv-1".into()));
+    world.inject_fault(Fault::Wiped("kv-1".into()));
     world.observe();
     assert_eq!(world.plan().state, ClusterState::Lost);
 }
@@ -200,7 +203,7 @@ fn lost_ranges_are_attributed_through_handoff_records() {
     run_until_converged(&mut world, 400);
     let newest = world.shards["kv-2"].shard().clone();
     let ranges = world.shards["kv-2"].owned().ranges();
-    world.fault(Fault::Wiped("kv-2".into()));
+    world.inject_fault(Fault::Wiped("kv-2".into()));
     world.observe();
     let plan = world.plan();
     assert_eq!(plan.lost.iter().map(|lost| &lost.shard).collect::<Vec<_>>(), [&newest]);
@@ -213,12 +216,12 @@ fn a_frozen_source_with_a_lost_target_waits_for_the_loss_to_be_accepted() {
     world.scale_to(3);
     world.run_until(|world| world.freeze_one());
     let target = world.shards["kv-2"].shard().clone();
-    world.fault(Fault::Wiped("kv-2".into()));
+    world.inject_fault(Fault::Wiped("kv-2".into()));
     world.observe();
     let plan = world.plan();
     assert_eq!(plan.lost.iter().map(|lost| &lost.shard).collect::<Vec<_>>(), [&target]);
     assert!(plan.lost[0].share > 0.0);
-    world.accept(target);
+    world.accept_loss(target);
     run_until_converged(&mut world, 400);
 }
 
@@ -230,7 +233,7 @@ fn a_higher_term_supersedes_the_coordinator() {
     world.shards.get_mut("kv-0").unwrap().accept_header(head).unwrap();
     world.observe();
     let plan = world.plan();
-    assert_eq!((plan.state, plan.seen_term), (ClusterState::Superseded, 99));
+    assert_eq!((plan.state, plan.highest_term), (ClusterState::Superseded, 99));
     assert!(plan.actions.is_empty());
 }
 
@@ -283,10 +286,10 @@ fn a_rolled_back_volume_is_not_sent_the_current_ring() {
     assert_eq!(world.document.members.len(), 3);
 
     // Once the volume is wiped, this is an ordinary loss.
-    world.fault(Fault::Wiped("kv-1".into()));
+    world.inject_fault(Fault::Wiped("kv-1".into()));
     world.observe();
     assert_eq!(world.plan().lost[0].shard, *old.shard());
-    world.accept(old.shard().clone());
+    world.accept_loss(old.shard().clone());
     run_until_converged(&mut world, 400);
 }
 

@@ -77,14 +77,14 @@ fn uncounted_ranges_are_estimated_from_their_share_of_the_ring() {
         let from = n << 126;
         RangeSet::from_iter(RingRange::new(Point(from), Point(from + (u128::MAX >> 2))))
     };
-    let mut running = Running {
-        since_ms: 0,
+    let mut running = RunningRebalance {
+        started_ms: 0,
         from: 1,
         to: 2,
         epoch: 2,
         handoffs: BTreeMap::new(),
-        next: 0,
-        waiting: Waiting { handoffs: 1, ring_share: 0.25 },
+        last_sequence: 0,
+        pending_moves: PendingMoves { handoffs: 1, ring_share: 0.25 },
     };
     for n in [0, 1] {
         let id = HandoffId(n);

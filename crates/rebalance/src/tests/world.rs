@@ -36,18 +36,18 @@ pub(crate) struct World {
     pub(crate) down: BTreeSet<String>,
     pub(crate) observed: Observed,
     pub(crate) desired: DesiredState,
-    pub(crate) commits: usize,
+    pub(crate) n_commits: usize,
     peers: Peers,
     pub(crate) known_peers: BTreeMap<String, BTreeMap<String, String>>,
     /// Ranges of wiped volumes, which may temporarily have no owner.
-    accepted: RangeSet,
+    wiped_ranges: RangeSet,
     last_id: u128,
-    random: u64,
+    rng_state: u64,
     pub(crate) disk_free_bytes: u64,
     /// The number of keys in the whole ring.
     pub(crate) n_keys: f64,
     /// The number of upcoming count requests that get no response.
-    pub(crate) counts_lost: usize,
+    pub(crate) n_count_requests_to_drop: usize,
 }
 
 impl World {
@@ -69,22 +69,22 @@ impl World {
             down: BTreeSet::new(),
             observed: Observed::default(),
             desired: DesiredState::default(),
-            commits: 0,
+            n_commits: 0,
             peers: Peers::default(),
             known_peers: BTreeMap::new(),
-            accepted: RangeSet::default(),
+            wiped_ranges: RangeSet::default(),
             last_id: 0,
-            random: seed | 1,
+            rng_state: seed | 1,
             disk_free_bytes: 1 << 40,
             n_keys: 100_000.0,
-            counts_lost: 0,
+            n_count_requests_to_drop: 0,
         }
     }
 
     /// Returns whether to drop the current count request.
-    pub(crate) fn loses_count(&mut self) -> bool {
-        let is_lost = self.counts_lost > 0;
-        self.counts_lost -= usize::from(is_lost);
+    pub(crate) fn should_drop_count_request(&mut self) -> bool {
+        let is_lost = self.n_count_requests_to_drop > 0;
+        self.n_count_requests_to_drop -= usize::from(is_lost);
         is_lost
     }
 
@@ -125,8 +125,8 @@ impl World {
         let _ = self.desired.remove(Some(&middle));
     }
 
-    pub(crate) fn accept(&mut self, shard: Shard) {
-        self.desired.accepted.insert(shard);
+    pub(crate) fn accept_loss(&mut self, shard: Shard) {
+        self.desired.accepted_losses.insert(shard);
     }
 
     pub(crate) fn start(&mut self, name: &str) {
@@ -138,13 +138,13 @@ impl World {
         }
     }
 
-    pub(crate) fn fault(&mut self, fault: Fault) {
+    pub(crate) fn inject_fault(&mut self, fault: Fault) {
         match fault {
             Fault::Down(name) => {
                 self.down.insert(name);
             }
             Fault::Wiped(name) => {
-                self.accepted = self.accepted.union(&self.shards[&name].owned().ranges());
+                self.wiped_ranges = self.wiped_ranges.union(&self.shards[&name].owned().ranges());
                 self.shards.remove(&name);
                 self.known_peers.remove(&name);
                 self.start(&name);
@@ -240,31 +240,32 @@ impl World {
             }
         }
         let next = next_document(&self.document, plan, &self.desired, &self.observed);
-        if let Some(next) = next.unwrap_or_default().or_else(|| plan.after_tags.clone()) {
+        if let Some(next) = next.unwrap_or_default().or_else(|| plan.commit_after_migration.clone())
+        {
             self.commit(next);
         }
     }
 
     fn commit(&mut self, next: RingDocument) {
-        let mut now = Observed::default();
-        self.shards.keys().for_each(|name| self.poll_shard(name, &mut now));
-        let proposed = propose(Some(&self.document), next, Self::TERM, &now);
-        let Ok((next, recorders)) = proposed else { return };
-        for shard in recorders {
+        let mut observed = Observed::default();
+        self.shards.keys().for_each(|name| self.poll_shard(name, &mut observed));
+        let proposed = propose(Some(&self.document), next, Self::TERM, &observed);
+        let Ok((next, required_shards)) = proposed else { return };
+        for shard in required_shards {
             self.send(&shard, Change::Ring(next.clone())).unwrap();
             // Simulate a coordinator crash before the commit.
             if self.random_below(16) == 0 {
                 return;
             }
         }
-        self.desired.accepted.retain(|shard| !shard.is_dead_in(&next));
+        self.desired.accepted_losses.retain(|shard| !shard.is_dead_in(&next));
         self.adopt(next);
     }
 
     pub(crate) fn adopt(&mut self, next: RingDocument) {
         self.assignment = Ring::from_document(&next).unwrap().assignment();
         self.document = next;
-        self.commits += 1;
+        self.n_commits += 1;
     }
 
     fn request(&mut self, action: &Action) {
@@ -336,7 +337,7 @@ impl World {
         }
         if self.document.phase == ring::Phase::Bootstrapped {
             assert!(
-                owned.union(&self.accepted).covers(&RangeSet::full()),
+                owned.union(&self.wiped_ranges).covers(&RangeSet::full()),
                 "a range without an owner"
             );
         }
@@ -346,8 +347,8 @@ impl World {
         View::new(&self.document, &self.observed).ownership()
     }
 
-    pub(crate) fn n_open(&self) -> usize {
-        View::new(&self.document, &self.observed).open.len()
+    pub(crate) fn n_open_handoffs(&self) -> usize {
+        View::new(&self.document, &self.observed).open_handoffs.len()
     }
 
     /// Runs rounds, skipping handoff starts, until a plan has such a start and `done` returns true.
@@ -398,9 +399,9 @@ impl World {
 
     /// Returns a random number below the given limit (xorshift).
     fn random_below(&mut self, limit: usize) -> usize {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        usize::try_from(self.random >> 16).unwrap_or(0) % limit
+        self.rng_state ^= self.rng_state << 13;
+        self.rng_state ^= self.rng_state >> 7;
+        self.rng_state ^= self.rng_state << 17;
+        usize::try_from(self.rng_state >> 16).unwrap_or(0) % limit
     }
 }

@@ -158,7 +158,7 @@ impl Session {
     }
 
     /// Records that the decoder rejected a command, which aborts any open transaction.
-    pub fn refuse_command(&mut self) {
+    pub fn reject_command(&mut self) {
         self.transaction.abort();
     }
 
@@ -238,7 +238,7 @@ impl Session {
                 Ok(Reply::Simple("RESET"))
             }
             Id::Multi => Ok(self.transaction.begin().map(|()| Reply::Ok)?),
-            Id::Exec => Err(self.transaction.refuse_exec().into()),
+            Id::Exec => Err(self.transaction.reject_exec().into()),
             Id::Discard => Ok(self.transaction.discard().map(|()| Reply::Ok)?),
             Id::Unwatch => {
                 self.transaction.unwatch();

@@ -142,7 +142,7 @@ mod tests {
     fn recent_slow_commands_are_reported_as_in_redis() {
         let mut log = SlowLog::default();
         let mut n_commands = 0;
-        let mut note = |words: &[&str]| {
+        let mut record = |words: &[&str]| {
             n_commands += 1;
             log.record(SlowCommand {
                 id: (1, n_commands),
@@ -153,9 +153,9 @@ mod tests {
                 client_name: Bytes::from_static(b"me"),
             });
         };
-        (0..200).for_each(|_| note(&["GET", "k"]));
-        note(&["SET", &"k".repeat(130), "v"]);
-        note(&["DEL"; 40]);
+        (0..200).for_each(|_| record(&["GET", "k"]));
+        record(&["SET", &"k".repeat(130), "v"]);
+        record(&["DEL"; 40]);
         let mut send = |line: &str| {
             let command = Command::new(&line.split(' ').collect::<Vec<_>>());
             log.execute(&command).unwrap_or_else(Reply::Error)

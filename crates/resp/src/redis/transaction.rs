@@ -86,7 +86,7 @@ impl Transaction {
     }
 
     /// Returns the error for an EXEC without a valid transaction, and discards an aborted one.
-    pub(super) fn refuse_exec(&mut self) -> &'static str {
+    pub(super) fn reject_exec(&mut self) -> &'static str {
         if self.state == State::None {
             return "ERR EXEC without MULTI";
         }

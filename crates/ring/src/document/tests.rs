@@ -1,5 +1,5 @@
 use super::*;
-use crate::MIGRATED_PARTS;
+use crate::MIGRATION_PARTS;
 
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "00000000000000000000000000000fff";
@@ -63,13 +63,13 @@ fn hash_tag_migration_proceeds_part_by_part() {
     let old = RingDocument { format: 1, ..new.clone() };
     let mut document = old.with_hash_tags().unwrap();
     let mut n_documents = 1;
-    while document.format != DOCUMENT_FORMAT {
+    while document.format != DEFAULT_FORMAT {
         assert_eq!((document.hash_tags() == HashTags::On, document.format), (false, 3));
         document = document.with_tags_migrated(true).unwrap();
         n_documents += 1;
     }
     assert_eq!(document, RingDocument { epoch: document.epoch, ..new });
-    assert_eq!(n_documents, u32::from(MIGRATED_PARTS) + 3);
+    assert_eq!(n_documents, u32::from(MIGRATION_PARTS) + 3);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn invalid_documents_are_rejected() {
     check_invalid(|document| document.format = 3, "format 3 cannot have");
     let migration = Some(TagMigration::default());
     check_invalid(|document| document.tag_migration = migration, "format 2 cannot have");
-    let beyond = Some(TagMigration { done: MIGRATED_PARTS, moving: true });
+    let beyond = Some(TagMigration { done: MIGRATION_PARTS, moving: true });
     check_invalid(|document| (document.format, document.tag_migration) = (3, beyond), "done: 256");
     check_invalid(|document| document.cluster = "me".into(), "cluster");
     check_invalid(|document| document.epoch = 0, "epoch");

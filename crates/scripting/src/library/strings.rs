@@ -42,9 +42,9 @@ fn search(call: &Call<'_>, is_find: bool) -> Result<MultiValue, LibraryError> {
     let positions = |(start, end): Span| [start + 1, end].map(|at| Value::Integer(at as i64));
     let nothing = || MultiValue::from_vec(vec![Value::Nil]);
 
-    let wants_plain = !matches!(call.value(4), Value::Nil | Value::Boolean(false));
+    let is_plain = !matches!(call.value(4), Value::Nil | Value::Boolean(false));
     let is_special = |byte: &u8| b"^$*+?.([%-".contains(byte);
-    if is_find && (wants_plain || !c_string(&pattern).iter().any(is_special)) {
+    if is_find && (is_plain || !c_string(&pattern).iter().any(is_special)) {
         let found = memchr::memmem::find(text.split_at(from).1, &pattern);
         let span = found.map(|start| (from + start, from + start + pattern.len()));
         return Ok(span.map_or_else(nothing, |span| positions(span).into_iter().collect()));

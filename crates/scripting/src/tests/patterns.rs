@@ -37,12 +37,12 @@ fn patterns_match_like_the_builtin_matcher() {
         let text: String = (0..n_letters).map(letter).collect();
         let call = format!("{function} return all('{text}', '{pattern}')");
         let expected: String = lua.load(&call).eval().expect("a result");
-        let answer = super::run_in(&mut scripts, &call);
+        let actual = super::run_in(&mut scripts, &call);
         // Errors are not compared, because their messages include different positions.
         let is_error = expected.contains("malformed")
             || expected.contains("capture")
             || expected.contains("pattern");
-        assert!(is_error || answer == expected, "{pattern} in {text}: {answer}, {expected}");
+        assert!(is_error || actual == expected, "{pattern} in {text}: {actual}, {expected}");
     }
 }
 

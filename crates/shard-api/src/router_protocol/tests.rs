@@ -104,7 +104,7 @@ fn the_view_has_a_stable_wire_format() {
     assert_eq!(text(&watch(7)), "RINGKV.WATCH 7");
     assert_eq!(parse_watch(&watch(7)), Some(7));
     let shard = Shard { name: "kv-1".to_owned(), incarnation: Incarnation(2) };
-    let ranges = RangeMap::from_iter([(range(), Claim { epoch: 3, frozen: true })]);
+    let ranges = RangeMap::from_iter([(range(), RangeClaim { epoch: 3, frozen: true })]);
     let view = ShardView {
         abandoned_renames: Vec::new(),
         shard,

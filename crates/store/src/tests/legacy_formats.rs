@@ -93,10 +93,10 @@ fn check(fixture: &str, mut expected: Model) {
 
 #[test]
 fn an_older_store_with_a_missing_tree_is_rejected() {
-    for table in ColumnFamily::OF_FORMAT_2 {
+    for cf in ColumnFamily::FORMAT_2 {
         let dir = tempfile::tempdir().unwrap();
         copy(&Path::new(FIXTURES).join("format_2"), dir.path());
-        fs::remove_file(dir.path().join("engine").join(table.dir()).join("current")).unwrap();
+        fs::remove_file(dir.path().join("engine").join(cf.dir()).join("current")).unwrap();
         let opened = Store::open(dir.path(), StoreConfig::small(Durability::Always));
         assert!(matches!(opened, Err(OpenError::Corrupt { .. })));
     }

@@ -101,7 +101,7 @@ fn dropping_tombstones_leaves_values_and_newer_tombstones() {
 #[test]
 fn a_damaged_record_is_deleted_with_the_rest_and_never_counted_as_a_key() {
     let (engine, store) = new_memory_store(Durability::EverySec);
-    engine.damage(RecordKey::new(b"a").as_bytes(), b"\x01\x07").unwrap();
+    engine.corrupt(RecordKey::new(b"a").as_bytes(), b"\x01\x07").unwrap();
     let full = RangeSet::full();
     assert_eq!(count(&store, &full, 0), Count { records: 1, ..Count::default() });
     delete(&store, &full, u64::MAX, TrimKind::Tombstones);
@@ -160,7 +160,7 @@ fn damaged_records_are_not_applied() {
     let damaged = (RecordKey::new(b"b"), Bytes::from_static(b"\x09"));
     assert!(apply(&store, &[intact.clone(), damaged]).is_err());
     assert!(all(&store).is_empty());
-    engine.damage(RecordKey::new(b"a").as_bytes(), b"?").unwrap();
+    engine.corrupt(RecordKey::new(b"a").as_bytes(), b"?").unwrap();
     apply(&store, &[intact]).unwrap();
     assert_eq!(all(&store).len(), 1, "valid records replace damaged ones");
 }

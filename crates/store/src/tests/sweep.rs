@@ -47,7 +47,7 @@ fn a_damaged_record_does_not_stop_the_sweep() {
     let (damaged, intact) = (RecordKey::new(b"damaged"), RecordKey::new(b"sound"));
     put(&store, &damaged, 1);
     put(&store, &intact, 2);
-    engine.damage(RecordKey::new(b"damaged").as_bytes(), b"?").unwrap();
+    engine.corrupt(RecordKey::new(b"damaged").as_bytes(), b"?").unwrap();
     assert_eq!(due(&store, 9, 9).keys, [intact]);
     let error = store.get(&damaged).unwrap_err();
     assert!(!error.is_fatal() && error.to_string().contains("damaged"), "{error}");

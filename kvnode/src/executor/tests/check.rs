@@ -139,7 +139,7 @@ fn commands_are_held_without_a_lease() {
     assert!(matches!(fixture.run("GET k"), CommandOutcome::Hold(Hold::Lease(..))), "stale renewal");
     lease.renew(None, Some(arrived + Duration::from_nanos(1)));
     assert!(matches!(fixture.run("GET k"), CommandOutcome::Reply(..)));
-    fixture.client.arrived.set(None);
+    fixture.client.arrived_by.set(None);
     assert!(
         matches!(fixture.run("GET k"), CommandOutcome::Hold(Hold::Lease(..))),
         "a newer command"

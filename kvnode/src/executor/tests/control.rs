@@ -10,8 +10,8 @@ fn range(start: u128, last: u128) -> RingRange {
 #[test]
 fn a_gap_is_delimited_by_owned_ranges_and_hints() {
     let mut range_table = RangeTable::waiting("recovering");
-    range_table.ranges.insert(range(10, 19), Claim { epoch: 1, frozen: false });
-    range_table.ranges.insert(range(20, 29), Claim { epoch: 1, frozen: true });
+    range_table.ranges.insert(range(10, 19), RangeClaim { epoch: 1, frozen: false });
+    range_table.ranges.insert(range(20, 29), RangeClaim { epoch: 1, frozen: true });
     let target = Shard { name: "kv-1".into(), incarnation: Incarnation(7) };
     range_table.given.insert(range(35, 39), Given { epoch: 2, target });
     for (point, gap) in

@@ -65,7 +65,7 @@ fn writers_wait_for_a_full_capture_queue() {
     let queue = fixture.open_capture(range_of("k").into(), 1);
     assert_eq!(fixture.call("SET k v"), "OK");
     for line in ["SET k w", "MSET l w k w"] {
-        assert!(matches!(fixture.run(line), CommandOutcome::Hold(Hold::Capture(_))));
+        assert!(matches!(fixture.run(line), CommandOutcome::Hold(Hold::CaptureFull(_))));
     }
     assert_eq!([fixture.call("GET k"), fixture.call("SET l w")], ["\"v\"", "OK"]);
     let text = format!("FROZEN {}", range_text(range_of("k")));

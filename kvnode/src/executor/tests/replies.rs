@@ -8,7 +8,7 @@ fn every_reply_waits_for_the_write_it_depends_on() {
     fixture.call("SET clean v");
     fixture.sync();
     assert_eq!(fixture.batch_of("SET k v"), 2);
-    assert_eq!(fixture.executor.released(), 1);
+    assert_eq!(fixture.executor.released_batch(), 1);
     for line in ["GET k", "SET k w NX", "EXISTS k", "GETRANGE k 5 9", "MGET clean k", "INCR k"] {
         assert_eq!(fixture.batch_of(line), 2, "{line}");
     }
@@ -19,7 +19,7 @@ fn every_reply_waits_for_the_write_it_depends_on() {
         assert_eq!(fixture.batch_of(line), 0, "{line}");
     }
     fixture.sync();
-    assert_eq!(fixture.executor.released(), 3);
+    assert_eq!(fixture.executor.released_batch(), 3);
     for line in ["GET k", "GET other", "SET k w NX"] {
         assert_eq!(fixture.batch_of(line), 0, "{line}");
     }

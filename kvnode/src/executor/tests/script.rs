@@ -110,7 +110,7 @@ fn a_script_waits_until_all_of_its_keys_are_served() {
     let mut range_table = serving();
     let point = KeyHash { hash_tags: HashTags::On, database: 0 }.point(b"{t}b");
     let range = RingRange::new(point, point).expect("one point");
-    range_table.ranges.insert(range, Claim { epoch: 1, frozen: true });
+    range_table.ranges.insert(range, RangeClaim { epoch: 1, frozen: true });
     fixture.publish(&range_table);
     let line = "EVAL return(redis.call('INCR',KEYS[2])) 2 {t}a {t}b";
     assert!(matches!(fixture.run(line), CommandOutcome::Hold(Hold::RangeTable(_))));

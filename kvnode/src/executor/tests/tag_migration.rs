@@ -1,6 +1,6 @@
 use bytes::Bytes;
 use commands::CommandError;
-use ring::{KeyHash, MIGRATED_PARTS, TagMigration};
+use ring::{KeyHash, MIGRATION_PARTS, TagMigration};
 use shard_api::{TagRequest, TagResponse, TagStep, TaggedRecord};
 
 use super::*;
@@ -66,13 +66,13 @@ fn migrated_keys_are_served_before_and_after_the_move() {
     assert_eq!(fixture.call(&format!("PEXPIRETIME {key}")), "99999999999999");
     fixture.call("SELECT 3");
     assert_eq!(fixture.call(&format!("HGET {key} field")), "\"7\"");
-    assert!(matches!(fixture.run("FLUSHALL"), CommandOutcome::Walk(_)));
+    assert!(matches!(fixture.run("FLUSHALL"), CommandOutcome::RunInChunks(_)));
 }
 
 #[test]
 fn invalid_migration_steps_are_rejected() {
     let mut fixture = Fixture::new();
-    let (key, other) = (key_in(0), key_in(MIGRATED_PARTS - 1));
+    let (key, other) = (key_in(0), key_in(MIGRATION_PARTS - 1));
     let record = |key: &str, hash_tags| {
         let point = KeyHash { hash_tags, database: 0 }.point(key.as_bytes());
         let content = Record { version: 1, expiry_ms: None, kind: Default::default(), value: None };

@@ -10,13 +10,13 @@ use crate::store_work;
 
 /// A request that waits for stale records to be deleted from its ranges.
 pub(super) struct Preparation {
-    purpose: Purpose,
+    purpose: PendingDecision,
     replies: Vec<Reply<()>>,
 }
 
 /// The decision to make once the ranges are empty.
 #[derive(Clone, Debug, PartialEq)]
-enum Purpose {
+enum PendingDecision {
     Receive(HandoffId, HandoffTerms),
     Grant { ranges: RangeSet, epoch: Epoch, ring_epoch: Epoch },
 }
@@ -27,11 +27,11 @@ impl Preparation {
     }
 
     pub(super) fn is_receive(&self, id: HandoffId) -> bool {
-        matches!(&self.purpose, Purpose::Receive(of, _) if *of == id)
+        matches!(&self.purpose, PendingDecision::Receive(of, _) if *of == id)
     }
 }
 
-impl Purpose {
+impl PendingDecision {
     const fn ranges(&self) -> &RangeSet {
         match self {
             Self::Receive(_, HandoffTerms { ranges, .. }) | Self::Grant { ranges, .. } => ranges,
@@ -65,8 +65,8 @@ impl Actor {
         }
     }
 
-    /// Applies the change, or returns it as a [`Purpose`] if its ranges must be emptied first.
-    fn decide(&mut self, change: Change) -> Result<Option<Purpose>, OwnershipError> {
+    /// Applies the change, or returns it as a [`PendingDecision`] if its ranges must be emptied first.
+    fn decide(&mut self, change: Change) -> Result<Option<PendingDecision>, OwnershipError> {
         match change {
             Change::Term => {}
             Change::Peers(peers) => {
@@ -77,20 +77,20 @@ impl Actor {
                 });
                 // The coordinator is reachable, so the ring document may be too.
                 if self.admission != Admission::Admitted {
-                    self.env.read_ring.notify_one();
+                    self.env.reread_ring.notify_one();
                 }
             }
             Change::Ring(document) => {
                 self.decisions.record_ring(document)?;
-                self.env.read_ring.notify_one();
+                self.env.reread_ring.notify_one();
                 self.defer(|actor, _| actor.notify_dead_peers());
             }
             Change::Fence { ranges, epoch } => {
-                self.check_unprepared(&ranges)?;
+                self.check_not_preparing(&ranges)?;
                 self.decisions.fence(&ranges, epoch)?;
             }
             Change::Retire { ring_epoch } => {
-                self.check_unprepared(&RangeSet::full())?;
+                self.check_not_preparing(&RangeSet::full())?;
                 self.decisions.retire(ring_epoch)?;
             }
             Change::Give { id, terms } => {
@@ -103,12 +103,12 @@ impl Actor {
             }
             Change::Receive { id, terms } => {
                 let acceptance = self.decisions.check_receive(id, &terms)?;
-                let purpose = Purpose::Receive(id, terms);
+                let purpose = PendingDecision::Receive(id, terms);
                 return Ok((acceptance == Acceptance::New).then_some(purpose));
             }
             Change::Grant { ranges, epoch, ring_epoch } => {
                 let acceptance = self.decisions.check_grant(&ranges, epoch, ring_epoch)?;
-                let purpose = Purpose::Grant { ranges, epoch, ring_epoch };
+                let purpose = PendingDecision::Grant { ranges, epoch, ring_epoch };
                 return Ok((acceptance == Acceptance::New).then_some(purpose));
             }
         }
@@ -121,15 +121,15 @@ impl Actor {
         }
     }
 
-    /// Deletes all records in the ranges on another task, then continues in [`Self::prepared`]. A
+    /// Deletes all records in the ranges on another task, then continues in [`Self::finish_preparation`]. A
     /// duplicate request waits for the original.
-    fn prepare(&mut self, purpose: Purpose, reply: Reply<()>) {
+    fn prepare(&mut self, purpose: PendingDecision, reply: Reply<()>) {
         let mut running = self.preparations.iter_mut();
         if let Some(same) = running.find(|other| other.purpose == purpose) {
             return same.replies.push(reply);
         }
         let ranges = purpose.ranges().clone();
-        if let Err(refusal) = self.check_unprepared(&ranges) {
+        if let Err(refusal) = self.check_not_preparing(&ranges) {
             return self.defer_reply(reply, Err(refusal.into()));
         }
         let trim = self.trims.stop(&ranges);
@@ -149,7 +149,7 @@ impl Actor {
     }
 
     /// Finishes a preparation: makes the pending decision if it is still allowed, and replies.
-    pub(super) fn prepared(&mut self, ranges: &RangeSet, emptied: Result<(), String>) {
+    pub(super) fn finish_preparation(&mut self, ranges: &RangeSet, emptied: Result<(), String>) {
         let mut running = self.preparations.iter();
         let Some(at) = running.position(|one| one.ranges() == ranges) else { return };
         let Preparation { purpose, replies } = self.preparations.swap_remove(at);
@@ -165,20 +165,20 @@ impl Actor {
         }
     }
 
-    fn decide_prepared(&mut self, purpose: Purpose) -> Result<(), OwnershipError> {
+    fn decide_prepared(&mut self, purpose: PendingDecision) -> Result<(), OwnershipError> {
         match purpose {
-            Purpose::Receive(id, terms) => {
+            PendingDecision::Receive(id, terms) => {
                 let acceptance = self.decisions.accept_receive(id, &terms)?;
                 self.start_accepted(id, acceptance);
             }
-            Purpose::Grant { ranges, epoch, ring_epoch } => {
+            PendingDecision::Grant { ranges, epoch, ring_epoch } => {
                 self.decisions.accept_grant(&ranges, epoch, ring_epoch)?;
             }
         }
         Ok(())
     }
 
-    fn check_unprepared(&self, ranges: &RangeSet) -> Result<(), OwnershipError> {
+    fn check_not_preparing(&self, ranges: &RangeSet) -> Result<(), OwnershipError> {
         let mut others = self.preparations.iter();
         let overlaps = others.any(|other| !other.ranges().intersection(ranges).is_empty());
         if overlaps { Err(OwnershipError::Preparing) } else { Ok(()) }

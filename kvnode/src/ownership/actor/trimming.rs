@@ -36,7 +36,7 @@ impl Trims {
         self.due_at.filter(|_| self.running.is_none())
     }
 
-    pub(super) fn end(&mut self) {
+    pub(super) fn finish(&mut self) {
         self.running = None;
     }
 

@@ -91,7 +91,7 @@ impl ReplicaStorage {
     }
 
     /// Opens the replica of this group and host, or creates an empty one if there is none.
-    pub(crate) fn join(
+    pub(crate) fn open_or_create(
         dir: &Path,
         assignment: &ReplicaAssignment,
         config: StoreConfig,
@@ -113,7 +113,7 @@ impl ReplicaStorage {
             }
             DirectoryKind::Unreplicated => return misplaced("an unreplicated store"),
             DirectoryKind::EmptyReplica => {
-                if planted::is(Bug::EmptiedCopyKeepsName) {
+                if planted::is(Bug::WipedReplicaKeepsId) {
                     id = ReplicaMetadata::load(dir)?.map_or(id, |previous| previous.replica);
                 }
                 // The previous replica may have acknowledged entries that are now lost.
@@ -135,22 +135,22 @@ impl ReplicaStorage {
         on_failure: &OnFailure,
     ) -> Result<Self, OpenError> {
         let metadata = ReplicaMetadata::load(dir)?;
-        let metadata = metadata.ok_or_else(|| OpenError::damaged(dir, "it holds no replica"))?;
+        let metadata = metadata.ok_or_else(|| OpenError::corrupt(dir, "it holds no replica"))?;
         directory::install_pending_snapshot(dir).map_err(|error| OpenError::from_io(dir, error))?;
         let (found, engine_dir) =
             (format::prepare(dir, StoreMode::Replicated)?, dir.join(ENGINE_DIR));
         require_column_families(&engine_dir, found.column_families)?;
         let (engine, RecoveredLog { flushed_position, entries, marked }) =
             DiskEngine::open_replica(&engine_dir, config, on_failure, is_membership_change)?;
-        if !found.is_newest {
+        if !found.is_current {
             format::finish_creation(dir, StoreMode::Replicated)?;
         }
         let entries = LogEntries::recovered(flushed_position, entries);
         let membership_changes = entries.surviving_indexes(marked, flushed_position.index);
         let members = engine.get(ColumnFamily::Meta, MEMBERS_KEY);
-        let members = members.map_err(|it| OpenError::damaged(dir, it.to_string()))?;
+        let members = members.map_err(|it| OpenError::corrupt(dir, it.to_string()))?;
         let members = members.map(consensus::decode_members).transpose();
-        let members = members.map_err(|it| OpenError::damaged(dir, it.to_string()))?;
+        let members = members.map_err(|it| OpenError::corrupt(dir, it.to_string()))?;
         let in_tables = (flushed_position, members.unwrap_or_default());
         Ok(Self {
             engine: Arc::new(engine),
@@ -222,7 +222,7 @@ impl ReplicaStorage {
     }
 
     /// Returns an audit entry, which makes every replica checksum the next part of the ring.
-    pub(crate) fn audit(&mut self) -> Vec<u8> {
+    pub(crate) fn next_audit_entry(&mut self) -> Vec<u8> {
         audit::entry(&mut self.next_audit, self.engine.n_bytes())
     }
 
@@ -325,12 +325,12 @@ impl ReplicaStorage {
         Ok(())
     }
 
-    fn append_entry(&mut self, entry: Entry, syncs: bool) -> io::Result<()> {
+    fn append_entry(&mut self, entry: Entry, should_sync: bool) -> io::Result<()> {
         let (position, body) =
             (Position { index: entry.index, term: entry.term }, encode_entry(&entry));
         let mut is_logged = false;
         let location = loop {
-            match self.engine.log_entry(position, &body, syncs) {
+            match self.engine.append_entry(position, &body, should_sync) {
                 // This blocks the Raft loop, so the other replicas continue without this one.
                 Err(StoreError::Io(error)) if is_no_space(&error) => {
                     if !std::mem::replace(&mut is_logged, true) {
@@ -386,12 +386,12 @@ impl Log for ReplicaStorage {
     }
 
     fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
-        let syncs = self.config.durability == Durability::Always
+        let should_sync = self.config.durability == Durability::Always
             || entries.iter().any(|entry| *entry.data == self.barrier);
         for entry in entries {
-            self.append_entry(entry.clone(), syncs)?;
+            self.append_entry(entry.clone(), should_sync)?;
         }
-        if syncs { self.sync() } else { Ok(()) }
+        if should_sync { self.sync() } else { Ok(()) }
     }
 
     fn sync(&mut self) -> io::Result<()> {
@@ -413,7 +413,7 @@ impl Storage for ReplicaStorage {
     fn initial_state(&self) -> RaftResult<RaftState> {
         let ReplicaMetadata { term, vote, .. } = self.metadata;
         let last = self.entries.last_index();
-        let commit = if planted::is(Bug::TailCountsAtStart) { last } else { self.snapshot_index() };
+        let commit = if planted::is(Bug::CommitTailAtStart) { last } else { self.snapshot_index() };
         let hard_state = HardState { term, vote, commit, ..HardState::default() };
         Ok(RaftState { hard_state, conf_state: self.in_tables.1.clone() })
     }

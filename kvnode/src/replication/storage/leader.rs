@@ -37,7 +37,7 @@ pub(crate) struct ReplicatedEngine {
 
 impl ReplicatedEngine {
     fn propose(&self, entry: Vec<u8>, mut done: OnCommit) -> Result<(), StoreError> {
-        if planted::is(Bug::AnswerBeforeCommit) {
+        if planted::is(Bug::AckBeforeCommit) {
             std::mem::replace(&mut done, Box::new(|| ()))();
         }
         self.proposals.send(Proposal { entry, done }).map_err(|_| stopped_error())
@@ -56,12 +56,12 @@ fn stopped_error() -> StoreError {
 }
 
 impl Engine for ReplicatedEngine {
-    fn get(&self, table: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.reads.track(|| self.disk.get(table, key))
+    fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.reads.track(|| self.disk.get(cf, key))
     }
 
-    fn scan(&self, table: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
-        self.disk.scan(table, from, to)
+    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+        self.disk.scan(cf, from, to)
     }
 
     fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
@@ -103,10 +103,10 @@ impl Engine for ReplicatedEngine {
     /// The space available on a quorum. Writes are accepted while one of three disks is full. If
     /// two are full, writes are rejected before they can stall the group.
     fn free_bytes(&self) -> Result<u64, StoreError> {
-        let mut all = self.peer_free_bytes.lock().clone();
-        all.push(self.disk.free_bytes()?);
-        all.sort_unstable();
-        Ok(all[(all.len() - 1) / 2])
+        let mut per_voter = self.peer_free_bytes.lock().clone();
+        per_voter.push(self.disk.free_bytes()?);
+        per_voter.sort_unstable();
+        Ok(per_voter[(per_voter.len() - 1) / 2])
     }
 
     fn read_failures(&self) -> ReadFailures {

@@ -66,7 +66,7 @@ impl ReplicaMetadata {
             Some(Self { format: found, .. }) => {
                 Err(OpenError::Newer { path, found, supported: FORMAT })
             }
-            None => Err(OpenError::damaged(path, "its content or checksum is invalid")),
+            None => Err(OpenError::corrupt(path, "its content or checksum is invalid")),
         }
     }
 
@@ -78,6 +78,9 @@ impl ReplicaMetadata {
 
     /// Replaces the file atomically and durably.
     pub(super) fn store(&self, dir: &Path) -> std::io::Result<()> {
-        replace(&dir.join(FILE), ring::seal(&serde_json::to_string_pretty(self)?).as_bytes())
+        replace(
+            &dir.join(FILE),
+            ring::with_checksum(&serde_json::to_string_pretty(self)?).as_bytes(),
+        )
     }
 }

@@ -41,7 +41,7 @@ fn open(dir: &Path) -> ReplicaStorage {
 }
 
 fn join(dir: &Path) -> ReplicaStorage {
-    ReplicaStorage::join(dir, &assignment(1, "b"), SMALL, &on_failure()).unwrap()
+    ReplicaStorage::open_or_create(dir, &assignment(1, "b"), SMALL, &on_failure()).unwrap()
 }
 
 /// Bootstraps a group from the store in `dir` and opens its replica.
@@ -385,7 +385,10 @@ fn a_misplaced_directory_is_refused_but_never_deleted() {
     let host = tempfile::tempdir().unwrap();
     let dir = host.path().join("store");
     let refusal = |assignment| {
-        ReplicaStorage::join(&dir, &assignment, SMALL, &on_failure()).err().unwrap().to_string()
+        ReplicaStorage::open_or_create(&dir, &assignment, SMALL, &on_failure())
+            .err()
+            .unwrap()
+            .to_string()
     };
     drop(Store::open(&dir, SMALL).unwrap());
     assert!(refusal(assignment(1, "a")).contains("an unreplicated store"));
@@ -408,7 +411,7 @@ fn audits_detect_a_differing_record() {
     for (keys, differ) in [([1, 1], false), ([2, 3], true)] {
         let mut is_found = false;
         // The first part starts at a random point. The second covers all of this small store.
-        for audit in [leader.audit(), leader.audit()] {
+        for audit in [leader.next_audit_entry(), leader.next_audit_entry()] {
             for (disk, key) in [&mut leader, &mut follower].into_iter().zip(keys) {
                 let entry =
                     |index, data: Vec<u8>| Entry { index, data: data.into(), ..Entry::default() };

@@ -105,7 +105,7 @@ fn commands_over_all_keys() {
         let mut range_table = serving();
         for n in 0..40_u128 {
             let range = ring::RingRange::new(ring::Point(n << 100), ring::Point((n << 100) | 7));
-            let state = shard_api::Claim { epoch: 2, frozen: false };
+            let state = shard_api::RangeClaim { epoch: 2, frozen: false };
             range_table.ranges.insert(range.expect("a range"), state);
         }
         server.publish(range_table).await;

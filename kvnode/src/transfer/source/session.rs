@@ -36,7 +36,7 @@ struct Session {
     confirmed_bytes: u64,
     stream: Option<Stream>,
     /// When captured writes were last sent.
-    captured_at: Instant,
+    captured_sent_at: Instant,
     /// Whether the target has been asked to decide immediately.
     decision_requested: bool,
 }
@@ -49,7 +49,7 @@ struct Stream {
     from: Cursor,
     /// Every write up to this version is covered by the scan, or was captured and sent.
     watermark: Version,
-    passed: Option<Point>,
+    scanned_up_to: Option<Point>,
     done_at: Option<Instant>,
 }
 
@@ -73,7 +73,7 @@ impl Session {
     /// Sends a watermark for everything sent so far, unless the scan has yet to reach the point
     /// from which the stream resumed.
     fn send_watermark(&self) {
-        if let Some(Stream { from, watermark, passed: Some(point), .. }) = self.stream
+        if let Some(Stream { from, watermark, scanned_up_to: Some(point), .. }) = self.stream
             && from.point.is_none_or(|passed| point >= passed)
         {
             self.send(&ToTarget::Watermark(Cursor { point: Some(point), watermark }));
@@ -87,7 +87,7 @@ impl Session {
     /// Returns whether `n_bytes` of captured writes should be sent now.
     fn should_send_captured(&self, n_bytes: usize) -> bool {
         self.stream.is_some()
-            && (!self.is_scanning() || is_batch_ready(n_bytes, self.captured_at.elapsed()))
+            && (!self.is_scanning() || is_batch_ready(n_bytes, self.captured_sent_at.elapsed()))
     }
 }
 
@@ -122,7 +122,7 @@ async fn next_captured(queue: Option<&CaptureQueue>, durable: &mut watch::Receiv
 
 impl Driver {
     /// Connects and runs the protocol until the driver is done or the connection fails.
-    pub(super) async fn session(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn run_session(&mut self) -> anyhow::Result<()> {
         let address = self.address();
         let context = Arc::clone(&self.context);
         let link = self.connect().await?;
@@ -133,7 +133,7 @@ impl Driver {
             sent_bytes: 0,
             confirmed_bytes: 0,
             stream: None,
-            captured_at: now,
+            captured_sent_at: now,
             decision_requested: false,
         };
         if let Some(token) = &context.token {
@@ -143,7 +143,7 @@ impl Driver {
         let mut durable = context.store.durable_watch();
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while !self.is_over() {
+        while !self.should_exit() {
             self.send_captured(&mut session)?;
             if self.may_freeze(&session) {
                 self.freeze(&mut session).await?;
@@ -152,14 +152,14 @@ impl Driver {
             let n_captured_bytes = queue.as_ref().map_or(0, |queue| queue.len_bytes());
             let should_send_captured = session.should_send_captured(n_captured_bytes);
             let has_room = session.unconfirmed_bytes() < context.limits.window_bytes;
-            let scans = session.is_scanning();
+            let is_scanning = session.is_scanning();
             // Do not throttle a frozen scan, because writes are waiting for it.
             let throttle = (self.state == SourceState::Copying).then_some(&context.throttle);
             tokio::select! {
                 biased;
                 Some(command) = self.commands.recv() => {
                     let outcome = self.handle_command(command).await?;
-                    self.perform(&mut session, outcome.effects);
+                    self.send_effects(&mut session, outcome.effects);
                 }
                 frame = session.link.next() => {
                     session.last_frame_at = Instant::now();
@@ -168,7 +168,7 @@ impl Driver {
                 }
                 () = next_captured(queue.as_deref(), &mut durable),
                     if has_room && should_send_captured => {}
-                chunk = next_chunk(session.stream.as_mut(), throttle), if has_room && scans => {
+                chunk = next_chunk(session.stream.as_mut(), throttle), if has_room && is_scanning => {
                     self.send_chunk(&mut session, chunk)?;
                 }
                 _ = ticks.tick() => {
@@ -186,7 +186,7 @@ impl Driver {
     }
 
     /// Sends the frames that the effects call for.
-    fn perform(&mut self, session: &mut Session, effects: &[SourceEffect]) {
+    fn send_effects(&mut self, session: &mut Session, effects: &[SourceEffect]) {
         for effect in effects {
             match effect {
                 SourceEffect::SendGiven => session.send(&ToTarget::Given),
@@ -222,23 +222,23 @@ impl Driver {
         };
         self.progress.lock().error = None;
         if let Some(event) = event {
-            let outcome = self.event(event).await?;
-            self.perform(session, outcome.effects);
+            let outcome = self.handle_event(event).await?;
+            self.send_effects(session, outcome.effects);
         }
         if let ToSource::NotYet(cursor) = frame {
-            return self.stream(session, cursor).await;
+            return self.start_stream(session, cursor).await;
         }
         self.backoff = MIN_BACKOFF;
         Ok(())
     }
 
     /// Starts streaming from the target's cursor, or requests a decision if one is pending.
-    async fn stream(&mut self, session: &mut Session, from: Cursor) -> anyhow::Result<()> {
+    async fn start_stream(&mut self, session: &mut Session, from: Cursor) -> anyhow::Result<()> {
         let context = Arc::clone(&self.context);
         let base = match (self.state, &mut self.capture) {
             (SourceState::Copying, Some(capture)) => capture.base().await,
             (SourceState::Frozen, _) if self.wants_decision => {
-                self.perform(session, &[SourceEffect::RequestDecision]);
+                self.send_effects(session, &[SourceEffect::RequestDecision]);
                 return Ok(());
             }
             (SourceState::Frozen, capture) => {
@@ -256,7 +256,7 @@ impl Driver {
             next: None,
             from,
             watermark: base.version,
-            passed: None,
+            scanned_up_to: None,
             done_at: None,
         });
         Ok(())
@@ -294,7 +294,7 @@ impl Driver {
         let Some(last) = entries.last().map(|entry| entry.version) else { return false };
         let records = entries.into_iter().map(|entry| (entry.key, entry.record)).collect();
         let n_bytes = session.send_records(records);
-        session.captured_at = Instant::now();
+        session.captured_sent_at = Instant::now();
         self.context.throttle.charge_captured(n_bytes);
         self.context.metrics.bytes_streamed.inc_by(n_bytes);
         if let Some(stream) = &mut session.stream {
@@ -313,12 +313,12 @@ impl Driver {
         if !chunk.records.is_empty() {
             let n_bytes = session.send_records(chunk.records);
             if self.state == SourceState::Copying {
-                self.context.throttle.charge_scan(n_bytes, chunk.reading);
+                self.context.throttle.charge_scan(n_bytes, chunk.read_time);
             }
             self.context.metrics.bytes_streamed.inc_by(n_bytes);
         }
         if let Some(stream) = &mut session.stream {
-            stream.passed = chunk.passed.or(stream.passed);
+            stream.scanned_up_to = chunk.scanned_up_to.or(stream.scanned_up_to);
             stream.done_at = chunk.is_last.then(Instant::now);
         }
         session.send_watermark();
@@ -345,7 +345,7 @@ impl Driver {
 
     /// Freezes the ranges and ends the stream. Writes wait from here until the target decides.
     async fn freeze(&mut self, session: &mut Session) -> anyhow::Result<()> {
-        let outcome = self.record_freeze(session).await?;
+        let outcome = self.persist_freeze(session).await?;
         let outcome = self.apply_outcome(SourceEvent::CaughtUp, outcome).await;
         self.frozen_batch = outcome.batch;
         store_work::durable(&self.context.store, outcome.batch).await;
@@ -359,9 +359,9 @@ impl Driver {
 
     /// Persists the freeze. Writes continue meanwhile and are streamed immediately, to minimize
     /// what remains to be sent during the pause.
-    async fn record_freeze(&self, session: &mut Session) -> Result<SourceOutcome, ChangeError> {
+    async fn persist_freeze(&self, session: &mut Session) -> Result<SourceOutcome, ChangeError> {
         let store = &self.context.store;
-        let mut recording = std::pin::pin!(self.record(SourceEvent::CaughtUp));
+        let mut recording = std::pin::pin!(self.persist_event(SourceEvent::CaughtUp));
         let mut durable = store.durable_watch();
         loop {
             store.request_sync();
@@ -379,10 +379,10 @@ impl Driver {
 
     fn send_end(&mut self, session: &mut Session) {
         let watermark = self.context.clock.last_version();
-        self.attempt += 1;
+        self.n_end_frames += 1;
         let point = self.terms.ranges.last_point();
         session.send(&ToTarget::Watermark(Cursor { point, watermark }));
-        let (attempt, version_clock) = (self.attempt, watermark);
+        let (attempt, version_clock) = (self.n_end_frames, watermark);
         session.send(&ToTarget::End(End { attempt, watermark, version_clock }));
     }
 
@@ -398,8 +398,8 @@ impl Driver {
         session.send(&ToTarget::Heartbeat { total });
         let is_late = self.frozen_at.is_some_and(|at| at.elapsed() > limits.pause_limit);
         if is_late && !session.decision_requested {
-            let outcome = self.event(SourceEvent::PauseLimit).await?;
-            self.perform(session, outcome.effects);
+            let outcome = self.handle_event(SourceEvent::PauseLimit).await?;
+            self.send_effects(session, outcome.effects);
         }
         Ok(())
     }

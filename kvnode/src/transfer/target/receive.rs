@@ -19,23 +19,23 @@ use crate::transfer::wire::{End, Received, ToSource, ToTarget};
 /// Buffered bytes at which records are applied. A batch may exceed this by one frame.
 const APPLY_BYTES: usize = 1 << 20;
 /// After the scan, a freeze is imminent, so data is confirmed once the stream idles this long.
-const IDLE: Duration = Duration::from_millis(1);
+const IDLE_CONFIRM_DELAY: Duration = Duration::from_millis(1);
 /// After the scan, the interval between confirmations of a busy stream.
-const CONFIRM_EVERY: Duration = Duration::from_millis(20);
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(20);
 /// Bytes between confirmations during the scan, when they only serve to reopen the window.
-const CONFIRM_BYTES: u64 = 2 << 20;
+const SCAN_CONFIRM_BYTES: u64 = 2 << 20;
 /// During the scan, the longest interval between confirmations. Limits resending after a reconnect.
-const CONFIRM_AFTER: Duration = Duration::from_millis(100);
+const SCAN_CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A connection from the source, with the data received on it.
 pub(super) struct Connection {
     pub(super) link: Link,
     /// The source's latest watermark: the point and version up to which it has sent every record.
-    pub(super) claimed: Cursor,
+    pub(super) source_cursor: Cursor,
     /// The last point of the scan.
-    last: Option<Point>,
+    last_point: Option<Point>,
     records: Vec<(RecordKey, Bytes)>,
-    n_bytes: usize,
+    buffered_bytes: usize,
     received_bytes: u64,
     /// The part of `received_bytes` that the latest sync covers.
     synced_bytes: u64,
@@ -64,10 +64,10 @@ impl Connection {
         let now = Instant::now();
         Self {
             link,
-            claimed: Cursor { point: None, watermark: 0 },
-            last: ranges.last_point(),
+            source_cursor: Cursor { point: None, watermark: 0 },
+            last_point: ranges.last_point(),
             records: Vec::new(),
-            n_bytes: 0,
+            buffered_bytes: 0,
             received_bytes: 0,
             synced_bytes: 0,
             is_unconfirmed: false,
@@ -79,9 +79,9 @@ impl Connection {
 
     /// Returns when to start the next sync, or `None` if none is needed or one is running.
     pub(super) fn confirm_at(&self) -> Option<Instant> {
-        let is_scanned = self.claimed.point >= self.last;
+        let is_scanned = self.source_cursor.point >= self.last_point;
         let at = if is_scanned {
-            (self.last_frame_at + IDLE).min(self.confirmed_at + CONFIRM_EVERY)
+            (self.last_frame_at + IDLE_CONFIRM_DELAY).min(self.confirmed_at + CONFIRM_INTERVAL)
         } else {
             confirm_scan_at(self.received_bytes - self.synced_bytes, self.confirmed_at)
         };
@@ -97,7 +97,7 @@ impl Connection {
 
 /// Returns when to confirm `n_bytes` of unsynced data during the scan.
 fn confirm_scan_at(n_bytes: u64, confirmed_at: Instant) -> Instant {
-    if n_bytes >= CONFIRM_BYTES { confirmed_at } else { confirmed_at + CONFIRM_AFTER }
+    if n_bytes >= SCAN_CONFIRM_BYTES { confirmed_at } else { confirmed_at + SCAN_CONFIRM_INTERVAL }
 }
 
 /// Waits for the sync in progress, or forever if there is none. Cancel safe.
@@ -129,7 +129,7 @@ impl Driver {
                 return self.flush_if_due().await;
             }
             ToTarget::Watermark(cursor) => {
-                connection.claimed = cursor;
+                connection.source_cursor = cursor;
                 connection.is_unconfirmed = is_receiving;
                 return self.flush_if_due().await;
             }
@@ -141,7 +141,7 @@ impl Driver {
                 }
                 return self.flush_if_due().await;
             }
-            ToTarget::End(end) => return self.end(end).await,
+            ToTarget::End(end) => return self.handle_end(end).await,
             ToTarget::DecideNow => TargetEvent::DecideNow,
             ToTarget::Given => TargetEvent::Given,
             ToTarget::Dropped => TargetEvent::Dropped,
@@ -156,7 +156,7 @@ impl Driver {
             ensure!(is_inside, "a record is outside the handoff's ranges");
             // Lookups would never find such a record.
             ensure!(key.database().is_some(), "a record's point does not match its key");
-            connection.n_bytes += key.as_bytes().len() + record.len();
+            connection.buffered_bytes += key.as_bytes().len() + record.len();
         }
         connection.is_unconfirmed = true;
         connection.records.extend(records);
@@ -169,7 +169,7 @@ impl Driver {
         if connection.confirm_at().is_some_and(|at| at <= Instant::now()) {
             return self.start_sync().await;
         }
-        if connection.n_bytes >= APPLY_BYTES {
+        if connection.buffered_bytes >= APPLY_BYTES {
             return self.apply().await;
         }
         Ok(())
@@ -178,8 +178,8 @@ impl Driver {
     /// Applies the buffered records, committing the progress note atomically with them.
     async fn apply(&mut self) -> anyhow::Result<()> {
         let Some(connection) = &mut self.connection else { return Ok(()) };
-        let (records, cursor) = (std::mem::take(&mut connection.records), connection.claimed);
-        connection.n_bytes = 0;
+        let (records, cursor) = (std::mem::take(&mut connection.records), connection.source_cursor);
+        connection.buffered_bytes = 0;
         if records.is_empty() && cursor == self.received.cursor {
             return Ok(());
         }
@@ -237,7 +237,7 @@ impl Driver {
 
     /// Handles END by making the decision. The decision is written to the same store as the
     /// records, so persisting it also makes them durable.
-    async fn end(&mut self, end: End) -> anyhow::Result<()> {
+    async fn handle_end(&mut self, end: End) -> anyhow::Result<()> {
         if self.state == TargetState::Receiving {
             self.apply().await?;
             let last = self.terms.ranges.last_point();
@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn running_scan_is_confirmed_by_size_or_age() {
         let before = Instant::now();
-        assert_eq!(confirm_scan_at(CONFIRM_BYTES, before), before);
-        assert_eq!(confirm_scan_at(CONFIRM_BYTES - 1, before), before + CONFIRM_AFTER);
+        assert_eq!(confirm_scan_at(SCAN_CONFIRM_BYTES, before), before);
+        assert_eq!(confirm_scan_at(SCAN_CONFIRM_BYTES - 1, before), before + SCAN_CONFIRM_INTERVAL);
     }
 }

@@ -15,14 +15,14 @@ fn state_reports_only_durable_decisions() {
     let incarnation = cluster.shard("a").incarnation;
     // Search the raw bytes, to stay independent of the WAL format.
     let term_on_disk = || {
-        let journal = fs::read(cluster.dir("a").join("store/engine/0.jnl")).unwrap();
-        let text = String::from_utf8_lossy(&journal).into_owned();
+        let wal = fs::read(cluster.dir("a").join("store/engine/0.jnl")).unwrap();
+        let text = String::from_utf8_lossy(&wal).into_owned();
         let (_, newest) = text.rsplit_once("{\"cluster\":").unwrap();
         let (_, rest) = newest.split_once("\"term\":").unwrap();
         rest.split(|c: char| !c.is_ascii_digit()).next().unwrap().parse::<u64>().unwrap()
     };
     for round in 1..=ROUNDS {
-        let asked = cluster.request("a", async |client, at| {
+        let terms = cluster.request("a", async |client, at| {
             let change = async |term| {
                 client.change(at, &Request { term, incarnation, change: Change::Term }).await
             };
@@ -31,7 +31,7 @@ fn state_reports_only_durable_decisions() {
             // persisted. The lower term is rejected if it arrives later.
             tokio::join!(change(round * 10), change(round * 10 + 1), state).2
         });
-        let (reported, on_disk) = asked.unwrap();
+        let (reported, on_disk) = terms.unwrap();
         assert!(
             reported <= on_disk,
             "round {round}: reported {reported}, but {on_disk} is on disk"

@@ -73,7 +73,7 @@ fn handoff_with_a_token_moves_exactly_the_reassigned_keys() {
     let ranges = cluster.state("a").owned.ranges();
     let n_keys = cluster.count("a", &ranges).keys;
     let id = cluster.start_handoff("a", "b", &ranges);
-    cluster.wait_until_quiet();
+    cluster.wait_for_handoffs();
     let (given, owned) = (cluster.handoff("a", id).unwrap(), cluster.handoff("b", id).unwrap());
     assert_eq!((given.phase, owned.phase), (Phase::Given, Phase::Owned));
     assert_eq!((given.keys_moved, owned.keys_moved), (n_keys, n_keys));
@@ -91,10 +91,10 @@ fn trimming_is_delayed_unless_the_shard_is_leaving() {
     let n_records = cluster.count("a", &first).records;
     assert!(n_records > 0);
     cluster.start_handoff("a", "b", &first);
-    cluster.wait_until_quiet();
+    cluster.wait_for_handoffs();
     assert_eq!(cluster.count("a", &first).records, n_records);
     cluster.start_handoff("a", "b", &ranges.subtract(&first));
-    cluster.wait_until_quiet();
+    cluster.wait_for_handoffs();
     cluster.wait_until_clean(1_000);
 }
 
@@ -116,7 +116,7 @@ fn a_cancelled_handoff_leaves_everything_at_the_source() {
     cluster.cancel("a", id).unwrap();
     cluster.wait_for("a", |state| state.handoffs.iter().any(|h| h.phase == Phase::Dropped));
     cluster.send_peers();
-    cluster.wait_until_quiet();
+    cluster.wait_for_handoffs();
     assert_eq!(cluster.handoff("b", id).unwrap().phase, Phase::Refused);
     assert_eq!(cluster.state("a").owned.ranges(), ranges);
     check_all(&mut client, &known);
@@ -127,11 +127,11 @@ fn a_cancelled_handoff_leaves_everything_at_the_source() {
     let id = cluster.start_handoff("a", "b", &ranges);
     cluster.cancel("b", id).unwrap();
     cluster.send_peers();
-    cluster.wait_until_quiet();
+    cluster.wait_for_handoffs();
     assert_eq!(cluster.handoff("a", id).unwrap().phase, Phase::Dropped);
 
     let id = cluster.start_handoff("a", "b", &ranges);
-    cluster.wait_until_quiet();
+    cluster.wait_for_handoffs();
     assert!(cluster.cancel("a", id).is_err(), "already decided");
     assert!(cluster.state("a").owned.is_empty());
     check_all(&mut client, &known);
@@ -158,7 +158,7 @@ fn handoff_resumes_after_either_side_crashes() {
     }
     cluster.max_bytes_per_second = None;
     cluster.send_peers();
-    cluster.wait_until_quiet();
+    cluster.wait_for_handoffs();
     assert_eq!(cluster.handoff("b", id).unwrap().keys_moved, n_keys);
     assert!(cluster.state("a").owned.is_empty());
     for name in ["a", "b"] {

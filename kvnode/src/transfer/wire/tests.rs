@@ -20,7 +20,7 @@ fn cursor() -> Cursor {
     Cursor { point: Some(Point(0x0102)), watermark: 0x0304 }
 }
 
-fn hello(source: &str, target: &str, n_ranges: u128, standing: SourceStatus) -> ToTarget {
+fn hello(source: &str, target: &str, n_ranges: u128, status: SourceStatus) -> ToTarget {
     let ranges = (0..n_ranges).filter_map(|n| RingRange::new(Point(5 + 4 * n), Point(6 + 4 * n)));
     ToTarget::Hello(Box::new(Hello {
         id: HandoffId(1),
@@ -29,7 +29,7 @@ fn hello(source: &str, target: &str, n_ranges: u128, standing: SourceStatus) -> 
         target: shard(target, 4),
         ranges: ranges.collect(),
         epoch: 7,
-        standing,
+        status,
     }))
 }
 

@@ -120,8 +120,8 @@ impl Run {
             self.check_deletion(pod_name, wall);
             self.deletions.insert(cause.reason());
         }
-        self.world.take(step);
-        self.planner.healer.moved.extend(step.moves());
+        self.world.execute_step(step);
+        self.planner.healer.tried_moves.extend(step.moves());
     }
 
     fn record_history(&mut self) {

@@ -230,7 +230,7 @@ impl World {
         }
     }
 
-    pub(super) fn take(&mut self, step: &Step<'_>) {
+    pub(super) fn execute_step(&mut self, step: &Step<'_>) {
         match step {
             Step::DiscardPvc { pod_name, .. } => {
                 self.slots.get_mut(*pod_name).unwrap().is_pvc_terminating = true;

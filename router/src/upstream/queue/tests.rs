@@ -39,9 +39,9 @@ impl Case {
 
     /// Resumes ranges and returns how many resume commands were queued.
     fn resumed(&mut self) -> usize {
-        let before = self.queue.queued;
+        let before = self.queue.n_queued;
         self.queue.resume(self.now);
-        usize::try_from(self.queue.queued - before).expect("few")
+        usize::try_from(self.queue.n_queued - before).expect("few")
     }
 }
 
@@ -114,11 +114,11 @@ fn requests_pending_at_bye_were_not_applied() {
     case.push(3);
     case.queue.wrote(2 * frame().len(), case.now);
     case.on_reply(None);
-    case.queue.end();
-    assert!(case.queue.is_over());
+    case.queue.on_bye();
+    assert!(case.queue.has_received_bye());
     let lost = case.queue.take_lost(case.now);
     assert_eq!((lost.sent.len(), lost.unsent.len()), (0, 2));
-    assert!(!case.queue.is_over(), "the queue is reset for the next connection");
+    assert!(!case.queue.has_received_bye(), "the queue is reset for the next connection");
 }
 
 #[test]

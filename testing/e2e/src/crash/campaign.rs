@@ -54,7 +54,7 @@ pub struct Plan {
 pub struct Summary {
     /// Number of shard crashes, and of cycles that crashed both shards.
     crashes: usize,
-    of_both: u32,
+    double_crashes: u32,
     handoffs: u32,
     /// Number of crashes by the shard's handoff role and phase.
     sides: BTreeMap<String, u32>,
@@ -63,11 +63,11 @@ pub struct Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { crashes, of_both, handoffs, sides, .. } = self;
+        let Self { crashes, double_crashes, handoffs, sides, .. } = self;
         let WriteCounts { kept, lost, applied, not_applied } = self.found;
         write!(
             f,
-            "{crashes} crashes ({of_both} of both at once), {handoffs} handoffs; crashed as \
+            "{crashes} crashes ({double_crashes} of both at once), {handoffs} handoffs; crashed as \
              {sides:?}. Acknowledged writes: {kept} survived, {lost} were lost within the \
              window. Unacknowledged writes: {applied} applied, {not_applied} not applied"
         )
@@ -185,7 +185,7 @@ impl Campaign {
     async fn crash_shards(&mut self, victims: &[usize]) -> anyhow::Result<Vec<LossWindow>> {
         let mut losses = Vec::new();
         self.summary.crashes += victims.len();
-        self.summary.of_both += u32::from(victims.len() == 2);
+        self.summary.double_crashes += u32::from(victims.len() == 2);
         for victim in victims {
             let before = self.started.elapsed();
             let process = &mut self.pair.processes[*victim];

@@ -201,8 +201,8 @@ impl Pair {
 /// Picks a few of the owned ranges at random, and shortens the last.
 fn some_ranges(owned: &RangeSet, random: &mut Random) -> RangeSet {
     let n_ranges = u32::try_from(owned.len()).unwrap_or(u32::MAX);
-    let wanted = 1 + random.below(MAX_RANGES);
-    let chosen = owned.iter().filter(|_| random.below(n_ranges) < wanted);
+    let n_selected = 1 + random.below(MAX_RANGES);
+    let chosen = owned.iter().filter(|_| random.below(n_ranges) < n_selected);
     let mut ranges: Vec<RingRange> = chosen.collect();
     if let Some(last) = ranges.pop() {
         let (start, end) = (last.start().0, last.last().0);

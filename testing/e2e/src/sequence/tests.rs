@@ -17,7 +17,7 @@ fn read(value: Value, called: u64, replied: u64) -> Operation {
 }
 
 /// Searches all orders for a linearization, ignoring expiry.
-fn has_an_order(operations: &[Operation], value: Value) -> bool {
+fn has_linearization(operations: &[Operation], value: Value) -> bool {
     let may_be_missing =
         |action: &Action| matches!(action, Action::Write(_, Outcome::Uncertain | Outcome::Refused));
     operation::is_linearizable(operations, &value, may_be_missing, |action, value| match *action {
@@ -64,15 +64,15 @@ fn real_history() -> impl Strategy<Value = Vec<Operation>> {
         let mut history = Vec::new();
         for ((kind, before, after), new) in steps.into_iter().zip(1..) {
             moment += 200;
-            let (called, answered) = (moment - before, moment + after);
+            let (called, replied_at) = (moment - before, moment + after);
             match kind {
                 0 => {
                     let found = Outcome::Done(value != NIL);
-                    history.push(write(Write::Delete, found, called, answered));
+                    history.push(write(Write::Delete, found, called, replied_at));
                     value = NIL;
                 }
                 1 | 2 => {
-                    history.push(write(Write::Set(new), DONE, called, answered));
+                    history.push(write(Write::Set(new), DONE, called, replied_at));
                     value = new;
                 }
                 _ => history.push(read(value, moment - 2 * before, moment + 2 * after)),
@@ -134,7 +134,7 @@ proptest! {
 
     #[test]
     fn the_checker_agrees_with_an_exhaustive_search(history in small_history()) {
-        prop_assert_eq!(check(&history).is_ok(), has_an_order(&history, NIL), "{:?}", history);
+        prop_assert_eq!(check(&history).is_ok(), has_linearization(&history, NIL), "{:?}", history);
     }
 
     #[test]

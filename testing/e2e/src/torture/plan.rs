@@ -155,8 +155,8 @@ pub(super) enum Change {
 /// A scheduled event. Faults are identified by their index in the round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    Begin(usize),
-    End(usize),
+    Inject(usize),
+    Heal(usize),
     Change(Change),
 }
 
@@ -222,8 +222,8 @@ impl Options {
             let (index, begin) = (faults.len(), self.moment(&mut random));
             let length = length(fault, &mut random);
             faults.push(fault);
-            events.push((begin, Event::Begin(index)));
-            events.push((begin + length, Event::End(index)));
+            events.push((begin, Event::Inject(index)));
+            events.push((begin + length, Event::Heal(index)));
         }
         for _ in 0..if self.no_scale { 0 } else { 1 + random.below(MAX_CHANGES) } {
             let change = match random.below(4) {
@@ -348,7 +348,7 @@ mod tests {
             for (index, fault) in round.faults.iter().enumerate() {
                 met.insert(fault.nemesis());
                 let at = |event| round.events.iter().position(|(_, other)| *other == event);
-                assert!(at(Event::Begin(index)) < at(Event::End(index)), "{round:?}");
+                assert!(at(Event::Inject(index)) < at(Event::Heal(index)), "{round:?}");
             }
             assert!(round.events.is_sorted_by_key(|(at, _)| *at));
             assert!((1..=6).contains(&round.shards_at_end));

@@ -55,11 +55,11 @@ impl fmt::Display for Summary {
         pauses.sort_unstable();
         let at =
             |percent: usize| pauses.get((pauses.len() * percent).div_ceil(100).checked_sub(1)?);
-        let [Some(p50), Some(p99), Some(most)] = [50, 99, 100].map(at) else { return Ok(()) };
+        let [Some(p50), Some(p99), Some(max)] = [50, 99, 100].map(at) else { return Ok(()) };
         write!(
             f,
             "; {} failovers, {} during a rebalance: unavailable for {p50:.2?} (median), \
-             {p99:.2?} (p99), {most:.2?} at most",
+             {p99:.2?} (p99), {max:.2?} at most",
             pauses.len(),
             self.during_rebalances
         )

@@ -162,24 +162,24 @@ async fn drive(
 ) -> anyhow::Result<Vec<Outage>> {
     let started = tokio::time::Instant::now();
     let accepted = Rc::new(Cell::new(0));
-    let mut begun: BTreeMap<usize, (Vec<Victim>, u64)> = BTreeMap::new();
+    let mut started_faults: BTreeMap<usize, (Vec<Victim>, u64)> = BTreeMap::new();
     let mut outages = Vec::new();
     for (at, event) in &round.events {
         tokio::time::sleep_until(started + *at).await;
         match event {
-            Event::Begin(number) => {
+            Event::Inject(number) => {
                 let Some(fault) = round.faults.get(*number) else { continue };
                 let from_ms = unix_ms();
                 let shards = ctx.cluster.running_shards()?;
                 let begin = ctx.injector.inject(ctx.cluster, *number, *fault, &shards);
                 let (text, victims) = begin.await?;
                 ctx.timeline.log(&format!("[{number}] {text}"));
-                begun.insert(*number, (victims, from_ms));
+                started_faults.insert(*number, (victims, from_ms));
             }
-            Event::End(number) => {
+            Event::Heal(number) => {
                 ctx.injector.heal(*number)?;
                 ctx.timeline.log(&format!("[{number}] healed"));
-                let Some((victims, from_ms)) = begun.remove(number) else { continue };
+                let Some((victims, from_ms)) = started_faults.remove(number) else { continue };
                 let until_ms = unix_ms() + as_ms(RECOVERY);
                 let outage = |victim| Outage { victim, from_ms, until_ms };
                 outages.extend(victims.into_iter().map(outage));

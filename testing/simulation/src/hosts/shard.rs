@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvnode::simulated::Outside;
+use kvnode::simulated::Environment;
 use kvnode::{Addresses, Config, Durability, HandoffLimits, RingSource, StoreConfig};
 
 use super::{HTTP_PORT, PEER_PORT, RESP_PORT, any};
@@ -38,7 +38,7 @@ pub(crate) async fn run(shared: Rc<Shared>, name: String) -> turmoil::Result {
     };
     let host = shared.address(&name).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
     let probes = Rc::clone(&shared);
-    let outside = Outside {
+    let environment = Environment {
         engine: disk.engine,
         wall: Arc::new(HostClock::new(host)),
         on_start: Box::new({
@@ -47,6 +47,6 @@ pub(crate) async fn run(shared: Rc<Shared>, name: String) -> turmoil::Result {
         }),
     };
     shared.log(&format!("{name} starts"));
-    kvnode::simulated::run(&config, outside, std::future::pending()).await?;
+    kvnode::simulated::run(&config, environment, std::future::pending()).await?;
     Err(format!("{name} exited unexpectedly").into())
 }

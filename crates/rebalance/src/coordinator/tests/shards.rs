@@ -119,7 +119,7 @@ impl RingStore for WorldStore {
     async fn load(&self) -> Result<Option<RingDocument>, RingStoreError> {
         tokio::task::yield_now().await;
         let world = self.0.lock().unwrap();
-        Ok((world.commits > 0).then(|| world.document.clone()))
+        Ok((world.n_commits > 0).then(|| world.document.clone()))
     }
 
     async fn compare_and_swap(
@@ -142,7 +142,7 @@ async fn handle(
     body: Bytes,
 ) -> Response {
     tokio::task::yield_now().await;
-    if uri.path().ends_with("/count") && world.lock().unwrap().loses_count() {
+    if uri.path().ends_with("/count") && world.lock().unwrap().should_drop_count_request() {
         return std::future::pending().await;
     }
     let mut world = world.lock().unwrap();

@@ -37,7 +37,7 @@ impl World {
             .flat_map(|(name, shard)| {
                 let handoffs = shard.handoffs().iter();
                 handoffs
-                    .filter(|(_, one)| !one.side.is_finished() && one.source().is_some())
+                    .filter(|(_, one)| !one.side.is_finished() && one.source_state().is_some())
                     .map(|(id, _)| (name.clone(), *id))
             })
             .collect();
@@ -47,11 +47,11 @@ impl World {
             }
         }
         for shard in self.shards.values_mut() {
-            for id in shard.with_dead_peer() {
+            for id in shard.handoffs_with_dead_peer() {
                 notify_peer_is_dead(shard, id);
             }
             for trim in shard.trims().to_vec() {
-                shard.trimmed(trim.id, trim.kind, &trim.ranges);
+                shard.record_trimmed(trim.id, trim.kind, &trim.ranges);
             }
         }
     }
@@ -59,7 +59,7 @@ impl World {
     /// Exchanges one request and response between a handoff's source and target.
     fn exchange(&mut self, source: &str, id: HandoffId, decide_now: bool) {
         let Some(handoff) = self.shards[source].handoffs().get(&id).cloned() else { return };
-        let (Some(state), peer) = (handoff.source(), &handoff.peer) else { return };
+        let (Some(state), peer) = (handoff.source_state(), &handoff.peer) else { return };
         let shard = self.shards[source].shard().clone();
         if self.down.contains(source)
             || self.down.contains(&peer.name)

@@ -20,7 +20,7 @@ fn password(given: &[u8]) -> PasswordCheck {
 }
 
 /// Handles a command as a server would. Returns the reply and whether the connection closes.
-fn answer(session: &mut Session, line: &str) -> (String, bool) {
+fn respond(session: &mut Session, line: &str) -> (String, bool) {
     let command = command(line);
     let (reply, closes) = match lookup(command.name()) {
         _ if session.is_restricted()
@@ -44,8 +44,8 @@ fn answer(session: &mut Session, line: &str) -> (String, bool) {
 #[track_caller]
 fn check(session: &mut Session, exchange: &[(&str, &str)]) {
     for (line, expected) in exchange {
-        let (answer, closes) = answer(session, line);
-        assert!(answer.starts_with(expected) && !closes, "{line}: {answer}");
+        let (reply, closes) = respond(session, line);
+        assert!(reply.starts_with(expected) && !closes, "{line}: {reply}");
     }
 }
 
@@ -92,7 +92,7 @@ fn client_metadata_is_stored_and_reset_clears_the_name() {
             ),
         ],
     );
-    let (info, _) = answer(&mut session, "CLIENT INFO");
+    let (info, _) = respond(&mut session, "CLIENT INFO");
     let expected = "id=7 addr=10.0.0.1:5000 laddr=10.0.0.2:6379 fd=-1 name=me age=60 idle=0 \
                     flags=N db=0 sub=0 psub=0 ssub=0 multi=-1 user=default resp=2 lib-name=tester \
                     lib-ver=1.2";
@@ -208,9 +208,9 @@ fn a_rejected_command_aborts_the_transaction() {
     }
     let mut unread = session();
     check(&mut unread, &[("MULTI", "+OK"), ("SET k v", "+QUEUED")]);
-    unread.refuse_command();
+    unread.reject_command();
     check(&mut unread, &[("EXEC", "-EXECABORT")]);
-    unread.refuse_command();
+    unread.reject_command();
     check(
         &mut unread,
         &[
@@ -251,7 +251,7 @@ fn a_transaction_is_bounded() {
 fn http_requests_close_the_connection() {
     for line in ["POST / HTTP/1.1", "post /", "Host: localhost:6379", "HOST:"] {
         for mut session in [session(), session().locked()] {
-            let (text, closes) = answer(&mut session, line);
+            let (text, closes) = respond(&mut session, line);
             assert!(closes && text.contains("not HTTP"), "{line}: {text}");
         }
     }

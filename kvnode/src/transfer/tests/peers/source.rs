@@ -145,7 +145,7 @@ fn wait_for_phase(cluster: &Cluster, phase: Phase) {
 fn frozen_and_restarted(n_keys: usize) -> (Cluster, FakeTarget) {
     let (mut cluster, mut target) = giving(n_keys);
     let mut session = target.accept();
-    assert_eq!(session.hello.standing, SourceStatus::Copying);
+    assert_eq!(session.hello.status, SourceStatus::Copying);
     assert_eq!((session.hello.id, session.hello.cluster), (ID, CLUSTER));
     session.send(&ToSource::NotYet(Cursor::default()));
     let end = target.receive_until_end(&mut session);
@@ -164,7 +164,7 @@ fn frozen_and_restarted(n_keys: usize) -> (Cluster, FakeTarget) {
 fn restarted_frozen_source_completes_on_yes() {
     let (cluster, target) = frozen_and_restarted(50);
     let mut session = target.accept();
-    assert_eq!(session.hello.standing, SourceStatus::Frozen);
+    assert_eq!(session.hello.status, SourceStatus::Frozen);
     session.send(&ToSource::Yes(Moved { keys: 50, bytes: 1 }));
     session.settle();
     let state = cluster.wait_for("a", |state| state.handoffs.iter().all(|one| one.finished));
@@ -203,15 +203,15 @@ fn restarted_frozen_source_resends_on_not_yet() {
 }
 
 /// Crashes the source and checks that it still reports its final state to the target.
-fn check_repeats_until_settled(mut cluster: Cluster, target: &FakeTarget, standing: SourceStatus) {
+fn check_repeats_until_settled(mut cluster: Cluster, target: &FakeTarget, status: SourceStatus) {
     cluster.restart("a");
     target.announce_address(&cluster);
     loop {
         let mut session = target.accept();
-        if session.hello.standing == standing {
+        if session.hello.status == status {
             assert!(!cluster.handoff("a", ID).unwrap().finished);
             session.send(&ToSource::Settled);
-            return cluster.wait_until_quiet();
+            return cluster.wait_for_handoffs();
         }
     }
 }
@@ -246,7 +246,7 @@ fn stream_resumes_from_the_target_cursor() {
     client.del("key-2");
     target.received.clear();
     let mut session = target.accept();
-    assert_eq!(session.hello.standing, SourceStatus::Copying);
+    assert_eq!(session.hello.status, SourceStatus::Copying);
     let middle = Cursor { point: Some(Point(u128::MAX / 2)), ..had };
     session.send(&ToSource::NotYet(middle));
     target.receive_until_end(&mut session);
@@ -257,7 +257,7 @@ fn stream_resumes_from_the_target_cursor() {
         assert_eq!(is_sent, is_new || Point::of(&key) > middle.point.unwrap(), "key-{n}");
     }
     session.send(&ToSource::No);
-    cluster.wait_until_quiet();
+    cluster.wait_for_handoffs();
     assert_eq!(client.get("key-2"), None);
     cluster.wait_until_clean(499);
 }
@@ -271,8 +271,8 @@ fn awaiting_decision(cancels: bool) -> (Cluster, TargetSession) {
     if cancels {
         cluster.cancel("a", ID).unwrap();
     }
-    let asked = target.receive_until(&mut session, |frame, _| *frame == ToTarget::DecideNow);
-    assert_eq!(asked, Some(ToTarget::DecideNow));
+    let request = target.receive_until(&mut session, |frame, _| *frame == ToTarget::DecideNow);
+    assert_eq!(request, Some(ToTarget::DecideNow));
     assert_eq!(cluster.handoff("a", ID).unwrap().phase, Phase::Frozen);
     (cluster, session)
 }
@@ -281,7 +281,7 @@ fn awaiting_decision(cancels: bool) -> (Cluster, TargetSession) {
 fn cancelled_frozen_source_waits_for_the_target() {
     let (cluster, mut session) = awaiting_decision(true);
     session.send(&ToSource::No);
-    cluster.wait_until_quiet();
+    cluster.wait_for_handoffs();
     assert_eq!(cluster.handoff("a", ID).unwrap().phase, Phase::Dropped);
     assert_eq!(cluster.client().get("key-0").as_deref(), Some("value-0"));
 }
@@ -303,8 +303,8 @@ fn a_stopping_source_does_not_freeze() {
     target.receive_until(&mut session, |frame, _| matches!(frame, ToTarget::Chunk(_))).unwrap();
     cluster.stop("a");
     // Nothing was confirmed, so the source could not have frozen earlier.
-    let asked = target.receive_until(&mut session, |frame, _| matches!(frame, ToTarget::End(_)));
-    assert_eq!(asked, None);
+    let request = target.receive_until(&mut session, |frame, _| matches!(frame, ToTarget::End(_)));
+    assert_eq!(request, None);
     cluster.start("a");
     assert_eq!(cluster.handoff("a", ID).unwrap().phase, Phase::Copying);
 }
@@ -312,8 +312,8 @@ fn a_stopping_source_does_not_freeze() {
 #[test]
 fn heavy_writes_do_not_starve_the_scan() {
     let window = HandoffLimits::DEFAULT.window_bytes;
-    let much = "x".repeat(1_000_000);
-    let (cluster, mut target) = giving_values(18, &much, Durability::Always);
+    let large_value = "x".repeat(1_000_000);
+    let (cluster, mut target) = giving_values(18, &large_value, Durability::Always);
     let mut session = target.accept();
     session.confirms = false;
     session.send(&ToSource::NotYet(Cursor::default()));
@@ -323,7 +323,7 @@ fn heavy_writes_do_not_starve_the_scan() {
     }
     let mut client = cluster.client();
     for _ in 0..12 {
-        client.set("often", &much);
+        client.set("often", &large_value);
         // Keep the connection alive without confirming any data.
         let (cursor, moved) = (Cursor::default(), Moved::default());
         session.send(&ToSource::Confirm { cursor, received_bytes: 0, moved });

@@ -14,7 +14,7 @@ use crate::transfer::wire::{End, Hello, SourceStatus, ToSource, ToTarget};
 
 struct FakeSource(Peer);
 
-fn hello(cluster: &Cluster, ranges: &RangeSet, standing: SourceStatus) -> Hello {
+fn hello(cluster: &Cluster, ranges: &RangeSet, status: SourceStatus) -> Hello {
     Hello {
         id: ID,
         cluster: CLUSTER,
@@ -22,7 +22,7 @@ fn hello(cluster: &Cluster, ranges: &RangeSet, standing: SourceStatus) -> Hello 
         target: cluster.shard("b"),
         ranges: ranges.clone(),
         epoch: EPOCH,
-        standing,
+        status,
     }
 }
 
@@ -37,9 +37,9 @@ impl FakeSource {
     }
 
     /// Performs the handshake, retrying because a target that has just started may reject it.
-    fn greet(cluster: &Cluster, ranges: &RangeSet, standing: SourceStatus) -> (Self, ToSource) {
+    fn greet(cluster: &Cluster, ranges: &RangeSet, status: SourceStatus) -> (Self, ToSource) {
         loop {
-            let hello = ToTarget::Hello(Box::new(hello(cluster, ranges, standing)));
+            let hello = ToTarget::Hello(Box::new(hello(cluster, ranges, status)));
             match Self::connect(cluster, &[hello]) {
                 (_, None | Some(ToSource::Failed(_))) => {}
                 (source, Some(reply)) => return (source, reply),
