@@ -42,7 +42,7 @@ pub struct Probe(watch::Receiver<PublishedView>);
 impl Probe {
     /// Returns the ranges being served, or `None` if the view is unchanged since the last call.
     pub fn serving(&mut self) -> Option<RangeSet> {
-        if !self.0.has_conflict().unwrap_or(false) {
+        if !self.0.has_changed().unwrap_or(false) {
             return None;
         }
         let view: ShardView = serde_json::from_slice(&self.0.borrow_and_update().json).ok()?;

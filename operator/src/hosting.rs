@@ -95,7 +95,7 @@ impl Hosting {
                     return Some(format!("the volume of {host}: {}", it.detail));
                 }
                 Err(error) => {
-                    tracing::debug!(host, shard, ?operation, %error, "host command failed")
+                    tracing::debug!(host, shard, ?operation, %error, "host command failed");
                 }
             }
             None

@@ -92,7 +92,7 @@ impl Client {
                         self.workload.push_preload(&mut self.out, number);
                     }
                     Some(schedule) => {
-                        self.workload.push(&mut self.out, schedule.scheduled_at(number))
+                        self.workload.push(&mut self.out, schedule.scheduled_at(number));
                     }
                     None => self.workload.push(&mut self.out, now),
                 }

@@ -126,7 +126,7 @@ fn a_pvc_is_deleted_only_with_evidence_and_if_a_replacement_helps() {
         (&[&|it| it.pvc("demo-1").is_lost = true], "delete VolumeLost"),
         (
             &[&|it| {
-                it.observed.volumes.get_mut("demo-1").unwrap().attach_error = Some("gone".into())
+                it.observed.volumes.get_mut("demo-1").unwrap().attach_error = Some("gone".into());
             }],
             "delete AttachFailed",
         ),

@@ -184,7 +184,7 @@ async fn accept(
         tokio::task::spawn_local(async move {
             match from {
                 Some(from) => {
-                    connection::forward(client, &address, &Endpoints { from, to }, rules).await
+                    connection::forward(client, &address, &Endpoints { from, to }, rules).await;
                 }
                 None => forward_directly(client, &address).await,
             }

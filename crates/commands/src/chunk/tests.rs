@@ -35,7 +35,7 @@ fn parses_chunk_commands() {
     expect(&format!("RINGKV.SCAN {LOW} {HIGH} 5 TYPE hash MATCH a?"), 5, ChunkKind::Keys(options));
 
     let refuse = |line: &str, reason: &str| {
-        assert!(parse(line).is_err_and(|e| e.contains(reason)), "{line}")
+        assert!(parse(line).is_err_and(|e| e.contains(reason)), "{line}");
     };
     refuse(&format!("RINGKV.COUNT {HIGH} {LOW} 7"), "a range must be");
     refuse(&format!("RINGKV.COUNT {LOW} 12 7"), "a range must be");

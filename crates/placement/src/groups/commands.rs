@@ -46,7 +46,7 @@ impl Groups {
                 }
                 None if self.may_be_superseded(view, &shard) => continue,
                 None if self.may_bootstrap(view, &shard) => {
-                    operations.push((shard.clone(), bootstrap()))
+                    operations.push((shard.clone(), bootstrap()));
                 }
                 // An empty host must return to unreplicated mode to create its own shard.
                 None if view.desired.replication_factor == 1
