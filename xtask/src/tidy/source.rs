@@ -47,6 +47,7 @@ pub(super) fn check(file: &File, violations: &mut Violations) {
     if file.path.ends_with(".rs") {
         check_lines(file, violations);
         check_functions(file, violations);
+        check_doc_comments(file, violations);
         check_name(file, violations);
         check_purity(file, violations);
     }
@@ -95,6 +96,17 @@ fn starts_function(line: &str) -> bool {
     words.find(|word| {
         !(word.starts_with("pub") || ["const", "async", "unsafe", "default"].contains(word))
     }) == Some("fn")
+}
+
+/// A doc comment must do more than point to the header of its module.
+fn check_doc_comments(file: &File, violations: &mut Violations) {
+    let mut lines = (1..).zip(file.text.lines().map(str::trim));
+    while let Some((number, first)) = lines.find(|(_, line)| line.starts_with("///")) {
+        let more_lines = lines.by_ref().take_while(|(_, line)| line.starts_with("///")).count();
+        if more_lines == 0 && first.trim_end_matches('.') == "/// See the module" {
+            violations.add(file, number, "the doc comment must say what this item is");
+        }
+    }
 }
 
 fn check_name(file: &File, violations: &mut Violations) {

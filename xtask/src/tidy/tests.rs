@@ -58,6 +58,14 @@ fn names_headers_and_leftovers() {
 }
 
 #[test]
+fn a_doc_comment_does_not_just_point_to_the_module() {
+    let source = |doc: &str| format!("//! Pure.\n/// An A.\nstruct A;\n{doc}\nstruct B;\n");
+    expect("router/src/x.rs", &source("/// See the module."), Some("x.rs:4: the doc comment must"));
+    expect("router/src/x.rs", &source("/// A queue.\n/// See the module."), None);
+    expect("router/src/x.rs", &source("/// See the module\n/// `queue` for the limits."), None);
+}
+
+#[test]
 fn conventions() {
     expect("router/src/x/mod.rs", "//! Pure.\n", Some("rename it to router/src/x.rs"));
     expect("router/src/x.rs", "//! Pure.\npub const KEYS_MAX: u32 = 1;\n", Some("MAX_"));
