@@ -57,44 +57,47 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A durable key-value store, sharded by a consistent-hash ring.
+        description: A durable key-value store for Redis clients, sharded by consistent hashing.
         properties:
           spec:
-            description: What the cluster should be.
+            description: The desired state of the cluster.
             properties:
               auth:
-                description: >-
-                  Clients must give a password (`AUTH`, or HTTP bearer); none is asked for if
-                  absent.
+                description: |-
+                  Requires clients to authenticate with a password (`AUTH`, or an HTTP bearer token). If
+                  unset, no password is required.
                 nullable: true
                 properties:
                   existingSecret:
                     description: |-
-                      A Secret of yours in the same namespace, with the key `password`. If absent, a password is
-                      generated into the Secret `<cluster>-auth`.
+                      Name of a Secret in the same namespace that holds the password under the key `password`. If
+                      unset, the operator generates a password and stores it in the Secret `<cluster>-auth`.
                     maxLength: 253
                     nullable: true
                     type: string
                     x-kubernetes-validations:
                     - message: >-
-                        auth.existingSecret is the name of a Secret of this namespace with the key
-                        password; leave it out to have a password generated
+                        auth.existingSecret must be the name of a Secret in this namespace with the key
+                        password; omit it to have a password generated
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                 type: object
               copies:
                 description: |-
-                  On how many pods the data of each server is: 1 or 3. With 3 the cluster outlives the loss of
-                  a machine or a volume, and needs three times the space. It can change at any time. If it is
-                  absent, a new cluster gets 1 and an existing cluster keeps what it has.
+                  Replication factor: the number of replicas of each shard, 1 or 3. With 3, the cluster
+                  survives the loss of a node or a volume and needs three times the disk space. It can be
+                  changed at any time. If unset, a new cluster gets 1 and an existing cluster keeps its
+                  current factor.
                 format: int32
                 nullable: true
                 type: integer
                 x-kubernetes-validations:
-                - message: "copies is 1 or 3: of two, neither could go on without the other"
+                - message: "copies must be 1 or 3: two replicas lose their quorum if either one fails"
                   rule: self in [1, 3]
               durability:
                 default: Always
-                description: When a write is answered.
+                description: >-
+                  Whether writes are acknowledged after their fsync (Always) or before it
+                  (EverySec).
                 enum:
                 - Always
                 - EverySec
@@ -102,28 +105,30 @@ spec:
               hashTags:
                 default: false
                 description: |-
-                  Gives hash tags to a cluster that the first release made. Newer clusters have them anyway.
-                  It cannot be undone.
+                  Enables hash tags on a cluster that was created before ringkv supported them. Newer clusters
+                  always have hash tags. This cannot be undone.
                 type: boolean
               image:
-                description: The image of servers and routers; the operator's own image if absent.
+                description: >-
+                  Container image for storage pods and routers. Defaults to the operator's own
+                  image.
                 maxLength: 512
                 nullable: true
                 type: string
                 x-kubernetes-validations:
                 - message: >-
-                    image is a reference such as registry.example.com/ringkv:0.2.0, with no space
-                    and no https://; leave it out to run the operator's own image
+                    image must be a reference such as registry.example.com/ringkv:0.2.0, without
+                    spaces or https://; omit it to use the operator's own image
                   rule: self.matches('^[a-zA-Z0-9][-a-zA-Z0-9_.:/@]*$') && !self.contains('://')
               imagePullPolicy:
-                description: When the image is pulled; as Kubernetes chooses if absent.
+                description: Image pull policy. If unset, the Kubernetes default applies.
                 enum:
                 - Always
                 - IfNotPresent
                 - Never
                 type: string
               imagePullSecrets:
-                description: Secrets with which the image is pulled.
+                description: Secrets used to pull the image.
                 items:
                   properties:
                     name:
@@ -135,22 +140,22 @@ spec:
                 maxItems: 16
                 type: array
                 x-kubernetes-validations:
-                - message: "each of imagePullSecrets names a Secret of this namespace: - name: my-registry"
+                - message: "each entry of imagePullSecrets must name a Secret in this namespace: `- name: my-registry`"
                   rule: >-
                     self.all(secret, has(secret.name) &&
                     secret.name.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$'))
-                - message: "imagePullSecrets names a Secret twice: keep one"
+                - message: "imagePullSecrets lists a Secret twice: remove the duplicate"
                   rule: >-
                     self.all(secret, !has(secret.name) || self.exists_one(one, has(one.name) &&
                     one.name == secret.name))
               node:
                 default: {}
-                description: Settings of the server pods.
+                description: Settings for the storage pods.
                 properties:
                   affinity:
                     description: |-
-                      Where pods may run, as in a Pod (`kubectl explain pod.spec.affinity`). Unless it has a
-                      podAntiAffinity, pods of one kind prefer different nodes.
+                      Scheduling affinity (see `kubectl explain pod.spec.affinity`). Unless you set
+                      podAntiAffinity, pods of the same kind prefer different nodes.
                     nullable: true
                     properties:
                       nodeAffinity:
@@ -540,24 +545,24 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: More annotations for the pods.
+                    description: Additional annotations for the pods.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
                     - message: >-
-                        a key is a name of at most 63 letters, digits, hyphens, underscores and dots,
-                        if wanted after a prefix such as example.com/
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
                       rule: >-
                         self.all(key,
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
-                    - message: "keys that begin with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are the operator's: use a prefix of your own, such as example.com/"
+                    - message: "keys that start with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
                         self.all(key, !key.startsWith('ringkv.dev/') &&
                         !key.startsWith('app.kubernetes.io/') && !key.startsWith('kubernetes.io/'))
                   cacheBytes:
-                    description: >-
-                      Memory of each server for values read from disk, a plain number of bytes; 32
-                      MiB if absent.
+                    description: |-
+                      Size of each shard's cache for values read from disk, in bytes (an integer, not a quantity).
+                      Defaults to 32 MiB.
                     format: int64
                     maximum: 1099511627776.0
                     minimum: 1048576.0
@@ -565,8 +570,8 @@ spec:
                     type: integer
                   containerSecurityContext:
                     description: |-
-                      Fields that override the container's security context. By default it has no capabilities, no
-                      privilege escalation and a read-only root file system.
+                      Overrides for the container's security context. By default, the container has no
+                      capabilities, no privilege escalation and a read-only root file system.
                     nullable: true
                     properties:
                       allowPrivilegeEscalation:
@@ -638,8 +643,8 @@ spec:
                         type: object
                     type: object
                   env:
-                    description: >-
-                      More environment variables, such as RUST_LOG (`kubectl explain
+                    description: |-
+                      Additional environment variables, such as RUST_LOG (see `kubectl explain
                       pod.spec.containers.env`).
                     items:
                       properties:
@@ -710,30 +715,30 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: More labels for the pods.
+                    description: Additional labels for the pods.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
                     - message: >-
-                        a key is a name of at most 63 letters, digits, hyphens, underscores and dots,
-                        if wanted after a prefix such as example.com/
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
                       rule: >-
                         self.all(key,
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
-                    - message: "keys that begin with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are the operator's: use a prefix of your own, such as example.com/"
+                    - message: "keys that start with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
                         self.all(key, !key.startsWith('ringkv.dev/') &&
                         !key.startsWith('app.kubernetes.io/') && !key.startsWith('kubernetes.io/'))
                     - message: >-
-                        the value of a label is empty, or letters, digits, hyphens, underscores and
-                        dots, with a letter or digit at both ends
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
                       rule: >-
                         self.all(key,
                         self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
                   maxClients:
                     description: |-
-                      Connections that each server takes at a time; 10000 if absent. A router has up to two for
-                      each of its processors.
+                      Maximum number of concurrent connections per shard. Defaults to 10000. Each router opens up
+                      to two connections per CPU.
                     format: int64
                     maximum: 1000000.0
                     minimum: 1000.0
@@ -743,69 +748,69 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels that a machine must have.
+                    description: Labels that a node must have to run the pods.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
                     - message: >-
-                        a key is a name of at most 63 letters, digits, hyphens, underscores and dots,
-                        if wanted after a prefix such as example.com/
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
                       rule: >-
                         self.all(key,
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                     - message: >-
-                        the value of a label is empty, or letters, digits, hyphens, underscores and
-                        dots, with a letter or digit at both ends
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
                       rule: >-
                         self.all(key,
                         self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
                   priorityClassName:
-                    description: The priority class of the pods.
+                    description: Name of the pods' PriorityClass.
                     maxLength: 253
                     nullable: true
                     type: string
                     x-kubernetes-validations:
                     - message: >-
-                        priorityClassName is the name of a PriorityClass, as kubectl get priorityclass
-                        shows it; leave it out for the default
+                        priorityClassName must be the name of a PriorityClass, as listed by kubectl get
+                        priorityclass; omit it to use the default
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                   resources:
-                    description: Requests and limits of the container.
+                    description: Resource requests and limits for the container.
                     nullable: true
                     properties:
                       limits:
                         additionalProperties:
                           maxLength: 32
                           x-kubernetes-int-or-string: true
-                        description: What the container may use at most.
+                        description: Maximum resources that the container may use.
                         maxProperties: 16
                         type: object
                         x-kubernetes-validations:
-                        - message: "requests and limits are quantities, not negative, such as cpu: 500m and memory: 1Gi"
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
                           rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
-                        - message: "memory is at least 32Mi; mebibytes end in Mi, as in 512Mi: 512 would be bytes, 512m half a byte"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
                           rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
                       requests:
                         additionalProperties:
                           maxLength: 32
                           x-kubernetes-int-or-string: true
-                        description: What a machine must have free for the pod to run there.
+                        description: Resources that a node must have available to run the pod.
                         maxProperties: 16
                         type: object
                         x-kubernetes-validations:
-                        - message: "requests and limits are quantities, not negative, such as cpu: 500m and memory: 1Gi"
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
                           rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
-                        - message: "memory is at least 32Mi; mebibytes end in Mi, as in 512Mi: 512 would be bytes, 512m half a byte"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
                           rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
                     type: object
                     x-kubernetes-validations:
-                    - message: "a request is above its limit: lower resources.requests or raise resources.limits"
+                    - message: "a request exceeds its limit: lower resources.requests or raise resources.limits"
                       rule: "!has(self.requests) || !has(self.limits) || ['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self.requests) || !(kind in self.limits) || !isQuantity(string(self.requests[kind])) || !isQuantity(string(self.limits[kind])) || quantity(string(self.requests[kind])).compareTo(quantity(string(self.limits[kind]))) <= 0)"
                   securityContext:
                     description: |-
-                      The security context of the pods (`kubectl explain pod.spec.securityContext`). If absent,
-                      they run as user and group 65532, which is also their fsGroup. Any value drops these three
-                      defaults; with {} OpenShift assigns its own.
+                      Pod security context (see `kubectl explain pod.spec.securityContext`). If unset, the user,
+                      group and fsGroup are 65532. Setting any value removes these three defaults, so {} lets
+                      OpenShift assign its own IDs.
                     nullable: true
                     properties:
                       appArmorProfile:
@@ -884,9 +889,7 @@ spec:
                         type: object
                     type: object
                   tolerations:
-                    description: >-
-                      Taints that the pods tolerate, as in a Pod (`kubectl explain
-                      pod.spec.tolerations`).
+                    description: Tolerations for the pods (see `kubectl explain pod.spec.tolerations`).
                     items:
                       properties:
                         effect:
@@ -905,8 +908,8 @@ spec:
                     type: array
                     x-kubernetes-validations:
                     - message: >-
-                        a toleration has operator Equal with a key and value, or Exists without a
-                        value; effect NoSchedule, PreferNoSchedule or NoExecute; tolerationSeconds only with
+                        a toleration must use operator Equal with a key, or Exists without a value;
+                        effect must be NoSchedule, PreferNoSchedule or NoExecute; tolerationSeconds requires
                         NoExecute
                       rule: >-
                         self.all(t, (!has(t.operator) || t.operator in ['', 'Equal', 'Exists']) &&
@@ -916,9 +919,9 @@ spec:
                         && (!has(t.tolerationSeconds) || (has(t.effect) && t.effect == 'NoExecute')))
                   topologySpreadConstraints:
                     description: |-
-                      How pods are spread, as in a Pod (`kubectl explain pod.spec.topologySpreadConstraints`);
-                      over machines and zones where possible if absent. A constraint without a label selector
-                      gets that of its pods.
+                      Topology spread constraints (see `kubectl explain pod.spec.topologySpreadConstraints`). By
+                      default, pods are spread across nodes and zones if possible. A constraint without a label
+                      selector applies to the pods of this kind.
                     items:
                       properties:
                         labelSelector:
@@ -974,27 +977,28 @@ spec:
                     type: array
                     x-kubernetes-validations:
                     - message: >-
-                        a topology spread constraint has a topologyKey such as
-                        topology.kubernetes.io/zone, a maxSkew of 1 or more, and whenUnsatisfiable DoNotSchedule or ScheduleAnyway
+                        a topology spread constraint needs a topologyKey such as
+                        topology.kubernetes.io/zone, a maxSkew of at least 1, and whenUnsatisfiable set to DoNotSchedule or
+                        ScheduleAnyway
                       rule: >-
                         self.all(c, c.topologyKey != '' && c.maxSkew >= 1 && c.whenUnsatisfiable in
                         ['DoNotSchedule', 'ScheduleAnyway'])
-                    - message: "minDomains is 1 or more, and only means something with whenUnsatisfiable: DoNotSchedule"
+                    - message: "minDomains must be at least 1 and requires whenUnsatisfiable: DoNotSchedule"
                       rule: >-
                         self.all(c, !has(c.minDomains) || (c.minDomains >= 1 && c.whenUnsatisfiable ==
                         'DoNotSchedule'))
-                    - message: nodeAffinityPolicy and nodeTaintsPolicy are Honor or Ignore
+                    - message: nodeAffinityPolicy and nodeTaintsPolicy must be Honor or Ignore
                       rule: >-
                         self.all(c, (!has(c.nodeAffinityPolicy) || c.nodeAffinityPolicy in ['Honor',
                         'Ignore']) && (!has(c.nodeTaintsPolicy) || c.nodeTaintsPolicy in ['Honor',
                         'Ignore']))
-                    - message: "two topology spread constraints have the same topologyKey and whenUnsatisfiable: keep one"
+                    - message: "two topology spread constraints have the same topologyKey and whenUnsatisfiable: remove one"
                       rule: >-
                         self.all(c, self.exists_one(o, c.topologyKey == o.topologyKey &&
                         c.whenUnsatisfiable == o.whenUnsatisfiable))
                   volumeMounts:
                     description: >-
-                      Where the container mounts them (`kubectl explain
+                      Additional volume mounts (see `kubectl explain
                       pod.spec.containers.volumeMounts`).
                     items:
                       properties:
@@ -1023,8 +1027,8 @@ spec:
                     x-kubernetes-list-type: map
                   volumes:
                     description: |-
-                      More volumes, of the types configMap, csi, downwardAPI, emptyDir, persistentVolumeClaim,
-                      projected and secret (`kubectl explain pod.spec.volumes`).
+                      Additional volumes (see `kubectl explain pod.spec.volumes`). The supported types are
+                      configMap, csi, downwardAPI, emptyDir, persistentVolumeClaim, projected and secret.
                     items:
                       properties:
                         configMap:
@@ -1311,33 +1315,33 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                     x-kubernetes-validations:
-                    - message: "the volumes data, internal and auth are the operator's: choose another name"
+                    - message: "the volume names data, internal and auth are reserved for the operator: choose another name"
                       rule: self.all(volume, !(volume.name in ['data', 'internal', 'auth']))
                 type: object
               paused:
                 default: false
-                description: While true the operator changes nothing; servers and routers go on as they are.
+                description: Suspends reconciliation. Storage pods and routers keep running unchanged.
                 type: boolean
               placement:
                 default: Balanced
-                description: How tokens are chosen. Cannot change once the cluster exists.
+                description: How tokens are placed on the hash ring. Immutable.
                 enum:
                 - Classic
                 - Balanced
                 type: string
                 x-kubernetes-validations:
-                - message: "placement cannot change, it decides where every key lives: keep the old value, or create another KvCluster and copy the data"
+                - message: "placement is immutable because it determines which shard owns each key: keep the old value, or create a new KvCluster and copy the data"
                   rule: self == oldSelf
               pvcRetentionPolicy:
                 default:
                   whenDeleted: Retain
                   whenReplaced: Delete
                   whenScaled: Delete
-                description: What becomes of volumes that are not needed any more.
+                description: What happens to PVCs that are no longer needed.
                 properties:
                   whenDeleted:
                     default: Retain
-                    description: All volumes, when the cluster is deleted.
+                    description: Applies to all PVCs when the KvCluster is deleted.
                     enum:
                     - Retain
                     - Delete
@@ -1345,17 +1349,17 @@ spec:
                   whenReplaced:
                     default: Delete
                     description: |-
-                      With three copies: a volume that is gone or unreachable, or that binds two replicas to one
-                      node. With Retain the operator never deletes its claim, and leaves that to you.
+                      Applies if `copies` is 3 and a volume is lost, is unreachable, or pins two replicas of a
+                      shard to one node. With Retain, the operator never deletes the PVC and leaves that to you.
                     enum:
                     - Retain
                     - Delete
                     type: string
                   whenScaled:
                     default: Delete
-                    description: >-
-                      The volume of a server that left the ring; all its data has moved to the other
-                      servers.
+                    description: |-
+                      Applies to the PVC of a shard that has left the ring, after all of its data has moved to the
+                      other shards.
                     enum:
                     - Retain
                     - Delete
@@ -1364,19 +1368,19 @@ spec:
               rebalance:
                 default:
                   parallelHandoffs: 8
-                description: Bounds on the moving of data.
+                description: Limits on moving data between shards.
                 properties:
                   maxBytesPerSecond:
                     description: |-
-                      The most bytes that one server streams to others in a second. If absent, all that it can,
-                      but with rests while it serves clients.
+                      Limit on the bytes per second that each shard sends in handoffs and snapshot transfers
+                      combined. If unset, data moves at full speed, with pauses while clients are being served.
                     format: int64
                     minimum: 1024.0
                     nullable: true
                     type: integer
                   parallelHandoffs:
                     default: 8
-                    description: How many handoffs run at a time in the cluster.
+                    description: Maximum number of concurrent handoffs in the cluster.
                     format: int32
                     maximum: 64.0
                     minimum: 1.0
@@ -1385,16 +1389,17 @@ spec:
               replaceAfterSeconds:
                 default: 600
                 description: |-
-                  With three copies: how long a pod may be away before other pods take over its replicas, and
-                  how long before the deletion of a volume claim the status announces it.
+                  How long a storage pod may be unreachable before its replicas are rebuilt on other pods. The
+                  status also announces the deletion of a PVC this long in advance. Applies only if `copies`
+                  is 3.
                 format: int32
                 minimum: 10.0
                 type: integer
               replicas:
                 default: 3
-                description: >-
-                  How many servers share the ring. `kubectl scale` and an autoscaler change it at
-                  any time.
+                description: |-
+                  Number of storage pods, each of which leads one shard. `kubectl scale` or an autoscaler can
+                  change it at any time.
                 format: int32
                 maximum: 256.0
                 minimum: 1.0
@@ -1404,12 +1409,12 @@ spec:
                   replicas: 2
                   service:
                     type: ClusterIP
-                description: Settings of the routers, which clients connect to.
+                description: Settings for the routers, which clients connect to.
                 properties:
                   affinity:
                     description: |-
-                      Where pods may run, as in a Pod (`kubectl explain pod.spec.affinity`). Unless it has a
-                      podAntiAffinity, pods of one kind prefer different nodes.
+                      Scheduling affinity (see `kubectl explain pod.spec.affinity`). Unless you set
+                      podAntiAffinity, pods of the same kind prefer different nodes.
                     nullable: true
                     properties:
                       nodeAffinity:
@@ -1799,24 +1804,24 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: More annotations for the pods.
+                    description: Additional annotations for the pods.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
                     - message: >-
-                        a key is a name of at most 63 letters, digits, hyphens, underscores and dots,
-                        if wanted after a prefix such as example.com/
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
                       rule: >-
                         self.all(key,
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
-                    - message: "keys that begin with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are the operator's: use a prefix of your own, such as example.com/"
+                    - message: "keys that start with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
                         self.all(key, !key.startsWith('ringkv.dev/') &&
                         !key.startsWith('app.kubernetes.io/') && !key.startsWith('kubernetes.io/'))
                   containerSecurityContext:
                     description: |-
-                      Fields that override the container's security context. By default it has no capabilities, no
-                      privilege escalation and a read-only root file system.
+                      Overrides for the container's security context. By default, the container has no
+                      capabilities, no privilege escalation and a read-only root file system.
                     nullable: true
                     properties:
                       allowPrivilegeEscalation:
@@ -1888,8 +1893,8 @@ spec:
                         type: object
                     type: object
                   env:
-                    description: >-
-                      More environment variables, such as RUST_LOG (`kubectl explain
+                    description: |-
+                      Additional environment variables, such as RUST_LOG (see `kubectl explain
                       pod.spec.containers.env`).
                     items:
                       properties:
@@ -1960,28 +1965,28 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: More labels for the pods.
+                    description: Additional labels for the pods.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
                     - message: >-
-                        a key is a name of at most 63 letters, digits, hyphens, underscores and dots,
-                        if wanted after a prefix such as example.com/
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
                       rule: >-
                         self.all(key,
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
-                    - message: "keys that begin with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are the operator's: use a prefix of your own, such as example.com/"
+                    - message: "keys that start with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
                         self.all(key, !key.startsWith('ringkv.dev/') &&
                         !key.startsWith('app.kubernetes.io/') && !key.startsWith('kubernetes.io/'))
                     - message: >-
-                        the value of a label is empty, or letters, digits, hyphens, underscores and
-                        dots, with a letter or digit at both ends
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
                       rule: >-
                         self.all(key,
                         self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
                   maxClients:
-                    description: Redis clients that each router takes at a time; 10000 if absent.
+                    description: Maximum number of concurrent Redis clients per router. Defaults to 10000.
                     format: int64
                     maximum: 1000000.0
                     minimum: 1.0
@@ -1989,8 +1994,8 @@ spec:
                     type: integer
                   maxClientsBytes:
                     description: |-
-                      Memory of each router for commands that wait and answers that clients have not read, a plain
-                      number of bytes; 1 GiB if absent.
+                      Memory limit per router for pending commands and unread replies, in bytes (an integer, not a
+                      quantity). Defaults to 1 GiB.
                     format: int64
                     maximum: 1099511627776.0
                     minimum: 33554432.0
@@ -2000,76 +2005,76 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels that a machine must have.
+                    description: Labels that a node must have to run the pods.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
                     - message: >-
-                        a key is a name of at most 63 letters, digits, hyphens, underscores and dots,
-                        if wanted after a prefix such as example.com/
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
                       rule: >-
                         self.all(key,
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                     - message: >-
-                        the value of a label is empty, or letters, digits, hyphens, underscores and
-                        dots, with a letter or digit at both ends
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
                       rule: >-
                         self.all(key,
                         self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
                   priorityClassName:
-                    description: The priority class of the pods.
+                    description: Name of the pods' PriorityClass.
                     maxLength: 253
                     nullable: true
                     type: string
                     x-kubernetes-validations:
                     - message: >-
-                        priorityClassName is the name of a PriorityClass, as kubectl get priorityclass
-                        shows it; leave it out for the default
+                        priorityClassName must be the name of a PriorityClass, as listed by kubectl get
+                        priorityclass; omit it to use the default
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                   replicas:
                     default: 2
-                    description: How many routers run.
+                    description: Number of router pods.
                     format: int32
                     maximum: 100.0
                     minimum: 1.0
                     type: integer
                   resources:
-                    description: Requests and limits of the container.
+                    description: Resource requests and limits for the container.
                     nullable: true
                     properties:
                       limits:
                         additionalProperties:
                           maxLength: 32
                           x-kubernetes-int-or-string: true
-                        description: What the container may use at most.
+                        description: Maximum resources that the container may use.
                         maxProperties: 16
                         type: object
                         x-kubernetes-validations:
-                        - message: "requests and limits are quantities, not negative, such as cpu: 500m and memory: 1Gi"
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
                           rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
-                        - message: "memory is at least 32Mi; mebibytes end in Mi, as in 512Mi: 512 would be bytes, 512m half a byte"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
                           rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
                       requests:
                         additionalProperties:
                           maxLength: 32
                           x-kubernetes-int-or-string: true
-                        description: What a machine must have free for the pod to run there.
+                        description: Resources that a node must have available to run the pod.
                         maxProperties: 16
                         type: object
                         x-kubernetes-validations:
-                        - message: "requests and limits are quantities, not negative, such as cpu: 500m and memory: 1Gi"
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
                           rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
-                        - message: "memory is at least 32Mi; mebibytes end in Mi, as in 512Mi: 512 would be bytes, 512m half a byte"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
                           rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
                     type: object
                     x-kubernetes-validations:
-                    - message: "a request is above its limit: lower resources.requests or raise resources.limits"
+                    - message: "a request exceeds its limit: lower resources.requests or raise resources.limits"
                       rule: "!has(self.requests) || !has(self.limits) || ['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self.requests) || !(kind in self.limits) || !isQuantity(string(self.requests[kind])) || !isQuantity(string(self.limits[kind])) || quantity(string(self.requests[kind])).compareTo(quantity(string(self.limits[kind]))) <= 0)"
                   securityContext:
                     description: |-
-                      The security context of the pods (`kubectl explain pod.spec.securityContext`). If absent,
-                      they run as user and group 65532, which is also their fsGroup. Any value drops these three
-                      defaults; with {} OpenShift assigns its own.
+                      Pod security context (see `kubectl explain pod.spec.securityContext`). If unset, the user,
+                      group and fsGroup are 65532. Setting any value removes these three defaults, so {} lets
+                      OpenShift assign its own IDs.
                     nullable: true
                     properties:
                       appArmorProfile:
@@ -2155,23 +2160,25 @@ spec:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: More annotations, as cloud load balancers want them.
+                        description: >-
+                          Additional annotations for the Service, for example to configure a cloud load
+                          balancer.
                         maxProperties: 64
                         type: object
                         x-kubernetes-validations:
                         - message: >-
-                            a key is a name of at most 63 letters, digits, hyphens, underscores and dots,
-                            if wanted after a prefix such as example.com/
+                            a key must consist of at most 63 letters, digits, hyphens, underscores and
+                            dots, with an optional prefix such as example.com/
                           rule: >-
                             self.all(key,
                             key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
-                        - message: "keys that begin with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are the operator's: use a prefix of your own, such as example.com/"
+                        - message: "keys that start with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are reserved for the operator: use your own prefix, such as example.com/"
                           rule: >-
                             self.all(key, !key.startsWith('ringkv.dev/') &&
                             !key.startsWith('app.kubernetes.io/') && !key.startsWith('kubernetes.io/'))
                       type:
                         default: ClusterIP
-                        description: How it is reached.
+                        description: The type of the Service.
                         enum:
                         - ClusterIP
                         - NodePort
@@ -2179,9 +2186,7 @@ spec:
                         type: string
                     type: object
                   tolerations:
-                    description: >-
-                      Taints that the pods tolerate, as in a Pod (`kubectl explain
-                      pod.spec.tolerations`).
+                    description: Tolerations for the pods (see `kubectl explain pod.spec.tolerations`).
                     items:
                       properties:
                         effect:
@@ -2200,8 +2205,8 @@ spec:
                     type: array
                     x-kubernetes-validations:
                     - message: >-
-                        a toleration has operator Equal with a key and value, or Exists without a
-                        value; effect NoSchedule, PreferNoSchedule or NoExecute; tolerationSeconds only with
+                        a toleration must use operator Equal with a key, or Exists without a value;
+                        effect must be NoSchedule, PreferNoSchedule or NoExecute; tolerationSeconds requires
                         NoExecute
                       rule: >-
                         self.all(t, (!has(t.operator) || t.operator in ['', 'Equal', 'Exists']) &&
@@ -2211,9 +2216,9 @@ spec:
                         && (!has(t.tolerationSeconds) || (has(t.effect) && t.effect == 'NoExecute')))
                   topologySpreadConstraints:
                     description: |-
-                      How pods are spread, as in a Pod (`kubectl explain pod.spec.topologySpreadConstraints`);
-                      over machines and zones where possible if absent. A constraint without a label selector
-                      gets that of its pods.
+                      Topology spread constraints (see `kubectl explain pod.spec.topologySpreadConstraints`). By
+                      default, pods are spread across nodes and zones if possible. A constraint without a label
+                      selector applies to the pods of this kind.
                     items:
                       properties:
                         labelSelector:
@@ -2269,27 +2274,28 @@ spec:
                     type: array
                     x-kubernetes-validations:
                     - message: >-
-                        a topology spread constraint has a topologyKey such as
-                        topology.kubernetes.io/zone, a maxSkew of 1 or more, and whenUnsatisfiable DoNotSchedule or ScheduleAnyway
+                        a topology spread constraint needs a topologyKey such as
+                        topology.kubernetes.io/zone, a maxSkew of at least 1, and whenUnsatisfiable set to DoNotSchedule or
+                        ScheduleAnyway
                       rule: >-
                         self.all(c, c.topologyKey != '' && c.maxSkew >= 1 && c.whenUnsatisfiable in
                         ['DoNotSchedule', 'ScheduleAnyway'])
-                    - message: "minDomains is 1 or more, and only means something with whenUnsatisfiable: DoNotSchedule"
+                    - message: "minDomains must be at least 1 and requires whenUnsatisfiable: DoNotSchedule"
                       rule: >-
                         self.all(c, !has(c.minDomains) || (c.minDomains >= 1 && c.whenUnsatisfiable ==
                         'DoNotSchedule'))
-                    - message: nodeAffinityPolicy and nodeTaintsPolicy are Honor or Ignore
+                    - message: nodeAffinityPolicy and nodeTaintsPolicy must be Honor or Ignore
                       rule: >-
                         self.all(c, (!has(c.nodeAffinityPolicy) || c.nodeAffinityPolicy in ['Honor',
                         'Ignore']) && (!has(c.nodeTaintsPolicy) || c.nodeTaintsPolicy in ['Honor',
                         'Ignore']))
-                    - message: "two topology spread constraints have the same topologyKey and whenUnsatisfiable: keep one"
+                    - message: "two topology spread constraints have the same topologyKey and whenUnsatisfiable: remove one"
                       rule: >-
                         self.all(c, self.exists_one(o, c.topologyKey == o.topologyKey &&
                         c.whenUnsatisfiable == o.whenUnsatisfiable))
                   volumeMounts:
                     description: >-
-                      Where the container mounts them (`kubectl explain
+                      Additional volume mounts (see `kubectl explain
                       pod.spec.containers.volumeMounts`).
                     items:
                       properties:
@@ -2318,8 +2324,8 @@ spec:
                     x-kubernetes-list-type: map
                   volumes:
                     description: |-
-                      More volumes, of the types configMap, csi, downwardAPI, emptyDir, persistentVolumeClaim,
-                      projected and secret (`kubectl explain pod.spec.volumes`).
+                      Additional volumes (see `kubectl explain pod.spec.volumes`). The supported types are
+                      configMap, csi, downwardAPI, emptyDir, persistentVolumeClaim, projected and secret.
                     items:
                       properties:
                         configMap:
@@ -2606,76 +2612,75 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                     x-kubernetes-validations:
-                    - message: "the volumes data, internal and auth are the operator's: choose another name"
+                    - message: "the volume names data, internal and auth are reserved for the operator: choose another name"
                       rule: self.all(volume, !(volume.name in ['data', 'internal', 'auth']))
                 type: object
               storage:
                 default:
                   size: 10Gi
-                description: The volume of each server.
+                description: The data volume of each storage pod.
                 properties:
                   class:
-                    description: >-
-                      Its storage class; the default class if absent. Cannot change once the cluster
-                      exists.
+                    description: Name of the StorageClass. If unset, the default class is used. Immutable.
                     maxLength: 253
                     nullable: true
                     type: string
                     x-kubernetes-validations:
                     - message: >-
-                        storage.class is the name of a StorageClass, as kubectl get storageclass shows
-                        it
+                        storage.class must be the name of a StorageClass, as listed by kubectl get
+                        storageclass
                       rule: self == '' || self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                   size:
                     default: 10Gi
                     description: |-
-                      Its size, such as `10Gi`. It can grow, where the storage class allows it, and not shrink;
-                      where the volumes could not grow it can be taken back to what they have.
+                      Size of each volume, such as `10Gi`. It can be increased if the storage class allows volume
+                      expansion. Volumes cannot shrink, but after a failed expansion you can set the size back to
+                      `status.volumeSize`.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
-                    - message: storage.size is a number with a suffix, such as 10Gi
+                    - message: storage.size must be a number with a unit suffix, such as 10Gi
                       rule: isQuantity(self) && self.matches('^[0-9.]+([kMGTPE]|[KMGTPE]i)?$')
-                    - message: "storage.size is at least 64Mi, as a server keeps room to compact and to delete when its volume is full: ask for more, such as 1Gi"
+                    - message: "storage.size must be at least 64Mi, because a shard reserves space to compact and delete when its volume is full: use a larger size, such as 1Gi"
                       rule: "!isQuantity(self) || quantity(self).compareTo(quantity('64Mi')) >= 0"
                 type: object
                 x-kubernetes-validations:
-                - message: "storage.class cannot change, nor be added or removed: keep it as it was, or create another KvCluster and copy the data"
+                - message: "storage.class cannot be changed, added or removed: keep the old value, or create a new KvCluster and copy the data"
                   rule: >-
                     has(self.class) == has(oldSelf.class) && (!has(self.class) || self.class ==
                     oldSelf.class)
               virtualNodes:
                 default: 100
-                description: Tokens of each server on the ring. Cannot change once the cluster exists.
+                description: Number of tokens (virtual nodes) per shard on the hash ring. Immutable.
                 format: int32
                 maximum: 1000.0
                 minimum: 1.0
                 type: integer
                 x-kubernetes-validations:
-                - message: "virtualNodes cannot change, it decides where every key lives: keep the old value, or create another KvCluster and copy the data"
+                - message: "virtualNodes is immutable because it determines which shard owns each key: keep the old value, or create a new KvCluster and copy the data"
                   rule: self == oldSelf
             type: object
           status:
             default:
               observedGeneration: -1
-            description: How things stand.
+            description: The observed state of the cluster.
             nullable: true
             properties:
               attemptedMoves:
                 description: |-
-                  Attempts to move a pod away from another replica that have not succeeded, as
-                  `<pod>/<node or zone>`. The operator does not repeat them.
+                  Unsuccessful attempts to move a pod away from another replica of the same shard, as
+                  `<pod>/<node or zone>`. The operator does not retry them.
                 items:
                   type: string
                 type: array
               clusterId:
-                description: The cluster's name for its volumes, 32 hexadecimal digits. Never changes.
+                description: "The ID that ties volumes to this cluster: 32 hexadecimal digits. It never changes."
                 nullable: true
                 type: string
               conditions:
                 description: |-
-                  Ready, Available, Progressing, Degraded and Rebalancing; with three copies also Spread.
-                  Reconciling and Stalled are present only while they are true.
+                  The conditions Ready, Available, Progressing, Degraded and Rebalancing, plus Spread if
+                  `copies` is 3. Reconciling and Stalled are present only while they are true.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -2726,34 +2731,34 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               copies:
-                description: >-
-                  The fewest complete copies that any server has, of those that are asked for,
-                  such as `2/3`.
+                description: |-
+                  The lowest number of in-sync replicas of any shard, out of the replication factor, such as
+                  `2/3`.
                 maxLength: 32
                 nullable: true
                 type: string
               observedGeneration:
                 description: >-
-                  The generation of the specification that this status is about; -1 before the
-                  first.
+                  The generation of the spec that this status describes, or -1 before the first
+                  reconcile.
                 format: int64
                 nullable: true
                 type: integer
               phase:
-                description: What the cluster is doing, in a few words.
+                description: A short summary of what the cluster is doing.
                 nullable: true
                 type: string
               ready:
-                description: Serving servers of those that are asked for, such as `2/3`.
+                description: Number of serving shards out of the desired number, such as `2/3`.
                 nullable: true
                 type: string
               readyReplicas:
                 default: 0
-                description: How many servers serve what they own.
+                description: Number of shards that are serving their ranges.
                 format: int32
                 type: integer
               rebalance:
-                description: The change of the ring that is under way.
+                description: The rebalance in progress, if any.
                 nullable: true
                 properties:
                   bytesMoved:
@@ -2761,15 +2766,15 @@ spec:
                     format: int64
                     type: integer
                   bytesTotal:
-                    description: Bytes to move; an estimate.
+                    description: Estimated total number of bytes to move.
                     format: int64
                     type: integer
                   from:
-                    description: How many servers there were.
+                    description: Number of shards before the rebalance.
                     format: int32
                     type: integer
                   handoffsOpen:
-                    description: Handoffs that are not finished.
+                    description: Number of unfinished handoffs.
                     format: int32
                     type: integer
                   keysMoved:
@@ -2777,14 +2782,14 @@ spec:
                     format: int64
                     type: integer
                   keysTotal:
-                    description: Keys to move; an estimate.
+                    description: Estimated total number of keys to move.
                     format: int64
                     type: integer
                   progress:
-                    description: How far it is, such as `42 %`.
+                    description: Percentage completed, such as `42 %`.
                     type: string
                   to:
-                    description: How many there will be.
+                    description: Number of shards after the rebalance.
                     format: int32
                     type: integer
                 required:
@@ -2799,53 +2804,56 @@ spec:
                 type: object
               replicas:
                 default: 0
-                description: How many server pods there are, those that join or leave included.
+                description: Number of storage pods, including those that are joining or leaving.
                 format: int32
                 type: integer
               ring:
                 description: >-
-                  The committed ring document. Written by the operator alone, and by
+                  The committed ring document. Only the operator writes it, using
                   compare-and-swap.
                 nullable: true
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               selector:
-                description: Selects the server pods, for an autoscaler.
+                description: Label selector for the storage pods, used by autoscalers.
                 nullable: true
                 type: string
               servers:
-                description: Each server, as last seen.
+                description: The last observed state of each shard.
                 items:
-                  description: One server.
+                  description: The observed state of one shard.
                   properties:
                     copies:
                       additionalProperties:
                         type: string
-                      description: "With several copies: how each one stands, by its pod."
+                      description: |-
+                        For a replicated shard, the state of each replica, keyed by pod name: `Complete` (in sync),
+                        `Behind` (lagging), `Filling 40 %` (catching up), `Away` (unreachable), `Different`
+                        (diverged) or `Empty`.
                       type: object
                     error:
-                      description: What is wrong with it.
+                      description: The shard's current error, if any.
                       nullable: true
                       type: string
                     incarnation:
-                      description: Its volume's incarnation.
+                      description: The incarnation of the shard's data. It changes if the shard is recreated empty.
                       nullable: true
                       type: string
                     leader:
-                      description: "With several copies: the pod whose copy answers for it, or did so last."
+                      description: For a replicated shard, the pod that runs the current or most recent leader.
                       nullable: true
                       type: string
                     name:
-                      description: Its name, which is its pod's.
+                      description: The name of the shard, which is also the name of its storage pod.
                       type: string
                     ready:
-                      description: Whether it serves what it owns.
+                      description: Whether the shard is serving its ranges.
                       type: boolean
                     role:
-                      description: "`Member`, `Joining`, `Leaving` or `Retired`."
+                      description: "The shard's role in the ring: `Member`, `Joining`, `Leaving` or `Retired`."
                       type: string
                     share:
-                      description: The share of the ring that it owns, such as `33.3 %`.
+                      description: The share of the ring that the shard owns, such as `33.3 %`.
                       type: string
                   required:
                   - name
@@ -2856,21 +2864,23 @@ spec:
                 type: array
               volumeReplacements:
                 description: >-
-                  Volume claims that the operator is going to delete, unless their cause goes
+                  PVCs that the operator will delete unless the reason for replacing them goes
                   away.
                 items:
                   description: >-
-                    The announcement that a volume claim will be deleted, and its pod refilled from
-                    other replicas.
+                    Advance notice that a PVC will be deleted and its replicas rebuilt from those
+                    on other pods.
                   properties:
                     claim:
-                      description: The name of the claim.
+                      description: The name of the PVC.
                       type: string
                     reason:
-                      description: "`NodeGone`, `NodeUnreachable`, `AttachFailed`, `VolumeLost` or `SharedMachine`."
+                      description: |-
+                        Why the volume is being replaced: `NodeGone`, `NodeUnreachable`, `AttachFailed`,
+                        `VolumeLost` or `SharedMachine`.
                       type: string
                     time:
-                      description: The earliest time of the deletion.
+                      description: The earliest time at which the PVC will be deleted.
                       format: date-time
                       type: string
                   required:
@@ -2880,7 +2890,7 @@ spec:
                   type: object
                 type: array
               volumeSize:
-                description: The size of the largest volume. `storage.size` cannot be below it.
+                description: Size of the largest volume. `storage.size` cannot be set below it.
                 maxLength: 32
                 nullable: true
                 type: string
@@ -2890,21 +2900,24 @@ spec:
         title: KvCluster
         type: object
         x-kubernetes-validations:
-        - message: "the name of a KvCluster becomes that of its Services: at most 40 characters, small letters, digits and hyphens, beginning with a letter and ending with a letter or digit"
+        - message: >-
+            the name of a KvCluster is used for its Services, so it must have at most 40
+            characters, contain only lowercase letters, digits and hyphens, start with a
+            letter, and end with a letter or digit
           rule: >-
             self.metadata.name.size() <= 40 &&
             self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-        - message: "the endings -nodes and -router are taken by the parts of a KvCluster: choose another name"
+        - message: "the suffixes -nodes and -router are reserved for objects that the operator creates: choose another name"
           rule: "!self.metadata.name.matches('-(nodes|router)$')"
-        - message: "the operator writes the Secrets <name>-auth and <name>-internal itself: give your own another name, or leave existingSecret out to have a password generated into <name>-auth"
+        - message: "the Secrets <name>-auth and <name>-internal are managed by the operator: give your Secret another name, or omit existingSecret to have a password generated in <name>-auth"
           rule: "!has(self.spec.auth) || !has(self.spec.auth.existingSecret) || !(self.spec.auth.existingSecret in [self.metadata.name + '-auth', self.metadata.name + '-internal'])"
-        - message: "storage.size cannot shrink below status.volumeSize, what the volumes have: keep that, or create another KvCluster and copy the data"
+        - message: "storage.size cannot shrink below status.volumeSize, the current size of the volumes: keep that size, or create a new KvCluster and copy the data"
           rule: "!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)"
-        - message: "three copies need three servers: keep replicas at 3 or more, or set copies to 1"
+        - message: "a replication factor of 3 needs at least 3 storage pods: set replicas to 3 or more, or set copies to 1"
           rule: "!has(self.spec.copies) || self.spec.copies != 3 || self.spec.replicas >= 3"
-        - message: "with three copies a volume holds the data and the reserves of three servers: set storage.size to 1Gi or more"
+        - message: "with a replication factor of 3, each volume holds the data and reserved space of three replicas: set storage.size to 1Gi or more"
           rule: "!has(self.spec.copies) || self.spec.copies != 3 || !isQuantity(self.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity('1Gi')) >= 0"
-        - message: "the cluster keeps its three copies while spec.copies is absent: keep replicas at 3 or more, or set copies to 1"
+        - message: "the cluster keeps its replication factor of 3 while spec.copies is unset: set replicas to 3 or more, or set copies to 1"
           rule: >-
             has(self.spec.copies) || self.spec.replicas >= 3 || self.spec.replicas ==
             oldSelf.spec.replicas || !has(self.status) || !has(self.status.copies) ||
