@@ -43,7 +43,7 @@ impl DataThread {
     /// Serves clients until the drain completes. Must be called inside a `LocalSet`.
     pub(crate) async fn serve(self) -> anyhow::Result<()> {
         let Self { thread, listener, tables, requests, new_scripts, drain, busy_polls } = self;
-        let worker = Worker::new(thread);
+        let worker = Worker::new(thread, rename::spawn);
         let listener = TcpListener::from_std(listener).context("register the RESP listener")?;
         let table_task = spawn_local(follow_tables(tables, Rc::clone(&worker)));
         let background_task = new_scripts.map(|new| {

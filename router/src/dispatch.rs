@@ -11,12 +11,10 @@ use resp::redis::{CommandResult, Reply, Unlisted, execute_server_command};
 use resp::{Command, Decoded, encode};
 use ring::{KeyHash, Point};
 use shell::rng::{OsRng, Rng as _};
-use tokio::task::spawn_local;
 use tokio::time::Instant;
 
 use crate::client::{Client, ClientState, PipelineSlot, Work, tag_with_database};
 use crate::merge::Gather;
-use crate::rename;
 use crate::route::{Route, route};
 use crate::scripts::{self, ScriptRequest};
 use crate::thread::Thread;
@@ -338,8 +336,7 @@ impl ClientState {
             }
             Work::Rename(command) => {
                 if let Some(command) = command.take() {
-                    let worker = Rc::clone(worker);
-                    spawn_local(rename::execute(*command, *database, to(0), worker));
+                    (worker.spawn_rename)(*command, *database, to(0), Rc::clone(worker));
                     self.in_flight.add();
                 }
                 Ok(())

@@ -62,7 +62,8 @@ impl Relay {
         let metrics = Metrics::new(1, Budget::new(usize::MAX, config.unread_timeout));
         let metrics = Arc::new(metrics.expect("valid histogram bounds"));
         let (clock, scripts) = (Arc::new(SystemClock::new()), SharedScripts::new().0);
-        let worker = Worker::new(Thread::new(0, config, metrics, clock, scripts));
+        let worker =
+            Worker::new(Thread::new(0, config, metrics, clock, scripts), crate::rename::spawn);
         let tasks = LocalSet::new();
         let inside = tasks.enter();
         worker.install(Arc::new(table(document)));

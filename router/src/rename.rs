@@ -33,8 +33,12 @@ const NOT_UPGRADED: &str = "TRYAGAIN a shard is not upgraded yet and cannot rena
     a common hash tag; nothing was renamed; try again when the upgrade is done";
 const STOPPING: &str = "ERR outcome unknown: the router is stopping";
 
-/// Executes a RENAME and delivers its reply to the client.
-pub(crate) async fn execute(command: Command, database: u8, to: Destination, worker: Rc<Worker>) {
+/// Executes a RENAME in a task of its own, which delivers the reply to the client.
+pub(crate) fn spawn(command: Command, database: u8, to: Destination, worker: Rc<Worker>) {
+    tokio::task::spawn_local(execute(command, database, to, worker));
+}
+
+async fn execute(command: Command, database: u8, to: Destination, worker: Rc<Worker>) {
     let [source, target] =
         [1, 2].map(|position| command.arg(position).unwrap_or_default().to_vec());
     let (thread, rename) = (&worker.thread, Rename { id: 0, database, source, target });

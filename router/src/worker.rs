@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use renaming::Rename;
+use resp::Command;
 use resp::redis::{Sampler, ServerInfo};
 use ring::{Point, RingRange};
 use tokio::sync::Notify;
@@ -14,7 +15,7 @@ use tokio::sync::Notify;
 use crate::client::Client;
 use crate::table::{Owner, ShardIndex, ShardInfo, Table};
 use crate::thread::Thread;
-use crate::upstream::Upstream;
+use crate::upstream::{Destination, Upstream};
 use crate::wait_reason::WaitReason;
 
 pub(crate) struct ResolvedOwner {
@@ -25,9 +26,14 @@ pub(crate) struct ResolvedOwner {
     pub(crate) range: RingRange,
 }
 
+/// Starts a RENAME in a database. It is passed in, because a rename submits its own steps to the
+/// worker as a client does.
+pub(crate) type SpawnRename = fn(Command, u8, Destination, Rc<Worker>);
+
 /// The clients, shard connections and routing table of one data thread.
 pub(crate) struct Worker {
     pub(crate) thread: Rc<Thread>,
+    pub(crate) spawn_rename: SpawnRename,
     table: RefCell<Arc<Table>>,
     upstreams: RefCell<Vec<Rc<Upstream>>>,
     /// Connections to shards that have moved or left, kept until their pending requests finish.
@@ -38,9 +44,10 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn new(thread: Thread) -> Rc<Self> {
+    pub(crate) fn new(thread: Thread, spawn_rename: SpawnRename) -> Rc<Self> {
         Rc::new(Self {
             thread: Rc::new(thread),
+            spawn_rename,
             table: RefCell::default(),
             upstreams: RefCell::default(),
             retired: RefCell::default(),
