@@ -4,6 +4,7 @@ mod connection;
 mod data_thread;
 mod lone_writer;
 mod output;
+mod socket;
 mod walk;
 
 use std::io;

@@ -73,7 +73,8 @@ pub(crate) struct ClientState {
     pub(crate) bypasses_blocks: bool,
     /// This client's share of the memory budget for all clients.
     memory_share: Share,
-    /// Size of the unwritten replies, in bytes, that triggers the next [`ClientState::check_memory`].
+    /// Size of the unwritten replies, in bytes, that triggers the next
+    /// [`ClientState::check_memory`].
     check_memory_at: usize,
 }
 

@@ -54,8 +54,8 @@ impl Cluster {
         };
         tokio::select! {
             () = ready => Ok(cluster),
-            status = cluster.process.wait() => Err(cluster.failure_with_output("exited", status.ok())),
-            () = sleep(READY_TIMEOUT) => Err(cluster.failure_with_output("did not become ready in time", None)),
+            status = cluster.process.wait() => Err(cluster.start_error("exited", status.ok())),
+            () = sleep(READY_TIMEOUT) => Err(cluster.start_error("was not ready in time", None)),
         }
     }
 
@@ -102,12 +102,12 @@ impl Cluster {
         }
         match timeout(STOP_TIMEOUT, self.process.wait()).await {
             Ok(Ok(status)) if status.success() => Ok(()),
-            Ok(status) => Err(self.failure_with_output("did not shut down cleanly", status.ok())),
-            Err(_) => Err(self.failure_with_output("did not shut down in time", None)),
+            Ok(status) => Err(self.start_error("did not shut down cleanly", status.ok())),
+            Err(_) => Err(self.start_error("did not shut down in time", None)),
         }
     }
 
-    fn failure_with_output(&self, what: &str, status: Option<ExitStatus>) -> Failure {
+    fn start_error(&self, what: &str, status: Option<ExitStatus>) -> Failure {
         let status = status.map_or_else(String::new, |status| format!(" ({status})"));
         let text = fs::read_to_string(self.directory.path().join("output")).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();

@@ -13,8 +13,8 @@ pub fn with_checksum(json: &str) -> String {
     format!("{fields}{}", checksum_suffix(fields.as_bytes()))
 }
 
-/// Whether `json` is unchanged since [`with_checksum`]. A file without a checksum passes, because older
-/// releases wrote none. Trailing whitespace is ignored, because editors add and remove it.
+/// Whether `json` is unchanged since [`with_checksum`]. A file without a checksum passes, because
+/// older releases wrote none. Trailing whitespace is ignored, because editors add and remove it.
 #[must_use]
 pub fn has_valid_checksum(json: &[u8]) -> bool {
     let at = json

@@ -8,9 +8,9 @@ use axum::http::{Method, Uri};
 
 use crate::Problem;
 
-const FOREIGN_ORIGIN_DETAIL: &str = "a web page may only make changes if it was served from this same address, \
-    using an IP address or localhost; a proxy that authenticates its clients can remove the \
-    Origin and Sec-Fetch-Site headers";
+const FOREIGN_ORIGIN_DETAIL: &str = "a web page may only make changes if it was served from this \
+    same address, using an IP address or localhost; a proxy that authenticates its clients can \
+    remove the Origin and Sec-Fetch-Site headers";
 
 /// Rejects cross-origin browser requests unless they are read-only. Other clients are unaffected,
 /// because they send neither `Origin` nor `Sec-Fetch-Site`.

@@ -70,8 +70,8 @@ struct Holder {
 }
 
 impl Budget {
-    /// Creates a budget with a limit in bytes, which excludes connections within [`UNCOUNTED_BYTES`],
-    /// and a timeout for stalled clients.
+    /// Creates a budget with a limit in bytes, which excludes connections within
+    /// [`UNCOUNTED_BYTES`], and a timeout for stalled clients.
     pub fn new(max_bytes: usize, unread_timeout: Duration) -> Arc<Self> {
         Arc::new(Self { max_bytes, unread_timeout, holders: Mutex::default() })
     }

@@ -16,7 +16,8 @@ pub(crate) struct LongPollQuery {
 }
 
 impl LongPollQuery {
-    /// Returns the state as soon as its generation differs from the client's, or after [`MAX_WAIT`].
+    /// Returns the state as soon as its generation differs from the client's, or after
+    /// [`MAX_WAIT`].
     pub(crate) async fn wait_for_change<T: Clone>(
         &self,
         state: &watch::Sender<T>,

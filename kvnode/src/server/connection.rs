@@ -2,9 +2,9 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -16,12 +16,13 @@ use resp::{Command, CommandDecoder, Decoded, ReadAhead};
 use shard_api::router_protocol::{BYE, LEAVING, exec};
 use shell::budget::{EvictionReason, MemoryUsage, Share};
 use store::BatchNo;
-use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
+use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::data_thread::DataThread;
 use super::output::Output;
+use super::socket::{write, write_or_read};
 use super::walk::walk;
 use crate::executor::{CommandOutcome, Hold, PublishedView};
 
@@ -146,12 +147,13 @@ impl Connection {
                 true => reserve_input(&self.decoder, &mut self.input),
                 false => self.read_ahead.write_buffer(),
             };
+            let (stream, output) = (&mut self.stream, &mut self.output);
             tokio::select! {
                 biased;
                 changed = self.released.changed(), if is_gated => {
                     changed.map_err(io::Error::other)?;
                 }
-                n_read = write_or_read(&mut self.stream, input, wants_input, &mut self.output, released),
+                n_read = write_or_read(stream, input, wants_input, output, released),
                     if wants_input || has_ready => {
                     match n_read {
                         Ok(n_read) => n_read.into_iter().for_each(|n_bytes| self.on_read(n_bytes)),
@@ -454,41 +456,6 @@ fn reserve_input<'a>(decoder: &CommandDecoder, input: &'a mut BytesMut) -> &'a m
 fn limits(thread: &DataThread, session: &Session) -> resp::Limits {
     let limits = thread.config.decoder_limits();
     if session.is_locked() { resp::redis::limits_before_auth(limits) } else { limits }
-}
-
-/// Writes replies and returns `None`, or reads and returns the byte count. After a short read, the
-/// runtime treats the socket as empty, which saves a system call.
-async fn write_or_read(
-    stream: &mut Stream,
-    input: &mut BytesMut,
-    wants_input: bool,
-    output: &mut Output,
-    released: BatchNo,
-) -> io::Result<Option<usize>> {
-    poll_fn(|cx| {
-        if !output.ready(released).is_empty()
-            && let Poll::Ready(written) = write(stream, output, released, cx)
-        {
-            return Poll::Ready(written.map(|()| None));
-        }
-        if !wants_input {
-            return Poll::Pending;
-        }
-        // Treat a reset like a close, so that commands already received still run.
-        pin!(stream.read_buf(input)).poll(cx).map(|read| Ok(Some(read.unwrap_or(0))))
-    })
-    .await
-}
-
-/// Writes as much of the released output as the socket accepts.
-fn write(
-    stream: &mut Stream,
-    output: &mut Output,
-    released: BatchNo,
-    cx: &mut Context<'_>,
-) -> Poll<io::Result<()>> {
-    let written = Pin::new(stream).poll_write(cx, output.ready(released));
-    written.map_ok(|n_bytes| output.consume(n_bytes))
 }
 
 /// Sleeps until `instant`, or forever if it is `None`.

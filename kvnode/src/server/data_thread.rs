@@ -76,8 +76,8 @@ impl DataThread {
                 () = self.seal_requested.notified() => {
                     self.is_seal_scheduled.set(false);
                     let now = Instant::now();
-                    let blocking_limit = lone_writer.as_mut().map_or(BlockingLimit::None, |lone_writer| {
-                        lone_writer.blocking_limit(self.metrics.total_non_writes(), sealed.len())
+                    let blocking_limit = lone_writer.as_mut().map_or(BlockingLimit::None, |policy| {
+                        policy.blocking_limit(self.metrics.total_non_writes(), sealed.len())
                     });
                     if let Some(batch) = self.executor.borrow_mut().seal(blocking_limit) {
                         self.metrics.batches.inc();

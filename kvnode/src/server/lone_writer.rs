@@ -23,8 +23,9 @@ pub(super) struct InlineFsyncPolicy {
 }
 
 impl InlineFsyncPolicy {
-    /// Decides how to commit the next batch. `n_non_writes` is the running total of non-write commands,
-    /// and `n_unreleased` is the number of earlier batches that are still being committed.
+    /// Decides how to commit the next batch. `n_non_writes` is the running total of non-write
+    /// commands, and `n_unreleased` is the number of earlier batches that are still being
+    /// committed.
     pub(super) fn blocking_limit(
         &mut self,
         n_non_writes: u64,

@@ -70,7 +70,9 @@ impl Driver {
                     };
                     self.decide(event, TargetEventData::default()).await
                 }
-                Some((link, hello)) = connections.recv() => self.accept_connection(link, &hello).await,
+                Some((link, hello)) = connections.recv() => {
+                    self.accept_connection(link, &hello).await
+                }
                 event = next_event(self.connection.as_mut()) => match event {
                     Event::Synced(synced) => self.confirm(synced).await,
                     Event::Frame(frame) => self.handle_frame(frame).await,

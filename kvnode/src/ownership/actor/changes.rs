@@ -65,7 +65,8 @@ impl Actor {
         }
     }
 
-    /// Applies the change, or returns it as a [`PendingDecision`] if its ranges must be emptied first.
+    /// Applies the change, or returns it as a [`PendingDecision`] if its ranges must be emptied
+    /// first.
     fn decide(&mut self, change: Change) -> Result<Option<PendingDecision>, OwnershipError> {
         match change {
             Change::Term => {}
@@ -121,8 +122,8 @@ impl Actor {
         }
     }
 
-    /// Deletes all records in the ranges on another task, then continues in [`Self::finish_preparation`]. A
-    /// duplicate request waits for the original.
+    /// Deletes all records in the ranges on another task, then continues in
+    /// [`Self::finish_preparation`]. A duplicate request waits for the original.
     fn prepare(&mut self, purpose: PendingDecision, reply: Reply<()>) {
         let mut running = self.preparations.iter_mut();
         if let Some(same) = running.find(|other| other.purpose == purpose) {

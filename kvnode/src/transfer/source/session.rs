@@ -168,7 +168,8 @@ impl Driver {
                 }
                 () = next_captured(queue.as_deref(), &mut durable),
                     if has_room && should_send_captured => {}
-                chunk = next_chunk(session.stream.as_mut(), throttle), if has_room && is_scanning => {
+                chunk = next_chunk(session.stream.as_mut(), throttle),
+                    if has_room && is_scanning => {
                     self.send_chunk(&mut session, chunk)?;
                 }
                 _ = ticks.tick() => {
