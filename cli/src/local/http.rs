@@ -32,7 +32,7 @@ const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// would slow down.
 const COUNT_AGE_IDLE: Duration = Duration::from_secs(1);
 const COUNT_AGE_MOVING: Duration = Duration::from_secs(5);
-const TOO_FEW: &str = "too few shards";
+const TOO_FEW: &str = "too few servers";
 
 /// The state that all handlers share.
 type Api = Arc<Controller>;
@@ -126,7 +126,7 @@ async fn add_shard(
     let ShardSelector { name, count } = parse_selector(body)?;
     if let Some(name) = &name {
         check_name(name, &api.fleet.cluster().hosts)
-            .map_err(|reason| ApiError::new(400, "invalid name", reason))?;
+            .map_err(|reason| ApiError::new(400, "impossible name", reason))?;
     }
     api.change(|coordinator, shards| {
         let desired = check_max_shards(shards + count.map_or(1, usize::from))?;
@@ -288,14 +288,14 @@ impl Controller {
 #[allow(clippy::needless_pass_by_value)]
 fn persist_error(error: anyhow::Error) -> ApiError {
     tracing::error!(error = format!("{error:#}"), "cannot persist a change");
-    ApiError::new(500, "cannot persist the change", format!("{error:#}"))
+    ApiError::new(500, "the change could not be kept", format!("{error:#}"))
 }
 
 /// Rejects a shard count that is too large for one machine.
 fn check_max_shards(shards: usize) -> Result<usize, ApiError> {
     if shards > MAX_SHARDS {
         let detail = format!("`ringkv local` runs at most {MAX_SHARDS} shards, not {shards}");
-        return Err(ApiError::new(400, "too many shards for one machine", detail));
+        return Err(ApiError::new(400, "too many servers for one machine", detail));
     }
     Ok(shards)
 }
@@ -351,13 +351,13 @@ impl ApiError {
 impl From<ChangeError> for ApiError {
     fn from(error: ChangeError) -> Self {
         let (status, title) = match &error {
-            ChangeError::UnknownShard { .. } => (404, "unknown shard"),
+            ChangeError::UnknownShard { .. } => (404, "unknown server"),
             ChangeError::NotLost { .. } => (404, "no such loss"),
             ChangeError::AlreadyMember(_) => (409, "already in the ring"),
             ChangeError::BeingRemoved(_) => (409, "being removed"),
-            ChangeError::LastShard => (409, "cannot remove the last shard"),
-            ChangeError::InvalidShardCount(_) => (400, "invalid number of shards"),
-            ChangeError::Document(_) => (400, "invalid ring"),
+            ChangeError::LastShard => (409, "the last server stays"),
+            ChangeError::InvalidShardCount(_) => (400, "impossible number of servers"),
+            ChangeError::Document(_) => (400, "impossible ring"),
             ChangeError::Starting => (503, "starting"),
         };
         Self::new(status, title, error.to_string())

@@ -371,7 +371,7 @@ pub struct Accepted {}
 pub struct Problem {
     /// The HTTP status.
     pub status: u16,
-    /// A short, stable name for the kind of error.
+    /// A short name for the kind of error. Clients may match it, so it is never reworded.
     pub title: String,
     /// What happened and how to resolve it.
     pub detail: String,

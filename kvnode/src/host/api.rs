@@ -89,7 +89,7 @@ impl CommandQueue {
 
 /// The error for a command that was planned from an outdated state.
 pub(super) fn outdated() -> ApiError {
-    ApiError::new(409, "outdated command", "see GET /admin/v1/host, and plan again")
+    ApiError::new(409, "outdated order", "see GET /admin/v1/host, and plan again")
 }
 
 async fn state(State(api): State<HostApi>, Query(known): Query<LongPollQuery>) -> Json<HostState> {

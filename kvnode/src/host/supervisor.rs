@@ -112,7 +112,7 @@ impl Supervisor<'_> {
 
     async fn execute(&mut self, command: HostCommand) -> Result<(), ApiError> {
         let HostCommand { shard, operation, .. } = command;
-        self.ports(&shard).ok_or_else(|| ApiError::new(400, "no such shard", &shard))?;
+        self.ports(&shard).ok_or_else(|| ApiError::new(400, "no such server", &shard))?;
         let name = shard.clone();
         match (operation, self.api.replica(&shard)) {
             (HostOperation::Configure(desired), Some(current))
