@@ -27,7 +27,7 @@ impl ConditionState {
         Self { is_true: false, ..Self::yes(reason, message) }
     }
 
-    /// Builds a condition of type `of`, keeping its transition time if its status is unchanged.
+    /// Builds a condition of this type, keeping its transition time if its status is unchanged.
     pub(crate) fn condition(
         self,
         condition_type: ConditionType,

@@ -192,7 +192,7 @@ impl Controller {
     }
 
     /// Plans the next host commands. The IDs of new groups are persisted before they are returned.
-    /// `accepted` lists the shards whose loss of quorum the user has accepted.
+    /// `accepted_losses` lists the shards whose loss of quorum the user has accepted.
     fn plan(&self, accepted_losses: &[Shard]) -> anyhow::Result<Vec<HostCommand>> {
         let (cluster, membership) = (self.fleet.cluster(), self.membership());
         let ring = self.coordinator.status();

@@ -18,13 +18,14 @@ const MAX_BLOCKED_RANGES: usize = 64;
 pub struct Session {
     /// The standard Redis connection state.
     pub client: ClientSession,
-    /// Whether the peer is a router, whose commands are rejected instead of held if they must wait.
+    /// Whether the peer is a router. A router's command that cannot run yet is rejected, not held.
     pub is_router: bool,
     /// The reply encoding, if the peer is a router.
     router_protocol: Protocol,
-    /// Ranges in which this router's commands are rejected until it resumes them.
+    /// Ranges in which this router's commands are rejected until it sends RINGKV.RESUME.
     blocked_ranges: RangeSet,
-    /// A time by which every command read so far had arrived. Set only while there is no lease.
+    /// An upper bound on the arrival time of the buffered commands, set only while the leader has
+    /// no lease. They may run once a quorum has confirmed the leader after this time.
     pub arrived_by: Cell<Option<Duration>>,
 }
 
@@ -81,7 +82,7 @@ impl Session {
         &self.blocked_ranges
     }
 
-    /// Rejects this router's commands on the range until it resumes them.
+    /// Rejects this router's commands on the range until the router sends RINGKV.RESUME.
     pub fn block(&mut self, range: RingRange) {
         self.blocked_ranges = self.blocked_ranges.union(&range.into());
         if self.blocked_ranges.len() > MAX_BLOCKED_RANGES {

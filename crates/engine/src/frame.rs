@@ -4,11 +4,12 @@
 //! the number (8) and length (8) of the previous file, whether that file was fully synced (1), a
 //! salt (4), and a checksum (4).
 //!
-//! One frame per commit follows. A frame header has a marker (4), the body length (4), the synced
-//! length of this file when the frame was written (8), the commit's term (8) and index (8), a body
-//! checksum (4), and a header checksum (4). The header checksum is seeded with the salt, so a
-//! client's value cannot pass for a frame and a corrupt length is never trusted. The body lists
-//! changes: column family and kind (1), key length (2), value length (4), key, and value.
+//! One frame per write batch follows. A frame header has a marker (4), the body length (4), the
+//! synced length of this file when the frame was written (8), the batch's Raft term (8) and index
+//! (8), a body checksum (4), and a header checksum (4). The header checksum is seeded with the
+//! salt, so a client's value cannot pass for a frame and a corrupt length is never trusted. The
+//! body lists changes: column family and kind (1), key length (2), value length (4), key, and
+//! value.
 //!
 //! In version 1, frames have no term or index, and an empty frame only records the synced length.
 
@@ -208,8 +209,8 @@ pub(super) fn max_synced_bytes(bytes: &[u8], wal: &WalHeader) -> u64 {
     frames.map(|frame| frame.synced_bytes).max().unwrap_or(0)
 }
 
-/// Whether a frame in a file with a missing header indicates that the header had been synced. This
-/// is a heuristic, because frames cannot be verified without the header's salt.
+/// Whether a file's missing header had been synced once, which would mean corruption. This is a
+/// guess, because frames cannot be verified without the header's salt.
 pub(super) fn seems_synced(wal: &[u8]) -> bool {
     let synced = HEADER_BYTES as u64..=wal.len() as u64;
     let mut frames = frame_candidates(wal).flat_map(|rest| {

@@ -3,14 +3,14 @@
 /// Hard limit on an argument's declared length, regardless of [`Limits`]: 512 MiB, as in Redis.
 pub const MAX_BULK_BYTES: usize = 512 * 1024 * 1024;
 
-/// Maximum overhead of a value's serialized form, in bytes. Commands that carry this form, such as
+/// Maximum overhead of a DUMP payload, in bytes. Commands that carry one, such as
 /// RESTORE, may exceed [`Limits::max_bulk_bytes`] by this amount.
 pub const MAX_PAYLOAD_OVERHEAD_BYTES: usize = 256;
 
 /// Limits on the input that a decoder accepts.
 ///
 /// A well-formed command that exceeds a limit is skipped and rejected, and the connection stays
-/// open. An oversized inline command or reply closes the connection.
+/// open. An oversized reply, or an oversized inline command, closes the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Maximum number of arguments per command, including the name. Default: 1,048,576.

@@ -123,7 +123,7 @@ impl TokenLayout {
     }
 
     /// Scores a candidate by how far its width is from the desired width; lower is better.
-    /// Candidates that take nothing, or take from a member at or below `target`, rank last.
+    /// Candidates that take nothing, or take from a member at or below `fair_share`, rank last.
     fn distance(&self, point: Point, member: usize, fair_share: f64, desired_width: f64) -> f64 {
         match self.share_taken_by(point) {
             None => 0.0,

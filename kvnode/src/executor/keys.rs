@@ -72,8 +72,8 @@ impl Guards<'_> {
     }
 }
 
-/// Blocks a write if a handoff that captures it has a full queue. `part` returns the part of a
-/// capture's ranges that the write touches.
+/// Blocks a write if a handoff that captures it has a full queue. `touched_range` returns the part
+/// of a capture's ranges that the write touches.
 pub(super) fn check_captures(
     captures: &[Capture],
     touched_range: impl Fn(&RangeSet) -> Option<RingRange>,

@@ -14,7 +14,7 @@ use crate::executor::Admission;
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
-/// Runs until shutdown. Notifying `again` triggers an immediate read.
+/// Runs until shutdown. Notifying `reread` triggers an immediate read.
 pub(crate) async fn run(
     ownership: Ownership,
     source: Arc<RingReader>,
@@ -28,7 +28,7 @@ pub(crate) async fn run(
             read = source.read() => read,
             () = drain.signaled() => return,
         };
-        // An elected leader is admitted before its first read, but still needs the document.
+        // An elected leader is admitted before it has read the ring document, but still needs it.
         let is_read = read.is_ok();
         ownership.notify(Message::RingRead(read)).await;
         let is_done = *admission.borrow_and_update() == Admission::Admitted && is_read;

@@ -35,8 +35,8 @@ pub(crate) struct Chunk {
 }
 
 /// Starts a scan at `from`, which runs until it completes or the receiver is dropped. Versions up
-/// to `durable` are known to be on disk. A chunk with newer ones is synced first, so that the
-/// target never holds a write that the source could lose.
+/// to `durable_version` are known to be on disk. A chunk with newer ones is synced first, so that
+/// the target never holds a write that the source could lose.
 pub(crate) fn start(
     store: Store,
     ranges: RangeSet,

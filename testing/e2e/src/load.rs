@@ -1,6 +1,6 @@
 //! Shell. A load generator that runs inside a Kubernetes cluster and checks its own history.
 //!
-//! The clients are rate-limited, which bounds the history however fast the cluster is.
+//! The clients are rate-limited, so the size of the history does not depend on the cluster's speed.
 
 use std::time::Duration;
 

@@ -78,7 +78,7 @@ impl Process {
         Ok(process)
     }
 
-    /// Connects up to `most` clients. Also returns the error of the first rejected client, if any.
+    /// Connects up to `max` clients. Also returns the error of the first rejected client, if any.
     async fn connect(&self, max: usize) -> anyhow::Result<(Vec<Client>, String)> {
         let mut clients = Vec::with_capacity(max);
         while clients.len() < max {

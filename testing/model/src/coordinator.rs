@@ -1,6 +1,6 @@
 //! Pure. The model's coordinators. They poll the shards, plan with `rebalance`, send requests, and
-//! commit a ring document once every live member has recorded it. A replaced coordinator keeps
-//! running until it notices.
+//! commit a ring document once every live member has persisted it. A replaced coordinator keeps
+//! running until it sees a higher term or loses the compare-and-swap.
 
 use handoff::{HandoffId, Shard};
 use rebalance::{
@@ -65,7 +65,7 @@ impl World {
         let (observed, desired) = (self.observe(scenario), self.desired(scenario));
         let (planned, n_ids) = self.plan(scenario, &document);
         if planned.state == ClusterState::Superseded {
-            // The higher term belongs to another coordinator, or was never committed.
+            // If the higher term was never committed, outbid it. Otherwise stop.
             if self.document.term == document.term {
                 self.swap(coordinator, RingDocument { term: planned.highest_term + 1, ..document });
             } else {
