@@ -13,8 +13,8 @@ use super::{CommandError, SYNTAX_ERROR};
 pub struct Chunk {
     /// The range to work on.
     pub range: RingRange,
-    /// How many records to examine. A chunk may exceed this, because it never splits records whose
-    /// ring positions share their upper 64 bits.
+    /// How many records to examine. A chunk may examine more, because records whose points share
+    /// their upper 64 bits always go into the same chunk.
     pub limit: usize,
     /// The operation to perform.
     pub kind: ChunkKind,

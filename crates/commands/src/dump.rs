@@ -70,7 +70,8 @@ fn put_text(bytes: &mut BytesMut, text: &[u8]) {
 }
 
 /// Uses the shortest encoding, which keeps a payload within [`resp::MAX_PAYLOAD_OVERHEAD_BYTES`] of
-/// the stored value: only strings of 16 KiB or more take one byte more than in a stored hash.
+/// the stored value. A stored hash has 4-byte lengths, and only a string of at least 16 KiB needs a
+/// longer one (5 bytes) here.
 fn put_length(bytes: &mut BytesMut, length: usize) {
     match (u8::try_from(length), u16::try_from(length)) {
         (Ok(length @ ..0x40), _) => bytes.put_u8(length),
@@ -107,7 +108,8 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
     let ttl = u64::try_from(ctx.integer(2)?);
     let ttl = ttl.map_err(|_| "ERR Invalid TTL value, must be >= 0")?;
     let payload = ctx.command.arg_bytes(3).unwrap_or_default();
-    // Redis would probably accept a payload with a valid checksum, so this counts as our limit.
+    // `BAD_DATA` means that the checksum was valid. Redis would probably accept such a payload, so
+    // the failure counts as a ringkv limit.
     let value = decode(&payload, ctx.max_value_bytes)
         .map_err(|text| if text == BAD_DATA { CommandError::limit(text) } else { text.into() })?;
     let from_ms = if is_absolute || ttl == 0 { 0 } else { ctx.keyspace.ttl_base_ms() };

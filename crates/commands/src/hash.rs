@@ -147,7 +147,7 @@ impl Changes {
         Ok(changes)
     }
 
-    /// A change to the command's first field.
+    /// A change that sets the field named by argument 2, which follows the key.
     fn single_field(ctx: &Context<'_>, value: Bytes) -> Result<Self, CommandError> {
         Self::new(ctx, [Ok((ctx.value(2)?, Some(value)))])
     }

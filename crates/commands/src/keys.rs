@@ -54,8 +54,8 @@ impl CopyOptions {
     }
 }
 
-/// Returns the argument index and database of the destination key of a MOVE, or of a COPY with the
-/// DB option. Returns `None` for other commands, and fails on invalid options.
+/// For MOVE, and for COPY with the DB option, returns the argument index of the destination key and
+/// its database. Returns `None` for other commands, and fails on invalid options.
 #[inline]
 pub fn destination(id: Id, command: &Command) -> Result<Option<(usize, u8)>, CommandError> {
     Ok(match id {

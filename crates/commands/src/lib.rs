@@ -48,7 +48,7 @@ pub trait Keyspace {
     fn put(&mut self, key: &RecordKey, value: Value, expiry_ms: Option<u64>) -> Version;
     /// Changes the expiry of a live record, which also gives it a new version.
     fn set_expiry(&mut self, key: &RecordKey, entry: &Entry, expiry_ms: Option<u64>);
-    /// Removes the record of a key. This counts as a change even if there is none.
+    /// Removes the record of a key. WATCH sees this as a change even if the key was missing.
     fn remove(&mut self, key: &RecordKey);
     /// The current time for expiry, in Unix milliseconds. Constant during a command.
     fn now_ms(&self) -> u64;
@@ -181,7 +181,7 @@ impl<'a> Context<'a> {
         }
         let text =
             format!("ERR string exceeds maximum allowed size (proto-max-bulk-len): {limit} bytes");
-        // Above its own limit, Redis rejects the string too.
+        // Above `MAX_BULK_BYTES`, Redis rejects the string too, so this is not a ringkv limit.
         Err(if n_bytes > resp::MAX_BULK_BYTES { text.into() } else { CommandError::limit(text) })
     }
 
@@ -330,7 +330,7 @@ pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, CommandError> {
     }
 }
 
-/// Whether a command can increase the stored data, and must be rejected when the disk is full.
+/// Whether a command can increase the stored data. If so, it must be rejected on a full disk.
 #[inline]
 pub fn may_grow_data(id: Id) -> bool {
     !matches!(

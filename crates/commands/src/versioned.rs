@@ -44,7 +44,8 @@ fn conflict(entry: Option<&Entry>) -> CommandResult {
     Ok(Reply::Array(vec![Reply::Integer(0), version_or_null(entry)]))
 }
 
-/// Runs WATCH: replies with the number that EXEC later compares for each key.
+/// Runs WATCH: replies with each key's [`crate::Keyspace::watch`] number. EXEC later checks that
+/// these are unchanged.
 pub(super) fn versions(ctx: &mut Context<'_>) -> CommandResult {
     let versions = ctx.keys.iter().map(|key| ctx.keyspace.watch(key).map(Reply::Integer));
     Ok(Reply::Array(versions.collect::<Result<_, _>>()?))

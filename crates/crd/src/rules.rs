@@ -1,7 +1,7 @@
 //! Pure. The CEL validation rules that the API server enforces, with their error messages.
 //!
-//! A rule that depends on a well-formed value accepts a malformed one and leaves it to the rule
-//! that checks the format, so each mistake produces one message.
+//! A malformed value fails only the rule that checks its format. The other rules on that value
+//! accept it, so each mistake produces one message.
 
 /// A CEL expression and its error message. A rule that uses `oldSelf` runs only on updates.
 pub(crate) type Rule = (&'static str, &'static str);
@@ -128,8 +128,9 @@ pub(crate) const LABEL_VALUES: Rule = (
      start and end with a letter or digit",
 );
 
-/// Applies to both requests and limits. It lists the resource names because Kubernetes 1.33 ignores
-/// a quantity's length limit in its cost estimate, and so rejects a rule over the whole map.
+/// Applies to both requests and limits. The rule names each resource instead of iterating over the
+/// map. Kubernetes 1.33 would reject that as too costly, because its cost estimate ignores a
+/// quantity's length limit.
 pub(crate) const RESOURCES_ARE_QUANTITIES: Rule = (
     "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || \
      isQuantity(string(self[kind])) && \

@@ -121,7 +121,8 @@ impl CommandSpec {
         matches!(self.id, Id::Eval | Id::EvalRo | Id::EvalSha | Id::EvalShaRo)
     }
 
-    /// Whether the command's first argument is the only key that it accesses.
+    /// Whether the command accesses only the key at position 1. MOVE does not count, because it
+    /// also accesses that key in another database.
     pub fn has_one_key(&self) -> bool {
         self.keys.first == 1 && self.keys.last == 1 && self.id != Id::Move
     }
@@ -210,7 +211,8 @@ pub fn unknown_subcommand_error(container: &str, subcommand: &[u8]) -> String {
     format!("ERR unknown subcommand '{subcommand}'. Try {container} HELP.")
 }
 
-/// Redis prints client input as a C string, and replaces only line breaks in it.
+/// Formats up to `limit` bytes of client input for an error message. As in Redis, the text ends at
+/// the first NUL, and line breaks become spaces.
 fn printable(bytes: &[u8], limit: usize) -> String {
     let shown: Vec<u8> = bytes.iter().copied().take(limit).take_while(|byte| *byte != 0).collect();
     String::from_utf8_lossy(&shown).replace(['\r', '\n'], " ")

@@ -216,8 +216,9 @@ enum Progress {
 }
 
 impl Frame {
-    /// Whether an oversized argument is allowed because it may be a serialized value that is itself
-    /// within the limit. RINGKV.IN and RINGKV.EXEC wrap commands that a router has already checked.
+    /// Whether to accept an argument slightly over the limit. The DUMP payload of a value that is
+    /// within the limit can be that large, so commands that may carry one get extra room. RINGKV.IN
+    /// and RINGKV.EXEC wrap commands that a router has already checked.
     #[cold]
     fn allows_oversized_payload(&self, buffer: &[u8], bytes: usize, limits: &Limits) -> bool {
         let name = self.spans.first_in(buffer).unwrap_or_default();

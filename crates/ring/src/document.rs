@@ -141,7 +141,7 @@ impl RingDocument {
         Self::bootstrap_with_format(DEFAULT_FORMAT, cluster, placement, virtual_nodes, members)
     }
 
-    /// Like [`Self::bootstrap`], but in the given format, for shards that cannot read a newer one.
+    /// Like [`Self::bootstrap`], but in the given format, for shards that cannot read the default.
     pub fn bootstrap_with_format<'a>(
         format: u32,
         cluster: &str,

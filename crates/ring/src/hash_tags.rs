@@ -15,7 +15,8 @@ pub enum HashTags {
     /// Hash tags are ignored.
     #[default]
     Off,
-    /// Hash tags apply to keys whose untagged point is in a part that has been migrated.
+    /// Hash tags apply only in the migrated parts of the ring. A key's part is that of its untagged
+    /// point, the point it has if hash tags are ignored.
     Migrating(TagMigration),
     /// Hash tags apply to all keys.
     On,

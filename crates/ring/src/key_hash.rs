@@ -63,7 +63,8 @@ fn in_slot_of(tag: &[u8], untagged: Point) -> Point {
 pub fn database_of(key: &[u8], point: Point) -> Option<u8> {
     let difference = Point::of(key).0 ^ point.0;
     let is_in_slot = |tag| Point::of(tag).0 ^ point.0 <= SLOT_OFFSET_MASK;
-    // Only the database bits may differ from the key's MD5, and the slot if it is the tag's.
+    // The point may differ from the key's MD5 in the database bits. It may also differ in the slot
+    // bits, but only if it lies in the slot of the key's hash tag.
     let is_valid = difference <= DATABASE_MASK
         || difference & SLOT_OFFSET_MASK <= DATABASE_MASK && hash_tag(key).is_some_and(is_in_slot);
     u8::try_from(difference & DATABASE_MASK).ok().filter(|_| is_valid)

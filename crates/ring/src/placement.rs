@@ -2,8 +2,9 @@
 //!
 //! With classic placement, token i is MD5("{name}-{i}"). With balanced placement, it is one of
 //! [`CANDIDATES`] salted hashes, MD5("{name}-{i}~{salt}"), chosen in two passes on joining:
-//! - Greedy: each token aims for the new member's missing share divided by its remaining tokens,
-//!   and takes the closest candidate, preferably from a member that owns more than its share.
+//! - Greedy: the desired width of a token's range is the share that the new member still lacks,
+//!   divided by the tokens left to place. The candidate closest to that width wins. Candidates that
+//!   take from a member with more than its fair share are preferred.
 //! - Refinement: each token is chosen again, with all others fixed, to minimize the sum of the
 //!   squared shares. This repeats until nothing changes, up to a limit.
 //!
@@ -18,7 +19,8 @@ use crate::{Placement, Point};
 pub const CANDIDATES: u8 = 8;
 /// Maximum number of refinement passes over a new member's tokens.
 const MAX_REFINEMENT_PASSES: usize = 8;
-/// Highest ratio of largest to mean share at which a rejoining shard gets its old tokens back.
+/// A rejoining shard gets its old tokens back only if the largest share would then be at most this
+/// many times the mean.
 const MAX_REJOIN_IMBALANCE: f64 = 1.03;
 
 /// Computes token number `index` of the named member. Classic placement ignores `salt`.

@@ -99,7 +99,8 @@ impl Interpreter {
             Ok(compiled) => self.call(compiled, script, max_reply_bytes, host),
             Err(error) => Ok(Reply::Error(error.into())),
         });
-        // Lua can raise these errors anywhere, skipping Rust frames and leaking their references.
+        // Lua can raise these errors anywhere. They may skip Rust frames, which leaks the
+        // references to Lua values that those frames held.
         let may_have_leaked =
             matches!(outcome, Err(Abort::Memory | Abort::Stack | Abort::Interpreter(_)));
         if may_have_leaked || !self.release_memory() {
@@ -167,7 +168,8 @@ impl Interpreter {
 
     /// Builds the `KEYS` or `ARGV` table.
     fn load(&self, words: &[&[u8]]) -> Result<Table, Abort> {
-        // Match the capacity of Redis' table, because `#` depends on it once there are holes.
+        // Use the same capacity as Redis. If the script sets an element to nil, the result of Lua's
+        // length operator `#` depends on the capacity.
         let capacity = if words.is_empty() { 0 } else { words.len().next_power_of_two() };
         let table = self.lua.create_table_with_capacity(capacity, 0)?;
         for (index, word) in (1..).zip(words) {
@@ -180,8 +182,8 @@ impl Interpreter {
         Ok(table)
     }
 
-    /// Collects the garbage of a large script, which would count against the next script and slow
-    /// it down. Returns false if too much memory is still in use.
+    /// Collects garbage if a script left a lot, because it would count against the next script's
+    /// memory limit and slow that script down. Returns false if too much memory is still in use.
     fn release_memory(&mut self) -> bool {
         let mut n_bytes = self.lua.used_memory();
         if n_bytes <= 2 * self.n_idle_bytes + MIN_RELEASED_BYTES {

@@ -1,9 +1,9 @@
 //! Shell. The script environment: the safe parts of Lua's standard library, and Redis' libraries.
 //!
 //! Scripts never call Rust directly. `library/prelude.lua` wraps each function, because only Lua
-//! can count arguments before mlua takes references to them, and raise an error that is a plain
-//! value. A Rust function therefore returns `true` and its results, or `false` and an error
-//! message. Any error that it raises directly is an [`Abort`].
+//! code can do two things: count the arguments before mlua takes references to them, and raise a
+//! plain Lua value as an error. A Rust function therefore returns `true` and its results, or
+//! `false` and an error message. Any error that it raises directly is an [`Abort`].
 
 mod bits;
 mod call;

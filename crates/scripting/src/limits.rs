@@ -6,9 +6,11 @@ pub const MAX_MEMORY_BYTES: usize = 64 << 20;
 pub(crate) const MAX_BUFFER_BYTES: usize = MAX_MEMORY_BYTES / 2;
 /// Maximum source size. Compilation can take quadratic time and cannot be interrupted.
 pub(crate) const MAX_TEXT_BYTES: usize = 64 << 10;
-/// Maximum number of arguments and results in one library call. Each uses one reference.
+/// Maximum number of arguments and results in one library call. Each counts once toward
+/// [`MAX_REFERENCES`].
 pub(crate) const MAX_VALUES: usize = 4_000;
-/// Maximum nesting of a JSON or MessagePack value. Each level uses two references.
+/// Maximum nesting of a JSON or MessagePack value. Each level counts twice toward
+/// [`MAX_REFERENCES`].
 pub(crate) const MAX_NESTING: usize = 1_000;
 /// Maximum number of Lua values that Rust holds at once. mlua panics at 8,000.
 pub(crate) const MAX_REFERENCES: usize = 7_900;

@@ -21,9 +21,10 @@ const MAX_INSTRUCTIONS: usize = 20_000_000;
 const MAX_CPU_TIME: Duration = Duration::from_millis(500);
 /// Limit on elapsed time, which includes waiting for the disk.
 const MAX_ELAPSED_TIME: Duration = Duration::from_secs(2);
-/// A longer gap between two clock readings may be a process pause, so it counts only this much.
+/// A gap between two clock readings counts as at most this much elapsed time, because a longer one
+/// may mean that the process was paused.
 const MAX_COUNTED_GAP: Duration = Duration::from_millis(100);
-/// Minimum time between samples. Reading the CPU time is a system call, which short scripts avoid.
+/// Minimum time between samples. It spares short scripts the system call that reads the CPU time.
 const MIN_SAMPLE_GAP: Duration = Duration::from_millis(5);
 
 /// Maximum number of instructions between two clock readings.

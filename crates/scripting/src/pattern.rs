@@ -1,5 +1,5 @@
-//! Pure. Lua pattern matching with a time limit. The results match Lua's built-in matcher, which a
-//! short pattern can keep busy for years.
+//! Pure. Lua pattern matching with a time limit. It gives the same results as Lua's built-in
+//! matcher, which cannot be interrupted and can run for years on a short pattern.
 
 use crate::convert::c_string;
 use crate::failure::{Abort, LibraryError};

@@ -74,8 +74,7 @@ fn split_shebang(text: &[u8]) -> Result<(bool, &[u8]), String> {
     Ok((is_read_only, code))
 }
 
-/// Returns the number of the line that may contain a tail call, as in `return f(x)`, if there is
-/// exactly one such line.
+/// If exactly one line may contain a tail call, as in `return f(x)`, returns its line number.
 ///
 /// Lua discards the position of a tail call to a Lua function. Our libraries are Lua functions,
 /// unlike Redis', so an error in one of them takes its line number from here.

@@ -179,7 +179,7 @@ fn random_numbers_differ_unless_they_are_seeded() {
 }
 
 #[test]
-fn libraries_are_tables() {
+fn read_only_libraries_behave_like_ordinary_tables() {
     check(&[
         ("return {type(redis), type(_G), type(rawget(redis, 'call'))}", "[table table function]"),
         ("local n = 0 for _ in pairs(bit) do n = n + 1 end return n", ":12"),
@@ -189,7 +189,7 @@ fn libraries_are_tables() {
 }
 
 #[test]
-fn only_the_flag_makes_a_script_read_only() {
+fn only_the_no_writes_flag_makes_a_script_read_only() {
     assert!(crate::is_read_only(b"#!lua flags=allow-oom,no-writes\nreturn 1"));
     assert!(!crate::is_read_only(b"#!lua flags=\nreturn 'no-writes'"));
 }

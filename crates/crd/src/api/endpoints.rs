@@ -19,7 +19,8 @@ pub struct StoragePod {
     pub is_serving: bool,
 }
 
-/// Orders endpoints with the same hostname, as happens while a pod moves. The highest rank wins.
+/// Chooses among endpoints with the same hostname, which occur while a pod moves. The highest rank
+/// wins: not terminating, then serving, then ready, then IPv4, then the lowest address.
 type Rank = (bool, bool, bool, bool, Reverse<IpAddr>);
 
 /// Returns the storage pods by name, at most [`MAX_STORAGE_PODS`] of them.

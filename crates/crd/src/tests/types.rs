@@ -63,5 +63,5 @@ fn schema_limits_match_the_ring_limits() {
 fn new_resource_does_not_appear_reconciled() {
     let defaulted = apply_defaults(&schema(), &json!({ "spec": {} }));
     assert_eq!(defaulted["status"]["observedGeneration"], -1);
-    assert_eq!(defaulted["spec"].get("copies"), None, "a default would lower an omitted value");
+    assert_eq!(defaulted["spec"].get("copies"), None, "omitting copies must not reset it");
 }

@@ -26,7 +26,7 @@ fn arity_is_exact_or_a_minimum() {
 }
 
 #[test]
-fn keys_are_found() {
+fn key_positions_lists_the_keys_of_a_command() {
     let check = |line: &str, expected: &[usize]| {
         let command = Command::new(&line.split(' ').collect::<Vec<_>>());
         let spec = lookup(command.name());

@@ -126,7 +126,8 @@ impl Session {
         matches!(id, Id::Auth | Id::Hello | Id::Quit | Id::Reset)
     }
 
-    /// Whether the client is unauthenticated or inside MULTI, so that most commands must not run.
+    /// Whether the client is unauthenticated or inside MULTI. If so, its commands must go through
+    /// [`Self::intercept`] first.
     #[inline]
     pub const fn is_restricted(&self) -> bool {
         self.is_locked() || !matches!(self.transaction.state, State::None)
@@ -195,7 +196,7 @@ impl Session {
         self.database
     }
 
-    /// Switches to `database`, even if clients cannot SELECT it.
+    /// Switches to `database`, which may be an internal one that clients cannot SELECT.
     pub const fn set_database(&mut self, database: u8) {
         self.database = database;
     }

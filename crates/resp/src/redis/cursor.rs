@@ -6,8 +6,9 @@
 /// Number of high bits of a point stored in a cursor: few enough for every client, and enough that
 /// two keys rarely share them.
 const POINT_BITS: u32 = 40;
-/// The bit that marks the current cursor format. Any other number is a cursor from an older release
-/// and holds the high 64 bits of a point. One in 16 million of those is mistaken for this format.
+/// The bit that marks the current cursor format. If it is not the highest set bit, the cursor is
+/// from an older release and holds the high 64 bits of a point. One in 16 million old cursors is
+/// mistaken for the current format.
 const MARK: u64 = 1 << POINT_BITS;
 
 /// Returns the cursor that resumes a scan at `point`. Cursors never decrease as points increase,

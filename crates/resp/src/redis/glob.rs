@@ -4,7 +4,8 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 
-/// Maximum matching steps for one pattern across all inputs. They take a few tenths of a second.
+/// Maximum matching steps for one pattern, summed over all texts. This many steps take a few tenths
+/// of a second.
 const MAX_STEPS: usize = 64 << 20;
 const TOO_EXPENSIVE: &str = "ERR the pattern takes too long to match; use a simpler one";
 
@@ -18,7 +19,8 @@ pub struct Glob {
 impl Glob {
     /// Creates a pattern. Every byte string is a valid pattern.
     pub fn new(pattern: &[u8]) -> Self {
-        // In any position, a run of more than two stars matches the same as two, only slower.
+        // Shorten each run of stars to two, because longer runs match the same texts more slowly.
+        // One would not do, because the first star may be escaped.
         let mut kept = Vec::with_capacity(pattern.len());
         for byte in pattern {
             if *byte != b'*' || !kept.ends_with(b"**") {

@@ -13,7 +13,8 @@ use crate::{Command, is_keyword};
 const MAX_CACHED_BYTES: usize = 16 << 20;
 /// Maximum size of a script that is shared with other processes. Longer ones cannot run anyway.
 const MAX_SHARED_BYTES: usize = 64 << 10;
-/// Maximum size of a transaction's scripts after expansion. It may invoke a long script many times.
+/// Maximum size of a transaction's script commands after EVALSHA is rewritten as EVAL. A small
+/// transaction can grow large if it invokes a long script many times.
 const MAX_BYTES_IN_TRANSACTION: usize = 32 << 20;
 
 const HELP: &str = "\

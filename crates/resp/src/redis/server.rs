@@ -54,9 +54,10 @@ fn single_subcommand(command: &Command, subcommand: &str, reply: Reply) -> Comma
     }
 }
 
-/// WAIT replies immediately. A write is acknowledged only after a quorum has it, and replies stay
-/// in order, so the count holds for all earlier writes by the time the client sees it. Nothing
-/// beyond a quorum is ever guaranteed, so waiting would not raise the count.
+/// Replies to WAIT immediately, with the number of followers in a quorum. A write is acknowledged
+/// only after a quorum has it, and replies stay in order, so that many followers have every earlier
+/// write by the time the client sees this reply. Nothing beyond a quorum is ever guaranteed, so
+/// waiting would not raise the count.
 fn wait(command: &Command, server_info: &ServerInfo) -> CommandResult {
     let integer = |position| command.arg(position).and_then(parse_integer);
     integer(1).ok_or(NOT_AN_INTEGER)?;

@@ -50,7 +50,8 @@ pub struct ServerInfo {
     pub expired_keys: u64,
     /// The number of in-sync followers, as the minimum across shards.
     pub followers: u8,
-    /// The number of followers that have each acknowledged write, as the minimum across shards.
+    /// How many followers are guaranteed to have a write once it is acknowledged, as the minimum
+    /// across shards.
     pub quorum_followers: u8,
     /// Tracks the command rate and the peak data size.
     pub sampler: Sampler,

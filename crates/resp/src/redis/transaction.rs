@@ -21,7 +21,7 @@ const MAX_WATCHED_KEYS: usize = 4_096;
 pub struct WatchedKey {
     /// The key.
     pub key: Bytes,
-    /// The key's version. For a missing key, the shard returns a negative token instead.
+    /// The key's version. For a missing key, this is a negative stand-in chosen by the shard.
     pub version: i64,
 }
 

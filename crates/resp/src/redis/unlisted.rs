@@ -12,8 +12,8 @@ const HTTP: &str = "ERR this port speaks the Redis protocol, not HTTP; closing t
 pub enum Unlisted {
     /// Send this reply.
     Reply(Reply),
-    /// Send this reply and close the connection without reading further input, because a malicious
-    /// web page may have made a browser send it.
+    /// Send this reply and close the connection without reading further input. The input is an HTTP
+    /// request, which a malicious web page may have made a browser send.
     Close(Reply),
 }
 

@@ -16,7 +16,11 @@ fn decode_chunks<'a>(limits: Limits, pieces: impl IntoIterator<Item = &'a [u8]>)
 /// Decodes `stream` at once, and checks that decoding it byte by byte gives the same result.
 fn decode_all(limits: Limits, stream: &[u8]) -> DecodeResult {
     let whole = decode_chunks(limits, [stream]);
-    assert_eq!(decode_chunks(limits, stream.chunks(1)), whole, "byte by byte");
+    assert_eq!(
+        decode_chunks(limits, stream.chunks(1)),
+        whole,
+        "results must not depend on chunking"
+    );
     whole
 }
 
@@ -164,7 +168,7 @@ fn declared_sizes_do_not_allocate() {
 }
 
 #[test]
-fn missing_counts_the_rest_of_the_argument() {
+fn missing_bytes_counts_the_rest_of_the_argument() {
     let mut decoder = CommandDecoder::new(Limits::default());
     let mut buffer = BytesMut::from(&b"*1\r\n$1000"[..]);
     assert_eq!(decoder.missing_bytes(&buffer), 0);

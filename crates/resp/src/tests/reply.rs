@@ -14,7 +14,11 @@ fn decode_chunks<'a>(limits: Limits, pieces: impl IntoIterator<Item = &'a [u8]>)
 
 fn decode_all(limits: Limits, stream: &[u8]) -> DecodeResult {
     let whole = decode_chunks(limits, [stream]);
-    assert_eq!(decode_chunks(limits, stream.chunks(1)), whole, "byte by byte");
+    assert_eq!(
+        decode_chunks(limits, stream.chunks(1)),
+        whole,
+        "results must not depend on chunking"
+    );
     whole
 }
 

@@ -46,7 +46,8 @@ pub struct DeadShard {
     pub name: String,
     /// The incarnation of the lost volume, as 32 hexadecimal digits.
     pub incarnation: String,
-    /// Whether all of its ranges have new owners. A settled entry authorizes no further data loss.
+    /// Whether all of its ranges have new owners. Once they do, this entry no longer allows the
+    /// coordinator to give up any range as lost.
     #[serde(default)]
     pub settled: bool,
 }

@@ -183,7 +183,7 @@ fn a_shard_that_is_still_leaving_rejoins_with_its_old_tokens() {
 }
 
 #[test]
-fn a_settled_shard_stays_dead() {
+fn a_dead_shard_stays_dead_after_its_ranges_are_reassigned() {
     let dead = sample(3).bootstrapped().with_dead("kv-1", &incarnation(1), None).unwrap();
     assert!(!dead.dead[0].settled);
     let settled = dead.with_dead_settled().unwrap();

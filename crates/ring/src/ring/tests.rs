@@ -38,7 +38,7 @@ fn interesting_points(tokens: &[(u128, u32)]) -> Vec<u128> {
 
 proptest! {
     #[test]
-    fn lookup_is_bisect_right(
+    fn the_next_greater_token_owns_each_point(
         tokens in proptest::collection::vec(
             (prop_oneof![any::<u128>(), 0..4_u128, u128::MAX - 3..=u128::MAX], 0..4_u32), 1..40),
         points in proptest::collection::vec(any::<u128>(), 0..40),

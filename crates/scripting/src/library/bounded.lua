@@ -27,8 +27,9 @@ function _G.unpack(...)
   return unpack(...)
 end
 
--- Moving an element next to a hole can rehash the whole table, and holes let a table's length far
--- exceed its memory. C code therefore shifts only while elements * KiB in use is within this limit.
+-- table.insert and table.remove shift elements. If the table has holes (nil elements), each move
+-- can rehash it, and its length can be far greater than its memory suggests. The built-in C
+-- functions are therefore used only if (elements to shift) * (KiB in use) is within this limit.
 local MAX_C_SHIFT = 2 ^ 16
 
 local function is_long_shift(list, position)

@@ -52,7 +52,7 @@ fn strip_prelude_position(text: &[u8]) -> Option<&[u8]> {
     rest.get(rest.iter().position(|byte| !byte.is_ascii_digit())?..)?.strip_prefix(b": ")
 }
 
-/// Extracts the position and the `(reason)` from `bad argument #1 to 'name' (reason)`.
+/// Extracts the argument number and the `(reason)` from `bad argument #1 to 'name' (reason)`.
 fn parse_bad_argument(message: &[u8]) -> Option<(usize, &[u8])> {
     let rest = message.strip_prefix(b"bad argument #")?;
     let (digits, rest) = rest.split_at(memchr::memchr(b' ', rest)?);

@@ -10,7 +10,8 @@ use crate::convert::c_string;
 use crate::failure::LibraryError;
 use crate::number::LUA_DIGITS;
 
-/// The values of a switch setting, by index. Only `encode_invalid_numbers` accepts the third.
+/// The values of an on/off setting, which is stored as an index into this list. Only
+/// `encode_invalid_numbers` accepts `null`.
 const SWITCH: [&str; 3] = ["off", "on", "null"];
 const OFF: i32 = 0;
 const ON: i32 = 1;
@@ -108,7 +109,8 @@ fn only_argument<'a, 'b>(call: &'a Call<'b>) -> Result<&'a Call<'b>, LibraryErro
     }
 }
 
-/// Changes the settings whose arguments are not nil, and returns all of them.
+/// Changes the settings whose arguments are not nil, and returns the current value of every setting
+/// in `parameters`.
 fn configure(call: &Call<'_>, parameters: &[Parameter]) -> Result<mlua::MultiValue, LibraryError> {
     if call.arguments.len() > parameters.len() {
         return Err(LibraryError::bad_argument(parameters.len() + 1, "found too many arguments"));

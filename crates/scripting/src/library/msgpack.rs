@@ -202,7 +202,7 @@ impl<'a> Reader<'a> {
             0xd0 => (self.number(1)? as i8).into(),
             0xd1 => (self.number(2)? as i16).into(),
             0xd2 => (self.number(4)? as i32).into(),
-            // Redis reads both as signed.
+            // Redis reads uint 64 (0xcf) as signed, like int 64 (0xd3).
             0xcf | 0xd3 => self.number(8)?.cast_signed() as f64,
             _ => return Err(LibraryError::error(BAD)),
         })

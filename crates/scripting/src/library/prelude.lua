@@ -73,7 +73,7 @@ end
 local prototype = newproxy(true)
 local sentinel = setmetatable({}, { __mode = 'v' })
 
--- Also needed after an error, which may have interrupted the finalizer.
+-- Creates the sentinel if it is missing. An error can interrupt the finalizer before it does so.
 local function ensure_sentinel()
   sentinel[1] = sentinel[1] or newproxy(prototype)
 end
@@ -157,7 +157,8 @@ function offered.pcall(...)
   elseif type(result.value) ~= 'table' then
     return false, result.value
   end
-  -- Redis unwraps an error table, and also returns its `err` field if that is not a message.
+  -- For an error table, Redis returns its `err` field if that is a string or a number. Otherwise it
+  -- returns both the table and the field.
   local message = result.value.err
   if is_string_or_number(message) then
     return false, message
@@ -165,8 +166,8 @@ function offered.pcall(...)
   return false, result.value, message
 end
 
--- The handler runs after the stack has unwound. At the point of the error it could be running
--- inside the hook, which is not subject to the time limit.
+-- Unlike in Lua, the script's handler runs only after the stack has unwound. If it ran at the point
+-- of the error, it could be inside the instruction hook, where the time limit is not enforced.
 function offered.xpcall(...)
   local callee, handler = ...
   if select('#', ...) < 2 then

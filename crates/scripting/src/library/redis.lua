@@ -96,8 +96,8 @@ function redis.set_repl(...)
   end
 end
 
--- The only user may run everything. Commands other than known data commands abort the script,
--- because Redis' result for them cannot be determined here.
+-- There is only one user, who may run everything, so this returns true for known data commands. Any
+-- other command aborts the script, because Redis' result for it cannot be determined here.
 function redis.acl_check_cmd(...)
   local words = pack(...)
   if words.n == 0 then

@@ -152,7 +152,7 @@ fn long_library_calls_are_aborted() {
 }
 
 #[test]
-fn long_lists_shift_like_short_ones() {
+fn table_insert_and_remove_work_on_long_lists() {
     for list in ["{}", "setmetatable({}, {__newindex = error, __index = error})"] {
         let text = format!(
             "local t = {list} for n = 1, 2000 do table.insert(t, n) end table.insert(t, 2.5, 'x') \
@@ -258,7 +258,8 @@ fn ringkv_specific_limits_abort_the_script() {
     }
 }
 
-/// Test threads have the default stack size and larger frames than a release build.
+/// This test is conservative: its thread has the default stack size, and stack frames are larger
+/// than in a release build.
 #[test]
 fn the_deepest_values_fit_on_the_stack() {
     let text = format!(
