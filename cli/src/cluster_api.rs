@@ -89,7 +89,8 @@ fn has_desired_shards(status: &Status) -> bool {
     status.rebalance.is_none() && status.shards.iter().all(|shard| shard.role == ShardRole::Member)
 }
 
-/// Describes a change in shard count, followed by each verb and the shards it applies to.
+/// Describes a change in shard count, as in `from 2 to 3 shards, add kv-2`. `names` pairs each verb
+/// with the shards that it applies to.
 pub(crate) fn change_text(from: usize, to: usize, names: [(&str, &Vec<String>); 2]) -> String {
     let mut text = format!("from {from} to {}", humanize::plural(to as u64, "shard"));
     for (verb, names) in names.into_iter().filter(|(_, names)| !names.is_empty()) {

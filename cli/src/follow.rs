@@ -16,7 +16,7 @@ use crate::replica_report::ReplicaReporter;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the cluster may be unreachable before the command fails.
 const MAX_UNREACHABLE: Duration = Duration::from_secs(20);
-/// An accepted change is expected to start within this time.
+/// How long the cluster may stay settled without the change before `diagnose` is asked why.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Displays progress until the cluster has settled and `is_done` returns true.
@@ -32,7 +32,8 @@ pub(crate) async fn follow(
     let mut view = ProgressView::new(Console::new());
     let (mut reasons, mut replication) = (Reasons::default(), ReplicaReporter::default());
     let clock = SystemClock::new();
-    // A cluster is settled if it has its desired shards and no replica change is in progress.
+    // `settled_since` is set while the cluster has its desired shards and no replica change is in
+    // progress, but `is_done` still returns false.
     let (mut settled_since, mut last_response) = (None, clock.monotonic());
     loop {
         let response = client.status("/status?count=false").await;

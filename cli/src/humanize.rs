@@ -25,7 +25,7 @@ pub(crate) fn bytes(number: u64) -> String {
     let mut value = number as f64 / 1024.0;
     let mut unit = UNITS[0];
     for next in &UNITS[1..] {
-        // Anything larger would be rounded to 1024.0.
+        // From 1023.95 on, the value would print as 1024.0, so it takes the next unit.
         if value < 1023.95 {
             break;
         }

@@ -23,8 +23,8 @@ pub(crate) fn start(filter: &str, console: &Console) -> Result<(), Failure> {
         .with_writer(move || writer.clone())
         .with_ansi(console.is_terminal())
         .with_target(false)
-        // Drop lines that cannot be written, for example to a full disk. Otherwise the error is
-        // reported on standard error, which panics if that write fails too.
+        // Drop lines that cannot be written, for example to a full disk. Otherwise the logger
+        // reports the failure on standard error, and panics if that write fails too.
         .log_internal_errors(false)
         .init();
     Ok(())

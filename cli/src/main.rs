@@ -39,7 +39,8 @@ use clap::{Parser, Subcommand};
 use failure::Failure;
 use mimalloc::MiMalloc;
 
-/// The glibc allocator grows per-thread heaps one page at a time, with a system call for each.
+/// Replaces the glibc allocator, which grows per-thread heaps one page at a time, with a system
+/// call for each.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

@@ -108,7 +108,8 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
     kvnode::run(&Config { arguments, ..configure(args)? }).map_err(failure)
 }
 
-/// Runs a host inside this process until `stop` is cancelled. `args` is `arguments`, parsed.
+/// Runs a host inside this process until `stop` is cancelled. `arguments` is the raw command line
+/// from which `args` was parsed. The host passes it on to the replicas that it starts.
 pub(crate) fn run_in_process(
     args: NodeArgs,
     arguments: Vec<OsString>,

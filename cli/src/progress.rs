@@ -130,7 +130,8 @@ impl Tracker {
         tracker
     }
 
-    /// Records the current progress. A retargeted rebalance counts as the same rebalance.
+    /// Records the current progress. If the desired shards change midway, it still counts as the
+    /// same rebalance.
     pub(crate) fn observe(&mut self, now: Duration, rebalance: &Rebalance) {
         self.latest = rebalance.clone();
         self.rate.observe(now, rebalance.keys_moved, rebalance.bytes_moved);

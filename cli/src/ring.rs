@@ -57,7 +57,8 @@ pub(crate) fn run(args: &RingArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Builds the ring of a cluster that is created with this many shards, rather than scaled to it.
+/// Builds the ring of a new cluster with `n_shards` shards, not of one that was scaled to that
+/// size.
 fn simulated_ring(
     n_shards: u16,
     placement: Placement,

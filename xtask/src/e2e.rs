@@ -97,7 +97,8 @@ fn scenarios(mut report: Report, options: Options, args: &[String]) -> anyhow::R
     Ok(())
 }
 
-/// Whether a cluster exists or can be started. If not, prints why, or fails if one is required.
+/// Whether a Kubernetes cluster exists or can be started. If not, prints why, or fails if
+/// [`REQUIRED_VARIABLE`] is set.
 pub(crate) fn can_run() -> anyhow::Result<bool> {
     if !has_external_cluster()
         && let Err(reason) = cluster::can_run()
@@ -217,7 +218,7 @@ impl Release {
         build.args(["--locked", "-p", "ringkv", "--target-dir=target"]).current_dir(&sources);
         // Without any optimization, replicas miss their deadlines under load.
         build.env("CARGO_PROFILE_DEV_OPT_LEVEL", "1").env("CARGO_PROFILE_DEV_DEBUG", "0");
-        // Fault tests may be running, and must not wait for the compiler.
+        // Compile at low priority, so as not to starve fault tests that may be running.
         output_of(build.env("CARGO_INCREMENTAL", "0").env("RUSTC_WRAPPER", "nice"))?;
         std::fs::rename(sources.join("target/debug/ringkv"), &program)?;
         std::fs::remove_dir_all(sources.join("target"))?;

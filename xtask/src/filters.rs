@@ -8,7 +8,8 @@ use stages::processes::output_of;
 use stages::root;
 
 /// Builds the tests that a `cargo test` command selects, and fails if a filter matches none of
-/// them. Ignores everything from the first flag on, which is meant for the test harness.
+/// them. The first flag in `filters` and everything after it are for the test harness, and are
+/// ignored.
 pub(crate) fn require_matches(
     mut cargo_test: Command,
     filters: &[impl AsRef<str>],

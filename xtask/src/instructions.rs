@@ -23,7 +23,8 @@ const BUDGETS: &str = "testing/hot-paths/budgets.json";
 const BASELINE_CPU: (&str, &str) =
     ("GLIBC_TUNABLES", "glibc.cpu.hwcaps=-AVX,-AVX2,-AVX_Fast_Unaligned_Load,-ERMS");
 /// strace arguments that make `prctl` fail. Otherwise rustix finds the kernel's vDSO, which
-/// valgrind has unmapped, and crashes on its first clock read. Its fallback reads valgrind's /proc.
+/// valgrind has unmapped, and crashes on its first clock read. Without `prctl`, rustix falls back
+/// to /proc, which valgrind emulates.
 const WITHOUT_PRCTL: [&str; 3] =
     ["--output=/dev/null", "--trace=prctl", "--inject=prctl:error=EINVAL"];
 const REMEDY: &str = "fix the regression or, if the cost is justified, store the new \

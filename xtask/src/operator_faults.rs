@@ -56,9 +56,9 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
     }
 }
 
-/// Returns the name and arguments of each stage. A full run has a sample of the faults, the
-/// restarts and the sweep, which changes and reverts every field. A short run has a few cases and
-/// restarts.
+/// Returns the name and arguments of each stage. A full run has three parts: a sample of the
+/// faults, operator restarts, and the sweep, which changes and reverts every field. A short run has
+/// a few cases and restarts.
 fn selection(options: Options) -> Vec<(&'static str, Vec<String>)> {
     if !options.full {
         return vec![(FAULTS_STAGE, SHORT_RUN.map(str::to_owned).into())];

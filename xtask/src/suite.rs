@@ -34,7 +34,8 @@ pub(crate) fn run(options: Options) -> anyhow::Result<()> {
         report.run("lints", cargo(options, "clippy").args(everything))?;
     }
     if runs_all_stages {
-        // The README's first command builds this way. Every other stage enables `kubernetes`.
+        // The README's first command builds without default features. This is the only stage that
+        // compiles without `kubernetes`.
         let minimal = ["-p", "ringkv", "--no-default-features"];
         report.run("check without default features", cargo(options, "check").args(minimal))?;
     }
@@ -88,12 +89,14 @@ fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> 
     report.call("no planted bugs in the build", || planted::require_absence(options.build()))?;
     let mut under_load = end_to_end_tests(options.build(), options);
     report.run("end-to-end tests under load", under_load.args(UNDER_LOAD))?;
-    // Built now, because cargo lets only one command use a target directory at a time.
+    // Build these before the background stages start, because cargo lets only one command use a
+    // target directory at a time.
     let suites = ["--no-run", "--test", "kubernetes", "--test", "foreign", "--test", "operator"];
     report.run("build of the other suites", &mut options.build().tests(options, &suites))?;
     let mut background_stages: Vec<BackgroundStage> = Vec::new();
     if e2e::can_run()? {
-        // The cluster has deadlines to meet. Without root, `nice` leaves the priority unchanged.
+        // Raise the priority, because Kubernetes has deadlines to meet. Without root, `nice` leaves
+        // the priority unchanged.
         let mut nice = Command::new("nice");
         nice.args(["-n", "-10"]).arg(env::current_exe()?);
         background_stages.push(report.start_in_background(
@@ -113,7 +116,7 @@ fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> 
     }
     background_stages.into_iter().try_for_each(|stage| report.wait_for(stage))?;
     // Run last: alongside the test cluster, hundreds of cases starve the API server of CPU, and
-    // operators lose their leases.
+    // operators lose their leader election Leases.
     if options.full { operator_faults::stages(report, options) } else { Ok(()) }
 }
 

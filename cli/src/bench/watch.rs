@@ -42,7 +42,8 @@ pub(super) async fn poll_handoffs(
             let n_active = handoffs.filter(|handoff| !handoff.state.is_finished()).count() as u64;
             let mut samples = samples.borrow_mut();
             if n_active != n_active_before && samples.len() < MAX_CHANGES {
-                // The change happened during the request. Pick the time that widens the span.
+                // Date an increase at the request and a decrease at the response, so that the
+                // timeline errs towards showing a handoff as active.
                 samples.push((
                     if n_active > n_active_before { requested_at } else { clock.monotonic() },
                     n_active,

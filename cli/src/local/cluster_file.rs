@@ -75,7 +75,7 @@ pub(super) struct HostRecord {
     /// Present only until the directory has been converted from format 1 or 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) group: Option<LegacyGroup>,
-    /// Whether the host has been retired and its directory is being deleted.
+    /// Whether the host's removal has begun. If it is interrupted, the next start finishes it.
     #[serde(default)]
     pub(super) removing: bool,
 }
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_raises_the_format() {
+    fn a_password_raises_the_format_version() {
         let fixture = include_str!("../../fixtures/cluster-2.json");
         let guarded = ClusterFile::example().with_password_file(Some("/etc/password".into()));
         assert_eq!(ClusterFile::from_json(fixture.as_bytes()).as_ref(), Ok(&guarded));
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_raise_the_format_until_they_are_gone() {
+    fn replicas_raise_the_format_version_until_they_are_gone() {
         let fixture = include_str!("../../fixtures/cluster-3.json");
         let mut cluster = ClusterFile {
             replication_factor: 3,

@@ -65,7 +65,8 @@ impl Controller {
         Self { fleet, coordinator, addresses, replace_after, client, state: Mutex::default() }
     }
 
-    /// Runs until it is dropped. The loops are separate, so a slow host cannot delay a failover.
+    /// Runs until it is dropped. Observing and reconciling are separate loops, so a host that is
+    /// slow to execute a command cannot delay a failover.
     pub(super) async fn run(self: Arc<Self>) {
         let mut hosts = HostWatch::new(
             self.fleet.cluster().cluster_id,
@@ -110,7 +111,7 @@ impl Controller {
     }
 
     /// Adds the state of the replicas to the coordinator's status. The result is `converged` only
-    /// when removed hosts are gone and all replicas are in place, which the coordinator cannot see.
+    /// when removed hosts are gone and all replicas are in place. The coordinator sees neither.
     pub(super) fn with_replicas(&self, status: &Status) -> Status {
         let (cluster, mut status) = (self.fleet.cluster(), status.clone());
         let (State { groups, errors, .. }, desired) = (&*self.state(), self.desired(&cluster));
@@ -167,7 +168,8 @@ impl Controller {
         let is_unreplicated =
             |host: &HostRecord| self.state().groups.unreplicated_shard(&host.name).is_some();
         if cluster.replication_factor == 1 && cluster.hosts.iter().all(is_unreplicated) {
-            // This lowers the format, so that earlier releases can open the directory again.
+            // No replica groups remain. Forgetting them lowers the format version of cluster.json,
+            // so that earlier releases can open the directory again.
             self.fleet.edit(|cluster| {
                 cluster.highest_group_id = None;
                 cluster.hosts.iter_mut().for_each(|host| host.replicas.clear());
@@ -204,7 +206,8 @@ impl Controller {
             is_ring_current: BTreeSet::from_iter(&ring.desired_members)
                 == BTreeSet::from_iter(&cluster.desired),
         };
-        // Groups that were converted from format 1 or 2 have random IDs, which may be higher.
+        // A new ID must exceed all earlier ones. The clock does not ensure that, because groups
+        // that were converted from format 1 or 2 have random IDs.
         let base =
             cluster.highest_group_id.unwrap_or(0).max(SystemClock::new().unix_ms() << RANDOM_BITS);
         let new_id = || base.saturating_add(1 + (OsRng.next_u64() >> (u64::BITS - RANDOM_BITS)));
@@ -258,7 +261,8 @@ impl Controller {
             let is_vacated = match groups.hosts().reachable(name) {
                 Some(host) if host.replicas.is_empty() => true,
                 Some(_) => retired.contains(name) && groups.unreplicated_shard(name).is_some(),
-                // An unreachable host may hold any replica, so every shard must be settled.
+                // An unreachable host may hold any replica, so wait until every shard has all of
+                // its replicas in sync on other hosts.
                 None => {
                     retired.contains(name)
                         && (!cluster.is_replicated() || cluster.desired.iter().all(is_settled))

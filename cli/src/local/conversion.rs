@@ -19,14 +19,14 @@ const NO_GROUP: u64 = 0;
 struct Plan {
     /// The content of each host file (host.json): the replicas by host, then by shard.
     hosts: BTreeMap<String, BTreeMap<String, HostEntry>>,
-    /// The stores of shards that are not in the ring, as host, shard and group.
+    /// The stores to discard because their shards are not in the ring, as (host, shard, group ID).
     discarded: Vec<(String, String, u64)>,
 }
 
 /// Converts the directory if `cluster` has groups of format 1 or 2. No host may be running.
 ///
-/// The new format is stored first, with the groups still in it, which locks earlier releases out.
-/// The groups are removed last, so the next start repeats an interrupted conversion.
+/// First, cluster.json is stored with the new format version, which locks earlier releases out. The
+/// old groups are removed from it last, so the next start repeats an interrupted conversion.
 pub(super) fn convert(
     data: &DataDir,
     cluster: &mut ClusterFile,
@@ -44,7 +44,8 @@ pub(super) fn convert(
     let new_group = highest_group_id.saturating_add(1);
     let plan = plan(cluster, &listed.map(|it| (it.name, it.incarnation)).collect(), new_group);
     for (host, _) in plan.hosts.iter().filter(|(_, it)| it.values().any(|it| it.is_bootstrapped)) {
-        // A disk that is mounted later would have replicas, but no host file.
+        // An empty directory may be a disk that is not mounted. If the conversion went ahead, that
+        // disk would later turn up with replicas but no host file.
         let (volume, guests) = (data.host(host), data.host(host).join(GUEST_REPLICAS_DIR));
         ensure!(
             volume.join("store").exists() || guests.exists(),
@@ -176,7 +177,7 @@ mod tests {
         };
         assert!(error(None).contains("ring.json is missing"));
         assert!(error(Some(&document)).contains("mount its disk"));
-        assert_eq!(data.load().expect("readable"), None, "nothing was changed");
+        assert_eq!(data.load().expect("readable"), None, "a refusal must store nothing");
 
         for host in ["a", "b", "r", "z"] {
             std::fs::create_dir_all(data.host(host).join(GUEST_REPLICAS_DIR).join("a"))

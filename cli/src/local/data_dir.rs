@@ -133,7 +133,7 @@ impl DataDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             deleted => deleted.with_context(|| format!("cannot delete {}", path.display()))?,
         }
-        // These stay if they are not empty, or are mount points.
+        // Ignore errors: a directory stays if it is a mount point or is not empty.
         let _ = fs::remove_dir(path.join(GUEST_REPLICAS_DIR));
         let _ = fs::remove_dir(path);
         Ok(())

@@ -1,5 +1,5 @@
-//! Shell. The HTTP API of a local cluster's coordinator. It serves the hosts, and the router, which
-//! forwards administrative requests from the public port.
+//! Shell. The HTTP API of a local cluster's coordinator. Its clients are the hosts and the router.
+//! The router forwards administrative requests from the public port.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +28,8 @@ use crate::cluster_api::{
 
 /// How long a long poll is held if nothing changes.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum age of the key counts in a response. It is longer during a rebalance, which counting
-/// would slow down.
+/// Maximum age of the key counts in a response. Older counts are accepted during a rebalance,
+/// because counting would slow it down.
 const COUNT_AGE_IDLE: Duration = Duration::from_secs(1);
 const COUNT_AGE_MOVING: Duration = Duration::from_secs(5);
 const TOO_FEW: &str = "too few servers";
@@ -218,7 +218,8 @@ async fn membership(
     }
 }
 
-/// A long poll by which hosts find each other. The body holds the addresses that the host knows.
+/// A long poll by which hosts find each other. The body holds the addresses that the caller knows,
+/// and the response waits until the current ones differ.
 async fn hosts(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
@@ -273,8 +274,8 @@ impl Controller {
         })
     }
 
-    /// Applies a change, which is given the current desired shard count. Persists the new desired
-    /// shards before responding.
+    /// Calls `apply` with the coordinator and the current number of desired shards. Persists the
+    /// new desired shards before responding.
     fn change(
         &self,
         apply: impl FnOnce(&Coordinator, usize) -> Result<MemberChange, ApiError>,

@@ -3,7 +3,7 @@
 use clap::{Args, value_parser};
 use serde::{Deserialize, Serialize};
 
-/// The largest value that still fits into the 256 MiB of a reply.
+/// The upper bound of `--max-value-bytes`. A value must fit into a reply, which is at most 256 MiB.
 const MAX_VALUE_BYTES: u64 = 255 << 20;
 
 /// Limits that are saved in cluster.json. `None` selects the default of the shard or router.

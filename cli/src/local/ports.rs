@@ -10,8 +10,8 @@ use shell::rng::{OsRng, Rng};
 use crate::console::Console;
 use crate::failure::Failure;
 
-/// The range of internal ports. It lies above the well-known ports, and below the ephemeral range,
-/// in which an outgoing connection could take a port while its host restarts.
+/// The range of internal ports. It lies above the well-known ports and below the ephemeral ones. In
+/// the ephemeral range, an outgoing connection could take a host's port while the host restarts.
 const RANGE: std::ops::Range<u16> = 10_000..32_000;
 const MAX_ATTEMPTS: usize = 1_000;
 /// Interval between checks of a port that is in use.

@@ -7,8 +7,8 @@ use thread_priority::{
 };
 
 /// Switches this thread, and everything it starts later, to batch scheduling. Otherwise the first
-/// shard that the router writes to preempts the router, which shrinks its write batches. Does
-/// nothing if the user has set a nice value.
+/// shard that the router writes to preempts the router, which then sends fewer commands per socket
+/// write. Does nothing if the user has set a nice value.
 ///
 /// See sched(7), `SCHED_BATCH`.
 #[cfg(target_os = "linux")]
@@ -27,8 +27,8 @@ pub(super) fn use_batch_scheduling() {
 #[cfg(not(target_os = "linux"))]
 pub(super) const fn use_batch_scheduling() {}
 
-/// The number of router workers: half of the CPUs, leaving the rest for the shards. More workers
-/// would each batch fewer commands per write.
+/// The number of router workers: half of the CPUs, leaving the rest for the shards. With more
+/// workers, each would send fewer commands per socket write.
 pub(super) fn router_threads() -> usize {
     std::thread::available_parallelism().map_or(1, |cpus| cpus.get() / 2).max(1)
 }

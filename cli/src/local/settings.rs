@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_and_durability_change_and_the_ring_does_not() {
+    fn a_restart_applies_ports_and_durability_but_ignores_ring_options() {
         let stored = check("--shards 5", None).cluster;
         let other = "--nodes 2 --http-port 5001 --durability everysec --placement classic";
         let settings = check(other, Some(stored));

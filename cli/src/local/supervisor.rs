@@ -96,7 +96,7 @@ pub(super) async fn run(
         .await
         .map_err(|error| Failure::storage(error.into()))?;
     resume_change(&coordinator, &desired)?;
-    // Use one listener throughout, because a signal could be lost while it is being replaced.
+    // Use one signal listener until the end. A signal could be lost between two listeners.
     let mut signals = Shutdown::listen(false).context("cannot listen for signals")?;
 
     let controller =

@@ -65,7 +65,7 @@ fn rate_and_time_left_follow_the_observations() {
 }
 
 #[test]
-fn no_rate_is_shown_after_one_sample_or_one_chunk() {
+fn no_rate_is_shown_until_enough_time_has_passed() {
     assert_eq!(observed(&[]).overall().text(), "0/1,000 keys  0 B  handoffs 0/1");
     for too_close in [1, 100] {
         let text = observed(&[(too_close, 100)]).overall().text();

@@ -1,4 +1,4 @@
-//! Checks that the committed files that are derived from the program are up to date.
+//! Checks that the files in git that are derived from the program are up to date.
 
 use std::{env, fs};
 
@@ -11,7 +11,7 @@ fn generated_files_are_up_to_date() {
     let mut stale = Vec::new();
     for (path, text) in [
         ("crds/kvclusters.ringkv.dev.yaml", stdout_of("crd")),
-        // A chart can only hold files of its own, so it has a copy.
+        // A Helm chart cannot read files outside its directory, so it has its own copy of the CRD.
         ("charts/ringkv/files/kvclusters.ringkv.dev.yaml", stdout_of("crd")),
         ("docs/reference/cli.md", stdout_of("help-markdown")),
         ("docs/reference/commands.md", reference::commands()),
@@ -43,7 +43,8 @@ fn charts_have_the_version_of_the_binary() {
     }
 }
 
-/// An object that the chart passes through without a schema covers all of its fields.
+/// If the chart's schema lists an object but none of its fields, the chart passes the whole object
+/// through, so all of its fields count as settable.
 #[test]
 fn every_field_of_a_cluster_can_be_set_by_its_chart() {
     let schema = &crd_version("v1alpha1")["schema"]["openAPIV3Schema"];

@@ -30,7 +30,8 @@ impl Components {
         let directory = tempfile::tempdir().expect("a directory");
         let [resp, router, coordinator, replica, host, operator] = [(); 6].map(|()| free_port());
 
-        // It accepts connections and never responds, so its clients keep waiting.
+        // Stands in for the API server and for a coordinator. It never responds, so its clients
+        // keep waiting.
         let api_server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let silent = api_server.local_addr().expect("bound").to_string();
         let kubeconfig = directory.path().join("kubeconfig");
@@ -95,7 +96,7 @@ impl Components {
 
 /// A family of Prometheus metrics.
 pub(crate) struct Metric {
-    /// As in a query: the name of a counter ends in `_total`.
+    /// The name as it is written in a Prometheus query, so a counter's ends in `_total`.
     pub(crate) name: String,
     pub(crate) kind: String,
     pub(crate) labels: BTreeSet<String>,

@@ -115,7 +115,7 @@ impl Cluster {
 }
 
 #[test]
-fn one_process_has_its_password_and_limits_and_converges_at_the_new_size() {
+fn a_single_process_cluster_enforces_its_password_and_limits_and_scales() {
     let cluster = Cluster::start("--nodes 1");
     cluster.check_locked();
     assert_eq!(cluster.send_commands("SET a 1\r\nWAIT 1 0\r\nREADONLY"), "+OK\r\n:0\r\n+OK\r\n");

@@ -67,7 +67,7 @@ fn current_names(components: &Components, help: &str, heading: &str) -> BTreeSet
             let columns = version["additionalPrinterColumns"].as_array().expect("a list");
             columns.iter().filter_map(|it| it["name"].as_str()).map(str::to_owned).collect()
         }
-        // Only Kubernetes could provoke these, so the source code stands in for the program.
+        // The program only emits these on Kubernetes, so look for them in the source code.
         "condition types and reasons" => string_literals(&root().join("crates/crd/src")),
         "event reasons" => string_literals(&root().join("operator/src")),
         _ => match (heading.split_once(" of "), heading.strip_prefix("charts/")) {

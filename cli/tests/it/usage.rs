@@ -16,7 +16,7 @@ fn check_fails(arguments: &str, code: i32, expected: &[&str]) {
 }
 
 #[test]
-fn a_computed_ring_is_a_table_or_json() {
+fn a_simulated_ring_is_printed_as_a_table_or_json() {
     let table = stdout_of("ring --nodes 3 --keys 1000");
     let lines: Vec<&str> = table.lines().collect();
     assert_eq!(lines[0], "shard  ring share  keys");
@@ -99,7 +99,7 @@ fn a_port_in_use_exits_with_69_and_nothing_is_started() {
     ] {
         let arguments = format!("local --data {} {options}", data.display());
         check_fails(&arguments, 69, &[&format!("port {taken} is in use"), option, "ss -ltnp"]);
-        assert!(!data.join("cluster.json").exists(), "nothing was persisted");
+        assert!(!data.join("cluster.json").exists(), "a failed start must not store a cluster");
     }
 }
 

@@ -67,8 +67,9 @@ impl Connection {
         Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
     }
 
-    /// Writes `out` from offset `sent`. Returns true when done, or false if replies arrived that
-    /// the caller must process first: the server may not read more until its replies are consumed.
+    /// Writes `out` from offset `sent`. Returns true when done. Returns false if the socket is full
+    /// and replies have arrived. The caller must process them and call again, because the server
+    /// might stop reading until its replies are consumed.
     #[inline]
     pub(crate) async fn write(&mut self, out: &[u8], sent: &mut usize) -> io::Result<bool> {
         poll_fn(|cx| {

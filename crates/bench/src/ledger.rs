@@ -203,12 +203,16 @@ mod tests {
     #[test]
     fn counters_grow_by_one_for_each_increment() {
         let mut ledger = Ledger::new(RUN, 1);
-        assert_eq!(ledger.check_increment(0, 41), Ok(()), "from an earlier run");
+        assert_eq!(ledger.check_increment(0, 41), Ok(()), "the first value may be anything");
         assert_eq!(ledger.check_increment(0, 42), Ok(()));
         assert_eq!(ledger.check_increment(0, 42), Err(Violation::IncrementLost));
         assert_eq!(ledger.check_increment(0, 44), Err(Violation::IncrementTwice));
         ledger.mark_increment_unknown(0);
         assert_eq!(ledger.check_increment(0, 46), Ok(()), "the unacknowledged one was applied");
-        assert_eq!(ledger.check_increment(0, 48), Err(Violation::IncrementTwice), "only once");
+        assert_eq!(
+            ledger.check_increment(0, 48),
+            Err(Violation::IncrementTwice),
+            "one unacknowledged INCR explains only one extra increment"
+        );
     }
 }

@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn the_decimal_mark_needs_evidence() {
+    fn the_decimal_mark_is_inferred_only_from_unambiguous_cells_that_agree() {
         assert_eq!(decimal_mark(["1,234", "0.1.0", "2,5"].into_iter()), Some(','));
         assert_eq!(decimal_mark(["1,234", "7"].into_iter()), None);
         assert_eq!(decimal_mark(["2.5", "2,5"].into_iter()), None);

@@ -128,7 +128,7 @@ mod tests {
     use crate::plan::MAX_RATE;
 
     #[test]
-    fn clients_take_turns() {
+    fn the_send_times_of_clients_are_staggered() {
         let times =
             |client| [0, 1].map(|n| Schedule::new(1_000, client, 4).scheduled_at(n).as_millis());
         assert_eq!([0, 1, 2, 3].map(times), [[0, 4], [1, 5], [2, 6], [3, 7]]);

@@ -18,7 +18,7 @@ pub(crate) const MAX_ERROR_KINDS: usize = 16;
 const MAX_ERROR_NAME: usize = 32;
 /// Limit on the violations that are reported in full.
 pub(crate) const MAX_EXAMPLES: usize = 5;
-/// The error kind for errors that have no code or exceed [`MAX_ERROR_KINDS`].
+/// The kind for errors without a code, and for new codes once [`MAX_ERROR_KINDS`] is reached.
 pub(crate) const OTHER_ERRORS: &str = "other";
 
 /// The measurements of one phase. Latencies are in nanoseconds, and times are measured from the

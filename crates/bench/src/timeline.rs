@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Later intervals are left out of the timeline.
+/// Maximum number of intervals in a timeline. Later ones are left out.
 const MAX_INTERVALS: u64 = 20_000;
 /// Latencies are truncated to this many bits of precision, so an interval has few distinct values.
 const PRECISION_BITS: u32 = 7;
@@ -111,8 +111,8 @@ impl IntervalSamples {
     }
 }
 
-/// Fills in each row's handoff count from samples of `(time, handoffs in progress)`. The samples
-/// must be in chronological order and use the same clock as the run's start time.
+/// Fills in each row's handoff count from samples of `(time, handoffs in progress)`. The samples in
+/// `seen` must be in chronological order, and use the same clock as `started`.
 pub fn mark_handoffs(
     rows: &mut [IntervalRow],
     interval: Duration,

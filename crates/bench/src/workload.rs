@@ -159,7 +159,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Counts all in-flight requests as failed after the connection was lost.
+    /// Counts all in-flight requests as failed, after a lost connection or at the end of a phase.
     pub(crate) fn fail_in_flight(&mut self, now: Duration, tally: &mut Tally) {
         while let Some(pending) = self.in_flight.pop_front() {
             self.fail(pending, CONNECTION_ERROR, now, tally);

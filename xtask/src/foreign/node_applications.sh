@@ -1,5 +1,5 @@
-# Installs Node.js into `node` and the libraries that the directory $1 lists, beside a copy of its
-# tests.
+# Copies the tests and package.json from the directory $1, installs Node.js into `node`, and
+# installs the libraries that the tests need.
 set -eu
 cp "$1/applications.test.mjs" "$1/package.json" "$1/package-lock.json" .
 ! cmp -s package-lock.json installed || exit 0

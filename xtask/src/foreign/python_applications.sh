@@ -1,5 +1,5 @@
-# Makes a virtual environment in `venv` with the applications that the directory $1 lists, beside a
-# copy of its tests.
+# Copies the tests and requirements.txt from the directory $1, and installs the requirements into a
+# virtual environment in `venv`.
 set -eu
 cp "$1/test_applications.py" "$1/requirements.txt" .
 ! cmp -s requirements.txt installed || exit 0

@@ -6,7 +6,7 @@ version=8.1.0
 python3 -m venv --clear venv
 venv/bin/pip install --quiet "redis==$version" hiredis hatchling pytest pytest-asyncio \
     pytest-timeout mock cachetools packaging
-# hatchling builds it, and has to be found while pip looks into the sources.
+# pip needs redis-py's build backend, hatchling, to read the metadata of the source archive.
 venv/bin/pip download --quiet --no-deps --no-binary :all: --no-build-isolation "redis==$version"
 tar xzf "redis-$version.tar.gz"
 mv "redis-$version" sources

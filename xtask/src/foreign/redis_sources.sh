@@ -1,5 +1,5 @@
-# Unpacks the sources of Debian's Redis, whose suite is the measure, into this directory. Lists of
-# source packages are kept here, too: those of the machine stay as they are.
+# Unpacks the sources of Debian's Redis into the current directory, for their Tcl test suite. apt
+# keeps its package lists there too, so that the system's lists do not change.
 set -eu
 command -v tclsh > /dev/null || { echo "its suite needs tclsh" >&2; exit 1; }
 [ ! -f complete ] || exit 0

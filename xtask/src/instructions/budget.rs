@@ -2,9 +2,11 @@
 
 use anyhow::{Context, ensure};
 
-/// A count this far above its budget fails. A count this far below it marks the budget as outdated.
+/// How far a count may be from its budget. A higher count fails, and a lower one marks the budget
+/// as outdated.
 const TOLERANCE_PERCENT: u64 = 5;
-/// In instructions. On a very short path, a single instruction would exceed the percentage.
+/// The smallest tolerance, in instructions. On a very short path, a single instruction would exceed
+/// the percentage.
 const MIN_TOLERANCE: u64 = 2;
 
 /// Compares a count with its budget. Returns a remark to print, as an error if the check fails.

@@ -1,5 +1,5 @@
-//! Shell. Runs one cell of the matrix of planted (deliberate) bugs and tiers (groups of tests):
-//! enables the bug, runs the tier, and reports whether a test caught the bug.
+//! Shell. Runs one tier (a group of tests) with one planted (deliberate) bug enabled, and reports
+//! whether a test caught the bug. Such a pair of bug and tier is a cell.
 
 use std::fmt;
 use std::fs::File;
@@ -29,7 +29,7 @@ const USAGE_ERROR: i32 = 2;
 pub(crate) enum TierResult {
     /// No test caught the bug.
     Missed,
-    /// This test failed.
+    /// A test caught the bug. `test` is its name, or the exit status if the output names none.
     Caught { after: Duration, test: String },
     /// The tier exceeded its time limit.
     TimedOut,

@@ -7,7 +7,7 @@ use super::{File, Violations};
 
 /// What precedes the target of an inline link or image, in Markdown and in HTML.
 const LINK_OPENERS: [&str; 3] = ["](", " href=\"", " src=\""];
-/// The tests of these rules mention pages that do not exist.
+/// This file is not checked, because the tests in it mention missing pages on purpose.
 const EXEMPT: &str = "xtask/src/tidy/tests.rs";
 
 pub(super) fn check(files: &[File], violations: &mut Violations) {

@@ -75,7 +75,8 @@ fn check_lines(file: &File, violations: &mut Violations) {
     }
 }
 
-/// Measures functions by their indentation, which rustfmt guarantees.
+/// Checks the length of functions. It finds the end of each by its indentation, which rustfmt keeps
+/// consistent.
 fn check_functions(file: &File, violations: &mut Violations) {
     let lines: Vec<&str> = file.text.lines().collect();
     let indentation = |line: &str| line.len() - line.trim_start().len();

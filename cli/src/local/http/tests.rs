@@ -114,7 +114,7 @@ fn rejected_requests_explain_why_and_change_nothing() {
 }
 
 #[test]
-fn accepted_changes_are_persisted_and_retarget_each_other() {
+fn each_accepted_change_builds_on_the_previous_one() {
     let desired = check(&[
         ("POST", "/add-server", " \n", 202, r#""joining":["kv-2"]"#),
         ("POST", "/add-server", r#"{"count": 2}"#, 202, r#""joining":["kv-3","kv-4"]"#),

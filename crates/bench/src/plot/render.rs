@@ -18,7 +18,7 @@ use super::scene::{Anchor, Colour, Scene, Shape, Text, WHITE};
 const PNG_SCALE: u32 = 2;
 /// The supersampling factor in each direction, for anti-aliasing.
 const SAMPLES: u32 = 2;
-/// The SVG backend divides font sizes by this factor.
+/// The SVG backend divides font sizes by this factor, so they are multiplied by it first.
 const SVG_SIZE: f64 = 1.24;
 
 pub(crate) fn svg(scene: &Scene) -> anyhow::Result<String> {
@@ -218,7 +218,7 @@ mod tests {
         };
         assert_eq!((at(40, 40), at(140, 40), at(2, 2)), (SERIES[0], SERIES[2], (255, 255, 255)));
         let dark = (160..230).filter(|x| at(*x, 40).0 < 128).count();
-        assert!(dark > 3, "letters");
+        assert!(dark > 3, "the text must leave dark pixels");
         assert_eq!(png(&scene).expect("a png"), bytes);
     }
 }

@@ -21,7 +21,7 @@ const BOOLEANS: [(&str, &str); 8] = [
     ("vero", "falso"),
     ("waar", "onwaar"),
 ];
-/// The error values of failed formulas. A row that starts with one is not a comment.
+/// The error values of failed formulas. They start with `#`, but do not make a row a comment.
 const ERRORS: [&str; 6] = ["#DIV/0!", "#N/A", "#NAME?", "#NUM!", "#REF!", "#VALUE!"];
 
 /// A parsed CSV file.
