@@ -67,8 +67,8 @@ async fn client(metrics: &Arc<Metrics>) -> anyhow::Result<Client> {
     let mut config = kube::Config::infer().await.context(
         "find the API server: run inside a pod with a service account, or set KUBECONFIG",
     )?;
-    // The client would retry an eviction that the PodDisruptionBudget rejects until it times out. A
-    // failed reconcile is retried anyway.
+    // If the PodDisruptionBudget rejects an eviction, the client would keep retrying until the
+    // request times out. A failed reconcile is retried anyway.
     config.default_retry = false;
     let (counting, recording) = (Arc::clone(metrics), Arc::clone(metrics));
     let count = MapRequestLayer::new(move |request: ::http::Request<Body>| {

@@ -1,5 +1,6 @@
 //! Pure. The clusters that have not been reconciled since their last change, or since this operator
-//! became the leader. The list comes from the watch, so it includes reconciles that never start.
+//! became the leader. The list comes from the watch, so it includes clusters whose reconcile never
+//! starts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -93,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn the_report_is_bounded() {
+    fn the_readiness_error_names_a_limited_number_of_clusters() {
         let mut backlog = Backlog::default();
         for now in [Duration::ZERO, MAX_WAIT * 2] {
             backlog.observe((0..100).map(|number| cluster(&format!("c{number}"), 1)), now);

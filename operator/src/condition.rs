@@ -77,7 +77,7 @@ pub(crate) fn summarize(
     if let Some(worst) = &worst {
         status.phase = Some(worst.reason.clone());
     }
-    // A shared node does not prevent `Ready`: single-node Kubernetes cannot do any better.
+    // Replicas on one node do not prevent `Ready`: single-node Kubernetes cannot spread them.
     let worst = worst.filter(|it| it.reason != reason::SHARED_MACHINE);
     let progressing = status.condition(Progressing).filter(|it| it.status == "True").cloned();
     let unready = stalled.clone().or(worst).or(progressing);

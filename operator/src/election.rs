@@ -2,7 +2,7 @@
 //!
 //! Clocks need not be synchronized. A Lease expires once a candidate has seen it unchanged for its
 //! whole duration, measured by that candidate's own clock. The timestamps in the Lease are only for
-//! users, and for releases that rely on them.
+//! users, and for other operator releases that rely on them.
 
 use std::time::Duration;
 

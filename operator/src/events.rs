@@ -26,8 +26,8 @@ pub(crate) fn normal(reason: &str, action: impl Into<String>, note: &str) -> Eve
     }
 }
 
-/// Builds a Warning event. A series keeps its first note, which may name a different pod, so the
-/// action includes a hash of the note.
+/// Builds a Warning event. The action includes a hash of the note, so that different notes form
+/// different series. A series shows only its first note, which could name the wrong pod.
 pub(crate) fn warning(reason: &str, action: &str, note: &str) -> Event {
     let of_note = BuildHasherDefault::<DefaultHasher>::new().hash_one(note) as u32;
     let action = format!("{action}/{of_note:08x}");

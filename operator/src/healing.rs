@@ -22,9 +22,10 @@ use crate::view::View;
 
 /// An election that takes longer counts as a loss of quorum.
 const MAX_FAILOVER: Duration = Duration::from_secs(10);
-/// Shorter replica lag is not reported, because it follows every leader or membership change.
+/// Lag that lasts less than this is not reported: every leader or membership change causes some.
 const MAX_BRIEF_LAG: Duration = Duration::from_secs(5);
-/// The timers restart after a longer gap between observations, since anything may have happened.
+/// If two observations are further apart than this, the replacement timers restart, since anything
+/// may have happened in between.
 const MAX_GAP: Duration = Duration::from_secs(30);
 
 /// The replacement timers of one cluster. They live in memory, so an operator restart resets them.
@@ -37,8 +38,8 @@ pub(crate) struct Healer {
     countdowns: BTreeMap<String, Countdown>,
     /// The time of the last observation, by a monotonic clock.
     now: Duration,
-    /// The moves already tried: each pod that was restarted, with the nodes or zones that were free
-    /// then. If the scheduler chose none of them, trying again would not help.
+    /// The moves already tried: pairs of a restarted pod and a node or zone that was free at the
+    /// time. If the scheduler chose none of those places, trying again would not help.
     pub(crate) tried_moves: BTreeSet<(String, String)>,
     attempt: Option<Attempt>,
 }
@@ -148,10 +149,10 @@ impl Healer {
         decisions
     }
 
-    /// Decides whether to delete a storage pod's PVC, given positive evidence against it.
+    /// Decides whether to delete a storage pod's PVC, given a `cause` to replace its volume.
     ///
-    /// Keeping a PVC discards its timer. So when a PVC is deleted, every condition that is checked
-    /// before the timer has held for the whole of `replaceAfterSeconds`.
+    /// A `Keep` decision discards the PVC's timer. So when a PVC is deleted, every condition that
+    /// is checked before the timer has held for the whole of `replaceAfterSeconds`.
     fn decide(
         &self,
         view: &View<'_>,
@@ -224,7 +225,8 @@ impl Healer {
         running.unwrap_or(Countdown { subject, started: self.now, announced })
     }
 
-    /// Counts the attempt as a move once its PVC is deleted, or drops it if it was canceled.
+    /// Adds the pending attempt to `tried_moves` once its PVC is terminating or gone. Drops the
+    /// attempt if the replacement was canceled.
     fn settle_attempt(&mut self, view: &View<'_>) {
         let Some(attempt) = self.attempt.take() else { return };
         let mut pvcs = view.observed.pvcs.values();
@@ -248,7 +250,8 @@ impl Healer {
             let is_zone = || observed.nodes.values().any(|it| it.labels.get(ZONE) == Some(place));
             let may_exist =
                 observed.lacks_infrastructure() || observed.nodes.contains_key(place) || is_zone();
-            // While the moving pod is vacated, the replicas are spread only temporarily.
+            // While the moving pod holds no replicas, they look spread although the move has not
+            // succeeded yet, so the move must be remembered.
             let is_vacated = view.cluster.replication_factor > 1
                 && view.is_desired(pod)
                 && !observed

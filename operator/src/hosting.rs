@@ -76,14 +76,14 @@ impl Hosting {
     }
 
     /// Sends the commands, and returns whether there were any. A failed command is planned again.
-    /// `lacks_access` means that the Role or NetworkPolicy that a host needs was not applied.
+    /// `lacks_access` means that a Role, RoleBinding or NetworkPolicy could not be applied.
     pub(crate) async fn send(
         &mut self,
         observed: &ObservedState,
         mut commands: Vec<HostCommand>,
         lacks_access: bool,
     ) -> bool {
-        // Without that access, drop the commands that turn an unreplicated shard's pod into a host.
+        // A replicated shard needs that access, so without it, leave unreplicated shards unchanged.
         commands.retain(|command| !lacks_access || !matches!(command.expected, Some((_, None))));
         let (pods, client) = (&pods(observed), &self.client);
         let rejections = commands.iter().map(|command| async move {

@@ -97,8 +97,8 @@ impl Metrics {
     }
 }
 
-/// Returns `/metrics` with a sample in every family, for the reference and the compatibility test.
-/// A running operator omits the families that have no sample yet.
+/// Returns `/metrics` with a sample in every family, for the reference documentation and the
+/// compatibility test. A running operator omits the families that have no sample yet.
 pub fn sample_metrics() -> anyhow::Result<String> {
     let all = Metrics::new();
     let cluster = labels(&"default/sample".parse()?);
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_ignored_cluster_shows_in_the_metrics_and_the_health() {
+    fn an_unreconciled_cluster_appears_in_the_metrics_and_the_readiness_error() {
         let metrics = Metrics::new();
         for seconds in [0, 300] {
             let cluster = ("shop/demo".parse().unwrap(), (None, Some(1)));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_named_by_its_kind_of_object() {
+    fn a_request_is_labeled_with_its_resource_and_verb() {
         for (path, expected) in [
             ("/api/v1/namespaces/a/pods", "pods"),
             ("/api/v1/namespaces/a/pods/p", "pods"),

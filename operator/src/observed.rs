@@ -25,7 +25,7 @@ use crate::quantity::bytes;
 /// joined. Other PVCs are deleted only by the rule in [`crate::healing`].
 pub(crate) const RETIRED: &str = "ringkv.dev/retired";
 
-/// The number of restarts from which a container counts as crash-looping.
+/// A container counts as crash-looping after this many restarts.
 const CRASH_LOOP_RESTARTS: i32 = 2;
 
 /// Exit codes that indicate a node reboot or shutdown rather than a crash.
@@ -52,8 +52,8 @@ pub(crate) struct ObservedState {
     pub(crate) nodes: Arc<BTreeMap<String, ObservedNode>>,
     /// PersistentVolumes by pod name. Empty if the operator may not read them.
     pub(crate) volumes: BTreeMap<String, ObservedVolume>,
-    /// Whether the nodes and volumes may be outdated or incomplete because a watch is failing. They
-    /// must not be used to move a pod or to delete a PVC then.
+    /// Whether the nodes and volumes may be outdated or incomplete because a watch is failing. If
+    /// so, they must not be used to move a pod or to delete a PVC.
     pub(crate) is_infrastructure_stale: bool,
     /// The nodes that were found to have room for another storage pod.
     pub(crate) nodes_with_room: BTreeSet<String>,

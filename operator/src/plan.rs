@@ -170,8 +170,9 @@ impl<'a> View<'a> {
     }
 
     /// Whether a shard's pod may be removed. A shard that is not in the ring document owns nothing,
-    /// because it is dropped from the document only once it has retired or was declared lost. Even
-    /// so, the operator waits for a reachable shard to retire, but not for a pod that never ran.
+    /// because it is dropped from the document only once it has retired or was declared lost. The
+    /// operator still waits for a reachable shard to retire. It does not wait for a pod that never
+    /// ran.
     fn may_remove_pod(&self, pod_name: &str) -> bool {
         if self.document.is_none() || self.is_listed(pod_name) || self.is_desired(pod_name) {
             return false;

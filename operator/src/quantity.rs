@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantities_are_compared_in_bytes() {
+    fn quantities_are_parsed_into_bytes_or_thousandths() {
         for (quantity, expected) in [
             ("0", Some(0)),
             ("10Gi", Some(10 << 30)),

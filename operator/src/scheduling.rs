@@ -139,7 +139,8 @@ fn tolerates(observed: &ObservedState, settings: &PodSettings, node: &ObservedNo
             && is_wildcard_or_equal(toleration.effect.as_deref(), &taint.effect)
             && (toleration.operator.as_deref() == Some("Exists") || values[0] == values[1])
     };
-    // A soft taint outweighs the anti-affinity, unless the nodes of the other pods have it too.
+    // The scheduler weighs a `PreferNoSchedule` taint above the preferred anti-affinity. So such a
+    // taint rules a node out, unless every node that runs a storage pod has it too.
     let is_everywhere = |taint: &Taint| {
         let mut used = observed.pods.keys().filter_map(|pod| observed.node(pod));
         used.all(|node| node.taints.iter().any(|it| it.key == taint.key))

@@ -303,7 +303,7 @@ impl View<'_> {
         Some(format!("{pod} is not running: {}", self.observed.pods.get(pod)?.failure.as_ref()?))
     }
 
-    /// The first pod failure, or else the coordinator's first reason for waiting, or `otherwise`.
+    /// The first of these that exists: a pod failure, a reason from the coordinator, `otherwise`.
     fn waiting_reason_or(&self, otherwise: &str) -> String {
         let stuck = self.observed.pods.keys().find_map(|pod| self.pod_failure(pod));
         let reason = || self.ring.reasons.first().cloned();

@@ -61,7 +61,7 @@ pub(crate) async fn execute(
 }
 
 /// Deletes or evicts a pod. With replication, a running pod is evicted, so that the
-/// PodDisruptionBudget keeps a node drain from evicting another one at the same time.
+/// PodDisruptionBudget prevents a node drain from taking down a second pod at the same time.
 async fn replace(
     client: &Client,
     cluster: &ValidCluster,
@@ -72,7 +72,8 @@ async fn replace(
     let (pods, options) =
         (api::<Pod>(client, Some(&cluster.namespace)), preconditions_for(&pod.uid, None));
     if *why == PodReplacement::Stranded {
-        // If the pod is still running, it has no vote, and its replacement uses another volume.
+        // Force deletion is safe even if the pod is still running: every quorum holds without it,
+        // and its replacement uses another volume.
         return pods.delete(pod_name, &options.grace_period(0)).await.map(|_| true);
     }
     if *why == PodReplacement::Broken

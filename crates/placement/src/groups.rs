@@ -20,8 +20,8 @@ use crate::view::{Desired, Infrastructure};
 #[derive(Default)]
 pub struct Groups {
     hosts: Hosts,
-    /// The shards that the ring document lists; `None` if there is no document yet. An incarnation
-    /// distinguishes a shard from earlier ones with the same name.
+    /// The incarnation of each shard that the ring document lists; `None` if there is no document
+    /// yet. An incarnation distinguishes a shard from earlier ones with the same name.
     listed: Option<BTreeMap<String, Incarnation>>,
     by_shard: BTreeMap<String, Group>,
     /// Groups whose remaining replicas should be deleted, as pairs of shard and group ID.
@@ -55,8 +55,9 @@ pub struct ObservedGroup {
     /// The number of voters that the leader reports: briefly four while the leader is being
     /// replaced, and 0 without a leader or while the voters change.
     pub n_voters: usize,
-    /// The number of replicas on reachable hosts, except those known to be empty. Hosts count
-    /// here because a replica is briefly unreachable whenever it gains or loses leadership.
+    /// The number of replicas on reachable hosts, except those known to be empty. The host's
+    /// reachability is used, not the replica's, because a replica is briefly unreachable whenever
+    /// it gains or loses leadership.
     pub n_present: usize,
     /// The host of the current or most recent leader.
     pub last_leader: Option<String>,
@@ -143,7 +144,8 @@ impl Groups {
             }
         }
         // Without a ring document, the coordinator recovers it from the shards. Any of them may
-        // hold the newest one, so it must see all or none. Remnants of removed shards are ignored.
+        // hold the newest one, so the coordinator gets all addresses or none. Remnants of removed
+        // shards are ignored.
         let is_missing = |shard: &String| {
             let is_required =
                 |it: &Group| desired.is_desired(shard) || it.replicas.survivor().is_none();
@@ -201,8 +203,8 @@ impl Groups {
     }
 
     /// Removes the shard's group from the map and returns the one that now represents the shard:
-    /// the newest group, preferring those whose incarnation the ring document lists. Neither an
-    /// empty volume nor an outdated one can therefore prevail.
+    /// the newest group, preferring those whose incarnation the ring document lists. So a group
+    /// from an empty or outdated volume is not chosen over the current one.
     fn take_current_group(&mut self, shard: &str) -> Option<Group> {
         let known = self.by_shard.remove(shard);
         let reported =
@@ -216,8 +218,9 @@ impl Groups {
         Some(known.filter(|known| known.id == id).unwrap_or(new))
     }
 
-    /// Whether `group` is only a remnant, because the shard runs unreplicated on its own host. With
-    /// the same incarnation, a group that has a leader wins. Otherwise the ring document decides.
+    /// Whether `group` is only a remnant, because the shard runs unreplicated on its own host. If
+    /// both have the same incarnation, the group is a remnant unless it has a leader. If not, it is
+    /// a remnant if the ring document lists the unreplicated shard's incarnation.
     fn is_dissolved(&self, shard: &str, group: &Group) -> bool {
         self.unreplicated_shard(shard).is_some_and(|unreplicated| {
             match unreplicated.incarnation == group.incarnation {

@@ -113,8 +113,8 @@ impl ReplicaGroup {
     }
 
     /// Records the desired membership that a replica holds, which an earlier planner may have sent.
-    /// A new planner adopts the first one that it sees, so that a restart changes nothing. After
-    /// that, it supersedes a newer or conflicting membership by moving to a higher version.
+    /// A new planner adopts the first one that it sees, so that a restart changes nothing. If it
+    /// later sees a newer or conflicting one, it supersedes that by raising its own version.
     pub fn observe_membership(&mut self, version: u64, desired_hosts: &[String]) {
         if self.version == 0 {
             (self.version, self.desired_hosts) = (version, desired_hosts.to_vec());
@@ -238,9 +238,9 @@ impl ReplicaGroup {
         loss.into_iter().chain(replica_problems).collect()
     }
 
-    /// Returns the replica from which to recover a group that has lost its quorum. That is the only
-    /// reachable replica with data, unless it can lead by itself. If all replicas are reachable and
-    /// empty, any of them is returned.
+    /// Returns the replica from which to recover a group that has lost its quorum. There is one if
+    /// exactly one reachable replica has data, and it is neither the leader nor the sole voter. If
+    /// all replicas are reachable and empty, any of them is returned.
     #[must_use]
     pub fn survivor(&self) -> Option<SurvivingReplica> {
         let (with_data, empty): (Vec<_>, Vec<_>) =
@@ -257,8 +257,9 @@ impl ReplicaGroup {
     }
 
     /// Chooses the desired hosts: the shard's own host and those that follow it, preferring other
-    /// nodes and zones. A few fixed combinations lose data far less often than random ones. The
-    /// replicas of a shard that is being removed stay where they are.
+    /// nodes and zones. With few distinct sets of hosts, simultaneous failures hit all replicas of
+    /// some shard far less often than with random sets. The replicas of a shard that is being
+    /// removed stay where they are.
     fn placement(&self, policy: PlacementPolicy<'_>) -> Vec<String> {
         if policy.replication_factor == 1 {
             return vec![self.shard.clone()];

@@ -18,8 +18,8 @@ use crate::view::{Observed, View, rollback_error};
 const FREE_SPACE_PERCENT: u64 = 120;
 
 /// Returns the next document to commit, if any. The plan's document takes precedence over one
-/// derived from the desired state. Accepted losses are added to either, because a lost volume could
-/// never record the document.
+/// derived from the desired state. Accepted losses are marked dead in either, or the commit would
+/// wait forever for the lost volume to record the document.
 ///
 /// # Errors
 /// Returns the reasons why the change must wait.
@@ -188,8 +188,8 @@ pub(crate) fn first_document(
         .map_err(|error| vec![error.to_string()])
 }
 
-/// Returns the latest recorded document that may have been committed, which means that each of its
-/// reachable members has recorded it or a later one.
+/// Returns the latest recorded document that may have been committed. After bootstrap, a document
+/// qualifies only if each of its reachable members has recorded it or a later one.
 pub(crate) fn latest_committable(
     recorded: Vec<RingDocument>,
     observed: &Observed,

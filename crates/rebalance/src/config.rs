@@ -6,8 +6,9 @@ use handoff::ClusterId;
 use ring::Placement;
 use shard_api::Secret;
 
-/// The default limit on concurrent handoffs in a cluster. A handoff waits for disks and peers about
-/// half of the time, so four are enough to saturate a machine that runs all shards.
+/// The default limit on concurrent handoffs in a cluster. Four are enough to saturate a machine
+/// that runs all shards, given that a handoff spends about half of its time waiting for disks and
+/// peers.
 pub const DEFAULT_PARALLEL_HANDOFFS: usize = 4;
 /// The default number of tokens (virtual nodes) per shard.
 pub const DEFAULT_VIRTUAL_NODES: u16 = 100;

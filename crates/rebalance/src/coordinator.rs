@@ -72,8 +72,8 @@ impl Coordinator {
         Ok(Self { shared, _alive: Arc::new(alive) })
     }
 
-    /// Requests one more shard. Without a name, it takes back the most recently removed shard if
-    /// that still exists, and otherwise adds a new one.
+    /// Requests one more shard. If no name is given, the most recently removed shard that still
+    /// exists rejoins; if there is none, a new shard is added.
     pub fn add_shard(&self, name: Option<&str>) -> Result<MemberChange, ChangeError> {
         self.change(|desired| desired.add(name, &self.shared.config.name_prefix))
     }

@@ -23,8 +23,8 @@ pub struct DesiredState {
 }
 
 impl DesiredState {
-    /// Adds a shard. Without a name, it takes back the most recently removed shard if that still
-    /// exists, and otherwise uses the next number after the highest in use.
+    /// Adds a shard. If no name is given, the most recently removed shard that still exists
+    /// rejoins; if there is none, the new shard gets the number after the highest in use.
     pub(crate) fn add(
         &mut self,
         name: Option<&str>,
@@ -110,7 +110,7 @@ impl DesiredState {
         Ok(MemberChange::between(before, self.members.clone()))
     }
 
-    /// Whether both describe the same cluster, ignoring shards that are still leaving.
+    /// Whether both desired states ask for the same result, ignoring shards that are still leaving.
     pub(crate) fn has_same_goal(&self, other: &Self) -> bool {
         (&self.members, &self.accepted_losses, self.hash_tags)
             == (&other.members, &other.accepted_losses, other.hash_tags)

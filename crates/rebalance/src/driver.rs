@@ -188,7 +188,7 @@ impl<S: RingStore> Driver<S> {
         self.shared.observation.send_replace(Arc::clone(&self.observation));
     }
 
-    /// Acquires a term unless it has one, creating or rebuilding the ring document if necessary.
+    /// Acquires a term if the coordinator has none, creating or rebuilding a missing ring document.
     async fn acquire_term(&mut self) -> Result<(), Vec<String>> {
         if self.term > 0 {
             return Ok(());
@@ -290,8 +290,8 @@ impl<S: RingStore> Driver<S> {
         }
     }
 
-    /// Executes the actions. Returns whether to start the next round immediately, which requires
-    /// that they succeeded, differ from the previous round's, and started no handoff.
+    /// Executes the actions. Returns whether to start the next round immediately, which is the case
+    /// if all actions succeeded, none started a handoff, and they differ from the previous round's.
     async fn execute(&mut self, actions: Vec<Action>) -> bool {
         let errors = self.requester().execute_all(&actions).await;
         // RETIRE is expected to fail until the shard has deleted the data it handed off.

@@ -99,7 +99,8 @@ impl<'a> Planner<'a> {
         for state in self.view.shards.clone() {
             let mut missing = Vec::new();
             let (name, is_retired) = (&state.shard.name, state.retired.is_some());
-            // A retired shard that has rejoined must be sent the ring so that it rereads it.
+            // A retired shard that is a member again is sent the ring document even if it has
+            // already recorded that epoch, so that it leaves retirement.
             let is_relisted = is_retired && state.shard.is_member_of(document);
             // A retired shard that is no longer in the ring is about to be stopped.
             if is_retired && !self.is_listed(state) && !input.desired.members.contains(name) {
@@ -238,8 +239,8 @@ impl<'a> Planner<'a> {
         self.plan.actions.extend(actions);
     }
 
-    /// If the target's volume is lost while the source is frozen, the user must accept the loss
-    /// first, because the target may have acknowledged writes.
+    /// Whether the handoff may be cancelled. If the target's volume is lost while the source is
+    /// frozen, the user must accept the loss first: the target may have acknowledged writes.
     fn may_cancel(&self, one: &OpenHandoff) -> bool {
         one.at_source != Some(Step::Frozen)
             || self.view.presence(&one.handoff.target) != Presence::Replaced
@@ -320,8 +321,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Advances the hash tag migration in a converged cluster. A part that has started is always
-    /// finished, but the next one starts only if no membership change is pending.
+    /// Advances the hash tag migration in a converged cluster. It covers the ring one part at a
+    /// time. A part that has started is always finished, but the next one starts only if no
+    /// membership change is pending.
     fn migrate_tags(&mut self) {
         let (document, desired) = (self.input.document, &self.input.desired.members);
         let Some(TagMigration { done, moving }) = document.tag_migration else { return };

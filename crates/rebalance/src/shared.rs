@@ -65,9 +65,10 @@ impl Shared {
         });
     }
 
-    /// Publishes the status of a round that worked towards `planned`.
+    /// Publishes a round's status. `planned` is the desired state that the round used.
     pub(crate) fn publish_status(&self, mut status: Status, planned: &DesiredState) {
-        // Hold the lock until the status is published, so that no request can slip in between.
+        // Hold the lock until the status is published, so that the desired state cannot change
+        // after the comparison.
         let desired = self.desired.borrow();
         if !desired.has_same_goal(planned) {
             status.mark_outdated();

@@ -30,8 +30,8 @@ pub struct Status {
     /// cluster was created without hash tags and has not been fully migrated.
     #[serde(default)]
     pub hash_tags: f64,
-    /// The desired members in the round that produced this status. No document with other members
-    /// is in the process of being committed.
+    /// The desired members in the round that produced this status. Once this shows a requested set
+    /// of members, no commit for an earlier request is still in flight.
     #[serde(skip)]
     pub desired_members: Vec<String>,
 }

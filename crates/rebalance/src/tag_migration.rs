@@ -16,8 +16,8 @@ use crate::view::View;
 type Owners = RangeMap<(Epoch, Shard)>;
 
 impl<S: RingStore> Driver<S> {
-    /// Migrates all keys in the current part, then commits `next`, which makes them available
-    /// again. On failure, returns the error messages; the caller retries.
+    /// Migrates the tagged keys in the current part of the ring, then commits `next`, which lets
+    /// the shards serve them again. On failure, returns the error messages; the caller retries.
     pub(crate) async fn migrate_tags(&mut self, next: RingDocument) -> Result<(), Vec<String>> {
         let owners = self.owners();
         let sources: BTreeSet<&str> = owners.iter().map(|(_, (_, owner))| &*owner.name).collect();
@@ -37,7 +37,7 @@ impl<S: RingStore> Driver<S> {
         self.commit(next).await
     }
 
-    /// Returns an empty map while any handoff is in progress.
+    /// Returns the current owners, or an empty map while any handoff is in progress.
     fn owners(&self) -> Owners {
         let Some(document) = &self.document else { return Owners::default() };
         let view = View::new(document, &self.observation.observed);

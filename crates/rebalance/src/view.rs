@@ -130,7 +130,7 @@ impl<'a> View<'a> {
         self.claims.ranges().union(&covered).complement()
     }
 
-    /// The latest epoch and target of each of these ranges, according to the sources' records.
+    /// The epoch and target of each range's latest handoff, according to the sources' records.
     pub(crate) fn last_given(&self, ranges: &RangeSet) -> RangeMap<(Epoch, &'a Shard)> {
         let given = self.shards.iter().flat_map(|state| state.given.iter());
         let given = given.map(|(range, given)| (range, (given.epoch, &given.target)));
@@ -146,7 +146,8 @@ impl<'a> View<'a> {
 
 /// Returns an error message if a member's volume has been rolled back. Members record every ring
 /// document before it is committed, so an older epoch proves a rollback. The volume's ranges may
-/// have moved since, so it must not be sent the current document and appear up to date.
+/// have moved since, so it must not be sent the current document, which would make it appear up to
+/// date.
 pub(crate) fn rollback_error(document: &RingDocument, state: &ShardState) -> Option<String> {
     let is_rolled_back = document.phase == ring::Phase::Bootstrapped
         && state.ring_epoch < document.epoch

@@ -32,7 +32,8 @@ pub(super) fn for_storage(
 
 /// With replication, allows one eviction at a time while all replicas are in sync. This holds even
 /// if the operator is down, because a restarted pod is not ready until its replicas are in sync.
-/// Otherwise, only pods that the selector excludes by name can be evicted.
+/// While a replica is out of sync, the pods that are safe to evict are excluded from the selector
+/// by name, and the others cannot be evicted.
 fn for_replicated_storage(
     cluster: &ValidCluster,
     observed: &ObservedState,

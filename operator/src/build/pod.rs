@@ -125,7 +125,8 @@ fn with_common_settings(
 /// Meets the restricted Pod Security Standard. `OnRootMismatch` avoids changing the ownership of a
 /// volume's files at every start, which is slow when there are many.
 fn security_context(settings: &PodSettings) -> Value {
-    // OpenShift rejects any fixed UID, so a user-supplied security context removes the default.
+    // OpenShift rejects any fixed UID, so the default UID is omitted if the user supplies a
+    // security context.
     let default_uid = settings.security_context.is_none().then_some(USER);
     let restricted = json!({
         "runAsNonRoot": true,
@@ -138,7 +139,8 @@ fn security_context(settings: &PodSettings) -> Value {
     overlay(restricted, &settings.security_context)
 }
 
-/// The user's affinity. Unless it has an anti-affinity, pods of a component prefer different nodes.
+/// The user's affinity. If it sets no pod anti-affinity, a default one makes the pods of a
+/// component prefer different nodes.
 fn affinity(cluster: &ValidCluster, component: Component, settings: &PodSettings) -> Value {
     let term = json!({ "labelSelector": selector(cluster, component), "topologyKey": HOSTNAME });
     let anti_affinity = json!({ "podAntiAffinity": {

@@ -38,8 +38,9 @@ pub(super) fn build(
         "revisionHistoryLimit": 3,
         "selector": selector(cluster, Component::Storage),
         "template": pod::template(cluster, Component::Storage, &node.pod, container(cluster)),
-        // Neither scaling down nor deleting the StatefulSet may delete a PVC. The operator deletes
-        // it by UID once its shard has handed off all data, or makes the KvCluster its owner.
+        // Neither scaling down nor deleting the StatefulSet may delete a PVC. The operator applies
+        // the retention policy itself: it deletes a PVC by UID once its shard has handed off all
+        // data, and makes the KvCluster the owner of PVCs that should go with it.
         "persistentVolumeClaimRetentionPolicy": { "whenScaled": "Retain", "whenDeleted": "Retain" },
         "volumeClaimTemplates": [pvc_template(cluster, size)],
     });

@@ -216,7 +216,7 @@ fn with_replication_only_evictions_that_would_break_a_quorum_are_refused() {
 }
 
 #[test]
-fn enabling_replication_opens_ports_and_restarts_no_pod() {
+fn enabling_replication_opens_ports_without_restarting_pods() {
     let three = build_with(&json!({ "copies": 3 }), &replicated_cluster(3).observed);
     for (kind, name) in [("StatefulSet", "demo"), ("Deployment", "demo-router")] {
         assert_eq!(find(&three, kind, name), build(&json!({}), kind, name));
@@ -237,7 +237,7 @@ fn the_default_anti_affinity_applies_unless_the_user_sets_one() {
 }
 
 #[test]
-fn an_empty_security_context_leaves_the_user_to_the_platform() {
+fn an_empty_security_context_leaves_the_uid_to_the_platform() {
     let set = build(&json!({ "node": { "securityContext": {} } }), "StatefulSet", "demo");
     let expected = json!({
         "runAsNonRoot": true,

@@ -61,7 +61,7 @@ impl<'a> View<'a> {
         node.labels.get(ZONE).filter(|zone| !sites.any(|site| site.zone.as_ref() == Some(zone)))
     }
 
-    /// The nodes that have room for a pod, and have no other replica of any shard that it hosts.
+    /// The nodes that have room for a pod, and have no other replica of any of the pod's shards.
     pub(super) fn destinations(&self, pod_name: &str) -> Nodes<'a> {
         let mut nodes = self.nodes_without_peers(pod_name);
         nodes.retain(|(name, _)| {
@@ -97,7 +97,7 @@ impl<'a> View<'a> {
         volume.is_some_and(|volume| selects(volume.affinity.as_ref(), name, node))
     }
 
-    /// Finds a colocated pod whose volume can follow it, and the better nodes or zones for it.
+    /// Finds a colocated pod that can move without a new volume, and its untried nodes or zones.
     pub(crate) fn relocation(&self) -> Option<(&'a str, Vec<String>)> {
         let observed = self.observed;
         observed.colocated_pods().into_iter().rev().find_map(|(pod_name, shares_node)| {

@@ -82,7 +82,7 @@ fn a_deletion_is_announced_for_the_whole_timer() {
     assert!(withdrawn.contains("PVC data-demo-1 (NodeUnreachable) is kept"), "{withdrawn}");
     assert!(!withdrawn.contains("1970-01-01T00:01:01Z"), "{withdrawn}");
     fixture.announced.clear();
-    assert_eq!(fixture.run(1), "at 61", "the status was not written");
+    assert_eq!(fixture.run(1), "at 61", "must not delete before the announcement is stored");
     assert_eq!(fixture.run(1), "delete NodeUnreachable");
     fixture.case.set_replicas_on("demo-2", SyncState::Lagging);
     assert_eq!(fixture.run(1), "at 61", "a quorum may still need the volume");
@@ -221,7 +221,7 @@ fn an_attempted_move_is_kept_until_its_pod_has_replicas_again() {
 }
 
 #[test]
-fn a_node_that_the_scheduler_did_not_choose_costs_no_second_volume() {
+fn a_failed_move_does_not_delete_a_second_pvc() {
     let mut fixture = colocated();
     assert_eq!(fixture.run(AFTER + 1), "delete SharedMachine");
     let moves = fixture.case.view(|view| view.plan().steps[0].moves());
@@ -253,7 +253,7 @@ fn a_deletion_with_an_unknown_result_is_retried_until_observed_or_canceled() {
 }
 
 #[test]
-fn nodes_are_not_measured_for_a_zone_that_cannot_be_left() {
+fn pods_that_share_a_zone_have_possible_destinations_only_in_a_free_zone() {
     let mut case = unreachable_pod().case;
     for node in case.nodes().values_mut() {
         node.labels.insert(ZONE.to_owned(), "a".to_owned());

@@ -26,7 +26,8 @@ struct Holder {
 
 impl Turn {
     /// Ends the turn if it has timed out, or if this cluster holds it and the scheduler has handled
-    /// the new pod. Returns the time from which capacity measurements are valid.
+    /// the new pod. Returns when the last turn started or ended; capacity measurements from before
+    /// then are outdated.
     pub(crate) fn observe(
         &mut self,
         cluster_uid: &str,

@@ -343,7 +343,7 @@ fn the_pod_of_a_deleted_pvc_is_replaced_only_if_all_shards_keep_their_quorum() {
 }
 
 #[test]
-fn each_colocated_pod_is_offered_a_free_node_once() {
+fn each_colocated_pod_is_restarted_only_once_for_a_free_node() {
     let mut case = replicated_cluster(3);
     case.pod("demo-0").node_name = Some("m1".to_owned());
     case.node("m0").health = NodeHealth::NotReady;

@@ -145,8 +145,8 @@ impl<'a> Reconcile<'a> {
         Ok(self.memory.coordinator.insert(running).coordinator.clone())
     }
 
-    /// Returns the nodes that have room for another storage pod, and the start of the current
-    /// [`Turn`](crate::healing::Turn), for which that measurement is valid.
+    /// Returns the nodes that have room for another storage pod, and when the last
+    /// [`Turn`](crate::healing::Turn) started or ended. The result is valid until the next turn.
     pub(super) async fn measure_capacity(
         &self,
         view: &View<'_>,

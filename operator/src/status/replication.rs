@@ -10,7 +10,7 @@ use crate::condition::ConditionState;
 use crate::observed::ObservedGroup;
 use crate::view::View;
 
-/// Progress is rounded down to this many percent, since each change writes the status.
+/// Progress is rounded down to a multiple of this, since each change writes the status.
 const PERCENT_STEP: u8 = 5;
 const NO_NODE_ACCESS: &str = "the operator cannot read Nodes, PersistentVolumes or \
     VolumeAttachments, so it will not move pods or replace volumes (check its log and \

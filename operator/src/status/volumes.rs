@@ -8,8 +8,8 @@ use super::joined;
 use crate::observed::VolumeDecision;
 use crate::view::View;
 
-/// Withdraws the announced PVC deletions once their timers have stopped. The conditions that
-/// are derived from `Degraded` follow when the caller summarizes the status.
+/// Withdraws the announced PVC deletions once their timers have stopped. The caller must summarize
+/// the status afterwards, to update the conditions that are derived from `Degraded`.
 pub(crate) fn without_announcements(mut status: KvClusterStatus) -> KvClusterStatus {
     let canceled = std::mem::take(&mut status.volume_replacements).into_iter().map(|it| {
         format!(

@@ -13,8 +13,9 @@ use crate::view::View;
 type Operations = Vec<(String, HostOperation)>;
 
 impl Groups {
-    /// Plans the commands to send now. The slice lists the data losses that a user has accepted.
-    /// The closure generates the ID of a new group, which is raised above the shard's reported IDs.
+    /// Plans the commands to send now. `accepted_losses` are the data losses that a user has
+    /// accepted. `new_id` proposes the ID of a new group; if necessary, it is raised above every
+    /// group ID reported for the shard.
     pub fn commands(
         &mut self,
         view: &View<'_>,
@@ -66,9 +67,10 @@ impl Groups {
         commands
     }
 
-    /// Whether the shard's unreplicated store may be a restored backup, while a quorum of its group
-    /// is about to elect a leader. A dissolved group leaves at most one replica that still
-    /// considers itself a voter. Unreachable hosts together count as one possible voter.
+    /// Whether the shard's group may still have a quorum that can elect a leader. The shard's
+    /// unreplicated store may then be a restored backup. Two voters are the sign, because a
+    /// dissolved group leaves at most one replica that still considers itself a voter. Unreachable
+    /// hosts together count as one possible voter.
     fn may_be_superseded(&self, view: &View<'_>, shard: &str) -> bool {
         let Some(unreplicated) = self.unreplicated_shard(shard) else { return false };
         let may_vote = |replica: &HostedReplica| {
@@ -146,15 +148,15 @@ impl Groups {
         let own = || self.hosts.replicas_of(shard).filter(|(.., it)| it.group == Some(group.id));
         let with_data = own().filter(|(.., it)| it.state.as_ref().is_some_and(|it| it.has_data));
         // The group displaces an unreplicated store on the shard's own host. But without a ring
-        // document, a lone leaderless replica may be the outdated one of the two.
+        // document, a lone leaderless replica may be older than that store.
         let prevails =
             self.listed.is_some() || group.replicas.leader().is_some() || with_data.count() > 1;
         if prevails && self.unreplicated_shard(shard).is_some() {
             operations.push((shard.to_owned(), HostOperation::Discard));
         }
         let Membership { version, desired_voters: desired_hosts, .. } = group.replicas.membership();
-        // Add replicas even without a leader: after a power loss, the others wait for a missing
-        // voter until a new replica on its host proves that it is gone.
+        // Add replicas even without a leader: after a power loss, the other replicas wait for a
+        // missing voter until a new replica on the same host proves that the voter is gone.
         for host in &desired_hosts {
             group.replicas.mark_added(host);
             if is_in_group(host).is_none() && self.unreplicated_shard(host).is_none() {

@@ -139,7 +139,7 @@ fn a_shard_is_replicated_only_once_all_routers_can_find_its_leader() {
 }
 
 #[test]
-fn an_empty_volume_never_wins() {
+fn a_shard_on_an_empty_volume_never_replaces_its_replica_group() {
     for has_document in [true, false] {
         let mut world = replicated();
         world.document = world.document.filter(|_| has_document);
@@ -235,7 +235,7 @@ fn only_a_group_that_may_hold_data_counts_as_replication() {
     let mut world = empty();
     world.add_replica(1, 0, 99, Some(5));
     world.commands(0);
-    assert!(!world.groups.has_replicated_shards(), "it is a remnant on a retained volume");
+    assert!(!world.groups.has_replicated_shards(), "an unlisted incarnation must not count");
 }
 
 #[test]
@@ -258,7 +258,11 @@ fn restoring_an_unreplicated_backup_does_not_delete_a_quorum() {
     world.host(2).is_reachable = false;
     assert_eq!(world.commands(0), NONE, "an unreachable host may have the second voter");
     world.host(2).is_reachable = true;
-    assert_eq!(world.commands(0), ["0 Bootstrap(6)", "1 Discard", "2 Discard"], "it is dissolved");
+    assert_eq!(
+        world.commands(0),
+        ["0 Bootstrap(6)", "1 Discard", "2 Discard"],
+        "one voter is no quorum"
+    );
 }
 
 #[test]

@@ -88,7 +88,7 @@ async fn shards_can_be_added_and_removed() {
     let mut removable = coordinator.watch_removable();
     let names = tokio::time::timeout(TIMEOUT, removable.wait_for(|names| !names.is_empty()));
     assert_eq!(names.await.unwrap().unwrap().iter().collect::<Vec<_>>(), ["kv-1"]);
-    assert!(!coordinator.claim_removal("kv-2"), "it is a member");
+    assert!(!coordinator.claim_removal("kv-2"), "a member must not be removable");
     assert!(coordinator.claim_removal("kv-1"));
     assert!(!coordinator.watch_desired_shards().borrow().contains("kv-1"));
     assert!(matches!(coordinator.add_shard(Some("kv-1")), Err(ChangeError::BeingRemoved(_))));
@@ -187,7 +187,7 @@ async fn a_coordinator_cannot_start_after_the_maximum_term() {
 }
 
 #[tokio::test]
-async fn a_preview_counts_and_moves_nothing() {
+async fn a_preview_counts_keys_without_changing_the_ring() {
     let (shards, coordinator) = cluster(2).await;
     let before = shards.world().document.clone();
     let preview = coordinator.preview(4).await.unwrap();
@@ -248,7 +248,11 @@ async fn a_change_proceeds_after_a_count_times_out() {
     shards.scale(&coordinator, 3).await.unwrap();
     settled(&coordinator).await;
     assert_eq!(shards.world().document.members.len(), 3);
-    assert_eq!(shards.world().n_count_requests_to_drop, 0, "a count was requested");
+    assert_eq!(
+        shards.world().n_count_requests_to_drop,
+        0,
+        "a count request must have been dropped"
+    );
 }
 
 #[tokio::test]

@@ -346,7 +346,7 @@ proptest! {
                 world.observe();
                 let plan = world.plan();
                 check_plan(&world, &plan);
-                assert!(plan.lost.is_empty(), "nothing is lost: {:?}", plan.lost);
+                assert!(plan.lost.is_empty(), "a crash was reported as a loss: {:?}", plan.lost);
                 world.execute(&plan);
                 world.progress();
                 world.check_invariants();

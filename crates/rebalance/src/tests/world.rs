@@ -325,7 +325,8 @@ impl World {
         if self.down.contains(name) { None } else { self.shards.get_mut(name) }
     }
 
-    /// Checks OneOwner, and that every point has an owner on some volume.
+    /// Checks that no point is served by two shards (OneOwner), and that after bootstrap every
+    /// point has an owner unless its volume was wiped.
     pub(crate) fn check_invariants(&self) {
         let mut served = RangeSet::default();
         let mut owned = RangeSet::default();
@@ -351,7 +352,8 @@ impl World {
         View::new(&self.document, &self.observed).open_handoffs.len()
     }
 
-    /// Runs rounds, skipping handoff starts, until a plan has such a start and `done` returns true.
+    /// Runs rounds without executing their `Start` actions. Calls `done` whenever a plan has one,
+    /// and stops when `done` returns true.
     pub(crate) fn run_until(&mut self, mut done: impl FnMut(&mut Self) -> bool) {
         for _ in 0..200 {
             self.observe();

@@ -46,7 +46,7 @@ fn fault() -> impl Strategy<Value = Fault> {
 
 struct Run {
     world: World,
-    /// The stable cluster, to which each tick adds the state of the world.
+    /// A stable cluster. Each tick overwrites a copy of it with the state of the world.
     case: Case,
     planner: Planner,
     status: KvClusterStatus,
@@ -160,7 +160,10 @@ impl Run {
             let is_gone = world.is_node_bound && world.nodes[slot.home.unwrap()] == Power::Deleted;
             assert!(is_gone || has_destination, "{pod} has nowhere to go");
         } else {
-            assert!(world.is_node_bound && has_destination, "the volume of {pod} is healthy");
+            assert!(
+                world.is_node_bound && has_destination,
+                "{pod} lost a healthy volume needlessly"
+            );
             assert!(world.pods_on(slot.node.unwrap()).count() > 1, "{pod} has its own node");
             assert!(world.slots.len() == 3 || slot.replicas.is_empty(), "{pod} was not vacated");
         }
