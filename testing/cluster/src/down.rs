@@ -30,7 +30,8 @@ pub(crate) fn tear_down(directory: &Path) -> anyhow::Result<()> {
     report("stopped the processes");
     if layout.log(&programs::host_proxy(&layout).name).exists() {
         let proxy = layout.binary("kube-proxy").display().to_string();
-        // kube-proxy 1.33 also fails if tools for unused proxy modes are missing.
+        // The cleanup of kube-proxy 1.33 fails if nftables is not installed. Ignore that, because
+        // the cluster uses iptables mode.
         let is_unused = |error: &anyhow::Error| format!("{error:#}").contains("nftables binary");
         record_failure(
             run(&proxy, &["--cleanup"]).err().filter(|it| !is_unused(it)).map_or(Ok(()), Err),

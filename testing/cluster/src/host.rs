@@ -125,8 +125,8 @@ pub(crate) fn restore(layout: &Layout) -> anyhow::Result<()> {
     if absent.lines().any(|line| line == NAMESPACES)
         && fs::read_dir(NAMESPACES).is_ok_and(|mut entries| entries.next().is_none())
     {
-        // May fail: it is not mounted if no namespace was created, or another process may be using
-        // it.
+        // Ignore errors: the directory is mounted only if a namespace was created, and another
+        // process may be using it.
         let _ = run("umount", &[NAMESPACES]);
         let _ = fs::remove_dir(NAMESPACES);
     }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 /// A node's number must fit into one digit of its IP address.
 pub(crate) const MAX_NODES: u8 = 9;
-/// Storage class backed by tmpfs, because a disk stalled by other tests would cause failovers.
+/// Storage class backed by tmpfs. On a disk, other tests could stall writes and cause failovers.
 pub(crate) const MEMORY_CLASS: &str = "memory";
 /// Storage class whose volumes are bound to their node, as on kind. Also backed by tmpfs.
 pub(crate) const LOCAL_CLASS: &str = "local";
@@ -137,7 +137,7 @@ impl Layout {
         self.directory.join(node.name())
     }
 
-    /// The directory of a storage class's volumes. Node-bound volumes have one per node.
+    /// The directory of a storage class's volumes. A node-bound class has one directory per node.
     pub(crate) fn volumes(&self, class: &str, node: Option<&str>) -> PathBuf {
         let mut directory = self.path("volumes").join(class);
         directory.extend(node);

@@ -128,8 +128,8 @@ pub(crate) fn containerd(layout: &Layout, node: Node) -> Program {
     }
 }
 
-/// The programs that start and stop with a node. A kube-proxy may exit when its Node is deleted, so
-/// the host's proxy restarts with the node whose name it uses.
+/// The programs that start and stop with a node. For node1 they include the host's kube-proxy,
+/// which identifies as node1 and may exit when that Node is deleted.
 pub(crate) fn of_node(layout: &Layout, node: Node) -> Vec<Program> {
     let host = (node == Node(1)).then(|| host_proxy(layout));
     [kubelet(layout, node), proxy(layout, node)].into_iter().chain(host).collect()

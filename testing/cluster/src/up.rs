@@ -204,7 +204,7 @@ fn wait_for_services(layout: &Layout) -> anyhow::Result<()> {
     })
 }
 
-/// Fails, quoting its log, if any of the cluster's processes has exited.
+/// Fails if any of the cluster's processes has exited. The error quotes that process's log.
 fn check_alive(layout: &Layout) -> anyhow::Result<()> {
     let records = daemons::records(layout);
     if let Some(record) = records.iter().find(|record| !daemons::is_alive(record)) {

@@ -25,8 +25,8 @@ const BOUND_TO: &str =
 /// This annotation stops Kubernetes' own controllers from deleting the volume.
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 const PROVISIONER: &str = "ringkv.test/host-path";
-/// Starts the watch from the API server's cache. A consistent read needs a newer etcd, without
-/// which the API server may return errors for minutes.
+/// Starts the watch from the API server's cache. With an older etcd, a consistent read may fail for
+/// minutes.
 const WATCH: &str = "watch=true&resourceVersion=0";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 

@@ -24,7 +24,7 @@ const STARTS: usize = 3;
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// Timeout for a killed shard to serve again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Runs separate processes, so that each can be measured individually.
+/// Flags that give the router and each shard its own process, so that each can be measured.
 const APART: &str = "--apart --durability everysec";
 
 /// Measure the memory use of shards, routers and connections, and startup time.
@@ -112,7 +112,7 @@ fn data(program: &Path, directory: &Path, keys: u64) -> anyhow::Result<[Figure; 
     signal(shard, Signal::KILL)?;
     wait_for_data(cluster.port, keys)?;
     let after_kill = started.elapsed().as_secs_f64();
-    // Keys are stored in hash order, so every tenth key touches nearly every block on disk.
+    // Keys are stored in hash order, so reading every tenth key touches nearly every block on disk.
     read(&owners, &(0..keys).step_by(10), VALUE_BYTES)?;
     let after_restart = memory_of(only(&cluster.shards())?)?.peak_mib;
     drop(cluster);

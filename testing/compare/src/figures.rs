@@ -20,7 +20,7 @@ use crate::redis_client::write_all;
 const SHARDS: usize = 5;
 /// Number of keys in the distribution figures.
 const KEYS: u64 = 10_000;
-/// Keys per store in the original report, for the same total.
+/// Keys per shard ("store") in the original report, which also distributed [`KEYS`] keys.
 const REPORTED: [u64; SHARDS] = [1_879, 2_357, 1_992, 1_883, 1_889];
 /// Flags shared by the `ringkv bench` sweeps.
 const COMMON: &str = "--preload --keys 10000 --value-size 100 --repeat 5";
@@ -138,7 +138,8 @@ impl FigureRun<'_> {
         )
     }
 
-    /// Measures latency and throughput of one cluster, with one `ringkv bench` run per call.
+    /// Measures latency and throughput of one cluster, running `ringkv bench` once for each string
+    /// of flags in `calls`.
     fn sweep(&self, calls: &[impl AsRef<str>]) -> anyhow::Result<()> {
         let cluster = self.start(SHARDS, "balanced")?;
         for call in calls {

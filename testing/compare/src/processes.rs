@@ -68,7 +68,7 @@ pub(crate) fn command(program: impl AsRef<OsStr>, timeout: Duration) -> Command 
     command
 }
 
-/// A child process that is stopped on drop, and killed if this process dies.
+/// A child process that is stopped on drop, and killed if its parent dies.
 pub(crate) struct Process {
     name: String,
     child: Child,
@@ -150,8 +150,8 @@ pub(crate) fn signal(pid: u32, signal: Signal) -> anyhow::Result<()> {
     Ok(kill_process(pid, signal)?)
 }
 
-/// Returns the children of `parent` that run the subcommand `word`, and recursively their children
-/// that run it too.
+/// Returns the descendants of `parent` whose first argument is the subcommand `word`. The search
+/// descends only through processes that match.
 pub(crate) fn children_of(parent: u32, word: &str) -> Vec<u32> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());

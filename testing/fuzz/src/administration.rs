@@ -22,7 +22,7 @@ pub(crate) fn requests(input: &[u8]) {
         let result = line(&mut decisions, raw);
         if let Err(error) = result.unwrap_or(Ok(())) {
             assert!(!error.to_string().is_empty());
-            assert_eq!(decisions.owned(), before.owned(), "a refused request changes nothing");
+            assert_eq!(decisions.owned(), before.owned(), "a refusal must not change ownership");
         }
         assert!(decisions.term() <= MAX_TERM && decisions.highest_epoch() <= MAX_EPOCH);
         assert_eq!(epoch_monotone(&before, &decisions), Ok(()));
@@ -38,7 +38,7 @@ pub(crate) fn requests(input: &[u8]) {
 
 /// Applies one line of input. Returns `None` if the line is neither a request nor an event.
 fn line(decisions: &mut Decisions, line: &[u8]) -> Option<Result<(), OwnershipError>> {
-    // `event N` applies the Nth event of the state machine to the last handoff.
+    // `event N` applies the Nth source or target event to the handoff with the highest ID.
     if let Some(number) = line.strip_prefix(b"event ") {
         return read(number).map(|number| event(decisions, number));
     }

@@ -24,7 +24,7 @@ pub(crate) fn command_decode(stream: &[u8]) {
             Decoded::Command(command) => {
                 let args: Vec<_> = command.args().collect();
                 assert!(!args.is_empty() && args.len() == command.len());
-                assert_eq!(Command::new(&args).raw(), command.raw(), "a canonical frame");
+                assert_eq!(Command::new(&args).raw(), command.raw(), "the frame must be canonical");
                 check_standalone(&command);
             }
             Decoded::Rejected(error) => assert!(!error.to_string().is_empty()),

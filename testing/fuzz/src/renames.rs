@@ -3,7 +3,7 @@
 use renaming::{Intents, Request};
 use resp::Command;
 
-/// Checks that any intents or request that decode also survive a round trip.
+/// Decodes the input as intents and as a request. Whatever decodes must survive a round trip.
 pub(crate) fn round_trip(bytes: &[u8]) {
     if let Some(intents) = Intents::decode(bytes) {
         assert_eq!(Intents::decode(&intents.encode()), Some(intents));

@@ -9,7 +9,8 @@ use resp::{Command, CommandDecoder, Decoded, Limits};
 use scripting::{Host, Interpreter, Script};
 use shard_api::router_protocol::{exec, parse_exec};
 
-/// Passes the input to each Lua library, with its first line as the format or pattern for the rest.
+/// A script that passes the input to the Lua libraries. Where a function takes a format or pattern,
+/// that is the input's first line, and the rest is the data.
 const READERS: &str = "local all = ARGV[1] pcall(cmsgpack.unpack, all) pcall(cjson.decode, all) \
     local format, rest = string.match(all, '^([^\\n]*)\\n(.*)$') if format then \
     pcall(struct.unpack, format, rest) pcall(struct.pack, format, 1, rest, -2, rest) \

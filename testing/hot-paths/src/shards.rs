@@ -94,7 +94,7 @@ fn record() -> Record {
     }
 }
 
-/// Uses a single input, because cycling through several would distort such a small count.
+/// Does not use `each`, whose overhead would distort such a small instruction count.
 fn decode_record() -> Operation {
     let encoded = record().encode();
     Box::new(move || assert!(black_box(Record::decode(black_box(&encoded).clone())).is_ok()))

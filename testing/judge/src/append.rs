@@ -1,9 +1,10 @@
 //! Pure. Checks that the history of an append-only list of unique tokens is linearizable: no token
 //! is lost, duplicated or moved, and every operation takes effect between its call and its reply.
 //!
-//! An acknowledged append returns the new length, which fixes its position, and a read fixes its
-//! own. The order is therefore known, and the check takes O(n log n). Elle does the same for
-//! transactions ("Elle: Inferring Isolation Anomalies from Experimental Observations", 2020).
+//! An acknowledged append returns the new length, which is its position in the list. A read is
+//! placed by the length of the list that it saw. The order is therefore known, and the check
+//! takes O(n log n). Elle does the same for transactions ("Elle: Inferring Isolation Anomalies from
+//! Experimental Observations", 2020).
 //!
 //! A counter that is only incremented is modelled as a list of which only the length is read.
 
@@ -72,7 +73,7 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
     require_appended(&steps, &uncertain)
 }
 
-/// Checks real-time order: no operation completes before an earlier one in the list is called.
+/// Checks real-time order: if A precedes B in the list, B must not complete before A is called.
 fn require_order(steps: &[Step<'_>]) -> Result<(), String> {
     let mut latest: Option<&Operation> = None;
     for Step { replied, operation, .. } in steps {
@@ -92,7 +93,7 @@ fn require_order(steps: &[Step<'_>]) -> Result<(), String> {
 /// Checks that each position was filled exactly once, by a known append or else by an uncertain
 /// one. Uncertain appends fill the gaps in the order of their calls.
 fn require_appended(steps: &[Step<'_>], uncertain_calls: &[u64]) -> Result<(), String> {
-    // For each position, the earliest time by which it or a later one had been observed.
+    // For each position, the earliest reply that showed the list to be at least that long.
     let mut seen_by = BTreeMap::new();
     let mut earliest = u64::MAX;
     for step in steps.iter().rev() {

@@ -173,7 +173,7 @@ impl KeyGroups {
         let outcome = match (reply, error.map(ErrorKind::from_reply)) {
             (None, _) | (_, Some(ErrorKind::OutcomeUnknown)) => CommandOutcome::Unknown,
             (_, Some(kind)) if kind.is_refusal() => CommandOutcome::Refused,
-            // Returned until a cluster has finished enabling hash tags.
+            // A cluster replies CROSSSLOT until it has finished enabling hash tags.
             _ if error.is_some_and(|error| error.starts_with("CROSSSLOT")) => {
                 CommandOutcome::Refused
             }

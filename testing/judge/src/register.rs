@@ -59,8 +59,9 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
         }
     }
     for group in &backward {
-        // The forward groups are disjoint, so only the last one that starts earlier can contain
-        // this group.
+        // A forward group occupies the time from its first reply to its last call. A backward
+        // group, whose operations all overlap, must not lie inside that time. The forward groups
+        // are disjoint, so only the last one that starts earlier can contain this group.
         let before = forward.partition_point(|other| other.first_reply < group.last_call);
         if let Some(around) = before.checked_sub(1).and_then(|index| forward.get(index))
             && group.first_reply < around.last_call

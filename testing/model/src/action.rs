@@ -1,4 +1,4 @@
-//! Pure. The transitions of the model. Integers are indexes into the lists of the world state.
+//! Pure. The transitions of the model. Integers are indexes into the lists of `World`.
 
 use handoff::HandoffId;
 use ring::{Point, RangeSet};
@@ -18,7 +18,7 @@ pub(crate) enum Action {
     Restart(usize),
     /// A shard that is not admitted rereads the ring document.
     ReadRing(usize),
-    /// The n-th request ever sent is delivered.
+    /// The n-th coordinator request is delivered, possibly not for the first time.
     Deliver(usize),
     /// A target receives the next frame on the n-th connection.
     ReceiveFrame(usize),
@@ -55,7 +55,7 @@ pub(crate) enum Action {
 pub(crate) enum SourceAction {
     /// Reconnects to the target.
     Connect,
-    /// Reads the next chunk of the scan, and sends it unless the scenario reads ahead.
+    /// Reads the next chunk of the scan. Also sends it, unless the scenario sets `reads_ahead`.
     Read,
     /// Sends the chunk that was read ahead.
     Send,

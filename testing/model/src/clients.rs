@@ -44,14 +44,16 @@ impl Client {
         self.in_flight.take_if(|in_flight| in_flight.shard == shard && in_flight.depends <= durable)
     }
 
-    /// Takes the operation in flight if it ran on the given crashed shard. Its outcome is unknown.
+    /// Takes the operation in flight if it ran on `shard`, which has crashed. Its outcome is
+    /// unknown, so the client continues under a new id.
     pub(crate) fn take_lost(&mut self, shard: usize, n_clients: u8) -> Option<InFlight> {
         let lost = self.in_flight.take_if(|in_flight| in_flight.shard == shard)?;
         self.thread += n_clients;
         Some(lost)
     }
 
-    /// Hashes the clients. Unless histories need their ids, they are treated as interchangeable.
+    /// Hashes the clients. Their ids and order count only if `are_named` is set, which checking
+    /// histories requires. Otherwise, states that differ only in those are searched once.
     pub(crate) fn hash_all(clients: &[Self], are_named: bool, to: &mut impl Hasher) {
         if are_named {
             return clients.hash(to);

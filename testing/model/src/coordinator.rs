@@ -65,7 +65,8 @@ impl World {
         let (observed, desired) = (self.observe(scenario), self.desired(scenario));
         let (planned, n_ids) = self.plan(scenario, &document);
         if planned.state == ClusterState::Superseded {
-            // If the higher term was never committed, outbid it. Otherwise stop.
+            // A shard has seen a higher term. If the committed document still has this
+            // coordinator's term, move to a term above the shard's. Otherwise stop.
             if self.document.term == document.term {
                 self.swap(coordinator, RingDocument { term: planned.highest_term + 1, ..document });
             } else {
@@ -90,7 +91,8 @@ impl World {
         self.coordinators[coordinator].proposal = proposal;
     }
 
-    /// Returns the plan for `document`, and the number of handoff ids allocated after planning.
+    /// Returns the plan for `document`, and the value of `n_ids` that includes the plan's new
+    /// handoffs.
     pub(crate) fn plan(&self, scenario: &Scenario, document: &RingDocument) -> (Plan, u8) {
         let input = PlanInput {
             document,

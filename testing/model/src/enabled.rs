@@ -55,7 +55,8 @@ impl World {
         let (left, shard_id) = (&self.budget, shard.decisions.shard());
         if index >= scenario.n_shards {
             if !shard.up {
-                // No process may run on a volume while the user is declaring it lost.
+                // No process may start on a volume between the user accepting its loss and a ring
+                // document recording that.
                 let may_return = left.returns > 0 && !self.accepted.contains(shard_id);
                 to.extend(may_return.then_some(Action::Return(index)));
                 to.extend((!self.is_accepted(shard_id)).then_some(Action::AcceptLoss(index)));

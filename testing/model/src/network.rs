@@ -11,8 +11,8 @@ use shard_api::Change;
 /// The maximum number of frames in flight before the source stops sending chunks.
 const WINDOW: usize = 2;
 
-/// A coordinator request. It reaches whichever volume has the shard's name at delivery time, while
-/// its header identifies the intended volume.
+/// A coordinator request. It is delivered by shard name, so it may reach a volume that has replaced
+/// the intended one. Its header carries the intended incarnation.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Request {
     /// The intended volume. Its name serves as the address.
@@ -39,15 +39,15 @@ impl Request {
 pub(crate) enum Frame {
     /// The first frame on each connection, with the source's state.
     Hello(SourceState),
-    /// Records, and the cursor that the stream has reached with them.
+    /// Records, and the cursor that the target has reached once it applies them.
     Chunk(Vec<(Point, Stored)>, Option<Cursor>),
-    /// The stream is complete up to this cursor.
+    /// The stream is complete up to this cursor. Also carries the source's version clock.
     End(Cursor, Version),
     /// Requests an immediate decision.
     DecideNow,
-    /// GIVEN is recorded.
+    /// The source has recorded GIVEN.
     Given,
-    /// DROPPED is recorded.
+    /// The source has recorded DROPPED.
     Dropped,
 }
 
@@ -154,8 +154,8 @@ impl Links {
         self.0.iter_mut().filter(|link| link.target == *shard_id).for_each(Link::close_target);
     }
 
-    /// Drops connections that will never be read. For each handoff, keeps the newest `n_stale`
-    /// closed connections that have unread frames; the frames on older ones are lost.
+    /// Drops connections that will never be read. A connection that the source has closed may still
+    /// have unread frames. Each handoff keeps the newest `n_stale` of those, and loses the rest.
     pub(crate) fn drop_unused(&mut self, n_stale: usize) {
         self.0.retain(|link| link.at_source || link.is_unread());
         let mut closed: Vec<HandoffId> = Vec::new();

@@ -1,9 +1,9 @@
 //! Pure. A model of RENAME across shards that runs the real rules of `renaming`. Clients rename,
 //! write and delete a few keys while requests fail or arrive late and routers crash.
 //!
-//! Each key with its intents is one linearizable object, as the ownership protocol guarantees. A
-//! crash, failover or handoff therefore appears as a request that is refused or has an unknown
-//! outcome.
+//! The model treats a key and its intents as one linearizable object, which the ownership protocol
+//! guarantees. A shard's crash, failover or handoff therefore appears as a request that is refused
+//! or has an unknown outcome.
 
 use bytes::Bytes;
 use handoff::invariants::Violation;
@@ -61,11 +61,12 @@ struct Key {
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub(crate) struct World {
     keys: [Key; KEYS],
-    /// The contents of a single Redis server that renames at the commit point.
+    /// What a single Redis server would hold if it applied each RENAME at its commit point.
     expected: [Option<u8>; KEYS],
     /// For each attempt, whether it has committed and the outcome reported to its client.
     attempts: [(bool, Option<RenameOutcome>); 2],
-    /// The clients' attempts in id order, followed by recoveries.
+    /// The attempt that each router drives: first the clients', in id order, then recoveries.
+    /// `None` once the attempt has finished or its router has crashed.
     routers: Vec<Option<Attempt>>,
     /// Requests that their router has given up on, and that may still arrive.
     late: Vec<Request>,
@@ -179,7 +180,7 @@ impl Model for Renames {
 
     fn init_states(&self) -> Vec<World> {
         let expected = [Some(0), Some(1), None];
-        // The keys are on different shards, so the first step does nothing.
+        // Skip `Step::Try`, whose reply is always No because the keys are on different shards.
         let started = |id| Some(Attempt::new(self.rename(id)).advance(Ok(StepReply::No)));
         vec![World {
             keys: expected.map(|value| Key { value, ..Key::default() }),

@@ -65,13 +65,15 @@ pub(crate) struct Scenario {
     pub(crate) owned: Vec<(RangeSet, usize)>,
     /// The sequence of desired memberships that the `rebalance` planner works towards. If it is
     /// empty, handoffs are arbitrary: any ranges move from their owner to any shard at any time, at
-    /// an epoch above all those recorded so far. The requests may arrive much later.
+    /// an epoch above all those recorded so far. Their GIVE and RECEIVE requests may arrive much
+    /// later.
     pub(crate) memberships: Vec<Vec<usize>>,
     /// Replaces consistent hashing: the possible owners of each range, in order of preference.
     pub(crate) preferred: Vec<(RangeSet, Vec<usize>)>,
     /// The ranges that an arbitrary handoff may move.
     pub(crate) movable: Vec<RangeSet>,
-    /// If not empty, the only handoffs that start, in order, as source, target and ranges.
+    /// The handoffs to start, in order, as (source, target, ranges). If it is not empty, no others
+    /// start.
     pub(crate) script: Vec<(usize, usize, RangeSet)>,
     /// The points that hold a key. Every key exists initially.
     pub(crate) keys: Vec<Point>,

@@ -9,13 +9,13 @@ use ring::Point;
 pub(crate) struct Sending {
     /// Captured writes that have not been sent.
     pub(crate) queue: Vec<(Point, Stored)>,
-    /// Every write that is not in the queue has at most this version.
+    /// Writes up to this version are left to the scan. Later ones are captured in `queue`.
     pub(crate) base: Version,
     /// The stream on the current connection, once the target has reported its cursor.
     pub(crate) stream: Option<Stream>,
     /// Whether the freeze is in effect.
     pub(crate) held: bool,
-    /// The version clock of the latest END.
+    /// The shard's version clock when it last sent END.
     pub(crate) end_clock: Option<Version>,
     /// Whether to request a decision from the target at the first opportunity.
     pub(crate) wants_decision: bool,
@@ -32,7 +32,7 @@ pub(crate) struct Stream {
     pub(crate) base: Version,
     /// The highest version known to be on disk.
     pub(crate) synced: Version,
-    /// The newest captured write that was sent.
+    /// The version of the newest captured write that was sent.
     pub(crate) drained: Version,
     /// The chunk that the scan has read but not sent.
     pub(crate) ahead: Option<Vec<(Point, Stored)>>,

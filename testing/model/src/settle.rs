@@ -84,7 +84,8 @@ impl World {
         first.or_else(|| self.next_orphan().filter(|_| scenario.memberships.is_empty()))
     }
 
-    /// Cancels a handoff that has a target but no source, as the planner would in other scenarios.
+    /// Returns the action that cancels a handoff which its target has recorded but its source has
+    /// not. In scenarios with a planner, the planner does this.
     fn next_orphan(&self) -> Option<Action> {
         let is_given = |id| self.shards.iter().any(|shard| shard.source(id).is_some());
         self.shards.iter().find_map(|shard| {

@@ -10,7 +10,7 @@ use ring::{Point, RangeSet};
 
 use crate::sending::Sending;
 
-/// The records and the cursors of incoming handoffs, which are committed together.
+/// A shard's records, and the cursors of its incoming handoffs. Both are written atomically.
 #[derive(Clone, Debug, Default, PartialEq, Hash)]
 pub(crate) struct Store {
     pub(crate) records: Records,
@@ -28,7 +28,7 @@ pub(crate) struct ShardModel {
     pub(crate) disk: Store,
     /// The state visible to commands.
     pub(crate) store: Store,
-    /// The version clock. Its high-water mark is reserved on disk.
+    /// The version clock. It survives a crash, because a real shard reserves versions on disk.
     pub(crate) clock: Version,
     /// The shard's own writes are on disk up to this version.
     pub(crate) durable: Version,
@@ -62,7 +62,7 @@ impl ShardModel {
         }
     }
 
-    /// The ranges being served. A freeze takes effect a moment after it is recorded.
+    /// The ranges being served. They include those whose freeze is recorded but not yet in effect.
     pub(crate) fn serving(&self) -> RangeSet {
         if !self.up || !self.admitted {
             return RangeSet::default();

@@ -24,8 +24,8 @@ pub(crate) struct Shell<'a> {
 
 pub(crate) type CheckResult = Result<(), Violation>;
 
-/// Turns a contradiction, which means that a peer or a disk has lost durable state, into a
-/// violation. Any other refusal changes nothing and yields `None`.
+/// Turns a contradiction into a violation, because it means that a peer or a disk has lost durable
+/// state. Any other refusal changes nothing and yields `None`.
 fn accepted<T>(outcome: Result<T, OwnershipError>) -> Result<Option<T>, Violation> {
     match outcome {
         Ok(accepted) => Ok(Some(accepted)),
@@ -114,7 +114,8 @@ impl Shell<'_> {
         Ok(())
     }
 
-    /// Deletes old records in incoming ranges. This is synced before the ranges are recorded.
+    /// Deletes old records in incoming ranges. `persist` syncs the deletion before it stores the
+    /// decision to take the ranges.
     fn delete_ranges(&mut self, ranges: &RangeSet) {
         self.shard.store.records.retain(|(point, _), _| !ranges.contains(*point));
     }
@@ -132,7 +133,7 @@ impl Shell<'_> {
         }
     }
 
-    /// Applies a target event that comes from no frame, and replies if a source is connected.
+    /// Applies an event that arises at the target itself, and replies if a source is connected.
     fn local_target_event(&mut self, id: HandoffId, event: TargetEvent) -> CheckResult {
         let terms = self.shard.decisions.handoffs()[&id].terms();
         let reply = self.target(id, &terms, event, &TargetEventData::default())?;
@@ -194,7 +195,8 @@ impl Shell<'_> {
         true
     }
 
-    /// Sends the source's final state, or reconnects, since the greeting carries the same state.
+    /// Sends the source's final state. If no connection is open, opens one, whose greeting carries
+    /// that state.
     fn send_final_state(&mut self, id: HandoffId, frame: Frame) {
         if !self.send(id, frame) {
             self.connect(id);

@@ -119,7 +119,8 @@ impl Shell<'_> {
         let Some(stream) = &mut sending.stream else { return };
         let Some(chunk_records) = stream.ahead.take() else { return };
         stream.done = chunk_records.len() < chunk;
-        // Another key may have the same point.
+        // Claim only up to the point before the last one scanned, because a real shard may have
+        // another key at the same point.
         let passed = stream.scanned.and_then(Point::previous);
         stream.passed = if stream.done { last } else { passed };
         let (claim, is_done) = (stream.claim(), stream.done);

@@ -76,7 +76,7 @@ impl Shell<'_> {
         known.and_then(Handoff::target_state) == Some(TargetState::Receiving)
     }
 
-    /// Applies records and updates the cursor in one commit.
+    /// Applies records and updates the cursor in one atomic write.
     fn apply(&mut self, id: HandoffId, records: &[(Point, Stored)], claim: Option<Cursor>) {
         if !self.is_receiving(id) && !planted::is(Bug::ApplyAfterDecision) {
             return;

@@ -190,7 +190,7 @@ impl World {
         }
     }
 
-    /// Hashes everything but the shards and counters, ignoring the order of requests.
+    /// Hashes everything but the shards, counters and budget, ignoring the order of requests.
     fn hash_uncounted(&self, to: &mut impl Hasher) {
         let requests = self.requests.iter();
         requests.fold(0_u64, |sum, one| sum.wrapping_add(one.fingerprint)).hash(to);

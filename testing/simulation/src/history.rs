@@ -80,12 +80,14 @@ impl History {
 
     /// Records that these ranges were lost with a volume, which exempts their keys from all checks.
     pub(crate) fn record_lost(&mut self, ranges: &RangeSet) {
-        // Each counter has a single writer, so it can be checked before the run ends.
+        // Check the counters now, before the loss exempts them. A counter has a single writer, so
+        // its history can be checked before the run ends.
         self.violations.extend(self.counter_violations());
         self.lost = self.lost.union(ranges);
     }
 
-    /// Checks both of the key's points, because it may have been moving to its hash tag's slot.
+    /// Whether the key was in a lost range. Checks its point with and without hash tags, because
+    /// enabling them may have been moving the key.
     fn is_lost(&self, key: &str) -> bool {
         let points = [HashTags::Off, HashTags::On]
             .map(|hash_tags| KeyHash { hash_tags, database: 0 }.point(key.as_bytes()));

@@ -11,7 +11,7 @@ pub(crate) const COORDINATORS: usize = 2;
 pub(crate) const MAX_CLOCK_OFFSET_MS: u32 = 8_000;
 /// Possible tick lengths. The cost of a run depends more on its ticks than on its events.
 const TICKS_MS: [u64; 3] = [1, 2, 4];
-/// The range from which the end of the fault phase is drawn.
+/// The earliest and the latest time at which the fault phase may end.
 const FAULTS_MS: (u32, u32) = (8_000, 20_000);
 /// Minimum number of scaling events per run.
 const MIN_SCALES: u32 = 3;
@@ -29,7 +29,7 @@ pub(crate) struct Plan {
     pub(crate) bulk_keys: u32,
     /// Size of a chunk of a handoff stream.
     pub(crate) chunk_bytes: usize,
-    /// Size of the captured writes above which writers are blocked.
+    /// Writers are blocked while a handoff's captured writes exceed this size.
     pub(crate) capture_bytes: usize,
     /// Number of tokens per shard.
     pub(crate) virtual_nodes: u16,
@@ -37,7 +37,7 @@ pub(crate) struct Plan {
     pub(crate) syncs_always: bool,
     /// Maximum network latency.
     pub(crate) latency_max_ms: u64,
-    /// Maximum simulated delay of blocking work, which applies twice per operation.
+    /// Maximum simulated delay before and after each piece of blocking work.
     pub(crate) disk_max_us: u64,
     /// Tick length. Each host runs for one tick in turn, and messages are delivered between ticks.
     pub(crate) tick_ms: u64,
@@ -78,7 +78,7 @@ pub(crate) enum Event {
     Scale(usize),
     /// Kills the process. Everything that it wrote survives.
     Kill(Host),
-    /// Cuts a shard's power. Only a prefix of its unsynced commits survives.
+    /// Cuts a shard's power. Only a prefix of its unsynced write batches survives.
     PowerLoss(usize),
     /// Kills a shard and replaces its volume with an empty one.
     LoseVolume(usize),

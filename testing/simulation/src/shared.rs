@@ -116,8 +116,9 @@ impl Shared {
         Ok(())
     }
 
-    /// Returns a shard's disk as it would be after a crash at this instant, so that writes made
-    /// during the teardown are ignored. `kept_of` chooses how many of the unsynced commits survive.
+    /// Returns a copy of a shard's disk as a crash at this instant would leave it. What the shard
+    /// writes while its tasks are dropped does not reach the copy. Given the number of unsynced
+    /// write batches, `kept_of` returns how many survive.
     pub(crate) fn disk_after_crash(
         &self,
         name: &str,

@@ -237,7 +237,8 @@ impl World<'_> {
                 let loses = self.shared.plan.syncs_always;
                 self.kill(Host::Shard(shard), |n_unsynced| match loses {
                     true => simulation::next_u64() as usize % (n_unsynced + 1),
-                    // Without fsync, losing acknowledged writes is expected, so do not inject it.
+                    // With `everysec`, a power loss may lose acknowledged writes, which the history
+                    // check would report. So keep them all.
                     false => n_unsynced,
                 })?;
             }

@@ -11,7 +11,7 @@ use crate::processes::output_of;
 /// package that provides it.
 ///
 /// # Errors
-/// Fails if a missing package may not or cannot be installed.
+/// Fails if a package is missing and installing it is not allowed or does not succeed.
 pub fn ensure_installed(programs: &[(&str, &str)], may_install: bool) -> anyhow::Result<()> {
     let missing = programs.iter().filter(|(program, _)| !exists(program));
     let mut packages: Vec<&str> = missing.map(|(_, package)| *package).collect();

@@ -31,7 +31,7 @@ pub struct Stat {
     pub parent: u32,
     /// User and system CPU time of all threads, in seconds.
     pub cpu_seconds: f64,
-    /// CPU time of the descendants that have exited, in seconds.
+    /// CPU time of the descendants that have exited and been reaped, in seconds.
     pub children_cpu_seconds: f64,
     /// Start time, in clock ticks since boot.
     pub started: u64,

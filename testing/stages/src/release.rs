@@ -1,6 +1,6 @@
 //! Shell. Optimized builds. The long tests use the release build, which is statically linked if
 //! possible so that it serves both local tests and the Kubernetes images. Benchmarks use the
-//! slower-to-compile profile that is shipped.
+//! shipped `dist` profile, which is slower to compile.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -95,8 +95,8 @@ mod tests {
         lines.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
     }
 
-    /// The features of `syn` and `serde`. If they differ, every crate that uses a derive is
-    /// rebuilt.
+    /// The features of `syn` and `serde`. If they differ between two selections, every crate that
+    /// uses a derive is rebuilt.
     fn syn(selection: &[&str], edges: &str) -> Vec<String> {
         let mut found = dependencies(selection, edges);
         found.retain(|line| line.starts_with("syn ") || line.starts_with("serde "));

@@ -11,7 +11,7 @@ use clap::ValueEnum;
 const CONNECTIONS: [u32; 3] = [1, 50, 200];
 const PIPELINES: [u32; 3] = [1, 16, 100];
 const VALUES: [u32; 3] = [16, 256, 1024];
-/// Connection count from which SETs benefit from group commit.
+/// With at least this many connections, SETs benefit from group commit.
 const MANY_CONNECTIONS: u32 = 50;
 
 /// Names of the sides (the systems under test) that ringkv has goals against.
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_goal_depends_on_the_other_side() {
+    fn a_goal_depends_on_the_system_compared_with() {
         for (cell, side, expected) in [
             ("safe-set,50,1,16", ETCD, Some(3.0)),
             ("safe-set,50,1,16", REDIS, Some(1.0)),

@@ -37,7 +37,8 @@ pub(crate) fn members(directory: &Path) -> anyhow::Result<Vec<Server>> {
     Ok(members)
 }
 
-/// Waits for an election and returns the leader's port. Followers would forward each Put.
+/// Waits for an election and returns the leader's port. A Put sent to a follower would take an
+/// extra hop.
 pub(crate) fn leader(ports: &[u16]) -> anyhow::Result<u16> {
     let mut leader = None;
     wait_until("an etcd leader", ELECTION_TIMEOUT, || {
@@ -64,7 +65,8 @@ fn connect(port: u16) -> io::Result<TcpStream> {
 /// A gRPC connection to one member.
 pub(crate) struct Client {
     stream: BufReader<TcpStream>,
-    /// Pending ACKs. They are sent with the next call, as etcd pings after nearly every request.
+    /// The preface and ACKs that go out with the next call. etcd pings after nearly every request,
+    /// so this saves a write each time.
     unsent: Vec<u8>,
 }
 

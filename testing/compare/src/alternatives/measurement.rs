@@ -113,7 +113,8 @@ impl MeasureOptions {
                 let owners = match &side.protocol {
                     Protocol::Plain => Owners::of(&[side.port]),
                     Protocol::Wait { masters } => Owners::of(masters),
-                    // etcd is never read, and a Put adds a revision whether or not the key exists.
+                    // etcd needs no preload: no cell reads from it, and a Put adds a revision
+                    // whether or not the key exists.
                     Protocol::Etcd { .. } => continue,
                 };
                 write_all(&owners, setup.keys, *value_bytes).context(side.name)?;
@@ -167,7 +168,7 @@ fn trial(cell: &Cell, side: &Side, setup: &Setup<'_>) -> anyhow::Result<f64> {
     }
 }
 
-/// Measures one round on one side, including the CPU time of all processes.
+/// Measures one round on `side`, including the CPU that the other sides use while they idle.
 fn sample(
     cell: &Cell,
     side: &Side,

@@ -44,8 +44,8 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<BenchmarkResult> {
     Ok(outcome)
 }
 
-/// Returns a request count that takes about `seconds`, as a multiple of the requests in flight. All
-/// sides get the same count, so it is based on the geometric mean of their rates.
+/// Returns how many requests take about `seconds`, rounded up to a multiple of the requests in
+/// flight. All sides get the same count, so it is based on the geometric mean of their rates.
 pub(crate) fn requests_for(seconds: f64, per_second: &[f64], cell: &Cell) -> u64 {
     let sum: f64 = per_second.iter().map(|rate| rate.ln()).sum();
     let requests = (sum / per_second.len() as f64).exp() * seconds;

@@ -1,9 +1,9 @@
 //! Pure. Makes redis-servers look like ringkv shards to a router.
 //!
 //! A router opens with `RINGKV.HELLO` and six arguments, then requests the shard's ranges with
-//! `RINGKV.WATCH 0`. Here those commands are aliases of MSET, which replies with a status, and of
-//! GETDEL, which returns the value stored under the key 0. Later requests fail, so the router keeps
-//! the ranges it received and retries once per second.
+//! `RINGKV.WATCH 0`. Here HELLO is an alias of MSET, which replies with a status. WATCH is an alias
+//! of GETDEL, so it returns the ranges that the benchmark stored under the key 0. Later WATCH
+//! requests fail, so the router keeps the ranges it received and retries once per second.
 
 use ring::{Placement, RangeMap, Ring, RingDocument};
 use serde_json::{Map, Value, json};
@@ -42,7 +42,8 @@ pub(crate) fn claims(shards: usize) -> anyhow::Result<Vec<Value>> {
     Ok(claims.collect())
 }
 
-/// Returns the coordinator's response for shards on these loopback ports. Only RESP is served.
+/// Returns the coordinator's response for shards on these loopback ports. The HTTP and peer
+/// addresses are placeholders, because a redis-server serves only RESP.
 pub(crate) fn membership(ports: &[u16]) -> anyhow::Result<Value> {
     let document = document(ports.len())?;
     let shards = document.members.iter().zip(ports).map(|(member, port)| {

@@ -79,8 +79,8 @@ impl RouterBenchmark {
     }
 }
 
-/// Starts a minimal coordinator that advertises the redis-servers on these ports until this process
-/// exits. Returns its port.
+/// Starts a minimal coordinator and returns its port. Until this process exits, it advertises the
+/// redis-servers on the ports `servers` as shards.
 fn coordinator(servers: &[u16]) -> anyhow::Result<u16> {
     let listener = TcpListener::bind(("127.0.0.1", 0)).context("no free port on 127.0.0.1")?;
     let port = listener.local_addr()?.port();

@@ -45,7 +45,7 @@ fn concurrent_writes_take_effect_in_one_order() {
     ];
     assert_eq!(check(&history), Ok(()));
     history.push(operation(Read(1), 7, 8));
-    assert!(check(&history).is_err(), "an overwritten value reappeared");
+    assert!(check(&history).is_err(), "an overwritten value must not be read again");
 }
 
 /// Reference implementation that tries every order of the operations.

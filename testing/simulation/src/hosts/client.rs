@@ -303,8 +303,8 @@ impl Client {
         for key in deleted {
             self.read_absent(connection, &key).await?;
         }
-        // Let the short TTLs expire, including any that another client has just set. By now, no
-        // clock is behind the one that computed a key's expiry time.
+        // Let the short TTLs expire, including any that another client has just set. Skew cannot
+        // delay the expiry, because `advance_clocks` has set every clock to the maximum offset.
         sleep(Duration::from_millis(SHORT_TTL_MS + SHORT_TTL_MS / 2)).await;
         let expiring = self.shared.history.borrow().with_expiry();
         for key in expiring {

@@ -168,7 +168,7 @@ mod tests {
         let bad = [(1_000.0, 1.0), (700.0, 2.5)];
         let mut loaded = moves([4.0, 8.0], [21.0, 51.0], Some(bad)).goals();
         assert_eq!(missed(&loaded).len(), loaded.len() - 1);
-        assert!(loaded.pop().is_some(), "the error count, which meets its goal");
+        assert!(loaded.pop().is_some(), "a run under load must have goals");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Pure. Tabulates the cost of a replication factor of 3 relative to no replication.
+//! Pure. Tabulates the cost of three replicas relative to one.
 
 use crate::alternatives::cell::UNREPLICATED;
 use crate::alternatives::results::{Row, Sample};
