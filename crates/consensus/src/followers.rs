@@ -16,7 +16,7 @@ pub struct Follower {
     pub id: ReplicaId,
     /// Whether it is a voter rather than a learner.
     pub is_voter: bool,
-    /// The age of the latest commit index that the follower is known to have reached.
+    /// The follower is known to have every entry that was committed this long ago.
     pub lag: Duration,
     /// How long the follower has been continuously in sync; `None` if it is lagging.
     pub in_sync_for: Option<Duration>,

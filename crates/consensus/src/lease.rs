@@ -44,7 +44,8 @@ impl Lease {
         self.read_index = self.read_index.max(committed);
     }
 
-    /// Revokes the lease for the rest of the term. Each read then needs a later ReadIndex request.
+    /// Revokes the lease for the rest of the term. Each read then waits for a ReadIndex request
+    /// that was sent after the read arrived.
     pub(crate) fn revoke(&mut self) {
         self.is_revoked = !planted::is(Bug::LeaseDuringTransfer);
     }
@@ -55,7 +56,8 @@ impl Lease {
             || self.expiry(applied).is_some_and(|until| now < until)
     }
 
-    /// Reads that arrived by the returned time may be served from the applied state indefinitely.
+    /// The send time of the latest confirmed request, once `applied` has reached its read index.
+    /// Reads that arrived by that time need no lease.
     pub(crate) fn confirmed(&self, applied: u64) -> Option<Duration> {
         self.confirmed.filter(|_| applied >= self.read_index)
     }

@@ -78,19 +78,20 @@ impl Write {
     }
 }
 
-/// The index of the last membership change that is known at startup to be committed, or 0. The
-/// replica needs it to request votes from the right voters. The leader reports which later entries
-/// are committed.
+/// The index of the last membership change known to be committed, or 0. A starting replica applies
+/// the log up to it, so that it requests votes from the right voters. The leader reports which
+/// later entries are committed.
 pub(crate) fn committed_change(log: &impl Log) -> u64 {
     let (changes, stored) = (log.membership_changes(), log.stored_commit());
     if planted::is(Bug::CommitBeforeEntries) {
         return stored.min(log.last_index().unwrap_or_default());
     }
-    // The stored index itself is not trusted: in data written by earlier releases it can cover
-    // entries that were about to be replaced.
+    // Commit only up to a membership change, not up to `stored`: in data written by earlier
+    // releases, `stored` can cover entries that were about to be replaced.
     let known = changes.iter().rfind(|index| **index <= stored);
-    // A leader proposes a change only after the previous one is committed. A replica that is two
-    // changes behind its own log could be elected by an obsolete quorum.
+    // A leader proposes a change only after the previous one is committed, so the second-to-last
+    // change is committed too. A replica that is two changes behind its own log could be elected by
+    // an obsolete quorum.
     let implied = changes.iter().nth_back(1).filter(|_| !planted::is(Bug::TwoChangesBehind));
     known.max(implied).copied().unwrap_or_default()
 }

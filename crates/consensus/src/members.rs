@@ -46,7 +46,7 @@ pub(crate) fn next_step<L: Storage>(
     let are_in_sync =
         new.iter().all(|id| followers.is_in_sync(*id)) || planted::is(Bug::PromoteBeforeCatchUp);
     let is_in_sync = |id: &ReplicaId| *id == raft.id || followers.is_in_sync(*id);
-    // Keep an in-sync voter until every desired replica is in sync.
+    // Do not remove an in-sync voter until every desired replica is in sync.
     let reduces_redundancy = removed.iter().any(is_in_sync) && !replicas.iter().all(is_in_sync);
     // A leader must transfer leadership before it is removed.
     let may_remove = !reduces_redundancy && !removed.contains(&raft.id);

@@ -40,7 +40,8 @@ struct Outbox {
 struct Held {
     append: Message,
     n_bytes: usize,
-    /// Since when the batch has held entries that the fastest follower has not acknowledged.
+    /// When the batch began to wait for the fastest follower to acknowledge the same entries.
+    /// `None` once that follower has acknowledged them all.
     unconfirmed_since: Option<Duration>,
 }
 

@@ -98,7 +98,7 @@ impl<L: Log> Replica<L> {
         let mut node = RawNode::new(&config, log, &logger)?;
         node.raft.raft_log.commit_to(committed_change);
         let mut replica = Self {
-            // Before the restart it may have confirmed a lease that is still running.
+            // Before it restarted, this replica may have confirmed a lease that is still valid.
             no_vote_until: if planted::is(Bug::VoteAfterStart) { now } else { now + VOTE_HOLDOFF },
             last_tick: now,
             stored_vote: (node.raft.term, node.raft.vote),
@@ -264,7 +264,8 @@ impl<L: Log> Replica<L> {
 
     fn would_violate_lease(&self, message: &Message, now: Duration) -> bool {
         use MessageType::{MsgRequestPreVote, MsgRequestVote};
-        // A leader revokes its lease before it starts a transfer, so that election is safe.
+        // A leader revokes its lease before it starts a transfer, so the resulting election is
+        // safe.
         let is_transfer = message.context == raft::CAMPAIGN_TRANSFER;
         let is_vote_request = matches!(message.msg_type, MsgRequestVote | MsgRequestPreVote);
         is_vote_request && now < self.no_vote_until && !is_transfer
@@ -310,7 +311,8 @@ impl<L: Log> Replica<L> {
         if self.is_leader() { self.lease.expiry(self.applied()) } else { None }
     }
 
-    /// Reads that arrived by the returned time may be served from the applied state, with no lease.
+    /// When the latest ReadIndex request that a quorum has confirmed was sent. Reads that arrived
+    /// by then may be served from the applied state, even without a lease.
     pub fn confirmed_at(&self) -> Option<Duration> {
         self.lease.confirmed(self.applied()).filter(|_| self.is_leader())
     }
@@ -350,8 +352,8 @@ impl<L: Log> Replica<L> {
         Some((PendingWrite { write, ready }, messages))
     }
 
-    /// Performs the write, blocking on the disk. Returns the messages that were waiting for it and
-    /// the committed entries, which may have no data and which the caller must apply at once. For a
+    /// Performs the write, blocking on the disk. Returns the messages that were waiting for it, and
+    /// the committed entries. The caller must apply those at once; some may have no data. For a
     /// write with a snapshot, call [`Write::store`] instead and restart the replica.
     ///
     /// # Errors
@@ -377,7 +379,8 @@ impl<L: Log> Replica<L> {
             (self.lease, self.followers) = Default::default();
         }
         if !reads.is_empty() && !self.members().voters.contains(&self.id()) {
-            // This leader is being removed, and a sole remaining voter would ignore its lease.
+            // This leader is being removed. If only one voter remains, that voter can elect itself
+            // without waiting for the lease to expire.
             self.lease.revoke();
         }
         for read in reads {

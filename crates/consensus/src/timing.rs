@@ -1,7 +1,8 @@
 //! Pure. Election, lease and replication timing.
 //!
-//! After a message from the leader, a replica grants no vote for [`VOTE_HOLDOFF`]. Once a quorum
-//! has acknowledged a request, no other leader can be elected for that long after it was sent.
+//! After a message from the leader, a replica grants no vote for [`VOTE_HOLDOFF`]. So if a quorum
+//! acknowledges a request, no other leader can be elected within that time of the request being
+//! sent.
 
 use std::time::Duration;
 

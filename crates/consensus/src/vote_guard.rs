@@ -1,6 +1,7 @@
 //! Pure. Restricts elections after a power cut under `everysec` durability, which acknowledges
-//! entries before syncing them. A replica may have lost such entries, so a quorum of votes proves
-//! nothing. The most up-to-date log in the group still holds every entry that any replica applied.
+//! entries before syncing them. A replica may have lost such entries, so a quorum of votes does not
+//! prove that the candidate has every committed entry. The most up-to-date log in the group still
+//! holds every entry that any replica applied.
 
 use raft::eraftpb::{Message, MessageType};
 

@@ -108,8 +108,8 @@ impl CheckpointStaging {
         Ok(Self { dir, writing: None })
     }
 
-    /// Appends a chunk to its file. Each file is synced before the next one is created, so the
-    /// fsync of a commit on the same disk waits for at most one file.
+    /// Appends a chunk to its file. Each file is synced before the next one is created, so at most
+    /// one file's unsynced data can delay a commit's fsync on the same disk.
     pub fn add(&mut self, chunk: CheckpointChunk) -> io::Result<()> {
         if let Some((_, file)) = self.writing.take_if(|(path, _)| *path != chunk.path) {
             file.sync_all()?;

@@ -246,8 +246,8 @@ impl Engine for DiskEngine {
         memtables.immutable.len() < MAX_IMMUTABLE || !self.shared.is_full(&memtables.active)
     }
 
-    /// Allows for flushing all memtables and then compacting level 0, which rewrites its SSTs and
-    /// about as many overlapping ones.
+    /// Enough space to flush all memtables and then compact level 0. That compaction rewrites the
+    /// level's SSTs and about as many overlapping ones.
     fn headroom_bytes(&self) -> u64 {
         let memtable_bytes = self.shared.config.memtable_bytes;
         let n_memtables = MAX_IMMUTABLE as u64 + 1;
@@ -375,8 +375,8 @@ impl Shared {
             drop(memtables);
             self.notify(|work| work.needs_compaction = true);
             drop((oldest, written));
-            // Truncate now, or the last thread to close the file, possibly a committer, would have
-            // to wait for its blocks to be freed.
+            // Free the blocks on this thread. Otherwise that cost falls on the last thread to close
+            // the file, which may be a committer.
             for wal in removed {
                 wal.set_len(0)?;
             }

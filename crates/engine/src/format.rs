@@ -12,10 +12,11 @@ use super::error::OpenError;
 
 /// The current directory format of an unreplicated shard.
 const FORMAT_VERSION: u32 = 6;
-/// The current directory format of a replica, whose WAL may contain uncommitted entries. No single
-/// bit flip in the file turns one of the two current formats into the other.
+/// The current directory format of a replica, whose WAL may contain uncommitted entries. The number
+/// is chosen so that no single bit flip in `FORMAT` turns it into [`FORMAT_VERSION`].
 const REPLICATED_FORMAT: u32 = 8;
-/// The format without hash values. This and later formats are upgraded without rewriting data.
+/// The format without values of the Redis hash type. This and later formats are upgraded without
+/// rewriting data.
 const FORMAT_WITHOUT_HASHES: u32 = 3;
 /// The format that also lacks [`ColumnFamily::Headers`].
 const FORMAT_WITHOUT_HEADERS: u32 = 2;

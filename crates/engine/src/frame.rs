@@ -209,8 +209,9 @@ pub(super) fn max_synced_bytes(bytes: &[u8], wal: &WalHeader) -> u64 {
     frames.map(|frame| frame.synced_bytes).max().unwrap_or(0)
 }
 
-/// Whether a file's missing header had been synced once, which would mean corruption. This is a
-/// guess, because frames cannot be verified without the header's salt.
+/// For a file without a header: whether a frame shows that the header had been synced, in which
+/// case the file is corrupt. This is a guess, because frames cannot be verified without the
+/// header's salt.
 pub(super) fn seems_synced(wal: &[u8]) -> bool {
     let synced = HEADER_BYTES as u64..=wal.len() as u64;
     let mut frames = frame_candidates(wal).flat_map(|rest| {

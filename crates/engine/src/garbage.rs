@@ -22,8 +22,8 @@ impl Garbage {
     /// Whether to collect the garbage, given the time since a memtable last filled up, if ever.
     ///
     /// A collection rewrites the live data, so the threshold limits its cost to four bytes written
-    /// per byte freed. Steady overwrites keep up to half of the data dead, which regular compaction
-    /// handles more cheaply, so the threshold for a busy store is higher than that.
+    /// per byte freed. Under steady overwrites up to half of the data is dead, and regular
+    /// compaction frees it more cheaply. A busy store therefore waits until two thirds are dead.
     pub(super) fn is_worth_collecting(
         self,
         config: &StoreConfig,

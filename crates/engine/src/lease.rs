@@ -20,8 +20,9 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Checks whether the commands that had arrived by the time in `arrived` may be executed. If
-    /// the lease has expired and `arrived` is unset, sets it to the current time.
+    /// Checks whether the commands received so far may be executed. Without a valid lease,
+    /// leadership must have been confirmed after they arrived. `arrived` holds a time by which they
+    /// had all arrived; if it is needed and unset, it is set to the current time.
     ///
     /// # Errors
     /// Returns the time to pass to [`Lease::wait`] if leadership must be confirmed first.

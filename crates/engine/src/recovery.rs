@@ -157,8 +157,8 @@ fn read(
     Ok(Some(RecoveredFile { end: reader.changes_end as u64, last }))
 }
 
-/// Checks that the WAL files after a gap can be discarded. Fails if one of them shows that the
-/// missing data had been synced, and then reports the file before the gap as corrupt.
+/// Checks that the WAL files after a gap can be discarded. If one of them shows that the missing
+/// data had been synced, reports the file before the gap as corrupt.
 fn check_loss(
     dir: &Path,
     later: &[u64],

@@ -51,7 +51,7 @@ const PARALLEL_L0_TRIGGER: u8 = 16;
 /// result stays below the size at which lsm-tree splits an SST.
 const RECLAIMED_TABLE_FACTOR: u8 = 3;
 /// Garbage collection uses a full compaction if the SSTs total at most this many memtables. That
-/// takes about as long as the largest regular compaction, which writes already tolerate.
+/// delays writes about as long as the largest regular compaction does.
 const MAX_MERGED_MEMTABLES: u64 = 32;
 /// Minimum number of entries for which a flush uses a second thread.
 const MIN_PARALLEL_ENTRIES: usize = 1_000;
@@ -186,8 +186,8 @@ impl Tables {
         Ok(rewritten != RewriteOutcome::End)
     }
 
-    /// Runs one step of garbage collection, which writes no more than `max_bytes` or a regular
-    /// compaction, whichever is larger. Returns `false` when done.
+    /// Runs one step of garbage collection, which writes at most `max_bytes` or as much as a
+    /// regular compaction, whichever is more. Returns `false` when done.
     pub(super) fn collect(
         &self,
         pass: &mut ReclaimPass,
@@ -286,9 +286,9 @@ impl Tables {
         Ok(has_changed)
     }
 
-    /// Runs an operation that writes SSTs. If it fails, deletes its orphaned files, since it may
-    /// have run out of space. If a compaction finished concurrently, cleanup is left to the next
-    /// startup, because a scan may still be reading new SSTs that are already obsolete.
+    /// Runs an operation that writes SSTs. If it fails, deletes the files that it left behind,
+    /// since the volume may be full. If a compaction finished concurrently, cleanup is left to the
+    /// next startup, because a scan may still be reading new SSTs that are already obsolete.
     fn write<T>(&self, write: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
         let n_compactions = self.n_compactions.load(Ordering::Relaxed);
         let first = self.next_table_ids();
@@ -365,7 +365,7 @@ impl Tables {
     }
 }
 
-/// Moves sorted levels down into the empty ones that mass deletion leaves behind. Leveled
+/// Moves sorted levels down to fill the empty levels that a mass deletion leaves behind. Leveled
 /// compaction panics if the level below the one that it picks is empty.
 fn close_gaps(tree: &AnyTree) -> lsm_tree::Result<()> {
     loop {
@@ -420,9 +420,9 @@ fn write_halves(
     })
 }
 
-/// Classifies a compaction failure. The input is intact, so the compaction can be retried later,
-/// unless it had started to write a new manifest: either one may then be current. No other thread
-/// may be writing SSTs.
+/// Classifies a compaction failure. The input is intact, so the compaction can normally be retried
+/// later. It cannot if it had started to write a new manifest, because either the old or the new
+/// manifest may then be current. No other thread may be writing SSTs.
 fn compaction_error(tree: &Tree, error: StoreError) -> StoreError {
     let next_manifest = format!("v{}", tree.lsm.current_version().id() + 1);
     if error.is_no_space() || tree.path().join(next_manifest).exists() {

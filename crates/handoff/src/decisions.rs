@@ -175,8 +175,8 @@ impl Decisions {
         self.ranges_of(|side| matches!(side, Side::Source(SourceState::Frozen)))
     }
 
-    /// The ranges that are being handed off. Every deletion in them must leave a tombstone, and no
-    /// tombstone may be purged: a resumed stream resends the unacknowledged ones.
+    /// The ranges that this shard is handing off. Every deletion in them must leave a tombstone,
+    /// and no tombstone may be purged: a resumed stream resends the unacknowledged ones.
     #[must_use]
     pub fn captured(&self) -> RangeSet {
         self.ranges_of(|side| matches!(side, Side::Source(state) if state.is_open()))

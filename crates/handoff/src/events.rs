@@ -83,7 +83,8 @@ impl Decisions {
     }
 
     /// Applies an event at the target of a handoff, and returns the new state and its effects.
-    /// `terms` come from the source's greeting, so an unknown handoff can be refused permanently.
+    /// `terms` come from the source's greeting. They let the target record its refusal of a handoff
+    /// that it does not know.
     ///
     /// # Errors
     /// Fails if the handoff is recorded with different terms, the event contradicts the recorded

@@ -1,5 +1,5 @@
-//! Pure. The header of every coordinator request, which fences off replaced coordinators and late
-//! requests: by the time a request arrives, its address may belong to a different volume.
+//! Pure. The header of every coordinator request. Its term fences off replaced coordinators. Its
+//! incarnation stops a late request whose address now belongs to a different volume.
 
 use planted::Bug;
 use ring::MAX_EPOCH;

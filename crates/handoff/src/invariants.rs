@@ -51,7 +51,8 @@ impl Snapshot<'_> {
         &self.decisions.shard().name
     }
 
-    /// Whether the shard has this version or a later one. A tombstone may have been purged.
+    /// Whether the shard has this version or a later one. A missing record satisfies an expected
+    /// tombstone, which may have been purged.
     fn holds(&self, name: &(Point, Vec<u8>), expected: Stored) -> bool {
         match self.records.get(name) {
             Some(found) => found.version >= expected.version,

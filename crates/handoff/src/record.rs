@@ -91,7 +91,7 @@ pub struct Trim {
     pub id: HandoffId,
     /// The kind of records to delete.
     pub kind: TrimKind,
-    /// The remaining ranges. A later handoff that brings ranges back removes them from this set.
+    /// The remaining ranges. Ranges that return to this shard are removed from the set.
     #[serde(rename = "arcs")]
     pub ranges: RangeSet,
     /// Records with a higher version are kept.

@@ -43,7 +43,7 @@ macro_rules! bugs {
 }
 
 bugs! {
-    /// A write is acknowledged when it is committed, before it is on disk.
+    /// A write is acknowledged once the engine has applied it, before it is on disk.
     AckBeforeFsync = "ack-before-fsync",
     /// The source deletes its records at the end of the stream, before the target owns them.
     DeleteSourceAtStreamEnd = "delete-source-at-stream-end",
@@ -135,7 +135,8 @@ bugs! {
     HangingLeaderStays = "hanging-leader-stays",
     /// Leadership is transferred to a lagging replica.
     LaggingSuccessor = "lagging-successor",
-    /// Refusing votes during a lease is left to raft-rs, which stops doing so in a later term.
+    /// A replica relies on raft-rs to refuse votes during a lease. raft-rs stops refusing once it
+    /// sees a higher term.
     NoVoteHoldoff = "promise-left-to-library",
     /// The commit index is stored with the term, before its entries, and is trusted at startup.
     CommitBeforeEntries = "commit-before-entries",

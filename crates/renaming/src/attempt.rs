@@ -24,7 +24,7 @@ pub enum RenameOutcome {
     NoSuchKey,
     /// Nothing changed, and another attempt may succeed.
     Aborted,
-    /// A step failed. After a refusal nothing changed; otherwise the key has one of its two names.
+    /// A step failed. If it was refused, nothing changed. Otherwise the key may have either name.
     Failed(StepError),
 }
 

@@ -8,7 +8,8 @@ use resp::Command;
 use crate::request::number;
 use crate::{Rename, Request, Step, StepReply};
 
-/// The maximum number of intents per key name, plus one lock per database. Further renames wait.
+/// Once a key name has this many intents, further renames to it wait. Locks are exempt, and there
+/// is at most one per database.
 pub const MAX_INTENTS: usize = 32;
 /// The age at which a rename is reported to routers for recovery, since its own router may have
 /// died. This affects only availability: recovery is safe at any time.
@@ -52,8 +53,9 @@ struct Intent {
 pub struct CurrentRecord {
     /// The record; `None` if the key is missing.
     pub record: Option<Bytes>,
-    /// The record's version, or 0 if versions can change without a write. During an upgrade, a
-    /// shard on an earlier release ignores the lock, and a write that it accepted must be kept.
+    /// The record's version, or 0 if versions can change without a write. [`Step::Delete`] keeps a
+    /// key whose version has changed since it was locked. That can happen during an upgrade,
+    /// because a shard on an earlier release ignores the lock and accepts writes.
     pub version: u64,
 }
 
@@ -99,7 +101,8 @@ impl Intents {
             Step::Commit(record) => {
                 let is_open =
                     self.take(rename, State::Open).is_some() || planted::is(Bug::CommitAfterAbort);
-                // Waiting for a locked target could deadlock if its own rename needs our source.
+                // A locked target aborts the attempt. Waiting could deadlock, because the rename
+                // that holds the lock may need this attempt's source.
                 if !is_open || is_locked {
                     return reply(false);
                 }
@@ -142,7 +145,7 @@ impl Intents {
 
     /// The renames that have reached [`ABANDONED_AFTER_MS`], which routers should recover.
     pub fn abandoned(&self, now_ms: u64) -> impl Iterator<Item = &Rename> {
-        // The clock of a new leader or owner may be behind.
+        // `abs_diff`, because the clock of a new leader or owner may be behind `since_ms`.
         let is_old = move |intent: &&Intent| intent.since_ms.abs_diff(now_ms) >= ABANDONED_AFTER_MS;
         self.0.iter().filter(is_old).map(|intent| &intent.rename)
     }

@@ -30,8 +30,8 @@ const COUNTER_BITS: u32 = 16;
 const RESERVATION_SPAN: u64 = 10_000 << COUNTER_BITS;
 /// Later than any plausible clock reading (the year 6429), yet far from overflowing.
 const MAX_UNIX_MS: u64 = 1 << 47;
-/// Replaces the last clock reading while a step (a jump of the wall clock) is unconfirmed. No real
-/// time is close to it.
+/// The value of `last_reading_ms` while a step (a jump of the wall clock) has not been accepted
+/// yet. No real time is close to it, so `expiry_now` cannot take its fast path.
 const STEP_PENDING: u64 = 1 << 63;
 
 /// Returns the approximate time at which a version was issued, in Unix milliseconds.

@@ -26,7 +26,8 @@ pub(super) struct Commit {
     pub(super) last: BatchNo,
     /// Upper limit on the number of clients waiting for this commit.
     pub(super) n_writers: usize,
-    /// Number of sync requests that syncing this commit satisfies. `None` if batches remain queued.
+    /// The value of `n_syncs_requested` when the commit started. Syncing the commit satisfies those
+    /// requests. `None` if batches remain queued, because the requests may cover them too.
     pub(super) n_syncs_covered: Option<u64>,
     started: Instant,
 }

@@ -7,9 +7,8 @@ use super::record::RecordHeader;
 use super::{RecordKey, Store, StoreError};
 
 impl Store {
-    /// Counts committed records in `ranges`, and passes each live one to the callback. Stops after
-    /// `max_records` records, but always finishes the current point, and returns the remaining
-    /// ranges.
+    /// Counts committed records in `ranges`, and passes each live one to the callback. Stops at the
+    /// first new point after `max_records` records. Returns the count and the remaining ranges.
     pub fn count_chunk(
         &self,
         ranges: &RangeSet,

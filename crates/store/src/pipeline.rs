@@ -2,13 +2,13 @@
 //! it accepts no more writes, and released when its writes may be acknowledged.
 //!
 //! The data thread commits a batch inline if that cannot block: with `EverySec` durability, or if
-//! the replication thread completes the commit. Committer threads handle all other batches, and
-//! every fsync that the data thread's [`BlockingLimit`] does not allow.
+//! the replication thread completes the commit. It also runs the fsync inline if its
+//! [`BlockingLimit`] allows that. Committer threads handle all other batches and fsyncs.
 //!
 //! With `Always`, one committer merges the queued batches into one commit with one fsync.
 //! `EverySec` uses two, so that one can commit while the other is in a periodic or requested sync.
 //!
-//! Lock order: `commits`, then `queue`.
+//! Lock order: `commit_lock`, then `queue`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -375,8 +375,8 @@ impl Pipeline {
         self.done.notify_all();
     }
 
-    /// Schedules a sync. Must precede the commit, or a sync request from a reader that already sees
-    /// its changes could be skipped.
+    /// Schedules a sync. Call this before the commit. Otherwise a reader could see the commit's
+    /// changes and request a sync, which would be skipped because nothing seems unsynced.
     fn mark_unsynced(&self, queue: &mut Queue) {
         if queue.sync_at.is_none() {
             queue.sync_at = Some(Instant::now() + SYNC_INTERVAL);

@@ -17,9 +17,9 @@ use super::record::RecordHeader;
 use super::sweep::index_entry;
 use super::{Op, StoreError};
 
-/// Values of at least this size are not rewritten when their header changes. Smaller ones are, so
-/// reading them takes one lookup. This is part of the store format: it may be lowered but never
-/// raised.
+/// Values of at least this size are not rewritten when their header changes. Smaller values are
+/// rewritten, so that reading them takes one lookup. This is part of the store format: it may be
+/// lowered but never raised.
 pub(super) const LARGE_VALUE_BYTES: usize = 256;
 
 /// A view of the engine that combines records with their separately stored headers.

@@ -46,8 +46,8 @@ impl Writer {
         &self.store
     }
 
-    /// Returns the newest record of a key and the unreleased batch that wrote it, or 0 if the
-    /// result depends on no unreleased batch.
+    /// Returns the newest record of a key, and the number of the unreleased batch that wrote or
+    /// removed it. The number is 0 if there is no such batch.
     #[inline]
     pub fn get(&mut self, key: &RecordKey) -> Result<(Option<Record>, BatchNo), StoreError> {
         self.forget_released();

@@ -30,7 +30,8 @@ fn append(index: u64, log_term: u64, entries: &[Entry], commit: u64) -> Message 
     }
 }
 
-/// Starts replica 1 and delivers `message`. Returns the applied entries and whether it survived.
+/// Starts replica 1 and delivers `message`. Returns the applied entries and whether the replica
+/// finished its writes without crashing.
 fn run_replica(disk: &Disk, message: Message) -> (Vec<Entry>, bool) {
     let (mut replica, mut applied) = Replica::start(1, disk.open(), NOW).unwrap();
     replica.receive(message, NOW).unwrap();
@@ -90,7 +91,7 @@ fn assert_catches_up(mut group: Group, disk: &Disk) {
     assert_eq!(group.applied[&1], group.applied[&2]);
 }
 
-/// Earlier releases could store such a commit index, and acknowledge it after a restart.
+/// Earlier releases could store such a commit index, and acknowledge the entry after a restart.
 #[test]
 fn a_replica_recovers_from_a_commit_index_that_covers_a_replaced_entry() {
     let mut group = Group::of_three();

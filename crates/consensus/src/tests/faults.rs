@@ -20,7 +20,8 @@ enum Fault {
     Move,
 }
 
-/// The parameters of one run. Each run enables only some faults, so that they often coincide.
+/// The parameters of one run. Each run enables only some kinds of fault, so that those kinds often
+/// coincide.
 pub(super) struct Profile {
     faults: Vec<Fault>,
     pub(super) is_everysec: bool,
@@ -142,7 +143,7 @@ impl World {
         self.hosts[host].disk.cut_power(&mut self.random);
         if self.profile.is_everysec {
             self.hosts[host].may_have_lost_entries = true;
-            // Only `everysec` relies on connections not surviving a reboot.
+            // A reboot closes the host's connections. Only `everysec` depends on that for safety.
             self.drop_messages_of(self.hosts[host].id);
         }
     }

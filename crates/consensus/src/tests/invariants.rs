@@ -56,13 +56,14 @@ impl Invariants {
             MessageType::MsgRequestVote | MessageType::MsgRequestVoteResponse => {
                 let is_bound = self.confirmed_until.get(&message.from) > Some(&now);
                 let is_transfer = self.transfers.contains(&(message.term - 1));
-                assert!(message.reject || !is_bound || is_transfer, "a vote during a lease");
+                assert!(message.reject || !is_bound || is_transfer, "must not vote during a lease");
             }
             _ => {}
         }
     }
 
-    /// Checks that each term has at most one leader, a voter, and no lease outlasts an election.
+    /// Checks that each term has at most one leader, that each leader is a voter, and that no
+    /// leader still holds a lease once a later one is elected.
     pub(super) fn check_leaders(&mut self, hosts: &[Host], now: u64) {
         let leaders = || hosts.iter().filter_map(|host| Some((host, host.leader()?)));
         for (host, replica) in leaders() {
@@ -81,7 +82,8 @@ impl Invariants {
     }
 }
 
-/// Checks that a restarted replica uses a membership whose quorums overlap the latest in its log.
+/// Checks that a restarted replica is at most one membership change behind its log, so that its
+/// quorums overlap those of the latest membership.
 pub(super) fn check_started(host: &Host) {
     let applied = host.process.as_ref().map(|process| process.replica.applied());
     let changes = host.disk.membership_changes().into_iter();

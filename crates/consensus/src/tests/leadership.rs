@@ -62,7 +62,8 @@ fn leadership_returns_to_the_preferred_replica_once_it_is_stable() {
     assert_eq!(after(&mut group, stable_ticks), (Some(TransferReason::Preferred), Some(2)));
 }
 
-/// Each handoff step is a commit, and the peer shard is notified when its waiter is released.
+/// The proposals stand for handoff steps. Releasing a step's waiter notifies the peer shard, which
+/// must not hear of a step that was overwritten.
 #[test]
 fn a_deposed_leader_does_not_complete_an_overwritten_proposal() {
     let (mut group, mut proposals) = (Group::of_three(), Proposals::default());

@@ -26,7 +26,8 @@ const BACKOFF_INTERVALS: u32 = 12;
 
 pub(super) struct Collector {
     next_estimate: Instant,
-    /// Set during a collection, which waits until the memtables before this WAL number are flushed.
+    /// `Some` during a collection. Its steps wait until the memtables of all WAL files before this
+    /// number have been flushed.
     awaited_wal: Option<u64>,
     /// Whether the collection has needed more than one step.
     is_incremental: bool,

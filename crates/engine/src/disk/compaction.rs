@@ -14,7 +14,7 @@ use crate::tables::ReclaimPass;
 const MAX_L0_RUNS: usize = 30;
 /// The level 0 limit on a full volume, where each run takes space that compaction needs.
 const MAX_L0_RUNS_IF_FULL: usize = 4;
-/// The level 0 limit if one of its SSTs is unreadable. A manifest can hold 255 runs per level.
+/// The level 0 limit if an SST in that level is unreadable. A manifest can hold 255 runs per level.
 const MAX_L0_RUNS_IF_STUCK: usize = 200;
 /// Delay before retrying a compaction that hit a read error.
 const RETRY_DELAY: Duration = Duration::from_secs(300);

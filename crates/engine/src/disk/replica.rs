@@ -66,7 +66,7 @@ impl DiskEngine {
     }
 
     /// Appends an entry with an already encoded body. The entry is durable after the next
-    /// [`super::Engine::sync`]; `syncs` is a hint that one will follow immediately.
+    /// [`super::Engine::sync`]; `syncs` is a hint that a sync will follow immediately.
     pub fn append_entry(
         &self,
         position: Position,

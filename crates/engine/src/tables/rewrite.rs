@@ -145,7 +145,8 @@ fn keys_within<'a>(
 
 /// Whether enough of an SST is dead to rewrite it. Avoids reading the data if the index suffices.
 fn is_worth_rewriting(table: &lsm_tree::Table, dead: &HashSet<UserKey>) -> lsm_tree::Result<bool> {
-    // A table of tombstones may have been moved here unmerged. Ignore the one that ends a copy.
+    // A table of tombstones may have been moved here unmerged. Do not count the tombstone that
+    // `rewrite_after` adds to the end of each copy.
     let n_tombstones = table.tombstone_count().saturating_sub(1);
     let n_dead = dead.len() as u64 + n_tombstones;
     if n_dead == 0 {

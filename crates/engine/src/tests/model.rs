@@ -153,7 +153,7 @@ fn a_row_stays_cached_until_a_flush_or_compaction_replaces_it() {
 }
 
 #[test]
-fn a_memtable_counts_the_newest_value_of_a_key() {
+fn a_memtables_size_includes_only_the_newest_value_of_a_key() {
     let memtable = Memtable::new(0);
     memtable.apply(&[remove("key")]);
     let n_bytes = memtable.n_bytes();

@@ -34,7 +34,7 @@ fn the_reserve_is_released_when_a_write_needs_it_and_reacquired() {
     }
     drop(reserve);
     Reserve::open(dir.path(), 10).unwrap();
-    assert_eq!(fs::metadata(&path).unwrap().len(), 10, "the reserve follows the new size");
+    assert_eq!(fs::metadata(&path).unwrap().len(), 10, "reopening must resize the reserve");
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn commits_round_trip_with_and_without_zero_padding() {
             wal.append(&[put("k", text), remove("l")], syncs).unwrap();
         }
         let n_bytes = fs::metadata(wal_path(dir.path(), number)).unwrap().len();
-        assert_eq!(n_bytes > wal.n_bytes(), syncs, "zeros");
+        assert_eq!(n_bytes > wal.n_bytes(), syncs, "the file is padded only if commits are synced");
         let expected: Vec<Change> =
             texts.iter().flat_map(|text| [put("k", text), remove("l")]).collect();
         assert!(

@@ -1,4 +1,4 @@
-//! Tests of request headers, and of both sides of the limits on terms and epochs.
+//! Tests of request headers, and of terms and epochs at and just above their limits.
 
 use ring::MAX_EPOCH;
 

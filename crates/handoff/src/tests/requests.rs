@@ -63,7 +63,7 @@ fn a_refused_id_stays_refused_after_it_is_forgotten() {
 }
 
 #[test]
-fn give_needs_all_of_the_ranges() {
+fn give_needs_owned_ranges_no_open_handoff_and_a_new_epoch() {
     let a = ranges(0, 9);
     let mut decisions = owner(0, &a);
     assert!(matches!(
@@ -145,7 +145,7 @@ fn a_later_grant_needs_a_fence_at_exactly_its_epoch() {
 }
 
 #[test]
-fn a_fence_refuses_lower_epochs_and_waits_for_open_handoffs() {
+fn a_fence_refuses_lower_epochs_and_cannot_overlap_an_open_handoff() {
     let a = ranges(0, 9);
     let mut decisions = empty_shard(1);
     decisions.fence(&a, 7).unwrap();

@@ -108,7 +108,7 @@ fn a_far_future_version_is_accepted_and_an_implausible_one_rejected() {
 }
 
 #[test]
-fn without_a_limit_the_clock_starts_above_the_stored_versions() {
+fn without_a_persisted_limit_the_clock_starts_above_the_stored_versions() {
     let fixture = Fixture::new();
     fixture.store.commit(&[Op::Put(RecordKey::new(b"k"), record(123 << 16, "v"))]).unwrap();
     assert_eq!(fixture.open().next_version(), (123 << 16) + 1);

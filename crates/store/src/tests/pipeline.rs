@@ -17,7 +17,7 @@ fn seen(writer: &mut Writer) -> (u64, BatchNo) {
 }
 
 #[test]
-fn always_releases_after_the_fsync_and_merges_what_is_queued() {
+fn durability_always_releases_after_the_fsync_and_merges_queued_batches() {
     let (engine, store) = new_memory_store(Durability::Always);
     let mut writer = store.writer().unwrap();
     assert!(store.writer().is_none(), "one writer only");
@@ -31,7 +31,7 @@ fn always_releases_after_the_fsync_and_merges_what_is_queued() {
     engine.resume();
     wait_for(9, store.released_watch());
     assert_eq!((store.durable(), engine.n_unsynced()), (9, 0));
-    assert!(engine.faults().n_syncs <= 2, "the first batch, then all others together");
+    assert!(engine.faults().n_syncs <= 2, "queued batches must share one fsync");
     assert_eq!((seen(&mut writer), writer.pending_bytes()), ((9, 0), 0));
 }
 
@@ -90,7 +90,7 @@ fn every_sec_releases_immediately_and_is_durable_after_a_sync() {
     for _ in 0..2 {
         store.sync().unwrap();
         let n_syncs = engine.faults().n_syncs;
-        assert_eq!((store.durable(), engine.n_unsynced(), n_syncs), (1, 0, 1), "one is enough");
+        assert_eq!((store.durable(), engine.n_unsynced(), n_syncs), (1, 0, 1), "must fsync once");
     }
     write(&mut writer, 2);
     wait_for(2, store.durable_watch());
@@ -201,7 +201,7 @@ fn a_large_write_triggers_an_immediate_free_space_check() {
 }
 
 #[test]
-fn writes_that_grow_are_refused_below_the_reserve() {
+fn the_disk_counts_as_full_below_the_reserve() {
     let reserve = StoreConfig::small(Durability::Always).disk_reserve_bytes;
     for (free_bytes, is_full) in [(reserve, false), (reserve - 1, true)] {
         let (engine, store) = new_memory_store(Durability::Always);
