@@ -56,7 +56,8 @@ fn redis_tcl_through_the_router() -> anyhow::Result<()> {
 #[test]
 fn redis_tcl_to_a_single_shard() -> anyhow::Result<()> {
     let Some(sources) = directory_or_skip(SOURCES)? else { return Ok(()) };
-    // A single shard owns all keys, so it accepts transactions that a router refuses.
+    // A single shard owns all keys, so it accepts transactions that a router refuses. The list of
+    // expected failures describes a router, so `unit/multi` is skipped.
     against_shard(async |address| suite(&sources, address, &["unit/multi"]))
 }
 

@@ -33,10 +33,10 @@ const POKES: u32 = 20;
 const POKE_INTERVAL: Duration = Duration::from_millis(60);
 /// Minimum time without writes. It is longer than the coordinator's poll interval.
 const QUIET_PERIOD: Duration = Duration::from_millis(2_300);
-/// The check is retried, because the operator may still be making its last writes.
+/// Attempts to observe a quiet period, since the operator may still be making its last writes.
 const QUIET_TRIES: u32 = 4;
-/// Limits on the write requests and reconciles of a case, as `(factor, offset)` applied to the
-/// counts of a run without faults.
+/// Limits on the write requests and reconciles of a case, as `(factor, offset)`. The limit is
+/// `count * factor + offset`, where `count` comes from a run without faults.
 const WRITE_LIMIT: (u32, u32) = (3, 40);
 const RECONCILE_LIMIT: (u32, u32) = (3, 100);
 /// Number of log lines printed after a failure.
@@ -195,7 +195,7 @@ impl Bench {
         namespaced_path(&self.namespace, "kvclusters", CLUSTER)
     }
 
-    /// Brings the cluster to a state without faults. This may involve deleting and recreating it.
+    /// Brings the cluster to the state `to`, injecting no faults. This may delete and recreate it.
     pub(crate) async fn transition_to(&mut self, to: ClusterState) -> anyhow::Result<()> {
         self.arm(None).await?;
         while self.state != to {
@@ -260,8 +260,8 @@ impl Bench {
                 for (index, replicas) in numbers.iter().enumerate() {
                     self.patch_spec(json!({ "replicas": replicas })).await?;
                     if index + 1 < numbers.len() {
-                        // The fault may delay the rebalance past the timeout. The next change then
-                        // reverses this one before it has started.
+                        // Ignore a timeout, because the fault may delay the rebalance. The next
+                        // change then reverses this one before it has started.
                         let has_started = |cluster: &Value| {
                             let members = &cluster["status"]["ring"]["members"];
                             members.as_array().is_some_and(|members| members.len() > 3)

@@ -1,5 +1,5 @@
-//! Pure. The trials of the sweep: an alternative value for every field of the spec, and values that
-//! block the operator until they are reverted.
+//! Pure. The trials that `--sweep` runs: an alternative value for every field of the spec, and
+//! values that block the operator until they are reverted.
 
 use std::collections::BTreeSet;
 
@@ -150,7 +150,7 @@ pub(crate) fn uncovered_fields(schema: &Value) -> Vec<String> {
     fields
 }
 
-/// Collects the paths of the schema's leaf fields. Known fields count as leaves.
+/// Collects the paths of the schema's leaf fields. A field in `known` counts as a leaf.
 fn leaves(path: &str, schema: &Value, known: &BTreeSet<String>, fields: &mut Vec<String>) {
     let inner = schema["properties"].as_object().filter(|_| !known.contains(path));
     match inner {

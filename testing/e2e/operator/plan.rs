@@ -10,7 +10,8 @@ use crate::bench::Observed;
 use crate::options::Options;
 use crate::workflow::Case;
 
-/// A fault can cause additional requests, so the cases go this far beyond the reference count.
+/// A fault can cause additional requests, so the cases cover this many more requests than the run
+/// without faults made.
 const EXTRA_REQUESTS: u32 = 2;
 /// The resource types on which the operator bases its decisions.
 const DECISION_INPUTS: [&str; 5] =

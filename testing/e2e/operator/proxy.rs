@@ -153,8 +153,8 @@ async fn handle(
         let mut armed = lock(&state.armed);
         let verb = if info.is_watch { "WATCH" } else { head.method.as_str() };
         *armed.requests.entry((verb.to_owned(), info.kind.clone())).or_default() += 1;
-        // The stale list covers one namespace, but the operator also lists pods cluster-wide. Its
-        // check for the CRD lists a single item, and must not consume the fault.
+        // The stale list is served once, and holds one namespace. Do not use it up on the
+        // operator's cluster-wide list of pods, or on its check for the CRD (`limit=1`).
         if info.is_list
             && !uri.query().unwrap_or_default().split('&').any(|pair| pair == "limit=1")
             && uri.path().contains("/namespaces/")

@@ -8,7 +8,7 @@ use e2e::wait;
 use crate::bench::{Bench, WAIT_TIMEOUT};
 use crate::workflow::ClusterState;
 
-/// More than the operator reconciles concurrently.
+/// More clusters than the operator reconciles concurrently.
 const CLUSTERS: usize = 10;
 /// The cluster-scoped resources that the operator watches.
 const CLUSTER_WIDE: [&str; 3] = ["nodes", "persistentvolumes", "volumeattachments"];

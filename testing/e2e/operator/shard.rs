@@ -77,7 +77,8 @@ pub(crate) async fn run(pod: &mut Pod, pvc_uid: &str) -> anyhow::Result<()> {
     let last = last_state(&http, &token).await;
     kubelet.auditor.check_pod_deletion(&pod.latest(), pvc_uid, last).await?;
     lock(&kubelet.running).remove(&key);
-    // Like a kubelet, signal first and kill after the grace period. It may have exited already.
+    // Like a kubelet, signal first and kill after the grace period. The signal fails if the process
+    // has already exited.
     let _ = send(process.0.id(), Signal::INT);
     let deadline = tokio::time::Instant::now() + GRACE_PERIOD;
     while process.is_alive() && tokio::time::Instant::now() < deadline {
@@ -88,8 +89,9 @@ pub(crate) async fn run(pod: &mut Pod, pvc_uid: &str) -> anyhow::Result<()> {
 
 /// Publishes a pod's address in its own EndpointSlice, and returns the slice's path.
 ///
-/// IPv4 slices cannot hold loopback addresses, so Kubernetes' controller is of no use here. A
-/// dotted address is also a valid domain name, and shards ignore the address type.
+/// IPv4 slices cannot hold loopback addresses, so Kubernetes' controller is of no use here. This
+/// slice has the type `FQDN` instead: a dotted address is also a valid domain name, and shards
+/// ignore the address type.
 async fn publish(pod: &Pod, address: &str) -> anyhow::Result<String> {
     let service = &pod.object["spec"]["subdomain"];
     let slice = json!({

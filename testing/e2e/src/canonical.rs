@@ -294,7 +294,7 @@ mod tests {
         let one = form(&objects("a", "0123", "u1", "ringkv:a"));
         let other = form(&objects("b", "4567", "u2", "ringkv:b"));
         assert_eq!(differences(&one, &other), Vec::<String>::new());
-        assert_eq!(one.len(), 4, "unrelated objects are omitted");
+        assert_eq!(one.len(), 4, "unrelated objects must be omitted");
     }
 
     #[test]

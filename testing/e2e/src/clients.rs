@@ -70,7 +70,7 @@ impl Plan {
 pub enum Work {
     /// Only registers, so the set of keys never changes.
     Registers,
-    /// Registers, lists, counters and sequences.
+    /// Registers, lists, counters and sequences (single-writer keys).
     All,
 }
 
@@ -147,7 +147,8 @@ struct Worker {
     number: u16,
     random: Random,
     written: u32,
-    /// Sequences that are no longer written, because a write of unknown outcome may be in flight.
+    /// Single-writer keys that this client no longer writes, because its last write to each has an
+    /// unknown outcome and may still be applied.
     abandoned: BTreeSet<Key>,
     client: Option<Client>,
     history: History,

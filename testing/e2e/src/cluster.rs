@@ -263,7 +263,7 @@ impl LocalCluster {
         // The supervisor dies last, or its children would shut down cleanly. Freezing it keeps it
         // from restarting them. A signal only fails if the process has already exited.
         let _ = freeze(supervisor.id());
-        // The same holds for hosts and their replicas.
+        // Likewise, freeze the hosts and kill them after their replicas.
         for host in children_of(supervisor.id()) {
             let _ = freeze(host.id);
         }

@@ -1,10 +1,10 @@
 //! Pure. A linearizability checker for a key with one sequential writer and many readers. Writes
 //! set a value, with or without a TTL, or delete the key.
 //!
-//! The order of the writes is known, so it suffices to assign each read the earliest version that
-//! fits its interval and is no older than what any already completed read saw. The earliest version
-//! constrains later reads least, so this greedy choice is exact. After a write of unknown outcome,
-//! the writer must not write the key again.
+//! The order of the writes is known, so no search is needed. Each read is assigned the earliest
+//! version that has its value, fits its interval, and is no older than the version of any read that
+//! completed before it began. The earliest version constrains later reads least, so this greedy
+//! choice is exact. After a write of unknown outcome, the writer must not write the key again.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};

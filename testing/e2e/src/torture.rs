@@ -114,8 +114,8 @@ impl Campaign {
         }
         .apart()
         .bytes_per_second(plan.bytes_per_second);
-        // The proxy stalls all traffic while it identifies a new connection, so avoid it if
-        // possible.
+        // The proxy stalls all traffic while it identifies a new connection, so bypass it unless a
+        // fault may need it.
         let needs_proxy = nemeses.iter().any(|it| !matches!(it, Nemesis::Stop));
         options.extra_args.extend(needs_proxy.then(|| format!("--reached-at={REACHED_AT}")));
         options.extra_args.push(format!("--copies={}", self.options.copies));

@@ -2,8 +2,8 @@
 //!
 //! In a fenced `console` block, a line that starts with `$ ` is a command, and the lines below it
 //! are its expected output. The amount of whitespace is ignored. A line of `...` matches any number
-//! of lines. A word that ends in `...` matches the rest of a line that continues with that prefix.
-//! Ages such as `42s` vary between runs, so any two of them match.
+//! of lines. A word such as `abc...` matches any word that starts with `abc`, and the rest of its
+//! line. Ages such as `42s` vary between runs, so any two of them match.
 
 /// A command and its expected output.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -26,7 +26,8 @@ fn no_outcome_is_unknown_after_a_shard_left_during_a_pause() -> anyhow::Result<(
 
         let router = cluster.process_of(&Party::Router)?;
         freeze(router)?;
-        // Sent before the shard announces its exit, because the router handles events in order.
+        // Send these before the shard announces its exit. The router handles events in order, so on
+        // resuming it sees the requests first.
         append_all(&mut client).await?;
         let body = json!({ "name": "kv-2" });
         let removed = http::post(&cluster.coordinator, "/remove-server", &body).await?;

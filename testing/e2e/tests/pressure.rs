@@ -29,7 +29,7 @@ fn many_clients_are_served_despite_a_low_soft_file_limit() -> anyhow::Result<()>
             let process = Process::start(kind, "-Sn 1024").await?;
             let (clients, error) = process.connect(CLIENTS).await?;
             ensure!(clients.len() == CLIENTS, "client {} of a {kind}: {error}", clients.len());
-            ensure!(process.is_healthy().await?, "a {kind} with many clients");
+            ensure!(process.is_healthy().await?, "a {kind} with many clients is unhealthy");
         }
         Ok(())
     })
@@ -43,7 +43,7 @@ fn health_checks_work_when_clients_reach_a_low_hard_file_limit() -> anyhow::Resu
             let (clients, error) = process.connect(CLIENTS).await?;
             ensure!(error == "-ERR max number of clients reached", "{error}");
             ensure!(clients.len() == 512, "a {kind} accepted {} clients", clients.len());
-            ensure!(process.is_healthy().await?, "a {kind} with too many clients");
+            ensure!(process.is_healthy().await?, "a {kind} at its client limit is unhealthy");
         }
         Ok(())
     })

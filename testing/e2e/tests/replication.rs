@@ -65,7 +65,7 @@ fn a_legacy_cluster_goes_to_three_replicas_and_back_to_one() -> anyhow::Result<(
 }
 
 /// The fixture is the data directory of `ringkv local --copies 3` at commit 6987668 after the same
-/// commands as above, without its logs and `RESERVE` files.
+/// commands as in the previous test. Its logs and `RESERVE` files were removed.
 #[test]
 fn replica_groups_of_the_cluster_file_move_to_their_hosts() -> anyhow::Result<()> {
     scenario(async {
@@ -463,7 +463,8 @@ async fn wait_for_output(cluster: &LocalCluster, text: &str) -> anyhow::Result<(
     .await
 }
 
-/// Waits for more replies than the clients could get while any shard is unavailable.
+/// Waits until every shard serves the clients: an unavailable shard would stall them before they
+/// got this many replies.
 async fn wait_for_progress(clients: &Clients) -> anyhow::Result<()> {
     let enough = clients.operations() + 1_000;
     wait::until("clients are served", SETTLE_TIMEOUT, async || {

@@ -30,10 +30,10 @@ struct Application {
     last_ok: Instant,
 }
 
-/// What the applications observed since the previous lap.
+/// What the applications observed between two calls of [`Applications::lap`].
 #[derive(Debug, Default)]
 pub(crate) struct Lap {
-    /// For each application, the longest interval between two successful keys.
+    /// For each application, the longest interval between two `ok` lines.
     pub(crate) pauses: Vec<Duration>,
     pub(crate) errors: Vec<String>,
 }

@@ -63,7 +63,8 @@ impl Load {
         Ok(load)
     }
 
-    /// Records the current ring. Errors are matched to shards using every recorded ring.
+    /// Records the current ring. A shard's outage explains errors on the keys that it owned in any
+    /// recorded ring.
     pub(crate) fn record_ring(&mut self) -> anyhow::Result<()> {
         self.rings.push(self.cluster.owners()?);
         Ok(())

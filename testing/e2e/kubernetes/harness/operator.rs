@@ -134,8 +134,8 @@ pub(crate) fn requests(settings: &'static Settings) -> anyhow::Result<BTreeMap<S
     Ok(requests)
 }
 
-/// Returns the request counts that have grown since `before`, excluding label sets that contain any
-/// word in `without`.
+/// Returns the request counters that have grown since `before`, with their current totals. Omits
+/// label sets that contain any word in `without`.
 pub(crate) fn requests_since(
     settings: &'static Settings,
     before: &BTreeMap<String, u64>,

@@ -17,7 +17,7 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
 const FIND_PROCESSES: &str = r#"for id in $(grep -ls -e "$1" /proc/[0-9]*/cgroup | cut -d/ -f3); do
     if grep -qas -e "$2" "/proc/$id/cmdline"; then echo "$id"; fi
 done"#;
-/// Sends the signal `$1` to the processes that follow, and prints those that still existed.
+/// Sends the signal `$1` to the PIDs in the other arguments, and prints those that it reached.
 const SIGNAL_PROCESSES: &str =
     r#"signal=$1; shift; for id; do if kill -s "$signal" "$id"; then echo "$id"; fi; done"#;
 

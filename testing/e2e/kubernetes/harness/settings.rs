@@ -33,7 +33,7 @@ pub(crate) struct Settings {
     /// Whether nodes may be cut off and processes killed.
     pub(crate) own_cluster: bool,
     pub(crate) kind_cluster: Option<String>,
-    /// The release's image and chart directory.
+    /// The image and chart directory of each earlier release to upgrade from.
     pub(crate) first_release: Option<(String, String)>,
     pub(crate) previous_release: Option<(String, String)>,
     pub(crate) is_long: bool,

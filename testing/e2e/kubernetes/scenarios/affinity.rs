@@ -27,7 +27,7 @@ fn pods_with_a_node_affinity_are_spread_without_zones() -> anyhow::Result<()> {
         let nodes = nodes::names(namespace.settings)?;
         let zones = nodes.iter().map(|node| remove_zone(namespace.settings, node));
         let _zones = zones.collect::<anyhow::Result<Vec<Undo>>>()?;
-        // Load all nodes but one, so that the scheduler prefers that one.
+        // Fill all nodes but one with another cluster, so that the scheduler prefers the free one.
         let (busy, mut ballast) = (Pool::of(namespace, &nodes[1..])?, small(nodes.len() - 1));
         let resources = json!({ "requests": { "cpu": "800m", "memory": "1Gi" } });
         ballast["node"] = json!({ "nodeSelector": busy.selector(), "resources": resources });

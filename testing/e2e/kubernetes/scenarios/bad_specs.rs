@@ -19,7 +19,7 @@ use crate::harness::wait;
 #[test]
 fn every_bad_manifest_is_refused_with_a_remedy() -> anyhow::Result<()> {
     scenario("bad-specs", |namespace| {
-        // A resource whose update is rejected exists briefly, and must not start any pods.
+        // Testing a rejected update creates a valid cluster first. The quota blocks its pods.
         namespace.kubectl.run(&["create", "quota", "nothing", "--hard=pods=0"])?;
         let files = files_in("crates/crd/tests/bad")?;
         let mut wrong = Vec::new();
@@ -72,7 +72,8 @@ fn require_refused(namespace: &Namespace, file: &PathBuf) -> anyhow::Result<()> 
     for document in earlier {
         let applied = namespace.kubectl.feed(&["apply", "--filename=-"], Some(document));
         applied.context("a valid earlier version was refused")?;
-        // One rule reads the status, which `kubectl apply` ignores, so wait for the operator.
+        // One validation rule depends on the status. `kubectl apply` does not write the status, so
+        // wait until the operator has.
         if document.contains("\n  copies: 0/3") {
             Cluster::existing(namespace, "demo").wait(
                 "the status is written",

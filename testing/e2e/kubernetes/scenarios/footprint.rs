@@ -1,4 +1,5 @@
-//! Shell. The operator's footprint: it uses little memory, and only watches while nothing changes.
+//! Shell. The operator's footprint: it uses little memory. While nothing changes, it sends no API
+//! requests other than watches and those for its Lease.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Shell. The lifecycle of a Helm-managed cluster: `--wait` reflects real readiness, and an upgrade
-//! neither conflicts with kubectl nor lowers the replication factor by omission.
+//! Shell. The lifecycle of a Helm-managed cluster: `--wait` reflects real readiness. An upgrade
+//! keeps fields that kubectl set, and keeps the replication factor if the values omit `copies`.
 
 use anyhow::ensure;
 use serde_json::{Value, json};

@@ -55,7 +55,8 @@ fn a_disconnected_node_affects_only_its_own_ranges() -> anyhow::Result<()> {
         let errors = load.finish()?.errors;
         let refusals: Vec<_> = errors.iter().filter(|it| it.kind == ErrorKind::TryAgain).collect();
         ensure!(!refusals.is_empty(), "no key was refused: was the node disconnected?");
-        // A router on the disconnected node could reply only after it was reconnected.
+        // If a router was on the disconnected node, skip the requests sent before the cut: that
+        // router could not reply to them until the node was reconnected.
         let bounded = refusals.iter().filter(|e| !has_router(node) || e.called_ms > isolated_ms);
         let waits = bounded.map(|error| error.replied_ms.saturating_sub(error.called_ms));
         let slowest = waits.max().unwrap_or_default();

@@ -27,8 +27,8 @@ use crate::harness::{nodes, operator};
 const REPLACE_AFTER_SECONDS: u64 = 10;
 /// The load's operations per second.
 const RATE: u32 = 300;
-/// The rate for scenarios in which all keys may be unavailable for a minute, because the load's
-/// report holds a limited number of errors.
+/// The rate for scenarios in which all keys may be unavailable for a minute. It keeps the number of
+/// errors within what the load's report can hold.
 const LOW_RATE: u32 = 100;
 
 /// How a volume behaves when its pod is rescheduled.
@@ -50,7 +50,7 @@ struct Fixture {
     /// The routers' NodePort on that node, as `address:port`.
     address: String,
     shards: usize,
-    /// When the last lap ended.
+    /// When [`Self::lap`] last ran. The next outage is recorded from this time.
     since_ms: u64,
     /// Pauses that exceeded their goal. Recorded only in long runs.
     missed: Vec<String>,
@@ -66,8 +66,9 @@ fn spec(namespace: &Namespace) -> Value {
     json!({ "replicas": 3, "copies": 3, "storage": storage, "router": router })
 }
 
-/// Like [`spec`], with the shortest replacement timer and the given kind of volumes, or `None` if
-/// the cluster lacks them. The only router runs on the operator's node, which stays up.
+/// Like [`spec`], with the shortest `replaceAfterSeconds` and the given kind of volumes. Returns
+/// `None` if the Kubernetes cluster has no such volumes. The only router runs on the operator's
+/// node, which stays up.
 fn healing_spec(namespace: &Namespace, volumes: Volumes) -> anyhow::Result<Option<Value>> {
     let settings = namespace.settings;
     let class = match volumes {

@@ -62,7 +62,7 @@ fn scaling_to_the_current_size_writes_nothing() -> anyhow::Result<()> {
         after.remove("kvcluster/demo");
         ensure!(before == after, "something was written: {before:#?} became {after:#?}");
         let labels = &cluster.get()?["metadata"]["labels"];
-        ensure!(labels == &json!({ "seen": "yes" }), "labels {labels}");
+        ensure!(labels == &json!({ "seen": "yes" }), "unexpected labels: {labels}");
         Ok(())
     })
 }

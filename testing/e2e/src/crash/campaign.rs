@@ -139,7 +139,7 @@ impl Campaign {
         }
         self.check(&losses).await?;
         if self.plan.crash_kind == CrashKind::PowerLoss {
-            // Persisting a decision syncs the WAL, which makes the checked state durable.
+            // A shard syncs its WAL to persist a new ring, which makes the checked state durable.
             self.pair.next_ring().await?;
         }
         if number.is_multiple_of(SETTLE_EVERY) {

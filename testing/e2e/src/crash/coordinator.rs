@@ -79,7 +79,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Commits the next ring epoch, which makes every shard persist a decision.
+    /// Commits the next ring epoch, which every shard persists with an fsync.
     pub(super) async fn next_ring(&mut self, shards: &[&ShardProcess]) -> anyhow::Result<()> {
         let document = self.document.clone().context("no ring")?;
         self.commit(RingDocument { epoch: document.epoch + 1, ..document }, shards).await

@@ -28,7 +28,7 @@ const REMEDIES: [&str; 6] =
     ["restore", "choose", "check", "start the version", "use the version", "free some"];
 /// Exit code for a storage error.
 const STORAGE_EXIT_CODE: i32 = 74;
-/// Directory for in-process starts. Each performs many fsyncs, and none tests the disk itself.
+/// Where [`flip`] keeps its data. Opening a shard takes many fsyncs, which are cheap on a tmpfs.
 const IN_MEMORY: &str = "/dev/shm";
 
 /// The effect of a corruption, ordered from harmless to unacceptable.
@@ -50,7 +50,8 @@ enum Effect {
     WrongValue,
 }
 
-/// Counts of effects by file type and corruption, with an example of each effect beyond a refusal.
+/// Counts of effects by file type and corruption, with an example of each effect worse than a
+/// refusal.
 #[derive(Clone, Debug, Default)]
 pub struct Summary(BTreeMap<String, (u32, String)>);
 

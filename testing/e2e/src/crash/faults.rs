@@ -31,7 +31,7 @@ const USED_BYTES: u32 = 256 << 10;
 const MAX_SHORT_WRITE_OFFSET: u32 = 8_000;
 /// Enough rounds of [`COMMANDS`] to grow the WAL past the file size limit.
 const MAX_ROUNDS_TO_LIMIT: u32 = 50;
-/// Number of injected failures per short write.
+/// One short write is tried for every this many injected failures.
 const FAULTS_PER_SHORT_WRITE: usize = 4;
 /// Calls whose failure must stop the process, because the state on disk is then unknown.
 const FATAL_CALLS: [&str; 9] = [
@@ -67,7 +67,8 @@ pub struct Summary {
     /// Faults that did not trigger, because another call with the same ordinal failed first or the
     /// call was not made in that run.
     not_triggered: u32,
-    /// How often the shard exited, and how often it continued, by the reason that permits it.
+    /// Number of failures after which the shard exited. `tolerated` counts those after which it
+    /// kept running, by the reason why that is allowed.
     exits: u32,
     tolerated: BTreeMap<String, u32>,
     /// Writes cut off at a random byte, after each of which the shard exited.
@@ -293,7 +294,7 @@ async fn work(solo: &mut Solo, is_creation: bool) -> anyhow::Result<ExitStatus> 
         solo.is_created = solo.coordinator.bootstrap(&mut [&mut solo.shard]).await.is_ok();
     }
     let is_alive = solo.is_created && solo.shard.wait_admitted_or_exit().await?.is_ok();
-    // If the decision cannot be persisted, the shard exits without responding.
+    // If the new ring cannot be persisted, the shard exits without responding.
     if is_alive
         && solo.write(COMMANDS).await?
         && solo.coordinator.next_ring(&[&solo.shard]).await.is_ok()

@@ -152,8 +152,8 @@ impl Oracle {
     }
 
     /// Checks the state read after a crash against the history, then makes it the new baseline.
-    /// Fails if an acknowledged write was lost outside `losses` or before a surviving write, or if
-    /// a key holds a value that was never written or was refused.
+    /// Fails if a key holds a value that was never written or was refused. An acknowledged write
+    /// may be lost only within `losses`, and only if no later write to its shard survived.
     pub(super) fn check(
         &mut self,
         observed: &BTreeMap<String, State>,

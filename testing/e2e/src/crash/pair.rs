@@ -18,7 +18,7 @@ use crate::{inventory, wait};
 
 /// Timeout for unthrottled handoffs to finish and for leftover data to be deleted.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum expected number of ranges in a handoff; the actual number is random.
+/// Limits the average number of ranges in a handoff. A single handoff may have more.
 const MAX_RANGES: u32 = 6;
 
 /// A shard and its dedicated disk, if it has one.
@@ -63,7 +63,7 @@ impl Pair {
         Ok(pair)
     }
 
-    /// Commits the next ring epoch, which makes both shards persist a decision.
+    /// Commits the next ring epoch, which both shards persist with an fsync.
     pub(super) async fn next_ring(&mut self) -> anyhow::Result<()> {
         let [one, two] = &self.processes;
         self.coordinator.next_ring(&[&one.shard, &two.shard]).await

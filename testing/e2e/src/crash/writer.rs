@@ -26,7 +26,7 @@ const SMALL_BYTES: u32 = 400;
 const READ_PIPELINE: usize = 128;
 /// Attempts to find a key's owner before concluding that it has none.
 const MAX_READ_ATTEMPTS: u32 = 5_000;
-/// A value of this length is overwritten instead of appended to.
+/// A value of at least this length is overwritten instead of appended to.
 const MAX_APPENDED_BYTES: usize = 4_000;
 /// A TTL in seconds that outlasts any test.
 const EXPIRY_S: &[u8] = b"1000000";

@@ -155,7 +155,8 @@ impl ArgGenerator {
         }
     }
 
-    /// Generates a write offset. It never yields a value size that only Redis would accept.
+    /// Generates a write offset. It avoids offsets between ringkv's value size limit and that of
+    /// Redis, which only Redis would accept.
     pub(super) fn offset(&mut self) -> Vec<u8> {
         match self.below(20) {
             0 => self.word_of(&["-1", "abc", "", "536870912", "9223372036854775807", "01"]),

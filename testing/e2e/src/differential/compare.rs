@@ -196,7 +196,8 @@ fn longer_error(ours: &Reply, theirs: &Reply) -> Option<Difference> {
     (is_known && ours.starts_with(theirs)).then_some(Difference::LongerError)
 }
 
-/// Accepts errors with a common prefix if the request has non-printable bytes that they may echo.
+/// Accepts two errors that start alike if the request has non-printable bytes. The servers echo
+/// such bytes differently.
 fn non_text(request: &Request, ours: &Reply, theirs: &Reply) -> Option<Difference> {
     let (Reply::Error(ours), Reply::Error(theirs)) = (ours, theirs) else { return None };
     let same = ours.bytes().zip(theirs.bytes()).take_while(|(ours, theirs)| ours == theirs).count();

@@ -210,7 +210,8 @@ impl Steps {
         let mut requests = Vec::new();
         for _ in 0..length {
             let request = self.request();
-            // Its result may need correcting before the next command, so it ends the pipeline.
+            // INCRBYFLOAT ends the pipeline. The servers may round differently, and ringkv's value
+            // must then be overwritten before the next command.
             let is_last = request.name() == b"INCRBYFLOAT";
             requests.push(request);
             if is_last {

@@ -12,8 +12,8 @@ use crate::process::{self, Process, SocketNumber};
 pub(super) struct Lookup {
     supervisor: u32,
     children: Vec<Process>,
-    /// All sockets of the last scan. One scan identifies every connection that is waiting, so the
-    /// proxy catches up faster the further it is behind.
+    /// The owner of every socket found in the last scan. One scan thus identifies a whole backlog
+    /// of connections.
     owners: HashMap<SocketNumber, Party>,
 }
 

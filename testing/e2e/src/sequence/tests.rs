@@ -87,13 +87,13 @@ fn a_value_expires_when_it_should() {
     let set = write(Write::SetExpiring(1, 2 * SECOND), DONE, SECOND, SECOND + 5);
     let at = |value, moment| check(&[set, read(value, moment, moment + 1)]);
     assert_eq!(at(1, 2 * SECOND), Ok(()));
-    assert!(at(NIL, 2 * SECOND).is_err(), "expired too early");
+    assert!(at(NIL, 2 * SECOND).is_err(), "must reject an early expiry");
     assert_eq!(at(NIL, 3 * SECOND), Ok(()));
     assert_eq!(at(NIL, 4 * SECOND), Ok(()));
-    assert!(at(1, 4 * SECOND).is_err(), "expired too late");
+    assert!(at(1, 4 * SECOND).is_err(), "must reject a late expiry");
     let back =
         [set, read(NIL, 3 * SECOND, 3 * SECOND + 1), read(1, 3 * SECOND + 2, 3 * SECOND + 3)];
-    assert!(check(&back).is_err(), "reappeared after expiry");
+    assert!(check(&back).is_err(), "must reject a value that reappears after expiry");
 }
 
 #[test]

@@ -16,7 +16,7 @@ const MAX_SHARDS: u32 = 6;
 const MAX_CHANGES: u32 = 5;
 /// The period at the start and end of a round in which no fault or scaling request starts.
 const QUIET: Duration = Duration::from_millis(500);
-/// One in this many faults that have a duration lasts for [`LONG`].
+/// One in this many faults lasts for [`LONG`]. Kills and stops have no duration.
 const LONG_EVERY: u32 = 4;
 /// Longer than any timeout in routers and shards.
 const LONG: Duration = Duration::from_secs(12);

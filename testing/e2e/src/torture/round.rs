@@ -42,7 +42,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
 /// only after several seconds of backoff.
 const RECOVERY: Duration = Duration::from_secs(30);
 /// Timeout for all shards to become ready after the faults are healed. On a busy machine that can
-/// exceed [`RECOVERY`], so errors are tolerated until [`GRACE_PERIOD`] later.
+/// exceed [`RECOVERY`], so errors are tolerated until [`GRACE_PERIOD`] after the shards are ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 const GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// Interval between polls for a new ring document.

@@ -93,8 +93,8 @@ fn dedicated_nodes_lose_power_return_late_and_are_lost_permanently() -> anyhow::
     })
 }
 
-/// All nodes stay off for longer than the timer, and the last one starts only after the others have
-/// a quorum. Its PVC must be kept although another node is free.
+/// All nodes stay off for longer than `replaceAfterSeconds`, and the last one starts only after the
+/// others have a quorum. Its PVC must be kept although another node is free.
 fn cut_the_power(fixture: &mut Fixture, all: &[String]) -> anyhow::Result<()> {
     let (cluster, settings) = (fixture.cluster.clone(), fixture.cluster.settings);
     let audit = Audit::start(&cluster)?;
@@ -113,7 +113,8 @@ fn cut_the_power(fixture: &mut Fixture, all: &[String]) -> anyhow::Result<()> {
 }
 
 /// Removes a node with its Node object and its disk. Unless the policy is `Retain`, the PVC is
-/// replaced although no node is free: an autoscaler adds no node for a pod bound to a deleted one.
+/// replaced without waiting for a free node. A cluster autoscaler would not add one while the pod's
+/// volume is bound to the deleted node.
 fn lose_permanently(fixture: &mut Fixture, pool: &Pool, node: &str) -> anyhow::Result<()> {
     let (cluster, (pvc, uid)) = (fixture.cluster.clone(), pvc_on(fixture, node)?);
     let audit = Audit::start(&cluster)?;
@@ -135,8 +136,8 @@ fn lose_permanently(fixture: &mut Fixture, pool: &Pool, node: &str) -> anyhow::R
     audit.require_only(&pvc, "NodeGone")
 }
 
-/// Powers off a node for longer than the timer, and until the guard is dropped. Checks that the
-/// node's PVC is kept and that the status names it.
+/// Powers off a node until the guard is dropped. Checks that the node's PVC is kept beyond
+/// `replaceAfterSeconds`, and that the status names the PVC.
 fn power_off_without_a_free_node(fixture: &mut Fixture, node: &str) -> anyhow::Result<Undo> {
     let (cluster, (pvc, _)) = (fixture.cluster.clone(), pvc_on(fixture, node)?);
     let dead = nodes::power_off(cluster.settings, node)?;

@@ -69,7 +69,7 @@ fn the_replication_factor_changes_from_one_to_three_and_back() -> anyhow::Result
             let metrics = namespace.kubectl.raw(&path)?;
             ensure!(metrics.contains("ringkv_copy_leads{server=\"demo-2\"} "), "{metrics}");
         }
-        // Force a failover, so that the remaining replica has to take the leadership back.
+        // Force a failover, so that the replica that stays at factor 1 has to become leader again.
         fixture.cluster.kubectl.run(&["delete", "pod", "demo-1"])?;
         change_replication_factor(&mut fixture, 1)?;
         ensure!(fixture.cluster.pod("demo-0")?["metadata"]["uid"] == first, "a pod was restarted");

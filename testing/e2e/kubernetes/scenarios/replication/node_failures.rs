@@ -85,7 +85,7 @@ fn nodes_die_with_and_without_the_control_plane() -> anyhow::Result<()> {
         )?;
         serve_until(fixture, n_seconds)?;
         drop((control_plane, dead, stopped));
-        // Scaling also proves that the status is not stale.
+        // Scale, so that a status written before the outage cannot pass for settled.
         fixture.rescale()?;
         fixture.settle()?;
         fixture.require_recovery("everything recovers", FAILOVER_GOAL)

@@ -86,7 +86,7 @@ fn a_pod_that_cannot_start_keeps_its_volume() -> anyhow::Result<()> {
         sidecar["volumeMounts"] = json!([{ "name": "missing", "mountPath": "/missing" }]);
         let missing = json!({ "name": "missing", "configMap": { "name": "missing" } });
         inject(&cluster, &json!({ "containers": [sidecar], "volumes": [missing] }))?;
-        // The sidecar ignores SIGTERM.
+        // Kill the pod, because the sidecar ignores SIGTERM.
         pod::kill(settings, &cluster.kubectl, &broken)?;
         wait_pod(&cluster, "a pod has no sandbox", |pod| {
             pod["spec"]["volumes"].to_string().contains("missing")

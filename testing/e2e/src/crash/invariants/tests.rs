@@ -92,5 +92,5 @@ fn detects_two_owners_unless_one_is_frozen() {
     assert!(require_one_owner(&copying, &both).is_err());
 
     let nobody = state("bb", json!({ "owned": [] }));
-    assert!(require_settled(&one, &nobody).is_err(), "half of the ring has no owner");
+    assert!(require_settled(&one, &nobody).is_err(), "must detect a range without an owner");
 }

@@ -42,7 +42,7 @@ fn detects_lost_stale_and_unknown_values() {
         assert!(check(a.clone(), value("b1"), &[]).is_err(), "{a:?}");
     }
     let expires = State::Value { bytes: b"a2".to_vec(), expires: true };
-    assert!(check(expires, value("b1"), &[]).is_err(), "unexpected TTL");
+    assert!(check(expires, value("b1"), &[]).is_err(), "must reject an unexpected TTL");
 }
 
 #[test]
@@ -61,15 +61,15 @@ fn a_power_loss_may_lose_only_a_recent_suffix_of_writes() {
     let window = |durable_until| [LossWindow { shard: 0, durable_until }];
     let found = check(value("a1"), value("b1"), &window(30));
     assert_eq!(found, Ok(WriteCounts { kept: 2, lost: 1, applied: 0, not_applied: 1 }));
-    assert!(check(value("a1"), value("b1"), &window(36)).is_err(), "older than the window");
-    assert!(check(value("a1"), value("b2"), &window(0)).is_err(), "a later write survived");
+    assert!(check(value("a1"), value("b1"), &window(36)).is_err(), "a2 is too old to be lost");
+    assert!(check(value("a1"), value("b2"), &window(0)).is_err(), "b2 must imply a2");
     assert!(check(value("a1"), State::Absent, &window(0)).is_ok());
     assert!(
         check(State::Absent, value("b1"), &window(0)).is_err(),
-        "the lost writes are not a suffix"
+        "a1 must survive if the later b1 did"
     );
     let other = [LossWindow { shard: 1, durable_until: 0 }];
-    assert!(check(value("a1"), value("b1"), &other).is_err(), "only another shard lost power");
+    assert!(check(value("a1"), value("b1"), &other).is_err(), "shard 0 must lose nothing");
 }
 
 #[test]

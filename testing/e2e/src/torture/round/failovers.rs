@@ -1,5 +1,5 @@
-//! Shell. A round of faults that replication must mask. Each hits one replica, or all replicas on
-//! one host, while the others are in sync, and lasts until every key is available again.
+//! Shell. A round of faults that replication must mask. Each fault hits one replica, or all
+//! replicas on one host, while the others are in sync. It lasts until every key is available again.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -147,7 +147,7 @@ async fn choose(
     .await
 }
 
-/// The name, host and leadership of each replica, if at least three are in sync.
+/// Each replica's name and host, and whether it leads. Empty unless at least three are in sync.
 fn spare_replicas(shard: &ShardStatus) -> impl Iterator<Item = (String, &String, bool)> {
     let group = shard.replication.iter().filter(|group| group.in_sync >= 3);
     group.flat_map(|group| {
