@@ -46,7 +46,7 @@ pub struct Router {
     threads: Vec<ThreadExit>,
 }
 
-/// Receives the result of a thread or its main task. Closes without a value if that panicked.
+/// Receives the result of a thread or its main task. After a panic, it closes without a value.
 type ThreadExit = oneshot::Receiver<anyhow::Result<()>>;
 
 impl Router {
@@ -224,8 +224,8 @@ pub fn run(config: Config, exit_with_stdin: bool) -> anyhow::Result<()> {
     router.stop()
 }
 
-/// Runs a router until `stopped` resolves, serving clients on a pool that shards in this process
-/// may share. The size of the pool must equal [`Config::threads`].
+/// Runs a router until `stopped` resolves, serving clients on the thread pool `threads`. Shards in
+/// this process may share that pool. The size of the pool must equal [`Config::threads`].
 ///
 /// # Errors
 /// Fails if the router cannot start or one of its threads fails.

@@ -15,8 +15,8 @@ const POLL_WINDOW: Duration = Duration::from_micros(250);
 const MIN_STREAK: u8 = 8;
 /// A yield that takes this long means that the CPU has work other than this client's command.
 const SLOW_YIELD: Duration = Duration::from_millis(1);
-/// After a slow yield, polling pauses for this multiple of the yield's duration, because the kernel
-/// schedules a sleeping thread sooner.
+/// After a slow yield, polling pauses for this multiple of the yield's duration, because on a busy
+/// CPU the kernel runs a thread that slept sooner than one that yielded.
 const BACKOFF_FACTOR: u32 = 20;
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 

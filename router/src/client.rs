@@ -36,7 +36,8 @@ pub(crate) use slot::{PipelineSlot, Work, tag_with_database};
 
 /// Growth of a client's unwritten replies, in bytes, that triggers the next memory check.
 const MEMORY_CHECK_BYTES: usize = 1024 * 1024;
-/// Output size at which a flush also wakes the client's task, since it may relieve backpressure.
+/// Output size at which a flush also wakes the client's task, which may have paused because of that
+/// output.
 const WAKE_OUTPUT_BYTES: usize = 64 * 1024;
 
 /// The result of sending a command, or one part of it, to a shard.
@@ -68,8 +69,8 @@ pub(crate) struct ClientState {
     pub(crate) generation: u64,
     /// The hash tag setting used to hash the commands in the pipeline.
     pub(crate) hash_tags: HashTags,
-    /// Whether the command may be sent to a range that is blocked for other clients. A rename step
-    /// must not queue behind the commands that are waiting for that rename.
+    /// Whether this client may send to a range that is blocked for other clients. Set for a rename
+    /// step, which must not queue behind the commands that are waiting for that rename.
     pub(crate) bypasses_blocks: bool,
     /// This client's share of the memory budget for all clients.
     memory_share: Share,
@@ -260,8 +261,9 @@ impl ClientState {
         self.retry.is_stalled() || self.is_full()
     }
 
-    /// Whether to read from the socket. Many clients read only after sending a whole pipeline, so
-    /// the router reads ahead while unread replies keep it from executing their commands.
+    /// Whether to read from the socket. A backlog of unread replies pauses execution, but the
+    /// router still reads ahead, because many clients send a whole pipeline before reading any
+    /// reply.
     pub(crate) fn may_read(&self) -> bool {
         let may_read_ahead = || self.has_unread_backlog() && !self.is_read_ahead_full();
         self.connection.is_open() && (!self.is_paused() || may_read_ahead())

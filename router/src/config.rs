@@ -53,12 +53,12 @@ pub struct Config {
     /// Bytes of input to read ahead while execution is paused, because a client may read its
     /// replies only after it has sent a whole pipeline.
     pub ahead_bytes_max: usize,
-    /// How long a client with a full read-ahead buffer may read nothing before it is disconnected.
+    /// A client with a full read-ahead buffer is disconnected if it reads no reply for this long.
     pub unread_timeout: Duration,
     /// Bytes of unsent replies above which a client is disconnected.
     pub output_bytes_max: usize,
     /// Limit on pending commands and unread replies over all clients, in bytes. When it is
-    /// exceeded, the client with the most unread output is disconnected.
+    /// exceeded, the largest client is disconnected, preferring those with unread replies.
     pub clients_bytes_max: usize,
     /// Bytes of unsent commands per shard connection at which further commands have to wait.
     pub upstream_queue_bytes_max: usize,

@@ -70,7 +70,8 @@ impl DataThread {
         acceptor.into_backlog().for_each(|(stream, _)| admit(stream, &worker, &mut rejector));
         worker.drain_clients();
         let wait = worker.thread.config.drain_timeout;
-        // Busy clients never go idle, so stop reading halfway to let pending commands finish.
+        // Busy clients never go idle, so stop reading from them halfway through the timeout. That
+        // leaves time for their pending commands to finish.
         let (stop_reading_at, deadline) = (Instant::now() + wait / 2, Instant::now() + wait);
         let draining_worker = Rc::clone(&worker);
         spawn_local(async move {

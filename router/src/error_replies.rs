@@ -22,7 +22,8 @@ pub(crate) fn unreachable(shard: &ShardInfo) -> Bytes {
     ))
 }
 
-/// The error for a read whose reply was lost, if a retry could observe the client's later write.
+/// The error for a read that lost its reply and cannot be retried, because a retry could observe a
+/// later write by the same client.
 pub(crate) fn reply_lost(shard: &str) -> Bytes {
     error_reply(&format!(
         "TRYAGAIN connection to {shard} was lost before the reply arrived; try again"

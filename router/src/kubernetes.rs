@@ -66,7 +66,7 @@ impl KubernetesSource {
     }
 
     /// Whether the watches are running. They back off internally, so the caller need not sleep
-    /// after an error and miss a leader change.
+    /// after an error. Sleeping would delay the news of a leader change.
     pub(crate) const fn backs_off(&self) -> bool {
         self.watches.is_some()
     }

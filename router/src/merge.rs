@@ -22,8 +22,8 @@ pub(crate) type KeyIndex = u32;
 enum Original {
     /// A multi-key command.
     Command(&'static CommandSpec, Command),
-    /// A transaction split into single-key commands, with the merge rule and the number of parts of
-    /// each original command.
+    /// A transaction split into single-key commands. The second list has an entry for each original
+    /// command: how to merge its replies, and how many commands it was split into.
     Transaction(Vec<Command>, Vec<(Spread, usize)>),
 }
 
@@ -269,7 +269,7 @@ impl Gather {
         }
     }
 
-    /// The suffix for an error that tells the client how much of a write was applied.
+    /// Text to append to an error, telling the client how much of a write was applied.
     fn note(&self) -> String {
         if !self.writes() || self.n_applied_keys == 0 {
             return String::new();

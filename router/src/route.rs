@@ -59,7 +59,8 @@ fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route 
     let mut keys = spec.key_positions(command).filter_map(|position| command.arg(position));
     let one = |point| Route::One { point, writes: spec.kind == Kind::Write, spec };
     let Some(first) = keys.next() else {
-        // A script without keys can run on any shard; hashing it always picks the same one.
+        // A script without keys can run on any shard; hashing the script always picks the same
+        // shard.
         return match command.arg(1) {
             Some(text) if spec.is_script() => one(Point::of(text)),
             _ => Route::Refuse(spec.arity_error()),

@@ -12,7 +12,8 @@ use tokio::sync::mpsc;
 
 /// The database that stores scripts. Clients cannot select it.
 pub(crate) const DATABASE: u8 = 16;
-/// TTL of a stored script (30 days). After that, a client of a new router must resend the script.
+/// TTL of a stored script (30 days). After that, a client must resend the script to any router that
+/// has not cached it.
 const TTL_SECONDS: &str = "2592000";
 /// Capacity of the queue of scripts waiting to be stored.
 const MAX_PENDING_STORES: usize = 256;
@@ -55,7 +56,8 @@ impl SharedScripts {
         (Self { texts: Arc::default(), to_store }, receiver)
     }
 
-    /// Returns the commands that must run first, to fetch uncached scripts and store loaded ones.
+    /// Returns the commands that must run first, to fetch the scripts that are not cached and to
+    /// store those given to SCRIPT LOAD.
     pub(crate) fn lookups(&self, request: &ScriptRequest) -> Vec<(&'static CommandSpec, Command)> {
         let texts = self.texts.lock();
         let mut requests: Vec<Command> = Vec::new();

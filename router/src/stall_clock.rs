@@ -25,7 +25,8 @@ impl StallClock {
         Self { last_reading: Cell::new(now), stalled: Cell::default() }
     }
 
-    /// Returns the current time. The first reading after a stall accounts for it for all callers.
+    /// Returns the current time. The first reading after a stall detects it, and all later readings
+    /// exclude it too.
     pub(crate) fn now(&self) -> Instant {
         self.at(Instant::now())
     }

@@ -71,9 +71,9 @@ pub(crate) struct Table {
 
 impl Table {
     /// Merges the membership with the shards' views (their reports of the ranges they serve).
-    /// Ignores shards outside the membership, which cannot be reached, and dead or replaced
-    /// incarnations. Omits a shard outside the ring that serves nothing, as it is starting or
-    /// stopping.
+    /// Ignores the claims of dead or replaced incarnations, and of shards that have no address in
+    /// the membership. A shard that is not in the ring document and serves no range is starting or
+    /// stopping, and is left out.
     pub(crate) fn build(membership: &RingMembership, views: &BTreeMap<String, ShardView>) -> Self {
         let document = &membership.document;
         let shard = |(name, addresses): (&String, &shard_api::ShardAddresses)| {

@@ -102,7 +102,8 @@ impl Upstream {
             && self.read_connection.borrow().as_ref().is_none_or(|reads| reads.is_finished())
     }
 
-    /// Returns the read connection if it is requested and connected, and otherwise this one.
+    /// Returns the read connection if `for_reads` is set and that connection is up. Otherwise
+    /// returns this one.
     pub(crate) fn connection_for(self: Rc<Self>, for_reads: bool) -> Rc<Self> {
         if !for_reads {
             return self;
@@ -358,7 +359,8 @@ impl Upstream {
         Ok(())
     }
 
-    /// Handles a lost connection by retrying or failing each pending request, as is safe.
+    /// Handles a lost connection by retrying each pending request if that is safe, and failing it
+    /// otherwise.
     fn on_disconnected(&self) {
         let lost = self.queue.borrow_mut().take_lost(self.thread.now());
         let retryable = lost.retryable_reads();

@@ -147,7 +147,8 @@ impl Walk {
         Some((number, self.frame(chunk)))
     }
 
-    /// Restarts a flush after the hash function changed, since keys may have moved behind it.
+    /// Restarts a flush after the hash function changed, since keys may have moved into the part of
+    /// the ring that is already flushed.
     pub(crate) fn rehash(&mut self) {
         if self.writes() {
             self.todo = vec![RingRange::FULL];
@@ -256,7 +257,8 @@ impl Walk {
         match &self.kind {
             WalkKind::RandomKey => !self.keys.is_empty(),
             WalkKind::Scan { cursor, count, .. } => {
-                // A chunk may end between keys that share a cursor; continue until it advances.
+                // A chunk may end between keys that share a cursor; go on until the cursor
+                // advances.
                 let rest = self.todo.last();
                 let moved = rest.is_none_or(|range| cursor_at(range.start().0) > *cursor);
                 let enough = self.keys.len() >= *count || self.n_completed >= MAX_SCAN_CHUNKS;

@@ -26,8 +26,8 @@ pub(crate) struct ResolvedOwner {
     pub(crate) range: RingRange,
 }
 
-/// Starts a RENAME in a database. It is passed in, because a rename submits its own steps to the
-/// worker as a client does.
+/// Starts a RENAME in a database. A function pointer avoids a module cycle: a rename submits its
+/// steps to the worker as a client does.
 pub(crate) type SpawnRename = fn(Command, u8, Destination, Rc<Worker>);
 
 /// The clients, shard connections and routing table of one data thread.

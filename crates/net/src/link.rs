@@ -14,8 +14,8 @@ use crate::{Stream, TcpStream};
 
 /// The size of the length prefix.
 pub const LENGTH_BYTES: usize = 4;
-/// The longest frame after [`Link::allow_long_frames`]. A chunk of a handoff holds at least one
-/// record, however long, and a message between replicas holds one whole commit.
+/// The frame size limit after [`Link::allow_long_frames`]. It is this high because neither a record
+/// in a handoff nor a write batch between replicas is split across frames.
 pub const MAX_FRAME_BYTES: usize = 640 << 20;
 /// The longest frame before the handshake, which limits an unauthenticated peer's memory use.
 pub const MAX_SHORT_FRAME_BYTES: usize = 2 << 20;

@@ -31,7 +31,8 @@ pub(super) fn listen(address: SocketAddr) -> Option<UnixListener> {
     UnixListener::bind(name(address)?).ok()
 }
 
-/// Connects to the Unix socket for `address`. Checks its owner, because any user can bind a name.
+/// Connects to the Unix socket for `address`. Returns `None` if another user owns it, because any
+/// user can bind a name in the abstract namespace.
 pub(super) async fn connect(address: SocketAddr) -> Option<Socket> {
     let stream = UnixStream::connect(name(address)?).await.ok()?;
     let is_own = stream.peer_cred().ok()?.uid() == rustix::process::geteuid().as_raw();

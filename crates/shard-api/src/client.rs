@@ -126,7 +126,7 @@ impl ShardClient {
     }
 
     /// Sends a replica its membership and returns its state (`POST /copy`). Long-polls for about a
-    /// second while the state still has the given generation.
+    /// second while the state's generation equals `known`.
     pub async fn sync_replica(
         &self,
         address: &str,
@@ -138,8 +138,8 @@ impl ShardClient {
         self.send(address, Method::POST, &format!("admin/v1/copy{query}"), body).await
     }
 
-    /// Fetches a host's state (`GET /host`). Long-polls for about a second while the state still
-    /// has the given generation.
+    /// Fetches a host's state (`GET /host`). Long-polls for about a second while the state's
+    /// generation equals `known`.
     pub async fn host(&self, address: &str, known: Option<u64>) -> Result<HostState, ClientError> {
         let path = format!("admin/v1/host{}", long_poll_query(known));
         self.send(address, Method::GET, &path, Bytes::new()).await
@@ -156,8 +156,8 @@ impl ShardClient {
         Ok(())
     }
 
-    /// Fetches the committed ring document and the shards' addresses from a coordinator
-    /// (`GET /membership`). Long-polls for about a second while the generation is unchanged.
+    /// Fetches the committed ring document and the shards' addresses from a coordinator (`GET
+    /// /membership`). Long-polls for about a second while the generation equals `known`.
     pub async fn membership(
         &self,
         coordinator: &str,

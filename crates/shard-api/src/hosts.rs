@@ -27,7 +27,8 @@ impl Host {
         SocketAddr::new(self.address.ip(), port).to_string()
     }
 
-    /// Returns the addresses at which a replica on this host serves its shard while it leads.
+    /// Returns the addresses at which a replica on this host serves its shard when it is the
+    /// leader.
     #[must_use]
     pub fn addresses(&self, replica: &HostedReplica) -> ShardAddresses {
         let ReplicaPorts { resp, http, peer, .. } = replica.ports;
@@ -81,6 +82,7 @@ mod tests {
     use crate::types::ReplicaState;
 
     /// Returns the 1-based index of the leader among hosts given as (group, term, claims to lead).
+    /// `unreachable` is the index of an unreachable host, or 0 for none.
     fn leader(reported: &[(Option<u64>, u64, bool)], unreachable: u16) -> Option<u16> {
         let hosts = reported.iter().zip(1..).map(|(&(group, term, is_leader), number)| {
             let state = group.map(|_| ReplicaState { term, is_leader, ..ReplicaState::default() });

@@ -40,8 +40,8 @@ pub struct Hello<'a> {
     pub incarnation: &'a [u8],
     /// The cluster's token, if shards require one.
     pub token: Option<&'a [u8]>,
-    /// Whether the router reads all RESP3 types. Older routers read only maps, and older shards
-    /// ignore this argument.
+    /// Whether the router can parse all RESP3 types. Older routers parse only its maps, and older
+    /// shards ignore this argument.
     pub reads_resp3: bool,
 }
 
@@ -71,7 +71,7 @@ impl<'a> Hello<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Welcome {
     /// Whether writes are acknowledged only after their fsync. If so, the router should avoid
-    /// queueing reads behind them.
+    /// queueing reads behind writes.
     pub replies_after_fsync: bool,
 }
 
@@ -130,8 +130,8 @@ impl RangeRefusal {
         }
     }
 
-    /// Returns the error text for a direct client. Such clients wait for a frozen range, so the
-    /// text for that case describes a timeout.
+    /// Returns the error text for a direct client. The shard holds such a client's command while
+    /// its range is frozen, so `Frozen` here means that the wait timed out.
     pub fn text_for_client(&self) -> Cow<'static, str> {
         match self {
             Self::Loading(reason) => format!("LOADING {reason}").into(),
@@ -175,8 +175,8 @@ impl RangeRefusal {
     }
 }
 
-/// Builds `RINGKV.RESUME <start> <last>`, which lets commands on the range run again. A router
-/// sends it once it has the replies to all commands that it sent before it saw the refusal.
+/// Builds `RINGKV.RESUME <start> <last>`, which lets commands on the range run again. After a
+/// refusal, a router first waits for the replies to all commands then in flight.
 pub fn resume(range: RingRange) -> Command {
     let (start, last) = (range.start().to_string(), range.last().to_string());
     Command::new(&["RINGKV.RESUME", &start, &last])
@@ -260,7 +260,7 @@ pub fn routing_key(frame: &[u8]) -> Option<Bytes> {
 }
 
 /// Returns a command's first key. A script without keys can run on any shard, so it is routed by
-/// its first argument, which always selects the same one.
+/// its first argument, so that the same script always goes to the same shard.
 pub fn first_key(command: &Command) -> Option<Bytes> {
     let spec = lookup(command.name())?;
     let is_first_arg = spec.is_script() || spec.id == Id::RingkvRename;
@@ -336,7 +336,7 @@ pub struct ShardView {
     /// The state of the shard's followers.
     #[serde(default)]
     pub replication: Replication,
-    /// Renames that a router should finish, because their own router may have died.
+    /// Renames that a router should finish, because the router that started them may have died.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandoned_renames: Vec<Rename>,
 }

@@ -136,7 +136,7 @@ impl Secret {
         let shown = path.display();
         let secret = match read {
             Ok(length) if length > MAX_FILE_BYTES => Err(too_long()),
-            // Raw bytes come first, because a random secret may start like UTF-16.
+            // Try the raw bytes before decoding, because a random secret may look like UTF-16.
             Ok(_) => Self::new(&bytes).or_else(|error| match Encoding::of(&bytes) {
                 Encoding::Utf16Le | Encoding::Utf16Be => Self::new(text::decode(&bytes).as_bytes()),
                 Encoding::Utf8 | Encoding::Windows1252 => Err(error),
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn the_raw_bytes_of_a_file_still_work() {
+    fn a_file_with_a_bom_or_invalid_utf8_matches_its_raw_bytes() {
         for raw in [&b"\xef\xbb\xbfsecret"[..], b"caf\xe9", b"\xff\xfeab"] {
             let file = file_with(raw);
             assert!(Secret::read(file.path()).expect("a password").matches(raw), "{raw:?}");

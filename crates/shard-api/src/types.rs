@@ -55,7 +55,7 @@ pub struct ShardState {
     pub owned: RangeMap<Epoch>,
     /// The ranges it has handed off, with epoch and target. Kept until a later epoch replaces them.
     pub given: RangeMap<Given>,
-    /// The fenced ranges, each with the epoch below which the shard rejects it.
+    /// The fenced ranges, each with the lowest epoch at which the shard may still acquire it.
     pub fences: RangeMap<Epoch>,
     /// The highest epoch in any of its persisted state.
     pub highest_epoch: Epoch,
@@ -227,8 +227,8 @@ pub enum Change {
     /// Persist this ring document. Rejected if its epoch is below the recorded one.
     Ring(RingDocument),
     /// Take ownership of these ranges, with no data. This happens once at epoch 1 (bootstrap), and
-    /// later only after an accepted loss, at the epoch of a fence that all live shards have
-    /// recorded.
+    /// later only after a data loss has been accepted. The epoch is then that of a
+    /// [`Change::Fence`] that all live shards have recorded.
     Grant {
         /// The ranges to own.
         #[serde(rename = "arcs")]
@@ -238,7 +238,8 @@ pub enum Change {
         /// The ring epoch that the grant is based on. It must match the shard's recorded one.
         ring_epoch: Epoch,
     },
-    /// Reject these ranges below this epoch. Allowed only if the shard owns no part of them.
+    /// Refuse to acquire these ranges at any epoch below `epoch`. Allowed only if the shard owns no
+    /// part of them.
     Fence {
         /// The ranges to fence.
         #[serde(rename = "arcs")]

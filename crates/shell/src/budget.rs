@@ -70,8 +70,8 @@ struct Holder {
 }
 
 impl Budget {
-    /// Creates a budget with a limit in bytes, which excludes connections within
-    /// [`UNCOUNTED_BYTES`], and a timeout for stalled clients.
+    /// Creates a budget of `max_bytes`, which does not count connections of up to
+    /// [`UNCOUNTED_BYTES`]. A stalled client is evicted if it reads nothing for `unread_timeout`.
     pub fn new(max_bytes: usize, unread_timeout: Duration) -> Arc<Self> {
         Arc::new(Self { max_bytes, unread_timeout, holders: Mutex::default() })
     }
@@ -177,7 +177,8 @@ impl Share {
         self.id.is_some()
     }
 
-    /// Completes when the connection is evicted. Only for the task that calls [`Share::update`].
+    /// Completes when the connection is evicted. Await it only in the task that calls
+    /// [`Share::update`], because it relies on the waker passed there.
     pub async fn evicted(&self) {
         poll_fn(|_| if self.is_evicted() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
@@ -240,7 +241,7 @@ mod tests {
         assert!(large.is_evicted() && !small.is_evicted() && !reader.is_evicted());
         assert!(!update(&mut large, unread(MAX / 5 + 1)));
         assert!(update(&mut small, unread(MAX / 5)));
-        assert!(!update(&mut reader, usage(MAX + 1)), "exceeds the budget on its own");
+        assert!(!update(&mut reader, usage(MAX + 1)), "over the budget alone, so must be evicted");
     }
 
     #[test]

@@ -79,7 +79,8 @@ impl Clock for SystemClock {
     }
 }
 
-/// Time since boot, including time spent suspended on Linux. In a simulation, the host's time.
+/// Time since boot, including time spent suspended on Linux. In a simulation, the simulated host's
+/// time.
 pub fn since_boot() -> Duration {
     #[cfg(all(target_os = "linux", not(feature = "simulation")))]
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);

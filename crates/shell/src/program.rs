@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs, io};
 
-/// On Linux, a link to the running program that outlasts the program's file name.
+/// On Linux, a link to the running program, which works even after its file is deleted.
 const RUNNING: &str = "/proc/self/exe";
 
 /// Returns a command that starts the version of the program that is running now.

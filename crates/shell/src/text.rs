@@ -33,8 +33,8 @@ impl Encoding {
         }
     }
 
-    /// Encodes text for appending to a file, so without a byte order mark. In Windows-1252,
-    /// characters outside Latin-1 become `?`.
+    /// Encodes text without a byte order mark, so that it can be appended to a file. In
+    /// Windows-1252, characters outside Latin-1 become `?`.
     #[must_use]
     pub fn encode(self, text: &str) -> Vec<u8> {
         match self {

@@ -59,7 +59,7 @@ pub(crate) struct Connection {
     next_read_size: usize,
     write_failed: bool,
     pub(super) output: Output,
-    /// Whether output is delayed so that the QUEUED replies and EXEC's go out in one socket write.
+    /// Whether the QUEUED replies are held back, to share one socket write with the reply to EXEC.
     pub(crate) awaits_exec: bool,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A shard that refuses a multi-key command blocks the range of the refused key, but not those of
 //! the command's other keys. A later command of the same client on one of those keys would overtake
-//! it, so that command waits until nothing is in flight.
+//! the refused one, so it waits until nothing is in flight.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ impl InFlight {
     /// Decides whether the next command uses the read connections, which spare reads the wait for
     /// other clients' fsyncs. The choice changes only while nothing is in flight, because two
     /// connections to a shard would not preserve order. A client that pipelines writes behind reads
-    /// would delay other clients' reads, so it stops using them.
+    /// would delay other clients' reads, so such a client stops using the read connections.
     pub(crate) fn choose_read_connections(&mut self, writes: bool) -> bool {
         if self.count == 0 {
             self.on_read_connections = !writes && !self.has_mixed_writes;
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_two_reads_of_a_key_do_not_conflict() {
+    fn requests_on_one_key_conflict_unless_both_are_reads() {
         let mut keys = InFlight::default();
         keys.add();
         assert!(!keys.conflicts(Point(1), true));
@@ -85,6 +85,6 @@ mod tests {
         keys.remove();
         assert!(!keys.conflicts(Point(2), true));
         (0..MAX_KEYS as u128).for_each(|n| keys.add_key(Point(n), false));
-        assert!(keys.conflicts(Point(u128::MAX), false), "over the key limit");
+        assert!(keys.conflicts(Point(u128::MAX), false), "at MAX_KEYS, every key must conflict");
     }
 }

@@ -16,7 +16,8 @@ use crate::scripts::{self, ScriptRequest};
 use crate::wait_reason::WaitReason;
 use crate::walk::Walk;
 
-/// Timeout for a script lookup. If the lookup finds nothing, the client resends the script.
+/// Timeout for a script lookup. It can be short, because the client resends a script that is not
+/// found.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A command that is waiting for its reply, or whose reply is waiting for earlier ones.

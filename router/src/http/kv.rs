@@ -135,7 +135,8 @@ async fn conditional_write(
     Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "too busy", detail))
 }
 
-/// Writes unconditionally and requests the previous version, unless an older shard rejects `OLD`.
+/// Writes unconditionally, and asks for the previous version with `OLD` to learn whether the key is
+/// new. If an older shard rejects that option, resends the write without it.
 async fn put_unconditional(api: &Api, args: &[&[u8]]) -> Result<Value, HttpError> {
     match call(api, &with(args, &[b"OLD"])).await? {
         Value::Error(error) if error == SYNTAX_ERROR => execute(api, args).await,
@@ -223,7 +224,7 @@ pub(crate) fn ttl_ms(headers: &HeaderMap) -> Result<Option<u64>, HttpError> {
     ms.map(Some).ok_or_else(|| bad_request("Ringkv-Ttl must be a positive number of seconds"))
 }
 
-/// Reads a version, which is sent as a string if it does not fit a RESP integer.
+/// Parses a version, which is sent as a string if it does not fit a RESP integer.
 fn version_of(value: &Value) -> Option<String> {
     match value {
         Value::Integer(version) => Some(version.to_string()),

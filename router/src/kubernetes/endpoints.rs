@@ -18,8 +18,8 @@ pub(crate) struct ShardLocation {
     pub(crate) is_serving: bool,
 }
 
-/// Returns each shard's endpoint. A ring member without one keeps its previous address. Its ranges
-/// fail until it returns, and the handshake rejects any other pod that reuses the address.
+/// Returns each shard's endpoint. A ring member without one keeps its previous address. That is
+/// safe, because the handshake fails if another pod reuses the address.
 pub(super) fn shards(
     slices: &[Arc<EndpointSlice>],
     document: &RingDocument,

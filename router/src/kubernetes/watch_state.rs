@@ -31,7 +31,7 @@ pub(crate) struct ObservedState {
 pub(super) struct WatchState {
     cluster: ClusterName,
     observed: ObservedState,
-    /// Whether the list in progress has included the KvCluster.
+    /// Whether the LIST request in progress has returned the KvCluster.
     list_has_cluster: bool,
     slices: Writer<EndpointSlice>,
     /// Whether a list of EndpointSlices has completed.
@@ -39,7 +39,7 @@ pub(super) struct WatchState {
     /// The hosts' reports. `None` until the cluster is seen to use replication.
     hosts: Option<Hosts>,
     /// Each shard's last known leader, with its group and term. The entry stays while the shard has
-    /// no leader, since commands have to wait either way.
+    /// no leader, because its commands would have to wait without the entry too.
     leaders: BTreeMap<String, (Option<(u64, u64)>, ShardAddresses)>,
     published: Option<RingMembership>,
 }
@@ -145,7 +145,7 @@ impl WatchState {
         let reported_leaders =
             hosts.leaders(|shard, replica| listed.get(shard) == Some(&replica.incarnation));
         for (shard, (host, replica)) in reported_leaders {
-            // Ignore older groups and terms: replicas whose loss was accepted may return, and a
+            // Ignore older groups and terms: replicas that were given up as lost may return, and a
             // replica with a hung disk keeps reporting itself as leader.
             let known = self.leaders.get(shard).and_then(|(group_and_term, _)| *group_and_term);
             let group_and_term = replica.group_and_term();

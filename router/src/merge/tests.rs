@@ -100,7 +100,7 @@ fn a_refused_part_is_split_again() {
 }
 
 #[test]
-fn numbers_are_added() {
+fn integer_replies_are_summed() {
     let mut case = Case::new("DEL a b c");
     let (first, _) = case.send(&[0]);
     let (second, _) = case.send(&[1, 2]);

@@ -64,7 +64,7 @@ fn owner(table: &Table, point: u128) -> String {
 }
 
 #[test]
-fn the_newest_claim_wins_and_frozen_is_kept() {
+fn the_newest_claim_wins_and_keeps_its_frozen_flag() {
     let views = BTreeMap::from([
         view(0, &[(0, u128::MAX, 1, false)]),
         view(1, &[(100, 199, 2, false), (300, 399, 2, true)]),

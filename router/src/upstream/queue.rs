@@ -1,10 +1,10 @@
 //! Pure. The request queue of one shard connection: unsent bytes, requests awaiting replies, and
-//! the ranges that the shard refuses on this connection until the router resumes them.
+//! the ranges that the shard refuses on this connection until the router sends RINGKV.RESUME.
 //!
 //! To preserve order, a shard that refuses a range keeps refusing it, so a later command cannot
-//! overtake a refused one. The queue blocks that range until every request queued before the
-//! refusal arrived has its reply (the barrier), and only then tells the shard to resume. Each
-//! client therefore sees all its refusals before it can send another command to the range.
+//! overtake a refused one. When a refusal arrives, the queue blocks that range and waits for the
+//! replies to all requests then pending (the barrier). Only then does it tell the shard to resume.
+//! Each client therefore sees all its refusals before it can send another command to the range.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -92,7 +92,8 @@ pub(crate) struct Queue {
     /// Requests queued and replies received since the connection opened.
     n_queued: u64,
     n_replied: u64,
-    /// When input last arrived, or the oldest pending request was queued or last written to.
+    /// The start of the reply timeout. It restarts when input arrives, when a request enters an
+    /// empty queue, and when bytes of the oldest pending request are written.
     last_progress_at: Instant,
     /// Whether the shard has sent `BYE`, which means it executed none of the pending requests.
     has_received_bye: bool,
@@ -179,7 +180,7 @@ impl Queue {
         Some((request, self.n_replied - 1))
     }
 
-    /// Blocks `range`, which the reply with this number refused.
+    /// Blocks a range that the shard has refused. `number` is the reply's, from [`Queue::pop`].
     pub(crate) fn refused(&mut self, range: RingRange, number: u64) {
         let known = self.blocks.iter().any(|block| {
             number < block.barrier
@@ -239,7 +240,7 @@ impl Queue {
         (!self.pending.is_empty()).then_some(self.last_progress_at)
     }
 
-    /// Removes the requests queued up to `limit`. Must only be called while disconnected.
+    /// Removes the requests queued at or before `limit`. Must only be called while disconnected.
     pub(crate) fn expire(&mut self, limit: Instant) -> Vec<PendingRequest> {
         let mut expired = Vec::new();
         while self.pending.front().is_some_and(|request| request.queued_at <= limit) {

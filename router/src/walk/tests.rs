@@ -167,7 +167,7 @@ fn filters_are_sent_with_each_chunk() {
     walk.on_reply(number, &reply(None, Value::Array(Some(vec![Value::Bulk(Some("ab".into()))]))));
     assert_eq!(walk.next_start(), Some(Point(10)));
     let (_, frame) = walk.take_chunk(Point(19)).expect("a chunk");
-    assert_eq!(args(&frame).1, 6, "what is left of the count");
+    assert_eq!(args(&frame).1, 6, "the limit must be COUNT minus the keys found so far");
 }
 
 #[test]

@@ -32,7 +32,7 @@ impl Client {
     }
 
     pub(crate) fn send_raw(&mut self, bytes: &[u8]) {
-        assert!(self.try_send_raw(bytes), "the router reads");
+        assert!(self.try_send_raw(bytes), "the router closed the connection");
     }
 
     /// Returns false if the router has closed the connection.

@@ -69,7 +69,7 @@ pub(crate) struct State {
     pub(crate) leaves: bool,
     /// Simulates an older release that lacks the OLD option of RINGKV.PUT.
     pub(crate) is_old_release: bool,
-    /// Cuts and hooks, each triggered by the next command that starts with its prefix.
+    /// Queues of cuts and hooks. The first entry fires on the next command that has its prefix.
     pub(crate) cuts: VecDeque<(String, Cut)>,
     pub(crate) hooks: VecDeque<(String, Hook)>,
     /// The executed commands as text, excluding router protocol commands.
@@ -200,7 +200,7 @@ impl FakeShard {
 
 struct Connection<'a> {
     shard: &'a FakeShard,
-    /// The ranges refused on this connection until the router resumes them.
+    /// The ranges refused on this connection until the router sends RINGKV.RESUME.
     marks: RangeSet,
     is_router: bool,
     /// Whether `LEAVING` has been sent.

@@ -136,7 +136,7 @@ fn conditional_writes_apply_only_if_their_preconditions_hold() {
     assert_eq!(
         world.http("PUT", "/kv/a", &[], b"xx").status,
         204,
-        "older shards report no creation"
+        "a PUT must succeed on a shard without the OLD option"
     );
 }
 
@@ -157,7 +157,7 @@ fn cross_origin_writes_are_rejected() {
         assert_eq!(response.status, 403, "{method} {path}: {}", response.body);
         assert_eq!(response.header("content-type"), Some("application/problem+json"));
     }
-    assert_eq!(world.http("GET", "/kv/a", &foreign, b"").status, 404, "nothing was written");
+    assert_eq!(world.http("GET", "/kv/a", &foreign, b"").status, 404, "the PUT must not apply");
     assert_eq!(world.shards[0].executed(), ["RINGKV.GET a"]);
 }
 

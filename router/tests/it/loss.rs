@@ -134,7 +134,7 @@ fn an_unowned_range_times_out_with_its_expected_owner() {
     world.shards[1].give(part(1, 2));
     let mut client = world.client();
     world.until_metrics("table_complete 0");
-    assert_eq!(world.get("/readyz").status, 200, "the others are served");
+    assert_eq!(world.get("/readyz").status, 200, "one unowned range must not fail /readyz");
     let reply = client.call(&format!("SET {} 1", key_in(part(1, 2))));
     assert!(reply.starts_with("-TRYAGAIN no shard serves the key's range"), "{reply}");
     assert!(reply.contains("it belongs to kv-"), "{reply}");

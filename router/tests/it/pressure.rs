@@ -90,7 +90,7 @@ fn clients_share_one_memory_budget() {
 #[test]
 fn commands_are_executed_although_their_client_has_closed_without_reading() {
     let world = World::start(1);
-    // DBSIZE runs exclusively, so its reply hits the closed connection before the rest is sent.
+    // DBSIZE runs exclusively, so writing its reply fails before the SET goes to the shard.
     let commands = ["PING", "DBSIZE", "DBSIZE", "DBSIZE", "SET last 1"];
     world.shards[0].hold(true);
     world.client().send_all(commands);

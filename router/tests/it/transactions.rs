@@ -27,7 +27,7 @@ fn a_cross_shard_transaction_requires_independent_commands() {
 }
 
 #[test]
-fn a_watch_survives_a_handoff() {
+fn a_watched_key_is_still_checked_after_a_handoff() {
     let world = World::start(2);
     let range = part(0, 2);
     let key = key_in(range);

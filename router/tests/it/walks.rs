@@ -48,7 +48,7 @@ fn the_whole_ring_is_counted_listed_and_emptied() {
     assert_eq!(client.call("DBSIZE"), KEYS.to_string());
     for command in ["KEYS *", "SCAN COUNT 7"] {
         let found = list(&mut client, command);
-        assert_eq!(found.len(), KEYS, "no key twice, as nothing moved");
+        assert_eq!(found.len(), KEYS, "without a handoff, each key must be listed once");
         assert_eq!(found.into_iter().collect::<BTreeSet<_>>(), keys);
     }
     assert!(keys.contains(&client.call("RANDOMKEY")));

@@ -11,8 +11,8 @@ pub fn url_of(address: impl Display) -> String {
     format!("{PREFIX}{address}")
 }
 
-/// The URL without trailing slashes, so that a path can be appended. `None` if it has another
-/// scheme, no host, or a query.
+/// The URL without trailing slashes, so that a path can be appended. `None` if it has a query, has
+/// no host, or its scheme is not `http`.
 pub fn base_url(url: &str) -> Option<&str> {
     parse(url).map(|_| url.trim_end_matches('/'))
 }

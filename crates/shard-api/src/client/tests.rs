@@ -5,7 +5,7 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::types::Change;
 
-/// The end of the body of the request that is sent.
+/// The last bytes of the request that [`exchange`] sends. Its server reads up to them.
 const BODY_END: &[u8] = br#"9","change":"term"}"#;
 
 /// Sends `POST /change` to a server that returns the given response. Returns the result, with the

@@ -33,7 +33,7 @@ pub struct HostedReplica {
     pub group: Option<u64>,
     /// The ports it listens on. All are 0 until `ringkv local` has allocated them.
     pub ports: ReplicaPorts,
-    /// The configuration most recently requested since the host started.
+    /// The membership from the latest [`HostOperation::Configure`] since the host started.
     #[serde(rename = "wish")]
     pub desired: DesiredMembership,
     /// The replica's reported state; `None` if it is unreplicated or unreachable.
@@ -103,7 +103,7 @@ pub enum HostOperation {
     Bootstrap(u64),
     /// Start an empty replica of the shard with this incarnation, in the group with this ID.
     Join(Incarnation, u64),
-    /// Pass this configuration on to the replica.
+    /// Pass this membership on to the replica.
     #[serde(rename = "wish")]
     Configure(DesiredMembership),
     /// Stop and delete the replica. An unreplicated shard that owns keys is set aside instead.

@@ -16,8 +16,8 @@ pub struct Membership {
     /// leaves the group unchanged.
     #[serde(rename = "wanted")]
     pub desired_voters: Vec<String>,
-    /// The handoff address of each shard's leader, by shard name. With these, a range that is
-    /// frozen during a failover does not have to wait for a coordinator.
+    /// The handoff address of each shard's leader, by shard name. With these, a new leader can
+    /// resolve a handoff that left a range frozen, without waiting for a coordinator.
     #[serde(default)]
     pub peers: BTreeMap<String, String>,
     /// The rate limit for snapshot transfers and handoffs, in bytes per second.

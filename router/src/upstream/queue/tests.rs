@@ -85,7 +85,7 @@ fn each_refused_range_has_its_own_barrier() {
     case.on_reply(Some(range(10, 20)));
     case.push(1);
     case.on_reply(Some(range(10, 30)));
-    assert_eq!(case.resumed(), 1, "the first range");
+    assert_eq!(case.resumed(), 1, "only the first range must be resumed");
     assert!(case.queue.blocks_point(Point(15)), "the second range still blocks it");
     case.on_reply(None);
     assert_eq!(case.resumed(), 1);
@@ -139,7 +139,7 @@ fn requests_expire_while_disconnected() {
 }
 
 #[test]
-fn later_writes_do_not_extend_the_reply_timeout() {
+fn sending_later_requests_does_not_extend_the_reply_timeout() {
     let mut case = Case::new();
     let len = frame().len();
     let seconds = |case: &Case, n| case.now + Duration::from_secs(n);
