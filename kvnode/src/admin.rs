@@ -38,7 +38,8 @@ const MAX_BODY_BYTES: usize = 2 << 20;
 /// Maximum body size of a change. A change may carry a ring document, which remembers removed
 /// shards indefinitely.
 const MAX_CHANGE_BODY_BYTES: usize = 32 << 20;
-/// Maximum size of a body that lists keys. The keys come from a response, so its limit applies.
+/// Maximum size of a body that lists keys. The caller got the keys from an earlier response, so the
+/// size limit of responses applies.
 const MAX_KEYS_BODY_BYTES: usize = net::http::MAX_RESPONSE_BYTES;
 
 pub(crate) const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";

@@ -49,7 +49,7 @@ pub struct Config {
     /// How many bytes of commands are buffered for a paused client. Some clients read no replies
     /// until they have sent their whole pipeline.
     pub ahead_bytes_max: usize,
-    /// How long a client that has filled that buffer may read nothing before it is disconnected.
+    /// A client that has filled `ahead_bytes_max` is disconnected after reading nothing this long.
     pub unread_wait: Duration,
     /// The limit on pending commands and unread replies across all clients, in bytes. Above it, the
     /// client with the most unread replies is disconnected.
@@ -111,7 +111,7 @@ impl Config {
     }
 
     /// How long a draining connection still reads commands. A router on a failed node never closes
-    /// its connection, and a replica must not delay its leadership transfer for that.
+    /// its connection, so a replica waits only briefly, to avoid delaying its leadership transfer.
     pub(crate) fn last_commands_wait(&self) -> Duration {
         const BEFORE_LEADERSHIP_TRANSFER: Duration = Duration::from_millis(50);
         self.replication

@@ -30,7 +30,7 @@ use crate::run_error::RunError;
 use crate::transfer::{Context, HandoffMetrics, Throttle, listen};
 
 pub(crate) const STORE_DIR: &str = "store";
-/// The part of the shutdown grace period reserved for the steps after handoffs have drained.
+/// Handoffs must finish draining this long before the shutdown's time limit.
 const SHUTDOWN_RESERVE: Duration = Duration::from_secs(1);
 
 /// A shard's locked and opened data directory.

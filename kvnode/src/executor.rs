@@ -236,7 +236,7 @@ impl Executor {
         };
         match outcome {
             Ok(reply) => Ok(CommandOutcome::Reply(reply, space.depends_on())),
-            // An error can reveal what was read, so it waits for that batch like any reply.
+            // An error can reveal uncommitted data, so it waits for the commit like any reply.
             Err(Blocked::Failed(error)) => {
                 Ok(CommandOutcome::Reply(Reply::Error(error.into_text()), space.depends_on()))
             }

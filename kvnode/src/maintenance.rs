@@ -35,7 +35,7 @@ const COUNT_CHUNK_RECORDS: u64 = 16_384;
 const MIN_COUNT_PAUSE: Duration = Duration::from_secs(30);
 /// Ratio of the pause after a count to the count's duration.
 const COUNT_PAUSE_FACTOR: u32 = 100;
-/// Ratio of the pause after a pruning batch, which blocks commits, to the batch's duration.
+/// Pruning blocks commits, so each chunk is followed by a pause this many times as long.
 const PRUNE_PAUSE_FACTOR: u32 = 30;
 /// Interval between samples for INFO. Each changed sample makes every router rebuild its table.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -157,7 +157,7 @@ async fn report_renames(store: Store, requests: ControlSender, drain: DrainToken
         let (reported, reply) = oneshot::channel();
         let _ = requests.send(ControlRequest::ReportRenames { reported });
         let Ok(has_finished) = reply.await else { return };
-        // Wait one round, so that their removal has been committed.
+        // Prune one round later, so that the removal of the intent records has been committed.
         if std::mem::replace(&mut had_finished, has_finished) {
             let store = store.clone();
             match shell::blocking::run(move || store.prune_index_from(INTENTS_EXPIRY_MS)).await {
@@ -221,7 +221,7 @@ async fn prune(store: Store, n_expiring: u64, drain: DrainToken) {
     }
 }
 
-/// Counts all keys in batches. Returns `None` if shutdown interrupts the count.
+/// Counts all keys in chunks. Returns `None` if shutdown interrupts the count.
 fn count_in_chunks(
     store: &Store,
     now_ms: u64,

@@ -46,7 +46,7 @@ pub struct HandoffLimits {
     pub window_bytes: u64,
     /// Maximum bytes of client writes queued for the target. Beyond it, writes to the ranges wait.
     pub capture_bytes: usize,
-    /// How long writes to the ranges may be blocked before the target must decide on the handoff.
+    /// How long the ranges may stay frozen before the source asks the target to decide at once.
     pub pause_limit: Duration,
     /// How long the target may be silent before the source reconnects.
     pub silence_limit: Duration,

@@ -60,7 +60,8 @@ impl ReplicaApi {
         }
     }
 
-    /// Returns this leader's follower counts, given the previous result.
+    /// Returns this leader's follower counts for INFO and WAIT. `previous` is the last result,
+    /// which decides whether a follower is needed while the voters are changing.
     pub(crate) fn replication(&self, previous: Replication) -> Replication {
         // The membership shrinks before the voter set does, so routers see a smaller quorum early.
         if self.membership.borrow().desired_voters.len() < 2 {
@@ -68,7 +69,7 @@ impl ReplicaApi {
         }
         let state = self.state.borrow();
         let has_quorum_follower = match state.voters.len() {
-            // During a membership change, commits need the previous quorum too.
+            // No voters are listed during a membership change. Commits still need the old quorum.
             0 => previous.quorum_followers > 0,
             n_voters => n_voters > 1,
         };

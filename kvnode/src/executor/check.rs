@@ -28,7 +28,7 @@ pub(super) fn check_point(
 }
 
 /// Like [`check_point`], but also rejects ranges that are blocked on the connection. They stay
-/// blocked until the router resumes them, even if they are served again, so that no command
+/// blocked until the router sends RINGKV.RESUME, even if they are served again, so that no command
 /// overtakes an earlier, rejected one.
 pub(super) fn check_unblocked(
     range_table: &RangeTable,

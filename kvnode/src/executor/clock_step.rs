@@ -1,6 +1,6 @@
-//! Shell. Corrects TTLs that were set during an unconfirmed step of the wall clock. They are
-//! computed from the time before the step. If the step is confirmed, they are shifted by it before
-//! any expiry is checked against the new time.
+//! Shell. Corrects TTLs that were set during an unconfirmed step of the wall clock. Such TTLs are
+//! computed as if the clock had not stepped. Once the step is confirmed, their expiry times are
+//! shifted by its size, before any key is checked against the new time.
 
 use commands::Keyspace as _;
 use store::{HybridClock, RecordKey};
@@ -8,7 +8,7 @@ use store::{HybridClock, RecordKey};
 use super::Executor;
 use super::check::check_point;
 
-/// Maximum number of tracked TTLs. Further keys expire early or late by the size of the step.
+/// Maximum number of tracked TTLs. Untracked keys expire early or late, by the size of the step.
 const MAX_PROVISIONAL_TTLS: usize = 16_384;
 
 /// The TTLs that were set during an unconfirmed clock step.

@@ -63,7 +63,7 @@ impl Guards<'_> {
     }
 
     /// Builds the refusal for a key that is being renamed. It covers the key's whole slot, so that
-    /// no later command overtakes the rejected one on any of its other keys.
+    /// no later command overtakes the rejected command on another key of that slot.
     #[cold]
     pub(super) fn lock_refusal(&self, point: Point) -> Blocked {
         let (slot, served_range) = (point.slot(), check_point(self.range_table, point).ok());
@@ -105,8 +105,8 @@ impl Executor {
         }
     }
 
-    /// Blocks commands until the shard is admitted, because key placement is unknown before that,
-    /// and while the lease is unconfirmed, because another replica may be the leader.
+    /// Blocks commands in two cases. While the leader's lease is unconfirmed, another replica may
+    /// be the leader. Until the shard is admitted, key placement is unknown.
     pub(super) fn check_admission(&self, session: &Session) -> Result<(), Blocked> {
         if let Some(lease) = self.data.writer.store().lease()
             && let Err(arrived) = lease.check(&session.arrived_by)

@@ -1,8 +1,9 @@
 //! Shell. Lets WATCH detect that a missing key was created and then deleted again.
 //!
 //! A missing key has no version, so WATCH gets a token instead, which is valid until the key is
-//! removed. Forgetting a token is always safe: at worst, a transaction is aborted needlessly.
-//! Tokens are therefore kept in memory only, and a restart, failover or handoff drops them.
+//! created and then removed. Forgetting a token is always safe: at worst, a transaction is aborted
+//! needlessly. Tokens are therefore kept in memory only, and a restart, failover or handoff drops
+//! them.
 
 use std::collections::HashMap;
 

@@ -20,7 +20,7 @@ const MAX_CHUNK_BYTES: usize = 16 << 20;
 pub(crate) struct ChunkResult {
     /// Where to continue, or `None` if the requested range is finished.
     pub(crate) next: Option<Point>,
-    /// Whether `next` lies inside the served range. Its lower 64 bits are then zero.
+    /// Whether `next` lies inside the served range. If so, the lower 64 bits of `next` are zero.
     pub(crate) is_partial: bool,
     /// How many live keys were counted, found or removed.
     pub(crate) n_keys: u64,

@@ -1,8 +1,9 @@
 //! Shell. Executes the steps of a RENAME; the `renaming` crate decides what each step does.
 //!
 //! A key's intents (its unfinished renames) are stored under its name in a reserved database. That
-//! record is in the key's slot, so it is replicated, handed off and migrated with the key. Its
-//! reserved expiry time lets the expiry index find all intents when a range is received.
+//! record is in the key's slot, so it is replicated, handed off and migrated with the key. All such
+//! records have one reserved expiry time, so a shard that receives a range can find them in the
+//! expiry index.
 
 use commands::{CommandError, Entry, Keyspace as _, Session, Value};
 use renaming::{CurrentRecord, Effect, Intents, Request, Step, StepReply};
@@ -34,7 +35,7 @@ impl Executor {
             return self.rename_locally(session, &key, &RecordKey::of(hash, other));
         }
         let record_key = RecordKey::of(KeyHash { database: INTENTS_DATABASE, ..hash }, name);
-        // A step must overtake the commands that were rejected because of the lock it releases.
+        // Ignore blocked ranges: the commands rejected there may need this step to unlock the key.
         let guards = Guards { blocked_ranges: None, ..self.guards(session) };
         guards.check_served(&key, true)?;
         guards.check_served(&record_key, true)?;
@@ -46,7 +47,7 @@ impl Executor {
         let mut intents = before.clone();
         let needs_key = matches!(request.step, Step::Lock | Step::Delete);
         let entry = if needs_key { space.load(&key)? } else { None };
-        // The migration to hash tags gives records new versions.
+        // The migration to hash tags changes versions, so use them only once it is complete.
         let is_stable = hash.hash_tags == HashTags::On;
         let version = entry.as_ref().filter(|_| is_stable).map_or(0, |entry| entry.version);
         let record = entry.filter(|_| request.step == Step::Lock).map(encode);

@@ -98,7 +98,7 @@ impl Host for Run<'_, '_> {
             Ok(reply) => Ok(reply),
             Err(Blocked::Failed(CommandError::Redis(text))) => Ok(Reply::Error(text)),
             Err(blocked) => {
-                // The caller reports the reason, which may cause the script to be retried.
+                // `ScriptRunner::run` returns this reason instead of the empty error below.
                 self.aborted = Some(blocked);
                 Err(String::new())
             }
@@ -161,7 +161,8 @@ impl Run<'_, '_> {
     }
 }
 
-/// An unsupported Redis command aborts the script, because it would have succeeded in Redis.
+/// The error for an unknown command. If Redis has the command, the script is aborted and cannot
+/// catch the error, because the call would have succeeded in Redis.
 fn unknown(command: &Command) -> CommandError {
     match missing_feature(command.name()) {
         Some(feature) => {

@@ -119,7 +119,7 @@ impl Fixture {
         self.executor.execute(&mut self.router, &command(line), ServerInfo::default)
     }
 
-    /// Overwrites a stored record with raw bytes; see [`FaultyEngine::damage`].
+    /// Overwrites a stored record with raw bytes; see [`FaultyEngine::corrupt`].
     fn damage(&self, key: &[u8], record: &'static [u8]) {
         self.engine.corrupt(RecordKey::new(key).as_bytes(), record).unwrap();
     }

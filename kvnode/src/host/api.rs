@@ -71,8 +71,8 @@ impl HostApi {
 }
 
 impl CommandQueue {
-    /// Returns the next command whose sender is still waiting and that was planned for this host
-    /// and its current replica. Other commands are rejected.
+    /// Returns the next valid command, and rejects the others. A command is valid if it was planned
+    /// for this host and its current replica, and its sender is still waiting.
     pub(super) async fn next(&mut self) -> (HostCommand, ResultSender) {
         while let Some((command, done)) = self.receiver.recv().await {
             let current = self.api.replica(&command.shard).map(|replica| replica.identity());

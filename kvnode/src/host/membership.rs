@@ -51,7 +51,8 @@ mod tests {
 
     use super::*;
 
-    /// A host with a replica of `kv`. It is the leader if its in-sync followers are given.
+    /// A host with a replica of `kv`. If `in_sync` is given, the replica is the leader, and each
+    /// character names an in-sync follower.
     fn host(group: u64, in_sync: Option<&str>, is_reachable: bool) -> Host {
         let followers = in_sync.unwrap_or("").chars().map(|it| (it.into(), SyncState::InSync));
         let (is_leader, followers) = (in_sync.is_some(), followers.collect());

@@ -52,8 +52,8 @@ pub(super) fn initial_ports(config: &Config, shard: &str) -> Option<ReplicaPorts
     }
 }
 
-/// The ports for a replica that has none yet, or that could not listen on its current ones. A pod
-/// has an IP address of its own, so its ports are fixed. Local hosts share one address.
+/// Allocates ports for a replica that has none yet, or that could not listen on its current ones. A
+/// pod has an IP address of its own, so its ports are fixed. Local hosts share one address.
 pub(super) async fn allocate_ports(config: &Config, shard: &str) -> io::Result<ReplicaPorts> {
     match &config.addresses.ring_source {
         #[cfg(feature = "kubernetes")]

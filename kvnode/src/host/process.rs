@@ -26,7 +26,8 @@ use crate::config::Config;
 
 /// How long a replica may take to respond. A long poll takes about a second.
 pub(super) const MAX_RESPONSE_TIME: Duration = Duration::from_secs(2);
-/// The initial and maximum restart delay. A run that lasts the maximum resets the delay.
+/// The initial and maximum restart delay. The delay is reset once a process has run for as long as
+/// the maximum.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 /// Delay before polling an unreachable replica again.
 const POLL_RETRY_DELAY: Duration = Duration::from_millis(20);

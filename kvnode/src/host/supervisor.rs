@@ -100,8 +100,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// If the volume is wiped while the host runs, its replicas restart empty and get snapshots.
-    /// Without the host file, the next start of the host would not recognize them.
+    /// Writes `host.json` again if the volume was wiped while the host runs. The replicas restart
+    /// empty and get snapshots, but without the file, the host would not find them after a restart.
     async fn restore_host_file(&self) {
         let entries = self.entries.clone();
         if let Err(ApiError(error)) = self.volume.run_blocking(move |it| it.restore(&entries)).await
@@ -160,8 +160,8 @@ impl Supervisor<'_> {
         Ok(())
     }
 
-    /// Whether the host has no replica except, at most, that of its own shard, which must be both
-    /// the only voter and the only desired voter.
+    /// Whether the host may switch to unreplicated mode. It must have no replica of another shard.
+    /// If it has one of its own shard, that must be the only voter and the only desired voter.
     fn can_dissolve(&self) -> bool {
         self.api.state.borrow().replicas.iter().all(
             |(shard, HostedReplica { desired, state, .. })| {

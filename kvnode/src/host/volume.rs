@@ -112,7 +112,7 @@ impl Volume {
 
     /// Deletes `host.json`, which makes this the volume of an unreplicated shard.
     pub(super) fn dissolve(&self) -> Result<(), RunError> {
-        // The removal fails, as intended, if data has been set aside in the directory.
+        // Remove `copies` only if it is empty, so that any data set aside in it is kept.
         let _ = fs::remove_dir(self.0.data_dir.join(REPLICAS_DIR));
         let synced = |()| fs::File::open(&self.0.data_dir)?.sync_all();
         fs::remove_file(self.file()).and_then(synced).map_err(io_error_at(&self.file()))

@@ -61,8 +61,8 @@ struct Actor {
     deferred: Vec<Action>,
 }
 
-/// Work deferred until the decisions are durable and in effect. The batch number covers every write
-/// made before that.
+/// Work deferred until the decisions are durable and in effect. Its `BatchNo` is the result of
+/// [`Actor::publish`].
 type Action = Box<dyn FnOnce(&mut Actor, BatchNo) + Send>;
 
 /// Starts the actor and the drivers of unfinished handoffs.
@@ -247,8 +247,8 @@ impl Actor {
         std::process::exit(i32::from(shell::exit::STORAGE));
     }
 
-    /// Publishes the decisions to the data thread. Returns the newest batch that may hold an
-    /// earlier write, or 0 if nothing changed.
+    /// Publishes the decisions to the data thread. Returns the newest batch that may hold a write
+    /// made under the previous range table, or 0 if the table has not changed.
     async fn publish(&mut self) -> BatchNo {
         if let Some(contradiction) = &self.contradiction {
             self.admission = Admission::Waiting(contradiction.clone());
@@ -312,7 +312,8 @@ impl Actor {
         }
     }
 
-    /// Returns whether this shard is the handoff's target and is preparing or has yet to decide.
+    /// Whether this shard is the target of the handoff and has yet to decide on it. This includes
+    /// the time in which it empties the ranges.
     fn is_receiving(&self, id: HandoffId) -> bool {
         let handoff = self.decisions.handoffs().get(&id);
         handoff.and_then(handoff::Handoff::target_state).is_some_and(TargetState::is_open)

@@ -59,7 +59,8 @@ pub(crate) enum Message {
         terms: HandoffTerms,
         event: TargetEvent,
         data: TargetEventData,
-        /// Events from anyone but the driver are rejected while the handoff is undecided.
+        /// Whether the handoff's driver sent the event. Until the handoff is decided, events from
+        /// other senders are rejected.
         is_driver: bool,
         reply: Reply<TargetOutcome>,
     },

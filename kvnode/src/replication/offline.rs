@@ -33,8 +33,8 @@ pub fn bootstrap_group(config: &Config, assignment: ReplicaAssignment) -> Result
     Ok(ReplicaStorage::bootstrap(&dir, assignment, config.store, &exit_on_failure(&dir))?)
 }
 
-/// If this data directory, which is locked, holds the last replica of a group, converts it to an
-/// unreplicated store.
+/// Converts the last replica of a group to an unreplicated store. Does nothing if the data
+/// directory holds no replica with data. The caller must hold the directory's lock.
 pub(crate) fn convert_to_unreplicated(config: &Config) -> Result<(), RunError> {
     let dir = config.data_dir.join(STORE_DIR);
     match inspect(&dir)? {

@@ -102,7 +102,8 @@ impl Peers {
         self.membership.desired_voters.iter().map(id).collect()
     }
 
-    /// Builds the guard for voting after a power loss from the other voters' last log entries.
+    /// Builds the guard that restricts this replica's voting after a power loss. It holds the last
+    /// log entry that each connected peer has reported.
     pub(super) fn vote_guard(&self, own: ReplicaId, members: ConfState) -> VoteGuard {
         let voters = members.voters.into_iter().chain(members.voters_outgoing);
         let connected = self.by_host.values().filter_map(|peer| peer.connected.as_ref());

@@ -184,7 +184,8 @@ impl RaftLoop {
             Event::SnapshotFinished(replica, succeeded) => {
                 self.status.snapshots.remove(&replica);
                 self.replica.report_snapshot(replica, succeeded);
-                // The snapshot may be ahead of an audit that its receiver has yet to apply.
+                // Forget the last audit. The snapshot may hold later writes, so the receiver's
+                // checksum for that audit could differ although it has not diverged.
                 self.replica.log().digest = None;
             }
             Event::Stop => {
@@ -285,7 +286,7 @@ impl RaftLoop {
         let others = self.peers.with_fitness(&self.replica.followers(now));
         let fitness = self.peers.fitness(&self.links.assignment.host, self.health_issue());
         match transfer_reason(fitness, &others) {
-            // Draining could not finish while the disk hangs.
+            // Skip the drain, which cannot finish while the disk hangs.
             Some(reason @ TransferReason::Unhealthy(HealthIssue::DiskHangs)) => {
                 self.transfer_leadership(reason);
             }
@@ -387,7 +388,7 @@ impl RaftLoop {
     /// Persists and applies the pending Raft state until there is none left.
     async fn write(&mut self) -> io::Result<()> {
         if !self.replica.is_leader() {
-            // This replica may be about to vote for another one.
+            // Revoke the lease, because this replica may be about to vote for another one.
             self.engine.lease.renew(None, None);
         }
         while self.role != Role::Stopped

@@ -18,7 +18,7 @@ use crate::admin::ReplicaApi;
 
 /// Maximum number of chunks in flight. Several keep both disks and the network busy.
 const MAX_UNACKED_CHUNKS: usize = 4;
-/// Delay before a retry, because every attempt flushes a memtable.
+/// Delay before a retry. It is long because every attempt flushes a memtable.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// The longest single pause, so that the receiver does not time out.
 const MAX_PAUSE: Duration = Duration::from_secs(1);

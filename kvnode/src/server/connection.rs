@@ -53,7 +53,8 @@ pub(super) struct Connection {
     memory: Share,
     /// The newest batch whose replies may be sent.
     released: watch::Receiver<BatchNo>,
-    /// Until this batch is durable, `released` tracks durable batches instead.
+    /// Set while a reply waits for this batch to be fsynced. Until then, `released` watches the
+    /// newest durable batch instead of the newest committed one.
     awaited_durable_batch: Option<BatchNo>,
     view: watch::Receiver<PublishedView>,
     /// Marked as seen before each command; see [`DataThread::wait_for_retry`].
@@ -286,8 +287,8 @@ impl Connection {
     }
 
     /// Drops the replies that a broken connection cannot deliver, so that commands already received
-    /// still run. A router's commands are dropped instead: it has reported the failure to its
-    /// clients, and a late write could overwrite what they send next.
+    /// still run. A router's commands are dropped instead: the router has reported the failure to
+    /// its clients, and a late write could overwrite what they send next.
     #[cold]
     fn handle_write_error(&mut self, error: io::Error) -> io::Result<()> {
         if self.session.is_router || planted::is(Bug::CloseDropsCommands) {
@@ -441,7 +442,8 @@ impl Connection {
     }
 }
 
-/// A wait for a quorum is brief, and routine if leases are off, so a drain lets it finish.
+/// Whether a drain rejects a command that is held for this reason. A wait for a quorum may finish,
+/// because it is brief, and routine if leases are off.
 const fn is_cancelled_by_drain(hold: &Hold) -> bool {
     !matches!(hold, Hold::Lease(..))
 }

@@ -1,6 +1,6 @@
 //! Pure. Decides when the data thread performs an fsync inline. It does so while the disk is fast
-//! and its only work is one batch of writes after another. This saves two thread wakeups and the
-//! wait for other writers.
+//! and the thread's only work is one batch of writes after another. This saves two thread wakeups
+//! and the wait for other writers.
 //!
 //! Any other client that arrives must wait for that fsync (docs/adr/0002-command-execution.md).
 

@@ -15,7 +15,7 @@ pub(super) struct Output {
     bytes: BytesMut,
     /// Total bytes consumed so far.
     n_written: u64,
-    /// Bytes from a gate's `start` onwards wait for its batch. Both increase from gate to gate.
+    /// Bytes from a gate's `start` onwards wait for its `batch`. Sorted by both fields.
     gates: VecDeque<Gate>,
 }
 

@@ -43,7 +43,7 @@ pub(super) async fn walk(
 struct Walker<'a> {
     thread: &'a DataThread,
     session: &'a mut Session,
-    /// Marked as seen before each chunk; see [`DataThread::wait`].
+    /// Marked as seen before each chunk; see [`DataThread::wait_for_retry`].
     retry_rx: watch::Receiver<()>,
     deadline: Instant,
     depends_on: BatchNo,
@@ -124,7 +124,8 @@ impl Walker<'_> {
         Ok(Reply::Null)
     }
 
-    /// Runs the next chunk of an owned range from `at`, and advances it. Returns `None` at the end.
+    /// Runs the next chunk of an owned range, starting at `at`, and advances `at` past the chunk.
+    /// Returns `None` at the end.
     async fn next_chunk(
         &mut self,
         at: &mut Option<Point>,

@@ -1,5 +1,5 @@
 //! Shell. Drives the source side of one handoff: connects to the target with unlimited retries,
-//! streams the records, freezes the ranges (blocks writes to them) and reports the outcome. The
+//! streams the records, freezes the ranges (blocks commands on them) and reports the outcome. The
 //! pure state machine in the `handoff` crate chooses each transition.
 
 mod capture;
@@ -195,7 +195,8 @@ impl Driver {
         }
     }
 
-    /// Records how long writes were blocked. A target that sends YES already serves the ranges.
+    /// Records how long the ranges were frozen. The pause ends as soon as YES arrives, because the
+    /// target already serves the ranges by then.
     fn end_pause(&mut self) {
         if let Some(frozen_at) = self.frozen_at.take() {
             self.context.metrics.record_pause(frozen_at.elapsed());
@@ -250,8 +251,8 @@ impl Driver {
     }
 }
 
-/// Connects to the peer, giving up if its address changes. A dead machine does not refuse
-/// connections, and frozen writes must not wait for the timeout once another replica is leader.
+/// Connects to the peer, giving up if its address changes. Connecting to a dead machine hangs until
+/// the timeout, and frozen ranges must not wait for that once the peer has a new leader.
 async fn connect_unless_moved(
     mut peers: watch::Receiver<Peers>,
     peer: &str,

@@ -20,8 +20,8 @@ use crate::metrics::Metrics;
 const BUSY_COMMANDS_PER_SECOND: u64 = 1_000;
 /// Minimum interval between samples of the command rate.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
-/// Ratio of a pause to the work before it. Only a scan's read time is measured, which is about a
-/// quarter of a chunk's total cost on both sides.
+/// Ratio of a pause to the work before it. For a scan, only the read time is measured, which is
+/// about a quarter of what a chunk costs the source and the target together.
 const PAUSE_FACTOR: u32 = 24;
 /// Maximum length of one pause or sleep, after which the rate limit is checked again.
 const MAX_SCAN_PAUSE: Duration = Duration::from_millis(250);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn shard_is_busy_from_the_threshold_rate() {
+    fn shard_is_busy_at_or_above_the_threshold_rate() {
         let (begin, second) = (Instant::now(), Duration::from_secs(1));
         for (n_commands, busy) in [(999, false), (1_000, true)] {
             let mut activity = Activity { sampled_at: begin, n_commands: 0, is_busy: false };

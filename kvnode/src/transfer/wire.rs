@@ -166,7 +166,7 @@ impl ToTarget {
                 out.put_u8(END);
                 out.put_u32(end.attempt);
                 out.put_u64(end.watermark);
-                // Earlier releases read a lower limit for their expiry clock from this field.
+                // Unused. Earlier releases read this field as a lower limit for their expiry clock.
                 out.put_u64(0);
                 out.put_u64(end.version_clock);
             }

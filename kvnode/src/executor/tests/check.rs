@@ -136,12 +136,15 @@ fn commands_are_held_without_a_lease() {
         panic!("not held")
     };
     lease.renew(None, Some(arrived));
-    assert!(matches!(fixture.run("GET k"), CommandOutcome::Hold(Hold::Lease(..))), "stale renewal");
+    assert!(
+        matches!(fixture.run("GET k"), CommandOutcome::Hold(Hold::Lease(..))),
+        "must stay held"
+    );
     lease.renew(None, Some(arrived + Duration::from_nanos(1)));
     assert!(matches!(fixture.run("GET k"), CommandOutcome::Reply(..)));
     fixture.client.arrived_by.set(None);
     assert!(
         matches!(fixture.run("GET k"), CommandOutcome::Hold(Hold::Lease(..))),
-        "a newer command"
+        "a command that arrives after the confirmation must wait for another one"
     );
 }

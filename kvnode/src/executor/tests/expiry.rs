@@ -38,7 +38,7 @@ fn a_key_seen_as_expired_never_reappears() {
     assert_eq!(captured.last().map(|last| last.version), Some(stored.version));
 }
 
-/// This happens when a wrong clock is corrected, or when a machine resumes after a pause.
+/// A clock steps when it is corrected, or when its machine resumes after a pause.
 #[test]
 fn a_ttl_set_during_a_clock_step_keeps_its_duration() {
     for step_ms in [HOUR_MS, HOUR_MS.wrapping_neg()] {

@@ -24,7 +24,7 @@ fn a_captured_removal_writes_a_tombstone() {
     let found = records(&queue);
     assert!(found.len() == 1 && found[0].1.value.is_none());
     fixture.sync();
-    assert_eq!(fixture.stored("k"), Some(found[0].1.clone()), "in the same batch");
+    assert_eq!(fixture.stored("k"), Some(found[0].1.clone()), "the tombstone must be stored too");
     assert_eq!(fixture.stored("l"), None);
     assert_eq!([fixture.call("DEL k"), fixture.call("GET k")], ["0", "(nil)"]);
     assert_eq!(queue.len_bytes(), 0, "the key was already removed");

@@ -43,7 +43,7 @@ fn a_locked_key_blocks_commands_until_its_rename_is_decided() {
 
     assert_eq!(fixture.call("RINGKV.RENAME b a 1 OPEN"), "1");
     assert_eq!(fixture.call_command(&commit), "1");
-    assert_eq!(fixture.call_as_router("RINGKV.RENAME a b 1 DELETE"), "1", "it overtakes the GET");
+    assert_eq!(fixture.call_as_router("RINGKV.RENAME a b 1 DELETE"), "1", "must overtake the GET");
     assert_eq!(fixture.call("RINGKV.RENAME b a 1 FORGET"), "1");
     assert_eq!(fixture.call("MGET a b"), "[(nil), \"v\"]");
     assert_eq!(fixture.call("PTTL b"), "9000");

@@ -9,7 +9,7 @@ fn eval(fixture: &mut Fixture, text: &str, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn only_the_owner_releases_a_lock() {
+fn a_script_deletes_a_key_only_if_its_value_matches() {
     let release = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) \
         else return 0 end";
     let mut fixture = Fixture::new();

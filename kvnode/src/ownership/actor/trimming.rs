@@ -50,8 +50,8 @@ impl Trims {
 }
 
 impl Actor {
-    /// Starts the next eligible job. Jobs are delayed because they slow down a rebalance, except on
-    /// a shard that owns nothing, which cannot leave until it has deleted everything.
+    /// Starts the next eligible job. Jobs are delayed because they slow down a rebalance. A shard
+    /// that owns nothing skips the delay, because it cannot leave until it has deleted everything.
     pub(super) fn trim(&mut self) {
         if self.trims.running.is_some() {
             return;

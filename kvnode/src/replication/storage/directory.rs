@@ -72,6 +72,6 @@ pub(super) fn install_pending_snapshot(dir: &Path) -> io::Result<()> {
         if_exists(fs::remove_dir_all(&engine))?;
         fs::rename(next, engine)?;
     }
-    // Always sync: the process may have crashed after renaming its vote into place, before syncing.
+    // Always sync: a crash may have left a new vote in `copy.json` renamed but not yet durable.
     sync_dir(dir)
 }

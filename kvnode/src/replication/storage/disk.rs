@@ -60,8 +60,8 @@ pub(crate) struct ReplicaStorage {
     pub(crate) staged: Option<CheckpointStaging>,
     /// The result of the latest audit: a checksum of one range, to compare with other replicas.
     pub(crate) digest: Option<Digest>,
-    /// Audits up to this index are skipped: after a crash, the tables may already hold changes from
-    /// later entries in that range, which would cause false mismatches.
+    /// The last log index at startup. Audits up to it are skipped: after a crash, the tables may
+    /// already hold changes from entries after the audit, which would cause false mismatches.
     replay_end: u64,
     /// The upper 64 bits of the point at which the next audit starts.
     next_audit: u64,
@@ -116,7 +116,7 @@ impl ReplicaStorage {
                 if planted::is(Bug::WipedReplicaKeepsId) {
                     id = ReplicaMetadata::load(dir)?.map_or(id, |previous| previous.replica);
                 }
-                // The previous replica may have acknowledged entries that are now lost.
+                // Start afresh with a new ID: the old one may have acknowledged entries now lost.
                 directory::remove(dir).map_err(io_error)?;
             }
             DirectoryKind::Nothing => {}
@@ -435,7 +435,8 @@ impl Storage for ReplicaStorage {
                     let (term, location) =
                         location.ok_or(RaftError::Store(StorageError::Compacted))?;
                     let body = self.engine.read_entry(location).map_err(|error| {
-                        // raft-rs panics on any other error. The peer gets a snapshot instead.
+                        // Return `Compacted`, so that the peer gets a snapshot. raft-rs panics on
+                        // any other error.
                         if !context.can_async() {
                             fatal(&error);
                         }

@@ -42,7 +42,7 @@ impl LogEntries {
                 entries.truncate(position.index);
                 entries.locations.push_back((position.term, location));
             } else {
-                // After a gap the previous term is unknown, so this entry supplies only its term.
+                // After a gap the previous term is unknown, so start the log after this entry.
                 entries = Self::after(position);
             }
         }
@@ -197,7 +197,7 @@ mod tests {
             recovered(&[(5, 1), (6, 1), (6, 2)]),
             [(4, Some(1)), (5, Some(1)), (6, Some(2))]
         );
-        // The term before the first entry is unknown, so that entry only supplies its own term.
+        // The term of entry 2 is unknown, so the log starts after entry 3 and keeps only its term.
         assert_eq!(
             recovered(&[(3, 1), (4, 1), (5, 2)]),
             [(3, Some(1)), (4, Some(1)), (5, Some(2))]

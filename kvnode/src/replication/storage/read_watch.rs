@@ -26,8 +26,8 @@ impl ReadWatch {
         self.n_started.iter().map(|started| started.load(Relaxed)).sum()
     }
 
-    /// A lower bound on how many earlier polls the oldest read has outlasted. Only one thread may
-    /// call this.
+    /// Returns a lower bound on the number of polls for which the oldest read has been running.
+    /// Only one thread may call this.
     pub(crate) fn poll(&self) -> u32 {
         let older = usize::from(!self.is_odd.load(Relaxed));
         if self.n_finished[older].load(Relaxed) < self.n_started[older].load(Relaxed) {

@@ -43,7 +43,7 @@ fn no_reply_is_sent_before_its_write_is_durable() {
 }
 
 #[test]
-fn a_frozen_key_holds_one_connection_until_it_is_decided() {
+fn a_frozen_key_holds_only_its_connection_until_the_handoff_is_decided() {
     with_server(config(), async |server| {
         let (mut held, mut other) = (server.connect().await, server.connect().await);
         server.publish(frozen("k")).await;
@@ -176,7 +176,7 @@ fn connection_and_server_commands() {
 }
 
 #[test]
-fn watch_replies_when_the_view_changes() {
+fn ringkv_watch_replies_when_the_view_changes() {
     with_server(config(), async |server| {
         let mut client = server.connect().await;
         let view = |value: Value| -> shard_api::ShardView {

@@ -16,7 +16,7 @@ pub(super) struct Capture {
     opened: Option<oneshot::Receiver<OpenedCapture>>,
     /// The highest version of any write that is not in the queue.
     base: Version,
-    /// The newest batch that holds such a write.
+    /// The newest batch with a write that is not in the queue.
     batch: BatchNo,
 }
 

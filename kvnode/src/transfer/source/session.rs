@@ -104,7 +104,7 @@ async fn next_chunk(
     if stream.next.is_none() {
         stream.next = Some(stream.chunks.recv().await?);
     }
-    // Wait last, so that no other handoff passes the throttle before this chunk is charged.
+    // Wait for the throttle last, so that no other handoff passes it before this chunk is charged.
     if let Some(throttle) = throttle {
         throttle.ready().await;
     }

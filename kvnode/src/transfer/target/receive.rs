@@ -22,7 +22,7 @@ const APPLY_BYTES: usize = 1 << 20;
 const IDLE_CONFIRM_DELAY: Duration = Duration::from_millis(1);
 /// After the scan, the interval between confirmations of a busy stream.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(20);
-/// Bytes between confirmations during the scan, when they only serve to reopen the window.
+/// Bytes between confirmations during the scan, when a confirmation only lets the source send more.
 const SCAN_CONFIRM_BYTES: u64 = 2 << 20;
 /// During the scan, the longest interval between confirmations. Limits resending after a reconnect.
 const SCAN_CONFIRM_INTERVAL: Duration = Duration::from_millis(100);

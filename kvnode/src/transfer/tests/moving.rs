@@ -42,7 +42,7 @@ fn grows_and_shrinks(durability: Durability) {
             known.append(&mut writer.join().unwrap());
         }
     });
-    assert!(known.values().all(|may_hold| may_hold.len() == 1), "no connection broke");
+    assert!(known.values().all(|may_hold| may_hold.len() == 1), "no connection may break");
     let n_live = check_all(&mut cluster.client(), &known);
     cluster.wait_until_clean(n_live);
     assert!(cluster.state("a").owned.is_empty());
@@ -132,7 +132,7 @@ fn a_cancelled_handoff_leaves_everything_at_the_source() {
 
     let id = cluster.start_handoff("a", "b", &ranges);
     cluster.wait_for_handoffs();
-    assert!(cluster.cancel("a", id).is_err(), "already decided");
+    assert!(cluster.cancel("a", id).is_err(), "a decided handoff cannot be cancelled");
     assert!(cluster.state("a").owned.is_empty());
     check_all(&mut client, &known);
     cluster.wait_until_clean(900);

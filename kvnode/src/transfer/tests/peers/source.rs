@@ -121,7 +121,7 @@ fn giving(n_keys: usize) -> (Cluster, FakeTarget) {
     giving_values(n_keys, "", Durability::EverySec)
 }
 
-/// Like [`giving`], with more data than may be unconfirmed at a freeze.
+/// Like [`giving`], but with so much data that the source cannot freeze without a confirmation.
 fn giving_large() -> (Cluster, FakeTarget) {
     giving_values(500, &"x".repeat(1_000), Durability::EverySec)
 }

@@ -150,7 +150,7 @@ fn target_resumes_from_its_confirmed_cursor_and_decides_once() {
     assert!(matches!(reply, ToSource::Yes(_)), "{reply:?}");
     check(&cluster);
     let give_on = || cluster.give("b", HandoffId(8), terms(fake_peer(), &ranges, 9));
-    assert!(give_on().is_err(), "not confirmed yet");
+    assert!(give_on().is_err(), "must not pass the ranges on before GIVEN arrives");
     source.send(&ToTarget::Given);
     source.wait_for(|reply| *reply == ToSource::Settled);
     let (_, reply) = FakeSource::greet(&cluster, &ranges, SourceStatus::Given);
@@ -159,7 +159,7 @@ fn target_resumes_from_its_confirmed_cursor_and_decides_once() {
 }
 
 #[test]
-fn early_decision_request_is_refused_permanently() {
+fn a_decision_requested_before_end_is_a_permanent_no() {
     let (cluster, ranges) = receiving();
     let (mut source, _) = FakeSource::greet(&cluster, &ranges, SourceStatus::Frozen);
     let key = keys(&ranges).next().unwrap();
@@ -186,7 +186,7 @@ fn unknown_handoff_is_refused_durably() {
     assert_eq!(cluster.handoff("b", ID).unwrap().phase, Phase::Refused);
     cluster.restart("b");
     cluster.receive("b", ID, fake_peer_terms(&ranges)).unwrap();
-    assert_eq!(cluster.handoff("b", ID).unwrap().phase, Phase::Refused, "from the record");
+    assert_eq!(cluster.handoff("b", ID).unwrap().phase, Phase::Refused, "must stay refused");
     let (_, reply) = FakeSource::greet(&cluster, &ranges, SourceStatus::Copying);
     assert_eq!(reply, ToSource::No);
 }
@@ -216,7 +216,7 @@ fn protocol_violations_are_rejected() {
 }
 
 #[test]
-fn a_stopping_target_decides_first() {
+fn a_stopping_target_decides_before_it_exits() {
     let (mut cluster, ranges) = receiving();
     let (mut source, reply) = FakeSource::greet(&cluster, &ranges, SourceStatus::Copying);
     assert_eq!(reply, ToSource::NotYet(Cursor::default()));
