@@ -52,7 +52,7 @@ pub struct Config {
     /// A client that has filled `ahead_bytes_max` is disconnected after reading nothing this long.
     pub unread_wait: Duration,
     /// The limit on pending commands and unread replies across all clients, in bytes. Above it, the
-    /// client with the most unread replies is disconnected.
+    /// client that holds the most is disconnected, preferring those with unread replies.
     pub clients_bytes_max: usize,
     /// The size of uncommitted writes, in bytes, at which commands start to wait.
     pub pending_bytes_max: usize,
