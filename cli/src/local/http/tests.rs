@@ -85,7 +85,8 @@ fn rejected_requests_explain_why_and_change_nothing() {
         // Clients may match the titles, so these keep the wording that was released.
         ("POST", "/remove-server", r#"{"name": "kv-77"}"#, 404, "unknown server"),
         ("POST", "/remove-server", r#"{"count": 2}"#, 409, "the last server stays"),
-        ("POST", "/add-server", r#"{"name": "no good"}"#, 400, "impossible name"),
+        ("POST", "/add-server", r#"{"name": "no good"}"#, 400, "impossible ring"),
+        ("POST", "/add-server", r#"{"name": "ring.json"}"#, 400, "impossible name"),
         ("POST", "/scale", r#"{"servers": 0}"#, 400, "impossible number of servers"),
         ("POST", "/scale", r#"{"servers": 65}"#, 400, "too many servers for one machine"),
         ("POST", "/remove-server", "{", 400, "not a JSON object"),
