@@ -31,7 +31,7 @@ const CI: &str = "same as test --ci: adds lints and short runs of the fault test
 const TASKS: &[Task] = &[
     ("test", TEST, |flags| suite::run(Options::parse(flags)?)),
     ("ci", CI, |flags| suite::run(Options { ci: true, ..Options::parse(flags)? })),
-    ("faults", "part of ci: crash, torture, foreign and operator-faults", |flags| {
+    ("faults", "part of ci: crash, torture and foreign", |flags| {
         suite::faults(Options::parse(flags)?)
     }),
     ("kubernetes", "part of ci: the scenarios on Kubernetes", |flags| {

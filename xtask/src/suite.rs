@@ -115,9 +115,9 @@ fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> 
         instructions::stages(report, options)?;
     }
     background_stages.into_iter().try_for_each(|stage| report.wait_for(stage))?;
-    // Run last: alongside the test cluster, hundreds of cases starve the API server of CPU, and
-    // operators lose their leader election Leases.
-    if options.full { operator_faults::stages(report, options) } else { Ok(()) }
+    // Run last and alone: next to the test cluster, which has a higher priority, the API server of
+    // these tests is starved of CPU, and operators lose their leader election Leases.
+    operator_faults::stages(report, options)
 }
 
 /// Adds the task name and the current options to a command that runs xtask.
@@ -134,9 +134,6 @@ pub(crate) fn faults(options: Options) -> anyhow::Result<()> {
     crash::stages(&mut report, options)?;
     torture::stages(&mut report, options)?;
     foreign::stages(&mut report, options)?;
-    if !options.full {
-        operator_faults::stages(&mut report, options)?;
-    }
     report.finish();
     Ok(())
 }
