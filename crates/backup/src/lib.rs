@@ -1,0 +1,1 @@
+//! Shell. Creates, verifies, prunes and restores backups.

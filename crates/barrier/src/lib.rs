@@ -1,0 +1,1 @@
+//! Pure. The barrier that makes the snapshots of all shards one instant.

@@ -1,0 +1,1 @@
+//! Shell. Reads and writes the contents of a cluster in bulk, through a router.

@@ -1,0 +1,1 @@
+//! Shell. Imports keys from an RDB file or from a running Redis.

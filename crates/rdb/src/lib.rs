@@ -1,0 +1,1 @@
+//! Pure. Reads and writes Redis' RDB files and DUMP payloads.
