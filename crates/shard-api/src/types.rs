@@ -5,6 +5,7 @@
 
 mod host;
 mod replica;
+mod snapshot;
 mod tag_migration;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ pub use host::{
 pub use replica::{Membership, ReplicaState, SyncState};
 use ring::{NEWEST_FORMAT, RangeMap, RangeSet, RingDocument};
 use serde::{Deserialize, Serialize};
+pub use snapshot::*;
 pub use tag_migration::{TagRequest, TagResponse, TagStep, TaggedRecord};
 
 /// The response to `GET /state`: everything that the planner needs to know about a shard.
