@@ -22,8 +22,14 @@ const EXTENSIONS: [&str; 11] =
     ["rs", "toml", "md", "yml", "yaml", "json", "sh", "snap", "svg", "tpl", "txt"];
 
 /// Crates in which every file is pure.
-const PURE_CRATES: [&str; 5] =
-    ["crates/consensus/", "crates/ring/", "crates/resp/", "crates/handoff/", "crates/renaming/"];
+const PURE_CRATES: [&str; 6] = [
+    "crates/consensus/",
+    "crates/ring/",
+    "crates/resp/",
+    "crates/handoff/",
+    "crates/renaming/",
+    "crates/rdb/",
+];
 
 /// A file of the repository. Its path is relative to the repository root.
 #[derive(Clone, Debug)]

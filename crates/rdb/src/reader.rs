@@ -1,0 +1,270 @@
+//! Pure. Reads an RDB file: a header, a sequence of records, and a checksum. Each record starts
+//! with an opcode, or with the type of the key that follows.
+
+use std::io::{self, Read};
+use std::iter::FusedIterator;
+
+use bytes::Bytes;
+
+use crate::error::{Error, ErrorKind};
+use crate::format::{self, Dialect, Encoding, MAX_REDIS_VERSION, VALKEY_VERSION};
+use crate::input::Input;
+use crate::item::{Entry, Item, Limits, SkipReason, Skipped, Value};
+use crate::{skip, value};
+
+const HEADER_BYTES: usize = 9;
+/// Files of earlier versions end without a checksum.
+const MIN_CHECKSUM_VERSION: u16 = 5;
+/// The length of the hexadecimal delimiter of diskless replication, which `redis-cli --rdb -`
+/// leaves after the checksum.
+const DELIMITER_BYTES: usize = 40;
+
+/// An iterator over the items of a file or fragment. It ends after the first error.
+///
+/// The checksum is at the end of a file, so no item can be trusted until the iterator has finished
+/// without an error. A checksum of zero, as written with `rdbchecksum no`, is not checked.
+///
+/// Small keys and values are slices of the input, which is read in blocks of 32 KiB. Copy them if
+/// only a few are kept for long.
+pub struct Reader<S> {
+    input: Input<S>,
+    limits: Limits,
+    state: State,
+    dialect: Dialect,
+    database: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Header,
+    File { has_checksum: bool },
+    Fragment,
+    Finished,
+}
+
+/// What the records before a key said about it.
+#[derive(Default, PartialEq, Eq)]
+struct Attributes {
+    expiry_ms: Option<u64>,
+    has_metadata: bool,
+}
+
+impl Reader<io::Empty> {
+    /// Reads a file that is in memory, without copying its uncompressed strings.
+    pub fn from_bytes(file: Bytes, limits: Limits) -> Self {
+        Self::start(Input::from_bytes(file), limits, State::Header)
+    }
+
+    /// Reads a [`Fragment`](crate::Fragment), or several concatenated ones, without copying.
+    pub fn from_fragment(fragment: Bytes, limits: Limits) -> Self {
+        Self::start(Input::from_bytes(fragment), limits, State::Fragment)
+    }
+}
+
+impl<S: Read> Reader<S> {
+    /// Reads a file from `source`, which needs no buffering. The first item reports a bad header.
+    pub fn new(source: S, limits: Limits) -> Self {
+        Self::start(Input::new(source), limits, State::Header)
+    }
+
+    fn start(input: Input<S>, limits: Limits, state: State) -> Self {
+        Self { input, limits, state, dialect: Dialect::Redis, database: 0 }
+    }
+
+    /// The number of bytes that have been decoded.
+    pub fn position(&self) -> u64 {
+        self.input.position()
+    }
+
+    fn next_item(&mut self) -> Result<Option<Item>, Error> {
+        if self.state == State::Header {
+            let header = self.input.at_most(HEADER_BYTES)?;
+            let (dialect, version) =
+                parse_header(&header).map_err(|kind| Error { offset: 0, kind })?;
+            self.dialect = dialect;
+            self.state = State::File { has_checksum: version >= MIN_CHECKSUM_VERSION };
+        }
+        let mut attributes = Attributes::default();
+        loop {
+            let may_end = self.state == State::Fragment && attributes == Attributes::default();
+            if may_end && !self.input.has_more()? {
+                return Ok(None);
+            }
+            let item = match (self.input.byte()?, self.state) {
+                (format::END, State::File { has_checksum }) => {
+                    return self.check_end(has_checksum).map(|()| None);
+                }
+                (opcode, _) => self.record(opcode, &mut attributes)?,
+            };
+            if item.is_some() {
+                return Ok(item);
+            }
+        }
+    }
+
+    /// Consumes the record that starts with `opcode`.
+    fn record(&mut self, opcode: u8, attributes: &mut Attributes) -> Result<Option<Item>, Error> {
+        let input = &mut self.input;
+        match opcode {
+            format::SELECT_DATABASE => {
+                let database = u32::try_from(input.length()?);
+                self.database = database.map_err(|_| input.corrupt("invalid database number"))?;
+            }
+            format::EXPIRY_MS => attributes.expiry_ms = expiry(i64::from_le_bytes(input.array()?)),
+            format::EXPIRY_SECONDS => {
+                attributes.expiry_ms = expiry(i64::from(i32::from_le_bytes(input.array()?)) * 1000);
+            }
+            format::FREQUENCY => input.skip(1)?,
+            format::IDLE => input.skip_lengths(1)?,
+            format::RESIZE_DATABASE => input.skip_lengths(2)?,
+            format::SLOT_INFO => input.skip_lengths(3)?,
+            format::KEY_METADATA if self.dialect == Dialect::Valkey => {
+                return Err(input.error(ErrorKind::SlotMigration));
+            }
+            format::KEY_METADATA => {
+                skip::key_metadata(input)?;
+                attributes.has_metadata = true;
+            }
+            format::AUX => return self.aux_field(),
+            format::FUNCTION => {
+                let header = input.string_header()?;
+                let code = input.preview(header)?;
+                return Ok(Some(self.skipped(library_name(&code), SkipReason::Function)));
+            }
+            format::MODULE_AUX => {
+                let name = module_type_name(input.length()?);
+                skip::module_data(input)?;
+                return Ok(Some(self.skipped(&name, SkipReason::ModuleData)));
+            }
+            number => return self.key(number, &std::mem::take(attributes)),
+        }
+        Ok(None)
+    }
+
+    fn key(&mut self, type_number: u8, attributes: &Attributes) -> Result<Option<Item>, Error> {
+        let encoding = Encoding::of(type_number, self.dialect);
+        let encoding =
+            encoding.ok_or_else(|| self.input.error(ErrorKind::UnknownType(type_number)))?;
+        let (header, limit) = (self.input.string_header()?, self.limits.key_bytes);
+        let (key, reason) = if header.length() > limit {
+            (self.input.preview(header)?, Some(SkipReason::KeyTooLarge { limit }))
+        } else {
+            let reason = attributes.has_metadata.then_some(SkipReason::KeyMetadata);
+            (self.input.string_body(header)?, reason)
+        };
+        if let Some(reason) = reason {
+            let nothing = Limits { key_bytes: 0, string_bytes: 0, hash_bytes: 0 };
+            let _ = value::read(&mut self.input, encoding, &nothing)?;
+            return Ok(Some(self.skipped(&key, reason)));
+        }
+        Ok(match value::read(&mut self.input, encoding, &self.limits)? {
+            // A hash without fields does not exist. Redis ignores it too.
+            Ok(Value::Hash(fields)) if fields.is_empty() => None,
+            Ok(value) => {
+                let (database, expiry_ms) = (self.database, attributes.expiry_ms);
+                Some(Item::Entry(Entry { database, key, expiry_ms, value }))
+            }
+            Err(reason) => Some(self.skipped(&key, reason)),
+        })
+    }
+
+    fn aux_field(&mut self) -> Result<Option<Item>, Error> {
+        let header = self.input.string_header()?;
+        match &self.input.preview(header)?[..] {
+            format::SCRIPT_FIELD => {
+                let limit = self.limits.string_bytes;
+                return Ok(Some(match self.input.string(limit)? {
+                    Some(script) => Item::Script(script),
+                    None => self.skipped(b"", SkipReason::ScriptTooLarge { limit }),
+                }));
+            }
+            // The base of an AOF lacks the writes since its last rewrite.
+            b"aof-base" | b"aof-preamble" => {
+                if self.input.string(1)?.is_some_and(|flag| flag == "1") {
+                    return Err(self.input.error(ErrorKind::AppendOnly));
+                }
+            }
+            _ => self.input.skip_string()?,
+        }
+        Ok(None)
+    }
+
+    /// Copies `key`, so that a list of skipped keys does not keep the input in memory.
+    fn skipped(&self, key: &[u8], reason: SkipReason) -> Item {
+        Item::Skipped(Skipped { database: self.database, key: Bytes::copy_from_slice(key), reason })
+    }
+
+    fn check_end(&mut self, has_checksum: bool) -> Result<(), Error> {
+        if has_checksum {
+            let computed = self.input.checksum();
+            let stored = u64::from_le_bytes(self.input.array()?);
+            if stored != 0 && stored != computed {
+                return Err(self.input.error(ErrorKind::Checksum));
+            }
+        }
+        let offset = self.input.position();
+        let rest = self.input.at_most(DELIMITER_BYTES + 1)?;
+        let is_delimiter = rest.len() == DELIMITER_BYTES && rest.iter().all(u8::is_ascii_hexdigit);
+        if rest.is_empty() || is_delimiter {
+            return Ok(());
+        }
+        Err(Error { offset, kind: ErrorKind::Corrupt("data after the end of the file") })
+    }
+}
+
+impl<S: Read> Iterator for Reader<S> {
+    type Item = Result<Item, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.state == State::Finished {
+            return None;
+        }
+        let result = self.next_item();
+        if !matches!(result, Ok(Some(_))) {
+            self.state = State::Finished;
+        }
+        result.transpose()
+    }
+}
+
+impl<S: Read> FusedIterator for Reader<S> {}
+
+/// Returns the dialect and version, or says what kind of file this is instead.
+fn parse_header(header: &[u8]) -> Result<(Dialect, u16), ErrorKind> {
+    let (dialect, digits, supported) = match header {
+        [0x1f, 0x8b, ..] => return Err(ErrorKind::Compressed("gzip")),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => return Err(ErrorKind::Compressed("zstd")),
+        // A command, a timestamp annotation, or the first line of a manifest.
+        [b'*', b'0'..=b'9', ..] | [b'#', b'T', b'S', ..] | [b'f', b'i', b'l', b'e', b' ', ..] => {
+            return Err(ErrorKind::AppendOnly);
+        }
+        _ if header.len() < HEADER_BYTES => return Err(ErrorKind::Truncated),
+        [b'R', b'E', b'D', b'I', b'S', digits @ ..] => {
+            (Dialect::Redis, digits, 1..=MAX_REDIS_VERSION)
+        }
+        [b'V', b'A', b'L', b'K', b'E', b'Y', digits @ ..] => {
+            (Dialect::Valkey, digits, VALKEY_VERSION..=VALKEY_VERSION)
+        }
+        _ => return Err(ErrorKind::NotRdb),
+    };
+    let version = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
+    let version = version.ok_or(ErrorKind::NotRdb)?;
+    supported.contains(&version).then_some((dialect, version)).ok_or(ErrorKind::Version(version))
+}
+
+/// Converts a signed expiry, where -1 means none and any other negative time has passed.
+fn expiry(unix_ms: i64) -> Option<u64> {
+    (unix_ms != -1).then(|| u64::try_from(unix_ms).unwrap_or(0))
+}
+
+/// Returns the name in a function library's first line, `#!lua name=NAME`.
+fn library_name(code: &[u8]) -> &[u8] {
+    let mut words = code.split(u8::is_ascii_whitespace);
+    words.find_map(|word| word.strip_prefix(b"name=")).unwrap_or_default()
+}
+
+/// Decodes the ID of a module type: nine characters of 6 bits each, then a 10-bit version.
+fn module_type_name(id: u64) -> [u8; 9] {
+    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    std::array::from_fn(|index| ALPHABET[(id >> (58 - 6 * index) & 63) as usize])
+}
