@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use cluster::Image;
 use stages::processes::output_of;
-use stages::{Build, Options, Report, cargo, release, root};
+use stages::{Build, Options, Report, cargo, conda, release, root};
 
 use crate::filters;
 
@@ -119,6 +119,7 @@ fn has_external_cluster() -> bool {
 }
 
 fn on_test_cluster(report: &mut Report, options: Options, args: &[String]) -> anyhow::Result<()> {
+    report.call("install Garage", || conda::test_servers().install(!options.no_install))?;
     let mut archives = Vec::new();
     report.call("images", || {
         archives = pack(options.build())?;

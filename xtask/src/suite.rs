@@ -4,15 +4,18 @@
 use std::env;
 use std::process::Command;
 
-use stages::{BackgroundStage, Build, Options, Report, cargo, packages, release};
+use stages::{BackgroundStage, Build, Options, Report, cargo, conda, packages, release};
 
 use crate::{
     crash, e2e, filters, foreign, instructions, model, operator_faults, planted, simulation, tidy,
     torture,
 };
 
-const REDIS_TOOLS: [(&str, &str); 2] =
-    [("redis-cli", "redis-tools"), ("redis-benchmark", "redis-tools")];
+const REDIS_TOOLS: [(&str, &str); 3] = [
+    ("redis-cli", "redis-tools"),
+    ("redis-benchmark", "redis-tools"),
+    ("redis-server", "redis-server"),
+];
 /// Name filters for the end-to-end load tests, which take as long as all the others together.
 const UNDER_LOAD: [&str; 4] = [
     "redis_clients_against",
@@ -58,12 +61,14 @@ pub(crate) fn run(options: Options) -> anyhow::Result<()> {
 
 /// Runs the tests against real processes, reusing the build of the unit tests.
 fn end_to_end(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    report.call("redis-cli and redis-benchmark", || {
-        // The tests that need these tools report their own skips.
-        if let Err(missing) = packages::ensure_installed(&REDIS_TOOLS, !options.no_install) {
-            println!("skipped: the tests that use them: {missing}");
-        }
-        Ok(())
+    report.call("install Redis, Valkey and Garage", || {
+        let may_install = !options.no_install;
+        let redis = packages::ensure_installed(&REDIS_TOOLS, may_install);
+        // The tests that need these programs report their own skips.
+        [redis, conda::test_servers().install(may_install)]
+            .into_iter()
+            .filter_map(Result::err)
+            .try_for_each(|why| options.skip("the tests that need missing programs", &why))
     })?;
     filters::require_matches(Build::Test.tests(options, &["--test", "main"]), &UNDER_LOAD)?;
     let skipped = UNDER_LOAD.iter().flat_map(|name| ["--skip", name]);

@@ -1,7 +1,8 @@
 //! Shell. Building blocks for this repository's xtask commands: timed stages, builds, and Debian
-//! packages.
+//! and conda-forge packages.
 
 mod build;
+pub mod conda;
 pub mod packages;
 pub mod processes;
 pub mod release;
