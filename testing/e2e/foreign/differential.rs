@@ -2,24 +2,17 @@
 //! and requires byte-identical replies.
 
 use std::env;
-use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::Context;
-use e2e::cluster::free_address;
 use e2e::differential::{Plan, run};
 use e2e::process::is_installed;
-use e2e::resp::Client;
-use e2e::wait;
-use tempfile::TempDir;
-use tokio::process::{Child, Command};
+use e2e::redis_server::{Flavor, RedisServer};
 
 use crate::{REQUIRED, against_router, against_shard};
 
 /// Default number of commands through the router. A single shard receives half as many.
 const COMMANDS: usize = 20_000;
 const SEED: u64 = 1;
-const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn number(name: &str, fallback: u64) -> anyhow::Result<u64> {
     match env::var(name) {
@@ -28,13 +21,11 @@ pub(crate) fn number(name: &str, fallback: u64) -> anyhow::Result<u64> {
     }
 }
 
-/// A redis-server without persistence, killed on drop.
+/// The redis-server of a comparison.
 pub(crate) struct Redis {
-    pub(crate) address: String,
+    pub(crate) server: RedisServer,
     /// The random seed of the comparison.
     pub(crate) seed: u64,
-    _process: Child,
-    _directory: TempDir,
 }
 
 impl Redis {
@@ -44,33 +35,20 @@ impl Redis {
             return Ok(None);
         }
         let seed = number("RINGKV_FOREIGN_SEED", SEED)?;
-        let (directory, address) = (tempfile::tempdir()?, free_address()?);
-        let (_, port) = address.rsplit_once(':').context("no port")?;
-        let process = Command::new("redis-server")
-            .args(["--bind", "127.0.0.1", "--port", port, "--save", ""])
-            .args(["--appendonly", "no", "--dir"])
-            .arg(directory.path())
-            // Otherwise Lua would compare strings in the machine's locale.
-            .env("LC_ALL", "C")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()
-            .context("cannot start redis-server")?;
-        let info = wait::until("redis-server responds", READY_TIMEOUT, async || {
-            Client::connect(&address).await?.words("INFO server").await
-        });
-        let info = info.await?;
+        // The cluster has no password either, and both sides must reply alike.
+        let server = RedisServer::start(Flavor::Redis, &["--requirepass", ""]).await?;
+        let server = server.context("redis-server is not installed")?;
+        let info = server.client().await?.words("INFO server").await?;
         let version = info.lines().find(|line| line.starts_with("redis_version:"));
         println!("    seed {seed}, against {}", version.context("INFO without a version")?);
-        Ok(Some(Self { address, seed, _process: process, _directory: directory }))
+        Ok(Some(Self { server, seed }))
     }
 }
 
 async fn compare(ours: &str, share: usize) -> anyhow::Result<()> {
     let Some(redis) = Redis::start().await? else { return Ok(()) };
     let commands = usize::try_from(number("RINGKV_FOREIGN_COMMANDS", COMMANDS as u64)?)? / share;
-    let (theirs, seed) = (redis.address, redis.seed);
+    let (theirs, seed) = (redis.server.address.clone(), redis.seed);
     let summary = run(&Plan { ours: ours.to_owned(), theirs, commands, seed }).await?;
     println!("    {}", summary.to_string().replace('\n', "\n    "));
     Ok(())

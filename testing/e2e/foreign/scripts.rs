@@ -48,8 +48,7 @@ fn comparable(replies: &[(Reply, Vec<u8>)]) -> String {
 async fn compare(ours: &str) -> anyhow::Result<()> {
     let Some(redis) = Redis::start().await? else { return Ok(()) };
     let mut random = Random::new(redis.seed);
-    let (mut ours, mut theirs) =
-        (Client::connect(ours).await?, Client::connect(&redis.address).await?);
+    let (mut ours, mut theirs) = (Client::connect(ours).await?, redis.server.client().await?);
     let mut differences = Vec::new();
     for protocol in ["2", "3"] {
         for client in [&mut ours, &mut theirs] {

@@ -5,12 +5,15 @@
 //! to compute the expected owner of each key, and the product's types for the shards' admin API.
 
 pub mod canonical;
+pub mod cli;
 pub mod clients;
 pub mod cluster;
+pub mod contents;
 pub mod crash;
 pub mod differential;
 pub mod disk;
 pub mod fault;
+pub mod garage;
 pub mod history;
 pub mod http;
 pub mod inventory;
@@ -19,6 +22,7 @@ pub mod load;
 pub mod network;
 pub mod outage;
 pub mod process;
+pub mod redis_server;
 pub mod resp;
 pub mod sequence;
 pub mod shard;

@@ -4,11 +4,9 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use e2e::cluster::{LocalCluster, Options};
-use e2e::process::is_installed;
+use e2e::process::{REQUIRE_TOOLS, is_installed};
 use e2e::scenario;
 
-/// If this environment variable is set, a missing tool is a failure instead of a skip.
-const REQUIRED: &str = "RINGKV_REQUIRE_REDIS_TOOLS";
 /// Requests of each kind that redis-benchmark sends.
 const REQUESTS: &str = "20000";
 
@@ -70,7 +68,7 @@ fn redis_crate(address: &str) -> anyhow::Result<()> {
 }
 
 fn redis_cli(address: &str) -> anyhow::Result<()> {
-    if !is_installed("redis-cli", "redis-tools", REQUIRED)? {
+    if !is_installed("redis-cli", "redis-tools", REQUIRE_TOOLS)? {
         return Ok(());
     }
     let cases: [(&[&str], &str); 12] = [
@@ -108,7 +106,7 @@ fn cli(address: &str, arguments: &[&str]) -> anyhow::Result<String> {
 }
 
 fn redis_benchmark(address: &str) -> anyhow::Result<()> {
-    if !is_installed("redis-benchmark", "redis-tools", REQUIRED)? {
+    if !is_installed("redis-benchmark", "redis-tools", REQUIRE_TOOLS)? {
         return Ok(());
     }
     let (_, port) = address.rsplit_once(':').context("no port")?;
