@@ -33,8 +33,8 @@ use super::read_failures::ReadFailures;
 use super::recovery::{Recovered, recover};
 use super::reserve::Reserve;
 use super::tables::Tables;
-use super::wal::{Wal, list_wal_numbers, wal_path};
-use super::{Change, ColumnFamily, Engine, Scan};
+use super::wal::{Wal, list_wal_numbers, not_retryable, wal_path};
+use super::{Change, ColumnFamily, Engine, Scan, Snapshot};
 use crate::durable_file::sync_dir;
 use crate::{OnFailure, OpenError, StoreConfig, StoreError};
 pub use replica::RecoveredLog;
@@ -396,7 +396,7 @@ impl Shared {
         }
         if !removed.is_empty() {
             // If a crash restored an old file without the later ones, stale values would win.
-            sync_dir(&self.dir)?;
+            sync_dir(&self.dir).map_err(not_retryable)?;
         }
         Ok(removed)
     }

@@ -256,9 +256,19 @@ impl Wal {
 impl SyncPoint {
     /// Syncs the files. A failed fsync must never be retried, even if the volume was full.
     pub(super) fn sync(&self) -> io::Result<()> {
-        for wal in &self.files {
-            wal.file.sync_data().map_err(io::Error::other)?;
-        }
-        self.dir_to_sync.as_deref().map_or(Ok(()), sync_dir)
+        self.sync_with(sync_dir)
     }
+
+    /// Like [`SyncPoint::sync`], with the given function to sync the directory.
+    pub(super) fn sync_with(&self, sync_dir: fn(&Path) -> io::Result<()>) -> io::Result<()> {
+        for wal in &self.files {
+            wal.file.sync_data().map_err(not_retryable)?;
+        }
+        self.dir_to_sync.as_deref().map_or(Ok(()), sync_dir).map_err(not_retryable)
+    }
+}
+
+/// Hides that an fsync failed for lack of space, because callers retry such errors.
+pub(super) fn not_retryable(error: io::Error) -> io::Error {
+    if is_no_space(&error) { io::Error::other(error) } else { error }
 }

@@ -89,3 +89,11 @@ fn positions_are_consecutive_across_rotations() {
     wal.sync_changes().unwrap();
     assert_eq!(wal.synced_position(), wal.last());
 }
+
+#[test]
+fn a_directory_sync_that_fails_on_a_full_volume_is_not_retried() {
+    let (_dir, wal) = new_wal();
+    let synced = wal.sync_point().sync_with(|_| Err(std::io::ErrorKind::StorageFull.into()));
+    let error = StoreError::from(synced.unwrap_err());
+    assert!(error.is_fatal() && !error.is_no_space(), "{error}");
+}
