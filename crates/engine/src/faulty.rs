@@ -22,6 +22,8 @@ pub struct FaultyEngine {
     pub after_commit: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
+    /// Called once, after the next [`Engine::get`] has read its value and before it returns.
+    pub after_get: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 /// The faults that a [`FaultyEngine`] injects, and what it has observed.
 #[derive(Default)]
 pub struct Faults {
@@ -104,7 +106,9 @@ impl FaultyEngine {
 
 impl Engine for FaultyEngine {
     fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.engine.get(cf, key)
+        let (value, after_get) = (self.engine.get(cf, key), self.after_get.lock().take());
+        after_get.into_iter().for_each(|call| call());
+        value
     }
 
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {

@@ -99,15 +99,16 @@ impl Sweeper {
             let (entry_key, rest) = entry?;
             match decode_entry(&entry_key, &rest) {
                 Some((expiry_ms, key)) if self.is_current(expiry_ms, &key)? => keys.push(key),
-                _ => stale.push(Change::Remove(ColumnFamily::Expiry, entry_key.clone())),
+                _ => stale.push((entry_key.clone(), rest)),
             }
             n_seen += 1;
             last = Some(entry_key);
         }
         let has_more = n_seen == limit;
         self.after = last.filter(|_| has_more);
-        if !stale.is_empty() {
-            self.store.commit_with(|_| Ok(stale))?;
+        let mut stale = stale.into_iter();
+        while !stale.as_slice().is_empty() {
+            self.drop_stale(&mut stale)?;
         }
         Ok(ExpiredKeys { keys, has_more })
     }
@@ -126,8 +127,18 @@ impl Sweeper {
         let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let entries = self.store.engine.scan(ColumnFamily::Expiry, from, Bound::Unbounded);
         let entries = entries.take(limit).collect::<Result<Vec<_>, _>>()?;
-        let mut last =
-            entries.last().filter(|_| entries.len() == limit).map(|(key, _)| key.clone());
+        let last = entries.last().filter(|_| entries.len() == limit).map(|(key, _)| key.clone());
+        self.after = self.drop_stale(entries.into_iter())?.or(last);
+        Ok(self.after.is_some())
+    }
+
+    /// Drops those of the index entries that are stale, in one commit. If it stops early after
+    /// [`MAX_PRUNE_TIME`], it returns the key of the last entry that it checked.
+    fn drop_stale(
+        &self,
+        entries: impl Iterator<Item = (Bytes, Bytes)>,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let mut stopped_at = None;
         // Check under the commit lock, because a commit could give a key the same expiry again.
         self.store.commit_with(|_| {
             let (mut stale, started) = (Vec::new(), Instant::now());
@@ -137,14 +148,13 @@ impl Sweeper {
                     _ => stale.push(Change::Remove(ColumnFamily::Expiry, entry_key.clone())),
                 }
                 if started.elapsed() > MAX_PRUNE_TIME {
-                    last = Some(entry_key);
+                    stopped_at = Some(entry_key);
                     break;
                 }
             }
             Ok(stale)
         })?;
-        self.after = last;
-        Ok(self.after.is_some())
+        Ok(stopped_at)
     }
 
     /// Whether an index entry still matches its record's expiry.

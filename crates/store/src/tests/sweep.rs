@@ -67,3 +67,15 @@ fn stale_entries_are_pruned_early_once_they_are_numerous() {
     while sweeper.prune(1_000).unwrap() {}
     assert_eq!(due(&store, 1 << 50, 2), ExpiredKeys { keys: keys[..1].to_vec(), has_more: false });
 }
+
+#[test]
+fn a_stale_entry_is_kept_if_its_key_is_written_again_during_the_sweep() {
+    let (engine, store) = new_memory_store(Durability::EverySec);
+    let key = RecordKey::new(b"key");
+    put(&store, &key, 5);
+    store.commit(&[Op::Remove(key.clone())]).unwrap();
+    let (writer, written) = (store.clone(), key.clone());
+    *engine.after_get.lock() = Some(Box::new(move || put(&writer, &written, 5)));
+    assert_eq!(due(&store, 5, 9).keys, []);
+    assert_eq!(due(&store, 5, 9).keys, [key]);
+}
