@@ -10,6 +10,7 @@
 mod collector;
 mod compaction;
 mod replica;
+mod snapshot;
 mod space;
 
 use std::collections::VecDeque;
@@ -38,6 +39,7 @@ use super::{Change, ColumnFamily, Engine, Scan, Snapshot};
 use crate::durable_file::sync_dir;
 use crate::{OnFailure, OpenError, StoreConfig, StoreError};
 pub use replica::RecoveredLog;
+use snapshot::Snapshots;
 
 /// Commits stall when this many full memtables are waiting to be flushed.
 const MAX_IMMUTABLE: usize = 4;
@@ -63,6 +65,7 @@ pub(super) struct Shared {
     wal_removal: Mutex<()>,
     memtables: RwLock<Memtables>,
     tables: Tables,
+    snapshots: Snapshots,
     reserve: Reserve,
     background: Mutex<BackgroundState>,
     /// Wakes background threads and stalled commits after a state change.
@@ -148,6 +151,7 @@ impl DiskEngine {
             wal_removal: Mutex::new(()),
             memtables: RwLock::new(memtables),
             tables,
+            snapshots: Snapshots::default(),
             reserve,
             // An earlier process may have left many tables to compact.
             background: Mutex::new(BackgroundState {
@@ -188,6 +192,7 @@ impl Drop for DiskEngine {
             // The panic hook has already reported any panic.
             let _ = thread.join();
         }
+        self.shared.snapshots.revoke_all();
     }
 }
 
@@ -208,7 +213,7 @@ impl Engine for DiskEngine {
         let tables = self.shared.tables.scan(cf, from, to);
         let (from, to) = (from.map(Key::new), to.map(Key::new));
         let memtables = memtables.into_iter().map(move |memtable| {
-            Box::new(memtable.scan(cf, from.clone(), to.clone()).map(Ok)) as Source
+            Box::new(memtable.scan(cf, from.clone(), to.clone(), None).map(Ok)) as Source
         });
         let read_failures = self.shared.read_failures.clone();
         Box::new(merge(memtables.chain(tables)).inspect(move |entry| {
@@ -216,6 +221,10 @@ impl Engine for DiskEngine {
                 read_failures.record(error);
             }
         }))
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
+        self.shared.snapshot()
     }
 
     fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
@@ -246,15 +255,8 @@ impl Engine for DiskEngine {
         memtables.immutable.len() < MAX_IMMUTABLE || !self.shared.is_full(&memtables.active)
     }
 
-    /// Enough space to flush all memtables and then compact level 0. That compaction rewrites the
-    /// level's SSTs and about as many overlapping ones.
     fn headroom_bytes(&self) -> u64 {
-        let memtable_bytes = self.shared.config.memtable_bytes;
-        let n_memtables = MAX_IMMUTABLE as u64 + 1;
-        let n_compacted = 2 * (self.shared.tables.n_l0_runs() as u64 + n_memtables);
-        let compacted_bytes = memtable_bytes.saturating_mul(n_compacted);
-        self.shared.tables.n_bytes().min(compacted_bytes)
-            + memtable_bytes.saturating_mul(n_memtables)
+        self.shared.headroom_bytes()
     }
 
     fn manage_space(&self, is_full: bool) -> Result<(), StoreError> {
@@ -262,7 +264,7 @@ impl Engine for DiskEngine {
     }
 
     fn free_bytes(&self) -> Result<u64, StoreError> {
-        Ok(self.shared.reserve.free_bytes()?)
+        Ok(self.shared.reserve.free_bytes()? + self.shared.snapshots.pinned_bytes())
     }
 
     fn read_failures(&self) -> ReadFailures {

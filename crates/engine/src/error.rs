@@ -125,15 +125,24 @@ pub enum StoreError {
     /// The engine has stopped taking writes because an earlier operation failed.
     #[error("storage stopped: {0}")]
     Stopped(String),
+    /// The engine has revoked the snapshot that was being read, for the given reason.
+    #[error("the snapshot was revoked because {0}")]
+    SnapshotRevoked(&'static str),
+    /// The limit on open snapshots has been reached.
+    #[error("too many snapshots are open; try again when one has ended")]
+    TooManySnapshots,
 }
 
 impl StoreError {
-    /// Whether the process must exit. A read error affects only the request that hit it. After any
-    /// other error, data that the process believes to be on disk may be missing.
+    /// Whether the process must exit. After a failed write, data that the process believes to be on
+    /// disk may be missing. Any other error affects only the request that hit it.
     pub const fn is_fatal(&self) -> bool {
         match self {
             Self::Io(_) | Self::Stopped(_) => true,
-            Self::Corrupt(_) | Self::Unreadable { .. } => false,
+            Self::Corrupt(_)
+            | Self::Unreadable { .. }
+            | Self::SnapshotRevoked(_)
+            | Self::TooManySnapshots => false,
         }
     }
 

@@ -6,7 +6,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use crate::{Change, ColumnFamily, Engine, Lease, MemoryEngine, OnCommit, Scan, StoreError};
+use crate::{
+    Change, ColumnFamily, Engine, Lease, MemoryEngine, OnCommit, Scan, Snapshot, StoreError,
+};
 
 /// An in-memory engine that fails, hangs or runs out of space on request.
 #[derive(Default)]
@@ -20,10 +22,10 @@ pub struct FaultyEngine {
     pending: Mutex<Option<(Vec<Change>, bool, OnCommit)>>,
     /// Called after a commit has become visible and before it returns.
     pub after_commit: OnceLock<Box<dyn Fn() + Send + Sync>>,
-}
-
     /// Called once, after the next [`Engine::get`] has read its value and before it returns.
     pub after_get: Mutex<Option<Box<dyn FnOnce() + Send>>>,
+}
+
 /// The faults that a [`FaultyEngine`] injects, and what it has observed.
 #[derive(Default)]
 pub struct Faults {
@@ -113,6 +115,10 @@ impl Engine for FaultyEngine {
 
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
         self.engine.scan(cf, from, to)
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
+        self.engine.snapshot()
     }
 
     fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {

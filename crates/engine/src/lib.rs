@@ -104,6 +104,22 @@ impl Change {
 /// An iterator over entries in key order. It is not a snapshot: it may observe later commits.
 pub type Scan = Box<dyn Iterator<Item = Result<(Bytes, Bytes), StoreError>> + Send>;
 
+/// An iterator over the entries of a [`Snapshot`] in key order. It may include removed keys, whose
+/// value is `None`, so that the work per item is bounded even after a mass deletion.
+pub type SnapshotScan = Box<dyn Iterator<Item = Result<(Bytes, Option<Bytes>), StoreError>> + Send>;
+
+/// A read-only view of an engine at one point in time. Dropping it may delete SST files, which is
+/// slow.
+pub trait Snapshot: Send + Sync {
+    /// Iterates over a key range. `from` must not be greater than `to`.
+    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> SnapshotScan;
+
+    /// Fails with [`StoreError::SnapshotRevoked`] once the engine has revoked the snapshot.
+    fn check(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+}
+
 /// Called on an arbitrary thread when a commit completes. It must not block.
 pub type OnCommit = Box<dyn FnOnce() + Send>;
 
@@ -115,6 +131,11 @@ pub trait Engine: Send + Sync {
 
     /// Iterates over a key range. `from` must not be greater than `to`.
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan;
+
+    /// Takes a snapshot, without any I/O. It contains every completed commit and no later one. A
+    /// concurrent commit is included entirely or not at all. The engine revokes the snapshot if the
+    /// volume gets short of space, and when it is closed.
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError>;
 
     /// Applies a batch in order. Batches are atomic across crashes, take effect in call order, and
     /// survive a process exit. With `sync`, the batch is durable before it becomes visible.
@@ -156,6 +177,7 @@ pub trait Engine: Send + Sync {
     }
 
     /// Returns the volume's free bytes including the reserve, or 0 while the reserve is in use.
+    /// Space that only snapshots occupy counts as free, because they are revoked when it is needed.
     fn free_bytes(&self) -> Result<u64, StoreError> {
         Ok(u64::MAX)
     }

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Change, ColumnFamily, Engine, Scan};
+use super::{Change, ColumnFamily, Engine, Scan, Snapshot, SnapshotScan};
 use crate::StoreError;
 
 type Tables = [BTreeMap<Bytes, Bytes>; ColumnFamily::ALL.len()];
@@ -54,6 +54,10 @@ impl Engine for MemoryEngine {
         Box::new(entries.collect::<Vec<_>>().into_iter())
     }
 
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
+        Ok(Box::new(MemorySnapshot(self.0.lock().visible.clone())))
+    }
+
     fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
         let mut state = self.0.lock();
         apply(&mut state.visible, changes);
@@ -68,6 +72,16 @@ impl Engine for MemoryEngine {
             apply(&mut state.on_disk, &changes);
         }
         Ok(())
+    }
+}
+
+struct MemorySnapshot(Tables);
+
+impl Snapshot for MemorySnapshot {
+    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> SnapshotScan {
+        let entries = self.0[cf as usize].range::<[u8], _>((from, to));
+        let entries = entries.map(|(key, value)| Ok((key.clone(), Some(value.clone()))));
+        Box::new(entries.collect::<Vec<_>>().into_iter())
     }
 }
 

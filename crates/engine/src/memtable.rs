@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::frame::Position;
 use super::merge::Entry;
@@ -16,6 +16,8 @@ use super::{Change, ColumnFamily};
 const ENTRY_BYTES: usize = 100;
 /// Maximum number of entries written or read per lock acquisition.
 const MAX_ENTRIES_PER_LOCK: usize = 64;
+/// A scan also releases the lock once it has copied this many bytes of values.
+const MAX_SCANNED_BYTES_PER_LOCK: usize = 64 << 10;
 /// The size of the Bloom filter: 128 KiB, or eight bits per entry in a 16 MiB memtable of tiny
 /// records.
 const FILTER_WORDS: usize = 16 << 10;
@@ -23,7 +25,13 @@ const FILTER_WORDS: usize = 16 << 10;
 pub(super) const POSITION_KEY: &[u8] = b"position";
 
 /// Maps each key to its newest value, or to `None` for a tombstone.
-pub(super) type Entries = BTreeMap<Key, Option<Box<[u8]>>>;
+pub(super) type Entries = BTreeMap<Key, Value>;
+type Value = Option<Box<[u8]>>;
+
+/// Lets a snapshot read a memtable as it was. For each key that has changed since the snapshot, it
+/// holds the earlier entry, or `None` if there was none.
+#[derive(Debug, Default)]
+pub(super) struct UndoLog(Mutex<[BTreeMap<Key, Option<Value>>; ColumnFamily::ALL.len()]>);
 
 /// A key with an inline copy of its first eight bytes. Record keys start with a hash, so most
 /// comparisons are decided without following the pointer.
@@ -91,6 +99,8 @@ impl Contents {
 pub(super) struct Memtable {
     pub(super) wal_number: u64,
     contents: RwLock<Contents>,
+    /// Locked while a batch is applied, so that no undo log starts in the middle of one.
+    undo_logs: Mutex<Vec<Weak<UndoLog>>>,
     n_bytes: AtomicU64,
     pub(super) wal_bytes: AtomicU64,
 }
@@ -100,7 +110,8 @@ impl Memtable {
         let (n_bytes, wal_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
         let contents =
             Contents { tables: Default::default(), filter: vec![0; FILTER_WORDS].into() };
-        Self { wal_number: wal, contents: RwLock::new(contents), n_bytes, wal_bytes }
+        let (contents, undo_logs) = (RwLock::new(contents), Mutex::default());
+        Self { wal_number: wal, contents, undo_logs, n_bytes, wal_bytes }
     }
 
     pub(super) fn n_bytes(&self) -> u64 {
@@ -109,7 +120,11 @@ impl Memtable {
 
     /// Applies changes in order. Concurrent readers may see a partially applied batch.
     pub(super) fn apply(&self, changes: &[Change]) {
+        let undo_logs = self.undo_logs.lock();
         for chunk in changes.chunks(MAX_ENTRIES_PER_LOCK) {
+            for undo_log in undo_logs.iter().filter_map(Weak::upgrade) {
+                self.save_entries(chunk, &undo_log);
+            }
             let mut contents = self.contents.write();
             let (mut added_bytes, mut freed_bytes) = (0, 0);
             for change in chunk {
@@ -123,6 +138,23 @@ impl Memtable {
             // Commits are serialized, so no other thread updates the size.
             let n_bytes = (self.n_bytes() + added_bytes as u64).saturating_sub(freed_bytes as u64);
             self.n_bytes.store(n_bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// Starts an undo log, which is maintained until it is dropped.
+    pub(super) fn start_undo_log(&self) -> Arc<UndoLog> {
+        let (undo_log, mut undo_logs) = (Arc::default(), self.undo_logs.lock());
+        undo_logs.retain(|other| other.strong_count() > 0);
+        undo_logs.push(Arc::downgrade(&undo_log));
+        undo_log
+    }
+
+    /// Saves the entries that `changes` are about to change for the first time.
+    fn save_entries(&self, changes: &[Change], undo_log: &UndoLog) {
+        let (contents, mut saved) = (self.contents.read(), undo_log.0.lock());
+        for (cf, key, _) in changes.iter().map(Change::parts) {
+            let entry = saved[cf as usize].entry(Key::new(key));
+            entry.or_insert_with_key(|key| contents.get(cf, key).cloned());
         }
     }
 
@@ -153,30 +185,48 @@ impl Memtable {
     }
 
     /// Iterates over a key range; `from` must not be greater than `to`. The lock is released
-    /// between chunks, so the scan may observe later changes.
+    /// between chunks, so the scan may observe later changes unless `undo_log` reverts them.
     pub(super) fn scan(
         self: Arc<Self>,
         cf: ColumnFamily,
         from: Bound<Key>,
         to: Bound<Key>,
+        undo_log: Option<Arc<UndoLog>>,
     ) -> impl Iterator<Item = Entry> + Send {
         let (mut next, mut read) = (Some(from), Vec::new().into_iter());
         std::iter::from_fn(move || {
-            if read.as_slice().is_empty()
+            while read.as_slice().is_empty()
                 && let Some(from) = next.take()
             {
-                let tables = &self.contents.read().tables;
-                let entries = tables[cf as usize].range::<Key, _>((from.as_ref(), to.as_ref()));
-                let entries = entries.take(MAX_ENTRIES_PER_LOCK).map(|(key, value)| {
-                    let value = value.as_deref().map(Bytes::copy_from_slice);
-                    (Bytes::copy_from_slice(&key.bytes), value)
-                });
-                let entries: Vec<Entry> = entries.collect();
-                let last = entries.last().filter(|_| entries.len() == MAX_ENTRIES_PER_LOCK);
-                next = last.map(|(last, _)| Bound::Excluded(Key::new(last)));
-                read = entries.into_iter();
+                let range = (from.as_ref(), to.as_ref());
+                let (entries, last) = self.read_chunk(cf, range, undo_log.as_deref());
+                (read, next) = (entries.into_iter(), last.map(Bound::Excluded));
             }
             read.next()
         })
+    }
+
+    /// Copies the first entries of a range. Also returns the last key visited if more may follow.
+    fn read_chunk(
+        &self,
+        cf: ColumnFamily,
+        range: (Bound<&Key>, Bound<&Key>),
+        undo_log: Option<&UndoLog>,
+    ) -> (Vec<Entry>, Option<Key>) {
+        let (contents, saved) = (self.contents.read(), undo_log.map(|log| log.0.lock()));
+        let (mut entries, mut n_bytes) = (Vec::new(), 0);
+        let stored = contents.tables[cf as usize].range::<Key, _>(range);
+        for (n_visited, (key, value)) in (1..).zip(stored) {
+            let earlier = saved.as_ref().and_then(|saved| saved[cf as usize].get(key));
+            if let Some(value) = earlier.map_or(Some(value), Option::as_ref) {
+                let value = value.as_deref().map(Bytes::copy_from_slice);
+                n_bytes += value.as_ref().map_or(0, Bytes::len);
+                entries.push((Bytes::copy_from_slice(&key.bytes), value));
+            }
+            if n_visited == MAX_ENTRIES_PER_LOCK || n_bytes >= MAX_SCANNED_BYTES_PER_LOCK {
+                return (entries, Some(key.clone()));
+            }
+        }
+        (entries, None)
     }
 }

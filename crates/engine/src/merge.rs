@@ -14,25 +14,41 @@ pub(super) type Source = Box<dyn Iterator<Item = Result<Entry, StoreError>> + Se
 pub(super) fn merge(
     newest_first: impl IntoIterator<Item = Source>,
 ) -> impl Iterator<Item = Result<(Bytes, Bytes), StoreError>> + Send {
+    merge_with_tombstones(newest_first)
+        .filter_map(|entry| entry.map(|(key, value)| Some((key, value?))).transpose())
+}
+
+/// Like [`merge`], but includes deleted keys.
+pub(super) fn merge_with_tombstones(
+    newest_first: impl IntoIterator<Item = Source>,
+) -> impl Iterator<Item = Result<Entry, StoreError>> + Send {
     let mut sources: Vec<_> = newest_first.into_iter().map(Iterator::peekable).collect();
     std::iter::from_fn(move || {
-        loop {
-            if sources.iter_mut().any(|source| matches!(source.peek(), Some(Err(_)))) {
-                return sources.drain(..).find_map(|mut source| source.next()?.err()).map(Err);
+        let (mut winner, mut lowest) = (None, None);
+        for (index, source) in sources.iter_mut().enumerate() {
+            match source.peek() {
+                Some(Ok((key, _))) if lowest.is_none_or(|lowest| key < lowest) => {
+                    (winner, lowest) = (Some(index), Some(key));
+                }
+                Some(Err(_)) => {
+                    winner = Some(index);
+                    break;
+                }
+                Some(Ok(_)) | None => {}
             }
-            let entries = sources.iter_mut().filter_map(|source| source.peek()?.as_ref().ok());
-            let lowest = entries.map(|(key, _)| key).min()?.clone();
-            let mut newest = None;
-            for source in &mut sources {
-                while matches!(source.peek(), Some(Ok((key, _))) if *key == lowest) {
-                    if let Some(Ok((_, value))) = source.next() {
-                        newest.get_or_insert(value);
+        }
+        let winner = winner?;
+        let entry = sources[winner].next()?;
+        match &entry {
+            Ok((key, _)) => {
+                for source in &mut sources[winner..] {
+                    while matches!(source.peek(), Some(Ok((shadowed, _))) if shadowed == key) {
+                        source.next();
                     }
                 }
             }
-            if let Some(value) = newest.flatten() {
-                return Some(Ok((lowest, value)));
-            }
+            Err(_) => sources.clear(),
         }
+        Some(entry)
     })
 }

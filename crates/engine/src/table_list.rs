@@ -5,6 +5,7 @@
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ pub(super) struct Tree {
     tables: RwLock<Arc<TableList>>,
 }
 
+#[derive(Clone)]
 pub(super) struct TableList {
     /// The manifest number, which increases with each change.
     number: u64,
@@ -79,6 +81,14 @@ impl TableList {
             n_l0_runs: list.level(0).map_or(0, |level| level.run_count()),
             n_bytes: list.iter_levels().map(|level| level.size()).sum(),
         }
+    }
+
+    /// Returns the size of the listed SSTs that compactions have since replaced. Their files are
+    /// deleted when the last handle is dropped.
+    pub(super) fn obsolete_bytes(&self) -> u64 {
+        let tables = self.runs.iter().flatten();
+        let obsolete = tables.filter(|table| table.is_deleted.load(Ordering::Acquire));
+        obsolete.map(|table| table.metadata.file_size).sum()
     }
 
     /// Returns the newest value of a key, or `None` if the key is absent or deleted.
@@ -135,7 +145,9 @@ fn scan_run(tables: Vec<lsm_tree::Table>, range: (Bound<Slice>, Bound<Slice>)) -
         table.range(range.clone()).map(move |entry| -> Result<Entry, StoreError> {
             let entry = entry.map_err(|error| read_error(&table, &error))?;
             let value = (!entry.is_tombstone()).then(|| Bytes::from(entry.value));
-            Ok((Bytes::copy_from_slice(&entry.key.user_key), value))
+            // lsm-tree has already copied a key that was stored with prefix compression.
+            let key = Bytes::from(entry.key.user_key);
+            Ok((if key.is_unique() { key } else { Bytes::copy_from_slice(&key) }, value))
         })
     }))
 }

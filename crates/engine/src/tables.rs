@@ -34,7 +34,7 @@ use super::checkpoint::Checkpoint;
 use super::memtable::{Entries, Key, Memtable};
 use super::merge::Source;
 use super::row_cache::{Lookup, RowCache};
-use super::table_list::{NEWEST, Tree};
+use super::table_list::{NEWEST, TableList, Tree};
 use super::tree_files::{TreeFiles, is_current_manifest};
 use crate::{OpenError, StoreConfig, StoreError};
 pub(super) use rewrite::ReclaimPass;
@@ -124,6 +124,12 @@ impl Tables {
         to: Bound<&[u8]>,
     ) -> Vec<Source> {
         self.trees[cf as usize].tables().scan(from, to)
+    }
+
+    /// Returns handles that keep the current SSTs of each tree from being deleted. The lists are
+    /// copies, because [`Tree::refresh`] waits until a shared one is released.
+    pub(super) fn pin(&self) -> [TableList; ColumnFamily::ALL.len()] {
+        self.trees.each_ref().map(|tree| TableList::clone(&tree.tables()))
     }
 
     /// Durably flushes an immutable memtable. In parallel mode two threads write half each, so that

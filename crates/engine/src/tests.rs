@@ -5,6 +5,7 @@ mod frame;
 mod merge;
 mod model;
 mod recovery;
+mod snapshot;
 mod space;
 mod unreadable;
 mod wal;

@@ -18,6 +18,7 @@ mod op;
 mod pipeline;
 mod record;
 mod records;
+mod snapshot;
 mod sweep;
 mod wall_time;
 mod writer;
@@ -45,6 +46,7 @@ pub use delete::TrimProgress;
 pub use meta::MetaKey;
 pub use op::Op;
 pub use pipeline::{BlockingLimit, Pipeline};
+pub use snapshot::Snapshot;
 pub use sweep::{ExpiredKeys, Sweeper};
 pub use writer::{Writer, WriterScan};
 
@@ -137,6 +139,14 @@ impl Store {
                 .ok_or_else(|| StoreError::Corrupt("invalid record key length".into()))?;
             Ok((key, record))
         })
+    }
+
+    /// Takes a snapshot of the committed records, without any I/O. It contains every released
+    /// batch, and in a replicated shard only batches that a quorum has stored.
+    ///
+    /// Fails with [`StoreError::TooManySnapshots`] until an earlier one is dropped.
+    pub fn snapshot(&self) -> Result<Snapshot, StoreError> {
+        self.engine.snapshot().map(Snapshot::new)
     }
 
     /// Commits the operations atomically, together with their expiry index entries. They are

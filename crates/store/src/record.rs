@@ -232,7 +232,8 @@ impl Record {
     #[inline]
     pub fn decode(mut bytes: Bytes) -> Result<Self, RecordError> {
         let header = RecordHeader::decode(&bytes)?;
-        let value = (!header.is_tombstone).then(|| bytes.split_off(header.len()));
+        bytes.advance(header.len());
+        let value = (!header.is_tombstone).then_some(bytes);
         let RecordHeader { version, expiry_ms, kind, .. } = header;
         Ok(Self { version, expiry_ms, kind, value })
     }

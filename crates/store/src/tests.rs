@@ -9,6 +9,7 @@ mod opening;
 mod pipeline;
 mod ranges;
 mod record;
+mod snapshot;
 mod sweep;
 
 use std::collections::BTreeMap;

@@ -56,6 +56,7 @@ impl Shared {
             }
             let (is_full, max_l0_runs) = (work.is_disk_full, work.max_l0_runs());
             drop(work);
+            self.revoke_snapshots_if_needed(is_full)?;
             if Instant::now() >= paused_until {
                 scope = CompactionScope::All;
             }

@@ -3,6 +3,9 @@
 //! A deletion frees no space until it is compacted with the SST that holds the deleted record. The
 //! engine therefore flushes memtables with deletions early, and runs compactions that it would
 //! otherwise skip.
+//!
+//! Snapshots keep replaced SSTs on disk. That space is reported as free, so no write is refused
+//! because of it, and the background threads revoke the snapshots before the space is needed.
 
 use std::time::Duration;
 
@@ -17,12 +20,24 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Shared {
+    /// Enough space to flush all memtables and then compact level 0. That compaction rewrites the
+    /// level's SSTs and about as many overlapping ones.
+    pub(super) fn headroom_bytes(&self) -> u64 {
+        let memtable_bytes = self.config.memtable_bytes;
+        let n_memtables = MAX_IMMUTABLE as u64 + 1;
+        let n_compacted = 2 * (self.tables.n_l0_runs() as u64 + n_memtables);
+        let compacted_bytes = memtable_bytes.saturating_mul(n_compacted);
+        self.tables.n_bytes().min(compacted_bytes) + memtable_bytes.saturating_mul(n_memtables)
+    }
+
     /// Implements [`Engine::manage_space`](super::Engine::manage_space).
     pub(super) fn manage_space(&self, is_full: bool) -> Result<(), StoreError> {
         self.reserve.maintain()?;
         let mut is_due = false;
+        // The compactor revokes snapshots, because deleting their files may take seconds.
+        let has_pinned_ssts = self.snapshots.pinned_bytes() > 0;
         self.notify(|work| {
-            work.needs_compaction |= is_full && !work.is_disk_full;
+            work.needs_compaction |= has_pinned_ssts || is_full && !work.is_disk_full;
             work.is_disk_full = is_full;
             is_due = is_full && work.flushed_at.is_none_or(|at| at.elapsed() >= FLUSH_INTERVAL);
         });
@@ -45,15 +60,29 @@ impl Shared {
         Ok(is_due)
     }
 
-    /// Handles the result of a flush or compaction. If it ran out of space, releases the reserve or
-    /// sleeps briefly, and returns `None` so that the caller retries.
+    /// Revokes the snapshots that pin replaced SSTs if the volume is full or nearly so. The margin
+    /// of a second reserve is for other stores on the volume, which see that space as used.
+    pub(super) fn revoke_snapshots_if_needed(&self, is_full: bool) -> Result<(), StoreError> {
+        self.snapshots.measure();
+        let min_free_bytes = || 2 * self.config.disk_reserve_bytes + self.headroom_bytes();
+        if self.snapshots.pinned_bytes() > 0
+            && (is_full || self.reserve.free_bytes()? < min_free_bytes())
+        {
+            self.snapshots.revoke_for_space();
+            self.reserve.maintain()?;
+        }
+        Ok(())
+    }
+
+    /// Handles the result of a flush or compaction. If it ran out of space, revokes snapshots,
+    /// releases the reserve or sleeps briefly, and returns `None` so that the caller retries.
     pub(super) fn recover_from_no_space<T>(
         &self,
         written: Result<T, StoreError>,
     ) -> Result<Option<T>, StoreError> {
         match written {
             Err(error) if error.is_no_space() => {
-                if !self.reserve.release() {
+                if !self.snapshots.revoke_for_space() && !self.reserve.release() {
                     tracing::warn!(%error, "no space for a flush or compaction; retrying");
                     let should_continue = |work: &mut BackgroundState| work.stop_reason.is_none();
                     self.changed.wait_while_for(

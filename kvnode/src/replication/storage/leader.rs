@@ -7,7 +7,8 @@ use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
 use engine::{
-    Change, ColumnFamily, DiskEngine, Engine, Lease, OnCommit, ReadFailures, Scan, encode_changes,
+    Change, ColumnFamily, DiskEngine, Engine, Lease, OnCommit, ReadFailures, Scan, Snapshot,
+    encode_changes,
 };
 use parking_lot::Mutex;
 use planted::Bug;
@@ -62,6 +63,12 @@ impl Engine for ReplicatedEngine {
 
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
         self.disk.scan(cf, from, to)
+    }
+
+    /// Only entries that the group has committed are applied to the disk, and a commit completes
+    /// only after it has been applied.
+    fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
+        self.disk.snapshot()
     }
 
     fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {

@@ -1,0 +1,88 @@
+//! Shell. A point-in-time snapshot of the store's records, from which backups are read.
+
+use std::cmp::Ordering;
+use std::fmt;
+use std::iter::{self, Peekable};
+use std::ops::Bound;
+
+use bytes::Bytes;
+use engine::{ColumnFamily, SnapshotScan, StoreError};
+use ring::{Point, RingRange};
+
+use super::record::{Record, RecordError, RecordHeader, RecordKey};
+
+/// A read-only view of the records that were committed when it was taken.
+///
+/// It blocks neither writes nor shutdown. Instead it is revoked if the volume gets short of space
+/// or the engine is closed. Drop it on a thread that may block, because that can delete many files.
+pub struct Snapshot(Box<dyn engine::Snapshot>);
+
+/// A key and its record, or `None` if the record was removed.
+type Entry = (RecordKey, Option<Record>);
+
+impl Snapshot {
+    pub(super) fn new(snapshot: Box<dyn engine::Snapshot>) -> Self {
+        Self(snapshot)
+    }
+
+    /// Fails with [`StoreError::SnapshotRevoked`] once the snapshot has been revoked.
+    pub fn check(&self) -> Result<(), StoreError> {
+        self.0.check()
+    }
+
+    /// Iterates over the records of `range` in point order, including expired ones and tombstones.
+    /// Removed keys that have not been compacted away appear without a record, so that the caller
+    /// can bound its work. The caller must stop at the first error.
+    pub fn scan(
+        &self,
+        range: RingRange,
+    ) -> impl Iterator<Item = Result<Entry, StoreError>> + use<> {
+        let start = range.start().to_be_bytes();
+        let end = range.last().next().map(Point::to_be_bytes);
+        let to = end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
+        let [mut records, mut headers] = [ColumnFamily::Records, ColumnFamily::Headers]
+            .map(|cf| self.0.scan(cf, Bound::Included(&start), to).peekable());
+        iter::from_fn(move || next_entry(&mut records, &mut headers).transpose())
+    }
+}
+
+impl fmt::Debug for Snapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Snapshot").finish_non_exhaustive()
+    }
+}
+
+/// Joins the next record with its separately stored header, if it has one.
+fn next_entry(
+    records: &mut Peekable<SnapshotScan>,
+    headers: &mut Peekable<SnapshotScan>,
+) -> Result<Option<Entry>, StoreError> {
+    let order = match (records.peek(), headers.peek()) {
+        (Some(Ok((record_key, _))), Some(Ok((header_key, _)))) => record_key.cmp(header_key),
+        (Some(Err(_)), _) | (_, None) => Ordering::Less,
+        (None, _) | (_, Some(Err(_))) => Ordering::Greater,
+    };
+    let record = if order.is_le() { records.next().transpose()? } else { None };
+    let header = if order.is_ge() { headers.next().transpose()? } else { None };
+    let (key, record, header) = match (record, header) {
+        (Some((key, record)), header) => (key, record, header.and_then(|(_, header)| header)),
+        (None, Some((key, _))) => (key, None, None),
+        (None, None) => return Ok(None),
+    };
+    let key = RecordKey::from_raw(key)
+        .ok_or_else(|| StoreError::Corrupt("invalid record key length".into()))?;
+    let record = record.map(|record| decode(record, header.as_deref())).transpose();
+    let record = record.map_err(|error| StoreError::Corrupt(format!("{key:?}: {error}")))?;
+    Ok(Some((key, record)))
+}
+
+/// Decodes a record without copying its value. The separate header applies if it is newer.
+fn decode(record: Bytes, header: Option<&[u8]>) -> Result<Record, RecordError> {
+    let record = Record::decode(record)?;
+    Ok(match header.map(RecordHeader::decode).transpose()? {
+        Some(RecordHeader { version, expiry_ms, kind, .. }) if version > record.version => {
+            Record { version, expiry_ms, kind, ..record }
+        }
+        _ => record,
+    })
+}
