@@ -190,6 +190,14 @@ pub(super) fn decode(bytes: &Bytes) -> Option<Vec<(Bytes, Bytes)>> {
     rest.0.is_empty().then_some(fields)
 }
 
+/// Returns the number of fields in a stored hash, and an iterator over their names and values.
+/// Returns `None` if the hash is corrupt.
+pub fn hash_fields(stored: &[u8]) -> Option<(usize, impl Iterator<Item = (&[u8], &[u8])>)> {
+    let mut rest = Fields(stored);
+    let n_fields = rest.by_ref().count();
+    rest.0.is_empty().then_some((n_fields, Fields(stored)))
+}
+
 /// Runs HSET, which replies with the number of new fields.
 pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
     if ctx.command.len() % 2 == 1 {

@@ -33,6 +33,7 @@ pub use chunk::{Chunk, ChunkKind};
 pub use connection::Session;
 #[doc(hidden)]
 pub use dump::fuzz_payload;
+pub use hash::hash_fields;
 pub use keys::destination;
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";

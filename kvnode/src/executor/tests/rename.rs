@@ -104,3 +104,23 @@ fn a_rename_can_finish_on_a_full_disk() {
     assert!(fixture.call("RINGKV.RENAME c d 2 OPEN").starts_with("ERR disk full"));
     assert_eq!(fixture.call("RINGKV.RENAME a b 1 UNLOCK"), "1");
 }
+
+#[test]
+fn a_snapshot_has_a_renamed_key_under_at_least_one_name() {
+    let (mut fixture, commit) = locked();
+    let names = |fixture: &mut Fixture| {
+        fixture.sync();
+        let snapshot = fixture.store.snapshot().expect("a snapshot");
+        let entries = snapshot.scan(RingRange::FULL);
+        let live = entries.map(|entry| entry.expect("a record")).filter(|(key, record)| {
+            key.database() == Some(0) && record.as_ref().is_some_and(|it| it.value.is_some())
+        });
+        live.map(|(key, _)| key.key().escape_ascii().to_string()).collect::<String>()
+    };
+    assert_eq!(fixture.call("RINGKV.RENAME b a 1 OPEN"), "1");
+    assert_eq!(names(&mut fixture), "a");
+    assert_eq!(fixture.call_command(&commit), "1");
+    assert_eq!(names(&mut fixture), "ab");
+    assert_eq!(fixture.call("RINGKV.RENAME a b 1 DELETE"), "1");
+    assert_eq!(names(&mut fixture), "b");
+}

@@ -1,0 +1,146 @@
+//! Tests of reading pages from a snapshot.
+
+use std::sync::Arc;
+
+use engine::MemoryEngine;
+use rdb::{Entry, Item, Limits, Reader, Value};
+use ring::KeyHash;
+use store::{Durability, Op, Store, StoreConfig};
+
+use super::*;
+
+const NOW_MS: u64 = 1_000;
+const CONFIG: StoreConfig = StoreConfig::small(Durability::EverySec);
+
+fn key(database: u8, name: &str) -> RecordKey {
+    RecordKey::of(KeyHash { database, ..KeyHash::default() }, name.as_bytes())
+}
+
+fn put(key: RecordKey, kind: Kind, value: &[u8], expiry_ms: Option<u64>) -> Op {
+    let value = Some(Bytes::copy_from_slice(value));
+    Op::Put(key, Record { version: 1, expiry_ms, kind, value }.encode())
+}
+
+fn snapshot_of(ops: &[Op]) -> Snapshot {
+    let store = Store::without_thread(Arc::new(MemoryEngine::default()), CONFIG);
+    store.commit(ops).unwrap();
+    store.snapshot().unwrap()
+}
+
+fn first_page(snapshot: &Snapshot) -> Result<Page, StoreError> {
+    read_page(snapshot, &[RingRange::FULL], Point(0), None, NOW_MS)
+}
+
+fn all_pages(
+    snapshot: &Snapshot,
+    ranges: &[RingRange],
+    from: Point,
+    to: Option<Point>,
+) -> Vec<Page> {
+    let read = |from| read_page(snapshot, ranges, from, to, NOW_MS).unwrap();
+    std::iter::successors(Some(read(from)), |page| page.next.map(read)).collect()
+}
+
+fn items(page: &Page) -> Vec<Item> {
+    Reader::from_fragment(page.fragment.clone(), Limits::default()).map(Result::unwrap).collect()
+}
+
+/// Returns the keys of pages that contain only entries of database 0.
+fn keys(pages: &[Page]) -> Vec<RecordKey> {
+    let keys = pages.iter().flat_map(items).map(|item| match item {
+        Item::Entry(entry) => RecordKey::new(&entry.key),
+        other => panic!("{other:?}"),
+    });
+    keys.collect()
+}
+
+fn sorted_keys(n_keys: usize) -> Vec<RecordKey> {
+    let mut keys: Vec<_> = (0..n_keys).map(|n| key(0, &n.to_string())).collect();
+    keys.sort();
+    keys
+}
+
+#[test]
+fn a_page_has_the_live_records_and_scripts_but_no_internal_state() {
+    let tombstone = Record { version: 1, expiry_ms: None, kind: Kind::String, value: None };
+    let page = first_page(&snapshot_of(&[
+        put(key(0, "string"), Kind::String, b"", None),
+        put(key(15, "hash"), Kind::Hash, b"\0\0\0\x01f\0\0\0\x01v", Some(NOW_MS + 1)),
+        put(key(16, "digest"), Kind::String, b"return 1", Some(NOW_MS + 1)),
+        put(key(0, "expired"), Kind::String, b"v", Some(NOW_MS)),
+        put(key(16, "expired"), Kind::String, b"return 2", Some(NOW_MS)),
+        put(key(17, "string"), Kind::String, b"intents", Some(u64::MAX)),
+        put(key(18, "marker"), Kind::String, b"running", None),
+        Op::Put(key(0, "deleted"), tombstone.encode()),
+    ]))
+    .unwrap();
+    let entry = |database, key: &'static str, expiry_ms, value| {
+        Item::Entry(Entry { database, key: key.into(), expiry_ms, value })
+    };
+    let expected = [
+        entry(0, "string", None, Value::String(Bytes::new())),
+        entry(15, "hash", Some(NOW_MS + 1), Value::Hash(vec![("f".into(), "v".into())])),
+        Item::Script("return 1".into()),
+    ];
+    let found = items(&page);
+    assert!(expected.iter().all(|item| found.contains(item)), "{found:?}");
+    assert_eq!((found.len(), page.n_keys, page.next), (3, 2, None));
+}
+
+#[test]
+fn pages_cover_the_requested_part_of_the_ranges_exactly_once() {
+    let (all, value) = (sorted_keys(40), vec![b'v'; MAX_PAGE_BYTES / 8]);
+    let puts = all.iter().map(|key| put(key.clone(), Kind::String, &value, None));
+    let snapshot = snapshot_of(&Vec::from_iter(puts));
+    let point = |index: usize| all[index].point();
+    let ranges = [(2, 11), (20, 38)].map(|(a, b)| RingRange::new(point(a), point(b)).unwrap());
+
+    let pages = all_pages(&snapshot, &ranges, Point(0), None);
+    assert_eq!(keys(&pages), [&all[2..=11], &all[20..=38]].concat());
+    assert_eq!(Vec::from_iter(pages.iter().map(|page| page.n_keys)), [8, 8, 8, 5]);
+    let part = all_pages(&snapshot, &ranges, point(5), Some(point(30)));
+    assert_eq!(keys(&part), [&all[5..=11], &all[20..30]].concat());
+    for (from, to) in [(Point(0), Point(0)), (point(5), point(5)), (point(6), point(5))] {
+        assert_eq!(keys(&all_pages(&snapshot, &ranges, from, Some(to))), []);
+    }
+}
+
+#[test]
+fn a_page_does_not_split_a_point() {
+    // Expired, because live keys share a point only if their MD5 digests collide.
+    let value = vec![0; MAX_SCANNED_BYTES];
+    let at = |point, name: &str, value| {
+        put(RecordKey::with_point(Point(point), name.as_bytes()), Kind::String, value, Some(0))
+    };
+    let snapshot = snapshot_of(&[at(1, "a", &value[..]), at(1, "b", b""), at(2, "c", b"")]);
+    assert_eq!(first_page(&snapshot).unwrap().next, Some(Point(2)));
+}
+
+#[test]
+fn the_work_for_a_page_is_bounded_after_a_mass_deletion() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(dir.path(), StoreConfig { memtable_bytes: 1 << 30, ..CONFIG }).unwrap();
+    let name = vec![b'k'; 60_000];
+    let removals = (0..300).map(|n| Op::Remove(RecordKey::with_point(Point(n), &name)));
+    store.commit(&Vec::from_iter(removals)).unwrap();
+    store.commit(&[put(key(0, "live"), Kind::String, b"v", None)]).unwrap();
+    let snapshot = store.snapshot().unwrap();
+    let pages = all_pages(&snapshot, &[RingRange::FULL], Point(0), None);
+    assert!(pages[0].fragment.is_empty());
+    assert_eq!(keys(&pages), [key(0, "live")]);
+
+    drop(store);
+    assert!(matches!(first_page(&snapshot), Err(StoreError::SnapshotRevoked(_))));
+}
+
+#[test]
+fn a_corrupt_record_fails_the_page() {
+    for op in [
+        Op::Put(key(0, "bad"), "?".into()),
+        put(key(0, "bad"), Kind::Hash, b"\0\0\0\x09f", None),
+        put(RecordKey::with_point(Point(1), b"bad"), Kind::String, b"v", None),
+    ] {
+        let error = first_page(&snapshot_of(&[op])).unwrap_err();
+        assert!(matches!(&error, StoreError::Corrupt(text) if text.contains("bad")), "{error}");
+    }
+}
