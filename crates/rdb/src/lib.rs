@@ -20,3 +20,6 @@ pub use error::{Error, ErrorKind};
 pub use item::{Entry, Item, Limits, SkipReason, Skipped, Value};
 pub use reader::Reader;
 pub use writer::{Fragment, Writer};
+
+#[cfg(test)]
+mod tests;

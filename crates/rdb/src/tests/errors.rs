@@ -1,0 +1,99 @@
+//! Input that cannot be read gives an error with an offset and a remedy.
+
+use std::io::Read as _;
+
+use super::*;
+use crate::{ErrorKind, payload};
+
+#[track_caller]
+fn assert_error(file: &[u8], expected: &str) {
+    let error = read(file).expect_err(expected).to_string();
+    assert!(error.contains(expected), "{}: {error}", file.escape_ascii());
+}
+
+#[test]
+fn other_files_are_recognized() {
+    for (file, expected) in [
+        (&b""[..], "at byte 0: the RDB data is truncated; copy the file again"),
+        (b"\x1f\x8b\x08", "`gzip -d`"),
+        (b"\x28\xb5\x2f\xfd\x04", "`zstd -d`"),
+        (b"*2\r\n$6\r\nSELECT\r\n", "(AOF)"),
+        (b"#TS:1700000000\r\n", "(AOF)"),
+        (b"file appendonly.aof.1.base.rdb seq 1 type b\n", "(AOF)"),
+        (b"REDIS0010\xfa\x08aof-base\xc0\x01", "(AOF)"),
+        (b"REDIS0009\xfa\x0caof-preamble\xc0\x01", "(AOF)"),
+        (b"key,value\r\n", "not an RDB file"),
+        (b"REDIS 7.0", "not an RDB file"),
+        (b"REDIS0015", "version 15 is not supported"),
+        (b"VALKEY081", "version 81 is not supported"),
+        (b"VALKEY080\x18", "at byte 10: unknown RDB type 24"),
+        (b"VALKEY080\xf3", "slot migration"),
+    ] {
+        assert_error(file, expected);
+    }
+}
+
+#[test]
+fn corrupt_records_are_errors() {
+    for (records, expected) in [
+        (&b"\x1d\x01k"[..], "unknown RDB type 29"),
+        (b"\0\x82", "at byte 11: the RDB data is corrupt (invalid length)"),
+        (b"\xfe\x81\0\0\0\x01\0\0\0\0", "invalid database number"),
+        (b"\x04\x01k\x02\x011\x01v\xc0\x01\x01w", "duplicate hash field"),
+        (b"\x07\x01k\x01\x06", "invalid module data"),
+        (b"\x1c\x01k\x01\0\0\x04", "invalid array element"),
+        // LZF: too much or too little output for its input, a reference to before the start, and
+        // output that is longer or shorter than declared.
+        (b"\0\x01k\xc3\x01\x40\x59", "impossible length"),
+        (b"\0\x01k\xc3\x03\x01", "impossible length"),
+        (b"\0\x01k\xc3\x04\x04\0a\x20\x01", "invalid compressed string"),
+        (b"\0\x01k\xc3\x04\x03\0a\x20\0", "invalid compressed string"),
+        (b"\0\x01k\xc3\x04\x05\0a\x20\0", "invalid compressed string"),
+        // Listpacks: a wrong size, two wrong counts, no terminator, and a field without a value.
+        (b"\x10\x01k\x0b\x0c\0\0\0\x02\0\x01\x01\x02\x01\xff", "invalid ziplist or listpack"),
+        (b"\x10\x01k\x0b\x0b\0\0\0\x04\0\x01\x01\x02\x01\xff", "invalid ziplist or listpack"),
+        (b"\x10\x01k\x0b\x0b\0\0\0\0\0\x01\x01\x02\x01\xff", "invalid ziplist or listpack"),
+        (b"\x10\x01k\x0b\x0b\0\0\0\x02\0\x01\x01\x02\x01\0", "invalid ziplist or listpack"),
+        (b"\x10\x01k\x09\x09\0\0\0\x01\0\x01\x01\xff", "invalid ziplist or listpack"),
+    ] {
+        assert_error(&file(records), expected);
+    }
+    assert_error(b"REDIS0009\xff12345678", "at byte 18: the RDB data is corrupt (checksum");
+    assert_error(&[file(b""), file(b"")].concat(), "at byte 18: the RDB data is corrupt (data");
+}
+
+#[test]
+fn a_fragment_must_end_after_a_whole_key() {
+    for fragment in [&b"\0\x01k"[..], b"\xfc\0\0\0\0\0\0\0\0", b"\xff"] {
+        let mut reader = Reader::from_fragment(bytes(fragment), Limits::default());
+        assert!(reader.next().unwrap().is_err(), "{}", fragment.escape_ascii());
+        assert!(reader.next().is_none());
+    }
+}
+
+#[test]
+fn a_failing_source_is_not_mistaken_for_the_end() {
+    struct Broken;
+    impl io::Read for Broken {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Err(io::Error::other("the disk is gone"))
+        }
+    }
+    let error = Reader::new(b"REDIS0009".chain(Broken), Limits::default()).next().unwrap();
+    assert!(error.unwrap_err().to_string().ends_with("reading failed: the disk is gone"));
+}
+
+#[test]
+fn bad_payloads_are_errors() {
+    let kind = |payload: Bytes| payload::decode(&payload, &Limits::default()).unwrap_err().kind;
+    let of = |body: &[u8]| kind(with_checksum(&[body, b"\x0e\0"]));
+    assert!(matches!(kind(Bytes::new()), ErrorKind::Checksum));
+    assert!(matches!(kind(bytes([0; 9])), ErrorKind::Checksum));
+    assert!(matches!(kind(bytes(b"\0\x01v\x0a\0\0\0\0\0\0\0\0\0")), ErrorKind::Checksum));
+    assert!(matches!(of(b"\0\x02v"), ErrorKind::Truncated));
+    assert!(matches!(of(b"\0\x01vv"), ErrorKind::Corrupt(_)));
+    assert!(matches!(of(b"\x04\0"), ErrorKind::Corrupt(_)));
+    assert!(matches!(of(b"\x1d"), ErrorKind::UnknownType(29)));
+    assert!(matches!(of(b"\xf3"), ErrorKind::Unsupported(SkipReason::KeyMetadata)));
+    assert!(matches!(of(b"\x02\x01\x01a"), ErrorKind::Unsupported(SkipReason::OtherType("set"))));
+}

@@ -1,0 +1,156 @@
+//! Reads what real servers wrote, and the records that the fixtures lack.
+
+use super::*;
+use crate::{Fragment, payload};
+
+const REDIS_6: &[u8] = include_bytes!("../../fixtures/redis-6.2.rdb");
+const REDIS_7: &[u8] = include_bytes!("../../fixtures/redis-7.0.rdb");
+const REDIS_8: &[u8] = include_bytes!("../../fixtures/redis-8.8.rdb");
+const CLUSTER: &[u8] = include_bytes!("../../fixtures/redis-8.8-cluster.rdb");
+const VALKEY: &[u8] = include_bytes!("../../fixtures/valkey-9.1.rdb");
+pub(super) const WITH_CHECKSUM: [&[u8]; 4] = [REDIS_6, REDIS_7, REDIS_8, VALKEY];
+
+/// The items of `fixtures/make.sh` that every server writes.
+fn expected_items(has_field_ttls: bool, last_database: u32) -> Vec<Item> {
+    let x = |length| "x".repeat(length);
+    let table = || hash((1..=21).map(|n| (format!("f{n}"), n.to_string())));
+    let integers = [0, 13, -1, 128, -4096, -32_768, -(1 << 23), -(1 << 31), i64::MIN];
+    let values = [12, 127, -128, 4095, 4096, 32_768, 1 << 23, 1 << 31, i64::MAX];
+    let integers = integers.iter().zip(values).map(|(n, value)| (n.to_string(), value.to_string()));
+    let lengths = ["a", "b", "c", "d", "e", "f"].map(String::from);
+    let lengths = lengths.into_iter().zip([63, 64, 4096, 16_378, 16_384, 0].map(x));
+    let expiry_ms = Some(4_102_444_800_000);
+    let mut items = vec![
+        stored("plain", string("value")),
+        stored(b"\x00\xff", string("")),
+        stored("int8", string("-128")),
+        stored("int16", string("32767")),
+        stored("int32", string("-2147483648")),
+        stored("compressed", string("abc".repeat(11) + &x(1000))),
+        Item::Entry(Entry { expiry_ms, ..entry("expiring", string("value")) }),
+        Item::Entry(Entry { database: last_database, ..entry("last", string("value")) }),
+        stored("integers", hash(integers)),
+        stored("lengths", hash(lengths)),
+        stored("table", table()),
+        stored("persisted", hash([("a", "1")])),
+    ];
+    for (key, value) in [("ttl-packed", hash([("a", "1"), ("b", "2")])), ("ttl-table", table())] {
+        let reason = SkipReason::FieldExpiry;
+        items.push(if has_field_ttls { skipped(key, reason) } else { stored(key, value) });
+    }
+    for key in "list set-integers set-small set-table zset-small zset-table stream".split(' ') {
+        items.push(skipped(key, SkipReason::OtherType(key.split('-').next().unwrap())));
+    }
+    items
+}
+
+/// Sorts keys and fields, whose order depends on the server.
+fn sorted(mut items: Vec<Item>) -> Vec<Item> {
+    for item in &mut items {
+        if let Item::Entry(Entry { value: Value::Hash(fields), .. }) = item {
+            fields.sort();
+        }
+    }
+    items.sort_by_key(|item| match item {
+        Item::Entry(Entry { key, .. }) | Item::Skipped(Skipped { key, .. }) => key.clone(),
+        Item::Script(source) => source.clone(),
+    });
+    items
+}
+
+#[test]
+fn reads_every_type_and_encoding() {
+    let function = || skipped("library", SkipReason::Function);
+    let newest = || {
+        let array = skipped("array", SkipReason::OtherType("array"));
+        vec![function(), array, skipped("vectors", SkipReason::OtherType("module"))]
+    };
+    for (name, file, mut expected, more) in [
+        ("6.2", REDIS_6, expected_items(false, 15), vec![Item::Script(bytes("return 1"))]),
+        ("7.0", REDIS_7, expected_items(false, 15), vec![function()]),
+        ("8.8", REDIS_8, expected_items(true, 15), newest()),
+        ("cluster", CLUSTER, expected_items(true, 0), newest()),
+        ("Valkey", VALKEY, expected_items(true, 15), vec![function()]),
+    ] {
+        expected.extend(more);
+        assert_eq!(sorted(read(file).expect(name)), sorted(expected), "{name}");
+    }
+    assert!(CLUSTER.ends_with(&[0; 8]), "this file has no checksum");
+}
+
+#[test]
+fn reads_records_that_the_fixtures_lack() {
+    let one_field = || vec![stored("k", hash([("f", "v")]))];
+    let expiring = |expiry_ms| vec![Item::Entry(Entry { expiry_ms, ..entry("k", string("v")) })];
+    let other = |name| vec![skipped("k", SkipReason::OtherType(name))];
+    let cases: [(&[u8], _); 12] = [
+        (b"\xfd\x02\0\0\0\0\x01k\x01v", expiring(Some(2000))),
+        (b"\xfc\xff\xff\xff\xff\xff\xff\xff\xff\0\x01k\x01v", expiring(None)),
+        (b"\xfc\xfe\xff\xff\xff\xff\xff\xff\xff\0\x01k\x01v", expiring(Some(0))),
+        (b"\0\x01k\x81\0\0\0\0\0\0\0\x01v", expiring(None)),
+        (b"\x01\x01k\x02\x01a\xc0\x01", other("list")),
+        (b"\x03\x01k\x02\x01a\x031.5\x01b\xfe", other("zset")),
+        (b"\x04\x01k\0", vec![]),
+        (b"\x18\x01k\0\0\0\0\0\0\0\0\x01\0\x01f\x01v", one_field()),
+        // A listpack whose header lacks the count.
+        (b"\x10\x01k\x0d\x0d\0\0\0\xff\xff\x81f\x02\x81v\x02\xff", one_field()),
+        (
+            b"\xf7\x81\xbd\xe7\x2d\xa2\xbb\x1e\xb4\0\x02\x02\
+            \x01\x07\x031234\x0412345678\x05\x01s\0",
+            vec![skipped("vectorset", SkipReason::ModuleData)],
+        ),
+        (
+            b"\xf3\x01meta\x02\x05\0\0\x01m\x01v\0\x01k\x01v",
+            [vec![skipped("m", SkipReason::KeyMetadata)], expiring(None)].concat(),
+        ),
+        (b"\xfa\x08aof-base\xc0\0", vec![]),
+    ];
+    for (records, expected) in cases {
+        assert_eq!(read(&file(records)).unwrap(), expected, "{}", records.escape_ascii());
+    }
+    let valkey = b"VALKEY080\x16\x01k\x01\x01f\x01v\xff\xff\xff\xff\xff\xff\xff\xff\xff";
+    assert_eq!(read(&with_checksum(&[valkey])).unwrap(), one_field());
+    assert_eq!(read(b"REDIS0004\0\x01k\x01v\xff").unwrap(), expiring(None));
+    assert_eq!(read(&[REDIS_7, &[b'a'; 40]].concat()).unwrap(), read(REDIS_7).unwrap());
+}
+
+/// Backups hold these bytes, and Redis 6.2 to 8.8 and Valkey 9.1 load them.
+#[test]
+fn the_written_format_is_stable() {
+    let mut fragment = Fragment::new();
+    fragment.put_script(b"return 1");
+    fragment.put_string(3, b"s", Some(u64::MAX), b"v");
+    fragment.put_hash(3, b"h", None, 1, [(&b"f"[..], &b"v"[..])]);
+    fragment.put_string(0, b"", None, b"");
+    let expected = with_checksum(&[
+        b"REDIS0009\xfa\x03lua\x08return 1",
+        b"\xfe\x03\xfc\xff\xff\xff\xff\xff\xff\xff\x7f\0\x01s\x01v\x04\x01h\x01\x01f\x01v",
+        b"\xfe\0\0\0\0\xff",
+    ]);
+    assert_eq!(write(&[fragment.into_bytes()]).unwrap(), expected);
+}
+
+#[test]
+fn payloads_use_the_shortest_lengths() {
+    for (length, prefix) in [
+        (63, &b"\0\x3f"[..]),
+        (64, b"\0\x40\x40"),
+        (16_383, b"\0\x7f\xff"),
+        (16_384, b"\0\x80\0\0\x40\0"),
+    ] {
+        let value = vec![7; length];
+        assert_eq!(payload::encode(&string(&value)), with_checksum(&[prefix, &value, b"\x0a\0"]));
+    }
+}
+
+#[test]
+fn the_version_of_a_payload_decides_what_its_type_means() {
+    let decode = |body: &[u8], version: u16| {
+        payload::decode(&with_checksum(&[body, &version.to_le_bytes()]), &Limits::default()).ok()
+    };
+    let valkey = b"\x16\x01\x01f\x01v\xff\xff\xff\xff\xff\xff\xff\xff";
+    let redis = b"\x18\0\0\0\0\0\0\0\0\x01\0\x01f\x01v";
+    assert_eq!([decode(valkey, 80), decode(valkey, 14)], [Some(hash([("f", "v")])), None]);
+    assert_eq!([decode(redis, 14), decode(redis, 80)], [Some(hash([("f", "v")])), None]);
+    assert_eq!(decode(b"\0\x01v", 999), Some(string("v")));
+}
