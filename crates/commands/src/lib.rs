@@ -31,8 +31,6 @@ use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
 
 pub use chunk::{Chunk, ChunkKind};
 pub use connection::Session;
-#[doc(hidden)]
-pub use dump::fuzz_payload;
 pub use hash::hash_fields;
 pub use keys::destination;
 

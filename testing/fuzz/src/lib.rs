@@ -4,6 +4,7 @@
 mod administration;
 mod codec;
 mod documents;
+mod rdb_input;
 mod renames;
 mod replication;
 mod scripts;
@@ -12,16 +13,17 @@ mod scripts;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: [Target; 20] = [
     ("administration", administration::requests),
     ("command_decode", codec::command_decode),
     ("command_split", codec::command_split),
     ("copies_frame", kvnode::fuzzing::replication_frame),
     ("copies_message", replication::message),
     ("decisions_file", kvnode::fuzzing::decisions),
-    ("dump", commands::fuzz_payload),
+    ("dump", rdb_input::payload),
     ("handoff_frames", kvnode::fuzzing::frames),
     ("kvcluster", operator::fuzzing::cluster),
+    ("rdb_file", rdb_input::file),
     ("record", store::fuzzing::record),
     ("refusal", router::fuzzing::refusal),
     ("rename", renames::round_trip),

@@ -84,6 +84,32 @@ fn dump_and_restore_round_trip() {
     }
 }
 
+/// The payloads are from DUMP in Redis 6.2, Redis 8.8 and Valkey 9.1.
+#[test]
+fn restore_accepts_foreign_hashes_and_names_what_it_rejects() {
+    let ziplist = b"\r\x1a\x1a\0\0\0\x14\0\0\0\x04\0\0\x01f\x03\x01v\x03\xc0,\x01\x04\xf0\x90\xee\
+        \xfe\xff\t\0\xcdzF \xc3\xecH\xf6";
+    let listpack = b"\x10\x15\x15\0\0\0\x04\0\x81f\x02\x81v\x02\xc1,\x02\xf2\x90\xee\xfe\x04\xff\
+        \x0e\0\xe1Av&\xcco7\xf1";
+    let list = b"\x12\x01\x02\n\n\0\0\0\x01\0\x81a\x02\xff\x0e\0{\xe25\x8a\xc7\xed\xcd\xe4";
+    let field_ttl = b"\x16\x02\x01f\x01v\xff\xff\xff\xff\xff\xff\xff\xff\x01g\x01w`w?\xfd\xb9\x01\
+        \0\0P\0\xd6\xf9\xc3u\x87\xa2\x7f\"";
+    let mut fixture = Fixture::at(1_000);
+    for (payload, reply) in [
+        (&ziplist[..], "OK"),
+        (listpack, "OK"),
+        (list, "ERR Bad data format: the type list is not supported"),
+        (field_ttl, "ERR Bad data format: hash fields with a TTL are not supported"),
+        (&listpack[1..], "ERR DUMP payload version or checksum are wrong"),
+    ] {
+        let restore = Command::new(&[&b"RESTORE"[..], b"h", b"0", payload, b"REPLACE"]);
+        let actual = fixture.call_command(&restore);
+        assert!(actual.starts_with(reply), "{actual}");
+        assert_eq!(fixture.call("HLEN h"), "2");
+        assert_eq!(fixture.call("HMGET h f 300"), "[\"v\", \"-70000\"]");
+    }
+}
+
 #[test]
 fn dump_overhead_is_bounded() {
     let mut fixture = Fixture::at(1_000);
