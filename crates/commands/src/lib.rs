@@ -323,6 +323,7 @@ pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, CommandError> {
         Id::Persist => expiry::persist(ctx),
         Id::Watch => versioned::versions(ctx),
         Id::RingkvGet => versioned::get(ctx),
+        Id::RingkvInsert => string::insert(ctx),
         Id::RingkvPut => versioned::put(ctx),
         Id::RingkvRemove => versioned::remove(ctx),
         other => Err(format!("ERR {other:?} is not a command on keys").into()),

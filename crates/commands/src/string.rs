@@ -159,6 +159,28 @@ pub(super) fn mset_nx(ctx: &mut Context<'_>) -> CommandResult {
     Ok(Reply::flag(is_absent))
 }
 
+/// Runs RINGKV.INSERT, which has the effect of one `SET NX PXAT` for each key. A restore uses it to
+/// spread the cost of a command over many keys.
+pub(super) fn insert(ctx: &mut Context<'_>) -> CommandResult {
+    let mut absent = Vec::with_capacity(ctx.keys.len());
+    for (position, key) in (1..).step_by(3).zip(ctx.keys) {
+        let expiry_ms = match ctx.arg(position + 2) {
+            b"0" => None,
+            arg => Some(read_expiry(ctx, arg, AT_MILLISECONDS, "ringkv.insert")?),
+        };
+        let value = ctx.value(position + 1)?;
+        if !ctx.is_past(expiry_ms) && ctx.keyspace.get(key)?.is_none() {
+            absent.push((key, value, expiry_ms));
+        }
+    }
+    let n_written = absent.len();
+    // In reverse, so that the first value of a repeated key remains.
+    for (key, value, expiry_ms) in absent.into_iter().rev() {
+        ctx.keyspace.put(key, value.into(), expiry_ms);
+    }
+    Ok(Reply::count(n_written))
+}
+
 /// Returns the value of each key-value pair.
 fn values(ctx: &Context<'_>) -> Result<Vec<Bytes>, CommandError> {
     (0..ctx.keys.len()).map(|pair| ctx.value(2 + 2 * pair)).collect()

@@ -109,11 +109,11 @@ impl CommandSpec {
         keys.try_for_each(check_key_length)
     }
 
-    /// Whether `words` arguments, including the name, satisfy the arity and form complete key-value
-    /// pairs if the command requires them.
+    /// Whether `words` arguments, including the name, satisfy the arity and give every key all of
+    /// its arguments, such as the value in MSET.
     pub fn accepts_arg_count(&self, words: usize) -> bool {
-        let in_pairs = self.keys.step != 2 || words % 2 == 1;
-        in_pairs && self.has_arity(words)
+        let are_groups_complete = self.keys.step < 2 || words % self.keys.step == 1;
+        are_groups_complete && self.has_arity(words)
     }
 
     /// Whether the command runs a script.

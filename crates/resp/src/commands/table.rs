@@ -181,6 +181,9 @@ commands! {
     RingkvHello "ringkv.hello" -5 [0 0 0] Internal One "7.0.0" "Introduces a router to a shard." "";
     RingkvIn "ringkv.in" -3 [0 0 0] Internal One "7.0.0" "Runs one command in the given database."
         "";
+    RingkvInsert "ringkv.insert" -4 [1 -1 3] Write Sum "7.0.0"
+        "Writes the strings whose keys are absent, and counts them. An expiry of 0 means none."
+        "(key value unix-time-milliseconds)...";
     RingkvPut "ringkv.put" -3 [1 1 1] Write One "7.0.0"
         "Writes a string, optionally only if its version matches or it is absent."
         "key value [IFNONE|IFMATCH version] [PX milliseconds] [OLD]";

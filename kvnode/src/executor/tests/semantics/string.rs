@@ -16,6 +16,7 @@ fn values_and_replies_are_bounded() {
             SETEX k 1 12345 -> {over}
             MSET a 1 k 12345 -> {over}
             MSETNX n 12345 -> {over}
+            RINGKV.INSERT a 1 0 n 12345 0 -> {over}
             RINGKV.PUT k 12345 -> {over}
             APPEND k 5 -> {grown}
             SETRANGE k 4 x -> {grown}
@@ -167,4 +168,21 @@ scripts! {
         RENAME k k -> OK
         RENAMENX k k -> 0
     "#
+}
+
+#[test]
+fn insert_writes_only_the_absent_keys() {
+    let script = r#"
+        HSET a f v -> 1
+        RINGKV.INSERT a 1 0 b 2 0 c 3 1500 d 4 1000 -> 2
+        TYPE a -> hash
+        MGET b c d -> ["2", "3", (nil)]
+        PTTL b -> -1
+        PTTL c -> 500
+        RINGKV.INSERT e 1 0 f 2 -1 -> ERR invalid expire time in 'ringkv.insert' command
+        RINGKV.INSERT e 1 0 f 2 x -> ERR value is not an integer or out of range
+        RINGKV.INSERT e 1 0 f 2 -> ERR wrong number of arguments for 'ringkv.insert' command
+        EXISTS e f -> 0
+    "#;
+    check(&mut Fixture::at(1_000), script);
 }
