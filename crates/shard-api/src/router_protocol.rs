@@ -193,9 +193,14 @@ fn parse_point(text: &[u8]) -> Option<Point> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
+/// The reserved database that holds [`MARKER_KEY`]. Redis clients cannot select it.
+pub const MARKER_DATABASE: u8 = 17;
+/// The key in which a restore or an import records its state.
+pub const MARKER_KEY: &str = "ringkv:marker";
+
 /// The index of the first option in a [`chunk`] command.
 pub const CHUNK_OPTIONS: usize = 4;
-/// The option that makes a flush apply to all databases.
+/// The option that makes a flush apply to all of the clients' databases, and to the marker.
 pub const ALL_DATABASES: &str = "ALL";
 
 /// Builds `<name> <start> <last> <limit> [options]`, which processes about `limit` records of a

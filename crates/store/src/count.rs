@@ -1,6 +1,7 @@
 //! Shell. Counts the records in ranges of the ring.
 
 use ring::{Point, RangeSet, RingRange};
+use shard_api::router_protocol::{MARKER_DATABASE, MARKER_KEY};
 use shard_api::{Count, CountResponse};
 
 use super::record::RecordHeader;
@@ -27,6 +28,10 @@ impl Store {
             }
             last = Some(point);
             count.records += 1;
+            // The key is compared first, because finding the database takes a hash.
+            if key.key() == MARKER_KEY.as_bytes() && key.database() == Some(MARKER_DATABASE) {
+                continue;
+            }
             match RecordHeader::decode(&record) {
                 Ok(header) if header.is_live(now_ms) => {
                     count.keys += 1;

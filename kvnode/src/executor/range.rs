@@ -4,7 +4,7 @@ use bytes::Bytes;
 use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
 use resp::redis::DATABASES;
 use ring::{HashTags, Point, RingRange};
-use shard_api::router_protocol::RangeRefusal;
+use shard_api::router_protocol::{MARKER_DATABASE, RangeRefusal};
 use store::{BatchNo, RecordHeader, StoreError};
 
 use super::check::check_unblocked;
@@ -79,9 +79,13 @@ impl Executor {
 
     fn scan_chunk(&mut self, range: RingRange, chunk: &Chunk) -> Result<ChunkResult, CommandError> {
         let now_ms = self.now_ms();
-        let databases = match chunk.kind {
-            ChunkKind::Flush { all_databases: true } => 0..DATABASES,
-            _ => self.database..self.database + 1,
+        let selected = self.database;
+        let includes = |database: u8| match chunk.kind {
+            // Without its marker, the emptied cluster can be the target of another restore.
+            ChunkKind::Flush { all_databases: true } => {
+                database < DATABASES || database == MARKER_DATABASE
+            }
+            _ => database == selected,
         };
         let mut done = ChunkResult::default();
         let mut removals = Vec::new();
@@ -106,7 +110,7 @@ impl Executor {
             if !header.is_live(now_ms) {
                 continue;
             }
-            if !key.database().is_some_and(|one| databases.contains(&one)) {
+            if !key.database().is_some_and(includes) {
                 n_other_databases += 1;
                 continue;
             }
