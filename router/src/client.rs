@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 use planted::Bug;
 use resp::redis::{Session, SlowCommand};
 use ring::HashTags;
+use shard_api::router_protocol::MARKER_DATABASE;
 use shell::budget::{MemoryUsage, Share};
 use tokio::time::Instant;
 
@@ -26,6 +27,7 @@ mod in_flight;
 mod pipeline;
 mod retry;
 mod slot;
+mod submitted;
 
 use connection::Connection;
 pub(crate) use connection::Sink;
@@ -33,6 +35,7 @@ use in_flight::InFlight;
 use pipeline::Pipeline;
 use retry::Retry;
 pub(crate) use slot::{PipelineSlot, Work, tag_with_database};
+pub(crate) use submitted::{RepliesTooLarge, SubmittedPipeline};
 
 /// Growth of a client's unwritten replies, in bytes, that triggers the next memory check.
 const MEMORY_CHECK_BYTES: usize = 1024 * 1024;
@@ -90,6 +93,9 @@ impl Client {
         // Only RESP clients log in here; the HTTP layer authenticates its own clients.
         if matches!(sink, Sink::Stream(_)) && thread.config.access.password.is_some() {
             session = session.locked();
+        }
+        if matches!(sink, Sink::Pipeline(_)) {
+            session = session.with_databases_up_to(MARKER_DATABASE);
         }
         let core = ClientState {
             thread: Rc::clone(thread),
@@ -281,6 +287,7 @@ impl ClientState {
         let usage = MemoryUsage {
             bytes: self.connection.input().len()
                 + self.connection.ahead_bytes()
+                + self.connection.submitted_bytes()
                 + self.pipeline.command_bytes()
                 + self.session.queued_bytes()
                 + self.reply_bytes(),

@@ -1,7 +1,7 @@
 //! Shell. The task that serves one client: reads commands, dispatches them, and writes replies.
 
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
@@ -12,7 +12,7 @@ use resp::Command;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::client::{Client, ClientState, Disconnected, Sink};
+use crate::client::{Client, ClientState, Disconnected, Sink, SubmittedPipeline};
 use crate::dispatch::DispatchContext;
 use crate::worker::Worker;
 
@@ -24,6 +24,24 @@ pub(crate) async fn serve(stream: TcpStream, worker: Rc<Worker>) {
     let client = Client::new(Sink::Stream(stream), &worker.thread);
     run(&client, &worker).await;
     worker.thread.unregister_client();
+}
+
+/// Runs a pipeline that arrived over HTTP, and abandons it at the deadline.
+pub(crate) async fn run_pipeline(
+    pipeline: Box<SubmittedPipeline>,
+    deadline: Instant,
+    worker: &Rc<Worker>,
+) {
+    let client = Client::new(Sink::Pipeline(pipeline), &worker.thread);
+    client.core.borrow_mut().connection.stop_reading();
+    let mut running = pin!(run(&client, worker));
+    tokio::select! {
+        // After a stall of this process, the deadline must be noticed before anything is sent.
+        biased;
+        () = sleep_until(deadline) => client.core.borrow_mut().close(),
+        () = &mut running => return,
+    }
+    running.await;
 }
 
 /// Executes one command outside any RESP connection. Returns `None` if it gets no reply.

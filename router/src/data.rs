@@ -11,10 +11,11 @@ use net::{Acceptor, ClientRejector, StdListener, TcpListener, TcpStream};
 use resp::Command;
 use resp::redis::TOO_MANY_CLIENTS;
 use shell::drain::DrainToken;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
+use crate::client::SubmittedPipeline;
 use crate::client_task;
 use crate::rename;
 use crate::script_store;
@@ -23,8 +24,13 @@ use crate::table::Table;
 use crate::thread::Thread;
 use crate::worker::Worker;
 
-/// A command from the HTTP server, and the channel for its reply.
-pub(crate) type Request = (Command, oneshot::Sender<Bytes>);
+/// Work from the HTTP server.
+pub(crate) enum Request {
+    /// A command, and the channel for its reply.
+    Command(Command, oneshot::Sender<Bytes>),
+    /// A pipeline. The permit counts it against the router's limit until it has ended.
+    Pipeline { pipeline: Box<SubmittedPipeline>, deadline: Instant, permit: OwnedSemaphorePermit },
+}
 
 /// A data thread's state, listener and input channels.
 pub(crate) struct DataThread {
@@ -122,11 +128,19 @@ async fn tick(worker: Rc<Worker>) {
 }
 
 async fn serve_requests(mut requests: mpsc::Receiver<Request>, worker: Rc<Worker>) {
-    while let Some((command, reply)) = requests.recv().await {
+    while let Some(request) = requests.recv().await {
         let worker = Rc::clone(&worker);
         spawn_local(async move {
-            // The HTTP client may have gone away, in which case nobody needs the reply.
-            client_task::submit(0, command, &worker).await.map(|bytes| reply.send(bytes))
+            match request {
+                Request::Command(command, reply) => {
+                    // The HTTP client may have gone away, in which case nobody needs the reply.
+                    client_task::submit(0, command, &worker).await.map(|bytes| reply.send(bytes));
+                }
+                Request::Pipeline { pipeline, deadline, permit } => {
+                    client_task::run_pipeline(pipeline, deadline, &worker).await;
+                    drop(permit);
+                }
+            }
         });
     }
 }

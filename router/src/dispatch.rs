@@ -7,7 +7,7 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use renaming::Request;
 use resp::commands::{CommandSpec, Id, Kind, Spread};
-use resp::redis::{CommandResult, Reply, Unlisted, execute_server_command};
+use resp::redis::{CommandResult, Reply, SCRIPT_DATABASE, Unlisted, execute_server_command};
 use resp::{Command, Decoded, encode};
 use ring::{KeyHash, Point};
 use shell::rng::{OsRng, Rng as _};
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::client::{Client, ClientState, PipelineSlot, Work, tag_with_database};
 use crate::merge::Gather;
 use crate::route::{Route, route};
-use crate::scripts::{self, ScriptRequest};
+use crate::scripts::ScriptRequest;
 use crate::thread::Thread;
 use crate::transaction::plan;
 use crate::upstream::{Destination, Upstream};
@@ -197,7 +197,7 @@ impl ClientState {
         let (len, hash) = (request.n_bytes(), self.key_hash());
         let lookups = self.thread.scripts.lookups(&request);
         if !lookups.is_empty() && self.thread.supports_databases.get() {
-            let hash = KeyHash { database: scripts::DATABASE, ..hash };
+            let hash = KeyHash { database: SCRIPT_DATABASE, ..hash };
             let gather = Box::new(Gather::of_transaction(&lookups, hash));
             let work = Work::Lookup { gather, then: Box::new(request) };
             return self.enqueue(hash.database, len, work, ctx);
@@ -225,7 +225,7 @@ impl ClientState {
                 }
                 _ => match scripts.execute(&command).unwrap_or_else(Reply::Error) {
                     Reply::Ok if command.arg_is(1, "FLUSH") && supports_databases.get() => {
-                        Ok((scripts::DATABASE, Work::Walk(Box::new(Walk::flush(false)))))
+                        Ok((SCRIPT_DATABASE, Work::Walk(Box::new(Walk::flush(false)))))
                     }
                     reply => Err(reply),
                 },

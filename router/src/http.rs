@@ -10,13 +10,13 @@ use axum::extract::{DefaultBodyLimit, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use bytes::Bytes;
 use net::{StdListener, TcpListener};
 use resp::Command;
 use shard_api::Problem;
 use shell::drain::DrainToken;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::data::Request as DataRequest;
 use crate::metrics::Metrics;
@@ -28,8 +28,10 @@ pub(crate) mod conditions;
 mod forward;
 pub(crate) mod kv;
 mod login;
+mod pipeline;
 
-const NO_PATH: &str = "there is nothing at this path; values are at /kv/{key}, admin routes at \
+const NO_PATH: &str = "there is nothing at this path; values are at /kv/{key}, RESP \
+    commands at /pipeline, admin routes at \
     /status, /plan, /scale, /copies, /add-server, /remove-server, /accept-data-loss, /hash-tags, \
     /accept-lost-copies, and health and metrics at /healthz, /readyz, /metrics";
 const NO_METHOD: &str = "use GET, PUT or DELETE for values, POST to change the cluster, \
@@ -43,6 +45,7 @@ struct Inner {
     requests: Vec<mpsc::Sender<DataRequest>>,
     /// Round-robin counter that selects a data thread.
     next_thread: AtomicUsize,
+    pipelines: Arc<Semaphore>,
     administration: Administration,
     metrics: Arc<Metrics>,
     tables: watch::Receiver<Arc<Table>>,
@@ -76,6 +79,7 @@ impl Api {
         Self(Arc::new(Inner {
             requests,
             next_thread: AtomicUsize::new(0),
+            pipelines: Arc::new(Semaphore::new(pipeline::MAX_PIPELINES)),
             administration,
             metrics,
             tables,
@@ -85,20 +89,25 @@ impl Api {
         }))
     }
 
-    /// Executes a command on a data thread and returns its reply.
-    async fn execute(&self, command: Command) -> Result<Bytes, HttpError> {
+    /// Queues a request for the next data thread.
+    fn submit(&self, request: DataRequest) -> Result<(), HttpError> {
         let inner = &self.0;
         let next_thread = inner.next_thread.fetch_add(1, Relaxed) % inner.requests.len().max(1);
-        let (sender, reply) = oneshot::channel();
         let thread = inner.requests.get(next_thread).ok_or_else(stopping)?;
-        thread.try_send((command, sender)).map_err(|error| match error {
+        thread.try_send(request).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => HttpError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "too busy",
                 "too many HTTP requests are queued; nothing was applied; try again",
             ),
             mpsc::error::TrySendError::Closed(_) => stopping(),
-        })?;
+        })
+    }
+
+    /// Executes a command on a data thread and returns its reply.
+    async fn execute(&self, command: Command) -> Result<Bytes, HttpError> {
+        let (sender, reply) = oneshot::channel();
+        self.submit(DataRequest::Command(command, sender))?;
         reply.await.map_err(|_| {
             HttpError::new(
                 StatusCode::BAD_GATEWAY,
@@ -122,6 +131,7 @@ pub(crate) async fn serve(
     let routes = Router::new()
         .route("/kv/{*key}", get(kv::get).put(kv::put).delete(kv::delete))
         .layer(DefaultBodyLimit::max(limit))
+        .route("/pipeline", post(pipeline::post))
         .merge(forward::routes())
         .route_layer(from_fn_with_state(api.clone(), login::check))
         .route("/healthz", get(|| async { "ok\n" }))

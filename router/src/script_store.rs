@@ -4,11 +4,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use resp::redis::{SCRIPT_DATABASE, store_script_command};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use crate::client_task::submit;
-use crate::scripts::{DATABASE, store_command};
 use crate::worker::Worker;
 
 /// Interval after which scripts in use are stored again, because stored scripts expire and an
@@ -23,7 +23,7 @@ pub(crate) async fn store_all(mut to_store: mpsc::Receiver<Bytes>, worker: Rc<Wo
             text = to_store.recv() => match text {
                 None => return,
                 Some(text) if worker.thread.supports_databases.get() => {
-                    let reply = submit(DATABASE, store_command(&text), &worker).await;
+                    let reply = submit(SCRIPT_DATABASE, store_script_command(&text), &worker).await;
                     if !reply.as_deref().is_some_and(|reply| reply.starts_with(b"+")) {
                         tracing::debug!(?reply, "cannot store a script in the cluster");
                     }

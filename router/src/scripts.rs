@@ -6,15 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use resp::commands::{CommandSpec, lookup};
-use resp::redis::{CommandResult, ScriptCache, Transaction, script_sha};
+use resp::redis::{CommandResult, ScriptCache, Transaction, store_script_command};
 use resp::{Command, Value};
 use tokio::sync::mpsc;
 
-/// The database that stores scripts. Clients cannot select it.
-pub(crate) const DATABASE: u8 = 16;
-/// TTL of a stored script (30 days). After that, a client must resend the script to any router that
-/// has not cached it.
-const TTL_SECONDS: &str = "2592000";
 /// Capacity of the queue of scripts waiting to be stored.
 const MAX_PENDING_STORES: usize = 256;
 
@@ -69,7 +64,7 @@ impl SharedScripts {
                 && let Some(text) = command.arg_bytes(2)
                 && scripting::check(&text).is_ok()
             {
-                requests.push(store_command(&text));
+                requests.push(store_script_command(&text));
             }
         }
         requests.dedup();
@@ -112,10 +107,4 @@ impl SharedScripts {
         // If the queue is full, the script is stored after the next periodic refresh.
         to_store.into_iter().for_each(|text| drop(self.to_store.try_send(text)));
     }
-}
-
-/// Builds the command that stores a script in the cluster.
-pub(crate) fn store_command(text: &[u8]) -> Command {
-    let name = script_sha(text);
-    Command::new(&[b"SET", name.as_bytes(), text, b"EX", TTL_SECONDS.as_bytes()])
 }

@@ -28,7 +28,7 @@ pub use cursor::{cursor_at, parse_cursor};
 pub use glob::Glob;
 pub use reply::Reply;
 pub use scan::{ScanOptions, parse_count};
-pub use script_cache::{ScriptCache, script_sha};
+pub use script_cache::{SCRIPT_DATABASE, ScriptCache, script_sha, store_script_command};
 pub use server::execute_server_command;
 pub use server_info::{InfoFields, ProcessUsage, Sampler, ServerInfo};
 pub use slow_log::{MAX_SLOW_COMMANDS, SLOW_THRESHOLD, SlowCommand, SlowLog};

@@ -11,6 +11,7 @@ use resp::{CommandDecoder, Decoded, Limits, ProtocolError, ReadAhead};
 use tokio::io::AsyncReadExt;
 use tokio::sync::oneshot;
 
+use super::submitted::SubmittedPipeline;
 use crate::metrics::Counters;
 use crate::output::Output;
 
@@ -25,6 +26,8 @@ pub(crate) enum Sink {
     Stream(TcpStream),
     /// To the task that submitted a single command.
     Once(Option<oneshot::Sender<Bytes>>),
+    /// To the HTTP request that supplies the commands.
+    Pipeline(Box<SubmittedPipeline>),
 }
 
 impl Sink {
@@ -101,6 +104,9 @@ impl Connection {
         self.stop_reading();
         self.input.clear();
         self.read_ahead = ReadAhead::default();
+        if let Sink::Pipeline(pipeline) = &mut self.sink {
+            pipeline.discard_commands();
+        }
     }
 
     pub(super) fn close(&mut self) {
@@ -114,7 +120,7 @@ impl Connection {
         let is_graceful = self.lifecycle == Lifecycle::Closing && self.output.is_empty();
         match std::mem::replace(&mut self.sink, Sink::Once(None)) {
             Sink::Stream(stream) if is_graceful => Some(stream),
-            Sink::Stream(_) | Sink::Once(_) => None,
+            Sink::Stream(_) | Sink::Once(_) | Sink::Pipeline(_) => None,
         }
     }
 
@@ -131,7 +137,8 @@ impl Connection {
                 decoded => return decoded,
             }
         }
-        Ok(None)
+        let Sink::Pipeline(pipeline) = &mut self.sink else { return Ok(None) };
+        Ok(pipeline.next_command())
     }
 
     /// Whether nothing is buffered in either direction, not even a part of a command.
@@ -143,6 +150,15 @@ impl Connection {
 
     pub(super) fn ahead_bytes(&self) -> usize {
         self.read_ahead.len()
+    }
+
+    /// Whether the commands come from `POST /pipeline`.
+    pub(crate) fn is_pipeline(&self) -> bool {
+        matches!(self.sink, Sink::Pipeline(_))
+    }
+
+    pub(super) fn submitted_bytes(&self) -> usize {
+        if let Sink::Pipeline(pipeline) = &self.sink { pipeline.n_bytes() } else { 0 }
     }
 
     pub(crate) fn input(&mut self) -> &mut BytesMut {
@@ -207,7 +223,11 @@ impl Connection {
                     let _ = sender.send(reply);
                 }
             }
-            Sink::Once(_) => {}
+            // Closing drops pending commands, which must not look like their completion.
+            Sink::Pipeline(pipeline) if self.lifecycle != Lifecycle::Closed => {
+                pipeline.collect(&mut self.output, is_complete);
+            }
+            Sink::Once(_) | Sink::Pipeline(_) => {}
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use resp::redis::Session;
+use resp::redis::{SCRIPT_DATABASE, Session};
 use resp::{Command, Protocol, Value};
 use ring::{HashTags, KeyHash, Point};
 use shard_api::router_protocol::{in_database, parse_in, routing_key};
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::in_flight::InFlight;
 use crate::error_replies::error_reply;
 use crate::merge::{Gather, encoded};
-use crate::scripts::{self, ScriptRequest};
+use crate::scripts::ScriptRequest;
 use crate::wait_reason::WaitReason;
 use crate::walk::Walk;
 
@@ -83,7 +83,7 @@ impl PipelineSlot {
             }
             Work::Gather(gather) => gather.rehash(hash),
             Work::Lookup { gather, .. } => {
-                gather.rehash(KeyHash { database: scripts::DATABASE, ..hash });
+                gather.rehash(KeyHash { database: SCRIPT_DATABASE, ..hash });
             }
             Work::Walk(walk) => walk.rehash(),
             Work::Done(_) | Work::Rename(_) => {}

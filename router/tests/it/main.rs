@@ -15,6 +15,7 @@ mod keys;
 mod kubernetes;
 mod local;
 mod loss;
+mod pipeline;
 mod pressure;
 mod transactions;
 mod walks;

@@ -9,6 +9,11 @@ use super::{CommandResult, Reply};
 use crate::commands::{CommandSpec, arity_error, lookup, unknown_subcommand_error};
 use crate::{Command, is_keyword};
 
+/// The reserved database in which a cluster stores scripts. Redis clients cannot select it.
+pub const SCRIPT_DATABASE: u8 = 16;
+/// TTL of a stored script (30 days). After that, a client must resend the script to any router that
+/// has not cached it.
+const STORED_TTL_SECONDS: &str = "2592000";
 /// Maximum total size of the cached scripts. The oldest are evicted first.
 const MAX_CACHED_BYTES: usize = 16 << 20;
 /// Maximum size of a script that is shared with other processes. Longer ones cannot run anyway.
@@ -186,6 +191,12 @@ fn parse_sha(word: &[u8]) -> Option<Sha> {
         *byte = u8::from_str_radix(digits.get(2 * position..2 * position + 2)?, 16).ok()?;
     }
     Some(sha)
+}
+
+/// Builds the command that stores a script in [`SCRIPT_DATABASE`].
+pub fn store_script_command(text: &[u8]) -> Command {
+    let name = script_sha(text);
+    Command::new(&[b"SET", name.as_bytes(), text, b"EX", STORED_TTL_SECONDS.as_bytes()])
 }
 
 /// Returns the SHA-1 that identifies a script, as 40 hexadecimal digits.

@@ -1,0 +1,136 @@
+//! Shell. `POST /pipeline`: runs a pipeline of RESP commands, and responds with their replies.
+//!
+//! A data thread serves the pipeline like a Redis connection, with the same ordering, retries and
+//! memory limits. Unlike one, it may select the reserved databases.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody as _};
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::BytesMut;
+use futures_util::StreamExt as _;
+use resp::{CommandDecoder, Decoded, Limits};
+use serde::Deserialize;
+use shell::clock::{Clock as _, SystemClock};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Api, HttpError, stopping};
+use crate::client::{RepliesTooLarge, SubmittedPipeline};
+use crate::data::Request;
+
+/// The maximum number of pipelines that are read or run at a time. Further requests wait.
+pub(super) const MAX_PIPELINES: usize = 16;
+/// The maximum number of commands in a pipeline.
+const MAX_COMMANDS: usize = 65_536;
+/// The maximum time for receiving and running a pipeline.
+const MAX_DURATION: Duration = Duration::from_secs(120);
+/// How much a body, or its replies, may exceed the largest value. This is also the most that is
+/// allocated on the word of a Content-Length header.
+const MAX_OVERHEAD_BYTES: usize = 2 << 20;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Options {
+    /// The Unix time in milliseconds after which no further command is forwarded. It lets a client
+    /// that has lost the response know when its request can no longer overtake a later one.
+    deadline_ms: Option<u64>,
+}
+
+pub(super) async fn post(
+    State(api): State<Api>,
+    options: Result<Query<Options>, QueryRejection>,
+    body: Body,
+) -> Result<Response, HttpError> {
+    let Query(Options { deadline_ms }) = options.map_err(|error| {
+        let detail = format!("{error}; the only parameter is deadline_ms, in Unix milliseconds");
+        HttpError::new(StatusCode::BAD_REQUEST, "invalid query", detail)
+    })?;
+    let left_ms = deadline_ms.unwrap_or(u64::MAX).saturating_sub(SystemClock::new().unix_ms());
+    let deadline = Instant::now() + Duration::from_millis(left_ms).min(MAX_DURATION);
+    // A value over a lowered limit should fail its own command rather than the whole request.
+    let max_value_bytes = api.0.value_bytes_max.max(Limits::default().max_bulk_bytes);
+    let max_bytes = max_value_bytes + MAX_OVERHEAD_BYTES;
+    let receive = async {
+        let permit = Arc::clone(&api.0.pipelines).acquire_owned().await.map_err(|_| stopping())?;
+        Ok::<_, HttpError>((permit, read(body, max_bytes).await?))
+    };
+    let received = timeout_at(deadline, receive).await.ok().filter(|_| Instant::now() < deadline);
+    let (permit, body) = received.ok_or_else(|| {
+        let detail = "the pipeline could not start before its deadline; nothing was applied";
+        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "deadline passed", detail)
+    })??;
+    // A refused SELECT would let the commands after it run in the wrong database.
+    if api.0.tables.borrow().one_database {
+        let detail = "pipelines are available once every shard has been upgraded";
+        return Err(HttpError::new(StatusCode::CONFLICT, "shards too old", detail));
+    }
+    let n_bytes = body.len();
+    let commands = decode(body, Limits::for_values(api.0.value_bytes_max))?;
+    let (sender, replies) = oneshot::channel();
+    let pipeline = SubmittedPipeline::new(commands, n_bytes, max_bytes, sender);
+    api.submit(Request::Pipeline { pipeline: Box::new(pipeline), deadline, permit })?;
+    let (status, title, cause) = match replies.await {
+        Ok(Ok(replies)) => {
+            let content_type = [(header::CONTENT_TYPE, "application/octet-stream")];
+            return Ok((content_type, replies).into_response());
+        }
+        Ok(Err(RepliesTooLarge)) => {
+            let cause = format!("the replies are over the limit of {max_bytes} bytes; read less");
+            (StatusCode::UNPROCESSABLE_ENTITY, "replies too large", cause)
+        }
+        Err(_) if Instant::now() >= deadline => {
+            let cause = "the pipeline did not complete before its deadline".to_owned();
+            (StatusCode::GATEWAY_TIMEOUT, "outcome unknown", cause)
+        }
+        Err(_) => {
+            let cause = "the router is stopping or short of memory; see its log".to_owned();
+            (StatusCode::BAD_GATEWAY, "outcome unknown", cause)
+        }
+    };
+    Err(HttpError::new(status, title, format!("{cause}; some commands may have been applied")))
+}
+
+async fn read(body: Body, max_bytes: usize) -> Result<BytesMut, HttpError> {
+    let declared = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let mut input = BytesMut::with_capacity(declared.min(MAX_OVERHEAD_BYTES));
+    let mut chunks = body.into_data_stream();
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.map_err(malformed)?;
+        if input.len() + chunk.len() > max_bytes {
+            return Err(too_large(max_bytes, "bytes"));
+        }
+        input.extend_from_slice(&chunk);
+    }
+    Ok(input)
+}
+
+/// Decodes the whole body before any of it runs, so that a damaged one changes nothing.
+fn decode(mut input: BytesMut, limits: Limits) -> Result<Vec<Decoded>, HttpError> {
+    let (mut decoder, mut commands) = (CommandDecoder::new(limits), Vec::new());
+    while let Some(command) = decoder.decode(&mut input).map_err(malformed)? {
+        if commands.len() == MAX_COMMANDS {
+            return Err(too_large(MAX_COMMANDS, "commands"));
+        }
+        commands.push(command);
+    }
+    if !decoder.is_between_commands(&input) {
+        return Err(malformed("the last command is incomplete"));
+    }
+    Ok(commands)
+}
+
+fn malformed(cause: impl std::fmt::Display) -> HttpError {
+    let detail = format!("{cause}; nothing was applied; send a sequence of RESP commands");
+    HttpError::new(StatusCode::BAD_REQUEST, "malformed pipeline", detail)
+}
+
+fn too_large(limit: usize, unit: &str) -> HttpError {
+    let detail =
+        format!("a pipeline may have at most {limit} {unit}; nothing was applied; split it");
+    HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, "pipeline too large", detail)
+}
