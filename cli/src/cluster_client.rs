@@ -44,6 +44,11 @@ impl ClusterClient {
         &self.base
     }
 
+    /// Creates a client for reading and writing the cluster's contents in bulk.
+    pub(crate) fn bulk(&self) -> bulk::Cluster {
+        bulk::Cluster::new(self.base.clone(), self.client.clone())
+    }
+
     /// Sends a GET request and parses the JSON response.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.request(Method::GET, path, Bytes::new()).await

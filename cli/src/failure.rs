@@ -63,3 +63,15 @@ impl From<anyhow::Error> for Failure {
         Self { code: exit::FAILURE, error }
     }
 }
+
+impl From<bulk::Error> for Failure {
+    fn from(error: bulk::Error) -> Self {
+        use bulk::Error::{Output, SnapshotGone, Unavailable, Unreachable};
+        let code = match error {
+            Unreachable { .. } | Unavailable { .. } | SnapshotGone(_) => exit::UNAVAILABLE,
+            Output(_) => exit::STORAGE,
+            _ => exit::FAILURE,
+        };
+        Self { code, error: error.into() }
+    }
+}

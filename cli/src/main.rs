@@ -10,6 +10,7 @@ mod console;
 mod copies;
 #[cfg(feature = "kubernetes")]
 mod crd;
+mod export;
 mod failure;
 mod follow;
 mod hash_tags;
@@ -29,6 +30,7 @@ mod ring;
 mod router;
 mod scale;
 mod status;
+mod transfer_progress;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -80,6 +82,7 @@ enum Command {
     AcceptLoss(accept_loss::AcceptLossArgs),
     Plan(plan::PlanArgs),
     HashTags(hash_tags::HashTagsArgs),
+    Export(export::ExportArgs),
     Bench(Box<bench::BenchArgs>),
     Ring(ring::RingArgs),
     Node(node::NodeArgs),
@@ -118,6 +121,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::AcceptLoss(args) => accept_loss::run(&args),
         Command::Plan(args) => plan::run(&args),
         Command::HashTags(args) => hash_tags::run(&args),
+        Command::Export(args) => export::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Ring(args) => ring::run(&args),
         Command::Node(args) => node::run(args),

@@ -13,16 +13,16 @@ use crate::{Running, command, exchange, free_port, http, until};
 const PASSWORD: &str = "open-sesame";
 
 /// A cluster that runs from a hard link to the binary, so that a test can replace the file.
-struct Cluster {
+pub(crate) struct Cluster {
     process: Running,
     resp: u16,
-    http: u16,
+    pub(crate) http: u16,
     coordinator: u16,
-    dir: TempDir,
+    pub(crate) dir: TempDir,
 }
 
 impl Cluster {
-    fn start(options: &str) -> Self {
+    pub(crate) fn start(options: &str) -> Self {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
         let program = dir.path().join("ringkv");
         fs::hard_link(env!("CARGO_BIN_EXE_ringkv"), &program).expect("linked");
@@ -51,7 +51,7 @@ impl Cluster {
     }
 
     /// Runs a subcommand with the password, and returns what it prints.
-    fn run(&self, arguments: &str) -> String {
+    pub(crate) fn run(&self, arguments: &str) -> String {
         let url = format!("--url http://127.0.0.1:{} --password-file password", self.http);
         let mut command = command(&format!("{arguments} {url}"));
         let output = command.current_dir(self.dir.path()).output().expect("runs");
@@ -64,7 +64,7 @@ impl Cluster {
     }
 
     /// Waits until the cluster has converged, and returns its shards.
-    fn converged(&self) -> Vec<Value> {
+    pub(crate) fn converged(&self) -> Vec<Value> {
         let mut status = Value::Null;
         until("the cluster has converged", || {
             status = self.status();
@@ -74,7 +74,7 @@ impl Cluster {
     }
 
     /// Authenticates, sends the commands, and returns their replies.
-    fn send_commands(&self, commands: &str) -> String {
+    pub(crate) fn send_commands(&self, commands: &str) -> String {
         let request = format!("AUTH {PASSWORD}\r\n{commands}\r\nQUIT\r\n");
         let replies = exchange(self.resp, &request).expect("replies");
         let inner = replies.strip_prefix("+OK\r\n").and_then(|rest| rest.strip_suffix("+OK\r\n"));
@@ -105,7 +105,7 @@ impl Cluster {
         }
     }
 
-    fn stop(mut self) {
+    pub(crate) fn stop(mut self) {
         kill_process(Pid::from_child(&self.process.0), Signal::TERM).expect("it runs");
         assert!(self.process.0.wait().expect("a child").success());
         let (output, token) = (self.read("output"), self.read("data/cluster.token"));

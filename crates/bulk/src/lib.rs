@@ -1,1 +1,26 @@
-//! Shell. Reads and writes the contents of a cluster in bulk, through a router.
+//! Shell. Reads and writes the contents of a cluster in bulk, through a router's HTTP API. Backup,
+//! restore, import and export share this client.
+//!
+//! Reads come from a [`Snapshot`] of the whole cluster. Writes go through [`Cluster::write`], and
+//! are all idempotent, so that they can be retried after a failover or a lost connection.
+
+#![warn(clippy::indexing_slicing)]
+
+mod batch;
+mod cluster;
+mod digest;
+mod error;
+mod export;
+mod marker;
+mod progress;
+mod snapshot;
+mod write;
+
+pub use batch::{Write, Written};
+pub use cluster::Cluster;
+pub use digest::{Checksum, Digest};
+pub use error::{Error, escape_key};
+pub use export::{Exported, export};
+pub use marker::{Marker, MarkerState, Operation};
+pub use progress::{Progress, Reading};
+pub use snapshot::{Page, Snapshot, wait_for_snapshots_to_end};

@@ -1,0 +1,133 @@
+//! The `bulk` client against a real cluster.
+
+use std::time::Duration;
+
+use axum::http::Method;
+use bulk::{Digest, Error, Marker, MarkerState, Operation, Progress, Write, Written};
+use net::http::HttpClient;
+use rdb::{Entry, Value};
+use shard_api::Secret;
+
+use crate::free_port;
+use crate::local::Cluster;
+
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+
+fn client_without_password(port: u16) -> bulk::Cluster {
+    bulk::Cluster::new(format!("http://127.0.0.1:{port}"), HttpClient::new(crate::TIMEOUT))
+}
+
+fn http_client(cluster: &Cluster) -> HttpClient {
+    let password = Secret::read(&cluster.dir.path().join("password")).expect("a password");
+    HttpClient::new(crate::TIMEOUT).with_authorization(password.bearer())
+}
+
+fn client(cluster: &Cluster) -> bulk::Cluster {
+    bulk::Cluster::new(format!("http://127.0.0.1:{}", cluster.http), http_client(cluster))
+}
+
+fn string(database: u32, key: &str, value: &str, expiry_ms: Option<u64>) -> Entry {
+    let value = Value::String(value.to_owned().into());
+    Entry { database, key: key.to_owned().into(), expiry_ms, value }
+}
+
+fn counts(written: Written) -> [u64; 3] {
+    [written.written, written.skipped_existing, written.expired]
+}
+
+#[tokio::test]
+async fn writes_are_repeatable_and_match_a_snapshot() {
+    let cluster = Cluster::start("--nodes 2 --virtual-nodes 4");
+    let client = client(&cluster);
+    assert!(client.is_empty().await.unwrap());
+    let now_ms = client.now_ms().await.unwrap();
+    let later = Some(now_ms + 3_600_000);
+    let hash = Value::Hash(vec![("b".into(), "1".into()), ("a".into(), "2".into())]);
+    let mut entries: Vec<Entry> = (0..300)
+        .map(|n| string(1 + n / 200, &format!("k{n}"), "v", later.filter(|_| n % 2 == 0)))
+        .collect();
+    entries.push(Entry { value: hash.clone(), ..string(15, "hash", "", later) });
+    let mut writes: Vec<Write> = entries.iter().cloned().map(Write::Insert).collect();
+    writes
+        .extend([Write::Insert(string(0, "old", "v", Some(1))), Write::Script("return 7".into())]);
+    assert_eq!(counts(client.write(&writes).await.unwrap()), [301, 0, 1]);
+    assert_eq!(counts(client.write(&writes).await.unwrap()), [0, 301, 1]);
+    assert!(!client.is_empty().await.unwrap());
+    let sha = resp::redis::script_sha(b"return 7");
+    assert_eq!(cluster.send_commands(&format!("EVALSHA {sha} 0")), ":7\r\n");
+
+    entries[0] = Entry { value: hash, ..string(1, "k0", "", None) };
+    entries[300] = string(15, "hash", "now a string", None);
+    let changes = [
+        Write::Replace(entries[0].clone()),
+        Write::Replace(entries[300].clone()),
+        Write::Replace(Entry { expiry_ms: Some(1), ..entries.remove(1) }),
+        Write::Delete { database: 1, key: entries.remove(1).key },
+    ];
+    assert_eq!(counts(client.write(&changes).await.unwrap()), [3, 0, 1]);
+    let mut expected = Digest::new(now_ms);
+    entries.iter().for_each(|entry| expected.add(entry));
+    let (snapshot, progress) = (client.snapshot(MAX_PAUSE).await.unwrap(), Progress::new());
+    let found = snapshot.digest(now_ms, &progress).await.unwrap();
+    assert_eq!(found.checksum(now_ms), expected.checksum(now_ms));
+    let reading = progress.reading();
+    assert_eq!((Some(reading.done), reading.keys), (reading.total, 299));
+    snapshot.close().await;
+
+    let too_long = [("short", "v"), ("lo\nng", &"v".repeat(101))];
+    let too_long = too_long.map(|(key, value)| Write::Insert(string(3, key, value, None)));
+    let error = client.write(&too_long).await.unwrap_err().to_string();
+    assert!(error.starts_with("cannot write key \"lo\\nng\" in database 3: "), "{error}");
+    assert!(error.contains("100 bytes"), "{error}");
+
+    let error = client_without_password(cluster.http).write(&writes).await.unwrap_err();
+    assert!(matches!(error, Error::Unauthorized { .. }), "{error}");
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn the_marker_is_hidden_survives_a_rebalance_and_ends_with_flushall() {
+    let cluster = Cluster::start("--nodes 1 --virtual-nodes 4");
+    let client = client(&cluster);
+    let marker = |source: &str, state| Marker {
+        operation: Operation::Restore,
+        source: source.to_owned(),
+        state,
+    };
+    let (running, finished) =
+        (marker("a", MarkerState::Running), marker("a", MarkerState::Finished));
+    assert!(!client.set_marker(Some(&running), &finished).await.unwrap());
+    assert!(client.set_marker(None, &running).await.unwrap());
+    assert!(client.set_marker(None, &running).await.unwrap(), "a repetition succeeds");
+    assert!(!client.set_marker(None, &marker("b", MarkerState::Running)).await.unwrap());
+    let error = client.snapshot(MAX_PAUSE).await.unwrap_err();
+    assert!(matches!(error, Error::RestoreUnfinished { .. }), "{error}");
+
+    assert!(client.is_empty().await.unwrap());
+    assert_eq!(cluster.send_commands("DBSIZE\r\nKEYS *\r\nFLUSHDB"), ":0\r\n*0\r\n+OK\r\n");
+    assert_eq!(cluster.converged()[0]["keys"], 0);
+    let snapshot = client.snapshot_for_restore(MAX_PAUSE).await.unwrap();
+    assert_eq!(snapshot.digest(0, &Progress::new()).await.unwrap().checksum(0).keys, 0);
+    drop(snapshot);
+    bulk::wait_for_snapshots_to_end().await;
+
+    // Every range moves to the new shard.
+    cluster.run("scale 2 --no-wait");
+    cluster.converged();
+    let url = format!("{}/remove-server", client.url());
+    let http = http_client(&cluster);
+    let removal = http.send(Method::POST, &url, r#"{"name": "kv-0"}"#.into(), crate::TIMEOUT);
+    assert!(removal.await.unwrap().status().is_success());
+    assert_eq!(cluster.converged().len(), 1);
+    assert!(client.set_marker(Some(&running), &finished).await.unwrap());
+    client.snapshot(MAX_PAUSE).await.unwrap().close().await;
+    assert_eq!(cluster.send_commands("FLUSHALL"), "+OK\r\n");
+    assert_eq!(client.marker().await.unwrap(), None);
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn a_wrong_url_is_not_retried() {
+    let error = client_without_password(free_port()).is_empty().await.unwrap_err();
+    assert!(matches!(error, Error::Unreachable { .. }), "{error}");
+}

@@ -1,0 +1,290 @@
+//! Shell. The connection to a router: requests, retries, and the cluster's clock.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use http::{Method, Response};
+use net::http::HttpClient;
+use resp::redis::DATABASES;
+use resp::{Command, Limits, ReplyDecoder, Value, encode};
+use shard_api::Problem;
+use tokio::time::{Instant, sleep_until};
+
+use crate::Error;
+
+/// How long transient failures are retried by default. It covers a failover or a pod's restart.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The timeout for a request that changes no key.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The cluster's clock is read again after this time.
+const MAX_CLOCK_AGE: Duration = Duration::from_secs(5);
+
+/// A client for one cluster. Clones share their connections.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    shared: Arc<Shared>,
+    retry_timeout: Duration,
+}
+
+#[derive(Debug)]
+struct Shared {
+    url: String,
+    client: HttpClient,
+    /// Until the router has answered once, a connection error more likely means a wrong URL than an
+    /// outage, and is not retried.
+    has_answered: AtomicBool,
+    /// The last reading of the router's clock in Unix milliseconds, and when it arrived.
+    clock: Mutex<Option<(u64, Instant)>>,
+    unknown_outcomes: AtomicU64,
+}
+
+/// Why one attempt failed.
+#[derive(Debug)]
+pub(crate) enum Failed {
+    /// Nothing is still running, and a retry may succeed.
+    Transient(String),
+    /// The request got no result, and may still be running.
+    Lost(String),
+    /// A retry would not help.
+    Fatal(Error),
+}
+
+impl From<Error> for Failed {
+    fn from(error: Error) -> Self {
+        Self::Fatal(error)
+    }
+}
+
+/// The backoff and the time limit for the attempts of one operation.
+pub(crate) struct Retry<'a> {
+    cluster: &'a Cluster,
+    started: Instant,
+    backoff: Duration,
+    max_backoff: Duration,
+}
+
+impl Retry<'_> {
+    /// Waits until the next attempt is due, or returns the error if there will be none.
+    pub(crate) async fn wait(&mut self, failed: Failed) -> Result<(), Error> {
+        let cause = match failed {
+            Failed::Transient(cause) | Failed::Lost(cause) => cause,
+            Failed::Fatal(error) => return Err(error),
+        };
+        let waited = self.started.elapsed();
+        if waited >= self.cluster.retry_timeout {
+            return Err(Error::Unavailable { url: self.cluster.url().to_owned(), cause, waited });
+        }
+        // The next attempt may reach another router.
+        *self.cluster.clock() = None;
+        sleep_until(Instant::now() + self.backoff).await;
+        self.backoff = (self.backoff * 2).min(self.max_backoff);
+        Ok(())
+    }
+}
+
+impl Cluster {
+    /// Creates a client for the router at `base_url`, which has the form `http://host:port`.
+    pub fn new(base_url: String, client: HttpClient) -> Self {
+        let shared = Shared {
+            url: base_url,
+            client,
+            has_answered: AtomicBool::new(false),
+            clock: Mutex::new(None),
+            unknown_outcomes: AtomicU64::new(0),
+        };
+        Self { shared: Arc::new(shared), retry_timeout: RETRY_TIMEOUT }
+    }
+
+    /// Sets how long an operation is retried without progress. The default is two minutes.
+    #[must_use]
+    pub fn with_retry_timeout(self, retry_timeout: Duration) -> Self {
+        Self { retry_timeout, ..self }
+    }
+
+    /// The router's URL.
+    pub fn url(&self) -> &str {
+        &self.shared.url
+    }
+
+    /// The number of requests so far that overwrite keys and whose outcome is unknown.
+    ///
+    /// [`Self::write`] waits until such a request has expired. A command that was delayed between
+    /// the router and a shard can still take effect later, so verify the keys if this number grows.
+    pub fn unknown_outcomes(&self) -> u64 {
+        self.shared.unknown_outcomes.load(Relaxed)
+    }
+
+    pub(crate) fn record_unknown_outcome(&self) {
+        self.shared.unknown_outcomes.fetch_add(1, Relaxed);
+    }
+
+    /// Runs commands in a database, and returns their replies. If one fails transiently, all are
+    /// sent again, so they must be idempotent. Any other error reply is returned as a value.
+    pub async fn pipeline(&self, database: u8, commands: &[Command]) -> Result<Vec<Value>, Error> {
+        let mut body = BytesMut::new();
+        encode::command(&mut body, &["SELECT", &database.to_string()]);
+        commands.iter().for_each(|command| body.extend_from_slice(command.raw()));
+        let (body, mut retry) = (body.freeze(), self.retry());
+        let mut replies = loop {
+            let failed = match self.send_pipeline("/pipeline", body.clone(), REQUEST_TIMEOUT).await
+            {
+                Ok(replies) => {
+                    match replies.iter().filter_map(error_text).find(|text| is_transient(text)) {
+                        Some(text) => Failed::Transient(String::from_utf8_lossy(text).into_owned()),
+                        None => break replies.into_iter(),
+                    }
+                }
+                Err(failed) => failed,
+            };
+            retry.wait(failed).await?;
+        };
+        match replies.next() {
+            Some(Value::Simple(_)) if replies.len() == commands.len() => Ok(replies.collect()),
+            Some(Value::Error(text)) => Err(command_failed(&text)),
+            _ => Err(Error::invalid("a reply is missing")),
+        }
+    }
+
+    /// Runs one idempotent command, and fails if its reply is an error.
+    pub(crate) async fn call(&self, database: u8, command: Command) -> Result<Value, Error> {
+        match self.pipeline(database, &[command]).await?.pop() {
+            Some(Value::Error(text)) => Err(command_failed(&text)),
+            reply => reply.ok_or_else(|| Error::invalid("a reply is missing")),
+        }
+    }
+
+    /// Whether databases 0 to 15 have no keys.
+    pub async fn is_empty(&self) -> Result<bool, Error> {
+        // The search of an empty database scans the keys of all others. So try the usual database
+        // first, and then stop at whichever of the others yields a key first.
+        for databases in [0..1, 1..DATABASES] {
+            let search = |database| self.call(database, Command::new(&["RANDOMKEY"]));
+            let mut searches: FuturesUnordered<_> = databases.map(search).collect();
+            while let Some(key) = searches.next().await {
+                if !key?.is_null() {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// The time on the router's clock, in Unix milliseconds. It lags by the network's latency.
+    pub async fn now_ms(&self) -> Result<u64, Error> {
+        let known = *self.clock();
+        if let Some((unix_ms, at)) = known.filter(|(_, at)| at.elapsed() < MAX_CLOCK_AGE) {
+            return Ok(unix_ms.saturating_add(at.elapsed().as_millis() as u64));
+        }
+        let time = self.call(0, Command::new(&["TIME"])).await?;
+        let unix_ms = parse_time(&time).ok_or_else(|| Error::invalid("TIME returned no time"))?;
+        *self.clock() = Some((unix_ms, Instant::now()));
+        Ok(unix_ms)
+    }
+
+    fn clock(&self) -> MutexGuard<'_, Option<(u64, Instant)>> {
+        self.shared.clock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn retry(&self) -> Retry<'_> {
+        self.retry_with_backoff(MIN_BACKOFF, MAX_BACKOFF)
+    }
+
+    pub(crate) fn retry_with_backoff(&self, backoff: Duration, max_backoff: Duration) -> Retry<'_> {
+        Retry { cluster: self, started: Instant::now(), backoff, max_backoff }
+    }
+
+    /// Sends a pipeline once, and parses its replies.
+    pub(crate) async fn send_pipeline(
+        &self,
+        path: &str,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Vec<Value>, Failed> {
+        let response = self.send_with_timeout(Method::POST, path, body, timeout).await?;
+        let mut input = BytesMut::from(response.into_body());
+        let (mut decoder, mut replies) = (ReplyDecoder::new(Limits::default()), Vec::new());
+        while let Some(frame) = decoder.decode(&mut input).map_err(Error::invalid)? {
+            replies.push(Value::parse(&frame).map_err(Error::invalid)?);
+        }
+        Ok(replies)
+    }
+
+    /// Sends a request once, and returns the response if it is successful.
+    pub(crate) async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Response<Bytes>, Failed> {
+        self.send_with_timeout(method, path, body, REQUEST_TIMEOUT).await
+    }
+
+    async fn send_with_timeout(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Response<Bytes>, Failed> {
+        let Shared { url, client, has_answered, .. } = &*self.shared;
+        let response = match client.send(method, &format!("{url}{path}"), body, timeout).await {
+            Ok(response) => response,
+            Err(error) if has_answered.load(Relaxed) => {
+                return Err(Failed::Lost(error.to_string()));
+            }
+            Err(error) => {
+                return Err(
+                    Error::Unreachable { url: url.clone(), cause: error.to_string() }.into()
+                );
+            }
+        };
+        has_answered.store(true, Relaxed);
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        let problem = serde_json::from_slice::<Problem>(response.body()).ok();
+        Err(match (status.as_u16(), problem) {
+            (401, _) => Error::Unauthorized { url: url.clone() }.into(),
+            (410, Some(problem)) => Error::SnapshotGone(problem.detail).into(),
+            (503, Some(problem)) => Failed::Transient(problem.to_string()),
+            (502 | 504, Some(problem)) => Failed::Lost(problem.to_string()),
+            // A proxy may give up on a request that the router has received.
+            (502..=504, None) => Failed::Lost(format!("status {status}")),
+            (404, _) | (_, None) => Error::invalid(format!("{url}{path} returned {status}")).into(),
+            (_, Some(problem)) => Error::Refused(problem).into(),
+        })
+    }
+}
+
+/// The text of an error reply.
+pub(crate) fn error_text(reply: &Value) -> Option<&[u8]> {
+    if let Value::Error(text) = reply { Some(text) } else { None }
+}
+
+/// Whether a command that got this error may succeed if it is sent again.
+pub(crate) fn is_transient(text: &[u8]) -> bool {
+    text.starts_with(b"TRYAGAIN") || text.starts_with(b"LOADING") || is_outcome_unknown(text)
+}
+
+/// Whether the router lost its connection to the shard after sending the command.
+pub(crate) fn is_outcome_unknown(text: &[u8]) -> bool {
+    text.starts_with(b"ERR outcome unknown")
+}
+
+fn command_failed(text: &[u8]) -> Error {
+    Error::Refused(Problem::new(500, "command failed", String::from_utf8_lossy(text)))
+}
+
+/// Converts the reply to TIME to Unix milliseconds.
+fn parse_time(reply: &Value) -> Option<u64> {
+    let [seconds, micros] = reply.as_slice()? else { return None };
+    let number = |value: &Value| std::str::from_utf8(value.as_bytes()?).ok()?.parse::<u64>().ok();
+    number(seconds)?.checked_mul(1_000)?.checked_add(number(micros)? / 1_000)
+}

@@ -1,0 +1,176 @@
+//! Pure. An order-independent digest of keys, for comparing a source with a target.
+//!
+//! The two sides are read at different times, so keys that expire in between must be left out. The
+//! end of the comparison is not known while the first side is read. A digest therefore keeps one
+//! sum for each bucket of expiry times, and the buckets widen with their distance from the start.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::ops::AddAssign;
+
+use rdb::{Entry, Value};
+
+/// The significant bits of a bucket's distance from the start. A bucket spans at most 1/32 of its
+/// distance, and a digest has fewer than 2,000 buckets.
+const BUCKET_BITS: u32 = 6;
+
+/// A digest of a set of entries. It detects accidental differences in databases, keys, values and
+/// expiry times. It is not cryptographic, and is comparable only within one process.
+#[derive(Clone, Debug)]
+pub struct Digest {
+    start_ms: u64,
+    persistent: Checksum,
+    /// By the earliest expiry time in the bucket, in milliseconds after the start.
+    expiring: BTreeMap<u64, Checksum>,
+}
+
+/// The number of entries in a set, and the sum of their hashes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Checksum {
+    /// The number of entries.
+    pub keys: u64,
+    /// The wrapping sum of their hashes.
+    pub hash: u64,
+}
+
+impl AddAssign for Checksum {
+    fn add_assign(&mut self, other: Self) {
+        self.keys += other.keys;
+        self.hash = self.hash.wrapping_add(other.hash);
+    }
+}
+
+impl Digest {
+    /// Creates an empty digest. `start_ms` is the Unix time at which the comparison starts. Digests
+    /// that are merged or compared must have the same start.
+    pub fn new(start_ms: u64) -> Self {
+        Self { start_ms, persistent: Checksum::default(), expiring: BTreeMap::new() }
+    }
+
+    /// Adds an entry.
+    pub fn add(&mut self, entry: &Entry) {
+        let sum = match entry.expiry_ms {
+            None => &mut self.persistent,
+            Some(expiry_ms) => {
+                self.expiring.entry(bucket(expiry_ms.saturating_sub(self.start_ms))).or_default()
+            }
+        };
+        *sum += Checksum { keys: 1, hash: hash_entry(entry) };
+    }
+
+    /// Adds all entries of another digest.
+    pub fn merge(&mut self, other: &Self) {
+        self.persistent += other.persistent;
+        for (bucket, sum) in &other.expiring {
+            *self.expiring.entry(*bucket).or_default() += *sum;
+        }
+    }
+
+    /// Sums the entries, except those that expire by the Unix time `end_ms` or shortly after it.
+    pub fn checksum(&self, end_ms: u64) -> Checksum {
+        let first = end_ms.saturating_sub(self.start_ms).saturating_add(1);
+        let mut checksum = self.persistent;
+        self.expiring.range(first..).for_each(|(_, sum)| checksum += *sum);
+        checksum
+    }
+}
+
+/// Rounds down to [`BUCKET_BITS`] significant bits.
+fn bucket(distance_ms: u64) -> u64 {
+    let shift = (u64::BITS - distance_ms.leading_zeros()).saturating_sub(BUCKET_BITS);
+    distance_ms >> shift << shift
+}
+
+fn hash_entry(entry: &Entry) -> u64 {
+    let (kind, value) = match &entry.value {
+        Value::String(value) => (0_u8, fingerprint(value)),
+        Value::Hash(fields) => {
+            let hashes = fields.iter().map(|(name, value)| hash(&(name, fingerprint(value))));
+            (1, hashes.fold(0, u64::wrapping_add))
+        }
+    };
+    hash(&(&entry.key, entry.database, entry.expiry_ms, kind, value))
+}
+
+/// The length and the CRC-32. Values make up most of the data, and this is several times faster
+/// than SipHash.
+fn fingerprint(value: &[u8]) -> u64 {
+    ((value.len() as u64) << 32) | u64::from(crc32fast::hash(value))
+}
+
+fn hash(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START_MS: u64 = 1_700_000_000_000;
+
+    fn string(key: &'static str, value: &'static str) -> Entry {
+        Entry { database: 0, key: key.into(), expiry_ms: None, value: Value::String(value.into()) }
+    }
+
+    fn fields(pairs: &[(&'static str, &'static str)]) -> Entry {
+        let pairs = pairs.iter().map(|(name, value)| ((*name).into(), (*value).into()));
+        Entry { value: Value::Hash(pairs.collect()), ..string("a", "") }
+    }
+
+    fn expiring(expiry_ms: u64) -> Entry {
+        Entry { expiry_ms: Some(expiry_ms), ..string("a", "1") }
+    }
+
+    fn digest(entries: &[Entry]) -> Digest {
+        let mut digest = Digest::new(START_MS);
+        entries.iter().for_each(|entry| digest.add(entry));
+        digest
+    }
+
+    #[test]
+    fn the_order_of_entries_and_fields_does_not_matter() {
+        let (plain, later) = (string("b", "2"), expiring(START_MS + 9));
+        let one = digest(&[fields(&[("x", "1"), ("y", "2")]), plain.clone(), later.clone()]);
+        let mut other = digest(&[plain]);
+        other.merge(&digest(&[later, fields(&[("y", "2"), ("x", "1")])]));
+        assert_eq!(one.checksum(START_MS), other.checksum(START_MS));
+        assert_eq!(one.checksum(START_MS).keys, 3);
+    }
+
+    #[test]
+    fn every_difference_changes_the_checksum() {
+        let sets = [
+            vec![],
+            vec![string("a", "1")],
+            vec![string("a", "2")],
+            vec![string("a1", "")],
+            vec![Entry { database: 1, ..string("a", "1") }],
+            vec![expiring(START_MS + 1_000_000)],
+            vec![expiring(START_MS + 1_000_001)],
+            vec![string("a", "1"), string("b", "2")],
+            vec![string("a", "2"), string("b", "1")],
+            vec![fields(&[("x", "1"), ("y", "2")])],
+            vec![fields(&[("x", "2"), ("y", "1")])],
+        ];
+        let hashes = sets.iter().map(|set| digest(set).checksum(START_MS).hash);
+        assert_eq!(hashes.collect::<std::collections::BTreeSet<_>>().len(), sets.len());
+    }
+
+    #[test]
+    fn keys_that_expire_during_the_comparison_are_left_out() {
+        for elapsed_ms in [0, 1, 63, 64, 1_000, 86_400_000] {
+            let end_ms = START_MS + elapsed_ms;
+            let keys = |expiry_ms| digest(&[expiring(expiry_ms)]).checksum(end_ms).keys;
+            assert_eq!([0, START_MS, end_ms].map(keys), [0; 3], "{elapsed_ms}");
+            assert_eq!([end_ms + elapsed_ms / 32 + 1, u64::MAX].map(keys), [1; 2], "{elapsed_ms}");
+        }
+    }
+
+    #[test]
+    fn the_number_of_buckets_is_bounded() {
+        let distances = (0..64).flat_map(|shift| (0..256_u64).map(move |n| n << shift));
+        assert!(distances.map(bucket).collect::<std::collections::BTreeSet<_>>().len() < 2_000);
+    }
+}

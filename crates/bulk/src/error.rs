@@ -1,0 +1,101 @@
+//! Pure. The errors of bulk reads and writes.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use shard_api::Problem;
+
+/// Messages show at most this many bytes of a key.
+const MAX_SHOWN_KEY_BYTES: usize = 200;
+
+/// Why a bulk operation failed. Transient failures have already been retried.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The snapshot has ended, for the given reason. Start over with a new one.
+    #[error("the snapshot ended before it was read completely: {0}")]
+    SnapshotGone(String),
+    /// The password is missing or wrong.
+    #[error("{url}: password missing or wrong; pass the cluster's password with --password-file")]
+    Unauthorized {
+        /// The router's URL.
+        url: String,
+    },
+    /// The router has never answered.
+    #[error("no cluster at {url}: {cause}; start one with `ringkv local`, or check --url")]
+    Unreachable {
+        /// The router's URL.
+        url: String,
+        /// Why the request failed.
+        cause: String,
+    },
+    /// A transient failure outlasted the retry timeout.
+    #[error(
+        "{url} is unavailable: {cause}; gave up after {} s; check `ringkv status`, and try again",
+        .waited.as_secs()
+    )]
+    Unavailable {
+        /// The router's URL.
+        url: String,
+        /// Why the last attempt failed.
+        cause: String,
+        /// The time since the first attempt.
+        waited: Duration,
+    },
+    /// The router refused the request, and a retry would not help.
+    #[error(transparent)]
+    Refused(Problem),
+    /// The server does not behave like a router of this version.
+    #[error("invalid response: {0}; check that --url names a ringkv cluster, and upgrade it")]
+    InvalidResponse(String),
+    /// The cluster holds only a part of a backup, so it must not be backed up or exported.
+    #[error(
+        "the restore of backup {backup} into this cluster has not finished; wait for it, run \
+         `ringkv restore` again, or discard the restored keys with FLUSHALL"
+    )]
+    RestoreUnfinished {
+        /// The ID of the backup.
+        backup: String,
+    },
+    /// The cluster refused to write a key, for example because a disk is full.
+    #[error("cannot write key {} in database {database}: {reason}", escape_key(.key))]
+    WriteRefused {
+        /// The key's database.
+        database: u32,
+        /// The key.
+        key: Bytes,
+        /// The cluster's error message.
+        reason: String,
+    },
+    /// The exported file could not be written.
+    #[error("cannot write the file: {0}; check the free space on its volume")]
+    Output(io::Error),
+}
+
+impl Error {
+    pub(crate) fn invalid(cause: impl std::fmt::Display) -> Self {
+        Self::InvalidResponse(cause.to_string())
+    }
+}
+
+/// Formats a key for a message: quoted, escaped, and shortened if it is long.
+pub fn escape_key(key: &[u8]) -> String {
+    match key.split_at_checked(MAX_SHOWN_KEY_BYTES) {
+        Some((shown, [_, ..])) => format!("\"{}\"... ({} bytes)", shown.escape_ascii(), key.len()),
+        _ => format!("\"{}\"", key.escape_ascii()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_escaped_and_shortened() {
+        assert_eq!(escape_key(b"a\"\n\xff"), r#""a\"\n\xff""#);
+        let longest = "k".repeat(MAX_SHOWN_KEY_BYTES);
+        assert_eq!(escape_key(longest.as_bytes()), format!("\"{longest}\""));
+        let shortened = escape_key(format!("{longest}x").as_bytes());
+        assert_eq!(shortened, format!("\"{longest}\"... (201 bytes)"));
+    }
+}

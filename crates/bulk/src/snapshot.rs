@@ -1,0 +1,232 @@
+//! Shell. Takes a snapshot of the whole cluster, keeps it alive, and reads its pages.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use http::{Method, Response};
+use rdb::{Item, Limits, Reader};
+use ring::Point;
+use shard_api::{
+    ClusterSnapshot, KEYS_HEADER, MAX_SNAPSHOT_IDLE_SECONDS, NEXT_HEADER, PageQuery,
+    SnapshotRequest,
+};
+use tokio::sync::{RwLock, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::{Cluster, Failed};
+use crate::marker::{Marker, MarkerState, Operation};
+use crate::{Digest, Error, Progress};
+
+/// A barrier pauses clients even if it fails, so it is retried less often than other requests.
+const MIN_BARRIER_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BARRIER_BACKOFF: Duration = Duration::from_secs(4);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(MAX_SNAPSHOT_IDLE_SECONDS / 6);
+/// How long to wait for the cluster to end a snapshot. Failing that, it ends once it is idle.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum number of pages that [`Snapshot::pages`] reads at a time.
+const MAX_CONCURRENT_PAGES: usize = 8;
+/// Each shard is read in two halves, so that even a single shard reads while its client works.
+const HALVES: [(Point, Option<Point>); 2] =
+    [(Point::MIN, Some(Point(1 << 127))), (Point(1 << 127), None)];
+/// The units of progress for reading one shard.
+const UNITS_PER_SHARD: u64 = 1 << 32;
+
+/// The task of each snapshot holds a read lock until the snapshot has ended.
+static OPEN_SNAPSHOTS: RwLock<()> = RwLock::const_new(());
+
+/// Waits briefly until the cluster has ended the snapshots that were dropped. Call this before
+/// exiting, because an abandoned snapshot blocks the next one for a minute.
+pub async fn wait_for_snapshots_to_end() {
+    let _ = timeout(CLOSE_TIMEOUT, OPEN_SNAPSHOTS.write()).await;
+}
+
+/// The state of the whole cluster at one instant. Dropping it ends it in the background.
+#[derive(Debug)]
+pub struct Snapshot {
+    cluster: Cluster,
+    info: ClusterSnapshot,
+    /// Dropping the sender tells the task to end the snapshot.
+    in_use: oneshot::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+/// About 1 MiB of one shard's keys and scripts.
+#[derive(Clone, Debug)]
+pub struct Page {
+    /// The contents, as an [`rdb::Fragment`].
+    pub fragment: Bytes,
+    /// The number of keys. Scripts are not counted.
+    pub n_keys: u64,
+    /// Where the next page starts, or `None` after the last one.
+    pub next: Option<Point>,
+}
+
+impl Page {
+    /// Parses the keys and scripts.
+    pub fn items(&self) -> impl Iterator<Item = Result<Item, Error>> + use<> {
+        // The cluster may be configured for longer values than the default.
+        let limits = Limits { string_bytes: resp::MAX_BULK_BYTES, ..Limits::default() };
+        Reader::from_fragment(self.fragment.clone(), limits)
+            .map(|item| item.map_err(Error::invalid))
+    }
+
+    fn parse(response: Response<Bytes>, from: Point) -> Option<Self> {
+        let header = |name| response.headers().get(name).map(|value| value.to_str().ok());
+        let n_keys = header(KEYS_HEADER)??.parse().ok()?;
+        let next = match header(NEXT_HEADER) {
+            Some(text) => Some(text?.parse::<Point>().ok().filter(|next| *next > from)?),
+            None => None,
+        };
+        Some(Self { fragment: response.into_body(), n_keys, next })
+    }
+}
+
+impl Cluster {
+    /// Takes a snapshot, for which clients pause for at most `max_pause`.
+    ///
+    /// # Errors
+    /// [`Error::RestoreUnfinished`] if the snapshot might contain only a part of a backup.
+    pub async fn snapshot(&self, max_pause: Duration) -> Result<Snapshot, Error> {
+        let is_restore = |marker: &Marker| marker.operation == Operation::Restore;
+        let before = self.marker().await?.filter(is_restore);
+        if let Some(marker) = before.as_ref().filter(|it| it.state != MarkerState::Finished) {
+            return Err(Error::RestoreUnfinished { backup: marker.source.clone() });
+        }
+        let snapshot = self.snapshot_for_restore(max_pause).await?;
+        // A restore that has started since may have been running at the barrier, even if it has
+        // finished by now.
+        match self.marker().await?.filter(is_restore) {
+            Some(after) if before.as_ref() != Some(&after) => {
+                snapshot.close().await;
+                Err(Error::RestoreUnfinished { backup: after.source })
+            }
+            _ => Ok(snapshot),
+        }
+    }
+
+    /// Like [`Self::snapshot`], but also during a restore, which uses it to check its result.
+    pub async fn snapshot_for_restore(&self, max_pause: Duration) -> Result<Snapshot, Error> {
+        let max_pause_ms = u64::try_from(max_pause.as_millis()).unwrap_or(u64::MAX);
+        let mut retry = self.retry_with_backoff(MIN_BARRIER_BACKOFF, MAX_BARRIER_BACKOFF);
+        loop {
+            let ((created, info), (in_use, dropped)) = (oneshot::channel(), oneshot::channel());
+            let request = SnapshotRequest { max_pause_ms };
+            let task = tokio::spawn(run_snapshot(self.clone(), request, created, dropped));
+            match info.await.unwrap_or_else(|error| Err(Failed::Lost(error.to_string()))) {
+                Ok(info) => return Ok(Snapshot { cluster: self.clone(), info, in_use, task }),
+                Err(failed) => retry.wait(failed).await?,
+            }
+        }
+    }
+}
+
+/// Creates a snapshot, keeps it alive and ends it. As a task of its own, it ends the snapshot even
+/// if its caller is cancelled during the barrier.
+async fn run_snapshot(
+    cluster: Cluster,
+    request: SnapshotRequest,
+    created: oneshot::Sender<Result<ClusterSnapshot, Failed>>,
+    dropped: oneshot::Receiver<()>,
+) {
+    let _open = OPEN_SNAPSHOTS.read().await;
+    let result = create(&cluster, request).await;
+    let path = result.as_ref().ok().map(|info| format!("/snapshots/{}", info.id));
+    let _ = created.send(result);
+    let Some(path) = path else { return };
+    let keep_alive = async {
+        loop {
+            sleep(KEEP_ALIVE_INTERVAL).await;
+            // If the snapshot is gone, the next request for a page reports that.
+            let _ = cluster.send(Method::POST, &format!("{path}/keep-alive"), Bytes::new()).await;
+        }
+    };
+    tokio::select! {
+        _ = dropped => {}
+        () = keep_alive => {}
+    }
+    let _ = timeout(CLOSE_TIMEOUT, cluster.send(Method::DELETE, &path, Bytes::new())).await;
+}
+
+async fn create(cluster: &Cluster, request: SnapshotRequest) -> Result<ClusterSnapshot, Failed> {
+    let body = serde_json::to_vec(&request).map_err(Error::invalid)?;
+    let response = cluster.send(Method::POST, "/snapshots", body.into()).await?;
+    Ok(serde_json::from_slice(response.body()).map_err(Error::invalid)?)
+}
+
+impl Snapshot {
+    /// The snapshot's ID, time and shards.
+    pub fn info(&self) -> &ClusterSnapshot {
+        &self.info
+    }
+
+    /// Reads the page of a shard that starts at `from`, and ends before `to` at the latest.
+    ///
+    /// # Errors
+    /// After [`Error::SnapshotGone`], the caller may start over with a new snapshot.
+    pub async fn page(&self, shard: &str, from: Point, to: Option<Point>) -> Result<Page, Error> {
+        let query = PageQuery { from: Some(from), to };
+        let path = format!("/snapshots/{}/{shard}?{query}", self.info.id);
+        let mut retry = self.cluster.retry();
+        loop {
+            match self.cluster.send(Method::GET, &path, Bytes::new()).await {
+                Ok(response) => {
+                    let page = Page::parse(response, from);
+                    return page.ok_or_else(|| Error::invalid("a page has invalid headers"));
+                }
+                Err(failed) => retry.wait(failed).await?,
+            }
+        }
+    }
+
+    /// Reads all pages of all shards, several at a time and in no particular order. Reports its
+    /// progress as the given phase.
+    pub fn pages<'a>(
+        &'a self,
+        phase: &'static str,
+        progress: &'a Progress,
+    ) -> impl Stream<Item = Result<Page, Error>> + Send + Unpin + 'a {
+        progress.set_phase(phase, Some(UNITS_PER_SHARD * self.info.shards.len() as u64));
+        // A shard's ranges are spread evenly over the ring, so a position measures its progress.
+        let position =
+            |point: Option<Point>| point.map_or(UNITS_PER_SHARD, |at| (at.0 >> 96) as u64);
+        let mut parts = Vec::new();
+        for (start, to) in HALVES {
+            for shard in &self.info.shards {
+                let pages = stream::try_unfold(Some(start), move |from| async move {
+                    let Some(from) = from else { return Ok(None) };
+                    let page = self.page(&shard.name, from, to).await?;
+                    progress
+                        .advance(position(page.next.or(to)).saturating_sub(position(Some(from))));
+                    progress.add(page.n_keys, page.fragment.len() as u64);
+                    let next = page.next;
+                    Ok(Some((page, next)))
+                });
+                parts.push(pages.boxed());
+            }
+        }
+        stream::iter(parts).flatten_unordered(MAX_CONCURRENT_PAGES).boxed()
+    }
+
+    /// Computes the digest of all keys. See [`Digest::new`] for `start_ms`.
+    pub async fn digest(&self, start_ms: u64, progress: &Progress) -> Result<Digest, Error> {
+        let (mut digest, mut pages) = (Digest::new(start_ms), self.pages("comparing", progress));
+        while let Some(page) = pages.try_next().await? {
+            for item in page.items() {
+                match item? {
+                    Item::Entry(entry) => digest.add(&entry),
+                    Item::Script(_) => {}
+                    Item::Skipped(skipped) => return Err(Error::invalid(skipped.reason)),
+                }
+            }
+        }
+        Ok(digest)
+    }
+
+    /// Ends the snapshot, and waits briefly for the cluster to confirm that.
+    pub async fn close(self) {
+        drop(self.in_use);
+        let _ = self.task.await;
+    }
+}
