@@ -22,7 +22,8 @@ const EXTENSIONS: [&str; 11] =
     ["rs", "toml", "md", "yml", "yaml", "json", "sh", "snap", "svg", "tpl", "txt"];
 
 /// Crates in which every file is pure.
-const PURE_CRATES: [&str; 6] = [
+const PURE_CRATES: [&str; 7] = [
+    "crates/barrier/",
     "crates/consensus/",
     "crates/ring/",
     "crates/resp/",

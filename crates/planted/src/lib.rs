@@ -146,6 +146,20 @@ bugs! {
     RemovedLeaderStays = "removed-leader-stays",
     /// After a crash, a replica uses a membership that is two changes behind its own log.
     TwoChangesBehind = "two-changes-behind",
+    /// A shard takes its snapshot before its last batch is committed.
+    SnapshotBeforeCommit = "snapshot-before-commit",
+    /// A router releases a shard from the barrier before all shards are holding.
+    EarlyRelease = "early-release",
+    /// A shard confirms its snapshot although its hold has lapsed.
+    LapsedHoldConfirmed = "lapsed-hold-confirmed",
+    /// A shard confirms its snapshot although its ranges changed during the hold.
+    ChangedClaimsConfirmed = "changed-claims-confirmed",
+    /// A replica confirms its snapshot without checking that it is still the leader.
+    DeposedLeaderConfirms = "deposed-leader-confirms",
+    /// A router accepts snapshots that leave out a range.
+    GapAccepted = "gap-accepted",
+    /// A router accepts two snapshots of the same range.
+    OverlapAccepted = "overlap-accepted",
 
     // The remaining bugs exist only in the shards of `testing/model`.
     /// Ownership decisions are persisted before the data that they depend on.

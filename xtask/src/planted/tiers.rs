@@ -81,6 +81,13 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         | Bug::RemovedLeaderStays
         | Bug::TwoChangesBehind
         | Bug::ConfirmBeforeSync => &[Unit("consensus")],
+        Bug::SnapshotBeforeCommit
+        | Bug::EarlyRelease
+        | Bug::LapsedHoldConfirmed
+        | Bug::ChangedClaimsConfirmed
+        | Bug::DeposedLeaderConfirms
+        | Bug::GapAccepted
+        | Bug::OverlapAccepted => &[Unit("barrier")],
         Bug::OperatorDeletesPvcByName | Bug::ScaleSetBeforeDrainReport => &[Unit("operator")],
         Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync | Bug::StreamUnsynced => {
             &[ModelCheck("stream")]
