@@ -60,7 +60,7 @@ pub(crate) struct NodeArgs {
     /// Coordinator that provides the hash ring
     #[arg(long, value_name = "URL", required_unless_present = "kubernetes")]
     coordinator: Option<String>,
-    /// KvCluster to watch instead of a coordinator
+    /// KvCluster to read the hash ring from, instead of a coordinator
     #[arg(long, value_name = "NAMESPACE/NAME", conflicts_with = "coordinator")]
     kubernetes: Option<ClusterName>,
     /// When to fsync writes: always (before replying) or everysec (a power failure can lose the
@@ -73,7 +73,7 @@ pub(crate) struct NodeArgs {
     /// Maximum number of connections
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
-    /// Memory limit for all client buffers; when exceeded, the largest client is disconnected
+    /// Memory limit for all client buffers; above it, the client that uses the most is disconnected
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
     max_clients_bytes: usize,
     /// Size of the read cache

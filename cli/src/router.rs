@@ -25,7 +25,7 @@ pub(crate) struct RouterArgs {
     /// Coordinator that provides the hash ring and the shard addresses
     #[arg(long, value_name = "URL", required_unless_present = "kubernetes")]
     coordinator: Option<String>,
-    /// KvCluster to watch instead of a coordinator
+    /// KvCluster to read the hash ring from, instead of a coordinator
     #[arg(long, value_name = "NAMESPACE/NAME", conflicts_with = "coordinator")]
     kubernetes: Option<ClusterName>,
     /// Number of worker threads [default: one per CPU]
@@ -34,7 +34,7 @@ pub(crate) struct RouterArgs {
     /// Maximum number of connected Redis clients
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
-    /// Memory limit for all client buffers; when exceeded, the largest client is disconnected
+    /// Memory limit for all client buffers; above it, the client that uses the most is disconnected
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
     max_clients_bytes: usize,
     /// Maximum size of a value; shards enforce their own limit too

@@ -67,7 +67,8 @@ pub(crate) fn spawn_thread(
     work: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), RunError> {
     let thread = std::thread::Builder::new().name(name.to_owned());
-    // `block_on` polls its own future only after polling the I/O driver, so use a task instead.
+    // Spawn `work` as a task. If it were passed to `block_on` directly, every wakeup would first
+    // wait for a poll of the I/O driver.
     let task = runtime.spawn(work);
     thread.spawn(move || runtime.block_on(task)).map(drop).map_err(RunError::Start)
 }

@@ -83,7 +83,8 @@ fn json((rule, message): Rule) -> Value {
     json!({ "rule": rule, "message": message })
 }
 
-/// Not nullable, or the API server would list null among the supported values in its errors.
+/// The schema of `imagePullPolicy`. It is not nullable, because validation errors would then list
+/// `null` as a supported value.
 pub(crate) fn pull_policy(generator: &mut SchemaGenerator) -> Schema {
     without_descriptions::<ImagePullPolicy>(generator)
 }
@@ -170,7 +171,7 @@ fn without_descriptions<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schem
 fn drop_descriptions(value: &mut Value) {
     match value {
         Value::Object(map) => {
-            // Keep a property named `description`, whose value is a schema and not a string.
+            // A `description` that is not a string is the schema of a field with that name.
             map.retain(|key, value| key != "description" || !value.is_string());
             map.values_mut().for_each(drop_descriptions);
         }

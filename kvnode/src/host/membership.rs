@@ -17,8 +17,9 @@ pub(super) fn membership(shard: &str, own: &HostedReplica, hosts: &Hosts) -> Mem
     Membership { version, addresses, desired_voters: voters, peers, max_bytes_per_second }
 }
 
-/// The shards that are waiting for their replica on this host to be in sync. The pod is ready when
-/// there are none, so that the PodDisruptionBudget is accurate even without the operator.
+/// Returns the shards that still need this host's replica to catch up. The pod is ready only when
+/// the list is empty, so the PodDisruptionBudget blocks unsafe evictions even while the operator is
+/// down.
 pub(super) fn waiting_shards<'a>(own: &'a HostState, hosts: &Hosts) -> Vec<&'a str> {
     let leaders = hosts.leaders(|shard, replica| {
         own.replicas.get(shard).is_some_and(|it| it.group == replica.group)

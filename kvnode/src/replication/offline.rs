@@ -45,8 +45,8 @@ pub(crate) fn convert_to_unreplicated(config: &Config) -> Result<(), RunError> {
     }
 }
 
-/// Deletes the data directory's replica of `group`. Any other data is renamed instead of deleted,
-/// and its new path is returned.
+/// Deletes the store if it is a replica of `group`. If it holds anything else, renames it and
+/// returns the new path.
 ///
 /// # Errors
 /// The directory is in use, or an I/O operation fails.

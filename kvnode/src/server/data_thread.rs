@@ -59,7 +59,8 @@ impl DataThread {
         }
     }
 
-    /// Wakes the sealing task. Connections that are ready run first, so their writes share a batch.
+    /// Wakes the sealing task. Connection tasks that are already runnable are scheduled before it,
+    /// so their writes go into the same batch.
     pub(super) fn seal_soon(&self) {
         if !self.is_seal_scheduled.replace(true) {
             self.seal_requested.notify_one();
