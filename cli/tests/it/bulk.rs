@@ -7,6 +7,8 @@ use bulk::{Digest, Error, Marker, MarkerState, Operation, Progress, Write, Writt
 use net::http::HttpClient;
 use rdb::{Entry, Value};
 use shard_api::Secret;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::free_port;
 use crate::local::Cluster;
@@ -123,6 +125,43 @@ async fn the_marker_is_hidden_survives_a_rebalance_and_ends_with_flushall() {
     client.snapshot(MAX_PAUSE).await.unwrap().close().await;
     assert_eq!(cluster.send_commands("FLUSHALL"), "+OK\r\n");
     assert_eq!(client.marker().await.unwrap(), None);
+    cluster.stop();
+}
+
+/// Forwards a connection to a loopback port, and closes it in place of a response with this end.
+async fn forward_until(mut client: TcpStream, port: u16, end: &[u8]) {
+    let mut router = TcpStream::connect(("127.0.0.1", port)).await.expect("a connection");
+    let (mut requests, mut to_client) = client.split();
+    let (mut responses, mut to_router) = router.split();
+    let respond = async {
+        let mut buffer = [0; 1_024];
+        while let Ok(n @ 1..) = responses.read(&mut buffer).await
+            && !buffer[..n].ends_with(end)
+            && to_client.write_all(&buffer[..n]).await.is_ok()
+        {}
+    };
+    tokio::select! {
+        _ = tokio::io::copy(&mut requests, &mut to_router) => {}
+        () = respond => {}
+    }
+}
+
+#[tokio::test]
+async fn a_write_whose_response_is_lost_is_repeated() {
+    let cluster = Cluster::start("--nodes 1");
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", proxy.local_addr().unwrap());
+    let client = bulk::Cluster::new(url, http_client(&cluster));
+    let router_port = cluster.http;
+    tokio::spawn(async move {
+        while let Ok((connection, _)) = proxy.accept().await {
+            tokio::spawn(forward_until(connection, router_port, b":2\r\n"));
+        }
+    });
+    let writes = ["a", "b"].map(|key| Write::Insert(string(0, key, "v", None)));
+    let written = client.write(&writes).await.unwrap();
+    assert_eq!(counts(written), [0, 2, 0]);
+    assert_eq!(cluster.send_commands("EXISTS a b"), ":2\r\n");
     cluster.stop();
 }
 
