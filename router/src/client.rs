@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use planted::Bug;
-use resp::redis::{Session, SlowCommand};
+use resp::redis::{SCRIPT_DATABASE, Session, SlowCommand};
 use ring::HashTags;
 use shard_api::router_protocol::MARKER_DATABASE;
 use shell::budget::{MemoryUsage, Share};
@@ -95,7 +95,7 @@ impl Client {
             session = session.locked();
         }
         if matches!(sink, Sink::Pipeline(_)) {
-            session = session.with_databases_up_to(MARKER_DATABASE);
+            session = session.with_reserved_databases(&[SCRIPT_DATABASE, MARKER_DATABASE]);
         }
         let core = ClientState {
             thread: Rc::clone(thread),

@@ -194,9 +194,12 @@ fn parse_point(text: &[u8]) -> Option<Point> {
 }
 
 /// The reserved database that holds [`MARKER_KEY`]. Redis clients cannot select it.
-pub const MARKER_DATABASE: u8 = 17;
+/// Database 16 holds scripts, and database 17 the intents of renames.
+pub const MARKER_DATABASE: u8 = 18;
 /// The key in which a restore or an import records its state.
 pub const MARKER_KEY: &str = "ringkv:marker";
+/// The prefix of every key in [`MARKER_DATABASE`].
+pub const MARKER_PREFIX: &[u8] = b"ringkv:";
 
 /// The index of the first option in a [`chunk`] command.
 pub const CHUNK_OPTIONS: usize = 4;

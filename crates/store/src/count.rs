@@ -1,7 +1,7 @@
 //! Shell. Counts the records in ranges of the ring.
 
 use ring::{Point, RangeSet, RingRange};
-use shard_api::router_protocol::{MARKER_DATABASE, MARKER_KEY};
+use shard_api::router_protocol::{MARKER_DATABASE, MARKER_PREFIX};
 use shard_api::{Count, CountResponse};
 
 use super::record::RecordHeader;
@@ -29,7 +29,7 @@ impl Store {
             last = Some(point);
             count.records += 1;
             // The key is compared first, because finding the database takes a hash.
-            if key.key() == MARKER_KEY.as_bytes() && key.database() == Some(MARKER_DATABASE) {
+            if key.key().starts_with(MARKER_PREFIX) && key.database() == Some(MARKER_DATABASE) {
                 continue;
             }
             match RecordHeader::decode(&record) {

@@ -1,7 +1,7 @@
 //! Shell. `POST /pipeline`: runs a pipeline of RESP commands, and responds with their replies.
 //!
 //! A data thread serves the pipeline like a Redis connection, with the same ordering, retries and
-//! memory limits. Unlike one, it may select the reserved databases.
+//! memory limits. Unlike one, it may select the databases of scripts and of the marker.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -67,14 +67,14 @@ fn no_command_is_forwarded_after_the_deadline() {
     let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     // On a busy machine, the deadline may pass before the pipeline starts.
     until("a pipeline runs into its deadline", || send(now_ms() + 100).status == 504);
-    world.shards[0].freeze(part(0, 2), false);
+    world.hand_off(0, 1, part(0, 2), 2);
     assert_eq!(world.pipeline(format!("MGET {frozen} {served}\r\n")).body, "*2\r\n$-1\r\n$-1\r\n");
 }
 
 #[test]
-fn only_pipelines_can_select_the_reserved_databases() {
+fn only_pipelines_can_select_the_databases_of_scripts_and_the_marker() {
     let world = World::start(1);
-    let replies = world.pipeline("SELECT 16\r\nSELECT 17\r\nSELECT 18\r\n").body;
+    let replies = world.pipeline("SELECT 16\r\nSELECT 18\r\nSELECT 17\r\n").body;
     assert_eq!(replies, "+OK\r\n+OK\r\n-ERR DB index is out of range\r\n");
     assert_eq!(world.client().call("SELECT 16"), "-ERR DB index is out of range");
 }

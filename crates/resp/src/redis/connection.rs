@@ -85,8 +85,8 @@ pub struct Session {
     connected_ms: u64,
     protocol: Protocol,
     database: u8,
-    /// The number of databases that this client can SELECT.
-    n_databases: u8,
+    /// The internal databases that this client can SELECT.
+    reserved_databases: &'static [u8],
     name: Bytes,
     library_name: Bytes,
     library_version: Bytes,
@@ -105,7 +105,7 @@ impl Session {
             connected_ms,
             protocol: Protocol::Resp2,
             database: 0,
-            n_databases: DATABASES,
+            reserved_databases: &[],
             name: Bytes::new(),
             library_name: Bytes::new(),
             library_version: Bytes::new(),
@@ -118,10 +118,10 @@ impl Session {
         Self { access: Access::Locked, ..self }
     }
 
-    /// Lets the client SELECT the reserved databases up to and including `last`.
+    /// Lets the client SELECT these internal databases too.
     #[must_use]
-    pub fn with_databases_up_to(self, last: u8) -> Self {
-        Self { n_databases: last.saturating_add(1), ..self }
+    pub fn with_reserved_databases(self, reserved_databases: &'static [u8]) -> Self {
+        Self { reserved_databases, ..self }
     }
 
     /// Whether the client still has to authenticate.
@@ -263,7 +263,9 @@ impl Session {
     }
 
     fn select(&mut self, word: &[u8]) -> CommandResult {
-        let database = parse_database_below(word, self.n_databases)?;
+        let is_named = |database: &u8| parse_integer(word) == Some((*database).into());
+        let reserved = self.reserved_databases.iter().copied().find(is_named);
+        let database = reserved.map_or_else(|| parse_database(word), Ok)?;
         if database != self.database && !self.transaction.watched.is_empty() {
             return Err("ERR keys of another database are watched; send UNWATCH first".into());
         }
@@ -454,13 +456,9 @@ fn check_printable(word: &[u8], what: &str) -> Result<(), Cow<'static, str>> {
 /// # Errors
 /// Returns the text of the error reply unless `word` is an integer below [`DATABASES`].
 pub fn parse_database(word: &[u8]) -> Result<u8, &'static str> {
-    parse_database_below(word, DATABASES)
-}
-
-fn parse_database_below(word: &[u8], n_databases: u8) -> Result<u8, &'static str> {
     let index = parse_integer(word).ok_or(NOT_AN_INTEGER)?;
     match u8::try_from(index) {
-        Ok(database) if database < n_databases => Ok(database),
+        Ok(database) if database < DATABASES => Ok(database),
         _ if i32::try_from(index).is_ok() => Err("ERR DB index is out of range"),
         _ => Err("ERR value is out of range, value must between -2147483648 and 2147483647"),
     }
