@@ -1,8 +1,10 @@
 //! Shell. The client for the admin API of shards and hosts, with one typed method per route.
 
+mod snapshot;
+
 use std::time::Duration;
 
-use axum::http::{Method, StatusCode};
+use axum::http::{Method, Response, StatusCode};
 use bytes::Bytes;
 use net::http::{HttpClient, HttpError, url_of};
 use ring::{RangeSet, RingDocument};
@@ -193,11 +195,20 @@ impl ShardClient {
         path: &str,
         body: Bytes,
     ) -> Result<A, ClientError> {
+        let response = self.exchange(address, method, path, body).await?;
+        decode(address, response.status(), response.body())
+    }
+
+    async fn exchange(
+        &self,
+        address: &str,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Response<Bytes>, ClientError> {
         let url = url_of(format_args!("{address}/{path}"));
         let response = self.http.send(method, &url, body, self.timeout).await;
-        let unreachable = |cause| ClientError::Unreachable { address: address.to_owned(), cause };
-        let response = response.map_err(unreachable)?;
-        decode(address, response.status(), response.body())
+        response.map_err(|cause| ClientError::Unreachable { address: address.to_owned(), cause })
     }
 }
 
@@ -217,12 +228,16 @@ fn decode<A: DeserializeOwned>(
     if status.is_success() {
         return serde_json::from_slice(body).map_err(|error| protocol_error(address, &error));
     }
-    Err(match serde_json::from_slice::<Problem>(body) {
+    Err(refusal(address, status, body))
+}
+
+fn refusal(address: &str, status: StatusCode, body: &[u8]) -> ClientError {
+    match serde_json::from_slice::<Problem>(body) {
         Ok(problem) => ClientError::Refused(problem),
         Err(_) => {
             protocol_error(address, &format_args!("HTTP status {status} without problem details"))
         }
-    })
+    }
 }
 
 fn protocol_error(address: &str, cause: &dyn std::fmt::Display) -> ClientError {

@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use net::TcpListener;
 use shell::drain::DrainToken;
 
-use crate::{Problem, check_origin};
+use crate::{KEYS_HEADER, NEXT_HEADER, Problem, SnapshotPage, check_origin};
 
 /// Runs [`net::http::serve`] behind [`check_origin`] until the drain starts.
 pub async fn serve(listener: TcpListener, routes: Router, drain: DrainToken) {
@@ -37,5 +37,13 @@ impl IntoResponse for Problem {
         let is_transient = status == StatusCode::SERVICE_UNAVAILABLE;
         let retry_after = is_transient.then_some([(header::RETRY_AFTER, "1")]);
         (status, content_type, retry_after, body).into_response()
+    }
+}
+
+/// Sends the fragment as the body, and the other fields as headers.
+impl IntoResponse for SnapshotPage {
+    fn into_response(self) -> Response {
+        let next = self.next.map(|point| [(NEXT_HEADER, point.to_string())]);
+        ([(KEYS_HEADER, self.n_keys.to_string())], next, self.fragment).into_response()
     }
 }

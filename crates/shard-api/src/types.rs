@@ -69,6 +69,9 @@ pub struct ShardState {
     pub peers: BTreeMap<String, String>,
     /// The handoff rate limit it last received.
     pub max_bytes_per_second: Option<u64>,
+    /// Whether a backup or export is reading from a snapshot, which would end with the process.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_open_snapshot: bool,
 }
 
 /// The default for older shards that do not report a format.
@@ -101,6 +104,7 @@ impl ShardState {
             disk_free_bytes: 0,
             peers: BTreeMap::new(),
             max_bytes_per_second: None,
+            has_open_snapshot: false,
         }
     }
 }

@@ -11,7 +11,7 @@ use hyper_util::rt::TokioExecutor;
 
 use super::connector::Connector;
 
-/// The maximum size of a response body.
+/// The default limit on the size of a response body.
 pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -31,6 +31,7 @@ pub enum HttpError {
 pub struct HttpClient {
     client: Client<Connector, Full<Bytes>>,
     authorization: Option<HeaderValue>,
+    max_response_bytes: usize,
 }
 
 impl HttpClient {
@@ -40,13 +41,19 @@ impl HttpClient {
         let client = Client::builder(TokioExecutor::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .build(Connector(connect_timeout));
-        Self { client, authorization: None }
+        Self { client, authorization: None, max_response_bytes: MAX_RESPONSE_BYTES }
     }
 
     /// Makes the client send this `Authorization` header with every request.
     #[must_use]
     pub fn with_authorization(self, authorization: HeaderValue) -> Self {
         Self { authorization: Some(authorization), ..self }
+    }
+
+    /// Replaces the default limit on the size of a response body.
+    #[must_use]
+    pub fn with_max_response_bytes(self, max_response_bytes: usize) -> Self {
+        Self { max_response_bytes, ..self }
     }
 
     /// Sends a request with a JSON or empty body, and reads the whole response, whatever its
@@ -71,7 +78,7 @@ impl HttpClient {
             let response =
                 self.client.request(request).await.map_err(|error| unreachable(&error))?;
             let (head, body) = response.into_parts();
-            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
+            let body = Limited::new(body, self.max_response_bytes).collect().await;
             let body = body.map_err(|error| unreachable(&*error))?.to_bytes();
             Ok(Response::from_parts(head, body))
         };

@@ -1,8 +1,14 @@
 //! Pure. The requests and responses with which a client takes a snapshot of the whole cluster and
-//! reads it, through a router's `/snapshots`.
+//! reads it, through a router's `/snapshots`, and those that the router sends to the shards.
 
-use ring::{Point, RingRange};
+use std::time::Duration;
+
+use bytes::Bytes;
+use handoff::Incarnation;
+use ring::{Point, RangeSet, RingRange};
 use serde::{Deserialize, Serialize};
+
+use super::Problem;
 
 /// The header of a page that gives the point at which the next page starts. The last page has none.
 pub const NEXT_HEADER: &str = "ringkv-next";
@@ -19,6 +25,19 @@ pub const MAX_PAUSE_MS: u64 = 2_000;
 /// A snapshot ends after this many seconds without a page request or a keep-alive.
 pub const MAX_SNAPSHOT_IDLE_SECONDS: u64 = 60;
 
+/// How often a reader must send a keep-alive. A snapshot that misses several may be evicted by a
+/// new one before its idle timeout.
+pub const SNAPSHOT_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The maximum size of a page: about 1 MiB of records, plus one record of the maximum size.
+pub const MAX_PAGE_BYTES: usize = resp::MAX_BULK_BYTES + (4 << 20);
+
+/// Identifies a snapshot on all shards: 128 random bits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SnapshotId(pub u128);
+
+ring::hexadecimal!("a snapshot ID", SnapshotId);
+
 /// The body of `POST /snapshots`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -26,6 +45,20 @@ pub struct SnapshotRequest {
     /// How long a shard may hold its clients' commands, from 1 to [`MAX_PAUSE_MS`]. If the barrier
     /// takes longer, the shard resumes and the request fails with status 503.
     pub max_pause_ms: u64,
+}
+
+impl SnapshotRequest {
+    /// Returns the maximum pause.
+    ///
+    /// # Errors
+    /// Fails with status 400 if it is out of range.
+    pub fn max_pause(self) -> Result<Duration, Problem> {
+        if !(1..=MAX_PAUSE_MS).contains(&self.max_pause_ms) {
+            let detail = format!("the maximum pause must be from 1 to {MAX_PAUSE_MS} ms");
+            return Err(Problem::new(400, "impossible request", detail));
+        }
+        Ok(Duration::from_millis(self.max_pause_ms))
+    }
 }
 
 impl Default for SnapshotRequest {
@@ -75,5 +108,41 @@ impl std::fmt::Display for PageQuery {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "from={}", self.from.unwrap_or(Point::MIN))?;
         self.to.map_or(Ok(()), |to| write!(f, "&to={to}"))
+    }
+}
+
+/// The response to a [`PageQuery`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotPage {
+    /// The records, as a fragment of an RDB file. It may be empty even if more pages follow.
+    pub fragment: Bytes,
+    /// The number of keys, without scripts.
+    pub n_keys: u64,
+    /// The point at which the next page starts, or `None` on the last page.
+    pub next: Option<Point>,
+}
+
+/// The body of a shard's `POST /snapshots/{id}/prepare` and `POST /snapshots/{id}/hold`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HoldRequest {
+    /// The incarnation that the router expects. Addresses are reused, so the shard checks it.
+    pub incarnation: Incarnation,
+    /// The client's request.
+    pub snapshot: SnapshotRequest,
+}
+
+/// The response to a shard's `POST /snapshots/{id}/release`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Confirmation {
+    /// The ranges whose records were equal to the snapshot from the hold until the release.
+    pub ranges: RangeSet,
+    /// How long commands were held, in microseconds.
+    pub pause_us: u64,
+}
+
+impl Problem {
+    /// Creates the error for a snapshot that no longer exists, with status 410.
+    pub fn snapshot_gone(reason: impl std::fmt::Display) -> Self {
+        Self::new(410, "snapshot gone", format!("{reason}; start over with a new snapshot"))
     }
 }

@@ -1,0 +1,92 @@
+//! Shell. The client for a shard's routes under `/admin/v1/snapshots`.
+
+use std::time::Duration;
+
+use axum::http::Method;
+use bytes::Bytes;
+use ring::RangeSet;
+
+use super::{ClientError, ShardClient, encode, protocol_error, refusal};
+use crate::types::{
+    Accepted, Confirmation, HoldRequest, KEYS_HEADER, MAX_PAGE_BYTES, NEXT_HEADER, PageQuery,
+    SnapshotId, SnapshotPage,
+};
+
+/// The minimum timeout for a page, which may have to wait while the shard serves its clients.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(25);
+
+impl ShardClient {
+    /// Checks that the shard could hold its commands now (`POST /snapshots/{id}/prepare`).
+    pub async fn prepare_snapshot(
+        &self,
+        address: &str,
+        id: SnapshotId,
+        request: HoldRequest,
+    ) -> Result<(), ClientError> {
+        let (path, body) = (path(id, "/prepare"), encode(address, &request)?);
+        self.send(address, Method::POST, &path, body).await.map(|Accepted {}| ())
+    }
+
+    /// Makes the shard hold its commands and take a snapshot (`POST /snapshots/{id}/hold`).
+    pub async fn hold_for_snapshot(
+        &self,
+        address: &str,
+        id: SnapshotId,
+        request: HoldRequest,
+    ) -> Result<(), ClientError> {
+        let (path, body) = (path(id, "/hold"), encode(address, &request)?);
+        self.send(address, Method::POST, &path, body).await.map(|Accepted {}| ())
+    }
+
+    /// Makes the shard resume its commands and confirm its snapshot (`POST
+    /// /snapshots/{id}/release`).
+    pub async fn release_snapshot(
+        &self,
+        address: &str,
+        id: SnapshotId,
+    ) -> Result<Confirmation, ClientError> {
+        self.send(address, Method::POST, &path(id, "/release"), Bytes::new()).await
+    }
+
+    /// Restarts a snapshot's idle timeout, and returns the ranges that the shard has in it (`POST
+    /// /snapshots/{id}/keep-alive`).
+    pub async fn keep_snapshot_alive(
+        &self,
+        address: &str,
+        id: SnapshotId,
+    ) -> Result<RangeSet, ClientError> {
+        self.send(address, Method::POST, &path(id, "/keep-alive"), Bytes::new()).await
+    }
+
+    /// Ends a snapshot and its hold, if they exist (`DELETE /snapshots/{id}`).
+    pub async fn delete_snapshot(&self, address: &str, id: SnapshotId) -> Result<(), ClientError> {
+        self.send(address, Method::DELETE, &path(id, ""), Bytes::new()).await.map(|Accepted {}| ())
+    }
+
+    /// Reads one page of the named shard's snapshot (`GET /snapshots/{id}/pages/{shard}`).
+    pub async fn snapshot_page(
+        &self,
+        address: &str,
+        id: SnapshotId,
+        shard: &str,
+        query: PageQuery,
+    ) -> Result<SnapshotPage, ClientError> {
+        let http = self.http.clone().with_max_response_bytes(MAX_PAGE_BYTES);
+        let client = Self { http, timeout: self.timeout.max(PAGE_TIMEOUT) };
+        let path = path(id, &format!("/pages/{shard}?{query}"));
+        let response = client.exchange(address, Method::GET, &path, Bytes::new()).await?;
+        let (head, fragment) = response.into_parts();
+        if !head.status.is_success() {
+            return Err(refusal(address, head.status, &fragment));
+        }
+        let header = |name| head.headers.get(name).map(|value| value.to_str().unwrap_or_default());
+        let n_keys = header(KEYS_HEADER).and_then(|text| text.parse().ok());
+        let next = header(NEXT_HEADER).map(str::parse).transpose().ok();
+        let page = n_keys.zip(next).map(|(n_keys, next)| SnapshotPage { fragment, n_keys, next });
+        page.ok_or_else(|| protocol_error(address, &"a page has invalid headers"))
+    }
+}
+
+fn path(id: SnapshotId, rest: &str) -> String {
+    format!("admin/v1/snapshots/{id}{rest}")
+}
