@@ -296,7 +296,8 @@ impl<'a> View<'a> {
         self.is_stable().then_some(Step::ReplacePod { pod_name, pod, why })
     }
 
-    /// Whether a pod may be restarted now: all shards and replicas are healthy, and no data moves.
+    /// Whether a pod may be restarted now: all shards and replicas are healthy, no data moves, and
+    /// no backup is running.
     pub(crate) fn is_stable(&self) -> bool {
         let handoffs = self.ring.rebalance.iter().flat_map(|rebalance| &rebalance.handoffs);
         let serves = |name: &String| {
@@ -307,6 +308,7 @@ impl<'a> View<'a> {
         let has_left =
             |pod| !self.is_desired(pod) && !self.is_listed(pod) && !self.hosts_replicas(pod);
         handoffs.into_iter().all(|handoff| handoff.state.is_finished())
+            && !self.ring.shards.iter().any(|shard| shard.has_open_snapshot)
             && self.observed.terminating_pods().all(has_left)
             && self.observed.replication.is_in_sync()
             && self.document.is_some_and(|document| {

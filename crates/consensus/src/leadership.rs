@@ -33,6 +33,14 @@ pub enum TransferReason {
     Preferred,
 }
 
+impl TransferReason {
+    /// Whether the transfer must not wait for work that it would interrupt, such as a backup.
+    #[must_use]
+    pub const fn is_urgent(self) -> bool {
+        matches!(self, Self::Unhealthy(_))
+    }
+}
+
 /// How suitable a replica is as leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fitness {

@@ -315,7 +315,12 @@ impl<'a> Planner<'a> {
             let mut open = self.view.open_handoffs.values().map(|one| &one.handoff);
             let is_in_handoff =
                 open.any(|one| one.source == state.shard || one.target == state.shard);
-            if state.owned.is_empty() && !is_in_handoff {
+            if !state.owned.is_empty() || is_in_handoff {
+                continue;
+            }
+            if state.has_open_snapshot {
+                self.plan.reasons.push(format!("{name} stays until a backup has finished"));
+            } else {
                 self.send(&state.shard, Change::Retire { ring_epoch: document.epoch });
             }
         }
@@ -348,13 +353,17 @@ impl<'a> Planner<'a> {
         if !losses.lost.is_empty() {
             return ClusterState::Lost;
         }
+        let document = self.input.document;
+        let awaits_backup = self.view.shards.iter().any(|state| {
+            state.has_open_snapshot && state.owned.is_empty() && !state.shard.is_member_of(document)
+        });
         if !self.plan.actions.is_empty()
             || self.plan.commit.is_some()
             || !self.view.open_handoffs.is_empty()
+            || awaits_backup
         {
             return ClusterState::Moving;
         }
-        let document = self.input.document;
         let is_converged = document.members.iter().all(|member| self.is_ready(&member.name))
             && document.leaving.is_empty()
             && self.view.ownership() == *self.input.assignment;

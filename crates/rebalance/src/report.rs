@@ -43,6 +43,7 @@ impl StatusInput<'_> {
             ring_share: state.map_or(0.0, |state| state.owned.ranges().share()),
             error: error.or_else(|| self.observation.observed.unreachable.get(name).cloned()),
             replication: None,
+            has_open_snapshot: state.is_some_and(|state| state.has_open_snapshot),
         }
     }
 

@@ -99,6 +99,9 @@ pub struct ShardStatus {
     /// The status of its replicas, if it is replicated.
     #[serde(rename = "copies", default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<ReplicationStatus>,
+    /// Whether a backup or export is reading from it. Only the coordinator's process knows this.
+    #[serde(skip)]
+    pub has_open_snapshot: bool,
 }
 
 /// The status of a shard's replica group.

@@ -257,6 +257,16 @@ fn pods_are_replaced_one_at_a_time_the_highest_first() {
 }
 
 #[test]
+fn a_rolling_update_waits_for_a_backup() {
+    let mut case = stable_cluster(3);
+    case.pod("demo-2").revision = OLD.to_owned();
+    case.shard_status("demo-0").has_open_snapshot = true;
+    case.check(3, 3, &[]);
+    case.shard_status("demo-0").has_open_snapshot = false;
+    case.check(3, 3, &["replace pod demo-2"]);
+}
+
+#[test]
 fn a_broken_pod_is_replaced_only_if_it_is_outdated() {
     let mut case = stable_cluster(3);
     case.pod("demo-1").is_ready = false;

@@ -46,6 +46,13 @@ fn an_unhealthy_leader_transfers_leadership_to_a_healthier_replica() {
 }
 
 #[test]
+fn only_an_unhealthy_leader_cannot_wait() {
+    use TransferReason::{NotDesired, Preferred, Unhealthy};
+    let reasons = [Unhealthy(HealthIssue::Stopping), NotDesired, Preferred];
+    assert_eq!(reasons.map(TransferReason::is_urgent), [true, false, false]);
+}
+
+#[test]
 fn leadership_returns_to_the_preferred_replica_once_it_is_stable() {
     let mut group = Group::of_three();
     let after = |group: &mut Group, n_ticks| {

@@ -145,6 +145,25 @@ fn leavers_retire_and_leave_the_document() {
 }
 
 #[test]
+fn a_leaver_does_not_retire_while_it_has_an_open_snapshot() {
+    let mut world = bootstrapped(3, 4);
+    world.scale_to(2);
+    let mut plan = world.plan();
+    for _ in 0..100 {
+        world.observe();
+        world.observed.states.values_mut().for_each(|state| state.has_open_snapshot = true);
+        plan = world.plan();
+        world.execute(&plan);
+        world.progress();
+    }
+    assert!(world.shards["kv-2"].owned().is_empty() && world.shards["kv-2"].retired().is_none());
+    assert_eq!(plan.state, ClusterState::Moving);
+    assert_eq!(plan.reasons, ["kv-2 stays until a backup has finished"]);
+    run_until_converged(&mut world, 100);
+    assert!(world.shards["kv-2"].retired().is_some());
+}
+
+#[test]
 fn a_retired_shard_can_rejoin_while_it_still_exists() {
     let mut world = bootstrapped(3, 12);
     let before = world.ownership();
