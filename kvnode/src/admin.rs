@@ -95,7 +95,8 @@ fn routes(api: Api, extra_routes: Router, token: Option<Secret>) -> Router {
         .merge(require_token(token, administration))
         .fallback(async || ApiError::new(404, "no such path", PATHS))
         .method_not_allowed_fallback(async || {
-            let detail = "use POST for change, count and migrate-tags, and GET for everything else";
+            let detail =
+                "use GET to read, POST for changes and counts, and DELETE to end a snapshot";
             ApiError::new(405, "method not allowed", detail)
         })
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use shard_api::Peers;
 use shell::clock::Clock;
-use shell::drain::{self, DrainToken};
+use shell::drain::{self, Drain, DrainToken};
 use shell::rng::OsRng;
 use store::{HybridClock, OpenError, Store};
 use tokio::sync::{Notify, watch};
@@ -27,6 +27,7 @@ use crate::ownership::{
     self, Environment, Message, Ownership, RingReader, VolumeError, VolumeLock, open_decisions,
 };
 use crate::run_error::RunError;
+use crate::snapshot::{self, SnapshotMetrics, Snapshots};
 use crate::transfer::{Context, HandoffMetrics, Throttle, listen};
 
 pub(crate) const STORE_DIR: &str = "store";
@@ -107,7 +108,16 @@ pub(crate) async fn run(
     if let Some(replica) = &replica {
         tokio::spawn(replica.relay_peers(peers.clone()));
     }
-    let rate_limit = replica.map(|replica| replica.rate_limit).unwrap_or_default();
+    let (rate_limit, open_snapshots) =
+        replica.map(|it| (it.rate_limit, it.open_snapshots)).unwrap_or_default();
+    let routes = routes.merge(snapshot::routes(Snapshots::new(
+        identity.shard.clone(),
+        store.clone(),
+        requests.clone(),
+        Arc::clone(&client_metrics),
+        config.scan_pauses.snapshots,
+        SnapshotMetrics::register(&mut registry, open_snapshots.clone()),
+    )));
     let (ownership, mailbox) = Ownership::new();
     // Handoffs drain separately, so that an unresponsive peer cannot hold up the shutdown.
     let (handoffs, handoff_token) = drain::channel();
@@ -119,7 +129,12 @@ pub(crate) async fn run(
         clock: clock.clone(),
         control: requests.clone(),
         peers: known_peers.clone(),
-        throttle: Throttle::new(client_metrics, config.scan_pauses, rate_limit, known_peers),
+        throttle: Throttle::new(
+            client_metrics,
+            config.scan_pauses.handoffs,
+            rate_limit,
+            known_peers,
+        ),
         metrics: HandoffMetrics::register(&mut registry),
         limits: config.handoff,
         drain: handoff_token,
@@ -136,6 +151,7 @@ pub(crate) async fn run(
         ring: Arc::clone(&ring),
         reread_ring: Arc::clone(&read_ring),
         trim_delay: config.handoff.trim_delay,
+        open_snapshots,
     };
     let actor = ownership::start(environment, decisions, mailbox).await;
 
@@ -149,14 +165,18 @@ pub(crate) async fn run(
     let serving = tokio::spawn(admin::serve(http, api, routes, token, drain.clone()));
 
     drain.signaled().await;
-    handoffs.start();
-    tasks.close();
-    if timeout(config.drain_wait.saturating_sub(SHUTDOWN_RESERVE), tasks.wait()).await.is_err() {
-        let n_left = tasks.len();
-        tracing::warn!(n_left, "timed out draining handoffs; they resume after a restart");
-    }
+    drain_handoffs(&handoffs, &tasks, config.drain_wait).await;
     let _ = ownership.request(Message::Stop).await;
     actor.await.context("the ownership actor")?;
     serving.abort();
     Ok(())
+}
+
+async fn drain_handoffs(handoffs: &Drain, tasks: &TaskTracker, drain_wait: Duration) {
+    handoffs.start();
+    tasks.close();
+    if timeout(drain_wait.saturating_sub(SHUTDOWN_RESERVE), tasks.wait()).await.is_err() {
+        let n_left = tasks.len();
+        tracing::warn!(n_left, "timed out draining handoffs; they resume after a restart");
+    }
 }

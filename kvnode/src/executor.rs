@@ -1,6 +1,7 @@
 //! Shell. Executes all of a shard's commands, one at a time, on the data thread. A command's checks
 //! therefore still hold when it writes, and ownership only changes between commands.
 
+mod barrier;
 mod capture;
 mod check;
 mod clock_step;
@@ -25,6 +26,7 @@ mod transaction;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use ::barrier::Gate;
 use handoff::{ClusterId, Shard};
 use planted::Bug;
 use resp::Command;
@@ -32,6 +34,7 @@ use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{ScriptCache, ServerInfo, SlowLog, Unlisted, execute_server_command};
 use ring::RangeSet;
 use shard_api::router_protocol::{RangeRefusal, next_reply, parse_in, parse_range, parse_watch};
+use shell::clock::since_boot;
 use tokio::sync::watch;
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
@@ -40,7 +43,9 @@ pub(crate) use outcome::{CommandOutcome, Hold};
 pub(crate) use range::ChunkResult;
 pub(crate) use range_table::{Admission, PublishedView, RangeTable};
 pub(crate) use rename::INTENTS_EXPIRY_MS;
-pub(crate) use requests::{ControlRequest, ControlSender, OpenedCapture};
+pub(crate) use requests::{
+    BarrierRequest, BegunHold, ControlRequest, ControlSender, OpenedCapture,
+};
 
 use commands::{Chunk, CommandError, Context, Keyspace, Session};
 use resp::redis::Reply;
@@ -52,7 +57,7 @@ use clock_step::ProvisionalTtls;
 use keys::{Guards, collect_keys};
 use missing_keys::MissingKeys;
 use outcome::Blocked;
-use range_table::Stats;
+use range_table::{Claims, Stats};
 use rename_index::Renames;
 use script::ScriptRunner;
 use transaction::{Capture, ShardData, Transaction};
@@ -78,6 +83,8 @@ pub(crate) struct Executor {
     access: Access,
     limits: ExecutorLimits,
     range_table: RangeTable,
+    /// Holds commands while a snapshot is taken.
+    gate: Gate<Claims>,
     captures: Vec<Capture>,
     renames: Renames,
     view: watch::Sender<PublishedView>,
@@ -117,6 +124,7 @@ impl Executor {
             access: Access::default(),
             limits,
             range_table,
+            gate: Gate::default(),
             captures: Vec::new(),
             renames: Renames::default(),
             view,
@@ -287,7 +295,12 @@ impl Executor {
         self.check_backlog()
     }
 
+    /// Blocks a command during a barrier, or while too many writes are uncommitted. Every command
+    /// that writes passes through here.
     fn check_backlog(&mut self) -> Result<(), Blocked> {
+        if let Some(deadline) = self.gate.held_until(since_boot) {
+            return Err(Blocked::Barrier(deadline));
+        }
         if self.has_backlog() { Err(Blocked::Backlog) } else { Ok(()) }
     }
 
@@ -303,6 +316,7 @@ impl Executor {
         let refusal = match blocked {
             Blocked::Failed(error) => return error_reply(error.into_text()),
             Blocked::Backlog => return CommandOutcome::Hold(Hold::Backlog),
+            Blocked::Barrier(deadline) => return CommandOutcome::Hold(Hold::Barrier(deadline)),
             Blocked::NoLease(lease, at) => return CommandOutcome::Hold(Hold::Lease(lease, at)),
             Blocked::CaptureFull(_, queue) if !session.is_router => {
                 return CommandOutcome::Hold(Hold::CaptureFull(queue));

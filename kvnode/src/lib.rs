@@ -21,6 +21,7 @@ mod run_error;
 mod server;
 #[cfg(feature = "simulation")]
 pub mod simulated;
+mod snapshot;
 mod store_work;
 #[cfg(test)]
 mod tests;

@@ -43,7 +43,7 @@ impl Metrics {
             held: register(
                 registry,
                 "commands_held",
-                "Commands that had to wait for a handoff or the disk",
+                "Commands that had to wait for a handoff, a snapshot or the disk",
             ),
             refused: register(
                 registry,

@@ -32,9 +32,10 @@ use wire::Hello;
 
 pub(crate) use listener::listen;
 pub(crate) use metrics::HandoffMetrics;
+pub(crate) use pauses::PauseDeadline;
 pub use pauses::ScanPauses;
 pub(crate) use rate_limit::RateLimit;
-pub(crate) use throttle::Throttle;
+pub(crate) use throttle::{Activity, Throttle};
 pub(crate) use wire::{ToTarget, check_round_trip as fuzz_frames};
 
 /// Size, time and rate limits for handoffs.

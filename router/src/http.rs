@@ -14,7 +14,7 @@ use axum::routing::{get, post};
 use bytes::Bytes;
 use net::{StdListener, TcpListener};
 use resp::Command;
-use shard_api::Problem;
+use shard_api::{Problem, ShardClient};
 use shell::drain::DrainToken;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -28,6 +28,10 @@ pub(crate) mod conditions;
 mod forward;
 pub(crate) mod kv;
 mod login;
+mod snapshots;
+
+/// Timeout for a request to a shard's admin API. It exceeds the longest pause of a barrier.
+const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 mod pipeline;
 
 const NO_PATH: &str = "there is nothing at this path; values are at /kv/{key}, RESP \
@@ -47,6 +51,7 @@ struct Inner {
     next_thread: AtomicUsize,
     pipelines: Arc<Semaphore>,
     administration: Administration,
+    shards: ShardClient,
     metrics: Arc<Metrics>,
     tables: watch::Receiver<Arc<Table>>,
     readiness: Readiness,
@@ -81,6 +86,7 @@ impl Api {
             next_thread: AtomicUsize::new(0),
             pipelines: Arc::new(Semaphore::new(pipeline::MAX_PIPELINES)),
             administration,
+            shards: ShardClient::new(SHARD_TIMEOUT).with_token(config.access.token.as_ref()),
             metrics,
             tables,
             readiness,
@@ -133,6 +139,7 @@ pub(crate) async fn serve(
         .layer(DefaultBodyLimit::max(limit))
         .route("/pipeline", post(pipeline::post))
         .merge(forward::routes())
+        .merge(snapshots::routes())
         .route_layer(from_fn_with_state(api.clone(), login::check))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))

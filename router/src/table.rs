@@ -55,6 +55,8 @@ pub(crate) struct Table {
     pub(crate) hash_tags: HashTags,
     /// The shards, sorted by name.
     pub(crate) shards: Vec<ShardInfo>,
+    /// The address of the admin API of each shard in the membership, by name.
+    pub(crate) admin_addresses: BTreeMap<String, String>,
     /// The owner of each range. Ranges without a known owner are absent.
     pub(crate) owners: RangeMap<Owner>,
     /// Whether some shard runs an older release that supports only database 0.
@@ -117,11 +119,14 @@ impl Table {
         let mut owners: Vec<_> =
             claimed.chain(expected_owners(document, &unclaimed, &shards)).collect();
         owners.sort_unstable_by_key(|(range, _)| range.start());
+        let admin_addresses =
+            membership.shards.iter().map(|(name, at)| (name.clone(), at.http.clone()));
         Self {
             cluster_id: document.cluster.as_str().into(),
             ring_epoch: document.epoch,
             hash_tags: document.hash_tags(),
             shards,
+            admin_addresses: admin_addresses.collect(),
             owners: owners.into_iter().collect(),
             one_database: views.values().any(|view| !view.supports_databases),
             stored,

@@ -93,7 +93,7 @@ impl Cluster {
     pub fn new(base_url: String, client: HttpClient) -> Self {
         let shared = Shared {
             url: base_url,
-            client,
+            client: client.with_max_response_bytes(shard_api::MAX_PAGE_BYTES),
             has_answered: AtomicBool::new(false),
             clock: Mutex::new(None),
             unknown_outcomes: AtomicU64::new(0),

@@ -8,7 +8,7 @@ use http::{Method, Response};
 use rdb::{Item, Limits, Reader};
 use ring::Point;
 use shard_api::{
-    ClusterSnapshot, KEYS_HEADER, MAX_SNAPSHOT_IDLE_SECONDS, NEXT_HEADER, PageQuery,
+    ClusterSnapshot, KEYS_HEADER, NEXT_HEADER, PageQuery, SNAPSHOT_KEEP_ALIVE_INTERVAL,
     SnapshotRequest,
 };
 use tokio::sync::{RwLock, oneshot};
@@ -22,7 +22,6 @@ use crate::{Digest, Error, Progress};
 /// A barrier pauses clients even if it fails, so it is retried less often than other requests.
 const MIN_BARRIER_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BARRIER_BACKOFF: Duration = Duration::from_secs(4);
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(MAX_SNAPSHOT_IDLE_SECONDS / 6);
 /// How long to wait for the cluster to end a snapshot. Failing that, it ends once it is idle.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of pages that [`Snapshot::pages`] reads at a time.
@@ -37,7 +36,7 @@ const UNITS_PER_SHARD: u64 = 1 << 32;
 static OPEN_SNAPSHOTS: RwLock<()> = RwLock::const_new(());
 
 /// Waits briefly until the cluster has ended the snapshots that were dropped. Call this before
-/// exiting, because an abandoned snapshot blocks the next one for a minute.
+/// exiting, because an abandoned snapshot pins memory and disk space for a minute.
 pub async fn wait_for_snapshots_to_end() {
     let _ = timeout(CLOSE_TIMEOUT, OPEN_SNAPSHOTS.write()).await;
 }
@@ -137,7 +136,7 @@ async fn run_snapshot(
     let Some(path) = path else { return };
     let keep_alive = async {
         loop {
-            sleep(KEEP_ALIVE_INTERVAL).await;
+            sleep(SNAPSHOT_KEEP_ALIVE_INTERVAL).await;
             // If the snapshot is gone, the next request for a page reports that.
             let _ = cluster.send(Method::POST, &format!("{path}/keep-alive"), Bytes::new()).await;
         }

@@ -32,12 +32,20 @@ pub(crate) struct ReplicaApi {
     pub(crate) metrics: ReplicaMetrics,
     /// Shared by the snapshots and the handoffs that this replica sends.
     pub(crate) rate_limit: RateLimit,
+    /// The number of snapshots open for backups or exports, which a leadership transfer would end.
+    pub(crate) open_snapshots: Gauge,
 }
 
 impl ReplicaApi {
     pub(crate) fn new(membership: Membership) -> Self {
-        let (state, metrics, rate_limit) = Default::default();
-        Self { state, membership: watch::Sender::new(membership), metrics, rate_limit }
+        let (state, metrics, rate_limit, open_snapshots) = Default::default();
+        Self {
+            state,
+            membership: watch::Sender::new(membership),
+            metrics,
+            rate_limit,
+            open_snapshots,
+        }
     }
 
     /// Returns the routes that every replica serves.

@@ -49,6 +49,7 @@ impl Executor {
             ControlRequest::ReportRenames { reported } => {
                 let _ = reported.send(self.report_renames());
             }
+            ControlRequest::Barrier(request) => return self.barrier(request),
             ControlRequest::MigrateTags { request, done } => {
                 let _ = done.send(self.migrate_tags(request));
             }

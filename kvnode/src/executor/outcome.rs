@@ -42,6 +42,8 @@ pub(crate) enum Hold {
     CaptureFull(Arc<CaptureQueue>),
     /// The commit of the pending batches.
     Backlog,
+    /// The release from a snapshot's barrier, or this deadline, measured since system boot.
+    Barrier(Duration),
     /// Confirmation by a quorum, after the given time, that this replica is still the leader.
     Lease(Arc<Lease>, Duration),
 }
@@ -53,6 +55,9 @@ impl Hold {
             Self::RangeTable(text) => text.clone(),
             Self::CaptureFull(_) => WRITES_SLOWED.into(),
             Self::Backlog => "TRYAGAIN the disk is overloaded; the command was not applied".into(),
+            Self::Barrier(_) => {
+                "TRYAGAIN a snapshot is being taken; the command was not applied".into()
+            }
             Self::Lease(..) => {
                 "TRYAGAIN the other replicas are not responding; the command was not applied".into()
             }
@@ -69,6 +74,8 @@ pub(super) enum Blocked {
     CaptureFull(RingRange, Arc<CaptureQueue>),
     /// The uncommitted writes exceed their limit.
     Backlog,
+    /// A snapshot is being taken, until this deadline at the latest.
+    Barrier(Duration),
     /// The lease is unconfirmed, so another replica may be the leader.
     NoLease(Arc<Lease>, Duration),
     Failed(CommandError),

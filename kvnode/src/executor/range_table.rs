@@ -32,6 +32,14 @@ pub(crate) struct RangeTable {
     pub(crate) given: RangeMap<Given>,
 }
 
+/// What a shard serves. A snapshot is valid only if this stays the same throughout its barrier.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Claims {
+    /// The unfrozen ranges. Their epochs reveal a range that was handed off and has come back.
+    pub(crate) ranges: RangeMap<Epoch>,
+    hash_tags: HashTags,
+}
+
 impl RangeTable {
     /// Creates the table of a shard that owns nothing and may not serve yet.
     pub(crate) fn waiting(reason: impl Into<String>) -> Self {
@@ -55,6 +63,13 @@ impl RangeTable {
                 unhinted.range_of(point).and_then(|range| range.intersection(&gap)).unwrap_or(gap)
             }
         }
+    }
+
+    pub(super) fn claims(&self) -> Claims {
+        let is_admitted = self.admission == Admission::Admitted;
+        let served = self.ranges.iter().filter(|(_, claim)| is_admitted && !claim.frozen);
+        let ranges = served.map(|(range, claim)| (range, claim.epoch)).collect();
+        Claims { ranges, hash_tags: self.hash_tags }
     }
 
     /// Builds the view that is published to routers.

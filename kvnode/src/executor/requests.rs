@@ -2,15 +2,18 @@
 //! capturing writes for a handoff. Every request takes effect between two commands.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use barrier::{PendingCommit, Released, Unconfirmed};
 use commands::CommandError;
 use handoff::{HandoffId, Version};
 use ring::RangeSet;
 use shard_api::router_protocol::{Replication, Stored};
-use shard_api::{TagRequest, TagResponse};
+use shard_api::{Problem, SnapshotId, TagRequest, TagResponse};
 use store::{BatchNo, RecordKey};
 use tokio::sync::{mpsc, oneshot};
 
+use super::range_table::Claims;
 use super::{CaptureQueue, RangeTable};
 
 /// The control thread's handle for sending requests to the data thread.
@@ -62,10 +65,31 @@ pub(crate) enum ControlRequest {
         /// Receives whether a rename has finished since the previous request.
         reported: oneshot::Sender<bool>,
     },
+    /// Runs one step of a snapshot's barrier.
+    Barrier(BarrierRequest),
     /// Runs one step of the migration of keys to the slots of their hash tags.
     MigrateTags {
         request: TagRequest,
         /// Receives the response, and the batch that must be durable before it is sent.
         done: oneshot::Sender<Result<(TagResponse, BatchNo), CommandError>>,
     },
+}
+
+/// A step of a snapshot's barrier, with the channel for its result.
+#[derive(Debug)]
+pub(crate) enum BarrierRequest {
+    /// Checks that a hold could begin.
+    Prepare(oneshot::Sender<Result<(), Problem>>),
+    /// Holds commands for at most this long.
+    Hold(SnapshotId, Duration, oneshot::Sender<Result<BegunHold, Problem>>),
+    /// Resumes commands.
+    Release(SnapshotId, oneshot::Sender<Result<Released<Claims>, Unconfirmed>>),
+}
+
+/// Confirms that commands are being held.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BegunHold {
+    pub(crate) pending: PendingCommit,
+    /// The time against which TTLs are checked, in Unix milliseconds.
+    pub(crate) now_ms: u64,
 }

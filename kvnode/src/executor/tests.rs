@@ -1,3 +1,4 @@
+mod barrier;
 mod capture;
 mod check;
 mod control;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::{Method, StatusCode, header};
-use axum::routing::get;
+use axum::routing::{any, get};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use net::TcpListener;
@@ -252,6 +252,8 @@ impl Supervisor<'_> {
             ([(header::CONTENT_TYPE, METRICS_TYPE)], metrics::merge(&scrape(&api, address).await))
         };
         require_token(self.config.access.token.clone(), self.api.routes())
+            // A router that does not know the leader yet would take a 404 for an older release.
+            .route("/admin/v1/snapshots/{*rest}", any(async || StatusCode::SERVICE_UNAVAILABLE))
             .route("/healthz", get(async || "ok\n"))
             .route("/readyz", get(ready))
             .route("/metrics", get(metrics))

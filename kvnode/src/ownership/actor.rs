@@ -14,6 +14,7 @@ use handoff::{
     Decisions, HandoffId, OwnershipError, SourceState, TargetEvent, TargetState, invariants,
 };
 use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
 use ring::RingDocument;
 use shard_api::{Peers, ShardState};
 use store::{BatchNo, HybridClock, Store};
@@ -42,6 +43,8 @@ pub(crate) struct Environment {
     pub(crate) reread_ring: Arc<Notify>,
     /// Delay before obsolete records are deleted.
     pub(crate) trim_delay: Duration,
+    /// The number of snapshots open for backups or exports.
+    pub(crate) open_snapshots: Gauge,
 }
 
 struct Actor {
@@ -307,6 +310,7 @@ impl Actor {
         let peers = self.env.peers.borrow();
         ShardState {
             disk_free_bytes: self.env.store.free_bytes().unwrap_or(0),
+            has_open_snapshot: self.env.open_snapshots.get() > 0,
             read_error: self.env.store.read_failures().last(),
             ..views::state(&self.decisions, &self.admission, &self.progress, &peers)
         }

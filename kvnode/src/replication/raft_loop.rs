@@ -285,7 +285,8 @@ impl RaftLoop {
         let (now, own) = (since_boot(), self.replica.id());
         let others = self.peers.with_fitness(&self.replica.followers(now));
         let fitness = self.peers.fitness(&self.links.assignment.host, self.health_issue());
-        match transfer_reason(fitness, &others) {
+        let is_backing_up = self.api.open_snapshots.get() > 0;
+        match transfer_reason(fitness, &others).filter(|it| it.is_urgent() || !is_backing_up) {
             // Skip the drain, which cannot finish while the disk hangs.
             Some(reason @ TransferReason::Unhealthy(HealthIssue::DiskHangs)) => {
                 self.transfer_leadership(reason);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use resp::redis::ServerInfo;
 use shell::budget::Budget;
+use shell::clock::since_boot;
 use shell::drain::DrainToken;
 use shell::open_files::{self, Purpose};
 use store::{BatchNo, BlockingLimit, Durability};
@@ -119,6 +120,9 @@ impl DataThread {
                     if queue.over_limit() {
                         drained.await;
                     }
+                }
+                Hold::Barrier(until) => {
+                    tokio::time::sleep(until.saturating_sub(since_boot())).await
                 }
                 Hold::Lease(lease, arrived) => lease.wait(*arrived).await,
                 Hold::Backlog => {

@@ -1,4 +1,4 @@
-//! Shell. Pauses handoff scans to leave CPU time for clients.
+//! Shell. Pauses the scans of handoffs and snapshots to leave CPU time for clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,20 +6,28 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A pause deadline shared by all shards in a process. Without a rate limit, each scan waits for
-/// the pauses of all scans, so that many concurrent scans cost clients no more than one.
+/// The pause deadlines shared by all shards in a process. Handoffs and snapshots have one each, so
+/// that neither can starve the other.
 #[derive(Clone, Debug, Default)]
-pub struct ScanPauses(Arc<Mutex<Option<Instant>>>);
+pub struct ScanPauses {
+    pub(crate) handoffs: PauseDeadline,
+    pub(crate) snapshots: PauseDeadline,
+}
 
-impl ScanPauses {
+/// The end of the pauses of several scans. Each scan waits for the pauses of all, so that many
+/// concurrent scans cost clients no more than one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PauseDeadline(Arc<Mutex<Option<Instant>>>);
+
+impl PauseDeadline {
     /// Appends a pause to those already scheduled.
-    pub(super) fn add(&self, pause: Duration, now: Instant) {
+    pub(crate) fn add(&self, pause: Duration, now: Instant) {
         let mut until = self.0.lock();
         *until = Some(until.map_or(now, |until| until.max(now)) + pause);
     }
 
     /// Returns the time until all pauses have elapsed.
-    pub(super) fn remaining(&self, now: Instant) -> Duration {
+    pub(crate) fn remaining(&self, now: Instant) -> Duration {
         self.0.lock().map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
     }
 }
@@ -31,7 +39,7 @@ mod tests {
     #[test]
     fn pauses_of_all_shards_add_up() {
         let (scan_pauses, now, second) =
-            (ScanPauses::default(), Instant::now(), Duration::from_secs(1));
+            (PauseDeadline::default(), Instant::now(), Duration::from_secs(1));
         let other_shard = scan_pauses.clone();
         assert_eq!(scan_pauses.remaining(now), Duration::ZERO);
         scan_pauses.add(second, now);

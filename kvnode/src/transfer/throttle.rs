@@ -13,7 +13,7 @@ use shard_api::Peers;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{RateLimit, ScanPauses};
+use super::{PauseDeadline, RateLimit};
 use crate::metrics::Metrics;
 
 /// Command rate at or above which the shard counts as busy.
@@ -29,7 +29,7 @@ const MAX_SCAN_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct Throttle {
     clients: Arc<Metrics>,
-    scan_pauses: ScanPauses,
+    scan_pauses: PauseDeadline,
     limit: RateLimit,
     /// Supplies the current rate limit.
     peers: watch::Receiver<Peers>,
@@ -47,12 +47,11 @@ impl Throttle {
     /// Creates a throttle that detects load from the command count in `clients`.
     pub(crate) fn new(
         clients: Arc<Metrics>,
-        scan_pauses: ScanPauses,
+        scan_pauses: PauseDeadline,
         limit: RateLimit,
         peers: watch::Receiver<Peers>,
     ) -> Self {
-        let activity = Activity { sampled_at: Instant::now(), n_commands: 0, is_busy: false };
-        let account = Mutex::new(Account { captured_left: 0, clients: activity });
+        let account = Mutex::new(Account { captured_left: 0, clients: Activity::new() });
         Self { clients, scan_pauses, limit, peers, account }
     }
 
@@ -112,14 +111,18 @@ impl Throttle {
 
 /// Detects client load by sampling the command count, at most once per [`SAMPLE_INTERVAL`].
 #[derive(Debug)]
-struct Activity {
+pub(crate) struct Activity {
     sampled_at: Instant,
     n_commands: u64,
     is_busy: bool,
 }
 
 impl Activity {
-    fn is_under_load(&mut self, now: Instant, n_commands: u64) -> bool {
+    pub(crate) fn new() -> Self {
+        Self { sampled_at: Instant::now(), n_commands: 0, is_busy: false }
+    }
+
+    pub(crate) fn is_under_load(&mut self, now: Instant, n_commands: u64) -> bool {
         let since = now.saturating_duration_since(self.sampled_at);
         if since >= SAMPLE_INTERVAL {
             let n_more = n_commands.saturating_sub(self.n_commands);
@@ -142,7 +145,7 @@ mod tests {
     fn throttle() -> (Throttle, watch::Sender<Peers>) {
         let clients = Arc::new(Metrics::register(&mut Registry::default()));
         let (sender, peers) = watch::channel(Peers::default());
-        (Throttle::new(clients, ScanPauses::default(), RateLimit::default(), peers), sender)
+        (Throttle::new(clients, PauseDeadline::default(), RateLimit::default(), peers), sender)
     }
 
     fn set_rate(peers: &watch::Sender<Peers>, max_bytes_per_second: Option<u64>) {

@@ -1,0 +1,56 @@
+//! Shell. Holds commands while a snapshot is taken; the `barrier` crate makes the decisions.
+//!
+//! Only clients' commands are held. Expiry removes keys that no client can see, and a handoff
+//! writes only outside the claims, or changes the claims first.
+
+use std::time::Duration;
+
+use shard_api::{Problem, SnapshotId};
+use shell::clock::since_boot;
+
+use super::Executor;
+use super::range_table::Admission;
+use super::requests::{BarrierRequest, BegunHold};
+
+impl Executor {
+    /// Handles one step of a barrier. Returns whether held commands should be retried.
+    pub(super) fn barrier(&mut self, request: BarrierRequest) -> bool {
+        match request {
+            BarrierRequest::Prepare(reply) => drop(reply.send(self.check_hold())),
+            BarrierRequest::Hold(id, max_pause, reply) => {
+                drop(reply.send(self.hold(id, max_pause)));
+            }
+            BarrierRequest::Release(id, reply) => {
+                drop(reply.send(self.gate.release(id.0, &self.range_table.claims(), since_boot())));
+                return true;
+            }
+        }
+        false
+    }
+
+    fn check_hold(&self) -> Result<(), Problem> {
+        if let Admission::Waiting(reason) = &self.range_table.admission {
+            return Err(Problem::new(503, "not serving", reason.clone()));
+        }
+        // A migrating key is stored twice for a while, and no handoff or lock reveals that.
+        if let ring::HashTags::Migrating(_) = self.range_table.hash_tags {
+            let detail = "keys are migrating to their hash tag slots; wait until `ringkv status` \
+                          no longer reports the migration";
+            return Err(Problem::new(409, "migrating hash tags", detail));
+        }
+        self.gate.check(since_boot()).map_err(busy)
+    }
+
+    fn hold(&mut self, id: SnapshotId, max_pause: Duration) -> Result<BegunHold, Problem> {
+        self.check_hold()?;
+        // Reading the time may correct TTLs, and those writes must be part of the last batch.
+        let now_ms = self.now_ms();
+        let (claims, last_batch) = (self.range_table.claims(), self.data.writer.last_batch());
+        let pending = self.gate.hold(id.0, claims, last_batch, since_boot(), max_pause);
+        Ok(BegunHold { pending: pending.map_err(busy)?, now_ms })
+    }
+}
+
+fn busy(refusal: barrier::Refusal) -> Problem {
+    Problem::new(503, "busy", refusal.to_string())
+}

@@ -1,0 +1,83 @@
+use ::barrier::Unconfirmed;
+use ring::TagMigration;
+use shard_api::{Problem, SnapshotId};
+
+use super::*;
+
+const ID: SnapshotId = SnapshotId(1);
+
+impl Fixture {
+    fn hold(&mut self, max_pause: Duration) -> Result<BegunHold, Problem> {
+        self.control(|reply| ControlRequest::Barrier(BarrierRequest::Hold(ID, max_pause, reply)))
+    }
+
+    /// Returns the confirmed ranges.
+    fn release(&mut self) -> Result<RangeSet, Unconfirmed> {
+        let released = self.control(|it| ControlRequest::Barrier(BarrierRequest::Release(ID, it)));
+        Ok(released?.confirm(true)?.0.ranges.ranges())
+    }
+}
+
+#[test]
+fn every_kind_of_write_is_held_until_the_release() {
+    let mut fixture = Fixture::new();
+    let batch = fixture.batch_of("SET k before");
+    let pending = fixture.hold(Duration::MAX).unwrap().pending;
+    assert_eq!([batch - 1, batch].map(|batch| pending.allows_snapshot(batch)), [false, true]);
+    fixture.call("MULTI");
+    fixture.call("SET k after");
+    let is_held = |outcome| matches!(outcome, CommandOutcome::Hold(Hold::Barrier(_)));
+    for line in ["EXEC", "SET k after", "DEL k", "EVAL redis.call('del',KEYS[1]) 1 k"] {
+        assert!(is_held(fixture.run(line)), "{line}");
+    }
+    let rename = renaming::Rename { id: 1, database: 0, source: "k".into(), target: "l".into() };
+    for step in [renaming::Step::Try, renaming::Step::Lock] {
+        let command = renaming::Request { rename: rename.clone(), step }.command();
+        assert!(is_held(fixture.executor.execute(
+            &mut fixture.router,
+            &command,
+            ServerInfo::default
+        )));
+    }
+    let kind = commands::ChunkKind::Flush { all_databases: true };
+    let flush = Chunk { range: RingRange::FULL, limit: 10, kind };
+    assert!(is_held(fixture.executor.run_chunk(&mut fixture.client, &flush).unwrap_err()));
+    assert_eq!(fixture.executor.data.writer.last_batch(), batch);
+    assert_eq!(fixture.release(), Ok(RangeSet::full()));
+    assert_eq!(fixture.reply("GET k"), Reply::Bulk("before".into()));
+}
+
+#[test]
+fn a_frozen_range_is_not_claimed() {
+    let mut fixture = Fixture::new();
+    fixture.publish(&frozen("k"));
+    fixture.hold(Duration::MAX).unwrap();
+    assert_eq!(fixture.release(), Ok(RangeSet::from(range_of("k")).complement()));
+}
+
+#[test]
+fn a_change_of_ownership_or_placement_during_the_hold_fails_the_barrier() {
+    let mut returned = serving();
+    returned.ranges.insert(range_of("k"), RangeClaim { epoch: 3, frozen: false });
+    let dismissed = RangeTable { admission: Admission::Waiting("lost".into()), ..serving() };
+    for changed in [frozen("k"), without("k"), returned, dismissed, migrating()] {
+        let mut fixture = Fixture::new();
+        fixture.hold(Duration::MAX).unwrap();
+        fixture.publish(&changed);
+        assert_eq!(fixture.release(), Err(Unconfirmed::ClaimsChanged), "{changed:?}");
+    }
+}
+
+#[test]
+fn no_hold_begins_before_admission_or_during_a_hash_tag_migration() {
+    for (range_table, status) in [(RangeTable::waiting("starting"), 503), (migrating(), 409)] {
+        let mut fixture = Fixture::new();
+        fixture.publish(&range_table);
+        assert_eq!(fixture.hold(Duration::MAX).unwrap_err().status, status);
+        assert_eq!(fixture.release(), Err(Unconfirmed::Unknown));
+    }
+}
+
+fn migrating() -> RangeTable {
+    RangeTable { hash_tags: HashTags::Migrating(TagMigration::default()), ..serving() }
+}

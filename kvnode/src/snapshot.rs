@@ -1,0 +1,255 @@
+//! Shell. A shard's part in the snapshot of a cluster: it goes through the barrier, keeps the
+//! snapshot open, and serves its pages (docs/protocol.md). This runs on the control thread.
+
+mod catalog;
+mod metrics;
+mod pacer;
+mod page;
+mod routes;
+#[cfg(test)]
+mod tests;
+
+use std::cell::Cell;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use barrier::Unconfirmed;
+use handoff::Shard;
+use parking_lot::Mutex;
+use ring::{Point, RangeSet, RingRange};
+use shard_api::{Confirmation, HoldRequest, PageQuery, Problem, SnapshotId, SnapshotPage};
+use shell::clock::since_boot;
+use store::{Store, StoreError};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use crate::executor::{BarrierRequest, BegunHold, ControlRequest, ControlSender};
+use crate::metrics::Metrics;
+use crate::transfer::PauseDeadline;
+use catalog::Catalog;
+pub(crate) use metrics::SnapshotMetrics;
+use pacer::Pacer;
+use page::{Page, read_page};
+pub(crate) use routes::routes;
+
+/// Maximum wait for a quorum to confirm this replica's leadership.
+const MAX_LEASE_WAIT: Duration = Duration::from_secs(1);
+/// Interval between checks of whether an open snapshot has ended.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Takes and serves a shard's snapshots. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Snapshots {
+    store: Store,
+    /// Not part of `shared`, because the data thread cannot exit while a sender exists.
+    control: ControlSender,
+    shared: Arc<Shared>,
+}
+
+/// The state that background tasks need.
+struct Shared {
+    shard: Shard,
+    catalog: Mutex<Catalog<Arc<OpenSnapshot>>>,
+    pacer: Pacer,
+    metrics: SnapshotMetrics,
+}
+
+struct OpenSnapshot {
+    data: store::Snapshot,
+    /// The time of the snapshot, in Unix milliseconds. Keys that had expired by then are left out.
+    now_ms: u64,
+}
+
+impl Snapshots {
+    pub(crate) fn new(
+        shard: Shard,
+        store: Store,
+        control: ControlSender,
+        clients: Arc<Metrics>,
+        pauses: PauseDeadline,
+        metrics: SnapshotMetrics,
+    ) -> Self {
+        let (catalog, pacer) = (Mutex::new(Catalog::new()), Pacer::new(clients, pauses));
+        Self { store, control, shared: Arc::new(Shared { shard, catalog, pacer, metrics }) }
+    }
+
+    /// Checks that a hold would succeed, so that a barrier that cannot complete pauses no client.
+    async fn prepare(&self, id: SnapshotId, request: HoldRequest) -> Result<(), Problem> {
+        self.check_request(id, request)?;
+        if !self.is_leader().await {
+            return Err(unconfirmed(Unconfirmed::NotLeader));
+        }
+        self.ask(BarrierRequest::Prepare).await?
+    }
+
+    /// Holds commands and takes the snapshot. Commands stay held until the release or the deadline.
+    async fn hold(&self, id: SnapshotId, request: HoldRequest) -> Result<(), Problem> {
+        let max_pause = self.check_request(id, request)?;
+        let begun = self.ask(|reply| BarrierRequest::Hold(id, max_pause, reply)).await??;
+        self.shared.metrics.holds.inc();
+        let taken = self.take(id, begun, max_pause).await;
+        if taken.is_err() {
+            self.end(id).await;
+        }
+        taken
+    }
+
+    /// Returns the maximum pause if the request is meant for this shard and there is room for it.
+    fn check_request(&self, id: SnapshotId, request: HoldRequest) -> Result<Duration, Problem> {
+        let max_pause = request.snapshot.max_pause()?;
+        if request.incarnation != self.shared.shard.incarnation {
+            return Err(self.wrong_shard());
+        }
+        self.shared.catalog.lock().check_room(id, since_boot()).map_err(busy)?;
+        Ok(max_pause)
+    }
+
+    async fn take(&self, id: SnapshotId, hold: BegunHold, limit: Duration) -> Result<(), Problem> {
+        let BegunHold { pending, now_ms } = hold;
+        let mut released = self.store.released_watch();
+        let committed = released.wait_for(|batch| pending.allows_snapshot(*batch));
+        if !timeout(limit, committed).await.is_ok_and(|committed| committed.is_ok()) {
+            return Err(unconfirmed(Unconfirmed::Lapsed));
+        }
+        let data = self.store.snapshot().map_err(problem_of)?;
+        let snapshot = Arc::new(OpenSnapshot { data, now_ms });
+        let entry = Arc::clone(&snapshot);
+        self.shared.edit(|catalog| catalog.insert(id, entry, since_boot())).map_err(busy)?;
+        tokio::spawn(Arc::clone(&self.shared).close_when_ended(id, snapshot));
+        Ok(())
+    }
+
+    /// Resumes commands, and confirms the snapshot or discards it.
+    async fn release(&self, id: SnapshotId) -> Result<Confirmation, Problem> {
+        let confirmed = match self.ask(|reply| BarrierRequest::Release(id, reply)).await? {
+            Ok(released) => released.confirm(self.is_leader().await),
+            // This may be a repeated request, which must not discard a confirmed snapshot.
+            Err(error @ Unconfirmed::Unknown) => return Err(unconfirmed(error)),
+            Err(error) => Err(error),
+        };
+        let (claims, pause) = confirmed.map_err(|error| {
+            self.shared.edit(|catalog| catalog.remove(id));
+            unconfirmed(error)
+        })?;
+        let ranges = claims.ranges.ranges();
+        if !self.shared.edit(|catalog| catalog.confirm(id, ranges.clone())) {
+            return Err(unconfirmed(Unconfirmed::Unknown));
+        }
+        self.shared.metrics.pause_seconds.observe(pause.as_secs_f64());
+        let pause_us = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
+        tracing::info!(%id, pause_us, "took a snapshot");
+        Ok(Confirmation { ranges, pause_us })
+    }
+
+    /// Ends the hold and the snapshot with this ID, if they exist.
+    async fn end(&self, id: SnapshotId) {
+        let _ = self.ask(|reply| BarrierRequest::Release(id, reply)).await;
+        self.shared.edit(|catalog| catalog.remove(id));
+    }
+
+    /// Restarts the snapshot's idle timeout, and returns its ranges.
+    fn keep_alive(&self, id: SnapshotId) -> Result<RangeSet, Problem> {
+        self.shared.renew(id).map(|(_, ranges)| ranges)
+    }
+
+    async fn page(
+        &self,
+        id: SnapshotId,
+        shard: &str,
+        query: PageQuery,
+    ) -> Result<SnapshotPage, Problem> {
+        // All shards use the same ID, and the router's address for `shard` may be outdated.
+        if shard != self.shared.shard.name {
+            return Err(self.wrong_shard());
+        }
+        let (snapshot, ranges) = self.shared.renew(id)?;
+        let permit = self.shared.pacer.admit().await;
+        let permit = permit.ok_or_else(|| busy("too many pages are being read"))?;
+        let shared = Arc::clone(&self.shared);
+        let read = shell::blocking::run(move || {
+            let _permit = permit;
+            let ranges: Vec<RingRange> = ranges.into();
+            let (from, to) = (query.from.unwrap_or(Point::MIN), query.to);
+            shared.pacer.measure(|| read_page(&snapshot.data, &ranges, from, to, snapshot.now_ms))
+        });
+        let page = read.await.map_err(|error| Problem::new(500, "failed", error.to_string()))?;
+        let Page { fragment, n_keys, next } = page.map_err(problem_of)?;
+        self.shared.metrics.read_bytes.inc_by(fragment.len() as u64);
+        Ok(SnapshotPage { fragment, n_keys, next })
+    }
+
+    /// Whether this replica was the leader at some time during the call.
+    async fn is_leader(&self) -> bool {
+        let Some(lease) = self.store.lease() else { return true };
+        let Err(asked_at) = lease.check(&Cell::default()) else { return true };
+        timeout(MAX_LEASE_WAIT, lease.wait(asked_at)).await.is_ok()
+    }
+
+    /// Sends a request to the data thread, and waits for its response.
+    async fn ask<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> BarrierRequest,
+    ) -> Result<T, Problem> {
+        let (reply, response) = oneshot::channel();
+        let _ = self.control.send(ControlRequest::Barrier(request(reply)));
+        response.await.map_err(|_| Problem::new(503, "stopping", "the shard is shutting down"))
+    }
+
+    fn wrong_shard(&self) -> Problem {
+        let detail = format!("its address now belongs to {}", self.shared.shard.name);
+        Problem::new(503, "other incarnation", detail)
+    }
+}
+
+impl Shared {
+    fn edit<T>(&self, edit: impl FnOnce(&mut Catalog<Arc<OpenSnapshot>>) -> T) -> T {
+        let mut catalog = self.catalog.lock();
+        let result = edit(&mut catalog);
+        self.metrics.open.set(i64::try_from(catalog.len()).unwrap_or(i64::MAX));
+        result
+    }
+
+    fn renew(&self, id: SnapshotId) -> Result<(Arc<OpenSnapshot>, RangeSet), Problem> {
+        let mut catalog = self.catalog.lock();
+        let (snapshot, ranges) = catalog.renew(id, since_boot()).ok_or_else(|| {
+            Problem::snapshot_gone(
+                "the snapshot has expired, or was lost to a restart, a failover or a lack of disk \
+                 space",
+            )
+        })?;
+        snapshot.data.check().map_err(problem_of)?;
+        Ok((Arc::clone(snapshot), ranges.clone()))
+    }
+
+    /// Waits until a snapshot is deleted, evicted, expired or revoked. This task keeps a reference
+    /// so that the last one is dropped on a blocking thread: that may delete many SST files.
+    async fn close_when_ended(self: Arc<Self>, id: SnapshotId, snapshot: Arc<OpenSnapshot>) {
+        while snapshot.data.check().is_ok() && self.catalog.lock().is_live(id, since_boot()) {
+            sleep(EXPIRY_INTERVAL).await;
+        }
+        self.edit(|catalog| catalog.remove(id));
+        tracing::debug!(%id, "closing a snapshot");
+        let _ = shell::blocking::run(move || drop(snapshot)).await;
+    }
+}
+
+fn unconfirmed(error: Unconfirmed) -> Problem {
+    let remedy = match error {
+        Unconfirmed::Lapsed => "; if this keeps happening, raise --max-pause-ms",
+        _ => "",
+    };
+    Problem::new(503, "barrier failed", format!("{error}{remedy}"))
+}
+
+fn busy(reason: impl Display) -> Problem {
+    Problem::new(503, "busy", reason.to_string())
+}
+
+fn problem_of(error: StoreError) -> Problem {
+    match error.or_fatal() {
+        error @ StoreError::SnapshotRevoked(_) => Problem::snapshot_gone(error),
+        error @ StoreError::TooManySnapshots => busy(error),
+        error => Problem::new(500, "unreadable data", error.to_string()),
+    }
+}

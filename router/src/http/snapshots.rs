@@ -1,0 +1,275 @@
+//! Shell. `/snapshots`: runs the barrier that gives all shards a snapshot of the same instant, and
+//! forwards requests for its pages. A router keeps no state, so any router can serve any request.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::rejection::{BytesRejection, PathRejection, QueryRejection};
+use axum::extract::{DefaultBodyLimit, Path, Query, State};
+use axum::http::StatusCode;
+use axum::routing::{delete, get, post};
+use axum::{Json, Router};
+use barrier::{Cut, Step};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use ring::RangeSet;
+use shard_api::{
+    ClientError, ClusterSnapshot, Confirmation, HoldRequest, PageQuery, Problem, ShardClient,
+    ShardSnapshot, SnapshotId, SnapshotPage, SnapshotRequest,
+};
+use shell::clock::{Clock as _, SystemClock};
+use shell::rng::{OsRng, Rng as _};
+use tokio::sync::watch;
+
+use super::{Administration, Api};
+use crate::table::{Owner, Table};
+
+const MAX_BODY_BYTES: usize = 1_024;
+
+pub(super) fn routes() -> Router<Api> {
+    Router::new()
+        .route("/snapshots", post(create))
+        .route("/snapshots/{id}", delete(end))
+        .route("/snapshots/{id}/{shard}", get(page).post(keep_alive))
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+}
+
+/// A shard that takes part in a barrier.
+struct Participant<'a> {
+    name: &'a str,
+    address: &'a str,
+    request: HoldRequest,
+}
+
+async fn create(
+    State(api): State<Api>,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Json<ClusterSnapshot>, Problem> {
+    let request = parse_request(&body.map_err(|error| malformed(&error))?)?;
+    let (table, client, id) = (known_table(&api)?, &api.0.shards, SnapshotId(OsRng.next_u128()));
+    let shards = participants(&table, request);
+    // Preparing also opens the connections, so that the pause does not include connecting.
+    let prepared = shards.iter().map(async |shard| {
+        let prepared = client.prepare_snapshot(shard.address, id, shard.request).await;
+        prepared.map_err(|error| problem_of(shard.name, error))
+    });
+    all_or_worst(join_all(prepared).await)?;
+    let created_at_ms = SystemClock::new().unix_ms();
+    let confirmations = run_barrier(client, id, &shards).await?;
+    let pause_us = confirmations.iter().map(|it| it.pause_us).max().unwrap_or(0);
+    tracing::info!(%id, pause_us, "took a snapshot of the cluster");
+    let parts = shards.iter().zip(confirmations).filter(|(_, it)| !it.ranges.is_empty());
+    let parts = parts
+        .map(|(shard, it)| ShardSnapshot { name: shard.name.to_owned(), ranges: it.ranges.into() });
+    Ok(Json(ClusterSnapshot {
+        id: id.to_string(),
+        cluster_id: table.cluster_id.to_string(),
+        cluster_name: match &api.0.administration {
+            Administration::Coordinator(_) => None,
+            #[cfg(feature = "kubernetes")]
+            Administration::Kubernetes { cluster, .. } => Some(cluster.to_string()),
+        },
+        created_at_ms,
+        pause_us,
+        shards: parts.collect(),
+    }))
+}
+
+fn parse_request(body: &[u8]) -> Result<SnapshotRequest, Problem> {
+    let body = if body.is_empty() { b"{}" } else { body };
+    let request: SnapshotRequest = serde_json::from_slice(body).map_err(|error| {
+        malformed(&format_args!("{error}; send no body, or JSON like {{\"max_pause_ms\": 250}}"))
+    })?;
+    request.max_pause().map(|_| request)
+}
+
+/// Returns the shards that own ranges, sorted by name, so that an empty shard that is down prevents
+/// no backup. If the table is outdated, their claims leave a gap and the barrier fails.
+fn participants(table: &Table, snapshot: SnapshotRequest) -> Vec<Participant<'_>> {
+    let participants = table.owners.iter().filter_map(|(_, owner)| {
+        let (Owner::Claimed { shard, .. } | Owner::Expected(shard)) = *owner;
+        let info = table.shard(shard)?;
+        let (name, address) = table.admin_addresses.get_key_value(&*info.name)?;
+        let request = HoldRequest { incarnation: info.incarnation?, snapshot };
+        Some((shard, Participant { name, address, request }))
+    });
+    participants.collect::<BTreeMap<_, _>>().into_values().collect()
+}
+
+/// Holds and releases the shards, and returns their confirmations in order. After a failure, no
+/// shard that can be reached still holds commands or a snapshot.
+async fn run_barrier(
+    client: &ShardClient,
+    id: SnapshotId,
+    shards: &[Participant<'_>],
+) -> Result<Vec<Confirmation>, Problem> {
+    let cut = watch::Sender::new(Cut::new(shards.len()));
+    let outcomes = shards.iter().enumerate().map(async |(index, shard)| {
+        let outcome = hold_and_release(client, id, shard, index, &cut).await;
+        if outcome.is_err() {
+            cut.send_modify(|cut| cut.on_failed(index));
+        }
+        outcome.map_err(|error| problem_of(shard.name, error))
+    });
+    let accepted = all_or_worst(join_all(outcomes).await).and_then(|confirmations| {
+        let verdict = cut.borrow().accept();
+        verdict.map_err(|error| Problem::new(503, "barrier failed", error.to_string()))?;
+        Ok(confirmations.into_iter().flatten().collect())
+    });
+    if let Err(problem) = &accepted {
+        tracing::info!(%id, %problem, "cannot take a snapshot of the cluster");
+        join_all(shards.iter().map(|shard| client.delete_snapshot(shard.address, id))).await;
+    }
+    accepted
+}
+
+/// Takes one shard through the barrier. Returns `None` if another shard has failed.
+async fn hold_and_release(
+    client: &ShardClient,
+    id: SnapshotId,
+    shard: &Participant<'_>,
+    index: usize,
+    cut: &watch::Sender<Cut>,
+) -> Result<Option<Confirmation>, ClientError> {
+    client.hold_for_snapshot(shard.address, id, shard.request).await?;
+    cut.send_modify(|cut| cut.on_held(index));
+    let mut progress = cut.subscribe();
+    let step = progress.wait_for(|cut| cut.step() != Step::Wait).await.map(|cut| cut.step());
+    if !matches!(step, Ok(Step::Release)) {
+        // Resume this shard's clients now, without waiting for slower shards. The error to report
+        // is that of the shard that failed first.
+        let _ = client.delete_snapshot(shard.address, id).await;
+        return Ok(None);
+    }
+    let confirmation = client.release_snapshot(shard.address, id).await?;
+    cut.send_modify(|cut| cut.on_confirmed(index, confirmation.ranges.clone()));
+    Ok(Some(confirmation))
+}
+
+async fn page(
+    State(api): State<Api>,
+    path: Result<Path<(SnapshotId, String)>, PathRejection>,
+    query: Result<Query<PageQuery>, QueryRejection>,
+) -> Result<SnapshotPage, Problem> {
+    let Path((id, shard)) = path.map_err(|error| malformed(&error))?;
+    let Query(query) = query.map_err(|error| malformed(&error))?;
+    let table = known_table(&api)?;
+    let address = table.admin_addresses.get(&shard).ok_or_else(|| {
+        Problem::snapshot_gone(format_args!("the cluster has no shard named {shard:?}"))
+    })?;
+    let page = api.0.shards.snapshot_page(address, id, &shard, query).await;
+    page.map_err(|error| problem_of(&shard, error))
+}
+
+/// Renews the snapshot on all shards. It is intact if their parts still cover the ring.
+async fn keep_alive(
+    State(api): State<Api>,
+    path: Result<Path<(SnapshotId, String)>, PathRejection>,
+) -> Result<StatusCode, Problem> {
+    let Path((id, action)) = path.map_err(|error| malformed(&error))?;
+    // This shares its route with the pages, because a shard may be named `keep-alive`.
+    if action != "keep-alive" {
+        return Err(Problem::new(405, "method not allowed", "use GET to read a page"));
+    }
+    let table = known_table(&api)?;
+    let renewals = table.admin_addresses.iter().map(async |(name, address)| {
+        let renewed = api.0.shards.keep_snapshot_alive(address, id).await;
+        renewed.map_err(|error| problem_of(name, error))
+    });
+    let (mut covered, mut transient) = (RangeSet::default(), None);
+    for renewal in join_all(renewals).await {
+        match renewal {
+            Ok(ranges) => covered = covered.union(&ranges),
+            Err(problem) if problem.status == 503 => transient = Some(problem),
+            Err(_) => {}
+        }
+    }
+    if covered == RangeSet::full() {
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    Err(transient.unwrap_or_else(|| Problem::snapshot_gone("a shard no longer has the snapshot")))
+}
+
+/// Ends the snapshot. On a shard that cannot be reached, it expires by itself.
+async fn end(
+    State(api): State<Api>,
+    path: Result<Path<SnapshotId>, PathRejection>,
+) -> Result<StatusCode, Problem> {
+    let Path(id) = path.map_err(|error| malformed(&error))?;
+    let table = known_table(&api)?;
+    let addresses = table.admin_addresses.values();
+    join_all(addresses.map(|address| api.0.shards.delete_snapshot(address, id))).await;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn known_table(api: &Api) -> Result<Arc<Table>, Problem> {
+    let table = Arc::clone(&api.0.tables.borrow());
+    if table.admin_addresses.is_empty() {
+        return Err(Problem::new(503, "not ready", "the router does not know the shards yet"));
+    }
+    Ok(table)
+}
+
+/// Returns all values, or else an error, preferring one that a retry would not resolve.
+fn all_or_worst<T>(results: Vec<Result<T, Problem>>) -> Result<Vec<T>, Problem> {
+    let errors = results.iter().filter_map(|result| result.as_ref().err());
+    let worst = errors.min_by_key(|problem| problem.status == 503).cloned();
+    worst.map_or_else(|| results.into_iter().collect(), Err)
+}
+
+/// Converts the failure of a request to a shard into the response for the client.
+fn problem_of(shard: &str, error: ClientError) -> Problem {
+    let problem = match error {
+        ClientError::Refused(Problem { status: 404, .. }) => Problem::new(
+            501,
+            "shard too old",
+            "it runs a release without snapshots; finish upgrading the cluster first",
+        ),
+        // Passing this on would make the client suspect its own password.
+        ClientError::Refused(Problem { status: 401, .. }) => Problem::new(
+            502,
+            "token refused",
+            "it refuses the router's token; give all processes the same --token-file",
+        ),
+        ClientError::Refused(problem) => problem,
+        // A follower responds with plain text, which counts as a protocol error.
+        ClientError::Unreachable { .. } | ClientError::Protocol { .. } => {
+            Problem::new(503, "shard unavailable", error.to_string())
+        }
+    };
+    Problem { detail: format!("shard {shard}: {}", problem.detail), ..problem }
+}
+
+fn malformed(error: &dyn std::fmt::Display) -> Problem {
+    Problem::new(400, "malformed request", error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use net::http::HttpError;
+    use shard_api::{DEFAULT_PAUSE_MS, MAX_PAUSE_MS};
+
+    use super::*;
+
+    #[test]
+    fn the_maximum_pause_is_optional_and_bounded() {
+        let parse = |body: &str| {
+            parse_request(body.as_bytes()).map(|it| it.max_pause_ms).map_err(|it| it.status)
+        };
+        let with_pause = |ms: u64| parse(&format!(r#"{{"max_pause_ms": {ms}}}"#));
+        assert_eq!(["", "{}"].map(parse), [Ok(DEFAULT_PAUSE_MS); 2]);
+        assert_eq!(["{", r#"{"max_pause": 1}"#].map(parse), [Err(400); 2]);
+        assert_eq!([1, MAX_PAUSE_MS].map(with_pause), [Ok(1), Ok(MAX_PAUSE_MS)]);
+        assert_eq!([0, MAX_PAUSE_MS + 1].map(with_pause), [Err(400); 2]);
+    }
+
+    #[test]
+    fn an_old_shard_is_reported_even_while_another_is_unreachable() {
+        let cause = HttpError::Unreachable("connection refused".into());
+        let down = problem_of("kv-0", ClientError::Unreachable { address: "a:1".into(), cause });
+        let old = problem_of("kv-1", ClientError::Refused(Problem::new(404, "no such path", "")));
+        assert_eq!((down.status, old.status), (503, 501));
+        assert!(old.detail.starts_with("shard kv-1: ") && old.detail.contains("upgrad"), "{old}");
+        assert_eq!(all_or_worst(vec![Ok(()), Err(down), Err(old.clone())]), Err(old));
+    }
+}
