@@ -1,1 +1,34 @@
 //! Shell. Creates, verifies, prunes and restores backups.
+//!
+//! A backup is a directory, `<cluster ID>/<backup ID>`, with chunks and a manifest. Each chunk is a
+//! compressed RDB file with a part of one shard's snapshot. The manifest is written last and
+//! deleted first, so it exists only while all its chunks do.
+
+mod budget;
+mod catalog;
+mod chunk;
+mod create;
+mod crypto;
+mod error;
+mod layout;
+mod location;
+mod manifest;
+mod policy;
+mod read;
+mod restore;
+mod storage;
+
+pub use catalog::{Pruning, Selector, list, prune};
+pub use create::{Created, Creation, CreationOptions};
+pub use crypto::Key;
+pub use error::{Defect, Error, StorageProblem};
+pub use layout::{BackupId, BackupPath};
+pub use location::{Location, Provider};
+pub use manifest::{Summary, fuzz_manifest};
+pub use policy::{Listed, Retention, State};
+pub use read::verify;
+pub use restore::{RestoreOptions, Restored, restore};
+pub use storage::{Environment, Storage, StorageOptions};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,169 @@
+//! Shell. Lists, selects and deletes the backups in a location. None of this needs their key.
+
+use std::str::FromStr;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use crate::error::{Defect, Error};
+use crate::layout::{BackupId, BackupPath, MANIFEST, is_backup_file, is_cluster_id};
+use crate::manifest::{MAX_MANIFEST_BYTES, Manifest};
+use crate::policy::{self, Listed, Retention, State};
+use crate::storage::Storage;
+
+const MAX_CONCURRENT_MANIFESTS: usize = 2;
+const MAX_CONCURRENT_DELETES: usize = 16;
+
+/// Selects a backup in a location.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Selector {
+    /// The newest complete backup.
+    Latest,
+    /// The backup with this ID.
+    Id(BackupId),
+}
+
+impl FromStr for Selector {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text == "latest" { Ok(Self::Latest) } else { text.parse().map(Self::Id) }
+    }
+}
+
+/// The backups of one cluster, divided by a retention policy. Both lists are oldest first.
+#[derive(Clone, Debug)]
+pub struct Pruning {
+    /// The backups that the policy does not keep.
+    pub pruned: Vec<Listed>,
+    /// The backups that stay.
+    pub kept: Vec<Listed>,
+}
+
+/// Lists all backups in the location, oldest first.
+///
+/// # Errors
+/// The storage failed. A damaged manifest is not an error, but a [`State`].
+pub async fn list(storage: &Storage) -> Result<Vec<Listed>, Error> {
+    read_states(storage, paths(storage).await?).await
+}
+
+/// Deletes the backups of one cluster that `retention` does not keep, unless this is a dry run.
+/// `cluster_id` may be omitted if the location has backups of only one cluster.
+///
+/// # Errors
+/// The cluster is unknown or ambiguous, or the storage failed.
+pub async fn prune(
+    storage: &Storage,
+    cluster_id: Option<&str>,
+    retention: Retention,
+    now_ms: u64,
+    is_dry_run: bool,
+) -> Result<Pruning, Error> {
+    let mut paths = paths(storage).await?;
+    paths.retain(|path| cluster_id.is_none_or(|id| id == path.cluster_id));
+    let refuse = |problem| {
+        let remedy = "pass --cluster-id with an ID from `ringkv backup list`";
+        Err(Error::Selection(format!("{} has {problem}; {remedy}", storage.location())))
+    };
+    if paths.is_empty() && cluster_id.is_some() {
+        return refuse("no backups of that cluster");
+    }
+    if !paths.is_sorted_by(|one, next| one.cluster_id == next.cluster_id) {
+        return refuse("backups of several clusters");
+    }
+    let (pruned, kept) = retention.partition(read_states(storage, paths).await?, now_ms);
+    for backup in pruned.iter().filter(|_| !is_dry_run) {
+        delete(storage, &backup.path).await?;
+    }
+    Ok(Pruning { pruned, kept })
+}
+
+/// Applies `retention` to the backups that precede `newest` in its cluster, and returns the IDs of
+/// those that it deleted. Later ones belong to another run, or stem from a wrong clock.
+pub(crate) async fn prune_before(
+    storage: &Storage,
+    newest: &BackupPath,
+    retention: Retention,
+) -> Result<Vec<BackupId>, Error> {
+    let mut paths = paths_of_cluster(storage, &newest.cluster_id).await?;
+    paths.retain(|path| path <= newest);
+    paths.sort();
+    let (pruned, _) = retention.partition(read_states(storage, paths).await?, newest.id.unix_ms());
+    for backup in &pruned {
+        delete(storage, &backup.path).await?;
+    }
+    Ok(pruned.iter().map(|backup| backup.path.id).collect())
+}
+
+/// Deletes the files of a backup, starting with its manifest.
+pub(crate) async fn delete(storage: &Storage, path: &BackupPath) -> Result<(), Error> {
+    let mut files = storage.files(&path.directory()).await?;
+    if files.remove(MANIFEST).is_some() {
+        storage.delete(&path.file(MANIFEST)).await?;
+    }
+    stream::iter(files.into_keys().filter(|name| is_backup_file(name)).map(Ok))
+        .try_for_each_concurrent(MAX_CONCURRENT_DELETES, |name| async move {
+            storage.delete(&path.file(&name)).await
+        })
+        .await?;
+    storage.remove_if_empty(&path.directory()).await;
+    Ok(())
+}
+
+pub(crate) async fn select(storage: &Storage, selector: Selector) -> Result<BackupPath, Error> {
+    let selected = match selector {
+        Selector::Latest => policy::latest(&list(storage).await?).map(|backup| backup.path.clone()),
+        Selector::Id(id) => find(storage, id)
+            .await?
+            .ok_or_else(|| format!("has no backup {id}; `ringkv backup list` shows the IDs")),
+    };
+    selected.map_err(|problem| Error::Selection(format!("{} {problem}", storage.location())))
+}
+
+pub(crate) async fn find(storage: &Storage, id: BackupId) -> Result<Option<BackupPath>, Error> {
+    Ok(paths(storage).await?.into_iter().find(|path| path.id == id))
+}
+
+/// Returns a backup's manifest, and the file from which it was decoded.
+pub(crate) async fn read_manifest(
+    storage: &Storage,
+    path: &BackupPath,
+) -> Result<(Manifest, Vec<u8>), Error> {
+    let name = path.file(MANIFEST);
+    let file = storage.get(&name, MAX_MANIFEST_BYTES).await?;
+    let manifest = Manifest::decode(&file).map_err(|defect| storage.unusable(&name, defect))?;
+    if manifest.path != *path {
+        let defect = Defect::Corrupt(format!("it belongs in {}", manifest.path.directory()));
+        return Err(storage.unusable(&name, defect));
+    }
+    Ok((manifest, file))
+}
+
+/// The directories of all backups, oldest first. Directories with other names are not ours.
+async fn paths(storage: &Storage) -> Result<Vec<BackupPath>, Error> {
+    let mut paths = Vec::new();
+    for cluster_id in storage.directories("").await?.iter().filter(|name| is_cluster_id(name)) {
+        paths.extend(paths_of_cluster(storage, cluster_id).await?);
+    }
+    paths.sort();
+    Ok(paths)
+}
+
+async fn paths_of_cluster(storage: &Storage, cluster_id: &str) -> Result<Vec<BackupPath>, Error> {
+    let names = storage.directories(cluster_id).await?;
+    let ids = names.iter().filter_map(|name| name.parse().ok());
+    Ok(ids.map(|id| BackupPath { id, cluster_id: cluster_id.to_owned() }).collect())
+}
+
+async fn read_states(storage: &Storage, paths: Vec<BackupPath>) -> Result<Vec<Listed>, Error> {
+    let read = |path| async move {
+        let state = match read_manifest(storage, &path).await {
+            Ok((manifest, _)) => State::Complete(manifest.summary()),
+            Err(Error::Unusable { defect: Defect::Missing, .. }) => State::Unfinished,
+            Err(Error::Unusable { defect, .. }) => State::Unreadable(defect),
+            Err(error) => return Err(error),
+        };
+        Ok(Listed { path, state })
+    };
+    stream::iter(paths).map(read).buffered(MAX_CONCURRENT_MANIFESTS).try_collect().await
+}

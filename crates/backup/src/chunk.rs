@@ -1,0 +1,152 @@
+//! Pure. A chunk is a complete RDB file, compressed with zstd and optionally encrypted.
+
+use std::io;
+
+use bytes::Bytes;
+use rdb::{Entry, Item, Limits, Reader, Writer};
+use ring::Point;
+
+use crate::crypto::{Cipher, Hex256, NONCE_BYTES, TAG_BYTES};
+use crate::error::{Defect, Error};
+use crate::manifest::{Chunk, MAX_CHUNK_BYTES};
+
+/// The fastest level that still applies entropy coding, without which text barely shrinks.
+const COMPRESSION_LEVEL: i32 = 1;
+/// More than the header and the trailer of an RDB file.
+const RDB_OVERHEAD_BYTES: usize = 256;
+
+/// A backup holds whatever the cluster accepted, whose limits may be above the defaults.
+pub(crate) const LIMITS: Limits = {
+    let any = MAX_CHUNK_BYTES as usize;
+    Limits { key_bytes: any, string_bytes: any, hash_bytes: any }
+};
+
+/// Consecutive pages of one shard, which become one chunk.
+pub(crate) struct Pages {
+    pub(crate) fragments: Vec<Bytes>,
+    pub(crate) keys: u64,
+    /// The last point that the pages cover.
+    pub(crate) last: Point,
+}
+
+impl Pages {
+    pub(crate) fn bytes(&self) -> usize {
+        self.fragments.iter().map(Bytes::len).sum()
+    }
+}
+
+/// Returns the file to store and its entry in the manifest. `nonce` must be random.
+pub(crate) fn encode(
+    name: &str,
+    pages: Pages,
+    cipher: Option<&Cipher>,
+    nonce: [u8; NONCE_BYTES],
+) -> Result<(Bytes, Chunk), Error> {
+    let capacity = zstd::zstd_safe::compress_bound(pages.bytes() + RDB_OVERHEAD_BYTES);
+    if (NONCE_BYTES + capacity + TAG_BYTES) as u64 > MAX_CHUNK_BYTES {
+        return Err(Error::TooLarge("the size of a record"));
+    }
+    let mut file = Vec::with_capacity(NONCE_BYTES + capacity + TAG_BYTES);
+    if cipher.is_some() {
+        file.extend(nonce);
+    }
+    let rdb_bytes = compress(pages.fragments, &mut file)
+        .map_err(|error| Error::Internal(format!("cannot compress {name}: {error}")))?;
+    if let Some(cipher) = cipher {
+        cipher.encrypt(name, &mut file)?;
+    }
+    let (bytes, sha256) = (file.len() as u64, Hex256::sha256(&file));
+    Ok((file.into(), Chunk { last: pages.last, keys: pages.keys, rdb_bytes, bytes, sha256 }))
+}
+
+/// Appends the compressed RDB file to `file`, and returns its size before compression.
+fn compress(fragments: Vec<Bytes>, file: &mut Vec<u8>) -> io::Result<u64> {
+    let encoder = zstd::Encoder::new(file, COMPRESSION_LEVEL)?;
+    let mut writer = Writer::new(Counted { inner: encoder, bytes: 0 })?;
+    for fragment in fragments {
+        writer.write_fragment(&fragment)?;
+    }
+    let Counted { inner: encoder, bytes } = writer.finish()?;
+    encoder.finish()?;
+    Ok(bytes)
+}
+
+/// Counts the bytes that are written through it.
+struct Counted<W> {
+    inner: W,
+    bytes: u64,
+}
+
+impl<W: io::Write> io::Write for Counted<W> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        let written = self.inner.write(data)?;
+        self.bytes += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
+}
+
+/// Checks a stored file completely against its entry in the manifest, and returns the RDB file.
+/// Calls `visit` for each key.
+pub(crate) fn decode(
+    name: &str,
+    chunk: &Chunk,
+    mut file: Vec<u8>,
+    cipher: Option<&Cipher>,
+    mut visit: impl FnMut(&Entry),
+) -> Result<Bytes, Defect> {
+    check_size(chunk, file.len() as u64)?;
+    if Hex256::sha256(&file) != chunk.sha256 {
+        return Err(Defect::corrupt("its checksum does not match"));
+    }
+    let compressed = match cipher {
+        Some(cipher) => cipher.decrypt(name, &mut file)?,
+        None => &file,
+    };
+    let rdb = zstd::bulk::decompress(compressed, chunk.rdb_bytes as usize);
+    let rdb = Bytes::from(rdb.map_err(Defect::corrupt)?);
+    let mut keys = 0;
+    for item in Reader::from_bytes(rdb.clone(), LIMITS) {
+        match item.map_err(Defect::corrupt)? {
+            Item::Entry(entry) => {
+                keys += 1;
+                visit(&entry);
+            }
+            Item::Script(_) => {}
+            Item::Skipped(skipped) => return Err(Defect::corrupt(skipped.reason)),
+        }
+    }
+    if keys != chunk.keys {
+        return Err(Defect::Corrupt(format!("it has {keys} keys instead of {}", chunk.keys)));
+    }
+    Ok(rdb)
+}
+
+pub(crate) fn check_size(chunk: &Chunk, bytes: u64) -> Result<(), Defect> {
+    if bytes == chunk.bytes {
+        return Ok(());
+    }
+    Err(Defect::Corrupt(format!("it has {bytes} bytes instead of {}", chunk.bytes)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chunk_must_match_the_count_and_the_size_in_the_manifest() {
+        let mut fragment = rdb::Fragment::new();
+        fragment.put_string(0, b"key", None, &[7; 100_000]);
+        let pages = Pages { fragments: vec![fragment.into_bytes()], keys: 1, last: Point::MAX };
+        let (file, chunk) = encode("name", pages, None, [0; NONCE_BYTES]).unwrap();
+        assert!(chunk.bytes < 1_000, "{chunk:?}");
+        let decode = |chunk| decode("name", &chunk, file.to_vec(), None, |_| {});
+        let rdb = decode(chunk).unwrap();
+        assert!(rdb.starts_with(b"REDIS0009") && rdb.len() as u64 == chunk.rdb_bytes);
+        assert!(decode(Chunk { keys: 2, ..chunk }).is_err());
+        assert!(decode(Chunk { rdb_bytes: 1_000, ..chunk }).is_err());
+    }
+}

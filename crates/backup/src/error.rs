@@ -1,0 +1,143 @@
+//! Pure. The errors of backups and restores.
+
+use std::io;
+
+/// Why a backup, a verification, a pruning or a restore failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// An argument, a file that an argument names, or an environment variable is invalid.
+    #[error("{0}")]
+    Usage(String),
+    /// The cluster is unreachable, or refused a request.
+    #[error(transparent)]
+    Cluster(#[from] bulk::Error),
+    /// The cluster returned data that cannot be part of a backup.
+    #[error("the cluster sent an invalid snapshot: {0}; use the cluster's version of ringkv")]
+    InvalidSnapshot(String),
+    /// The storage is unreachable, or refused a request.
+    #[error("cannot {action} {path}: {problem}")]
+    Storage {
+        /// A verb, such as `write`.
+        action: &'static str,
+        /// The file or directory, including the location.
+        path: String,
+        /// The cause and its remedy.
+        problem: StorageProblem,
+    },
+    /// A file of a backup cannot be used.
+    #[error("{path} {defect}")]
+    Unusable {
+        /// The file, including the location.
+        path: String,
+        /// The cause and its remedy.
+        defect: Defect,
+    },
+    /// The request matches no backup, or is ambiguous.
+    #[error("{0}")]
+    Selection(String),
+    /// The state of the target cluster does not allow this restore.
+    #[error("{0}")]
+    Target(String),
+    /// After a restore, the contents of the cluster differ from the backup.
+    #[error(
+        "the restored cluster differs from the backup: it has {found} keys, and should have \
+         {expected} with the backup's values; if a client wrote to it, stop the client, run \
+         FLUSHALL and restore again"
+    )]
+    Mismatch {
+        /// The number of keys in the backup, without those that were about to expire.
+        expected: u64,
+        /// The corresponding number in the cluster.
+        found: u64,
+    },
+    /// The cluster holds more than the backup format allows.
+    #[error("{0} exceeds the limit of the backup format; use `ringkv export` instead")]
+    TooLarge(&'static str),
+    /// The backup succeeded, but the retention policy could not be applied.
+    #[error("backup {id} is complete, but old backups were not pruned: {cause}")]
+    NotPruned {
+        /// The ID of the new backup.
+        id: String,
+        /// Why pruning failed.
+        cause: Box<Self>,
+    },
+    /// Compression or encryption failed, or a background thread did not finish.
+    #[error("internal error: {0}")]
+    Internal(String),
+}
+
+impl From<shell::blocking::Interrupted> for Error {
+    fn from(error: shell::blocking::Interrupted) -> Self {
+        Self::Internal(error.to_string())
+    }
+}
+
+/// Why the storage failed a request. No variant contains credentials.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StorageProblem {
+    /// There is no space left, or a quota has been reached.
+    #[error("the storage is full or over its quota; free some space, or prune old backups")]
+    Full,
+    /// The credentials are wrong, or lack a permission.
+    #[error("access denied ({0}); check the credentials and their permissions")]
+    Denied(String),
+    /// The directory, bucket or object does not exist.
+    #[error("it does not exist; check the location")]
+    NotFound,
+    /// The bucket or container does not exist.
+    #[error("the bucket does not exist; create it, or check the location")]
+    NoBucket,
+    /// The storage is down, overloaded or slow. Trying again may help.
+    #[error("the storage is unavailable ({0}); check the endpoint and the network")]
+    Unavailable(String),
+    /// A file or a listing is larger than the caller allows.
+    #[error("it is larger than any that ringkv writes; check the location")]
+    TooLarge,
+    /// Any other cause, with its remedy.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<io::Error> for StorageProblem {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full,
+            io::ErrorKind::NotFound => Self::NotFound,
+            _ => Self::Other(format!("{error}; check the directory and its permissions")),
+        }
+    }
+}
+
+/// Why a manifest or a chunk cannot be used. The text continues a sentence about the file.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Defect {
+    /// The file does not exist.
+    #[error("is missing; use another backup from `ringkv backup list`")]
+    Missing,
+    /// The file differs from what was written.
+    #[error("is damaged: {0}; use another backup from `ringkv backup list`")]
+    Corrupt(String),
+    /// A later release wrote the file.
+    #[error("has backup format {0}, which is newer than this release; upgrade ringkv")]
+    NewerFormat(u64),
+    /// The backup is encrypted, and no key was given.
+    #[error("belongs to an encrypted backup; pass the key with fingerprint {0} in --key-file")]
+    KeyRequired(String),
+    /// The backup is encrypted with another key.
+    #[error("needs the key with fingerprint {needed}, but --key-file has the wrong key, {given}")]
+    WrongKey {
+        /// The fingerprint of the backup's key.
+        needed: String,
+        /// The fingerprint of the given key.
+        given: String,
+    },
+    /// A key was given, but the backup is not encrypted, so the key cannot authenticate it.
+    #[error("belongs to a backup that is not encrypted; if you expect that, omit --key-file")]
+    NotEncrypted,
+}
+
+impl Defect {
+    pub(crate) fn corrupt(reason: impl std::fmt::Display) -> Self {
+        Self::Corrupt(reason.to_string())
+    }
+}

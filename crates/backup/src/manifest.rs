@@ -1,0 +1,239 @@
+//! Pure. The manifest, which lists the chunks of a backup and makes it complete.
+//!
+//! The file is one line of JSON. Its last field, `sha256`, is the checksum of all text before it.
+//! In an encrypted backup, the field before that is `hmac`, which likewise covers all earlier text.
+
+use std::collections::BTreeSet;
+
+use ring::{Point, RingRange};
+use serde::{Deserialize, Serialize};
+
+use crate::crypto::{Cipher, Hex256, Key};
+use crate::error::{Defect, Error};
+use crate::layout::{BackupPath, chunk_name, is_cluster_id};
+
+pub(crate) const FORMAT: u64 = 1;
+/// Enough for 2.5 TiB of keys and values.
+pub(crate) const MAX_CHUNKS: usize = 350_000;
+pub(crate) const MAX_MANIFEST_BYTES: u64 = 64 << 20;
+/// Applies both before and after compression. It leaves room for a value of 255 MiB, which is the
+/// largest that a cluster can be configured to accept.
+pub(crate) const MAX_CHUNK_BYTES: u64 = 288 << 20;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    pub(crate) format: u64,
+    #[serde(flatten)]
+    pub(crate) path: BackupPath,
+    pub(crate) cluster_name: Option<String>,
+    pub(crate) encryption: Option<Encryption>,
+    pub(crate) shards: Vec<Shard>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Encryption {
+    pub(crate) key_fingerprint: String,
+    pub(crate) salt: Hex256,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Shard {
+    pub(crate) name: String,
+    /// The ranges that the shard owned at the time of the snapshot.
+    pub(crate) ranges: Vec<RingRange>,
+    /// In point order. A chunk's position is the number in its file name.
+    pub(crate) chunks: Vec<Chunk>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Chunk {
+    /// The chunk has the shard's records after those of the previous chunk, up to this point.
+    pub(crate) last: Point,
+    pub(crate) keys: u64,
+    /// The size of the RDB file.
+    pub(crate) rdb_bytes: u64,
+    /// The size of the stored file, after compression and encryption.
+    pub(crate) bytes: u64,
+    /// The checksum of the stored file.
+    pub(crate) sha256: Hex256,
+}
+
+/// What a complete backup contains.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Summary {
+    /// `NAMESPACE/NAME` for a cluster on Kubernetes.
+    pub cluster_name: Option<String>,
+    /// The number of keys, without scripts.
+    pub keys: u64,
+    /// The stored size of all chunks.
+    pub bytes: u64,
+    /// The number of chunks.
+    pub chunks: u64,
+    /// Whether reading the backup requires a key.
+    pub encrypted: bool,
+}
+
+impl Manifest {
+    /// Returns the contents of the manifest file.
+    pub(crate) fn encode(&self, cipher: Option<&Cipher>) -> Result<Vec<u8>, Error> {
+        let mut text =
+            serde_json::to_vec(self).map_err(|error| Error::Internal(error.to_string()))?;
+        text.pop();
+        if let Some(cipher) = cipher {
+            text.extend(field("hmac", cipher.sign(&text)).bytes());
+        }
+        let text = with_checksum(text);
+        if text.len() as u64 > MAX_MANIFEST_BYTES {
+            return Err(Error::TooLarge("the number of chunks"));
+        }
+        Ok(text)
+    }
+
+    /// Parses and validates a manifest file, without authenticating it.
+    pub(crate) fn decode(file: &[u8]) -> Result<Self, Defect> {
+        #[derive(Deserialize)]
+        struct Header {
+            format: u64,
+        }
+        // The format comes first, because a later one may have another kind of checksum.
+        match serde_json::from_slice(file).map_err(Defect::corrupt)? {
+            Header { format: FORMAT } => {}
+            Header { format: 0 } => return Err(Defect::corrupt("it has no valid format number")),
+            Header { format } => return Err(Defect::NewerFormat(format)),
+        }
+        without_checksum(file)?;
+        let manifest: Self = serde_json::from_slice(file).map_err(Defect::corrupt)?;
+        manifest.check_shards().and(manifest.check_chunks()).map_err(Defect::corrupt)?;
+        Ok(manifest)
+    }
+
+    /// Checks that `key` wrote `file`, from which this manifest was decoded. Returns the cipher for
+    /// the chunks, if they are encrypted.
+    pub(crate) fn authenticate(
+        &self,
+        file: &[u8],
+        key: Option<&Key>,
+    ) -> Result<Option<Cipher>, Defect> {
+        let Some(Encryption { key_fingerprint: needed, salt }) = self.encryption.clone() else {
+            return if key.is_some() { Err(Defect::NotEncrypted) } else { Ok(None) };
+        };
+        let Some(key) = key else { return Err(Defect::KeyRequired(needed)) };
+        if key.fingerprint() != needed {
+            return Err(Defect::WrongKey { needed, given: key.fingerprint() });
+        }
+        let cipher = Cipher::derive(key, salt);
+        match split_field(without_checksum(file)?, "hmac") {
+            Some((text, tag)) if cipher.has_signed(text, tag) => Ok(Some(cipher)),
+            _ => Err(Defect::corrupt("it was changed by someone without the key")),
+        }
+    }
+
+    /// Checks the names that become paths, and that the shards cover the ring exactly once.
+    pub(crate) fn check_shards(&self) -> Result<(), &'static str> {
+        if !is_cluster_id(&self.path.cluster_id) {
+            return Err("the cluster ID is invalid");
+        }
+        let mut names = BTreeSet::new();
+        if !self
+            .shards
+            .iter()
+            .all(|shard| ring::is_valid_name(&shard.name) && names.insert(&shard.name))
+        {
+            return Err("a shard name is invalid or repeated");
+        }
+        let mut ranges: Vec<&RingRange> =
+            self.shards.iter().flat_map(|shard| &shard.ranges).collect();
+        ranges.sort_unstable();
+        let end = ranges.iter().try_fold(Some(Point::MIN), |next, range| {
+            (next == Some(range.start())).then(|| range.last().next())
+        });
+        if end == Some(None) {
+            Ok(())
+        } else {
+            Err("the shards do not cover the ring exactly once")
+        }
+    }
+
+    fn check_chunks(&self) -> Result<(), &'static str> {
+        for Shard { chunks, .. } in &self.shards {
+            let is_ordered = chunks.is_sorted_by(|one, next| one.last < next.last);
+            if !is_ordered || chunks.last().is_none_or(|chunk| chunk.last != Point::MAX) {
+                return Err("the chunks of a shard do not cover its ranges");
+            }
+            if chunks
+                .iter()
+                .any(|chunk| chunk.bytes.max(chunk.rdb_bytes).max(chunk.keys) > MAX_CHUNK_BYTES)
+            {
+                return Err("a chunk is too large");
+            }
+        }
+        Ok(())
+    }
+
+    /// All chunks with their file names. Shards take turns, so that a restore into a similar ring
+    /// keeps all of them busy.
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = (String, Chunk)> {
+        let rounds = self.shards.iter().map(|shard| shard.chunks.len()).max().unwrap_or(0);
+        (0..rounds).flat_map(move |number| {
+            self.shards.iter().filter_map(move |shard| {
+                let chunk = shard.chunks.get(number)?;
+                Some((chunk_name(&shard.name, number), *chunk))
+            })
+        })
+    }
+
+    pub(crate) fn summary(&self) -> Summary {
+        let chunks = || self.shards.iter().flat_map(|shard| &shard.chunks);
+        Summary {
+            cluster_name: self.cluster_name.clone(),
+            keys: chunks().map(|chunk| chunk.keys).sum(),
+            bytes: chunks().map(|chunk| chunk.bytes).sum(),
+            chunks: chunks().count() as u64,
+            encrypted: self.encryption.is_some(),
+        }
+    }
+}
+
+fn field(name: &str, value: Hex256) -> String {
+    format!(",\"{name}\":\"{value}\"")
+}
+
+/// Splits text that ends with a [`field`] into the earlier text and the field's value.
+fn split_field<'a>(text: &'a [u8], name: &str) -> Option<(&'a [u8], Hex256)> {
+    let (text, digits) = text.strip_suffix(b"\"")?.split_last_chunk::<{ Hex256::DIGITS }>()?;
+    text.strip_suffix(format!(",\"{name}\":\"").as_bytes()).zip(Hex256::parse(digits))
+}
+
+/// Appends the checksum and the closing brace to the fields of an object.
+fn with_checksum(mut text: Vec<u8>) -> Vec<u8> {
+    text.extend(field("sha256", Hex256::sha256(&text)).bytes());
+    text.extend(b"}\n");
+    text
+}
+
+/// Reverses [`with_checksum`], and verifies the checksum.
+fn without_checksum(file: &[u8]) -> Result<&[u8], Defect> {
+    let fields = file.trim_ascii_end().strip_suffix(b"}");
+    match fields.and_then(|fields| split_field(fields, "sha256")) {
+        Some((text, checksum)) if Hex256::sha256(text) == checksum => Ok(text),
+        _ => Err(Defect::corrupt("its checksum does not match")),
+    }
+}
+
+/// A fuzz target. It also tries the input with a valid checksum appended, to get past that check.
+///
+/// # Panics
+/// An accepted manifest does not survive a round trip, or names a file outside its directory.
+#[doc(hidden)]
+pub fn fuzz_manifest(input: &[u8]) {
+    for file in [input, &with_checksum(input.trim_ascii_end().to_vec())] {
+        let Ok(manifest) = Manifest::decode(file) else { continue };
+        assert!(manifest.chunks().all(|(name, _)| crate::layout::is_backup_file(&name)));
+        assert_eq!(manifest.summary().chunks, manifest.chunks().count() as u64);
+        let encoded = manifest.encode(None).expect("a small manifest");
+        assert_eq!(Manifest::decode(&encoded), Ok(manifest));
+    }
+}
+
+#[cfg(test)]
+mod tests;

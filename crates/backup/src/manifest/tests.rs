@@ -1,0 +1,100 @@
+//! Checksums, authentication and validation of manifests.
+
+use super::*;
+use crate::layout::BackupId;
+
+const SALT: Hex256 = Hex256([5; 32]);
+
+fn key(byte: u8) -> Key {
+    Key::parse(&[byte; 32]).unwrap()
+}
+
+fn manifest(key: Option<&Key>) -> Manifest {
+    let chunk =
+        |last| Chunk { last, keys: 80_000, rdb_bytes: 8 << 20, bytes: 4 << 20, sha256: SALT };
+    let shard = |name: &str, start, last| Shard {
+        name: name.to_owned(),
+        ranges: vec![RingRange::new(Point(start), Point(last)).unwrap()],
+        chunks: vec![chunk(Point(7)), chunk(Point::MAX)],
+    };
+    Manifest {
+        format: FORMAT,
+        path: BackupPath { id: BackupId::new(1, 2).unwrap(), cluster_id: "c".repeat(32) },
+        cluster_name: Some("shop/cache".to_owned()),
+        encryption: key.map(|key| Encryption { key_fingerprint: key.fingerprint(), salt: SALT }),
+        shards: vec![shard("kv-0", 0, 99), shard("kv-1", 100, u128::MAX)],
+    }
+}
+
+fn signed(key: &Key) -> Vec<u8> {
+    manifest(Some(key)).encode(Some(&Cipher::derive(key, SALT))).unwrap()
+}
+
+fn authenticate(file: &[u8], key: Option<&Key>) -> Result<bool, Defect> {
+    Ok(Manifest::decode(file)?.authenticate(file, key)?.is_some())
+}
+
+#[test]
+fn every_flipped_bit_and_every_truncation_is_detected_without_the_key() {
+    let file = signed(&key(1));
+    assert_eq!(Manifest::decode(&file), Ok(manifest(Some(&key(1)))));
+    for bit in 0..file.len() * 8 {
+        let mut damaged = file.clone();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        assert!(Manifest::decode(&damaged).is_err(), "bit {bit}");
+    }
+    for length in 0..file.trim_ascii_end().len() {
+        assert!(Manifest::decode(&file[..length]).is_err(), "{length} bytes");
+    }
+}
+
+#[test]
+fn only_the_right_key_authenticates_a_manifest() {
+    let (file, plain) = (signed(&key(1)), manifest(None).encode(None).unwrap());
+    assert_eq!(authenticate(&file, Some(&key(1))), Ok(true));
+    assert_eq!(authenticate(&plain, None), Ok(false));
+    assert_eq!(authenticate(&file, None), Err(Defect::KeyRequired(key(1).fingerprint())));
+    assert!(matches!(authenticate(&file, Some(&key(2))), Err(Defect::WrongKey { .. })));
+    assert_eq!(authenticate(&plain, Some(&key(1))), Err(Defect::NotEncrypted));
+
+    let fields = str::from_utf8(without_checksum(&file).unwrap()).unwrap();
+    let edited = with_checksum(fields.replace("shop/cache", "shop/other").into());
+    let unsigned = manifest(Some(&key(1))).encode(None).unwrap();
+    for file in [edited, unsigned] {
+        assert!(Manifest::decode(&file).is_ok());
+        assert!(matches!(authenticate(&file, Some(&key(1))), Err(Defect::Corrupt(_))));
+    }
+}
+
+#[test]
+fn a_newer_format_is_named_whatever_else_it_contains() {
+    assert_eq!(Manifest::decode(br#"{"format":2,"shards":7}"#), Err(Defect::NewerFormat(2)));
+}
+
+#[test]
+fn an_inconsistent_manifest_is_refused_despite_its_checksum() {
+    let changes: [fn(&mut Manifest); 9] = [
+        |manifest| manifest.path.cluster_id = "..".to_owned(),
+        |manifest| manifest.shards[0].name = "../kv-0".to_owned(),
+        |manifest| manifest.shards[0].name = "kv-1".to_owned(),
+        |manifest| manifest.shards.truncate(1),
+        |manifest| manifest.shards[0].ranges = vec![RingRange::FULL],
+        |manifest| manifest.shards[0].chunks.truncate(1),
+        |manifest| manifest.shards[0].chunks[0].last = Point::MAX,
+        |manifest| manifest.shards[0].chunks[0].bytes = MAX_CHUNK_BYTES + 1,
+        |manifest| manifest.shards[0].chunks[0].rdb_bytes = MAX_CHUNK_BYTES + 1,
+    ];
+    for (number, change) in changes.iter().enumerate() {
+        let mut manifest = manifest(None);
+        change(&mut manifest);
+        let decoded = Manifest::decode(&manifest.encode(None).unwrap());
+        assert!(matches!(decoded, Err(Defect::Corrupt(_))), "change {number}: {decoded:?}");
+    }
+}
+
+#[test]
+fn the_size_limit_leaves_room_for_the_most_chunks() {
+    let chunk = manifest(None).shards[0].chunks[0];
+    let chunks = MAX_MANIFEST_BYTES / (serde_json::to_vec(&chunk).unwrap().len() as u64 + 1);
+    assert!(chunks > MAX_CHUNKS as u64, "{chunks} chunks");
+}

@@ -1,0 +1,102 @@
+//! Shell. Reads and checks the chunks of a backup.
+
+use std::sync::Arc;
+
+use bulk::{Digest, Progress};
+use bytes::Bytes;
+use futures_util::{TryStreamExt, stream};
+
+use crate::budget::{self, Budget, MAX_CHUNKS_IN_FLIGHT};
+use crate::catalog::{self, Selector};
+use crate::chunk;
+use crate::crypto::{Cipher, Key};
+use crate::error::{Defect, Error};
+use crate::layout::{BackupId, BackupPath, MANIFEST};
+use crate::manifest::{Manifest, Summary};
+use crate::storage::Storage;
+
+/// Reads a backup completely, and checks its checksums, its encryption and every record.
+///
+/// # Errors
+/// There is no such backup, it is damaged, the key does not match, or the storage failed.
+pub async fn verify(
+    storage: &Storage,
+    selector: Selector,
+    key: Option<&Key>,
+    progress: &Progress,
+) -> Result<(BackupId, Summary), Error> {
+    let path = catalog::select(storage, selector).await?;
+    let backup = Backup::open(storage, &path, key).await?;
+    backup.check_files().await?;
+    backup.check_contents(progress).await?;
+    Ok((path.id, backup.manifest.summary()))
+}
+
+/// A backup whose manifest is trusted, because it was authenticated or has just been built.
+pub(crate) struct Backup<'a> {
+    pub(crate) storage: &'a Storage,
+    pub(crate) manifest: Manifest,
+    pub(crate) cipher: Option<Arc<Cipher>>,
+}
+
+impl<'a> Backup<'a> {
+    pub(crate) async fn open(
+        storage: &'a Storage,
+        path: &BackupPath,
+        key: Option<&Key>,
+    ) -> Result<Self, Error> {
+        let (manifest, file) = catalog::read_manifest(storage, path).await?;
+        let cipher = manifest.authenticate(&file, key);
+        let cipher = cipher.map_err(|defect| storage.unusable(&path.file(MANIFEST), defect))?;
+        Ok(Self { storage, manifest, cipher: cipher.map(Arc::new) })
+    }
+
+    /// Checks that all chunks exist and have the right size, without reading them.
+    pub(crate) async fn check_files(&self) -> Result<(), Error> {
+        let files = self.storage.files(&self.manifest.path.directory()).await?;
+        self.manifest.chunks().try_for_each(|(name, chunk)| {
+            let bytes = files.get(&name).ok_or(Defect::Missing);
+            let checked = bytes.and_then(|bytes| chunk::check_size(&chunk, *bytes));
+            checked.map_err(|defect| self.storage.unusable(&self.manifest.path.file(&name), defect))
+        })
+    }
+
+    pub(crate) async fn check_contents(&self, progress: &Progress) -> Result<(), Error> {
+        self.for_each_chunk("verifying", progress, None, async |_, _| Ok(())).await
+    }
+
+    /// Reads several chunks at a time, checks each completely, and then passes its RDB file to
+    /// `consume`. Given an empty digest, it also passes the digest of the chunk's keys.
+    pub(crate) async fn for_each_chunk(
+        &self,
+        phase: &'static str,
+        progress: &Progress,
+        empty_digest: Option<&Digest>,
+        consume: impl AsyncFn(Bytes, Option<Digest>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let total = self.manifest.chunks().map(|(_, chunk)| chunk.rdb_bytes).sum();
+        progress.set_phase(phase, Some(total));
+        let (budget, consume) = (&Budget::new(), &consume);
+        let chunks = stream::iter(self.manifest.chunks().map(Ok));
+        let read_all =
+            chunks.try_for_each_concurrent(MAX_CHUNKS_IN_FLIGHT, |(name, chunk)| async move {
+                let mut reservation = budget.reserve(chunk.bytes + chunk.rdb_bytes).await?;
+                let path = self.manifest.path.file(&name);
+                let file = self.storage.get(&path, chunk.bytes).await?;
+                let (cipher, mut digest) = (self.cipher.clone(), empty_digest.cloned());
+                let decoded = shell::blocking::run(move || {
+                    let add = |entry: &_| digest.iter_mut().for_each(|digest| digest.add(entry));
+                    chunk::decode(&name, &chunk, file, cipher.as_deref(), add)
+                        .map(|rdb| (rdb, digest))
+                });
+                let (rdb, digest) =
+                    decoded.await?.map_err(|defect| self.storage.unusable(&path, defect))?;
+                budget::shrink(&mut reservation, rdb.len());
+                consume(rdb, digest).await?;
+                progress.advance(chunk.rdb_bytes);
+                progress.add(chunk.keys, chunk.rdb_bytes);
+                Ok(())
+            });
+        read_all.await
+    }
+}

@@ -1,0 +1,122 @@
+//! Shell. Storage in a bucket. It needs only the basic requests to put, get, list and delete
+//! objects, which every S3-compatible service implements alike.
+
+mod client;
+mod problem;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
+use tokio::time::{Instant, sleep};
+
+use self::problem::classify;
+use super::{Files, MAX_LISTED_FILES, StorageOptions};
+use crate::error::{Error, StorageProblem};
+use crate::location::Provider;
+
+/// How long a request is retried while storage that has worked before is unavailable.
+const MAX_OUTAGE: Duration = Duration::from_secs(5 * 60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+type Result<T, E = StorageProblem> = std::result::Result<T, E>;
+
+pub(super) struct Bucket {
+    store: Box<dyn ObjectStore>,
+    prefix: String,
+    /// Until a request has succeeded, a wrong endpoint is more likely than an outage.
+    has_responded: AtomicBool,
+}
+
+impl Bucket {
+    pub(super) fn new(
+        provider: Provider,
+        bucket: &str,
+        prefix: &str,
+        options: &StorageOptions,
+    ) -> Result<Self, Error> {
+        let store = client::build(provider, bucket, options).map_err(Error::Usage)?;
+        Ok(Self { store, prefix: prefix.to_owned(), has_responded: AtomicBool::new(false) })
+    }
+
+    pub(super) async fn prepare(&self) -> Result<()> {
+        self.directories("").await.map(drop)
+    }
+
+    pub(super) async fn put(&self, path: &str, data: Bytes) -> Result<()> {
+        let path = &self.path(path)?;
+        let put = || self.store.put(path, data.clone().into());
+        self.retry(|| async { put().await.map(drop).map_err(classify) }).await
+    }
+
+    pub(super) async fn get(&self, path: &str, max_bytes: u64) -> Result<Vec<u8>> {
+        let path = &self.path(path)?;
+        self.retry(|| async {
+            let object = self.store.get(path).await.map_err(classify)?;
+            let mut data = Vec::with_capacity(object.meta.size.min(max_bytes) as usize);
+            let mut body = object.into_stream();
+            while let Some(part) = body.try_next().await.map_err(classify)? {
+                if (data.len() + part.len()) as u64 > max_bytes {
+                    return Err(StorageProblem::TooLarge);
+                }
+                data.extend_from_slice(&part);
+            }
+            Ok(data)
+        })
+        .await
+    }
+
+    pub(super) async fn directories(&self, path: &str) -> Result<Vec<String>> {
+        let path = &self.path(path)?;
+        let list = || async { self.store.list_with_delimiter(Some(path)).await.map_err(classify) };
+        let prefixes = self.retry(list).await?.common_prefixes;
+        Ok(prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
+    }
+
+    pub(super) async fn files(&self, path: &str) -> Result<Files> {
+        let path = &self.path(path)?;
+        self.retry(|| async {
+            let (mut objects, mut files) = (self.store.list(Some(path)), Files::new());
+            while let Some(object) = objects.try_next().await.map_err(classify)? {
+                if object.location.parent().as_ref() == Some(path) {
+                    files.extend(object.location.filename().map(|name| (name.into(), object.size)));
+                }
+                if files.len() > MAX_LISTED_FILES {
+                    return Err(StorageProblem::TooLarge);
+                }
+            }
+            Ok(files)
+        })
+        .await
+    }
+
+    pub(super) async fn delete(&self, path: &str) -> Result<()> {
+        let path = &self.path(path)?;
+        self.retry(|| async { self.store.delete(path).await.map_err(classify) }).await
+    }
+
+    fn path(&self, path: &str) -> Result<Path> {
+        Path::parse(format!("{}/{path}", self.prefix))
+            .map_err(|error| StorageProblem::Other(format!("{error}; check the location")))
+    }
+
+    async fn retry<T, F: Future<Output = Result<T>>>(&self, request: impl Fn() -> F) -> Result<T> {
+        let deadline = Instant::now() + MAX_OUTAGE;
+        loop {
+            match request().await {
+                Err(StorageProblem::Unavailable(_))
+                    if self.has_responded.load(Ordering::Relaxed) && Instant::now() < deadline =>
+                {
+                    sleep(RETRY_INTERVAL).await;
+                }
+                result => {
+                    self.has_responded.fetch_or(result.is_ok(), Ordering::Relaxed);
+                    return result;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Pure. Reduces an error of `object_store` to its cause.
+//!
+//! The full text is never shown: it has the request's URL and the response's body, and both may
+//! contain credentials.
+
+use std::error::Error;
+
+use object_store::client::{HttpError, HttpErrorKind};
+
+use crate::error::StorageProblem;
+
+/// `object_store` offers the status and the body of a response only as text, after this prefix.
+const STATUS_PREFIX: &str = "Server returned non-2xx status code: ";
+const MAX_CODE_BYTES: usize = 64;
+
+#[expect(clippy::needless_pass_by_value, reason = "the signature that `map_err` needs")]
+pub(super) fn classify(error: object_store::Error) -> StorageProblem {
+    let first: &(dyn Error + 'static) = &error;
+    let chain = || std::iter::successors(Some(first), |&error| error.source());
+    let cause = chain().last().map(ToString::to_string).unwrap_or_default();
+    if let Some(response) = cause.strip_prefix(STATUS_PREFIX) {
+        return classify_response(response);
+    }
+    let other = |text: &str| StorageProblem::Other(text.to_owned());
+    match chain().find_map(|error| error.downcast_ref::<HttpError>()).map(HttpError::kind) {
+        _ if cause.contains("scheme is not allowed") => other(
+            "the endpoint does not use TLS; use https://, or set AWS_ALLOW_HTTP=true \
+             (GOOGLE_ALLOW_HTTP, AZURE_ALLOW_HTTP)",
+        ),
+        _ if cause.contains("invalid peer certificate") => StorageProblem::Other(format!(
+            "{cause}; check the endpoint, or pass its CA certificate with --storage-ca-file"
+        )),
+        Some(HttpErrorKind::Timeout) => StorageProblem::Unavailable("timed out".to_owned()),
+        Some(_) => StorageProblem::Unavailable(cause),
+        None if cause.contains("redirect") => other("the bucket is elsewhere; check AWS_REGION"),
+        None if matches!(error, object_store::Error::NotFound { .. }) => StorageProblem::NotFound,
+        None => StorageProblem::Other(format!("{cause}; check the endpoint and the credentials")),
+    }
+}
+
+/// Classifies a response, given as `403 Forbidden: <body>`.
+fn classify_response(response: &str) -> StorageProblem {
+    let (status, body) = response.split_once(": ").unwrap_or((response, ""));
+    let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
+    let code = code.map(|(code, _)| code).filter(|code| {
+        code.len() <= MAX_CODE_BYTES && code.bytes().all(|byte| byte.is_ascii_alphanumeric())
+    });
+    let reason = code.map_or_else(|| status.to_owned(), |code| format!("{status}, {code}"));
+    let message = body.split_once("<Message>").and_then(|(_, rest)| rest.split_once("</Message>"));
+    let is_quota = [code, message.map(|(message, _)| message)]
+        .into_iter()
+        .any(|text| text.is_some_and(|text| text.to_ascii_lowercase().contains("quota")));
+    match (status.get(..3).and_then(|digits| digits.parse::<u16>().ok()), code) {
+        (Some(507), _) => StorageProblem::Full,
+        (Some(400 | 403 | 409), _) if is_quota => StorageProblem::Full,
+        (_, Some("NoSuchBucket" | "ContainerNotFound")) => StorageProblem::NoBucket,
+        (_, Some("AuthorizationHeaderMalformed" | "PermanentRedirect")) => {
+            StorageProblem::Other(format!("{reason}; check AWS_REGION"))
+        }
+        (_, Some("RequestTimeTooSkewed")) => {
+            StorageProblem::Other(format!("{reason}; correct this machine's clock"))
+        }
+        (Some(401 | 403), _) | (_, Some("ExpiredToken" | "InvalidToken")) => {
+            StorageProblem::Denied(reason)
+        }
+        (Some(404), _) => StorageProblem::NotFound,
+        (Some(408 | 429 | 500 | 502..=504), _) | (_, Some("RequestTimeout")) => {
+            StorageProblem::Unavailable(reason)
+        }
+        _ => StorageProblem::Other(format!("{reason}; check the endpoint and the credentials")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_is_reduced_to_its_cause_and_remedy() {
+        for (status, code, message, expected) in [
+            ("403 Forbidden", "InvalidAccessKeyId", "No key hunter2", "check the credentials"),
+            ("403 Forbidden", "AccessDenied", "Bucket size quota is reached", "is full"),
+            ("507 Insufficient Storage", "XMinioStorageFull", "", "is full"),
+            ("404 Not Found", "NoSuchBucket", "", "create it"),
+            ("404 Not Found", "NoSuchKey", "", "it does not exist"),
+            ("400 Bad Request", "AuthorizationHeaderMalformed", "hunter2", "AWS_REGION"),
+            ("503 Service Unavailable", "SlowDown", "", "unavailable"),
+            ("418 I'm a teapot", "key=hunter2", "", "418 I'm a teapot; check the endpoint"),
+        ] {
+            let body = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
+            let text = classify_response(&format!("{status}: {body}")).to_string();
+            assert!(text.contains(expected) && !text.contains("hunter2"), "{code}: {text}");
+        }
+    }
+}

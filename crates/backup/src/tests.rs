@@ -1,0 +1,216 @@
+//! Backups in real directories. The pages are given here; the end-to-end tests use a cluster.
+
+use std::cell::RefCell;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bulk::{Page, Progress};
+use bytes::Bytes;
+use rdb::{Entry, Fragment, Item, Reader, Value};
+use ring::{Point, RingRange};
+use shard_api::{ClusterSnapshot, ShardSnapshot};
+
+use crate::create::Draft;
+use crate::read::Backup;
+use crate::*;
+
+const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+const PAGES_PER_SHARD: u128 = 3;
+
+fn open(directory: &Path) -> Storage {
+    Storage::new(Location::Directory(directory.into()), &StorageOptions::default()).unwrap()
+}
+
+fn key(byte: u8) -> Key {
+    Key::parse(&[byte; 32]).unwrap()
+}
+
+/// Stores the chunks of two shards, whose pages have one key each.
+async fn copy<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, value: &[u8]) -> Backup<'a> {
+    let shard = |name: &str, start, last| ShardSnapshot {
+        name: name.to_owned(),
+        ranges: vec![RingRange::new(Point(start), Point(last)).unwrap()],
+    };
+    let snapshot = ClusterSnapshot {
+        id: "snapshot".to_owned(),
+        cluster_id: CLUSTER.to_owned(),
+        cluster_name: None,
+        created_at_ms: day * DAY_MS,
+        pause_us: 0,
+        shards: vec![shard("kv-0", 0, 99), shard("kv-1", 100, u128::MAX)],
+    };
+    let read_page = async |shard: &str, from: Point| {
+        let mut fragment = Fragment::new();
+        fragment.put_string(0, format!("{shard}:{}", from.0).as_bytes(), None, value);
+        let next = from.next().filter(|next| next.0 < PAGES_PER_SHARD);
+        Ok(Page { fragment: fragment.into_bytes(), n_keys: 1, next })
+    };
+    let draft = Draft::new(storage, &snapshot, key).unwrap();
+    draft.copy(read_page, &Progress::new()).await.unwrap()
+}
+
+async fn complete(backup: &Backup<'_>, verify: bool) -> Result<(), Error> {
+    let retention = Retention::default();
+    let options = CreationOptions { key: None, retention, verify, max_pause: Duration::ZERO };
+    Creation::new(backup.storage, &options, &Progress::new()).complete(backup).await
+}
+
+async fn create(storage: &Storage, day: u64, key: Option<&Key>) -> BackupPath {
+    let backup = copy(storage, day, key, b"value").await;
+    complete(&backup, true).await.unwrap();
+    backup.manifest.path
+}
+
+fn file(location: &Path, backup: &BackupPath, name: &str) -> PathBuf {
+    location.join(backup.file(name))
+}
+
+async fn verify_latest(storage: &Storage, key: Option<&Key>) -> Result<Summary, String> {
+    let result = verify(storage, Selector::Latest, key, &Progress::new()).await;
+    result.map(|(_, summary)| summary).map_err(|error| error.to_string())
+}
+
+async fn contents(storage: &Storage, key: Option<&Key>) -> Vec<Item> {
+    let path = catalog::select(storage, Selector::Latest).await.unwrap();
+    let items = RefCell::new(Vec::new());
+    let collect = async |rdb, _| {
+        items.borrow_mut().extend(Reader::from_bytes(rdb, chunk::LIMITS).map(Result::unwrap));
+        Ok(())
+    };
+    let backup = Backup::open(storage, &path, key).await.unwrap();
+    backup.for_each_chunk("reading", &Progress::new(), None, collect).await.unwrap();
+    items.into_inner()
+}
+
+#[tokio::test]
+async fn pages_are_divided_into_chunks_that_only_the_owner_can_read() {
+    let directory = tempfile::tempdir().unwrap();
+    let location = directory.path().join("new/location");
+    let (storage, value) = (open(&location), Bytes::from(vec![7; 4 << 20]));
+    let backup = copy(&storage, 1, None, &value).await;
+    assert!(verify_latest(&storage, None).await.unwrap_err().contains("no complete backup"));
+    complete(&backup, false).await.unwrap();
+
+    for shard in &backup.manifest.shards {
+        let chunks: Vec<_> = shard.chunks.iter().map(|chunk| (chunk.last, chunk.keys)).collect();
+        assert_eq!(chunks, [(Point(1), 2), (Point::MAX, 1)]);
+    }
+    let items = contents(&storage, None).await;
+    assert_eq!(items.len(), 6);
+    for key in ["kv-0:0", "kv-0:1", "kv-0:2", "kv-1:0", "kv-1:1", "kv-1:2"] {
+        let value = Value::String(value.clone());
+        let entry = Entry { database: 0, key: key.into(), expiry_ms: None, value };
+        assert!(items.contains(&Item::Entry(entry)), "{key}");
+    }
+    let chunk = file(&location, &backup.manifest.path, "kv-1-000001.rdb.zst");
+    let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+    let modes: Vec<_> = chunk.ancestors().take(5).map(mode).collect();
+    assert_eq!(modes, [0o600, 0o700, 0o700, 0o700, 0o700]);
+}
+
+#[tokio::test]
+async fn any_damage_to_a_chunk_is_reported_with_its_name() {
+    for key in [None, Some(&key(1))] {
+        let directory = tempfile::tempdir().unwrap();
+        let storage = open(directory.path());
+        let path = create(&storage, 1, key).await;
+        let chunk = file(directory.path(), &path, "kv-0-000000.rdb.zst");
+        let intact = fs::read(&chunk).unwrap();
+        let swapped = fs::read(file(directory.path(), &path, "kv-1-000000.rdb.zst")).unwrap();
+        let mut damaged = vec![swapped, Vec::new(), intact[1..].into(), intact.repeat(2)];
+        for position in [0, intact.len() / 2, intact.len() - 1] {
+            let mut flipped = intact.clone();
+            flipped[position] ^= 1;
+            damaged.push(flipped);
+        }
+        for contents in damaged {
+            fs::write(&chunk, contents).unwrap();
+            let error = verify_latest(&storage, key).await.unwrap_err();
+            assert!(error.contains("kv-0-000000.rdb.zst is damaged"), "{error}");
+        }
+        fs::remove_file(&chunk).unwrap();
+        let error = verify_latest(&storage, key).await.unwrap_err();
+        assert!(error.contains("kv-0-000000.rdb.zst is missing"), "{error}");
+        fs::write(&chunk, intact).unwrap();
+        assert_eq!(verify_latest(&storage, key).await.unwrap().keys, 6);
+    }
+}
+
+#[tokio::test]
+async fn no_manifest_is_written_for_a_damaged_or_missing_chunk() {
+    let directory = tempfile::tempdir().unwrap();
+    let storage = open(directory.path());
+    let backup = copy(&storage, 1, None, b"value").await;
+    let chunk = file(directory.path(), &backup.manifest.path, "kv-0-000000.rdb.zst");
+    fs::write(&chunk, vec![0; fs::read(&chunk).unwrap().len()]).unwrap();
+    assert!(complete(&backup, true).await.is_err());
+    fs::remove_file(&chunk).unwrap();
+    assert!(complete(&backup, false).await.is_err());
+    assert_eq!(list(&storage).await.unwrap()[0].state, State::Unfinished);
+}
+
+#[tokio::test]
+async fn a_manifest_that_is_misplaced_or_oversized_is_unreadable() {
+    let directory = tempfile::tempdir().unwrap();
+    let storage = open(directory.path());
+    let (old, new) = (create(&storage, 1, None).await, create(&storage, 2, None).await);
+    let manifest = |backup| file(directory.path(), backup, "manifest.json");
+    fs::copy(manifest(&old), manifest(&new)).unwrap();
+    assert!(verify_latest(&storage, None).await.unwrap_err().contains("it belongs in"));
+    let oversized = fs::File::create(manifest(&new)).unwrap();
+    oversized.set_len(manifest::MAX_MANIFEST_BYTES + 1).unwrap();
+    assert!(verify_latest(&storage, None).await.unwrap_err().contains("too large"));
+}
+
+#[tokio::test]
+async fn pruning_needs_no_key_and_deletes_only_files_of_backups() {
+    let directory = tempfile::tempdir().unwrap();
+    let (location, storage) = (directory.path(), open(directory.path()));
+    let mut paths = Vec::new();
+    for day in 1..=3 {
+        paths.push(create(&storage, day, Some(&key(1))).await);
+    }
+    let running = copy(&storage, 4, None, b"value").await.manifest.path;
+    let foreign =
+        [file(location, &paths[0], "notes.txt"), location.join(CLUSTER).join("old/manifest.json")];
+    for path in &foreign {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "precious").unwrap();
+    }
+    let retention = Retention { keep_last: Some(1), keep_days: None };
+    let prune = async |cluster, is_dry_run| {
+        prune(&storage, cluster, retention, 5 * DAY_MS, is_dry_run).await
+    };
+    let paths_of = |backups: Vec<Listed>| backups.into_iter().map(|it| it.path).collect::<Vec<_>>();
+
+    let before = list(&storage).await.unwrap();
+    assert_eq!(paths_of(prune(None, true).await.unwrap().pruned), paths[..2]);
+    assert_eq!(list(&storage).await.unwrap(), before);
+
+    let other = BackupPath { cluster_id: "f".repeat(32), ..running.clone() };
+    fs::create_dir_all(location.join(other.directory())).unwrap();
+    assert!(prune(None, false).await.unwrap_err().to_string().contains("several clusters"));
+    assert!(prune(Some("typo"), false).await.is_err());
+
+    let kept = prune(Some(CLUSTER), false).await.unwrap().kept;
+    assert_eq!(paths_of(kept), [paths[2].clone(), running]);
+    assert!(foreign.iter().all(|path| path.exists()));
+    assert_eq!(fs::read_dir(location.join(paths[0].directory())).unwrap().count(), 1);
+    assert!(!location.join(paths[1].directory()).exists());
+    assert!(verify_latest(&storage, Some(&key(1))).await.unwrap().encrypted);
+}
+
+#[tokio::test]
+async fn a_new_backup_survives_its_retention_even_if_another_seems_newer() {
+    let directory = tempfile::tempdir().unwrap();
+    let storage = open(directory.path());
+    let (old, future) = (create(&storage, 1, None).await, create(&storage, 900, None).await);
+    let new = create(&storage, 2, None).await;
+    let retention = Retention { keep_last: Some(1), keep_days: None };
+    assert_eq!(catalog::prune_before(&storage, &new, retention).await.unwrap(), [old.id]);
+    let left: Vec<_> = list(&storage).await.unwrap().into_iter().map(|it| it.path).collect();
+    assert_eq!(left, [new, future]);
+}
