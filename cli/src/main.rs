@@ -3,6 +3,8 @@
 #[cfg(not(all(feature = "kubernetes", feature = "plot")))]
 mod absent;
 mod accept_loss;
+mod backup;
+mod backup_options;
 mod bench;
 mod cluster_api;
 mod cluster_client;
@@ -26,6 +28,7 @@ mod plan;
 mod progress;
 mod reasons;
 mod replica_report;
+mod restore;
 mod ring;
 mod router;
 mod scale;
@@ -82,6 +85,8 @@ enum Command {
     AcceptLoss(accept_loss::AcceptLossArgs),
     Plan(plan::PlanArgs),
     HashTags(hash_tags::HashTagsArgs),
+    Backup(Box<backup::BackupArgs>),
+    Restore(restore::RestoreArgs),
     Export(export::ExportArgs),
     Bench(Box<bench::BenchArgs>),
     Ring(ring::RingArgs),
@@ -121,6 +126,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::AcceptLoss(args) => accept_loss::run(&args),
         Command::Plan(args) => plan::run(&args),
         Command::HashTags(args) => hash_tags::run(&args),
+        Command::Backup(args) => backup::run(&args),
+        Command::Restore(args) => restore::run(&args),
         Command::Export(args) => export::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Ring(args) => ring::run(&args),
