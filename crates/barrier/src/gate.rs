@@ -99,7 +99,7 @@ impl<C: PartialEq> Gate<C> {
     #[inline]
     pub fn held_until(&mut self, now: impl FnOnce() -> Duration) -> Option<Duration> {
         let State::Holding(hold) = &self.state else { return None };
-        if now() < hold.deadline {
+        if now() < hold.deadline || planted::is(Bug::HoldNeverLapses) {
             return Some(hold.deadline);
         }
         if let State::Holding(hold) = std::mem::replace(&mut self.state, State::Open) {

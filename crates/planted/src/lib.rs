@@ -150,6 +150,8 @@ bugs! {
     SnapshotBeforeCommit = "snapshot-before-commit",
     /// A router releases a shard from the barrier before all shards are holding.
     EarlyRelease = "early-release",
+    /// A shard holds commands until it is released, even if the router has died.
+    HoldNeverLapses = "hold-never-lapses",
     /// A shard confirms its snapshot although its hold has lapsed.
     LapsedHoldConfirmed = "lapsed-hold-confirmed",
     /// A shard confirms its snapshot although its ranges changed during the hold.

@@ -8,7 +8,7 @@ use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
 use handoff::invariants::Violation;
-use stateright::{Checker, Model, Property};
+use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 
 use crate::action::Action;
 use crate::scenario::Scenario;
@@ -34,10 +34,12 @@ pub(crate) struct SearchResult {
     /// The maximum depth of the breadth-first search.
     pub(crate) depth: usize,
     pub(crate) took: Duration,
-    /// Whether every state was visited without a violation.
+    /// Whether every state was visited without a violation, and no required state is missing.
     pub(crate) is_exhausted: bool,
     /// The violation found, and the actions that lead to it.
     pub(crate) counterexample: Option<(Violation, Vec<String>)>,
+    /// A `sometimes` property that no visited state has. These guard against a vacuous pass.
+    pub(crate) unreached: Option<&'static str>,
 }
 
 /// A model that can report which invariant a state violates.
@@ -56,13 +58,18 @@ where
     let start = Instant::now();
     // With a single thread, `stateright` would not honour the timeout.
     let n_threads = available_parallelism().map_or(2, |number| number.get().max(2));
-    let mut search = model.checker().threads(n_threads);
+    let mut search = model.checker().threads(n_threads).finish_when(HasDiscoveries::AnyFailures);
     if let Some(limit) = limit {
         search = search.timeout(limit);
     }
     let done = search.spawn_bfs().join();
     let took = start.elapsed();
-    let counterexample = done.discoveries().into_values().next().and_then(|path| {
+    let discoveries = done.discoveries();
+    let unreached = done.model().properties().into_iter().find_map(|property| {
+        let is_required = property.expectation == Expectation::Sometimes;
+        (is_required && !discoveries.contains_key(property.name)).then_some(property.name)
+    });
+    let counterexample = discoveries.into_values().find_map(|path| {
         let violation = done.model().check(path.last_state()).err()?;
         Some((violation, path.into_actions().iter().map(|action| format!("{action:?}")).collect()))
     });
@@ -71,8 +78,11 @@ where
         n_unique: done.unique_state_count(),
         depth: done.max_depth(),
         took,
-        is_exhausted: counterexample.is_none() && limit.is_none_or(|limit| took < limit),
+        is_exhausted: counterexample.is_none()
+            && unreached.is_none()
+            && limit.is_none_or(|limit| took < limit),
         counterexample,
+        unreached,
     }
 }
 

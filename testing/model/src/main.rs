@@ -17,6 +17,7 @@ mod sending;
 mod settle;
 mod shard;
 mod shell;
+mod snapshot;
 mod source;
 mod step;
 mod target;
@@ -36,7 +37,7 @@ use exhaustive::{Exploration, SearchResult, search};
 /// The maximum number of counterexample steps to print.
 const MAX_PRINTED: usize = 200;
 
-/// Exhaustively checks small scenarios of the ownership and rename protocols.
+/// Exhaustively checks small scenarios of the ownership, rename and snapshot protocols.
 #[derive(Parser)]
 struct Arguments {
     /// Also check the large scenarios.
@@ -53,7 +54,9 @@ struct Arguments {
 fn scenario_names() -> PossibleValuesParser {
     let ownership = scenarios::small().into_iter().chain(scenarios::large());
     let renames = rename::scenarios().into_iter().map(|scenario| scenario.name);
-    PossibleValuesParser::new(ownership.map(|scenario| scenario.name).chain(renames))
+    let snapshots = snapshot::scenarios().into_iter().map(|scenario| scenario.name);
+    let names = ownership.map(|scenario| scenario.name).chain(renames).chain(snapshots);
+    PossibleValuesParser::new(names)
 }
 
 /// Reports each scenario in the format of `cargo test`. Exits with 0 if every scenario was searched
@@ -76,6 +79,10 @@ fn main() -> ExitCode {
         println!("{}: {}", scenario.name, scenario.description);
         results.push(report(scenario.name, &search(scenario, limit)));
     }
+    for scenario in snapshot::scenarios().into_iter().filter(|scenario| is_chosen(scenario.name)) {
+        println!("{}: {}", scenario.name, scenario.description);
+        results.push(report(scenario.name, &search(scenario, limit)));
+    }
     if results.contains(&false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
@@ -94,6 +101,8 @@ fn report(name: &str, found: &SearchResult) -> bool {
         for (number, action) in (1..=MAX_PRINTED).zip(actions) {
             println!("  {number:>4} {action}");
         }
+    } else if let Some(property) = found.unreached {
+        println!("  found no state in which {property}");
     }
     found.is_exhausted
 }

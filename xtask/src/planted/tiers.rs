@@ -31,7 +31,8 @@ impl fmt::Display for Tier {
 }
 
 /// Returns the fastest tier that catches the bug. If the bug is planted in both the product and the
-/// model checker's own code, returns the fastest tier for each.
+/// model checker's own code, returns the fastest tier for each. The model must also catch each
+/// bug of the barrier, which shows that every one of its conditions is necessary.
 pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
     use Tier::{ModelCheck, Unit};
     match bug {
@@ -83,11 +84,13 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         | Bug::ConfirmBeforeSync => &[Unit("consensus")],
         Bug::SnapshotBeforeCommit
         | Bug::EarlyRelease
-        | Bug::LapsedHoldConfirmed
-        | Bug::ChangedClaimsConfirmed
-        | Bug::DeposedLeaderConfirms
-        | Bug::GapAccepted
-        | Bug::OverlapAccepted => &[Unit("barrier")],
+        | Bug::HoldNeverLapses
+        | Bug::LapsedHoldConfirmed => &[Unit("barrier"), ModelCheck("barrier-faults")],
+        Bug::ChangedClaimsConfirmed | Bug::GapAccepted => {
+            &[Unit("barrier"), ModelCheck("barrier-handoff")]
+        }
+        Bug::DeposedLeaderConfirms => &[Unit("barrier"), ModelCheck("barrier-failover")],
+        Bug::OverlapAccepted => &[Unit("barrier"), ModelCheck("barrier-regrant")],
         Bug::OperatorDeletesPvcByName | Bug::ScaleSetBeforeDrainReport => &[Unit("operator")],
         Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync | Bug::StreamUnsynced => {
             &[ModelCheck("stream")]
