@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use handoff::Decisions;
 use net::{StdListener, TcpListener};
 use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use shard_api::Peers;
 use shell::clock::Clock;
@@ -95,10 +96,11 @@ pub(crate) fn open_parts(
 
 /// Runs the control thread's tasks until the drain signal, then shuts them down.
 pub(crate) async fn run(
-    opened: OpenedVolume,
-    parts: ControlParts,
+    mut opened: OpenedVolume,
+    mut parts: ControlParts,
     drain: DrainToken,
 ) -> anyhow::Result<()> {
+    let open_snapshots = add_snapshot_routes(&mut opened, &mut parts);
     let OpenedVolume { identity, store, clock, decisions, lock: _lock, replica, routes } = opened;
     let ControlParts { config, http, peer, requests, mut registry, client_metrics } = parts;
     let token = config.access.token;
@@ -108,16 +110,7 @@ pub(crate) async fn run(
     if let Some(replica) = &replica {
         tokio::spawn(replica.relay_peers(peers.clone()));
     }
-    let (rate_limit, open_snapshots) =
-        replica.map(|it| (it.rate_limit, it.open_snapshots)).unwrap_or_default();
-    let routes = routes.merge(snapshot::routes(Snapshots::new(
-        identity.shard.clone(),
-        store.clone(),
-        requests.clone(),
-        Arc::clone(&client_metrics),
-        config.scan_pauses.snapshots,
-        SnapshotMetrics::register(&mut registry, open_snapshots.clone()),
-    )));
+    let rate_limit = replica.map(|replica| replica.rate_limit).unwrap_or_default();
     let (ownership, mailbox) = Ownership::new();
     // Handoffs drain separately, so that an unresponsive peer cannot hold up the shutdown.
     let (handoffs, handoff_token) = drain::channel();
@@ -170,6 +163,21 @@ pub(crate) async fn run(
     actor.await.context("the ownership actor")?;
     serving.abort();
     Ok(())
+}
+
+/// Returns the gauge that counts the open snapshots.
+fn add_snapshot_routes(opened: &mut OpenedVolume, parts: &mut ControlParts) -> Gauge {
+    let open = opened.replica.as_ref().map(|it| it.open_snapshots.clone()).unwrap_or_default();
+    let snapshots = Snapshots::new(
+        opened.identity.shard.clone(),
+        opened.store.clone(),
+        parts.requests.clone(),
+        Arc::clone(&parts.client_metrics),
+        parts.config.scan_pauses.snapshots.clone(),
+        SnapshotMetrics::register(&mut parts.registry, open.clone()),
+    );
+    opened.routes = std::mem::take(&mut opened.routes).merge(snapshot::routes(snapshots));
+    open
 }
 
 async fn drain_handoffs(handoffs: &Drain, tasks: &TaskTracker, drain_wait: Duration) {

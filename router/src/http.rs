@@ -28,14 +28,14 @@ pub(crate) mod conditions;
 mod forward;
 pub(crate) mod kv;
 mod login;
+mod pipeline;
 mod snapshots;
 
 /// Timeout for a request to a shard's admin API. It exceeds the longest pause of a barrier.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
-mod pipeline;
 
 const NO_PATH: &str = "there is nothing at this path; values are at /kv/{key}, RESP \
-    commands at /pipeline, admin routes at \
+    commands at /pipeline, snapshots at /snapshots, admin routes at \
     /status, /plan, /scale, /copies, /add-server, /remove-server, /accept-data-loss, /hash-tags, \
     /accept-lost-copies, and health and metrics at /healthz, /readyz, /metrics";
 const NO_METHOD: &str = "use GET, PUT or DELETE for values, POST to change the cluster, \
