@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use handoff::{Incarnation, Shard};
 use ring::{
-    DEFAULT_FORMAT, DocumentError, FIRST_FORMAT, HashTags, Move, NEWEST_FORMAT, Ring, RingDocument,
+    DEFAULT_FORMAT, DocumentError, FIRST_FORMAT, HashTags, MIGRATING_FORMAT, Move,
+    RESTORING_FORMAT, Ring, RingDocument,
 };
 use shard_api::{Count, ShardState};
 
@@ -47,6 +48,9 @@ pub(crate) fn desired_document(
 ) -> Result<Option<RingDocument>, Vec<String>> {
     let to_reasons = |error: DocumentError| vec![error.to_string()];
     let next = with_accepted_losses(document, desired, observed).map_err(to_reasons)?;
+    if next.is_restoring() && desired.is_restored {
+        return next.restored().map(Some).map_err(to_reasons);
+    }
     if document.hash_tags().moving().is_some() {
         // Membership changes wait until the current part of the hash tag migration has finished.
         return Ok((next != *document).then_some(next));
@@ -67,7 +71,7 @@ pub(crate) fn desired_document(
     if next != *document || !desired.hash_tags || document.hash_tags() != HashTags::Off {
         return Ok((next != *document).then_some(next));
     }
-    let outdated = observed.states.values().filter(|state| state.ring_format < NEWEST_FORMAT);
+    let outdated = observed.states.values().filter(|state| state.ring_format < MIGRATING_FORMAT);
     let outdated: Vec<String> = outdated
         .map(|state| {
             format!(
@@ -172,6 +176,9 @@ pub(crate) fn first_document(
     let mut waiting = Vec::new();
     for name in members {
         match observed.states.get(name) {
+            Some(state) if config.restoring && state.ring_format < RESTORING_FORMAT => {
+                waiting.push(format!("{name} runs a version that cannot be restored; upgrade it"));
+            }
             Some(state) => found.push((name, state.shard.incarnation.to_string())),
             None => waiting.push(format!("waiting for {name} before creating the ring")),
         }
@@ -182,7 +189,8 @@ pub(crate) fn first_document(
     let members = found.iter().map(|(name, incarnation)| (*name, &**incarnation));
     let formats = observed.states.values().map(|state| state.ring_format);
     let desired_format = if config.hash_tags { DEFAULT_FORMAT } else { FIRST_FORMAT };
-    let format = formats.min().unwrap_or(desired_format).min(desired_format);
+    let supported = formats.min().unwrap_or(desired_format).min(desired_format);
+    let format = if config.restoring { RESTORING_FORMAT } else { supported };
     let (cluster, placement) = (config.cluster_id.to_string(), config.placement);
     RingDocument::bootstrap_with_format(format, &cluster, placement, config.virtual_nodes, members)
         .map_err(|error| vec![error.to_string()])

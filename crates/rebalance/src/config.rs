@@ -28,6 +28,10 @@ pub struct CoordinatorConfig {
     pub virtual_nodes: u16,
     /// Whether the ring is created with hash tags. If not, it uses the oldest document format.
     pub hash_tags: bool,
+    /// Whether the ring is created for a restore, so that routers serve no clients until
+    /// [`Coordinator::finish_restore`](crate::Coordinator::finish_restore). Such a ring always has
+    /// hash tags. Has no effect on a ring that is loaded, or rebuilt from the shards' records.
+    pub restoring: bool,
     /// The maximum number of concurrent handoffs.
     pub parallel_handoffs: usize,
     /// The rate limit for each source's handoff streams, in bytes per second; `None` for no limit.
@@ -53,6 +57,7 @@ impl CoordinatorConfig {
             placement: Placement::default(),
             virtual_nodes: DEFAULT_VIRTUAL_NODES,
             hash_tags: true,
+            restoring: false,
             parallel_handoffs: DEFAULT_PARALLEL_HANDOFFS,
             max_bytes_per_second: None,
             request_timeout: Duration::from_secs(2),

@@ -113,6 +113,11 @@ impl Coordinator {
         self.shared.update_desired(|desired| desired.hash_tags = true);
     }
 
+    /// Opens a ring that was created for a restore to clients. Does nothing on any other ring.
+    pub fn finish_restore(&self) {
+        self.shared.update_desired(|desired| desired.is_restored = true);
+    }
+
     /// Reports what scaling to this number of shards would move, and what would block it. This
     /// counts keys on the shards, so it can be slow.
     pub async fn preview(&self, shard_count: usize) -> Result<Preview, ChangeError> {

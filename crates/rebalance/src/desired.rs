@@ -20,6 +20,8 @@ pub struct DesiredState {
     pub accepted_losses: BTreeSet<Shard>,
     /// Whether to enable hash tags on a ring that lacks them.
     pub hash_tags: bool,
+    /// Whether the restore that the ring was created for has finished.
+    pub is_restored: bool,
 }
 
 impl DesiredState {

@@ -1,5 +1,6 @@
 //! Pure. The ring document: the list of shards, versioned by epoch, that determines the hash ring.
 
+mod format;
 mod member;
 
 use std::collections::BTreeSet;
@@ -8,14 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::placement::{CANDIDATES, TokenLayout, token};
 use crate::{HashTags, Point, TagMigration};
+pub use format::{DEFAULT_FORMAT, FIRST_FORMAT, MIGRATING_FORMAT, NEWEST_FORMAT, RESTORING_FORMAT};
 pub use member::{DeadShard, Member};
 
-/// The JSON format version used for new rings.
-pub const DEFAULT_FORMAT: u32 = 2;
-/// The newest format version, used only while keys migrate to the slots of their hash tags.
-pub const NEWEST_FORMAT: u32 = 3;
-/// The oldest format version, used by rings without hash tags.
-pub const FIRST_FORMAT: u32 = 1;
 /// Maximum number of members in a document.
 pub const MAX_MEMBERS: usize = 256;
 /// Maximum number of tokens per member.
@@ -30,7 +26,8 @@ pub const MAX_DEAD: usize = 100_000;
 /// The desired state of the ring. The shards themselves are authoritative for current ownership.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RingDocument {
-    /// The JSON format version: 1 without hash tags, 2 with them, 3 during the migration to them.
+    /// The JSON format version: 1 without hash tags, 2 with them, 3 during the migration to them,
+    /// and 4 until a new cluster has been restored from a backup.
     pub format: u32,
     /// The cluster ID, as 32 hexadecimal digits.
     pub cluster: String,
@@ -247,7 +244,7 @@ impl RingDocument {
             return Ok(self.clone());
         }
         self.next_with(|next| {
-            (next.format, next.tag_migration) = (NEWEST_FORMAT, Some(TagMigration::default()));
+            (next.format, next.tag_migration) = (MIGRATING_FORMAT, Some(TagMigration::default()));
             Ok(())
         })
     }
@@ -262,6 +259,24 @@ impl RingDocument {
             }
             Ok(())
         })
+    }
+
+    /// Returns the next document, which records that the restore has finished. Returns the document
+    /// unchanged unless it [is restoring](Self::is_restoring).
+    pub fn restored(&self) -> Result<Self, DocumentError> {
+        if !self.is_restoring() {
+            return Ok(self.clone());
+        }
+        self.next_with(|next| {
+            next.format = DEFAULT_FORMAT;
+            Ok(())
+        })
+    }
+
+    /// Whether the cluster may hold only part of the backup that it was created from.
+    #[must_use]
+    pub const fn is_restoring(&self) -> bool {
+        self.format == RESTORING_FORMAT
     }
 
     /// Looks up a member by name.
@@ -317,10 +332,10 @@ impl RingDocument {
 
     /// Checks that the document describes a valid ring and is within all limits.
     pub fn validate(&self) -> Result<(), DocumentError> {
-        check_format(self.format)?;
+        format::check(self.format)?;
         let (format, found) = (self.format, self.tag_migration);
-        let is_migrating = format == NEWEST_FORMAT;
-        // Migration progress must be present in the newest format, and only there.
+        let is_migrating = format == MIGRATING_FORMAT;
+        // Migration progress must be present in the migration's format, and only there.
         if !found.map_or(!is_migrating, |found| is_migrating && found.is_valid()) {
             return Err(DocumentError::TagMigration { format, found });
         }
@@ -372,7 +387,7 @@ impl RingDocument {
         }
         let unreadable = |error: serde_json::Error| DocumentError::Unreadable(error.to_string());
         let head: Head = serde_json::from_slice(json).map_err(unreadable)?;
-        check_format(head.format)?;
+        format::check(head.format)?;
         let document: Self = serde_json::from_slice(json).map_err(unreadable)?;
         document.validate()?;
         Ok(document)
@@ -469,13 +484,6 @@ pub fn is_valid_name(name: &str) -> bool {
     (1..=MAX_NAME_BYTES).contains(&name.len())
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
         && name.bytes().next().is_some_and(|b| b.is_ascii_alphanumeric())
-}
-
-fn check_format(format: u32) -> Result<(), DocumentError> {
-    match format {
-        FIRST_FORMAT..=NEWEST_FORMAT => Ok(()),
-        _ => Err(DocumentError::UnknownFormat(format)),
-    }
 }
 
 fn check_id(what: &'static str, value: &str) -> Result<(), DocumentError> {

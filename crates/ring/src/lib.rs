@@ -18,8 +18,8 @@ pub use digits::InvalidDigits;
 pub use distribution::{Distribution, ShardShare};
 pub use document::{
     DEFAULT_FORMAT, DeadShard, DocumentError, FIRST_FORMAT, MAX_DEAD, MAX_EPOCH, MAX_MEMBERS,
-    MAX_NAME_BYTES, MAX_VIRTUAL_NODES, Member, NEWEST_FORMAT, Phase, Placement, RingDocument,
-    is_valid_name,
+    MAX_NAME_BYTES, MAX_VIRTUAL_NODES, MIGRATING_FORMAT, Member, NEWEST_FORMAT, Phase, Placement,
+    RESTORING_FORMAT, RingDocument, is_valid_name,
 };
 pub use hash_tags::{HashTags, MIGRATION_PARTS, TagMigration};
 pub use key_hash::{KeyHash, database_of};

@@ -268,6 +268,33 @@ async fn a_lost_document_is_rebuilt_from_the_shards() {
 }
 
 #[tokio::test]
+async fn a_restore_outlives_the_document_and_never_starts_again() {
+    let (shards, names) = (TestCluster::new(), ["kv-0", "kv-1"]);
+    for name in names {
+        shards.start(name).await;
+    }
+    let rebuilt = async |restoring| {
+        shards.world().n_commits = 0;
+        let coordinator = shards.coordinator_for(&names, restoring).await;
+        settled(&coordinator).await;
+        coordinator
+    };
+    drop(rebuilt(true).await);
+    assert!(shards.world().document.is_restoring());
+
+    let coordinator = rebuilt(false).await;
+    assert!(shards.world().document.is_restoring(), "the shards remember the restore");
+    let epoch = coordinator.status().epoch;
+    coordinator.finish_restore();
+    status_with(&coordinator, |status| status.epoch > epoch).await;
+    assert!(!shards.world().document.is_restoring());
+    drop(coordinator);
+
+    drop(rebuilt(true).await);
+    assert!(!shards.world().document.is_restoring(), "the volumes already hold data");
+}
+
+#[tokio::test]
 async fn a_rebuild_ignores_a_document_that_only_one_shard_recorded() {
     let (shards, coordinator) = cluster(3).await;
     drop(coordinator);

@@ -4,10 +4,11 @@ use crate::MIGRATION_PARTS;
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "00000000000000000000000000000fff";
 /// One frozen document per format version. Every later release must be able to read them.
-const FIXTURES: [(u32, &str); 3] = [
+const FIXTURES: [(u32, &str); 4] = [
     (1, include_str!("../../fixtures/ring-document-1.json")),
     (2, include_str!("../../fixtures/ring-document-2.json")),
     (3, include_str!("../../fixtures/ring-document-3.json")),
+    (4, include_str!("../../fixtures/ring-document-4.json")),
 ];
 
 fn incarnation(number: usize) -> String {
@@ -73,9 +74,20 @@ fn hash_tag_migration_proceeds_part_by_part() {
 }
 
 #[test]
+fn finishing_a_restore_changes_only_the_format() {
+    let plain = sample(3).bootstrapped();
+    assert_eq!(plain.restored().unwrap(), plain);
+    let restoring = RingDocument { format: RESTORING_FORMAT, ..plain.clone() };
+    assert_eq!(restoring.hash_tags(), HashTags::On);
+    assert!(restoring.with_member_added("kv-3", OTHER).unwrap().is_restoring());
+    assert!(restoring.with_hash_tags().unwrap().is_restoring());
+    assert_eq!(restoring.restored().unwrap(), RingDocument { epoch: plain.epoch + 1, ..plain });
+}
+
+#[test]
 fn a_newer_format_is_reported_as_unknown() {
-    let error = RingDocument::from_json(br#"{"format": 4, "all": "different"}"#).unwrap_err();
-    assert_eq!(error, DocumentError::UnknownFormat(4));
+    let error = RingDocument::from_json(br#"{"format": 5, "all": "different"}"#).unwrap_err();
+    assert_eq!(error, DocumentError::UnknownFormat(5));
     let error = RingDocument::from_json(b"{").unwrap_err();
     assert!(matches!(error, DocumentError::Unreadable(_)));
 }

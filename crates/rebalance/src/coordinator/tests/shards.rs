@@ -77,9 +77,15 @@ impl TestCluster {
 
     /// Starts a coordinator. `initial` is used only if there is no ring document yet.
     pub(super) async fn coordinator(&self, initial: &[&str]) -> Coordinator {
+        self.coordinator_for(initial, false).await
+    }
+
+    /// Like [`Self::coordinator`], with a value for [`CoordinatorConfig::restoring`].
+    pub(super) async fn coordinator_for(&self, initial: &[&str], restoring: bool) -> Coordinator {
         let initial = initial.iter().map(|name| (*name).to_owned()).collect();
         let config = CoordinatorConfig {
             virtual_nodes: 8,
+            restoring,
             poll_moving: Duration::from_millis(3),
             poll_idle: Duration::from_millis(10),
             ..CoordinatorConfig::new(CLUSTER, initial)
