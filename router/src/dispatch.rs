@@ -14,6 +14,7 @@ use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 
 use crate::client::{Client, ClientState, PipelineSlot, Work, tag_with_database};
+use crate::error_replies::RESTORING;
 use crate::merge::Gather;
 use crate::route::{Route, route};
 use crate::scripts::ScriptRequest;
@@ -98,7 +99,7 @@ impl ClientState {
     }
 
     /// Sends the unsent parts of the command at this position, if ordering allows it. Fails the
-    /// command instead if it has waited too long.
+    /// command instead if it has waited too long, or if the cluster is being restored.
     fn attempt(&mut self, position: usize, ctx: &DispatchContext) -> Attempt {
         let Some(slot) = self.pipeline.slot(position) else { return Attempt::Sent };
         let is_exclusive = slot.is_exclusive();
@@ -107,10 +108,18 @@ impl ClientState {
         if !slot.has_unsent_parts() {
             return once_sent;
         }
-        if let Some(wait) = &slot.wait
+        // Checking here also covers a command that arrived before the first routing table. The
+        // restore itself writes through `POST /pipeline`.
+        let error = if self.thread.is_restoring.get() && !self.connection.is_pipeline() {
+            Some(RESTORING.to_owned())
+        } else if let Some(wait) = &slot.wait
             && wait.since + slot.timeout(self.thread.retry_timeout()) <= ctx.now
         {
-            let error = wait.reason.error(ctx.now - wait.since);
+            Some(wait.reason.error(ctx.now - wait.since))
+        } else {
+            None
+        };
+        if let Some(error) = error {
             let failed = slot.fail(error, &mut self.session);
             self.retry.reset_backoff();
             if self.connection.write_failed() && failed.is_some() {
@@ -265,7 +274,7 @@ impl ClientState {
             len = frame.len();
         }
         self.pipeline.push(self.session.protocol(), database, len, work);
-        if let Attempt::Blocked = self.attempt(self.pipeline.len() - 1, ctx) {
+        if let Attempt::Blocked | Attempt::Advanced = self.attempt(self.pipeline.len() - 1, ctx) {
             self.retry.stall();
         }
     }
@@ -375,7 +384,7 @@ impl ClientState {
 enum Attempt {
     /// The command has nothing left to send.
     Sent,
-    /// The command timed out or finished its script lookup, so the pipeline has changed.
+    /// The command failed or finished its script lookup, so the pipeline has changed.
     Advanced,
     /// The command, or the commands behind it, cannot be sent yet.
     Blocked,

@@ -38,6 +38,10 @@ pub(crate) fn outcome_unknown(shard: &str) -> Bytes {
     ))
 }
 
+/// The error text for a command that a client sends while the cluster is being restored.
+pub(crate) const RESTORING: &str = "LOADING the cluster is being restored from a backup; the \
+    command was not applied; try again when the restore has finished";
+
 /// The error text for a shard reply that has an unexpected shape.
 pub(crate) const UNEXPECTED_REPLY: Bytes =
     Bytes::from_static(b"ERR a shard sent an unexpected reply");

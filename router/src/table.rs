@@ -53,6 +53,8 @@ pub(crate) struct Table {
     pub(crate) cluster_id: Arc<str>,
     pub(crate) ring_epoch: Epoch,
     pub(crate) hash_tags: HashTags,
+    /// Whether the cluster is being restored from a backup, and so must not serve clients.
+    pub(crate) is_restoring: bool,
     /// The shards, sorted by name.
     pub(crate) shards: Vec<ShardInfo>,
     /// The address of the admin API of each shard in the membership, by name.
@@ -125,6 +127,7 @@ impl Table {
             cluster_id: document.cluster.as_str().into(),
             ring_epoch: document.epoch,
             hash_tags: document.hash_tags(),
+            is_restoring: document.is_restoring(),
             shards,
             admin_addresses: admin_addresses.collect(),
             owners: owners.into_iter().collect(),

@@ -40,6 +40,8 @@ pub(crate) struct Thread {
     pub(crate) hash_tags: Cell<HashTags>,
     /// Whether all shards support databases other than 0, which older releases do not.
     pub(crate) supports_databases: Cell<bool>,
+    /// Whether the newest table says that the cluster is being restored.
+    pub(crate) is_restoring: Cell<bool>,
     next_client: Cell<u64>,
     pub(crate) is_draining: Cell<bool>,
 }
@@ -65,6 +67,7 @@ impl Thread {
             routing_generation: Cell::new(0),
             hash_tags: Cell::new(HashTags::On),
             supports_databases: Cell::new(true),
+            is_restoring: Cell::new(false),
             next_client: Cell::new(0),
             is_draining: Cell::new(false),
         }

@@ -87,6 +87,7 @@ impl Worker {
     /// Switches to a new routing table, keeping the connections to unchanged shards.
     pub(crate) fn install(&self, table: Arc<Table>) {
         self.thread.supports_databases.set(!table.one_database);
+        self.thread.is_restoring.set(table.is_restoring);
         if self.table.borrow().has_same_routes(&table) {
             self.table.replace(table);
             return;
@@ -212,6 +213,7 @@ impl Worker {
             total_commands: metrics.sum(|of| &of.commands),
             max_value_bytes: config.value_bytes_max as u64,
             keyspace: table.stored.databases.clone(),
+            is_loading: table.is_restoring,
             stored_bytes: table.stored.bytes,
             rejected_connections: metrics.sum(|of| &of.clients_refused),
             evicted_clients: metrics.sum(|of| &of.clients_disconnected),

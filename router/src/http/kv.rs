@@ -168,6 +168,7 @@ fn command_error(error: &str) -> HttpError {
     let (code, text) = error.split_once(' ').unwrap_or(("ERR", error));
     match (code, text) {
         ("TRYAGAIN", text) => HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "try again", text),
+        ("LOADING", text) => HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "loading", text),
         ("ERR", text) if text.starts_with("outcome unknown") => {
             HttpError::new(StatusCode::BAD_GATEWAY, "outcome unknown", text)
         }

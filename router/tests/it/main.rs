@@ -17,5 +17,6 @@ mod local;
 mod loss;
 mod pipeline;
 mod pressure;
+mod restoring;
 mod transactions;
 mod walks;
