@@ -5,7 +5,7 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use rebalance::{RingStore, RingStoreError};
 use ring::RingDocument;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::api_error::error_message;
 use crate::validate::ValidCluster;
@@ -76,7 +76,7 @@ impl RingStore for ResourceRingStore {
             }
             let patch = Patch::Merge(json!({
                 "metadata": { "resourceVersion": cluster.resource_version(), "uid": self.uid },
-                "status": { "ring": next },
+                "status": { "ring": replacement(next) },
             }));
             match self.api.patch_status(&self.name, &PatchParams::default(), &patch).await {
                 Ok(_) => return Ok(()),
@@ -84,5 +84,24 @@ impl RingStore for ResourceRingStore {
             }
         }
         Err(self.failed("write", last_error.unwrap_or_default()))
+    }
+}
+
+/// The merge patch that replaces any document with `next`. Only a null removes a field.
+fn replacement(next: &RingDocument) -> Value {
+    let mut patch = json!(next);
+    patch["tag_migration"] = json!(next.tag_migration);
+    patch
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::stable_cluster;
+
+    #[test]
+    fn the_end_of_a_migration_removes_its_progress() {
+        let finished = stable_cluster(1).document.unwrap();
+        assert_eq!(replacement(&finished).get("tag_migration"), Some(&Value::Null));
     }
 }
