@@ -108,6 +108,7 @@ async fn run_elected(
                 // Dropping the controller has canceled every reconcile in progress.
                 metrics.is_leader.set(0);
                 metrics.backlog().observe([], Duration::ZERO);
+                metrics.backup.clear();
                 tracing::warn!("lost leadership: the Lease expired or was taken over");
             }
         }

@@ -3,6 +3,7 @@
 
 mod access;
 mod disruption;
+pub(crate) mod jobs;
 mod network_policy;
 mod pod;
 mod router;
@@ -29,9 +30,9 @@ pub(crate) struct Manifest {
     pub(crate) object: DynamicObject,
 }
 
-/// Builds all objects of a cluster except its Secrets, which are created once, and its PVCs, which
-/// the StatefulSet creates. Objects that pods depend on come first. The plan determines the number
-/// of storage pods.
+/// Builds all objects of a cluster except its Secrets, which are created once, its PVCs, which the
+/// StatefulSet creates, and its [`jobs`]. Objects that pods depend on come first. The plan
+/// determines the number of storage pods.
 pub(crate) fn objects(
     cluster: &ValidCluster,
     observed: &ObservedState,

@@ -7,8 +7,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 const MAX_MESSAGE: usize = 1_000;
 /// The reasons for `Degraded` that need manual intervention. `Blocked` is not among them: an
 /// unschedulable pod may be waiting for an autoscaler.
-const STALLED_REASONS: [&str; 3] =
-    [reason::INVALID_SPEC, reason::DATA_LOST, reason::VOLUMES_CANNOT_GROW];
+const STALLED_REASONS: [&str; 4] =
+    [reason::INVALID_SPEC, reason::DATA_LOST, reason::VOLUMES_CANNOT_GROW, reason::RESTORE_FAILED];
 
 /// The status, reason and message of a condition.
 #[derive(Debug)]
@@ -25,6 +25,21 @@ impl ConditionState {
 
     pub(crate) fn no(reason: &'static str, message: impl Into<String>) -> Self {
         Self { is_true: false, ..Self::yes(reason, message) }
+    }
+
+    /// Adds a condition of this type to `status`, or replaces the one that it has.
+    pub(crate) fn set(
+        self,
+        of: ConditionType,
+        status: &mut KvClusterStatus,
+        before: &KvClusterStatus,
+        now: &Time,
+    ) {
+        let condition = self.condition(of, status.observed_generation, before, now);
+        match status.conditions.iter_mut().find(|one| one.type_ == of.as_str()) {
+            Some(known) => *known = condition,
+            None => status.conditions.push(condition),
+        }
     }
 
     /// Builds a condition of this type, keeping its transition time if its status is unchanged.

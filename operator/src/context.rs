@@ -18,6 +18,7 @@ use crate::coordinator::RunningCoordinator;
 use crate::hosting::Hosting;
 use crate::infrastructure::Infrastructure;
 use crate::metrics::Metrics;
+use crate::validate::ValidCluster;
 use crate::watches::{Cluster, Watched};
 
 /// The clients, caches and metrics that all reconciles of one controller share.
@@ -45,6 +46,10 @@ pub(crate) struct ClusterMemory {
     /// `None` while the cluster is paused.
     pub(crate) coordinator: Option<RunningCoordinator>,
     pub(crate) hosting: Option<Hosting>,
+    /// The last valid spec that the coordinator was given.
+    pub(crate) last_valid: Option<ValidCluster>,
+    /// Why the backup CronJob could not run as specified when it was last reconciled.
+    pub(crate) backup_problem: Option<String>,
     /// The number of consecutive failed reconciles.
     pub(crate) failures: u32,
 }

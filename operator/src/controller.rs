@@ -122,6 +122,7 @@ fn record_outcome<E: Display>(context: &Context, outcome: ControllerResult<E>) {
             let gone = ClusterName { namespace, name };
             context.memories().remove(&gone);
             context.metrics.replication.forget(&gone);
+            context.metrics.backup.forget(&gone);
             "gone"
         }
         Err(controller::Error::ReconcilerFailed(error, cluster)) => {

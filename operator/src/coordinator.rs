@@ -19,7 +19,11 @@ const POLL_IDLE: Duration = Duration::from_secs(2);
 /// Minimum interval between reconciles triggered by progress, since each may write the status.
 const MIN_TRIGGER_INTERVAL: Duration = Duration::from_secs(1);
 
-type Settings = (ClusterId, crd::Rebalance, Secret);
+type Settings = (ClusterId, crd::Rebalance, bool, Secret);
+
+fn settings(cluster: &ValidCluster, token: Secret) -> Settings {
+    (cluster.id, cluster.spec.rebalance, cluster.spec.restore.is_some(), token)
+}
 
 /// A running coordinator, which stops when this value is dropped.
 pub(crate) struct RunningCoordinator {
@@ -49,6 +53,7 @@ impl RunningCoordinator {
             virtual_nodes: u16::try_from(spec.virtual_nodes).unwrap_or(1),
             parallel_handoffs: usize::try_from(spec.rebalance.parallel_handoffs).unwrap_or(1),
             max_bytes_per_second: rate.and_then(|rate| u64::try_from(rate).ok()),
+            restoring: spec.restore.is_some(),
             poll_idle: POLL_IDLE,
             token: Some(token.clone()),
             ..CoordinatorConfig::new(cluster.id, cluster.shards())
@@ -63,12 +68,12 @@ impl RunningCoordinator {
             object,
             triggers,
         ));
-        Ok(Self { coordinator, settings: (cluster.id, spec.rebalance, token), directory })
+        Ok(Self { coordinator, settings: settings(cluster, token), directory })
     }
 
     /// Whether the coordinator can keep running with this spec and token.
     pub(crate) fn is_usable(&self, cluster: &ValidCluster, token: &Secret) -> bool {
-        self.settings == (cluster.id, cluster.spec.rebalance, token.clone())
+        self.settings == settings(cluster, token.clone())
             && self.coordinator.status().state != ClusterState::Superseded
     }
 

@@ -64,11 +64,7 @@ impl ReconcileError {
         for (of, is_true) in found {
             let Some(is_true) = is_true else { continue };
             let state = ConditionState { is_true, reason, message: self.to_string() };
-            let condition = state.condition(of, generation, before, now);
-            match next.conditions.iter_mut().find(|one| one.type_ == of.as_str()) {
-                Some(known) => *known = condition,
-                None => next.conditions.push(condition),
-            }
+            state.set(of, &mut next, before, now);
         }
         summarize(next, before, now)
     }

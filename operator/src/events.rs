@@ -153,6 +153,7 @@ pub(crate) fn between(
                 | reason::SHARED_MACHINE => None,
                 reason::DATA_LOST | reason::DATA_UNREADABLE => Some("Serve"),
                 reason::COPIES_MISSING | reason::VOLUME_UNREACHABLE => Some("Heal"),
+                reason::RESTORE_BLOCKED | reason::RESTORE_FAILED => Some("Restore"),
                 reason::VOLUMES_CANNOT_GROW => Some("GrowVolume"),
                 _ => Some("Reconcile"),
             };
@@ -165,6 +166,17 @@ pub(crate) fn between(
     }
     if let Some((_, false, new)) = changed(ConditionType::Spread) {
         events.push(warning(&new.reason, "Spread", &new.message));
+    }
+    events.extend(of_backups(before, after));
+    if let Some((_, is_true, new)) = changed(ConditionType::Restored)
+        && (is_true || new.reason == reason::RESTORE_IGNORED)
+    {
+        events.push(normal(&new.reason, "Restore", &new.message));
+    }
+    if let Some((_, _, new)) = changed(ConditionType::BackedUp)
+        && [reason::BACKUP_BLOCKED, reason::BACKUP_OVERDUE].contains(&&*new.reason)
+    {
+        events.push(warning(&new.reason, "BackUp", &new.message));
     }
     let announced = after.volume_replacements.iter();
     events.extend(announced.filter(|it| !before.volume_replacements.contains(it)).map(|it| {
@@ -181,6 +193,23 @@ pub(crate) fn between(
     }));
     events.extend(of_rebalance(before.rebalance.as_ref(), after.rebalance.as_ref(), ended));
     events
+}
+
+/// Returns an event for the last backup Job that succeeded and the last that failed, if it is new.
+fn of_backups(before: &KvClusterStatus, after: &KvClusterStatus) -> impl Iterator<Item = Event> {
+    let [old, new] = [before, after].map(|it| it.backup.as_ref());
+    let old_success = old.and_then(|it| Some(&it.last_success.as_ref()?.time));
+    let success = new.and_then(|it| it.last_success.as_ref());
+    let success = success.filter(|it| Some(&it.time) != old_success).map(|it| {
+        let note = format!("Job {} backed up the cluster", it.job);
+        normal(reason::BACKUP_SUCCEEDED, format!("BackUp/{}", it.job), &note)
+    });
+    let old_failure = old.and_then(|it| it.last_failure.as_ref());
+    let failure = new.and_then(|it| it.last_failure.as_ref());
+    let failure = failure.filter(|it| Some(*it) != old_failure).map(|it| {
+        warning(reason::BACKUP_FAILED, "BackUp", &format!("Job {} failed: {}", it.job, it.message))
+    });
+    success.into_iter().chain(failure)
 }
 
 /// Returns each shard whose leader has changed, with the pods of the old and the new leader.

@@ -3,7 +3,7 @@
 use crd::KvCluster;
 use handoff::ClusterId;
 
-use crate::build::objects;
+use crate::build::{jobs, objects};
 use crate::observed::ObservedState;
 use crate::validate::validate;
 
@@ -16,7 +16,13 @@ pub fn cluster(json: &[u8]) {
         Ok(valid) => valid,
         Err(invalid) => return assert!(!invalid.is_empty()),
     };
-    let built = || objects(&valid, &ObservedState::default(), 3, "ringkv-system");
+    let (spec, routers) = (&valid.spec, [10, 96, 0, 7].into());
+    let built = || {
+        let mut all = objects(&valid, &ObservedState::default(), 3, "ringkv-system");
+        all.extend(spec.backup.iter().map(|it| jobs::backup(&valid, it, routers)));
+        all.extend(spec.restore.iter().map(|it| jobs::restore(&valid, it, routers)));
+        all
+    };
     assert_eq!(built(), built());
     for manifest in built() {
         assert!(serde_json::to_vec(&manifest.object).is_ok());

@@ -1,5 +1,6 @@
 //! Shell. The operator's Prometheus metrics, and the health checks that share their data.
 
+mod backup;
 mod replication;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,6 +29,7 @@ pub(crate) struct Metrics {
     pub(crate) reconciles: Family<OutcomeLabels, Counter>,
     pub(crate) is_leader: Gauge,
     pub(crate) replication: replication::ReplicationMetrics,
+    pub(crate) backup: backup::BackupMetrics,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -57,6 +59,7 @@ impl Metrics {
         let help = "How long a cluster has been waiting for a reconcile";
         registry.register("unreconciled_seconds", help, all.unreconciled.clone());
         all.replication.register(registry);
+        all.backup.register(registry);
         Arc::new(all)
     }
 
@@ -105,7 +108,8 @@ pub fn sample_metrics() -> anyhow::Result<String> {
     all.requests.get_or_create(&RequestLabels { verb: "", resource: String::new() }).inc();
     all.reconciles.get_or_create(&OutcomeLabels { outcome: "" }).inc();
     all.replication.leader_changes.get_or_create(&cluster).inc();
-    for gauge in all.replication.gauges.iter().chain([&all.unreconciled]) {
+    for gauge in all.replication.gauges.iter().chain(&all.backup.gauges).chain([&all.unreconciled])
+    {
         gauge.get_or_create(&cluster).inc();
     }
     let mut text = String::new();

@@ -1,5 +1,6 @@
-//! Pure. The observed state of one cluster: its pods, PVCs, StatefulSet, nodes and replicas.
+//! Pure. The observed state of one cluster: its pods, PVCs, StatefulSet, nodes, replicas and Jobs.
 
+mod jobs;
 mod nodes;
 mod replication;
 mod volumes;
@@ -15,6 +16,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, Po
 use kube::ResourceExt;
 use shard_api::ShardAddresses;
 
+pub(crate) use self::jobs::{JobState, ObservedJob, ObservedJobs, SPEC_HASH};
 pub(crate) use self::nodes::{NodeHealth, ObservedNode, ZONE};
 pub(crate) use self::replication::{ObservedGroup, ObservedReplication};
 pub(crate) use self::volumes::{KeepReason, ObservedVolume, ReplacementCause, VolumeDecision};

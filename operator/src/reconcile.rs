@@ -1,6 +1,7 @@
 //! Shell. One reconcile of one cluster. [`Reconcile::run`] lists its steps in order.
 
 mod act;
+mod jobs;
 mod observe;
 mod report;
 
@@ -29,6 +30,8 @@ use crate::{events, secrets};
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The delay before the next reconcile while replicas wait for a timer or for a node.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The delay before the next reconcile while a Job is blocked. A user's Secrets are not watched.
+const BLOCKED_INTERVAL: Duration = Duration::from_secs(15);
 /// The deadline of a reconcile. Writing the status afterwards has its own deadline of the same
 /// length, so that it can report a reconcile that timed out.
 const MAX_RECONCILE: Duration = Duration::from_secs(60);
@@ -124,6 +127,10 @@ impl Reconcile<'_> {
         self.context.metrics.replication.set(&name_of(self.object), &view);
         let poll = (has_commands || hosting.planner.is_waiting(view)).then_some(POLL_INTERVAL);
         self.memory.hosting = Some(hosting);
+
+        // Act on the backup CronJob and the restore Job, and add the restore to the status.
+        let (status, is_blocked) = self.run_jobs(view, &coordinator, status).await;
+        let poll = poll.or(is_blocked.then_some(BLOCKED_INTERVAL));
         Ok(Reconciled {
             status,
             last_rebalance: ring.last_rebalance.clone(),

@@ -1,6 +1,7 @@
 //! Shell. Creates a cluster's Secrets: the internal token and the client password. The operator
-//! generates each once and never changes it.
+//! generates each once and never changes it. Also checks the Secrets that users supply.
 
+use crd::JobSettings;
 use k8s_openapi::api::core::v1::Secret as SecretObject;
 use kube::api::{Api, PostParams};
 use kube::runtime::reflector::ObjectRef;
@@ -8,6 +9,7 @@ use kube::{Client, Error, ResourceExt};
 use shard_api::Secret;
 use shell::rng::{OsRng, Rng as _};
 
+use crate::build::jobs::{CA_CERTIFICATE, ENCRYPTION_KEY};
 use crate::build::{PASSWORD, TOKEN, secret};
 use crate::error::ReconcileError;
 use crate::owner;
@@ -30,7 +32,7 @@ pub(crate) async fn ensure(
             ))
         })?;
     match cluster.spec.auth.as_ref().map(|auth| &auth.existing_secret) {
-        Some(Some(name)) => require_password(&api, name).await?,
+        Some(Some(name)) => require(&api, "auth.existingSecret", name, Some(PASSWORD)).await?,
         Some(None) => drop(get_or_create(&api, watched, cluster, PASSWORD).await?),
         None => {}
     }
@@ -68,14 +70,42 @@ async fn get_or_create(
     }
 }
 
-async fn require_password(api: &Api<SecretObject>, name: &str) -> Result<(), ReconcileError> {
+/// Checks the Secrets that a Job needs. Without them its pod would wait, and not say why.
+pub(crate) async fn require_for_job(
+    client: &Client,
+    cluster: &ValidCluster,
+    section: &str,
+    job: &JobSettings,
+) -> Result<(), ReconcileError> {
+    let api = Api::namespaced(client.clone(), &cluster.namespace);
+    for (field, name, key) in [
+        ("credentialsSecret", &job.credentials_secret, None),
+        ("encryptionKeySecret", &job.encryption_key_secret, Some(ENCRYPTION_KEY)),
+        ("caSecret", &job.ca_secret, Some(CA_CERTIFICATE)),
+    ] {
+        if let Some(name) = name {
+            require(&api, &format!("{section}.{field}"), name, key).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the Secret that this field of the spec names exists, and has `key` if one is given.
+async fn require(
+    api: &Api<SecretObject>,
+    field: &str,
+    name: &str,
+    key: Option<&str>,
+) -> Result<(), ReconcileError> {
     let secret = api.get_opt(name).await;
-    let problem = match secret.map_err(ReconcileError::context(format!("read Secret {name}")))? {
-        None => "does not exist; create it with the key `password`",
-        Some(secret) if value(&secret, PASSWORD).is_none() => "has no key `password`; add it",
-        Some(_) => return Ok(()),
+    let secret = secret.map_err(ReconcileError::context(format!("read Secret {name}")))?;
+    let problem = match (secret, key) {
+        (None, None) => "does not exist; create it".to_owned(),
+        (None, Some(key)) => format!("does not exist; create it with the key `{key}`"),
+        (Some(it), Some(key)) if value(&it, key).is_none() => format!("has no key `{key}`; add it"),
+        (Some(_), _) => return Ok(()),
     };
-    Err(ReconcileError::Failed(format!("Secret {name} (spec.auth.existingSecret) {problem}")))
+    Err(ReconcileError::Failed(format!("Secret {name} (spec.{field}) {problem}")))
 }
 
 fn value<'a>(secret: &'a SecretObject, key: &str) -> Option<&'a [u8]> {

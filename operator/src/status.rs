@@ -73,6 +73,8 @@ impl View<'_> {
             rebalance: self.ring.rebalance.as_ref().map(rebalance_status),
             servers: self.ring.shards.iter().map(|one| self.shard_summary(one)).collect(),
             attempted_moves: Vec::new(),
+            backup: before.backup.clone(),
+            restore: before.restore.clone(),
             volume_replacements: self.volume_replacements(),
             conditions: conditions
                 .into_iter()

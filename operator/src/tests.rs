@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crd::{FailedJob, SucceededJob};
+use handoff::ClusterId;
 use http::{Request, Response};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
 use kube::Client;
 use kube::client::Body;
 use rebalance::{ClusterState, ReplicationStatus, ShardRole, ShardStatus, Status};
@@ -12,8 +16,8 @@ use serde_json::{Value, json};
 use shard_api::SyncState;
 
 use crate::observed::{
-    ObservedGroup, ObservedNode, ObservedPod, ObservedPvc, ObservedState, ObservedStatefulSet,
-    ObservedVolume,
+    JobState, ObservedGroup, ObservedJob, ObservedNode, ObservedPod, ObservedPvc, ObservedState,
+    ObservedStatefulSet, ObservedVolume,
 };
 use crate::validate::ValidCluster;
 use crate::validate::tests::valid;
@@ -40,6 +44,26 @@ pub(crate) fn client(
 pub(crate) fn error_response(code: u16) -> (u16, Value) {
     let reason = if code == 404 { "NotFound" } else { "Conflict" };
     (code, json!({ "kind": "Status", "status": "Failure", "code": code, "reason": reason }))
+}
+
+pub(crate) fn at(second: i64) -> Time {
+    Time(Timestamp::from_second(second).expect("a time"))
+}
+
+/// A Job of the cluster `demo`.
+pub(crate) fn job(state: JobState) -> ObservedJob {
+    let (name, uid, cluster_id) = ("job".to_owned(), "1".to_owned(), ClusterId(7).to_string());
+    ObservedJob { name, uid, cluster_id: Some(cluster_id), spec_hash: None, state }
+}
+
+pub(crate) fn succeeded_job(second: i64, id: Option<&str>) -> ObservedJob {
+    let (time, id, keys, bytes) = (at(second), id.map(str::to_owned), None, None);
+    job(JobState::Succeeded(SucceededJob { job: "job".to_owned(), time, id, keys, bytes }))
+}
+
+pub(crate) fn failed_job(second: i64, message: &str) -> ObservedJob {
+    let (time, message) = (at(second), message.to_owned());
+    job(JobState::Failed(FailedJob { job: "job".to_owned(), time, message }))
 }
 
 /// The current revision of the storage pods.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crd::names::Names;
-use crd::{KvCluster, KvClusterSpec};
+use crd::{Backup, JobSettings, KvCluster, KvClusterSpec};
 use handoff::ClusterId;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource as _, ResourceExt};
@@ -165,6 +165,34 @@ fn check_secret(spec: &KvClusterSpec, names: Names<'_>) -> Result<(), String> {
         )),
         _ => Ok(()),
     }
+}
+
+/// Validates `spec.backup`. This is not part of [`validate`], because a mistake in it must not keep
+/// the cluster from being scaled or repaired. The API server validates the rest in the CronJob.
+pub(crate) fn check_backup(backup: &Backup) -> Result<(), String> {
+    for (field, value) in [("keepLast", backup.keep_last), ("keepDays", backup.keep_days)] {
+        if let Some(value) = value.filter(|value| *value < 1) {
+            return Err(format!("spec.backup.{field} is {value}; set it to 1 or more, or omit it"));
+        }
+    }
+    check_job("backup", &backup.job)
+}
+
+/// Validates the Job settings in this section of the spec, `backup` or `restore`.
+pub(crate) fn check_job(section: &str, job: &JobSettings) -> Result<(), String> {
+    let is_bucket = ["s3://", "gs://", "az://"].iter().any(|it| job.location.starts_with(it));
+    let problem = if !is_bucket && !job.location.starts_with('/') {
+        "location must start with s3://, gs://, az:// or /"
+    } else if is_bucket == job.volume_claim.is_some() {
+        "volumeClaim must be set if location is a directory, and only then"
+    } else if is_bucket && job.credentials_secret.is_none() && job.service_account_name.is_none() {
+        "credentialsSecret or serviceAccountName must be set for object storage"
+    } else if job.deadline_seconds < 1 {
+        "deadlineSeconds must be positive"
+    } else {
+        return Ok(());
+    };
+    Err(format!("spec.{section}.{problem}"))
 }
 
 fn storage_bytes(size: &str) -> Result<u128, String> {

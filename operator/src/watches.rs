@@ -9,9 +9,10 @@ use crd::KvCluster;
 use crd::names::{CLUSTER_LABEL, COMPONENT_LABEL, Component, Names};
 use futures_util::future::{BoxFuture, Shared};
 use futures_util::stream::{BoxStream, SelectAll};
-use futures_util::{FutureExt, StreamExt, future};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, future};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -23,9 +24,11 @@ use kube::runtime::reflector::{self, ObjectRef, Store};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
+use tokio::sync::Notify;
 
 use crate::observed::{
-    ObservedPod, ObservedPvc, ObservedState, ObservedStatefulSet, is_rolled_out,
+    ObservedJob, ObservedJobs, ObservedPod, ObservedPvc, ObservedState, ObservedStatefulSet,
+    is_rolled_out,
 };
 
 /// A KvCluster, guarded so that one that fails to parse does not break the watch for the others.
@@ -41,9 +44,13 @@ pub(crate) struct Watched {
     pods: Store<Pod>,
     pvcs: Store<PersistentVolumeClaim>,
     pub(crate) secrets: Store<Secret>,
+    services: Store<Service>,
+    jobs: Store<Job>,
+    cron_jobs: Store<CronJob>,
     kinds: MetadataLookups,
-    /// Completes when all stores are filled. [`Store::wait_until_ready`] wakes only the last task
-    /// that polled it, so each store has one waiter, which all reconciles share.
+    /// Completes when all stores are filled, except optional ones whose list has failed.
+    /// [`Store::wait_until_ready`] wakes only the last task that polled it, so each store has one
+    /// waiter, which all reconciles share.
     pub(crate) synced: Shared<BoxFuture<'static, ()>>,
 }
 
@@ -56,7 +63,6 @@ impl Watched {
     pub(crate) fn new(client: &Client, namespace: Option<&str>) -> (Self, Triggers) {
         let (triggers, kinds, waiters) = (Triggers::new(), MetadataLookups::new(), Vec::new());
         let mut watches = WatchBuilder { client, namespace, triggers, kinds, waiters };
-        watches.watch::<Service>();
         watches.watch::<ServiceAccount>();
         watches.watch::<Role>();
         watches.watch::<RoleBinding>();
@@ -68,6 +74,10 @@ impl Watched {
             pods: watches.watch(),
             pvcs: watches.watch(),
             secrets: watches.watch(),
+            services: watches.watch(),
+            // An operator that was upgraded without its RBAC rules still manages everything else.
+            jobs: watches.watch_optional(),
+            cron_jobs: watches.watch_optional(),
             kinds: watches.kinds,
             synced: future::join_all(watches.waiters).map(drop).boxed().shared(),
         };
@@ -117,6 +127,32 @@ impl Watched {
             ..ObservedState::default()
         }
     }
+
+    /// The backup and restore Jobs of one cluster. The caches must be [synced](Self::synced).
+    pub(crate) fn jobs(&self, namespace: &str, cluster: &str) -> ObservedJobs {
+        let (names, pods) = (Names(cluster), of_cluster(&self.pods, namespace, cluster));
+        let mut jobs = of_cluster(&self.jobs, namespace, cluster);
+        jobs.sort_by_key(|job| job.name_any());
+        let of_component = |component: Component| {
+            let is_it = move |label: &String| label == component.as_str();
+            let jobs =
+                jobs.iter().filter(move |it| it.labels().get(COMPONENT_LABEL).is_some_and(is_it));
+            jobs.map(|job| ObservedJob::of(job, pods.iter().map(Arc::as_ref)))
+        };
+        let service = self.services.get(&ObjectRef::new(cluster).within(namespace));
+        let cron_jobs = of_cluster(&self.cron_jobs, namespace, cluster);
+        ObservedJobs {
+            is_listed: self.jobs.wait_until_ready().now_or_never().is_some()
+                && self.cron_jobs.wait_until_ready().now_or_never().is_some(),
+            routers: service.and_then(|it| it.spec.as_ref()?.cluster_ip.as_ref()?.parse().ok()),
+            cron_job_uid: cron_jobs
+                .iter()
+                .find(|it| it.name_any() == names.backup())
+                .and_then(|it| it.uid()),
+            backups: of_component(Component::Backup).collect(),
+            restore: of_component(Component::Restore).find(|it| it.name == names.restore()),
+        }
+    }
 }
 
 fn of_cluster<K>(store: &Store<K>, namespace: &str, cluster: &str) -> Vec<Arc<K>>
@@ -149,17 +185,43 @@ struct WatchBuilder<'a> {
     waiters: Vec<BoxFuture<'static, ()>>,
 }
 
+/// A namespaced kind that can be watched and cached.
+trait Watchable:
+    Resource<DynamicType = (), Scope = NamespaceResourceScope>
+    + Clone
+    + Debug
+    + DeserializeOwned
+    + Send
+    + Sync
+    + 'static
+{
+}
+
+impl<K> Watchable for K where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+        + Clone
+        + Debug
+        + DeserializeOwned
+        + Send
+        + Sync
+        + 'static
+{
+}
+
 impl WatchBuilder<'_> {
-    fn watch<K>(&mut self) -> Store<K>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + Debug
-            + DeserializeOwned
-            + Send
-            + Sync
-            + 'static,
-    {
+    /// Watches a kind without which no cluster can be reconciled.
+    fn watch<K: Watchable>(&mut self) -> Store<K> {
+        self.start(false)
+    }
+
+    /// Watches a kind that reconciles do not wait for if its list fails. The list is retried.
+    fn watch_optional<K: Watchable>(&mut self) -> Store<K> {
+        self.start(true)
+    }
+
+    fn start<K: Watchable>(&mut self, is_optional: bool) -> Store<K> {
+        let failure = Arc::new(Notify::new());
+        let failed = Arc::clone(&failure);
         let (store, writer) = reflector::store();
         let config = watcher::Config::default().labels(CLUSTER_LABEL);
         let stream = watcher(api::<K>(self.client, self.namespace), config)
@@ -167,6 +229,7 @@ impl WatchBuilder<'_> {
             .modify(|object| object.managed_fields_mut().clear())
             .reflect(writer)
             .touched_objects()
+            .inspect_err(move |_| failure.notify_one())
             .filter_map(|object| future::ready(cluster_of(object)));
         self.triggers.push(stream.boxed());
         let (cached, synced) = (store.clone(), store.clone());
@@ -174,7 +237,13 @@ impl WatchBuilder<'_> {
             Some(cached.get(&ObjectRef::new(name).within(namespace))?.meta().clone())
         };
         self.kinds.insert(K::kind(&()).into_owned(), Box::new(metadata));
-        self.waiters.push(async move { synced.wait_until_ready().map(drop).await }.boxed());
+        let waiter = async move {
+            tokio::select! {
+                _ = synced.wait_until_ready() => {}
+                () = failed.notified(), if is_optional => {}
+            }
+        };
+        self.waiters.push(waiter.boxed());
         store
     }
 }
@@ -205,5 +274,21 @@ mod tests {
         tokio::spawn(triggers.count());
         let woken = tokio::time::timeout(Duration::from_secs(60), future::try_join_all(waiting));
         assert_eq!(woken.await.unwrap().unwrap().len(), 10);
+    }
+
+    #[tokio::test]
+    async fn reconciles_do_not_need_the_permission_to_list_jobs() {
+        for is_allowed in [true, false] {
+            let client = crate::tests::client(move |_, path, _| {
+                if path.starts_with("/apis/batch/") && !is_allowed {
+                    return crate::tests::error_response(403);
+                }
+                (200, json!({ "metadata": { "resourceVersion": "1" }, "items": [] }))
+            });
+            let (watched, triggers) = Watched::new(&client, None);
+            tokio::spawn(triggers.count());
+            tokio::time::timeout(Duration::from_secs(60), watched.synced.clone()).await.unwrap();
+            assert_eq!(watched.jobs("shop", "demo").is_listed, is_allowed);
+        }
     }
 }

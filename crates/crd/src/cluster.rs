@@ -7,6 +7,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::{Backup, Restore};
 use crate::pods::{RouterSettings, StoragePodSettings};
 use crate::status::KvClusterStatus;
 use crate::{rules, schemas};
@@ -59,6 +60,12 @@ use crate::{rules, schemas};
         priority = 1
     ),
     printcolumn(name = "Storage", type_ = "string", json_path = ".spec.storage.size", priority = 1),
+    printcolumn(
+        name = "Last backup",
+        type_ = "date",
+        json_path = ".status.backup.lastSuccess.time",
+        priority = 1
+    ),
     printcolumn(
         name = "Message",
         type_ = "string",
@@ -136,6 +143,18 @@ pub struct KvClusterSpec {
     /// Limits on moving data between shards.
     #[serde(default)]
     pub rebalance: Rebalance,
+    /// Backs the cluster up on a schedule. Removing this field stops the schedule and keeps the
+    /// stored backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = rules::DIRECTORY_NEEDS_CLAIM)]
+    #[x_kube(validation = rules::BUCKET_NEEDS_CREDENTIALS)]
+    pub backup: Option<Backup>,
+    /// Fills a new cluster from a backup before it serves clients. It is ignored if the cluster
+    /// already exists or adopts retained volumes, so it can stay in the manifest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = rules::DIRECTORY_NEEDS_CLAIM)]
+    #[x_kube(validation = rules::BUCKET_NEEDS_CREDENTIALS)]
+    pub restore: Option<Restore>,
     /// Suspends reconciliation. Storage pods and routers keep running unchanged.
     #[serde(default)]
     pub paused: bool,

@@ -3,6 +3,7 @@
 
 mod accessors;
 pub mod api;
+mod backup;
 mod cluster;
 pub mod names;
 mod pods;
@@ -13,6 +14,7 @@ mod status;
 mod tests;
 
 pub use accessors::{AcceptedLoss, InvalidDataLossAnnotation, definition};
+pub use backup::{Backup, BackupStatus, FailedJob, JobSettings, Restore, SucceededJob};
 pub use cluster::{
     Auth, Durability, ImagePullPolicy, KvCluster, KvClusterSpec, Placement, PvcRetention,
     PvcRetentionPolicy, Rebalance, Storage,

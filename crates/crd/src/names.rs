@@ -19,9 +19,9 @@ pub const ROUTER_HTTP_PORT: u16 = 5000;
 
 /// The label that holds the cluster's name.
 pub const CLUSTER_LABEL: &str = "ringkv.dev/cluster";
-/// The label that holds the cluster ID on PVCs.
+/// The label that holds the cluster ID on PVCs and Jobs.
 pub const CLUSTER_ID_LABEL: &str = "ringkv.dev/cluster-id";
-/// The label that distinguishes storage pods from routers.
+/// The label that distinguishes storage pods, routers and Jobs.
 pub const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
 /// The name of the data volume in a storage pod, which is also the prefix of the PVC names.
 pub const DATA_VOLUME: &str = "data";
@@ -36,6 +36,10 @@ pub enum Component {
     Storage,
     /// A router.
     Router,
+    /// A pod of a backup Job.
+    Backup,
+    /// A pod of the restore Job.
+    Restore,
 }
 
 impl Component {
@@ -45,6 +49,8 @@ impl Component {
         match self {
             Self::Storage => "node",
             Self::Router => "router",
+            Self::Backup => "backup",
+            Self::Restore => "restore",
         }
     }
 }
@@ -73,12 +79,26 @@ impl Names<'_> {
         format!("{}-router", self.0)
     }
 
-    /// The name of a component's ServiceAccount, Role and RoleBinding.
+    /// The name of the CronJob that backs the cluster up. Kubernetes allows it 52 characters.
+    #[must_use]
+    pub fn backup(self) -> String {
+        format!("{}-backup", self.0)
+    }
+
+    /// The name of the Job that restores the cluster.
+    #[must_use]
+    pub fn restore(self) -> String {
+        format!("{}-restore", self.0)
+    }
+
+    /// The name of a component's own objects, such as its ServiceAccount, Role and RoleBinding.
     #[must_use]
     pub fn account(self, component: Component) -> String {
         match component {
             Component::Storage => self.storage(),
             Component::Router => self.router(),
+            Component::Backup => self.backup(),
+            Component::Restore => self.restore(),
         }
     }
 

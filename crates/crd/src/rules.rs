@@ -196,3 +196,31 @@ pub(crate) const RESERVED_VOLUMES: Rule = (
     "self.all(volume, !(volume.name in ['data', 'internal', 'auth']))",
     "the volume names data, internal and auth are reserved for the operator: choose another name",
 );
+
+/// The API server checks the values of the five fields when the operator applies the CronJob.
+pub(crate) const SCHEDULE: Rule = (
+    "self.matches('^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|\
+     [-0-9A-Za-z*?,/]+( +[-0-9A-Za-z*?,/]+){4})$')",
+    "backup.schedule must be five cron fields, such as 0 3 * * *, or a macro such as @daily; set \
+     the time zone in backup.timeZone",
+);
+pub(crate) const LOCATION: Rule = (
+    "self.matches('^((s3|gs|az)://[a-zA-Z0-9][-a-zA-Z0-9_.]*(/|$)|/)')",
+    "location must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, or a \
+     directory on volumeClaim, such as /demo; an endpoint belongs in credentialsSecret",
+);
+pub(crate) const DIRECTORY_NEEDS_CLAIM: Rule = (
+    "has(self.volumeClaim) ? !self.location.matches('^(s3|gs|az)://') : \
+     !self.location.startsWith('/')",
+    "volumeClaim must be set if location is a directory, and only then",
+);
+pub(crate) const BUCKET_NEEDS_CREDENTIALS: Rule = (
+    "has(self.credentialsSecret) || has(self.serviceAccountName) || \
+     !self.location.matches('^(s3|gs|az)://')",
+    "object storage needs credentials: set credentialsSecret, or serviceAccountName for workload \
+     identity",
+);
+pub(crate) const OBJECT_NAME: Rule = (
+    "self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",
+    "this must be the name of an object in the cluster's namespace: correct it, or omit the field",
+);

@@ -56,8 +56,18 @@ pub(crate) fn annotations(_: &mut SchemaGenerator) -> Schema {
 
 /// Requests and limits. Omits `claims`, because ringkv uses no devices.
 pub(crate) fn resources(_: &mut SchemaGenerator) -> Schema {
+    resources_with(&[rules::RESOURCES_ARE_QUANTITIES, rules::MEMORY_AT_LEAST])
+}
+
+/// Has no rules, because those on quantities take much of the cost budget of Kubernetes 1.33. The
+/// API server validates the quantities when the operator applies the Job.
+pub(crate) fn job_resources(_: &mut SchemaGenerator) -> Schema {
+    resources_with(&[])
+}
+
+fn resources_with(rules: &[Rule]) -> Schema {
     let side = |description: &str| {
-        json_schema!({
+        let mut schema = json_schema!({
             "description": description,
             "type": "object",
             "maxProperties": MAX_RESOURCES,
@@ -65,9 +75,12 @@ pub(crate) fn resources(_: &mut SchemaGenerator) -> Schema {
                 "x-kubernetes-int-or-string": true,
                 "maxLength": MAX_QUANTITY_LENGTH,
             },
-            "x-kubernetes-validations":
-                [json(rules::RESOURCES_ARE_QUANTITIES), json(rules::MEMORY_AT_LEAST)],
-        })
+        });
+        if !rules.is_empty() {
+            let rules = rules.iter().copied().map(json).collect();
+            schema.insert("x-kubernetes-validations".to_owned(), rules);
+        }
+        schema
     };
     json_schema!({
         "type": "object",

@@ -7,6 +7,7 @@ use ring::{DocumentError, RingDocument};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::{BackupStatus, SucceededJob};
 use crate::schemas;
 
 /// The observed state of the cluster.
@@ -62,8 +63,15 @@ pub struct KvClusterStatus {
     /// `<pod>/<node or zone>`. The operator does not retry them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempted_moves: Vec<String>,
+    /// The outcome of the most recent backups, if `spec.backup` is set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupStatus>,
+    /// The restore that filled the cluster, once its Job has succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<SucceededJob>,
     /// The conditions Ready, Available, Progressing, Degraded and Rebalancing, plus Spread if
-    /// `copies` is 3. Reconciling and Stalled are present only while they are true.
+    /// `copies` is 3, BackedUp with `backup`, and Restored with `restore`. Reconciling and Stalled
+    /// are present only while they are true.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -155,6 +163,10 @@ pub enum ConditionType {
     Rebalancing,
     /// No shard has two replicas on the same node or in the same zone.
     Spread,
+    /// The most recent backup succeeded, and is not too old.
+    BackedUp,
+    /// The cluster was filled from a backup.
+    Restored,
     /// The cluster is serving and is in its desired state.
     Ready,
     /// The cluster is not ready, and the operator is working or waiting. Defined by kstatus.
@@ -173,6 +185,8 @@ impl ConditionType {
             Self::Degraded => "Degraded",
             Self::Rebalancing => "Rebalancing",
             Self::Spread => "Spread",
+            Self::BackedUp => "BackedUp",
+            Self::Restored => "Restored",
             Self::Ready => "Ready",
             Self::Reconciling => "Reconciling",
             Self::Stalled => "Stalled",
@@ -230,4 +244,24 @@ pub mod condition_reasons {
     pub const MOVING: &str = "Moving";
     /// Not Rebalancing: no data is moving.
     pub const AT_REST: &str = "AtRest";
+    /// BackedUp: the most recent backup succeeded within `maxAgeSeconds`.
+    pub const BACKUP_SUCCEEDED: &str = "BackupSucceeded";
+    /// Not BackedUp: the first backup has not finished, and is not overdue yet.
+    pub const NO_BACKUP_YET: &str = "NoBackupYet";
+    /// Not BackedUp: the most recent backup failed. The message has its error.
+    pub const BACKUP_FAILED: &str = "BackupFailed";
+    /// Not BackedUp: no backup has succeeded within `maxAgeSeconds`.
+    pub const BACKUP_OVERDUE: &str = "BackupOverdue";
+    /// Not BackedUp: backups cannot run as specified. The message has the cause.
+    pub const BACKUP_BLOCKED: &str = "BackupBlocked";
+    /// Restored: the restore Job succeeded, and the cluster serves clients.
+    pub const RESTORE_SUCCEEDED: &str = "RestoreSucceeded";
+    /// Progressing, not Available and not Restored: the cluster is being filled from a backup.
+    pub const RESTORING: &str = "Restoring";
+    /// Degraded, not Available and not Restored: the restore Job cannot start yet.
+    pub const RESTORE_BLOCKED: &str = "RestoreBlocked";
+    /// Degraded, not Available and not Restored: the restore failed. The message has the remedy.
+    pub const RESTORE_FAILED: &str = "RestoreFailed";
+    /// Not Restored: `spec.restore` has no effect, because the cluster's ring already existed.
+    pub const RESTORE_IGNORED: &str = "RestoreIgnored";
 }

@@ -12,7 +12,8 @@ use super::{Manifest, manifest, metadata, selector};
 use crate::validate::ValidCluster;
 
 /// Allows data traffic from the cluster's routers and storage pods, and admin and handoff traffic
-/// from its storage pods and the operator. With replication, routers also poll for leaders.
+/// from its storage pods and the operator. Routers also use the admin API, to take and read
+/// snapshots and to poll for leaders.
 pub(super) fn for_storage(
     cluster: &ValidCluster,
     operator_namespace: &str,
@@ -30,6 +31,7 @@ pub(super) fn for_storage(
     let mut rules = vec![
         json!({ "from": [storage, routers], "ports": ports(&[STORAGE_RESP_PORT]) }),
         json!({ "from": [storage, operator], "ports": internal_ports }),
+        json!({ "from": [routers], "ports": ports(&[STORAGE_HTTP_PORT]) }),
     ];
     if is_replicated {
         let [resp, http, peer, raft] = REPLICA_BASE_PORTS.map(|first| {
@@ -37,7 +39,7 @@ pub(super) fn for_storage(
             json!({ "port": first, "endPort": last, "protocol": "TCP" })
         });
         rules.extend([
-            json!({ "from": [routers], "ports": [resp, ports(&[STORAGE_HTTP_PORT])[0]] }),
+            json!({ "from": [routers], "ports": [resp, http] }),
             json!({ "from": [operator], "ports": [http] }),
             json!({ "from": [storage], "ports": [peer, raft] }),
         ]);
@@ -45,7 +47,8 @@ pub(super) fn for_storage(
     policy(cluster, Component::Storage, &rules.into())
 }
 
-/// Allows all clients. Access control is left to the password and to the namespace's own policies.
+/// Allows all clients, which include the backup and restore Jobs. Access control is left to the
+/// password and to the namespace's own policies.
 pub(super) fn for_routers(cluster: &ValidCluster) -> Manifest {
     let rules = json!([{ "ports": ports(&[ROUTER_RESP_PORT, ROUTER_HTTP_PORT]) }]);
     policy(cluster, Component::Router, &rules)

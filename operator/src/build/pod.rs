@@ -1,5 +1,5 @@
-//! Pure. The parts of the pod template that storage pods and routers share: security context,
-//! scheduling, probes and Secret mounts.
+//! Pure. The parts of the pod template that storage pods, routers and Jobs share: security
+//! context, scheduling, probes and Secret mounts.
 
 use std::iter;
 
@@ -28,7 +28,7 @@ const SECRETS_DIRECTORY: &str = "/etc/ringkv";
 
 /// The volume name, Secret name and key of a mounted Secret. The key is also the file name. No
 /// other key of a user's Secret is exposed to the pod.
-type MountedSecret = (&'static str, String, &'static str);
+pub(super) type MountedSecret = (&'static str, String, &'static str);
 
 /// Builds a pod template. `container` supplies the name, arguments, ports, probes and mounts.
 pub(super) fn template(
@@ -55,7 +55,7 @@ pub(super) fn template(
             "tolerations": non_empty(&settings.tolerations),
             "nodeSelector": non_empty(&settings.node_selector),
             "priorityClassName": settings.priority_class_name,
-            "containers": [with_common_settings(cluster, settings, container)],
+            "containers": [with_common_settings(cluster, settings, &secrets(cluster), container)],
             "volumes": volumes.collect::<Value>(),
         },
     })
@@ -72,11 +72,14 @@ pub(super) fn arguments<const N: usize>(
     let limits =
         limits.into_iter().filter_map(|(name, limit)| Some((name.to_owned(), limit?.to_string())));
     // These are --token-file and --password-file.
-    let files = secrets(cluster).into_iter().map(|(volume, _, key)| {
-        (format!("--{key}-file"), format!("{SECRETS_DIRECTORY}/{volume}/{key}"))
-    });
+    let files = secrets(cluster).into_iter().map(|it| (format!("--{}-file", it.2), file(&it)));
     let all = options.chain(limits).chain(files).flat_map(|(name, value)| [name, value]);
     iter::once(subcommand.to_owned()).chain(all).collect()
+}
+
+/// The path of a mounted Secret's key.
+pub(super) fn file((volume, _, key): &MountedSecret) -> String {
+    format!("{SECRETS_DIRECTORY}/{volume}/{key}")
 }
 
 /// The wildcard listen address, which accepts both IPv4 and IPv6.
@@ -98,12 +101,13 @@ pub(super) fn probe(path: &str, period: u32, failures: u32) -> Value {
     })
 }
 
-fn with_common_settings(
+pub(super) fn with_common_settings(
     cluster: &ValidCluster,
     settings: &PodSettings,
+    secrets: &[MountedSecret],
     mut container: Value,
 ) -> Value {
-    let mounts = secrets(cluster).into_iter().map(|(volume, ..)| {
+    let mounts = secrets.iter().map(|(volume, ..)| {
         let path = format!("{SECRETS_DIRECTORY}/{volume}");
         json!({ "name": volume, "mountPath": path, "readOnly": true })
     });
@@ -124,7 +128,7 @@ fn with_common_settings(
 
 /// Meets the restricted Pod Security Standard. `OnRootMismatch` avoids changing the ownership of a
 /// volume's files at every start, which is slow when there are many.
-fn security_context(settings: &PodSettings) -> Value {
+pub(super) fn security_context(settings: &PodSettings) -> Value {
     // OpenShift rejects any fixed UID, so the default UID is omitted if the user supplies a
     // security context.
     let default_uid = settings.security_context.is_none().then_some(USER);
@@ -184,17 +188,19 @@ fn spread(cluster: &ValidCluster, component: Component, settings: &PodSettings) 
 }
 
 fn secrets(cluster: &ValidCluster) -> Vec<MountedSecret> {
-    let names = cluster.names();
-    let auth = cluster.spec.auth.as_ref().map(|auth| {
-        let secret = auth.existing_secret.clone().unwrap_or_else(|| names.auth_secret());
-        ("auth", secret, PASSWORD)
-    });
-    iter::once(("internal", names.internal_secret(), TOKEN)).chain(auth).collect()
+    let token = ("internal", cluster.names().internal_secret(), TOKEN);
+    iter::once(token).chain(password(cluster)).collect()
+}
+
+/// The Secret with the client password, if the cluster has one.
+pub(super) fn password(cluster: &ValidCluster) -> Option<MountedSecret> {
+    let existing = cluster.spec.auth.as_ref()?.existing_secret.clone();
+    Some(("auth", existing.unwrap_or_else(|| cluster.names().auth_secret()), PASSWORD))
 }
 
 /// Mounts a Secret so that the pod's fsGroup can read it. Without an fsGroup the files belong to
 /// root, so they must be world-readable.
-fn volume((volume, secret, key): &MountedSecret, settings: &PodSettings) -> Value {
+pub(super) fn volume((volume, secret, key): &MountedSecret, settings: &PodSettings) -> Value {
     let has_group = settings.security_context.as_ref().is_none_or(|it| it.fs_group.is_some());
     let mode = if has_group { 0o440 } else { 0o444 };
     let items = json!([{ "key": key, "path": key }]);
@@ -205,7 +211,7 @@ fn volume((volume, secret, key): &MountedSecret, settings: &PodSettings) -> Valu
 }
 
 /// Serializes a user setting, mapping empty lists and maps to null so that the field is omitted.
-fn non_empty(value: impl Serialize) -> Value {
+pub(super) fn non_empty(value: impl Serialize) -> Value {
     let value = json!(value);
     let is_empty =
         value.as_array().is_some_and(Vec::is_empty) || value.as_object().is_some_and(Map::is_empty);

@@ -222,7 +222,8 @@ fn enabling_replication_opens_ports_without_restarting_pods() {
         assert_eq!(find(&three, kind, name), build(&json!({}), kind, name));
     }
     let rules = &find(&three, "NetworkPolicy", "demo-nodes")["spec"]["ingress"];
-    assert_eq!(rules[2]["ports"][0], json!({ "port": 7000, "endPort": 7255, "protocol": "TCP" }));
+    assert_eq!(rules[3]["ports"][0], json!({ "port": 7000, "endPort": 7255, "protocol": "TCP" }));
+    assert_eq!(rules[3]["ports"][1]["port"], 7300, "routers read snapshots from replicas");
 }
 
 #[test]

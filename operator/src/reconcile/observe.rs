@@ -52,17 +52,32 @@ impl<'a> Reconcile<'a> {
 
     /// Validates the spec. While it is invalid, the coordinator still receives new pod addresses.
     pub(super) fn validate(
-        &self,
+        &mut self,
         resource: &KvCluster,
         id: ClusterId,
         observed: &ObservedState,
     ) -> Result<ValidCluster, ReconcileError> {
         validate(resource, id, &self.context.config.image).map_err(|why| {
-            if let Some(coordinator) = &self.memory.coordinator {
-                coordinator.set_addresses(observed.addresses());
-            }
+            self.update_addresses(observed);
             ReconcileError::InvalidSpec(why)
         })
+    }
+
+    /// Gives the coordinator the addresses for the last valid spec. The address of a replicated
+    /// shard is that of its leader, which only the hosts know.
+    fn update_addresses(&mut self, observed: &ObservedState) {
+        let document = self.memory.document();
+        if let ClusterMemory {
+            coordinator: Some(coordinator),
+            hosting: Some(hosting),
+            last_valid: Some(cluster),
+            ..
+        } = &mut *self.memory
+            && let Some(document) = document
+        {
+            hosting.observe(observed, Some(&document));
+            coordinator.set_addresses(hosting.planner.groups.addresses(cluster, observed));
+        }
     }
 
     /// Reads the latest reports of the hosts, and starts watching them if necessary.
@@ -142,6 +157,7 @@ impl<'a> Reconcile<'a> {
                     .map_err(|error| ReconcileError::Failed(error.to_string()))?
             }
         };
+        self.memory.last_valid = Some(cluster.clone());
         Ok(self.memory.coordinator.insert(running).coordinator.clone())
     }
 

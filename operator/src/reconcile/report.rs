@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crd::KvClusterStatus;
 use crd::api::ClusterName;
+use futures_util::FutureExt as _;
 use kube::Resource as _;
 use kube::api::{Patch, PatchParams};
 use rebalance::Rebalance;
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::{RETRY_DELAY, Reconcile, Reconciled, now};
 use crate::api_error::is_conflict_or_gone;
+use crate::backup::{Backups, due_in, with_backups};
 use crate::context::{name_of, revision_of};
 use crate::error::ReconcileError;
 use crate::events;
@@ -18,12 +20,14 @@ use crate::status::{rebalance_status, without_announcements};
 use crate::watches::{Cluster, api};
 
 /// The status fields except the ring document, which is written only by compare-and-swap. The first
-/// four are written even if the reconcile fails.
-const FIELDS: [&str; 14] = [
+/// five are written even if the reconcile fails.
+const FIELDS: [&str; 16] = [
     "observedGeneration",
     "phase",
     "conditions",
     "volumeReplacements",
+    "backup",
+    "restore",
     "clusterId",
     "replicas",
     "readyReplicas",
@@ -43,7 +47,7 @@ impl Reconcile<'_> {
         result: Result<Reconciled, ReconcileError>,
     ) -> Result<Option<Duration>, ReconcileError> {
         let (before, generation) = (self.stored_status(), self.object.meta().generation);
-        let fields = if result.is_ok() { &FIELDS[..] } else { &FIELDS[..4] };
+        let fields = if result.is_ok() { &FIELDS[..] } else { &FIELDS[..5] };
         let Reconciled { status, last_rebalance, requeue, error } =
             result.unwrap_or_else(|error| Reconciled {
                 status: without_announcements(before.clone()),
@@ -55,6 +59,8 @@ impl Reconcile<'_> {
             Some(error) => error.apply_to_status(&status, &before, generation, &now()),
             None => status,
         };
+        let (next, due_in) = self.report_backups(next, &before);
+        let requeue = requeue.into_iter().chain(due_in).min();
         let is_stored = next == before || self.write_status(&next, fields).await?;
         if is_stored {
             self.publish_changes(&before, &next, last_rebalance).await;
@@ -73,6 +79,31 @@ impl Reconcile<'_> {
             }
             Some(error) => Err(error),
         }
+    }
+
+    /// Adds the backups to the status and the metrics, and returns when they will be overdue. The
+    /// CronJob also runs while the cluster is paused or a reconcile fails, and so does this.
+    fn report_backups(
+        &self,
+        status: KvClusterStatus,
+        before: &KvClusterStatus,
+    ) -> (KvClusterStatus, Option<Duration>) {
+        let Ok(resource) = &self.object.0 else { return (status, None) };
+        let (cluster, spec) = (name_of(self.object), resource.spec.backup.as_ref());
+        let watched = &self.context.watched;
+        let jobs = match spec {
+            Some(_) if watched.synced.clone().now_or_never().is_none() => {
+                return (status, Some(RETRY_DELAY));
+            }
+            Some(_) => watched.jobs(&cluster.namespace, &cluster.name).backups,
+            None => Vec::new(),
+        };
+        let (problem, now) = (self.memory.backup_problem.as_deref(), now());
+        let backups = spec.map(|spec| Backups { spec, jobs: &jobs, problem });
+        let status = with_backups(status, backups.as_ref(), before, &now);
+        self.context.metrics.backup.set(&cluster, spec, &status);
+        let due_in = spec.zip(status.backup.as_ref()).and_then(|(spec, it)| due_in(spec, it, &now));
+        (status, due_in)
     }
 
     /// Writes `status.attemptedMoves` if it has changed. Returns false if it was not stored.

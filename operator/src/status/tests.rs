@@ -1,15 +1,10 @@
-use k8s_openapi::jiff::Timestamp;
 use rebalance::{LostVolume, Status};
 use shard_api::SyncState;
 
 use super::*;
 use crate::error::ReconcileError;
 use crate::observed::{NodeHealth, ObservedPod};
-use crate::tests::{Case, incarnation, replicated_cluster, stable_cluster};
-
-fn at(second: i64) -> Time {
-    Time(Timestamp::from_second(second).expect("a time"))
-}
+use crate::tests::{Case, at, incarnation, replicated_cluster, stable_cluster};
 
 impl Case {
     fn status(&self, before: &KvClusterStatus, now: i64) -> KvClusterStatus {

@@ -87,3 +87,24 @@ fn only_an_explicit_value_lowers_the_replication_factor() {
         assert_eq!(kept.map(|()| cluster.replication_factor), expected, "{spec}");
     }
 }
+
+#[test]
+fn an_invalid_backup_section_does_not_invalidate_the_cluster() {
+    for (field, value, expected) in [
+        ("keepLast", json!(1), ""),
+        ("keepLast", json!(0), "spec.backup.keepLast is 0"),
+        ("keepDays", json!(-1), "spec.backup.keepDays is -1"),
+        ("location", json!("--help"), "spec.backup.location must start with"),
+        ("location", json!("/demo"), "spec.backup.volumeClaim must be set"),
+        ("volumeClaim", json!("saved"), "spec.backup.volumeClaim must be set"),
+        ("credentialsSecret", Value::Null, "spec.backup.credentialsSecret or"),
+        ("deadlineSeconds", json!(0), "spec.backup.deadlineSeconds must be"),
+    ] {
+        let mut backup =
+            json!({ "location": "s3://backups", "credentialsSecret": "s3", "schedule": "@daily" });
+        backup[field] = value;
+        let backup = valid(&json!({ "backup": backup })).spec.backup.expect("a section");
+        let error = check_backup(&backup).err().unwrap_or_default();
+        assert!(error.starts_with(expected) && error.is_empty() == expected.is_empty(), "{error}");
+    }
+}

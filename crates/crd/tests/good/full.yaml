@@ -83,4 +83,31 @@ spec:
   rebalance:
     maxBytesPerSecond: 10485760
     parallelHandoffs: 64
+  backup:
+    location: s3://backups/demo
+    credentialsSecret: s3
+    schedule: "*/30 1-5 * * MON,THU"
+    timeZone: Europe/Berlin
+    suspend: true
+    keepLast: 7
+    keepDays: 30
+    maxAgeSeconds: 345600
+    serviceAccountName: backups
+    encryptionKeySecret: backup-key
+    caSecret: storage-ca
+    deadlineSeconds: 3600
+    resources: {requests: {cpu: 1}, limits: {memory: 512Mi}}
+    labels: {azure.workload.identity/use: "true"}
+    annotations: {linkerd.io/inject: disabled}
+  restore:
+    location: s3://backups/demo
+    credentialsSecret: s3
+    id: latest
+    serviceAccountName: backups
+    encryptionKeySecret: backup-key
+    caSecret: storage-ca
+    deadlineSeconds: 3600
+    resources: {requests: {cpu: 1}, limits: {memory: 512Mi}}
+    labels: {azure.workload.identity/use: "true"}
+    annotations: {linkerd.io/inject: disabled}
   paused: true

@@ -1,0 +1,176 @@
+//! Pure. The parts of the spec and the status that concern backups and restores.
+#![allow(unreachable_pub, reason = "KubeSchema copies each type into a function")]
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::ResourceRequirements;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::KubeSchema;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{rules, schemas};
+
+/// Scheduled backups.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Backup {
+    /// When to back up, in cron format, such as `0 3 * * *`.
+    #[schemars(length(max = 128))]
+    #[x_kube(validation = rules::SCHEDULE)]
+    pub schedule: String,
+    /// The time zone of the schedule, such as `Europe/Berlin`.
+    #[serde(default = "defaults::time_zone")]
+    #[schemars(length(max = 64))]
+    pub time_zone: String,
+    /// Suspends the schedule. Backups still become overdue after `maxAgeSeconds`.
+    #[serde(default)]
+    pub suspend: bool,
+    /// Number of this cluster's newest backups to keep. A backup is deleted once neither this field
+    /// nor `keepDays` keeps it. If both are unset, all backups are kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub keep_last: Option<i32>,
+    /// Number of days for which to keep this cluster's backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub keep_days: Option<i32>,
+    /// How long the cluster may go without a successful backup before it is reported as overdue.
+    /// The default of 26 hours suits a daily schedule.
+    #[serde(default = "defaults::max_age_seconds")]
+    #[schemars(range(min = 60))]
+    pub max_age_seconds: i32,
+    #[serde(flatten)]
+    #[allow(missing_docs)]
+    pub job: JobSettings,
+}
+
+/// The backup that a new cluster starts from.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Restore {
+    /// The ID of the backup, as `ringkv backup list` shows it, or `latest`.
+    #[serde(default = "defaults::id")]
+    #[schemars(length(max = 128))]
+    pub id: String,
+    #[serde(flatten)]
+    #[allow(missing_docs)]
+    pub job: JobSettings,
+}
+
+/// Settings that apply to both backup and restore Jobs.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct JobSettings {
+    /// Where the backups are stored: `s3://bucket/prefix`, `gs://bucket/prefix`,
+    /// `az://container/prefix`, or a directory on `volumeClaim`, such as `/demo`.
+    #[schemars(length(max = 1024))]
+    #[x_kube(validation = rules::LOCATION)]
+    pub location: String,
+    /// Name of a Secret whose keys become the Job's environment variables, such as
+    /// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    #[x_kube(validation = rules::OBJECT_NAME)]
+    pub credentials_secret: Option<String>,
+    /// Name of a ServiceAccount that has access to the storage through workload identity. Only if
+    /// it is set does the Job look for credentials that the platform provides.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    #[x_kube(validation = rules::OBJECT_NAME)]
+    pub service_account_name: Option<String>,
+    /// Name of a Secret that holds the encryption key under the key `key`. If unset, backups are
+    /// not encrypted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    #[x_kube(validation = rules::OBJECT_NAME)]
+    pub encryption_key_secret: Option<String>,
+    /// Name of a Secret that holds the storage's CA certificate under the key `ca.crt`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    #[x_kube(validation = rules::OBJECT_NAME)]
+    pub ca_secret: Option<String>,
+    /// Name of the PersistentVolumeClaim that holds the backups, if `location` is a directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    #[x_kube(validation = rules::OBJECT_NAME)]
+    pub volume_claim: Option<String>,
+    /// How long a Job may take before it fails. The default is six hours.
+    #[serde(default = "defaults::deadline_seconds")]
+    #[schemars(range(min = 60))]
+    pub deadline_seconds: i32,
+    /// Resource requests and limits for the container. By default, it requests 100m of CPU and
+    /// 256Mi of memory, and is limited to 384Mi.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schemas::job_resources")]
+    pub resources: Option<ResourceRequirements>,
+    /// Additional labels for the Job's pods.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "schemas::labels")]
+    #[x_kube(validation = rules::RESERVED_KEYS)]
+    pub labels: BTreeMap<String, String>,
+    /// Additional annotations for the Job's pods.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "schemas::annotations")]
+    #[x_kube(validation = rules::RESERVED_KEYS)]
+    pub annotations: BTreeMap<String, String>,
+}
+
+// The optional fields of the status types are serialized as null, which removes their old values
+// in a merge patch.
+
+/// The outcome of the most recent backups. It outlives their Jobs.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupStatus {
+    /// When the operator first saw `spec.backup`. The first backup is due `maxAgeSeconds` later.
+    pub enabled_time: Time,
+    /// The most recent backup that succeeded.
+    pub last_success: Option<SucceededJob>,
+    /// The most recent backup that failed, unless one has succeeded since.
+    pub last_failure: Option<FailedJob>,
+}
+
+/// A backup or restore that succeeded.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SucceededJob {
+    /// The name of the Job.
+    pub job: String,
+    /// When the Job finished.
+    pub time: Time,
+    /// The ID of the backup. Absent if the Job's pod was deleted before the operator saw it.
+    pub id: Option<String>,
+    /// Number of keys in the backup.
+    pub keys: Option<i64>,
+    /// Size of the backup in the storage, in bytes. Absent for a restore.
+    pub bytes: Option<i64>,
+}
+
+/// A backup or restore that failed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FailedJob {
+    /// The name of the Job.
+    pub job: String,
+    /// When the Job failed.
+    pub time: Time,
+    /// The error.
+    pub message: String,
+}
+
+mod defaults {
+    pub(super) fn time_zone() -> String {
+        "Etc/UTC".to_owned()
+    }
+
+    pub(super) const fn max_age_seconds() -> i32 {
+        26 * 3_600
+    }
+
+    pub(super) const fn deadline_seconds() -> i32 {
+        6 * 3_600
+    }
+
+    pub(super) fn id() -> String {
+        "latest".to_owned()
+    }
+}

@@ -1,0 +1,11 @@
+# are reserved for the operator
+apiVersion: ringkv.dev/v1alpha1
+kind: KvCluster
+metadata:
+  name: demo
+spec:
+  backup:
+    location: s3://backups/demo
+    credentialsSecret: s3
+    schedule: "0 3 * * *"
+    labels: {app.kubernetes.io/component: router}

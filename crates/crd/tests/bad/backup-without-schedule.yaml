@@ -1,0 +1,9 @@
+# Required value
+apiVersion: ringkv.dev/v1alpha1
+kind: KvCluster
+metadata:
+  name: demo
+spec:
+  backup:
+    location: s3://backups/demo
+    credentialsSecret: s3

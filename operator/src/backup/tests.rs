@@ -1,0 +1,108 @@
+//! Pure. Tests of the backup status over a series of reconciles.
+
+use handoff::ClusterId;
+use kube::runtime::events::EventType;
+use serde_json::json;
+
+use super::*;
+use crate::events;
+use crate::tests::{at, failed_job, job, succeeded_job};
+
+/// A cluster whose backups are overdue after 100 s.
+struct History {
+    spec: Backup,
+    status: KvClusterStatus,
+    problem: Option<&'static str>,
+    /// The reasons of the events so far, with `!` after those of warnings.
+    events: Vec<String>,
+}
+
+impl History {
+    fn new() -> Self {
+        let spec = json!({ "location": "/", "schedule": "@daily", "maxAgeSeconds": 100 });
+        let cluster_id = Some(ClusterId(7).to_string());
+        let status = KvClusterStatus { cluster_id, ..KvClusterStatus::default() };
+        Self { spec: serde_json::from_value(spec).unwrap(), status, problem: None, events: vec![] }
+    }
+
+    /// Reconciles at this time, and checks how the condition starts.
+    #[track_caller]
+    fn expect(&mut self, now: i64, jobs: &[ObservedJob], expected: &str) {
+        let backups = Backups { spec: &self.spec, jobs, problem: self.problem };
+        let next = with_backups(self.status.clone(), Some(&backups), &self.status, &at(now));
+        assert_eq!(with_backups(next.clone(), Some(&backups), &next, &at(now)), next);
+        self.events.extend(
+            events::between(&self.status, &next, None)
+                .into_iter()
+                .map(|it| it.reason + if it.type_ == EventType::Warning { "!" } else { "" }),
+        );
+        self.status = next;
+        let found = self.status.condition(BackedUp).unwrap();
+        let found = format!("{} {}: {}", found.status, found.reason, found.message);
+        assert!(found.starts_with(expected), "{found}");
+    }
+
+    fn due_in(&self, now: i64) -> Option<u64> {
+        due_in(&self.spec, self.status.backup.as_ref()?, &at(now)).map(|it| it.as_secs())
+    }
+}
+
+#[test]
+fn a_cluster_that_was_never_backed_up_becomes_overdue() {
+    let mut history = History::new();
+    history.expect(10, &[], "False NoBackupYet");
+    history.expect(109, &[], "False NoBackupYet");
+    assert_eq!((history.due_in(109), history.due_in(110)), (Some(1), None));
+    history.expect(110, &[], "False BackupOverdue");
+    assert_eq!(history.events, ["BackupOverdue!"]);
+}
+
+#[test]
+fn a_success_outlives_its_pod_and_its_job() {
+    let (mut history, done) = (History::new(), "True BackupSucceeded: Job job finished backup b2");
+    history.expect(20, &[succeeded_job(20, None)], "True BackupSucceeded: Job job finished a");
+    history.expect(21, &[succeeded_job(20, Some("b2")), succeeded_job(5, Some("b1"))], done);
+    history.expect(22, &[succeeded_job(20, None)], done);
+    history.expect(119, &[], done);
+    history.spec.suspend = true;
+    history.expect(120, &[], "False BackupOverdue: no backup has succeeded in the last 100 s; set");
+    assert_eq!(history.events, ["BackupSucceeded", "BackupOverdue!"]);
+}
+
+#[test]
+fn a_failure_counts_until_a_later_success() {
+    let mut history = History::new();
+    let jobs = [succeeded_job(1, None), failed_job(2, "denied"), failed_job(3, "full")];
+    history.expect(2, &jobs[..2], "False BackupFailed: Job job failed: denied");
+    history.expect(3, &jobs, "False BackupFailed: Job job failed: full");
+    history.expect(4, &[], "False BackupFailed: Job job failed: full");
+    history.expect(5, &[failed_job(3, "full"), succeeded_job(5, None)], "True");
+    assert_eq!(json!(history.status.backup).get("lastFailure"), Some(&json!(null)));
+    assert_eq!(history.events[1..], ["BackupFailed!", "BackupFailed!", "BackupSucceeded"]);
+}
+
+#[test]
+fn problems_show_before_a_job_fails() {
+    let mut history = History::new();
+    let stuck = job(JobState::Running { trouble: Some("it is stuck".to_owned()) });
+    let message = "waiting for the first backup; Job job has not finished, and it is stuck";
+    history.expect(1, &[stuck], &format!("False NoBackupYet: {message}"));
+    history.problem = Some("no Secret");
+    history.expect(2, &[succeeded_job(2, None)], "False BackupBlocked: no Secret");
+    assert_eq!(history.events, ["BackupSucceeded", "BackupBlocked!"]);
+}
+
+#[test]
+fn the_jobs_of_an_earlier_cluster_do_not_count() {
+    let cluster_id = Some(ClusterId(8).to_string());
+    let job = ObservedJob { cluster_id, ..succeeded_job(1, None) };
+    History::new().expect(1, &[job], "False NoBackupYet");
+}
+
+#[test]
+fn removing_the_section_removes_the_status() {
+    let mut history = History::new();
+    history.expect(1, &[succeeded_job(1, None)], "True");
+    let status = with_backups(history.status.clone(), None, &history.status, &at(2));
+    assert_eq!(status, History::new().status);
+}

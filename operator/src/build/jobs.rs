@@ -1,0 +1,181 @@
+//! Pure. The CronJob that backs a cluster up, and the Job that restores it. Both run the command
+//! line against the routers' HTTP port, and get neither the cluster token nor an API token.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use crd::names::{CLUSTER_ID_LABEL, Component, ROUTER_HTTP_PORT};
+use crd::{Backup, JobSettings, PodSettings, Restore};
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::core::v1::ResourceRequirements;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use serde_json::{Value, json};
+
+use super::pod::{self, MountedSecret, non_empty};
+use super::{Manifest, labels, manifest, metadata};
+use crate::observed::SPEC_HASH;
+use crate::validate::ValidCluster;
+
+/// The key of `encryptionKeySecret` that holds the encryption key.
+pub(crate) const ENCRYPTION_KEY: &str = "key";
+/// The key of `caSecret` that holds the certificate.
+pub(crate) const CA_CERTIFICATE: &str = "ca.crt";
+
+/// The name of the volume of `volumeClaim`, and its directory in the root of the file system.
+const VOLUME: &str = "backups";
+/// The kubelet copies this file into the pod's status, where the operator reads the result.
+const RESULT_FILE: &str = "/dev/termination-log";
+/// How much later than the command the Job times out. Kubernetes then deletes the pod, and with it
+/// the error message.
+const DEADLINE_MARGIN_SECONDS: i64 = 120;
+const MAX_BACKUP_RETRIES: u32 = 2;
+const MAX_RESTORE_RETRIES: u32 = 4;
+
+/// Builds the CronJob. `routers` is the cluster IP of the client Service, which needs no DNS.
+pub(crate) fn backup(cluster: &ValidCluster, backup: &Backup, routers: IpAddr) -> Manifest {
+    let retention = [("--keep-last", backup.keep_last), ("--keep-days", backup.keep_days)];
+    let options = retention.into_iter().filter_map(|(name, it)| Some(format!("{name}={}", it?)));
+    let job = job_spec(cluster, Component::Backup, &backup.job, routers, options.collect());
+    let spec = json!({
+        "schedule": backup.schedule,
+        "timeZone": backup.time_zone,
+        "suspend": backup.suspend,
+        "concurrencyPolicy": "Forbid",
+        "successfulJobsHistoryLimit": 3,
+        "failedJobsHistoryLimit": 3,
+        // `kubectl create job --from` copies these labels too, so manual backups count.
+        "jobTemplate": {
+            "metadata": { "labels": job_labels(cluster, Component::Backup) },
+            "spec": job,
+        },
+    });
+    let metadata = metadata(cluster, Component::Backup, cluster.names().backup());
+    manifest::<CronJob>(metadata, json!({ "spec": spec }))
+}
+
+/// Builds the restore Job. A Job is immutable, so [`SPEC_HASH`] tells when to replace it.
+pub(crate) fn restore(cluster: &ValidCluster, restore: &Restore, routers: IpAddr) -> Manifest {
+    let options = vec![format!("--id={}", restore.id)];
+    let spec = job_spec(cluster, Component::Restore, &restore.job, routers, options);
+    let hash = ring::Point::of(spec.to_string().as_bytes()).0;
+    let mut metadata = metadata(cluster, Component::Restore, cluster.names().restore());
+    metadata.labels = Some(job_labels(cluster, Component::Restore));
+    metadata.annotations = Some([(SPEC_HASH.to_owned(), format!("{hash:032x}"))].into());
+    manifest::<Job>(metadata, json!({ "spec": spec }))
+}
+
+/// The cluster ID tells a Job from those of an earlier cluster of the same name.
+fn job_labels(cluster: &ValidCluster, component: Component) -> BTreeMap<String, String> {
+    let mut labels = labels(cluster, component);
+    labels.insert(CLUSTER_ID_LABEL.to_owned(), cluster.id.to_string());
+    labels
+}
+
+fn job_spec(
+    cluster: &ValidCluster,
+    component: Component,
+    job: &JobSettings,
+    routers: IpAddr,
+    options: Vec<String>,
+) -> Value {
+    let is_restore = component == Component::Restore;
+    let (files, secrets): (Vec<_>, Vec<_>) = secret_files(cluster, job).unzip();
+    let directory = job.volume_claim.as_ref().map(|_| format!("/{VOLUME}"));
+    let mut args = vec![
+        component.as_str().to_owned(),
+        format!("{}{}", directory.as_deref().unwrap_or_default(), job.location),
+        format!("--url=http://{}", SocketAddr::new(routers, ROUTER_HTTP_PORT)),
+        format!("--timeout-seconds={}", job.deadline_seconds),
+        format!("--result-file={RESULT_FILE}"),
+    ];
+    let is_ambient = job.service_account_name.is_some() && directory.is_none();
+    args.extend(is_ambient.then(|| "--ambient-credentials".to_owned()));
+    args.extend(files.into_iter().chain(options));
+    let mount =
+        directory.map(|it| json!({ "name": VOLUME, "mountPath": it, "readOnly": is_restore }));
+    let credentials = job.credentials_secret.as_ref();
+    let container = json!({
+        "name": component.as_str(),
+        "args": args,
+        "envFrom": credentials.map(|name| json!([{ "secretRef": { "name": name } }])),
+        "volumeMounts": Vec::from_iter(mount),
+        // The log explains a failure that left no result, such as an image without the command.
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+    });
+    let disrupted = json!({ "type": "DisruptionTarget", "status": "True" });
+    json!({
+        "backoffLimit": if is_restore { MAX_RESTORE_RETRIES } else { MAX_BACKUP_RETRIES },
+        "activeDeadlineSeconds": i64::from(job.deadline_seconds) + DEADLINE_MARGIN_SECONDS,
+        // A node drain does not use up a retry.
+        "podFailurePolicy": { "rules": [{ "action": "Ignore", "onPodConditions": [disrupted] }] },
+        "template": template(cluster, component, job, &secrets, container),
+    })
+}
+
+/// The Secrets to mount, each with the option that names its file.
+fn secret_files(
+    cluster: &ValidCluster,
+    job: &JobSettings,
+) -> impl Iterator<Item = (String, MountedSecret)> {
+    let key = job.encryption_key_secret.clone().map(|name| ("encryption", name, ENCRYPTION_KEY));
+    let authority = job.ca_secret.clone().map(|name| ("storage-ca", name, CA_CERTIFICATE));
+    let password = pod::password(cluster);
+    [("--password-file", password), ("--key-file", key), ("--storage-ca-file", authority)]
+        .into_iter()
+        .filter_map(|(option, it)| it.map(|it| (format!("{option}={}", pod::file(&it)), it)))
+}
+
+/// The pod runs on the same nodes and as the same user as the routers. It does not get their
+/// labels, which a user's Services and anti-affinity rules may select.
+fn template(
+    cluster: &ValidCluster,
+    component: Component,
+    job: &JobSettings,
+    secrets: &[MountedSecret],
+    container: Value,
+) -> Value {
+    let router = &cluster.spec.router.pod;
+    let settings = PodSettings {
+        resources: Some(job.resources.clone().unwrap_or_else(default_resources)),
+        security_context: router.security_context.clone(),
+        container_security_context: router.container_security_context.clone(),
+        ..PodSettings::default()
+    };
+    let mut labels = job.labels.clone();
+    labels.extend(job_labels(cluster, component));
+    let claim = job.volume_claim.iter();
+    let claim =
+        claim.map(|it| json!({ "name": VOLUME, "persistentVolumeClaim": { "claimName": it } }));
+    let volumes = secrets.iter().map(|secret| pod::volume(secret, &settings)).chain(claim);
+    let nodes = router.affinity.as_ref().and_then(|it| it.node_affinity.as_ref());
+    json!({
+        "metadata": { "labels": labels, "annotations": non_empty(&job.annotations) },
+        "spec": {
+            // Each attempt gets its own pod, which keeps that attempt's result and log.
+            "restartPolicy": "Never",
+            "serviceAccountName": job.service_account_name,
+            "automountServiceAccountToken": false,
+            "enableServiceLinks": false,
+            "securityContext": pod::security_context(&settings),
+            "imagePullSecrets": non_empty(&cluster.spec.image_pull_secrets),
+            "affinity": nodes.map(|it| json!({ "nodeAffinity": it })),
+            "tolerations": non_empty(&router.tolerations),
+            "nodeSelector": non_empty(&router.node_selector),
+            "containers": [pod::with_common_settings(cluster, &settings, secrets, container)],
+            "volumes": non_empty(volumes.collect::<Value>()),
+        },
+    })
+}
+
+/// The commands use at most 256 MiB, whatever the size of the cluster.
+fn default_resources() -> ResourceRequirements {
+    let amount = |kind: &str, amount: &str| (kind.to_owned(), Quantity(amount.to_owned()));
+    ResourceRequirements {
+        requests: Some([amount("cpu", "100m"), amount("memory", "256Mi")].into()),
+        limits: Some([amount("memory", "384Mi")].into()),
+        ..ResourceRequirements::default()
+    }
+}
+
+#[cfg(test)]
+mod tests;

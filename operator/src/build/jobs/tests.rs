@@ -1,0 +1,73 @@
+//! Pure. Tests of the backup CronJob and the restore Job.
+
+use super::*;
+use crate::validate::tests::valid;
+
+fn cron_job(spec: &Value) -> Value {
+    let cluster = valid(spec);
+    let built = backup(&cluster, cluster.spec.backup.as_ref().unwrap(), [10, 96, 0, 7].into());
+    let object = json!(built.object);
+    assert_eq!(json!(serde_json::from_value::<CronJob>(object.clone()).unwrap()), object);
+    object
+}
+
+fn restore_job(spec: &Value) -> Value {
+    let (cluster, routers) = (valid(spec), "fd00::7".parse().unwrap());
+    let object = json!(restore(&cluster, cluster.spec.restore.as_ref().unwrap(), routers).object);
+    assert_eq!(json!(serde_json::from_value::<Job>(object.clone()).unwrap()), object);
+    object
+}
+
+#[test]
+fn an_encrypted_backup_to_s3() {
+    let object = cron_job(&json!({
+        "auth": {},
+        "router": { "labels": { "tier": "edge" }, "nodeSelector": { "pool": "data" } },
+        "backup": {
+            "location": "s3://backups/demo", "schedule": "0 3 * * *", "credentialsSecret": "s3",
+            "encryptionKeySecret": "backup-key", "caSecret": "ca", "keepLast": 7, "keepDays": 30,
+            "labels": { "team": "storage", "app.kubernetes.io/component": "router" },
+        },
+    }));
+    insta::assert_snapshot!(serde_saphyr::to_string(&object).unwrap());
+}
+
+#[test]
+fn a_restore_only_reads_its_volume() {
+    let job = restore_job(&json!({ "restore": { "location": "/demo", "volumeClaim": "saved" } }));
+    let pod = &job["spec"]["template"]["spec"];
+    let args = [
+        "restore",
+        "/backups/demo",
+        "--url=http://[fd00::7]:5000",
+        "--timeout-seconds=21600",
+        "--result-file=/dev/termination-log",
+        "--id=latest",
+    ];
+    assert_eq!(pod["containers"][0]["args"], json!(args));
+    let mount = json!({ "name": "backups", "mountPath": "/backups", "readOnly": true });
+    assert_eq!(pod["containers"][0]["volumeMounts"], json!([mount]));
+    assert_eq!(pod["volumes"][0]["persistentVolumeClaim"]["claimName"], "saved");
+}
+
+#[test]
+fn ambient_credentials_need_a_service_account() {
+    for (field, is_ambient) in [("credentialsSecret", false), ("serviceAccountName", true)] {
+        let job = restore_job(&json!({ "restore": { "location": "gs://backups", field: "ours" } }));
+        let pod = &job["spec"]["template"]["spec"];
+        assert_eq!(pod.to_string().contains("--ambient-credentials"), is_ambient);
+        assert_eq!(pod["serviceAccountName"] == "ours", is_ambient);
+        assert_eq!(pod["automountServiceAccountToken"], false);
+    }
+}
+
+#[test]
+fn the_hash_changes_only_with_the_job() {
+    let hash = |replicas: i32, id: &str| {
+        let restore = json!({ "location": "/", "volumeClaim": "saved", "id": id });
+        let job = restore_job(&json!({ "replicas": replicas, "restore": restore }));
+        job["metadata"]["annotations"][SPEC_HASH].clone()
+    };
+    assert_eq!(hash(3, "latest"), hash(5, "latest"));
+    assert_ne!(hash(3, "latest"), hash(3, "another"));
+}

@@ -1,0 +1,207 @@
+//! Pure. The observed state of a cluster's backup and restore Jobs, with the results that their
+//! pods left in their termination messages.
+
+use std::net::IpAddr;
+
+use crd::names::{CLUSTER_ID_LABEL, COMPONENT_LABEL};
+use crd::{FailedJob, SucceededJob};
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
+use kube::ResourceExt;
+use serde_json::Value;
+
+use super::pod_failure;
+
+/// The annotation on the restore Job that identifies the spec that it was created with.
+pub(crate) const SPEC_HASH: &str = "ringkv.dev/spec-hash";
+
+/// Maximum length of a Job's error, in characters. It leaves room for a remedy in a condition.
+const MAX_ERROR: usize = 600;
+
+/// The Jobs of one cluster, and what they depend on.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ObservedJobs {
+    /// Whether Jobs and CronJobs have been listed. Older RBAC rules do not allow that.
+    pub(crate) is_listed: bool,
+    /// The cluster IP of the client Service.
+    pub(crate) routers: Option<IpAddr>,
+    /// The UID of the backup CronJob.
+    pub(crate) cron_job_uid: Option<String>,
+    /// The backup Jobs, both scheduled and manual.
+    pub(crate) backups: Vec<ObservedJob>,
+    pub(crate) restore: Option<ObservedJob>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ObservedJob {
+    pub(crate) name: String,
+    pub(crate) uid: String,
+    /// The ID of the cluster that it was created for.
+    pub(crate) cluster_id: Option<String>,
+    /// The value of the [`SPEC_HASH`] annotation.
+    pub(crate) spec_hash: Option<String>,
+    pub(crate) state: JobState,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum JobState {
+    /// The Job has not finished. `trouble` says why its pod cannot run, or why an attempt failed.
+    Running {
+        trouble: Option<String>,
+    },
+    Succeeded(SucceededJob),
+    Failed(FailedJob),
+}
+
+impl ObservedJob {
+    /// Summarizes a Job. `pods` may include the pods of other owners.
+    pub(crate) fn of<'a>(job: &Job, pods: impl Iterator<Item = &'a Pod>) -> Self {
+        let uid = job.uid().unwrap_or_default();
+        let mut pods: Vec<&Pod> =
+            pods.filter(|pod| pod.owner_references().iter().any(|it| it.uid == uid)).collect();
+        pods.sort_by_key(|pod| (&pod.metadata.creation_timestamp, &pod.metadata.name));
+        Self {
+            name: job.name_any(),
+            uid,
+            cluster_id: job.labels().get(CLUSTER_ID_LABEL).cloned(),
+            spec_hash: job.annotations().get(SPEC_HASH).cloned(),
+            state: state(job, &pods),
+        }
+    }
+}
+
+/// `pods` are the Job's attempts, oldest first.
+fn state(job: &Job, pods: &[&Pod]) -> JobState {
+    let ended = |kind: &str| {
+        let mut conditions = job.status.as_ref()?.conditions.iter().flatten();
+        let found = conditions.find(|it| it.type_ == kind && it.status == "True")?;
+        Some((found.last_transition_time.clone()?, found))
+    };
+    let mut exits = pods.iter().rev().filter_map(|pod| exit(pod));
+    if let Some((time, _)) = ended("Complete") {
+        let result = exits.find(|it| it.exit_code == 0).map(result).unwrap_or_default();
+        let id = result["id"].as_str().map(str::to_owned);
+        let (keys, bytes) = (result["keys"].as_i64(), result["bytes"].as_i64());
+        return JobState::Succeeded(SucceededJob { job: job.name_any(), time, id, keys, bytes });
+    }
+    let error = exits.find(|it| it.exit_code != 0).map(error);
+    let Some((time, failed)) = ended("Failed") else {
+        let stuck = pods.last().and_then(|pod| pod_failure(pod.status.as_ref()?));
+        let stuck = stuck.map(|why| format!("its pod is not running: {why}"));
+        let trouble = stuck.or_else(|| error.map(|it| format!("an attempt failed: {it}")));
+        return JobState::Running { trouble };
+    };
+    let message = match error {
+        _ if failed.reason.as_deref() == Some("DeadlineExceeded") => format!(
+            "it did not finish within deadlineSeconds; see kubectl describe job {}",
+            job.name_any()
+        ),
+        Some(error) => error,
+        None => failed.message.clone().unwrap_or_else(|| "its pods are gone".to_owned()),
+    };
+    JobState::Failed(FailedJob { job: job.name_any(), time, message })
+}
+
+/// How the pod's command ended, if it has. Ignores sidecars.
+fn exit(pod: &Pod) -> Option<&ContainerStateTerminated> {
+    let name = pod.labels().get(COMPONENT_LABEL)?;
+    let mut containers = pod.status.as_ref()?.container_statuses.iter().flatten();
+    containers.find(|it| it.name == *name)?.state.as_ref()?.terminated.as_ref()
+}
+
+/// The contents of the command's `--result-file`, or null.
+fn result(exit: &ContainerStateTerminated) -> Value {
+    exit.message.as_deref().and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
+}
+
+fn error(exit: &ContainerStateTerminated) -> String {
+    if exit.reason.as_deref() == Some("OOMKilled") {
+        return "it ran out of memory; raise the memory limit in resources".to_owned();
+    }
+    let error = match (result(exit)["error"].as_str(), exit.message.as_deref()) {
+        (Some(error), _) => error.to_owned(),
+        (None, log) => format!("exit code {} {}", exit.exit_code, log.unwrap_or_default()),
+    };
+    let words: Vec<&str> = error.split_whitespace().collect();
+    words.join(" ").chars().take(MAX_ERROR).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The state of a Job that has this condition, and one pod in each of these container states.
+    fn state_of(condition: Option<(&str, &str)>, containers: &[Value]) -> JobState {
+        let conditions = condition.map(|(kind, reason)| {
+            let time = "2030-01-01T00:00:00Z";
+            json!([{ "type": kind, "reason": reason, "status": "True", "lastTransitionTime": time }])
+        });
+        let job = json!({
+            "metadata": { "name": "demo-backup-1", "uid": "1" },
+            "status": { "conditions": conditions },
+        });
+        let pod = |number: usize, owner: &str, state: &Value| {
+            let pod = json!({
+                "metadata": {
+                    "name": number.to_string(),
+                    "labels": { COMPONENT_LABEL: "backup" },
+                    "ownerReferences": [{ "uid": owner }],
+                },
+                "status": { "containerStatuses": [{ "name": "backup", "state": state }] },
+            });
+            serde_json::from_value::<Pod>(pod).unwrap()
+        };
+        let own = containers.iter().enumerate().map(|(number, state)| pod(number, "1", state));
+        let pods: Vec<Pod> = own.chain([pod(9, "2", &exited(1, "of another Job"))]).collect();
+        ObservedJob::of(&serde_json::from_value(job).unwrap(), pods.iter()).state
+    }
+
+    fn exited(code: i32, message: &str) -> Value {
+        json!({ "terminated": { "exitCode": code, "message": message } })
+    }
+
+    #[test]
+    fn a_success_has_its_result_as_long_as_the_pod_exists() {
+        let pods = [exited(1, "{}"), exited(0, r#"{"id": "b1", "keys": 5, "bytes": 70}"#)];
+        for (pods, expected) in
+            [(&pods[..], json!(["b1", 5, 70])), (&[], json!([null, null, null]))]
+        {
+            let JobState::Succeeded(it) = state_of(Some(("Complete", "")), pods) else { panic!() };
+            assert_eq!(json!([it.id, it.keys, it.bytes]), expected);
+        }
+    }
+
+    #[test]
+    fn a_failure_has_the_error_of_the_last_attempt() {
+        let denied = exited(1, r#"{"error": "access denied"}"#);
+        let killed = json!({ "terminated": { "exitCode": 137, "reason": "OOMKilled" } });
+        for (reason, pods, expected) in [
+            ("", vec![exited(1, "earlier"), denied.clone()], "access denied"),
+            ("", vec![exited(2, "unknown\n  command\n")], "exit code 2 unknown command"),
+            ("", vec![exited(2, &"é".repeat(4_000))], "exit code 2 é"),
+            ("", vec![killed], "it ran out of memory"),
+            ("", vec![], "its pods are gone"),
+            ("DeadlineExceeded", vec![denied], "it did not finish within deadlineSeconds"),
+        ] {
+            let JobState::Failed(it) = state_of(Some(("Failed", reason)), &pods) else { panic!() };
+            assert!(it.message.starts_with(expected), "{}", it.message);
+            assert!(it.message.chars().count() <= MAX_ERROR);
+        }
+    }
+
+    #[test]
+    fn an_unfinished_job_says_what_holds_it_up() {
+        let (denied, running) = (exited(1, r#"{"error": "denied"}"#), json!({ "running": {} }));
+        let waiting = json!({ "waiting": { "reason": "ErrImagePull" } });
+        for (pods, trouble) in [
+            (vec![running.clone()], None),
+            (vec![denied.clone(), running], Some("an attempt failed: denied")),
+            (vec![denied, waiting], Some("its pod is not running: ErrImagePull")),
+        ] {
+            let trouble = trouble.map(str::to_owned);
+            assert_eq!(state_of(None, &pods), JobState::Running { trouble });
+        }
+    }
+}
