@@ -138,6 +138,52 @@ rebalance:
   maxBytesPerSecond: null
   parallelHandoffs: null
 
+# Scheduled backups. To enable them, set location, schedule, and either credentialsSecret,
+# serviceAccountName or volumeClaim.
+backup:
+  # s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, or a directory on volumeClaim.
+  location: ""
+  # In cron format, such as "0 3 * * *". The time zone defaults to Etc/UTC.
+  schedule: ""
+  timeZone: ""
+  suspend: false
+  # A backup is deleted once neither value keeps it. If both are null, all backups are kept.
+  keepLast: null
+  keepDays: null
+  # How long the cluster may go without a backup before it is overdue. Defaults to 26 hours.
+  maxAgeSeconds: null
+  # Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID.
+  credentialsSecret: ""
+  # Name of a ServiceAccount that has access to the storage through workload identity.
+  serviceAccountName: ""
+  # Name of a Secret with the key `key`. If empty, backups are not encrypted.
+  encryptionKeySecret: ""
+  # Name of a Secret with the storage's CA certificate under the key `ca.crt`.
+  caSecret: ""
+  # Name of the PersistentVolumeClaim that holds the backups, if location is a directory.
+  volumeClaim: ""
+  # How long a Job may take. Defaults to six hours.
+  deadlineSeconds: null
+  resources: {}
+  labels: {}
+  annotations: {}
+
+# Fills a new cluster from a backup. It is ignored if the cluster or its volumes already exist. The
+# values other than id mean the same as under backup.
+restore:
+  location: ""
+  # The ID of the backup. Defaults to latest.
+  id: ""
+  credentialsSecret: ""
+  serviceAccountName: ""
+  encryptionKeySecret: ""
+  caSecret: ""
+  volumeClaim: ""
+  deadlineSeconds: null
+  resources: {}
+  labels: {}
+  annotations: {}
+
 # Suspends reconciliation. Storage pods and routers keep running unchanged.
 paused: false
 

@@ -123,6 +123,39 @@ auth:
 rebalance:
   maxBytesPerSecond: 10485760
   parallelHandoffs: 4
+backup:
+  location: s3://backups/everything
+  schedule: "0 3 * * *"
+  timeZone: Europe/Berlin
+  suspend: true
+  keepLast: 7
+  keepDays: 30
+  maxAgeSeconds: 2678400
+  credentialsSecret: s3
+  serviceAccountName: backups
+  encryptionKeySecret: backup-key
+  caSecret: storage-ca
+  deadlineSeconds: 3600
+  resources:
+    limits:
+      memory: 512Mi
+  labels:
+    example.com/tier: batch
+  annotations:
+    example.com/note: job
+restore:
+  location: /everything
+  id: latest
+  volumeClaim: backups
+  encryptionKeySecret: backup-key
+  deadlineSeconds: 3600
+  resources:
+    limits:
+      memory: 512Mi
+  labels:
+    example.com/tier: batch
+  annotations:
+    example.com/note: job
 paused: true
 tests:
   image: registry.example.com/ringkv:0.2.0

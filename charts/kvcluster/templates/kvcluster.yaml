@@ -81,6 +81,12 @@ spec:
     parallelHandoffs: {{ int . }}
     {{- end }}
   {{- end }}
+  {{- range $section := list "backup" "restore" }}
+  {{- with include "kvcluster.omitEmpty" (get $.Values $section | default dict) }}
+  {{ $section }}:
+    {{- . | nindent 4 }}
+  {{- end }}
+  {{- end }}
   {{- /* Rendering false would make Helm 4 own the field and conflict with `kubectl patch`. */}}
   {{- if .Values.paused }}
   paused: true

@@ -16,6 +16,10 @@ objects, so delete is granted only for resources that the operator deletes itsel
 - apiGroups: [apps]
   resources: [statefulsets, deployments]
   verbs: [get, list, watch, create, patch]
+# delete: to remove the CronJob with spec.backup, and to replace or clean up the restore Job.
+- apiGroups: [batch]
+  resources: [cronjobs, jobs]
+  verbs: [get, list, watch, create, patch, delete]
 # delete: rolling updates replace pods one at a time.
 - apiGroups: [""]
   resources: [pods]
@@ -32,8 +36,9 @@ objects, so delete is granted only for resources that the operator deletes itsel
 - apiGroups: [""]
   resources: [services, serviceaccounts]
   verbs: [get, list, watch, create, patch]
-# For each cluster's two Secrets and its auth.existingSecret. The operator lists only Secrets with
-# its own label, but RBAC cannot express that. Use watchNamespaces to narrow this access.
+# For each cluster's two Secrets, and to check those that its spec names. The operator lists only
+# Secrets with its own label, but RBAC cannot express that. Use watchNamespaces to narrow this
+# access.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, list, watch, create, patch]

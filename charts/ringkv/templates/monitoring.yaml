@@ -75,6 +75,29 @@ spec:
             summary: The operator has not reconciled {{ $cluster }}
             description: >-
               The cluster's status may be stale, and it is not scaled or repaired. Check the operator log.
+    - name: ringkv-backups
+      rules:
+        # The due time exists as soon as spec.backup is set, so this also fires if no backup has
+        # ever succeeded.
+        - alert: RingkvBackupOverdue
+          expr: time() > ringkv_operator_backup_due_timestamp_seconds{{ $of }}
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            summary: {{ $cluster }} has no recent backup
+            description: >-
+              No backup has succeeded within spec.backup.maxAgeSeconds. The BackedUp condition says
+              why.
+        - alert: RingkvBackupFailing
+          expr: ringkv_operator_backup_failing{{ $of }} == 1
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: Backups of {{ $cluster }} are failing
+            description: >-
+              The last backup failed, or backups cannot run. The BackedUp condition has the error.
     - name: ringkv-copies
       rules:
         - alert: RingkvServerWithoutLeader
