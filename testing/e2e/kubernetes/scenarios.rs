@@ -2,6 +2,7 @@
 
 mod affinity;
 mod autoscaler;
+mod backup;
 mod bad_specs;
 mod chaos;
 mod charts;

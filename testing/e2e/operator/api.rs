@@ -8,8 +8,10 @@ use kube::{Client, Error};
 use serde_json::{Value, json};
 
 /// The resource types that make up a cluster: the plural name and the API group's path.
-const KINDS: [(&str, &str); 12] = [
+const KINDS: [(&str, &str); 14] = [
+    ("cronjobs", "apis/batch/v1"),
     ("deployments", "apis/apps/v1"),
+    ("jobs", "apis/batch/v1"),
     ("kvclusters", "apis/ringkv.dev/v1alpha1"),
     ("networkpolicies", "apis/networking.k8s.io/v1"),
     ("persistentvolumeclaims", "api/v1"),

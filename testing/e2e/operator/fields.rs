@@ -46,6 +46,8 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         "maxSkew": 1,
         "whenUnsatisfiable": "ScheduleAnyway",
     }]);
+    let restore = json!({ "location": "/demo", "volumeClaim": "backups" });
+    let backup = json!({ "location": "/demo", "volumeClaim": "backups", "schedule": "@yearly" });
     let null = || Value::Null;
     vec![
         ("replicas", json!(4), json!(3)),
@@ -63,6 +65,8 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("rebalance.parallelHandoffs", json!(2), json!(8)),
         ("paused", json!(true), json!(false)),
         ("auth", json!({ "existingSecret": "ours" }), null()),
+        ("backup", backup, null()),
+        ("restore", restore, null()),
         ("node.cacheBytes", json!(64 << 20), null()),
         ("router.replicas", json!(2), json!(1)),
         ("router.maxClientsBytes", json!(512 << 20), null()),

@@ -8,8 +8,10 @@ use std::str::FromStr;
 use clap::ValueEnum;
 
 /// The API resources that the operator watches.
-pub const WATCHED: [&str; 12] = [
+pub const WATCHED: [&str; 14] = [
+    "cronjobs",
     "deployments",
+    "jobs",
     "kvclusters",
     "networkpolicies",
     "persistentvolumeclaims",

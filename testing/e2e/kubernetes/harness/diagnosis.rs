@@ -10,7 +10,7 @@ const LOG_LINES: &str = "--tail=40";
 /// Prints a namespace's resources, events and pod logs, and the operator's log.
 pub(crate) fn print(settings: &'static Settings, namespace: &str) {
     let kubectl = Kubectl::of(settings, namespace);
-    let all = "kvclusters,statefulsets,deployments,pods,persistentvolumeclaims,services";
+    let all = "kvclusters,statefulsets,deployments,jobs,pods,persistentvolumeclaims,services";
     show(&kubectl, &["get", all, "--output=wide"]);
     show(&kubectl, &["get", "kvclusters", "--output=yaml"]);
     show(&kubectl, &["get", "events", "--sort-by=.lastTimestamp"]);

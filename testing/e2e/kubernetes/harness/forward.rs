@@ -15,8 +15,11 @@ use super::cluster::Cluster;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Cluster {
-    /// Sends commands over one connection to a router, and returns the replies as text.
-    pub(crate) fn redis(&self, commands: &[impl AsRef<str>]) -> anyhow::Result<Vec<String>> {
+    /// Runs `work` with a connection to a router.
+    pub(crate) fn with_client<T>(
+        &self,
+        work: impl AsyncFnOnce(&mut Client) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
         let (address, service) = (free_address()?, format!("service/{}", self.name));
         let ports = address.replace("127.0.0.1:", "") + ":6379";
         let forward = self.kubectl.command(&["port-forward", &service, &ports]);
@@ -27,7 +30,14 @@ impl Cluster {
             let client = wait::until("the port is forwarded", CONNECT_TIMEOUT, async || {
                 Client::connect(&address).await
             });
-            let (mut client, mut replies) = (client.await?, Vec::new());
+            work(&mut client.await?).await
+        })
+    }
+
+    /// Sends commands over one connection to a router, and returns the replies as text.
+    pub(crate) fn redis(&self, commands: &[impl AsRef<str>]) -> anyhow::Result<Vec<String>> {
+        self.with_client(async |client| {
+            let mut replies = Vec::new();
             for command in commands.iter().map(AsRef::as_ref) {
                 replies.push(client.words(command).await.with_context(|| command.to_owned())?);
             }

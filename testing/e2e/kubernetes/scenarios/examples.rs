@@ -6,8 +6,8 @@ use crate::harness::cluster::{AVAILABLE_TIMEOUT, Cluster};
 use crate::harness::namespace::scenario;
 use crate::harness::settings::files_in;
 
-/// Examples that are too large for a small machine, and get only a dry run.
-const TOO_LARGE: [&str; 1] = ["production.yaml"];
+/// Examples that get only a dry run, because they need object storage or a larger machine.
+const NOT_RUN: [&str; 3] = ["backup.yaml", "production.yaml", "restore.yaml"];
 
 #[test]
 fn examples_are_accepted_and_run() -> anyhow::Result<()> {
@@ -17,8 +17,8 @@ fn examples_are_accepted_and_run() -> anyhow::Result<()> {
             let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let apply = ["apply", "--validate=strict", "--filename", &path];
             namespace.kubectl.run(&[&apply[..], &["--dry-run=server"]].concat())?;
-            if TOO_LARGE.contains(&name.as_str()) {
-                println!("    {name}: accepted, but too large to run here");
+            if NOT_RUN.contains(&name.as_str()) {
+                println!("    {name}: accepted, but not run here");
                 continue;
             }
             namespace.kubectl.run(&apply)?;
