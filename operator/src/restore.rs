@@ -132,7 +132,8 @@ impl View<'_> {
             (Some(JobState::Failed(failed)), _) => {
                 let message = format!(
                     "Job {name} failed: {}. To try again, correct spec.restore, or fix the cause \
-                     and run: kubectl delete job {name} --namespace {namespace}",
+                     and run: kubectl delete job {name} --namespace {namespace}. To start over, \
+                     {START_OVER}",
                     failed.message
                 );
                 ConditionState::no(reason::RESTORE_FAILED, message)

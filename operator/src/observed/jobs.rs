@@ -136,7 +136,9 @@ mod tests {
     fn state_of(condition: Option<(&str, &str)>, containers: &[Value]) -> JobState {
         let conditions = condition.map(|(kind, reason)| {
             let time = "2030-01-01T00:00:00Z";
-            json!([{ "type": kind, "reason": reason, "status": "True", "lastTransitionTime": time }])
+            json!([{
+                "type": kind, "reason": reason, "status": "True", "lastTransitionTime": time,
+            }])
         });
         let job = json!({
             "metadata": { "name": "demo-backup-1", "uid": "1" },
