@@ -50,6 +50,10 @@ spec:
       name: Storage
       priority: 1
       type: string
+    - jsonPath: .status.backup.lastSuccess.time
+      name: Last backup
+      priority: 1
+      type: date
     - jsonPath: .status.conditions[?(@.type=="Degraded")].message
       name: Message
       priority: 1
@@ -81,6 +85,174 @@ spec:
                         password; omit it to have a password generated
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                 type: object
+              backup:
+                description: |-
+                  Backs the cluster up on a schedule. Removing this field stops the schedule and keeps the
+                  stored backups.
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Additional annotations for the Job's pods.
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "keys that start with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key, !key.startsWith('ringkv.dev/') &&
+                        !key.startsWith('app.kubernetes.io/') && !key.startsWith('kubernetes.io/'))
+                  caSecret:
+                    description: Name of a Secret that holds the storage's CA certificate under the key `ca.crt`.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  credentialsSecret:
+                    description: |-
+                      Name of a Secret whose keys become the Job's environment variables, such as
+                      AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  deadlineSeconds:
+                    default: 21600
+                    description: How long a Job may take before it fails. The default is six hours.
+                    format: int32
+                    minimum: 60.0
+                    type: integer
+                  encryptionKeySecret:
+                    description: |-
+                      Name of a Secret that holds the encryption key under the key `key`. If unset, backups are
+                      not encrypted.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  keepDays:
+                    description: Number of days for which to keep this cluster's backups.
+                    format: int32
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  keepLast:
+                    description: |-
+                      Number of this cluster's newest backups to keep. A backup is deleted once neither this field
+                      nor `keepDays` keeps it. If both are unset, all backups are kept.
+                    format: int32
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    description: Additional labels for the Job's pods.
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "keys that start with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key, !key.startsWith('ringkv.dev/') &&
+                        !key.startsWith('app.kubernetes.io/') && !key.startsWith('kubernetes.io/'))
+                  location:
+                    description: |-
+                      Where the backups are stored: `s3://bucket/prefix`, `gs://bucket/prefix`,
+                      `az://container/prefix`, or a directory on `volumeClaim`, such as `/demo`.
+                    maxLength: 1024
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        location must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix,
+                        or a directory on volumeClaim, such as /demo; an endpoint belongs in
+                        credentialsSecret
+                      rule: self.matches('^((s3|gs|az)://[a-zA-Z0-9][-a-zA-Z0-9_.]*(/|$)|/)')
+                  maxAgeSeconds:
+                    default: 93600
+                    description: |-
+                      How long the cluster may go without a successful backup before it is reported as overdue.
+                      The default of 26 hours suits a daily schedule.
+                    format: int32
+                    minimum: 60.0
+                    type: integer
+                  resources:
+                    description: |-
+                      Resource requests and limits for the container. By default, it requests 100m of CPU and
+                      256Mi of memory, and is limited to 384Mi.
+                    nullable: true
+                    properties:
+                      limits:
+                        additionalProperties:
+                          maxLength: 32
+                          x-kubernetes-int-or-string: true
+                        description: Maximum resources that the container may use.
+                        maxProperties: 16
+                        type: object
+                      requests:
+                        additionalProperties:
+                          maxLength: 32
+                          x-kubernetes-int-or-string: true
+                        description: Resources that a node must have available to run the pod.
+                        maxProperties: 16
+                        type: object
+                    type: object
+                  schedule:
+                    description: When to back up, in cron format, such as `0 3 * * *`.
+                    maxLength: 128
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        backup.schedule must be five cron fields, such as 0 3 * * *, or a macro such as
+                        @daily; set the time zone in backup.timeZone
+                      rule: >-
+                        self.matches('^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[-0-9A-Za-z*?,/]+( +[-0-9A-Za-z*?,/]+){4})$')
+                  serviceAccountName:
+                    description: |-
+                      Name of a ServiceAccount that has access to the storage through workload identity. Only if
+                      it is set does the Job look for credentials that the platform provides.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  suspend:
+                    default: false
+                    description: Suspends the schedule. Backups still become overdue after `maxAgeSeconds`.
+                    type: boolean
+                  timeZone:
+                    default: Etc/UTC
+                    description: The time zone of the schedule, such as `Europe/Berlin`.
+                    maxLength: 64
+                    type: string
+                  volumeClaim:
+                    description: >-
+                      Name of the PersistentVolumeClaim that holds the backups, if `location` is a
+                      directory.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                required:
+                - location
+                - schedule
+                type: object
+                x-kubernetes-validations:
+                - message: volumeClaim must be set if location is a directory, and only then
+                  rule: "has(self.volumeClaim) ? !self.location.matches('^(s3|gs|az)://') : !self.location.startsWith('/')"
+                - message: "object storage needs credentials: set credentialsSecret, or serviceAccountName for workload identity"
+                  rule: >-
+                    has(self.credentialsSecret) || has(self.serviceAccountName) ||
+                    !self.location.matches('^(s3|gs|az)://')
               copies:
                 description: |-
                   Replication factor: the number of replicas of each shard, 1 or 3. With 3, the cluster
@@ -1404,6 +1576,137 @@ spec:
                 maximum: 256.0
                 minimum: 1.0
                 type: integer
+              restore:
+                description: |-
+                  Fills a new cluster from a backup before it serves clients. It is ignored if the cluster
+                  already exists or adopts retained volumes, so it can stay in the manifest.
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Additional annotations for the Job's pods.
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "keys that start with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key, !key.startsWith('ringkv.dev/') &&
+                        !key.startsWith('app.kubernetes.io/') && !key.startsWith('kubernetes.io/'))
+                  caSecret:
+                    description: Name of a Secret that holds the storage's CA certificate under the key `ca.crt`.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  credentialsSecret:
+                    description: |-
+                      Name of a Secret whose keys become the Job's environment variables, such as
+                      AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  deadlineSeconds:
+                    default: 21600
+                    description: How long a Job may take before it fails. The default is six hours.
+                    format: int32
+                    minimum: 60.0
+                    type: integer
+                  encryptionKeySecret:
+                    description: |-
+                      Name of a Secret that holds the encryption key under the key `key`. If unset, backups are
+                      not encrypted.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  id:
+                    default: latest
+                    description: The ID of the backup, as `ringkv backup list` shows it, or `latest`.
+                    maxLength: 128
+                    type: string
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    description: Additional labels for the Job's pods.
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "keys that start with ringkv.dev/, app.kubernetes.io/ or kubernetes.io/ are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key, !key.startsWith('ringkv.dev/') &&
+                        !key.startsWith('app.kubernetes.io/') && !key.startsWith('kubernetes.io/'))
+                  location:
+                    description: |-
+                      Where the backups are stored: `s3://bucket/prefix`, `gs://bucket/prefix`,
+                      `az://container/prefix`, or a directory on `volumeClaim`, such as `/demo`.
+                    maxLength: 1024
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        location must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix,
+                        or a directory on volumeClaim, such as /demo; an endpoint belongs in
+                        credentialsSecret
+                      rule: self.matches('^((s3|gs|az)://[a-zA-Z0-9][-a-zA-Z0-9_.]*(/|$)|/)')
+                  resources:
+                    description: |-
+                      Resource requests and limits for the container. By default, it requests 100m of CPU and
+                      256Mi of memory, and is limited to 384Mi.
+                    nullable: true
+                    properties:
+                      limits:
+                        additionalProperties:
+                          maxLength: 32
+                          x-kubernetes-int-or-string: true
+                        description: Maximum resources that the container may use.
+                        maxProperties: 16
+                        type: object
+                      requests:
+                        additionalProperties:
+                          maxLength: 32
+                          x-kubernetes-int-or-string: true
+                        description: Resources that a node must have available to run the pod.
+                        maxProperties: 16
+                        type: object
+                    type: object
+                  serviceAccountName:
+                    description: |-
+                      Name of a ServiceAccount that has access to the storage through workload identity. Only if
+                      it is set does the Job look for credentials that the platform provides.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  volumeClaim:
+                    description: >-
+                      Name of the PersistentVolumeClaim that holds the backups, if `location` is a
+                      directory.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                required:
+                - location
+                type: object
+                x-kubernetes-validations:
+                - message: volumeClaim must be set if location is a directory, and only then
+                  rule: "has(self.volumeClaim) ? !self.location.matches('^(s3|gs|az)://') : !self.location.startsWith('/')"
+                - message: "object storage needs credentials: set credentialsSecret, or serviceAccountName for workload identity"
+                  rule: >-
+                    has(self.credentialsSecret) || has(self.serviceAccountName) ||
+                    !self.location.matches('^(s3|gs|az)://')
               router:
                 default:
                   replicas: 2
@@ -2673,6 +2976,69 @@ spec:
                 items:
                   type: string
                 type: array
+              backup:
+                description: The outcome of the most recent backups, if `spec.backup` is set.
+                nullable: true
+                properties:
+                  enabledTime:
+                    description: >-
+                      When the operator first saw `spec.backup`. The first backup is due
+                      `maxAgeSeconds` later.
+                    format: date-time
+                    type: string
+                  lastFailure:
+                    description: The most recent backup that failed, unless one has succeeded since.
+                    nullable: true
+                    properties:
+                      job:
+                        description: The name of the Job.
+                        type: string
+                      message:
+                        description: The error.
+                        type: string
+                      time:
+                        description: When the Job failed.
+                        format: date-time
+                        type: string
+                    required:
+                    - job
+                    - message
+                    - time
+                    type: object
+                  lastSuccess:
+                    description: The most recent backup that succeeded.
+                    nullable: true
+                    properties:
+                      bytes:
+                        description: Size of the backup in the storage, in bytes. Absent for a restore.
+                        format: int64
+                        nullable: true
+                        type: integer
+                      id:
+                        description: >-
+                          The ID of the backup. Absent if the Job's pod was deleted before the operator
+                          saw it.
+                        nullable: true
+                        type: string
+                      job:
+                        description: The name of the Job.
+                        type: string
+                      keys:
+                        description: Number of keys in the backup.
+                        format: int64
+                        nullable: true
+                        type: integer
+                      time:
+                        description: When the Job finished.
+                        format: date-time
+                        type: string
+                    required:
+                    - job
+                    - time
+                    type: object
+                required:
+                - enabledTime
+                type: object
               clusterId:
                 description: "The ID that ties volumes to this cluster: 32 hexadecimal digits. It never changes."
                 nullable: true
@@ -2680,7 +3046,8 @@ spec:
               conditions:
                 description: |-
                   The conditions Ready, Available, Progressing, Degraded and Rebalancing, plus Spread if
-                  `copies` is 3. Reconciling and Stalled are present only while they are true.
+                  `copies` is 3, BackedUp with `backup`, and Restored with `restore`. Reconciling and Stalled
+                  are present only while they are true.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -2807,6 +3174,37 @@ spec:
                 description: Number of storage pods, including those that are joining or leaving.
                 format: int32
                 type: integer
+              restore:
+                description: The restore that filled the cluster, once its Job has succeeded.
+                nullable: true
+                properties:
+                  bytes:
+                    description: Size of the backup in the storage, in bytes. Absent for a restore.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  id:
+                    description: >-
+                      The ID of the backup. Absent if the Job's pod was deleted before the operator
+                      saw it.
+                    nullable: true
+                    type: string
+                  job:
+                    description: The name of the Job.
+                    type: string
+                  keys:
+                    description: Number of keys in the backup.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  time:
+                    description: When the Job finished.
+                    format: date-time
+                    type: string
+                required:
+                - job
+                - time
+                type: object
               ring:
                 description: >-
                   The committed ring document. Only the operator writes it, using
