@@ -1,4 +1,4 @@
-//! Shell. Limits the memory of the chunks that are processed concurrently.
+//! Shell. Limits the memory of the chunks or requests that are in flight.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 

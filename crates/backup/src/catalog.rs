@@ -68,7 +68,7 @@ pub async fn prune(
     if paths.is_empty() && cluster_id.is_some() {
         return refuse("no backups of that cluster");
     }
-    if !paths.is_sorted_by(|one, next| one.cluster_id == next.cluster_id) {
+    if paths.windows(2).any(|pair| pair[0].cluster_id != pair[1].cluster_id) {
         return refuse("backups of several clusters");
     }
     let (pruned, kept) = retention.partition(read_states(storage, paths).await?, now_ms);

@@ -11,6 +11,7 @@ use rdb::{Entry, Item, Reader};
 use resp::redis::Glob;
 
 use self::target::{Step, Target, marker};
+use crate::budget::Budget;
 use crate::catalog::{self, Selector};
 use crate::chunk;
 use crate::crypto::Key;
@@ -22,6 +23,8 @@ use crate::storage::Storage;
 /// Parsed records are much larger than encoded ones, so a chunk is parsed in parts.
 const MAX_BATCH_WRITES: usize = 4_096;
 const MAX_BATCH_BYTES: u64 = 1 << 20;
+/// A request is larger than its records, and its buffer is copied as it grows.
+const MEMORY_PER_BATCH_BYTE: u64 = 4;
 /// How far the clock of a shard, which expires keys, may be ahead of the router's.
 const MAX_CLOCK_SKEW_MS: u64 = 30_000;
 /// How often the final comparison starts over because its snapshot was lost.
@@ -65,7 +68,14 @@ pub async fn restore(
     options: &RestoreOptions,
     progress: &Progress,
 ) -> Result<Restored, Error> {
-    let run = Run { cluster, storage, options, progress, written: Cell::default() };
+    let run = Run {
+        cluster,
+        storage,
+        options,
+        progress,
+        requests: Budget::new(),
+        written: Cell::default(),
+    };
     if options.overwrite || !options.only.is_empty() { run.merge().await } else { run.fill().await }
 }
 
@@ -74,6 +84,8 @@ struct Run<'a> {
     storage: &'a Storage,
     options: &'a RestoreOptions,
     progress: &'a Progress,
+    /// The memory for requests, which are copies of parts of the chunks.
+    requests: Budget,
     written: Cell<Written>,
 }
 
@@ -193,15 +205,16 @@ impl Run<'_> {
             });
             let position = Reader::position(&reader);
             if batch.len() == MAX_BATCH_WRITES || position - batch_start >= MAX_BATCH_BYTES {
-                self.write(&batch).await?;
+                self.write(&batch, position - batch_start).await?;
                 batch.clear();
                 batch_start = position;
             }
         }
-        self.write(&batch).await
+        self.write(&batch, Reader::position(&reader) - batch_start).await
     }
 
-    async fn write(&self, batch: &[Write]) -> Result<(), Error> {
+    async fn write(&self, batch: &[Write], bytes: u64) -> Result<(), Error> {
+        let _reservation = self.requests.reserve(MEMORY_PER_BATCH_BYTE * bytes).await?;
         let mut written = self.cluster.write(batch).await?;
         written += self.written.get();
         self.written.set(written);
@@ -210,13 +223,10 @@ impl Run<'_> {
 }
 
 fn is_selected(patterns: &[Glob], key: &[u8]) -> Result<bool, Error> {
+    const TOO_SLOW: &str = "--only: the pattern takes too long to match; use a simpler one";
     for pattern in patterns {
         // A glob's step limit applies to all its matches together, so each key gets a fresh one.
-        if Glob::clone(pattern).matches(key).map_err(|_| {
-            Error::Usage(
-                "--only: the pattern takes too long to match; use a simpler one".to_owned(),
-            )
-        })? {
+        if Glob::clone(pattern).matches(key).map_err(|_| Error::Usage(TOO_SLOW.to_owned()))? {
             return Ok(true);
         }
     }

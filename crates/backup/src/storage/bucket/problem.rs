@@ -13,7 +13,7 @@ use crate::error::StorageProblem;
 const STATUS_PREFIX: &str = "Server returned non-2xx status code: ";
 const MAX_CODE_BYTES: usize = 64;
 
-#[expect(clippy::needless_pass_by_value, reason = "the signature that `map_err` needs")]
+#[allow(clippy::needless_pass_by_value, reason = "the signature that `map_err` needs")]
 pub(super) fn classify(error: object_store::Error) -> StorageProblem {
     let first: &(dyn Error + 'static) = &error;
     let chain = || std::iter::successors(Some(first), |&error| error.source());
