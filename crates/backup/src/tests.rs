@@ -214,3 +214,34 @@ async fn a_new_backup_survives_its_retention_even_if_another_seems_newer() {
     let left: Vec<_> = list(&storage).await.unwrap().into_iter().map(|it| it.path).collect();
     assert_eq!(left, [new, future]);
 }
+
+#[tokio::test]
+async fn backups_of_format_1_stay_readable() {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/format-1");
+    let entry = |database, key: &'static str, expiry_ms, value| {
+        Item::Entry(Entry { database, key: key.into(), expiry_ms, value })
+    };
+    let hash = Value::Hash(vec![("name".into(), "Ada".into())]);
+    let expected = [
+        entry(0, "greeting", None, Value::String("hello".into())),
+        entry(15, "user", Some(4_102_444_800_000), hash),
+        Item::Script("return 1".into()),
+    ];
+    for (name, key) in [("plain", None), ("encrypted", Some(&key(1)))] {
+        let items = contents(&open(&fixtures.join(name)), key).await;
+        assert_eq!(items.len(), expected.len(), "{name}: {items:?}");
+        assert!(expected.iter().all(|item| items.contains(item)), "{name}: {items:?}");
+    }
+}
+
+#[tokio::test]
+async fn deleting_a_failed_backup_also_removes_its_temporary_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let storage = open(directory.path());
+    let (good, failed) = (create(&storage, 1, None).await, copy(&storage, 2, None, b"").await);
+    let failed = failed.manifest.path;
+    fs::write(file(directory.path(), &failed, "kv-0-000001.rdb.zst.tmp"), "torn").unwrap();
+    catalog::delete(&storage, &failed).await.unwrap();
+    let left: Vec<_> = list(&storage).await.unwrap().into_iter().map(|it| it.path).collect();
+    assert_eq!(left, [good]);
+}

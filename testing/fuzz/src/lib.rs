@@ -13,8 +13,9 @@ mod scripts;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 20] = [
+pub const TARGETS: [Target; 21] = [
     ("administration", administration::requests),
+    ("backup_manifest", backup::fuzz_manifest),
     ("command_decode", codec::command_decode),
     ("command_split", codec::command_split),
     ("copies_frame", kvnode::fuzzing::replication_frame),
