@@ -18,6 +18,7 @@ mod follow;
 mod hash_tags;
 mod help_markdown;
 mod humanize;
+mod import;
 mod local;
 mod logging;
 mod node;
@@ -87,6 +88,7 @@ enum Command {
     HashTags(hash_tags::HashTagsArgs),
     Backup(Box<backup::BackupArgs>),
     Restore(restore::RestoreArgs),
+    Import(import::ImportArgs),
     Export(export::ExportArgs),
     Bench(Box<bench::BenchArgs>),
     Ring(ring::RingArgs),
@@ -128,6 +130,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::HashTags(args) => hash_tags::run(&args),
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => restore::run(&args),
+        Command::Import(args) => import::run(&args),
         Command::Export(args) => export::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Ring(args) => ring::run(&args),

@@ -1,1 +1,36 @@
-//! Shell. Imports keys from an RDB file or from a running Redis.
+//! Shell. Imports keys from an RDB file, or from a running Redis, Valkey or Redis Cluster.
+//!
+//! A live import never replays the source's commands. It scans the source, and uses the replication
+//! stream only to learn which keys change. For each such key, it copies the value and the TTL that
+//! the source has now. Every step can therefore be repeated, and no RDB version matters.
+
+mod changes;
+mod claim;
+mod compare;
+mod connection;
+mod cutover;
+mod error;
+mod file;
+mod finish;
+mod heartbeat;
+mod keyspec;
+mod live;
+mod options;
+mod read;
+mod scans;
+mod server;
+mod source;
+mod status;
+mod stream;
+mod summary;
+mod unsupported;
+mod url;
+mod wire;
+
+pub use error::Error;
+pub use file::{check_file, import_file};
+pub use finish::finish;
+pub use options::Options;
+pub use server::{check_server, import_server};
+pub use summary::{Checked, Summary, Unsupported};
+pub use url::{SourceUrl, UrlError};

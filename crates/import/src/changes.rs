@@ -1,0 +1,125 @@
+//! Pure. The dirty set: what has changed at the source and is yet to be copied.
+
+use std::collections::{BTreeSet, HashSet, VecDeque};
+
+use bytes::Bytes;
+
+use crate::keyspec::Effect;
+
+/// Above this size, the set is dropped in favour of a rescan.
+const MAX_DIRTY_BYTES: usize = 64 << 20;
+/// The memory that a key takes in addition to its bytes.
+const KEY_OVERHEAD_BYTES: usize = 160;
+
+/// A key and its database. After a partial resynchronization, the database is unknown until the
+/// stream has a SELECT.
+pub(crate) type DirtyKey = (Option<u32>, Bytes);
+
+/// The databases to scan again. `None` stands for all.
+pub(crate) type Rescans = BTreeSet<Option<u32>>;
+
+/// A key is queued once however often it changes, and keys are taken oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Changes {
+    queue: VecDeque<DirtyKey>,
+    queued: HashSet<DirtyKey>,
+    bytes: usize,
+    rescans: Rescans,
+    /// Counts the changes other than deletions.
+    pub(crate) n_writes: u64,
+}
+
+impl Changes {
+    /// Records an effect of a stream, and updates the stream's `selected` database.
+    pub(crate) fn record(&mut self, effect: Effect, selected: &mut Option<u32>) {
+        match effect {
+            Effect::Select(database) => *selected = Some(database),
+            Effect::Deleted(key) => self.push((*selected, key)),
+            Effect::Changed(database, key) => {
+                self.n_writes += 1;
+                self.push((database.or(*selected), key));
+            }
+            Effect::Database(database) => self.rescan(database.or(*selected)),
+            Effect::Unknown => self.rescan(None),
+        }
+    }
+
+    /// Requests a scan of one database, or of all.
+    pub(crate) fn rescan(&mut self, database: Option<u32>) {
+        self.n_writes += 1;
+        self.rescans.insert(database);
+    }
+
+    pub(crate) fn take_rescans(&mut self) -> Rescans {
+        std::mem::take(&mut self.rescans)
+    }
+
+    /// Removes up to `count` keys. They must be read afterwards, so that no change is missed.
+    pub(crate) fn take_keys(&mut self, count: usize) -> Vec<DirtyKey> {
+        let keys: Vec<DirtyKey> = self.queue.drain(..count.min(self.queue.len())).collect();
+        for key in &keys {
+            self.queued.remove(key);
+            self.bytes -= size_of_key(key);
+        }
+        keys
+    }
+
+    pub(crate) fn n_keys(&self) -> usize {
+        self.queue.len()
+    }
+
+    fn push(&mut self, key: DirtyKey) {
+        if self.queued.insert(key.clone()) {
+            self.bytes += size_of_key(&key);
+            self.queue.push_back(key);
+        }
+        if self.bytes > MAX_DIRTY_BYTES {
+            *self = Self { n_writes: self.n_writes, ..Self::default() };
+            self.rescan(None);
+        }
+    }
+}
+
+fn size_of_key((_, key): &DirtyKey) -> usize {
+    key.len() + KEY_OVERHEAD_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(changes: &mut Changes, effects: impl IntoIterator<Item = Effect>) {
+        let mut selected = None;
+        effects.into_iter().for_each(|effect| changes.record(effect, &mut selected));
+    }
+
+    #[test]
+    fn a_hot_key_is_queued_once_until_it_is_taken() {
+        let mut changes = Changes::default();
+        let changed = |key: &'static str| Effect::Changed(None, key.into());
+        record(&mut changes, ["a", "b", "a"].map(changed));
+        assert_eq!(changes.take_keys(1), [(None, "a".into())]);
+        record(&mut changes, ["b", "a"].map(changed));
+        assert_eq!(changes.take_keys(9), [(None, "b".into()), (None, "a".into())]);
+        assert_eq!((changes.bytes, changes.n_writes), (0, 5));
+    }
+
+    #[test]
+    fn effects_apply_to_the_selected_database_and_deletions_are_not_writes() {
+        let mut changes = Changes::default();
+        record(&mut changes, [Effect::Select(3), Effect::Deleted("a".into())]);
+        assert_eq!((changes.take_keys(9), changes.n_writes), (vec![(Some(3), "a".into())], 0));
+        record(&mut changes, [Effect::Database(None), Effect::Select(3), Effect::Database(None)]);
+        assert_eq!(changes.take_rescans(), Rescans::from([None, Some(3)]));
+    }
+
+    #[test]
+    fn an_overflow_turns_into_a_rescan() {
+        let mut changes = Changes::default();
+        let key = Bytes::from(vec![0; MAX_DIRTY_BYTES / 2]);
+        record(&mut changes, [Effect::Changed(Some(0), key.clone())]);
+        assert_eq!((changes.n_keys(), changes.take_rescans()), (1, Rescans::new()));
+        record(&mut changes, [Effect::Changed(Some(1), key)]);
+        assert_eq!((changes.n_keys(), changes.take_rescans()), (0, Rescans::from([None])));
+    }
+}

@@ -1,0 +1,140 @@
+//! Shell. An authenticated connection to one server of the source.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use shard_api::Secret;
+use tokio::io::AsyncWriteExt;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::time::timeout;
+
+use crate::error::Error;
+use crate::status::Info;
+use crate::wire::{Reader, Reply};
+
+const MAX_CONNECT_WAIT: Duration = Duration::from_secs(5);
+/// Strings of this size are read even if values must be smaller, for the sake of keys and INFO.
+const MIN_STRING_BYTES: usize = 8 << 20;
+/// Errors of a server that is starting, busy or failing over.
+const TEMPORARY_ERRORS: [&str; 7] = [
+    "BUSY",
+    "CLUSTERDOWN",
+    "ERR max number of clients",
+    "LOADING",
+    "MASTERDOWN",
+    "NOMASTERLINK",
+    "TRYAGAIN",
+];
+
+/// A command and its arguments.
+pub(crate) type Command = Vec<Bytes>;
+
+/// Builds a [`Command`] from values that convert to [`Bytes`].
+macro_rules! command {
+    ($($argument:expr),+) => { vec![$(bytes::Bytes::from($argument)),+] };
+}
+pub(crate) use command;
+
+/// What all connections to a source have in common.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<Secret>,
+    pub(crate) limits: rdb::Limits,
+}
+
+/// After an error, a connection must not be used again.
+pub(crate) struct Connection {
+    pub(crate) address: String,
+    pub(crate) reader: Reader<OwnedReadHalf>,
+    pub(crate) writer: OwnedWriteHalf,
+    database: u32,
+    max_string_bytes: usize,
+}
+
+impl Connection {
+    pub(crate) async fn open(address: &str, settings: &Settings) -> Result<Self, Error> {
+        let connect = async { timeout(MAX_CONNECT_WAIT, net::connect(address)).await? };
+        let stream = connect.await.map_err(|error| connection_error(address, &error))?;
+        let (reader, writer) = stream.into_split();
+        let mut connection = Self {
+            address: address.to_owned(),
+            reader: Reader::new(reader),
+            writer,
+            database: 0,
+            max_string_bytes: settings.limits.string_bytes.max(MIN_STRING_BYTES),
+        };
+        if settings.user.is_some() || settings.password.is_some() {
+            let mut auth = command!["AUTH"];
+            auth.extend(settings.user.clone().map(Bytes::from));
+            let password = settings.password.as_ref().map_or(&[][..], Secret::reveal);
+            auth.push(Bytes::copy_from_slice(password));
+            // The error is not shown, because a server that lacks AUTH quotes the arguments.
+            if let Reply::Error(_) = connection.call(auth).await? {
+                return Err(Error::SourceUnauthorized { address: address.to_owned() });
+            }
+        }
+        Ok(connection)
+    }
+
+    /// Selects a database. SELECT is never pipelined, because the commands after a failed one would
+    /// read another database.
+    pub(crate) async fn select(&mut self, database: u32) -> Result<(), Error> {
+        if database != self.database {
+            match self.call(command!["SELECT", database.to_string()]).await? {
+                Reply::Text(_) => self.database = database,
+                other => return Err(Error::unexpected("SELECT", &other)),
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn info(&mut self) -> Result<Info, Error> {
+        let reply = self.call(command!["INFO"]).await?;
+        let info = reply.text().map(|text| Info::parse(&String::from_utf8_lossy(text)));
+        info.flatten().ok_or_else(|| Error::unexpected("INFO", &reply))
+    }
+
+    pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Error> {
+        Ok(self.pipeline(&[command]).await?.pop().unwrap_or(Reply::Null))
+    }
+
+    /// Returns one reply for each command. Temporary errors and a missing password fail the whole
+    /// pipeline; other errors are returned as replies.
+    pub(crate) async fn pipeline(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Error> {
+        let mut request = BytesMut::new();
+        for command in commands {
+            resp::encode::command(&mut request, command);
+        }
+        let receive = async {
+            let mut replies = Vec::with_capacity(commands.len());
+            for _ in commands {
+                replies.push(self.reader.reply(self.max_string_bytes).await?);
+            }
+            Ok(replies)
+        };
+        let exchange = tokio::try_join!(self.writer.write_all(&request), receive);
+        let ((), replies) = exchange.map_err(|error| connection_error(&self.address, &error))?;
+        for reply in &replies {
+            let Reply::Error(message) = reply else { continue };
+            let address = || self.address.clone();
+            if message.starts_with("NOAUTH") {
+                return Err(Error::SourceUnauthorized { address: address() });
+            }
+            if TEMPORARY_ERRORS.iter().any(|code| message.starts_with(code)) {
+                let cause = message.clone();
+                return Err(Error::SourceUnavailable { address: address(), cause });
+            }
+        }
+        Ok(replies)
+    }
+}
+
+fn connection_error(address: &str, error: &io::Error) -> Error {
+    let (address, cause) = (address.to_owned(), error.to_string());
+    match error.kind() {
+        io::ErrorKind::InvalidData => Error::NotRedis { address },
+        _ => Error::SourceUnavailable { address, cause },
+    }
+}

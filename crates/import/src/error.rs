@@ -1,0 +1,134 @@
+//! Pure. The ways in which an import fails.
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::summary::Unsupported;
+use crate::wire::Reply;
+
+/// Why an import, a check or a cut-over failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The cluster is unavailable, or refused a request.
+    #[error(transparent)]
+    Target(#[from] bulk::Error),
+    /// The cluster has keys that no import of this source wrote.
+    #[error(
+        "the cluster is not empty; import into a new cluster, or delete its keys with FLUSHALL"
+    )]
+    NotEmpty,
+    /// Another import or a restore has claimed the cluster.
+    #[error(
+        "the cluster has an unfinished {0}; run that command again, or delete its keys with \
+         FLUSHALL"
+    )]
+    Unfinished(String),
+    /// The import of this server has finished, so clients may have written to the cluster since.
+    #[error(
+        "the import of {0} has finished, and another would overwrite newer data; to start over, \
+         delete the cluster's keys with FLUSHALL"
+    )]
+    AlreadyFinished(String),
+    /// Another importer renews its heartbeat.
+    #[error("another importer is running against this cluster; stop it, or let it finish")]
+    AnotherImporter,
+    /// The marker or the heartbeat is no longer this importer's.
+    #[error(
+        "another importer has taken over, or the cluster was flushed; run this command again \
+         unless another importer is running"
+    )]
+    Superseded,
+    /// The source has something that does not fit, and there is no skip file.
+    #[error(
+        "cannot import {0}; list everything that does not fit with --check, or leave it out with \
+         --skip-unsupported FILE"
+    )]
+    Unsupported(Unsupported),
+    /// The skip file cannot be written.
+    #[error("cannot write {}: {cause}; give --skip-unsupported another path", path.display())]
+    SkipFile {
+        /// The skip file.
+        path: PathBuf,
+        /// Why writing failed.
+        cause: io::Error,
+    },
+    /// The RDB file cannot be read, or is invalid.
+    #[error("cannot import {}: {cause}", path.display())]
+    File {
+        /// The RDB file.
+        path: PathBuf,
+        /// What is wrong with it.
+        cause: String,
+    },
+    /// A server of the source does not respond, or cannot serve for now.
+    #[error("the source at {address} is unavailable: {cause}; check its address and its state")]
+    SourceUnavailable {
+        /// The server's address.
+        address: String,
+        /// The connection error or the server's error reply.
+        cause: String,
+    },
+    /// The source's password is missing or wrong.
+    #[error(
+        "authentication with the source at {address} failed; check --source-password-file, and \
+         the user name in the URL"
+    )]
+    SourceUnauthorized {
+        /// The server's address.
+        address: String,
+    },
+    /// The source does not speak RESP.
+    #[error(
+        "{address} does not reply as Redis does; check the port, and that it is not a TLS port"
+    )]
+    NotRedis {
+        /// The server's address.
+        address: String,
+    },
+    /// The source refused a command, or its reply has the wrong form.
+    #[error(
+        "{command} failed at the source: {cause}; check that its user may run this command, or \
+         import an RDB file"
+    )]
+    Command {
+        /// The command's name.
+        command: &'static str,
+        /// The error reply, or a description of the reply.
+        cause: String,
+    },
+    /// The source does not let the importer read its replication stream.
+    #[error(
+        "the source refused replication: {cause}; allow PSYNC and REPLCONF, or stop the writers \
+         and import without --follow"
+    )]
+    PsyncRefused {
+        /// The error reply.
+        cause: String,
+    },
+    /// Keys move between the source's servers, which only a following import can track.
+    #[error("the source is migrating slots; run this command again afterwards, or use --follow")]
+    SlotMigration,
+    /// A cut-over was requested, but no importer follows a source.
+    #[error(
+        "no importer is running with --follow{}; start `ringkv import redis://HOST:PORT --follow`",
+        .0.as_ref().map(|note| format!(" (the last one reported: {note})")).unwrap_or_default()
+    )]
+    NoImporter(Option<String>),
+    /// The cut-over did not happen in time. Holds the importer's last report.
+    #[error(
+        "the import has not finished, and goes on ({0}); stop all writers, and run this command \
+         again"
+    )]
+    FinishTimeout(String),
+}
+
+impl Error {
+    pub(crate) fn unexpected(command: &'static str, reply: &Reply) -> Self {
+        let cause = match reply {
+            Reply::Error(message) => message.clone(),
+            Reply::Oversized => "the reply is too large".to_owned(),
+            _ => "unexpected reply".to_owned(),
+        };
+        Self::Command { command, cause }
+    }
+}

@@ -1,0 +1,205 @@
+//! Shell. Imports an RDB file in two passes. The first validates all of it and writes nothing.
+
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bulk::{Cluster, MarkerState, Progress, Write, Written};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use rdb::{Item, Limits, Reader, Value};
+use tokio::sync::mpsc;
+
+use crate::claim::Claim;
+use crate::error::Error;
+use crate::options::Options;
+use crate::summary::{Checked, NO_SUCH_DATABASE, Summary, Unsupported, has_database};
+use crate::unsupported::SkipList;
+
+const MAX_BATCH_KEYS: usize = 4_096;
+/// Limits both the values in a batch and the part of the file that they are slices of.
+const MAX_BATCH_BYTES: u64 = 1 << 20;
+/// Concurrent batches share the shards' fsyncs.
+const MAX_BATCHES_IN_FLIGHT: usize = 4;
+
+/// Reads a whole RDB file, and lists what does not fit.
+///
+/// # Errors
+/// The file is unreadable or invalid, or the skip file cannot be written.
+pub async fn check_file(
+    path: &Path,
+    options: &Options,
+    progress: &Progress,
+) -> Result<Checked, Error> {
+    let input = Input::open(path, options, progress)?;
+    let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
+    let pass = input.pass("checking", list.unwrap_or_default(), None).await?;
+    pass.list.into_checked(pass.keys)
+}
+
+/// Imports an RDB file. It never overwrites a key, so an interrupted import can be repeated.
+///
+/// # Errors
+/// Nothing has been written if the file is invalid, has something that does not fit, or the cluster
+/// has other keys. After any other error, run the import again.
+pub async fn import_file(
+    cluster: &Cluster,
+    path: &Path,
+    options: &Options,
+    progress: &Progress,
+) -> Result<Summary, Error> {
+    let input = Input::open(path, options, progress)?;
+    // A wrong URL or password should show before a long first pass.
+    cluster.marker().await?;
+    let list = if options.skip_file.is_some() { SkipList::default() } else { SkipList::strict() };
+    let Pass { identity, keys, list } = input.pass("checking", list, None).await?;
+    let summary = Summary { keys, skipped: list.count, ..Summary::default() };
+    let Some(claim) = Claim::acquire(cluster, &identity, false, progress).await? else {
+        return Ok(Summary { already_finished: true, ..summary });
+    };
+    let work = async {
+        let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
+        claim.start().await?;
+        let (sender, mut receiver) = mpsc::channel(1);
+        let read = input.pass("importing", list.unwrap_or_else(SkipList::strict), Some(sender));
+        let write = stream::poll_fn(move |cx| receiver.poll_recv(cx))
+            .map(async |batch: Vec<Write>| claim.write(&batch).await)
+            .buffer_unordered(MAX_BATCHES_IN_FLIGHT)
+            .try_fold(Written::default(), async |mut sum, written| {
+                sum += written;
+                Ok(sum)
+            });
+        let (Written { written, skipped_existing, expired }, pass) = tokio::try_join!(write, read)?;
+        if pass.identity != identity {
+            return Err(file_error(path, "it changed during the import; run FLUSHALL and retry"));
+        }
+        let summary = Summary { written, existing: skipped_existing, expired, ..summary };
+        let is_finished = claim.finish(MarkerState::Running, summary).await?;
+        is_finished.then_some(summary).ok_or(Error::Superseded)
+    };
+    claim.hold(Box::pin(work)).await
+}
+
+/// An open file. Both passes use one descriptor, in case a server renames a new dump over the path.
+#[derive(Clone)]
+struct Input {
+    path: PathBuf,
+    file: Arc<File>,
+    length: u64,
+    limits: Limits,
+    progress: Progress,
+}
+
+struct Pass {
+    /// Identifies the contents in the marker. The RDB checksum cannot, because it may be zero.
+    identity: String,
+    keys: u64,
+    list: SkipList,
+}
+
+impl Input {
+    fn open(path: &Path, options: &Options, progress: &Progress) -> Result<Self, Error> {
+        let failed = |error: io::Error| file_error(path, error);
+        let metadata = path.metadata().map_err(failed)?;
+        if !metadata.is_file() {
+            return Err(file_error(path, "it is read twice, so it must be a regular file"));
+        }
+        Ok(Self {
+            path: path.to_owned(),
+            file: Arc::new(File::open(path).map_err(failed)?),
+            length: metadata.len(),
+            limits: options.limits,
+            progress: progress.clone(),
+        })
+    }
+
+    /// Reads the file from its start, and sends what fits to `batches`.
+    async fn pass(
+        &self,
+        phase: &'static str,
+        list: SkipList,
+        batches: Option<mpsc::Sender<Vec<Write>>>,
+    ) -> Result<Pass, Error> {
+        self.progress.set_phase(phase, Some(self.length));
+        let input = self.clone();
+        let pass = shell::blocking::run(move || input.read(list, batches.as_ref())).await;
+        pass.map_err(|error| file_error(&self.path, error))?
+    }
+
+    fn read(
+        &self,
+        mut list: SkipList,
+        batches: Option<&mpsc::Sender<Vec<Write>>>,
+    ) -> Result<Pass, Error> {
+        let failed = |error: io::Error| file_error(&self.path, error);
+        self.file.as_ref().rewind().map_err(failed)?;
+        let mut metered = Metered { input: self, crc: crc32fast::Hasher::new() };
+        let mut reader = Reader::new(&mut metered, self.limits);
+        let (mut batch, mut batch_bytes, mut position, mut keys) = (Vec::new(), 0, 0, 0);
+        let send = |batch: Vec<Write>| {
+            self.progress.add(batch.len() as u64, 0);
+            // The receiver is gone only if writing has failed, and that error is the one reported.
+            batches.map_or(Ok(()), |it| it.blocking_send(batch).map_err(|_| Error::Superseded))
+        };
+        while let Some(item) = reader.next() {
+            batch_bytes += reader.position() - position;
+            position = reader.position();
+            match item.map_err(|error| file_error(&self.path, error))? {
+                Item::Entry(entry) if has_database(entry.database) => {
+                    keys += 1;
+                    batch_bytes += size_of_value(&entry.value) as u64;
+                    batch.push(Write::Insert(entry));
+                }
+                Item::Entry(entry) => {
+                    keys += 1;
+                    let (database, reason) = (Some(entry.database), NO_SUCH_DATABASE.to_owned());
+                    list.report(Unsupported { database, key: entry.key, reason })?;
+                }
+                Item::Script(script) => batch.push(Write::Script(script)),
+                Item::Skipped(skipped) => {
+                    let item = Unsupported::from(skipped);
+                    keys += u64::from(item.database.is_some());
+                    list.report(item)?;
+                }
+            }
+            if batch.len() >= MAX_BATCH_KEYS || batch_bytes >= MAX_BATCH_BYTES {
+                batch_bytes = 0;
+                send(std::mem::take(&mut batch))?;
+            }
+        }
+        send(batch)?;
+        list.flush()?;
+        drop(reader);
+        io::copy(&mut metered, &mut io::sink()).map_err(failed)?;
+        let (length, crc) = (self.length, metered.crc.finalize());
+        Ok(Pass { identity: format!("a file of {length} bytes with CRC-32 {crc:08x}"), keys, list })
+    }
+}
+
+/// The size after decompression.
+fn size_of_value(value: &Value) -> usize {
+    match value {
+        Value::String(string) => string.len(),
+        Value::Hash(fields) => fields.iter().map(|(name, value)| name.len() + value.len()).sum(),
+    }
+}
+
+/// Reads the file, reports progress, and computes its CRC.
+struct Metered<'a> {
+    input: &'a Input,
+    crc: crc32fast::Hasher,
+}
+
+impl Read for Metered<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.file.as_ref().read(buffer)?;
+        self.crc.update(&buffer[..count]);
+        self.input.progress.advance(count as u64);
+        self.input.progress.add(0, count as u64);
+        Ok(count)
+    }
+}
+
+fn file_error(path: &Path, cause: impl std::fmt::Display) -> Error {
+    Error::File { path: path.to_owned(), cause: cause.to_string() }
+}

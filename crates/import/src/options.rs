@@ -1,0 +1,16 @@
+//! Pure. The options of an import or a check.
+
+use std::path::PathBuf;
+
+/// How to read a source.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The largest keys and values that the target accepts.
+    pub limits: rdb::Limits,
+    /// Where to list what does not fit. Without this file, an import stops at the first such key.
+    pub skip_file: Option<PathBuf>,
+    /// The password of a source server.
+    pub password: Option<shard_api::Secret>,
+    /// Whether to keep copying a server's changes until [`finish`](crate::finish()) is called.
+    pub follow: bool,
+}

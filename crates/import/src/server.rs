@@ -1,0 +1,93 @@
+//! Shell. Checks or imports a running server.
+
+use bulk::{Cluster, Progress};
+use bytes::Bytes;
+
+use crate::claim::Claim;
+use crate::connection::Settings;
+use crate::error::Error;
+use crate::live::Importer;
+use crate::options::Options;
+use crate::read::{self, Found, Probe};
+use crate::source::Source;
+use crate::summary::{Checked, Summary, Unsupported};
+use crate::unsupported::SkipList;
+use crate::url::SourceUrl;
+
+/// Scans a server, or the cluster that it belongs to, and lists what does not fit.
+///
+/// # Errors
+/// The source is unavailable or refuses a command, or the skip file cannot be written.
+pub async fn check_server(
+    url: &SourceUrl,
+    options: &Options,
+    progress: &Progress,
+) -> Result<Checked, Error> {
+    let mut source = connect(url, options).await?;
+    let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
+    let (mut list, status) = (list.unwrap_or_default(), source.status.clone());
+    progress.set_phase("checking", Some(status.n_keys()));
+    for name in source.function_libraries().await? {
+        list.report(Unsupported::function(name))?;
+    }
+    for server in &status.servers {
+        for &database in server.info.keys.keys() {
+            let mut next = Some(Bytes::from("0"));
+            while let Some(cursor) = next {
+                let keys;
+                (keys, next) = source.scan(&server.address, database, cursor).await?;
+                progress.advance(keys.len() as u64);
+                progress.add(keys.len() as u64, 0);
+                check_keys(&mut source, database, keys, &mut list).await?;
+            }
+        }
+    }
+    list.into_checked(status.n_keys())
+}
+
+async fn check_keys(
+    source: &mut Source,
+    database: u32,
+    keys: Vec<Bytes>,
+    list: &mut SkipList,
+) -> Result<(), Error> {
+    for mut group in read::probe(source, database, keys).await? {
+        // The length of a string already shows that it fits.
+        group.retain(|(_, probe)| !matches!(probe, Probe::String(_)));
+        let all = read::fetch(source, database, &group).await?;
+        for ((key, _), found) in group.into_iter().zip(all) {
+            if let Found::Unsupported(reason) = found {
+                list.report(Unsupported { database: Some(database), key, reason })?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Makes the cluster equal to a server, or to the Redis Cluster that the server belongs to. With
+/// [`Options::follow`], keeps it so until [`finish`](crate::finish()) is called.
+///
+/// # Errors
+/// The cluster has other keys, something does not fit, or either side stays unavailable. Unless the
+/// import has finished before, it can be run again.
+pub async fn import_server(
+    cluster: &Cluster,
+    url: &SourceUrl,
+    options: &Options,
+    progress: &Progress,
+) -> Result<Summary, Error> {
+    let source = connect(url, options).await?;
+    let claim = Claim::acquire(cluster, &url.address, options.follow, progress).await?;
+    let claim = claim.ok_or_else(|| Error::AlreadyFinished(url.address.clone()))?;
+    let work = async {
+        let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
+        let list = list.unwrap_or_else(SkipList::strict);
+        Importer::new(source, &claim, list, options.follow, progress).run().await
+    };
+    claim.hold(Box::pin(work)).await
+}
+
+async fn connect(url: &SourceUrl, options: &Options) -> Result<Source, Error> {
+    let (user, password) = (url.user.clone(), options.password.clone());
+    Source::connect(&url.address, Settings { user, password, limits: options.limits }).await
+}

@@ -1,0 +1,197 @@
+//! Shell. The source as a whole: finds its servers, and sends each command to the right one.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use bytes::Bytes;
+
+use crate::connection::{Command, Connection, Settings, command};
+use crate::error::Error;
+use crate::status::{self, Route, Server, Status};
+use crate::wire::Reply;
+
+const MAX_REDIRECTIONS: usize = 5;
+/// The longest chain of replicas between a followed server and its primary.
+const MAX_REPLICA_CHAIN: usize = 8;
+/// The COUNT of a SCAN, and the number of changed keys that are copied together.
+pub(crate) const BATCH_KEYS: usize = 1_000;
+
+/// After an error, call [`Source::disconnect`] before using the source again.
+pub(crate) struct Source {
+    pub(crate) settings: Settings,
+    /// As of the last [`Source::refresh`].
+    pub(crate) status: Status,
+    /// False once a server has turned out not to know HPTTL.
+    pub(crate) may_have_field_ttls: bool,
+    /// The server that is asked for the members of a cluster.
+    contact: String,
+    is_cluster: bool,
+    connections: BTreeMap<String, Connection>,
+}
+
+impl Source {
+    pub(crate) async fn connect(address: &str, settings: Settings) -> Result<Self, Error> {
+        let mut connection = Connection::open(address, &settings).await?;
+        let mut source = Self {
+            settings,
+            status: Status::default(),
+            may_have_field_ttls: true,
+            contact: address.to_owned(),
+            is_cluster: connection.info().await?.is_cluster,
+            connections: BTreeMap::from([(address.to_owned(), connection)]),
+        };
+        source.refresh().await?;
+        Ok(source)
+    }
+
+    /// Closes all connections. The contact may have failed, so the next primary takes its place.
+    pub(crate) fn disconnect(&mut self) {
+        self.connections.clear();
+        let mut addresses = self.status.servers.iter().map(|server| &server.address);
+        let next = addresses.clone().find(|address| **address > self.contact);
+        if let Some(next) = next.or_else(|| addresses.next()) {
+            self.contact = next.clone();
+        }
+    }
+
+    /// Reads the status of every server. Returns whether the layout has changed.
+    pub(crate) async fn refresh(&mut self) -> Result<bool, Error> {
+        let address = self.contact.clone();
+        let mut servers = if self.is_cluster {
+            status::primaries(&self.cluster_nodes(&address).await?, &address)
+        } else {
+            vec![Server { address, ..Server::default() }]
+        };
+        if servers.is_empty() {
+            return Err(Error::unexpected("CLUSTER NODES", &Reply::Null));
+        }
+        for server in &mut servers {
+            server.info = self.server(&server.address).await?.info().await?;
+        }
+        let before = std::mem::replace(&mut self.status, Status { servers });
+        let has_changed = !self.status.has_layout_of(&before);
+        // A new process may run a newer version.
+        self.may_have_field_ttls |= has_changed;
+        Ok(has_changed)
+    }
+
+    /// Fails if a slot is being migrated, because its keys can then escape a SCAN.
+    pub(crate) async fn require_no_migration(&mut self) -> Result<(), Error> {
+        for address in self.addresses() {
+            if self.is_cluster && status::is_migrating(&self.cluster_nodes(&address).await?) {
+                return Err(Error::SlotMigration);
+            }
+        }
+        Ok(())
+    }
+
+    /// The current replication offset of each server or, for a replica, that of its primary.
+    pub(crate) async fn primary_offsets(&mut self) -> Result<Vec<u64>, Error> {
+        let mut offsets = Vec::new();
+        for address in self.addresses() {
+            let mut info = self.server(&address).await?.info().await?;
+            for _ in 0..MAX_REPLICA_CHAIN {
+                let Some(primary) = info.primary else { break };
+                info = self.server(&primary).await?.info().await?;
+            }
+            offsets.push(info.offset);
+        }
+        Ok(offsets)
+    }
+
+    /// The names of the function libraries. All primaries of a cluster normally have the same.
+    pub(crate) async fn function_libraries(&mut self) -> Result<Vec<Bytes>, Error> {
+        let mut names = Vec::new();
+        for address in self.addresses() {
+            match self.server(&address).await?.call(command!["FUNCTION", "LIST"]).await? {
+                Reply::Array(libraries) => {
+                    let name = |library: &Reply| library.items().get(1)?.text().cloned();
+                    names.extend(libraries.iter().map(|it| name(it).unwrap_or_default()));
+                }
+                reply if reply.is_error("ERR unknown command") => {}
+                other => return Err(Error::unexpected("FUNCTION LIST", &other)),
+            }
+        }
+        Ok(names)
+    }
+
+    /// Returns one page of a server's keys, and the cursor of the next page if there is one.
+    pub(crate) async fn scan(
+        &mut self,
+        address: &str,
+        database: u32,
+        cursor: Bytes,
+    ) -> Result<(Vec<Bytes>, Option<Bytes>), Error> {
+        let server = self.server(address).await?;
+        server.select(database).await?;
+        let reply = server.call(command!["SCAN", cursor, "COUNT", BATCH_KEYS.to_string()]).await?;
+        if let [Reply::Text(next), Reply::Array(keys)] = reply.items()
+            && let Some(keys) = keys.iter().map(|key| key.text().cloned()).collect()
+        {
+            return Ok((keys, (next != "0").then(|| next.clone())));
+        }
+        Err(Error::unexpected("SCAN", &reply))
+    }
+
+    /// Sends each command to the owner of the key that it is paired with, following redirections.
+    /// Returns the replies in the order of the commands.
+    pub(crate) async fn on_keys(
+        &mut self,
+        database: u32,
+        commands: &[(&Bytes, Command)],
+    ) -> Result<Vec<Reply>, Error> {
+        let mut replies = vec![Reply::Null; commands.len()];
+        let mut routed: BTreeMap<Route, Vec<usize>> = BTreeMap::new();
+        for (index, (key, _)) in commands.iter().enumerate() {
+            let route = Route { address: self.status.owner(key).to_owned(), is_asking: false };
+            routed.entry(route).or_default().push(index);
+        }
+        for _ in 0..=MAX_REDIRECTIONS {
+            for (Route { address, is_asking }, indexes) in std::mem::take(&mut routed) {
+                let mut pipeline = Vec::new();
+                for &index in &indexes {
+                    pipeline.extend(is_asking.then(|| command!["ASKING"]));
+                    pipeline.push(commands[index].1.clone());
+                }
+                let server = self.server(&address).await?;
+                server.select(database).await?;
+                let all = server.pipeline(&pipeline).await?.into_iter();
+                let n_asking = usize::from(is_asking);
+                for (index, reply) in
+                    indexes.into_iter().zip(all.skip(n_asking).step_by(n_asking + 1))
+                {
+                    if let Reply::Error(error) = &reply
+                        && let Some(route) = status::redirection(error, &address)
+                    {
+                        routed.entry(route).or_default().push(index);
+                    }
+                    replies[index] = reply;
+                }
+            }
+        }
+        match routed.into_keys().next() {
+            None => Ok(replies),
+            Some(Route { address, .. }) => {
+                Err(Error::SourceUnavailable { address, cause: "too many redirections".to_owned() })
+            }
+        }
+    }
+
+    fn addresses(&self) -> Vec<String> {
+        self.status.servers.iter().map(|server| server.address.clone()).collect()
+    }
+
+    async fn cluster_nodes(&mut self, address: &str) -> Result<String, Error> {
+        match self.server(address).await?.call(command!["CLUSTER", "NODES"]).await? {
+            Reply::Text(nodes) => Ok(String::from_utf8_lossy(&nodes).into_owned()),
+            other => Err(Error::unexpected("CLUSTER NODES", &other)),
+        }
+    }
+
+    async fn server(&mut self, address: &str) -> Result<&mut Connection, Error> {
+        Ok(match self.connections.entry(address.to_owned()) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(Connection::open(address, &self.settings).await?),
+        })
+    }
+}

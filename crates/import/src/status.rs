@@ -1,0 +1,210 @@
+//! Pure. What a source says about itself in INFO, CLUSTER NODES and redirections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+const SLOTS: u16 = 16_384;
+const SLOT_CRC: crc::Crc<u16> = crc::Crc::<u16>::new(&crc::CRC_16_XMODEM);
+
+/// The fields of INFO that an import needs. Some managed services omit those about replication.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Info {
+    /// Changes whenever the server restarts.
+    pub(crate) run_id: String,
+    pub(crate) is_cluster: bool,
+    pub(crate) replication_id: String,
+    pub(crate) offset: u64,
+    /// The address of the server's primary, if it is a replica.
+    pub(crate) primary: Option<String>,
+    /// The number of keys in each database that has any.
+    pub(crate) keys: BTreeMap<u32, u64>,
+}
+
+impl Info {
+    /// Returns `None` without a keyspace section, because the server would then seem to be empty.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        text.lines().find(|line| line.trim() == "# Keyspace")?;
+        let fields: BTreeMap<&str, &str> =
+            text.lines().filter_map(|line| line.split_once(':')).collect();
+        let field = |name: &str| fields.get(name).copied().unwrap_or_default();
+        let keys = fields.iter().filter_map(|(name, value)| {
+            let count = value.strip_prefix("keys=")?.split(',').next()?;
+            Some((name.strip_prefix("db")?.parse().ok()?, count.parse().ok()?))
+        });
+        Some(Self {
+            run_id: field("run_id").to_owned(),
+            is_cluster: field("cluster_enabled") == "1",
+            replication_id: field("master_replid").to_owned(),
+            offset: field("master_repl_offset").parse().unwrap_or(0),
+            primary: fields.get("master_host").map(|host| join(host, field("master_port"))),
+            keys: keys.collect(),
+        })
+    }
+}
+
+/// A server that holds a part of the source's keys: a primary of a cluster, or the only server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Server {
+    pub(crate) address: String,
+    pub(crate) slots: Vec<RangeInclusive<u16>>,
+    pub(crate) info: Info,
+}
+
+/// The state of all servers of a source, ordered by address.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Status {
+    pub(crate) servers: Vec<Server>,
+}
+
+impl Status {
+    /// Whether the same processes own the same slots, so that a SCAN in progress misses no key.
+    pub(crate) fn has_layout_of(&self, other: &Self) -> bool {
+        let is_same = |(a, b): (&Server, &Server)| {
+            a.address == b.address && a.slots == b.slots && a.info.run_id == b.info.run_id
+        };
+        self.servers.len() == other.servers.len()
+            && self.servers.iter().zip(&other.servers).all(is_same)
+    }
+
+    /// The address of the server that owns a key. For a slot without an owner, any server will do,
+    /// because it replies with a redirection or an error.
+    pub(crate) fn owner(&self, key: &[u8]) -> &str {
+        let owner = if self.servers.len() > 1 {
+            let slot = slot_of(key);
+            self.servers.iter().find(|server| server.slots.iter().any(|it| it.contains(&slot)))
+        } else {
+            None
+        };
+        owner.or(self.servers.first()).map_or("", |server| &server.address)
+    }
+
+    /// The databases that have keys.
+    pub(crate) fn databases(&self) -> BTreeSet<u32> {
+        self.servers.iter().flat_map(|server| server.info.keys.keys().copied()).collect()
+    }
+
+    pub(crate) fn n_keys(&self) -> u64 {
+        let counts = self.servers.iter().flat_map(|server| server.info.keys.values());
+        counts.fold(0, |sum, count| sum.saturating_add(*count))
+    }
+}
+
+/// The primaries in the CLUSTER NODES reply of the server at `asked`, without their [`Info`].
+/// Those without slots count too, because they may be importing keys, unless they are down.
+pub(crate) fn primaries(nodes: &str, asked: &str) -> Vec<Server> {
+    let primary = |line: &str| {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let [_, endpoint, flags, _, _, _, _, _, slots @ ..] = &words[..] else { return None };
+        let has = |wanted: &[&str]| flags.split(',').any(|flag| wanted.contains(&flag));
+        let slots: Vec<_> = slots.iter().filter_map(|slots| slot_range(slots)).collect();
+        let is_down = has(&["fail", "fail?", "noaddr", "handshake"]);
+        let address = resolve(endpoint.split('@').next()?, asked)?;
+        (has(&["master"]) && !(is_down && slots.is_empty())).then(|| Server {
+            address,
+            slots,
+            info: Info::default(),
+        })
+    };
+    let mut primaries: Vec<Server> = nodes.lines().filter_map(primary).collect();
+    primaries.sort_by(|a, b| a.address.cmp(&b.address));
+    primaries
+}
+
+/// Whether the server that sent this CLUSTER NODES reply is in the middle of a slot migration.
+pub(crate) fn is_migrating(nodes: &str) -> bool {
+    nodes.contains("->-") || nodes.contains("-<-")
+}
+
+/// Where to send a command next.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Route {
+    pub(crate) address: String,
+    /// Whether ASKING must precede the command.
+    pub(crate) is_asking: bool,
+}
+
+/// Parses a MOVED or ASK error from the server at `asked`.
+pub(crate) fn redirection(error: &str, asked: &str) -> Option<Route> {
+    let words: Vec<&str> = error.split(' ').collect();
+    let [code @ ("MOVED" | "ASK"), _, endpoint] = words[..] else { return None };
+    Some(Route { address: resolve(endpoint, asked)?, is_asking: code == "ASK" })
+}
+
+/// A cluster node leaves out the host if it is its own and it does not know it.
+fn resolve(endpoint: &str, asked: &str) -> Option<String> {
+    match endpoint.rsplit_once(':')? {
+        ("", port) => Some(format!("{}:{port}", asked.rsplit_once(':')?.0)),
+        (host, port) => Some(join(host, port)),
+    }
+}
+
+fn join(host: &str, port: &str) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+fn slot_range(text: &str) -> Option<RangeInclusive<u16>> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    Some(first.parse().ok()?..=last.parse().ok()?)
+}
+
+fn slot_of(key: &[u8]) -> u16 {
+    let tag = memchr::memchr(b'{', key).and_then(|open| {
+        let rest = key.get(open + 1..)?;
+        rest.get(..memchr::memchr(b'}', rest)?).filter(|tag| !tag.is_empty())
+    });
+    SLOT_CRC.checksum(tag.unwrap_or(key)) % SLOTS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODES: &str = "\
+a :7001@17001 myself,master - 0 0 1 connected 0-5460 12182 [5->-b]
+b ::1:7002@17002,name master - 0 1 2 connected 5461-12181 12183-16383
+c 10.0.0.3:7003@17003 slave a 0 1 1 connected
+d 10.0.0.4:7004@17004 master,fail - 0 1 3 disconnected
+e 10.0.0.5:7005@17005 master - 0 1 0 connected
+";
+
+    #[test]
+    fn info_needs_a_keyspace_section() {
+        let text = "run_id:r\r\nmaster_host:::1\r\nmaster_port:7\r\nmaster_repl_offset:42\r\n";
+        assert_eq!(Info::parse(text), None);
+        let info = Info::parse(&format!("{text}# Keyspace\r\ndb20:keys=3,expires=1\r\n")).unwrap();
+        assert_eq!((info.offset, info.primary.as_deref()), (42, Some("[::1]:7")));
+        assert_eq!(info.keys, BTreeMap::from([(20, 3)]));
+    }
+
+    #[test]
+    fn keys_are_routed_to_the_primary_of_their_slot() {
+        let status = Status { servers: primaries(NODES, "seed:7001") };
+        let addresses: Vec<_> = status.servers.iter().map(|server| &server.address).collect();
+        assert_eq!(addresses, ["10.0.0.5:7005", "[::1]:7002", "seed:7001"]);
+        assert_eq!([slot_of(b"foo"), slot_of(b"a{foo}{b}")], [12_182; 2]);
+        assert_ne!(slot_of(b"{}{foo}"), 12_182);
+        assert_eq!([status.owner(b"foo"), status.owner(b"a")], ["seed:7001", "[::1]:7002"]);
+        assert!(is_migrating(NODES) && !is_migrating(&NODES.replace("[5->-b]", "")));
+    }
+
+    #[test]
+    fn a_restart_or_a_moved_slot_changes_the_layout() {
+        let before = Status { servers: primaries(NODES, "seed:7001") };
+        let is_same_after = |change: fn(&mut Server)| {
+            let mut after = before.clone();
+            change(&mut after.servers[0]);
+            after.has_layout_of(&before)
+        };
+        assert!(is_same_after(|server| server.info.offset += 1));
+        assert!(!is_same_after(|server| server.info.run_id.push('x')));
+        assert!(!is_same_after(|server| server.slots.push(5..=5)));
+    }
+
+    #[test]
+    fn only_moved_and_ask_redirect() {
+        let route = |address: &str, is_asking| Some(Route { address: address.into(), is_asking });
+        assert_eq!(redirection("MOVED 5 10.0.0.1:7000", "a:1"), route("10.0.0.1:7000", false));
+        assert_eq!(redirection("ASK 5 :7000", "a:1"), route("a:7000", true));
+        assert_eq!(redirection("ERR at b:7000", "a:1"), None);
+    }
+}

@@ -1,0 +1,97 @@
+//! Pure. The results of an import or a check.
+
+use std::fmt;
+
+use bytes::Bytes;
+use rdb::{SkipReason, Skipped};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
+
+/// The result of an import.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Summary {
+    /// The keys in the source, including those that were skipped.
+    pub keys: u64,
+    /// The writes to the cluster. A key of a server counts once for each time that it was copied.
+    pub written: u64,
+    /// The keys of a file that the cluster already had, normally from an interrupted run.
+    pub existing: u64,
+    /// The keys that expired before they were written.
+    pub expired: u64,
+    /// The keys that differed when the cluster was compared with a server, and were copied again.
+    pub recopied: u64,
+    /// The lines of the skip file.
+    pub skipped: u64,
+    /// Whether an earlier run had finished this import, so that nothing was written.
+    pub already_finished: bool,
+}
+
+/// The result of a check.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Checked {
+    /// The keys in the source.
+    pub keys: u64,
+    /// How many keys, function libraries and pieces of module data do not fit.
+    pub unsupported: u64,
+    /// The first thousand of them.
+    pub listed: Vec<Unsupported>,
+}
+
+/// Something in the source that ringkv cannot store. In JSON, a name that is not UTF-8 appears as
+/// `key_hex` instead of `key`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Unsupported {
+    /// The key's database. `None` if this is not a key.
+    pub database: Option<u32>,
+    /// The name of the key, function library or module type.
+    pub key: Bytes,
+    /// Why it does not fit.
+    pub reason: String,
+}
+
+impl Unsupported {
+    pub(crate) fn function(name: Bytes) -> Self {
+        Self { database: None, key: name, reason: SkipReason::Function.to_string() }
+    }
+}
+
+/// Whether ringkv has this database.
+pub(crate) fn has_database(database: u32) -> bool {
+    database < resp::redis::DATABASES.into()
+}
+
+pub(crate) const NO_SUCH_DATABASE: &str = "databases above 15 are not supported";
+
+impl From<Skipped> for Unsupported {
+    fn from(Skipped { database, key, reason }: Skipped) -> Self {
+        let is_key = !matches!(
+            reason,
+            SkipReason::Function | SkipReason::ModuleData | SkipReason::ScriptTooLarge { .. }
+        );
+        Self { database: is_key.then_some(database), key, reason: reason.to_string() }
+    }
+}
+
+impl fmt::Display for Unsupported {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (key, reason) = (bulk::escape_key(&self.key), &self.reason);
+        match self.database {
+            Some(database) => write!(f, "key {key} in database {database}: {reason}"),
+            None => write!(f, "{key}: {reason}"),
+        }
+    }
+}
+
+impl Serialize for Unsupported {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_map(Some(3))?;
+        object.serialize_entry("database", &self.database)?;
+        match std::str::from_utf8(&self.key) {
+            Ok(key) => object.serialize_entry("key", key)?,
+            Err(_) => object.serialize_entry("key_hex", &format_args!("{:x}", self.key))?,
+        }
+        object.serialize_entry("reason", &self.reason)?;
+        object.end()
+    }
+}
