@@ -11,6 +11,7 @@ mod data_loss;
 mod full_disk;
 mod full_log;
 mod hash_tags;
+mod import;
 mod paused_router;
 mod pressure;
 mod renames;
