@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use planted::Bug;
 
-/// The minimum time from the start of one hold to the start of the next.
+/// The minimum time from the end of one hold to the start of the next, so that commands get to run
+/// however long the holds are.
 pub const MIN_HOLD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Decides whether a shard's commands may run. `C` describes what the shard serves, its *claims*.
@@ -39,7 +40,7 @@ pub enum Refusal {
     /// Another hold is in effect.
     #[error("another snapshot is being taken")]
     Holding,
-    /// The previous hold began less than [`MIN_HOLD_INTERVAL`] ago.
+    /// The previous hold ended less than [`MIN_HOLD_INTERVAL`] ago.
     #[error("clients were paused for another snapshot less than a second ago")]
     TooSoon,
 }
@@ -90,7 +91,7 @@ impl<C: PartialEq> Gate<C> {
         self.check(now)?;
         let deadline = now.saturating_add(max_pause);
         self.state = State::Holding(Hold { id, claims, since: now, deadline });
-        self.next_hold_at = now.saturating_add(MIN_HOLD_INTERVAL);
+        self.next_hold_at = deadline.saturating_add(MIN_HOLD_INTERVAL);
         Ok(PendingCommit { last_batch })
     }
 
@@ -125,6 +126,7 @@ impl<C: PartialEq> Gate<C> {
                 return Err(Unconfirmed::Unknown);
             }
         };
+        self.next_hold_at = self.next_hold_at.min(now.saturating_add(MIN_HOLD_INTERVAL));
         if now >= hold.deadline && !planted::is(Bug::LapsedHoldConfirmed) {
             return Err(Unconfirmed::Lapsed);
         }

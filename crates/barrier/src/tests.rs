@@ -71,12 +71,13 @@ fn another_barrier_neither_replaces_nor_releases_a_hold() {
 }
 
 #[test]
-fn holds_are_rate_limited_whether_released_or_lapsed() {
-    let mut released = holding();
+fn the_interval_between_holds_starts_at_the_release_or_the_lapse() {
+    let (mut released, mut released_late) = (holding(), holding());
     let _ = released.release(1, &"a", ms(1)).unwrap();
-    for gate in [released, holding()] {
-        assert_eq!(gate.check(MIN_HOLD_INTERVAL - ms(1)), Err(Refusal::TooSoon));
-        assert_eq!(gate.check(MIN_HOLD_INTERVAL), Ok(()));
+    assert_eq!(released_late.release(1, &"a", 2 * MAX_PAUSE), Err(Unconfirmed::Lapsed));
+    for (gate, end) in [(released, ms(1)), (released_late, MAX_PAUSE), (holding(), MAX_PAUSE)] {
+        assert_eq!(gate.check(end + MIN_HOLD_INTERVAL - ms(1)), Err(Refusal::TooSoon));
+        assert_eq!(gate.check(end + MIN_HOLD_INTERVAL), Ok(()));
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) enum Action {
     Receive(usize),
     TakeSnapshot(usize),
     CheckLease(usize),
-    /// The replica's clock reaches the deadline of its hold.
+    /// The replica's clock passes the deadline of its hold, far enough to allow another hold.
     Lapse(usize),
     /// The router gives up on a shard. Its request may still arrive.
     TimeOut(usize),
@@ -269,7 +269,7 @@ impl World {
             Action::Receive(index) => self.receive(index)?,
             Action::TakeSnapshot(index) => self.take_snapshot(index)?,
             Action::CheckLease(index) => self.check_lease(index)?,
-            Action::Lapse(index) => self.replicas[index].now += MAX_PAUSE,
+            Action::Lapse(index) => self.replicas[index].now += MAX_PAUSE + MIN_HOLD_INTERVAL,
             Action::TimeOut(shard) => {
                 self.budget.faults -= 1;
                 self.respond(|barrier| barrier.cut.on_failed(shard));
