@@ -60,7 +60,7 @@ pub struct Config {
     pub handoff: HandoffLimits,
     /// Paces background scans. Shards that run on the same processors share one instance.
     pub scan_pauses: ScanPauses,
-    /// How long a direct client's command may wait for a handoff.
+    /// How long a direct client's command may wait for a handoff or a snapshot.
     pub hold_wait: Duration,
     /// The time limit for a graceful shutdown.
     pub drain_wait: Duration,

@@ -25,9 +25,8 @@ pub(super) async fn walk(
     id: Id,
     command: &Command,
 ) -> (Reply, BatchNo) {
-    let deadline = Instant::now() + thread.config.hold_wait;
     let retry_rx = thread.retry_tx.subscribe();
-    let mut walker = Walker { thread, session, retry_rx, deadline, depends_on: 0 };
+    let mut walker = Walker { thread, session, retry_rx, depends_on: 0 };
     let outcome = match id {
         Id::DbSize => walker.dbsize().await,
         Id::FlushAll => walker.flush(command, true).await,
@@ -45,7 +44,6 @@ struct Walker<'a> {
     session: &'a mut Session,
     /// Marked as seen before each chunk; see [`DataThread::wait_for_retry`].
     retry_rx: watch::Receiver<()>,
-    deadline: Instant,
     depends_on: BatchNo,
 }
 
@@ -132,6 +130,8 @@ impl Walker<'_> {
         limit: usize,
         kind: &ChunkKind,
     ) -> Result<Option<ChunkResult>, Reply> {
+        // Each chunk has its own deadline, so that a long command survives a brief hold.
+        let deadline = Instant::now() + self.thread.config.hold_wait;
         loop {
             let Some(from) = *at else { return Ok(None) };
             self.retry_rx.mark_unchanged();
@@ -160,7 +160,7 @@ impl Walker<'_> {
                     self.yield_to_others().await?;
                     return Ok(Some(done));
                 }
-                Err(CommandOutcome::Hold(hold)) => self.wait(&hold).await?,
+                Err(CommandOutcome::Hold(hold)) => self.wait(&hold, deadline).await?,
                 Err(CommandOutcome::Reply(reply, _)) => return Err(reply),
                 Err(_) => return Err(error_reply(SYNTAX_ERROR)),
             }
@@ -175,13 +175,13 @@ impl Walker<'_> {
         Ok(())
     }
 
-    async fn wait(&mut self, hold: &Hold) -> Result<(), Reply> {
+    async fn wait(&mut self, hold: &Hold, deadline: Instant) -> Result<(), Reply> {
         let drain = self.thread.drain.clone();
         tokio::select! {
-            () = self.thread.wait_for_retry(hold, &mut self.retry_rx, self.deadline) => {}
+            () = self.thread.wait_for_retry(hold, &mut self.retry_rx, deadline) => {}
             () = drain.signaled() => return Err(Reply::Error(STOPPING.into())),
         }
-        if Instant::now() < self.deadline {
+        if Instant::now() < deadline {
             return Ok(());
         }
         Err(Reply::Error(hold.timeout_error()))

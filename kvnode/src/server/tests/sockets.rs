@@ -95,6 +95,30 @@ fn a_held_command_times_out() {
 }
 
 #[test]
+fn a_long_flush_can_still_wait_for_a_handoff_or_snapshot() {
+    let hold_wait = Duration::from_secs(1);
+    with_server(Config { hold_wait, ..config() }, async |server| {
+        // Each range takes one chunk, so the flush yields many times before it is held.
+        let mut range_table = frozen("k");
+        for n in 0..40 {
+            let range = ring::RingRange::new(ring::Point(2 * n), ring::Point(2 * n));
+            range_table
+                .ranges
+                .insert(range.expect("a range"), shard_api::RangeClaim { epoch: 2, frozen: false });
+        }
+        server.publish(range_table).await;
+        let mut client = server.connect().await;
+        client.send(&["FLUSHALL"]).await;
+        server.wait_for_commands(1).await;
+        // The server shares this thread, so this makes the flush slow.
+        std::thread::sleep(hold_wait);
+        client.expect_silence(20).await;
+        server.publish(serving()).await;
+        client.expect_replies(&["+OK"]).await;
+    });
+}
+
+#[test]
 fn commands_over_all_keys() {
     with_server(config(), async |server| {
         let mut client = server.connect().await;
