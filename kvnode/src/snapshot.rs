@@ -163,9 +163,10 @@ impl Snapshots {
         if shard != self.shared.shard.name {
             return Err(self.wrong_shard());
         }
-        let (snapshot, ranges) = self.shared.renew(id)?;
         let permit = self.shared.pacer.admit().await;
         let permit = permit.ok_or_else(|| busy("too many pages are being read"))?;
+        // A waiting request has no reference, so it cannot drop the last one on this thread.
+        let (snapshot, ranges) = self.shared.renew(id)?;
         let shared = Arc::clone(&self.shared);
         let read = shell::blocking::run(move || {
             let _permit = permit;
