@@ -11,7 +11,9 @@ use axum::routing::{delete, get, post};
 use axum::{Json, Router};
 use barrier::{Cut, Step};
 use bytes::Bytes;
+use futures_util::StreamExt as _;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use ring::RangeSet;
 use shard_api::{
     ClientError, ClusterSnapshot, Confirmation, HoldRequest, PageQuery, Problem, ShardClient,
@@ -176,16 +178,24 @@ async fn keep_alive(
         let renewed = api.0.shards.keep_snapshot_alive(address, id).await;
         renewed.map_err(|error| problem_of(name, error))
     });
+    until_covered(renewals.collect()).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Waits until the renewed parts cover the ring. Waiting for an unresponsive shard that has no part
+/// would delay the next keep-alive until the snapshot counts as abandoned.
+async fn until_covered(
+    mut renewals: FuturesUnordered<impl Future<Output = Result<RangeSet, Problem>>>,
+) -> Result<(), Problem> {
     let (mut covered, mut transient) = (RangeSet::default(), None);
-    for renewal in join_all(renewals).await {
+    while let Some(renewal) = renewals.next().await {
         match renewal {
             Ok(ranges) => covered = covered.union(&ranges),
             Err(problem) if problem.status == 503 => transient = Some(problem),
             Err(_) => {}
         }
-    }
-    if covered == RangeSet::full() {
-        return Ok(StatusCode::NO_CONTENT);
+        if covered == RangeSet::full() {
+            return Ok(());
+        }
     }
     Err(transient.unwrap_or_else(|| Problem::snapshot_gone("a shard no longer has the snapshot")))
 }
@@ -246,7 +256,9 @@ fn malformed(error: &dyn std::fmt::Display) -> Problem {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
     use net::http::HttpError;
+    use ring::{Point, RingRange};
     use shard_api::{DEFAULT_PAUSE_MS, MAX_PAUSE_MS};
 
     use super::*;
@@ -261,6 +273,25 @@ mod tests {
         assert_eq!(["{", r#"{"max_pause": 1}"#].map(parse), [Err(400); 2]);
         assert_eq!([1, MAX_PAUSE_MS].map(with_pause), [Ok(1), Ok(MAX_PAUSE_MS)]);
         assert_eq!([0, MAX_PAUSE_MS + 1].map(with_pause), [Err(400); 2]);
+    }
+
+    #[tokio::test]
+    async fn a_keep_alive_waits_only_for_the_shards_that_have_a_part() {
+        let part = RangeSet::from(RingRange::new(Point::MIN, Point(9)).unwrap());
+        // `None` is a shard that never responds.
+        let status = |others: Vec<Option<Result<RangeSet, Problem>>>| {
+            let responses = others.into_iter().chain([Some(Ok(part.clone()))]);
+            let renewals = responses.map(|response| async move {
+                let Some(response) = response else { return std::future::pending().await };
+                response
+            });
+            until_covered(renewals.collect()).now_or_never().map(|it| it.map_err(|it| it.status))
+        };
+        let refused = |status| Some(Err(Problem::new(status, "refused", "")));
+        assert_eq!(status(vec![None, Some(Ok(part.complement()))]), Some(Ok(())));
+        assert_eq!(status(vec![None, refused(410)]), None);
+        assert_eq!(status(vec![refused(503), refused(410)]), Some(Err(503)));
+        assert_eq!(status(vec![refused(410)]), Some(Err(410)));
     }
 
     #[test]
