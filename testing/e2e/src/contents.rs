@@ -121,14 +121,16 @@ pub async fn read(client: &mut Client) -> anyhow::Result<Contents> {
     let mut contents = Contents::new();
     for database in (0..DATABASES).rev() {
         client.require(&format!("SELECT {database}"), "OK").await?;
-        let keys = client.scan(&["COUNT", "1000"]).await?;
+        let listed = client.call(&[b"KEYS", b"*"]).await?;
+        ensure!(matches!(listed, Reply::Array(_)), "KEYS: {listed:?}");
+        let keys: Vec<&[u8]> = listed.items().iter().filter_map(Reply::bytes).collect();
         let reads = [&b"GET"[..], b"HGETALL", b"PEXPIRETIME"];
         let commands = keys.iter().flat_map(|key| reads.map(|name| frame(&[name, key])));
         let replies = client.exchange(&commands.collect::<Vec<_>>()).await?;
         for (key, replies) in keys.into_iter().zip(replies.chunks(reads.len())) {
             let record = record(&replies[0].0, &replies[1].0, &replies[2].0);
             let record = record.with_context(|| shortened(&key.escape_ascii().to_string()))?;
-            contents.insert((database, key), record);
+            contents.insert((database, key.to_vec()), record);
         }
     }
     Ok(contents)
