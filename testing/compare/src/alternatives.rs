@@ -1,6 +1,7 @@
 //! Shell. `cargo xtask peers`: benchmarks ringkv against similar systems in one run, and lists the
 //! performance goals that it misses.
 
+mod backup;
 mod cell;
 mod disk;
 mod etcd;
@@ -24,7 +25,7 @@ use anyhow::ensure;
 use clap::{Parser, Subcommand};
 use stages::{packages, release};
 
-use crate::goals::missed;
+use crate::goals::{self, Figure, missed};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{command, data_directory, output_of};
 use cell::Durability;
@@ -85,6 +86,9 @@ enum Comparison {
     Copies(replication::ReplicationBenchmark),
     /// Rebalancing from 3 shards to 4: `ringkv scale 4` against `redis-cli --cluster reshard`
     Moving(rebalance::RebalanceBenchmark),
+    /// Backups of 5 shards: `ringkv backup` against Redis' BGSAVE, `ringkv restore` against
+    /// `redis-cli --pipe`, and what a backup costs the clients
+    Backup(backup::BackupBenchmark),
 }
 
 /// Settings shared by all comparisons.
@@ -121,6 +125,7 @@ pub(crate) struct Report {
     rows: Vec<Row>,
     moves: Vec<Moves>,
     costs: Vec<Cost>,
+    figures: Vec<Figure>,
     /// Errors of the measurements that failed.
     failures: Vec<String>,
 }
@@ -146,6 +151,7 @@ pub fn run(args: &[String]) -> anyhow::Result<()> {
     let keys = match (options.keys, &options.comparison) {
         (Some(keys), _) => keys.get(),
         (None, Comparison::Copies(_)) => 100_000,
+        (None, Comparison::Backup(backup)) => backup.keys(),
         (None, _) => 1_000_000,
     };
     let setup = Setup { program: &program, directory: directory.path(), keys };
@@ -155,6 +161,7 @@ pub fn run(args: &[String]) -> anyhow::Result<()> {
         Comparison::Router(router) => router.run(&setup, &mut report),
         Comparison::Copies(copies) => copies.run(&setup, &mut report),
         Comparison::Moving(moving) => moving.run(&setup, &mut report),
+        Comparison::Backup(_) => backup::run(&setup, &mut report),
     };
     report.print();
     result?;
@@ -165,7 +172,7 @@ pub fn run(args: &[String]) -> anyhow::Result<()> {
 
 impl Report {
     fn print(&self) {
-        let Self { rows, moves, costs, .. } = self;
+        let Self { rows, moves, costs, figures, .. } = self;
         if !rows.is_empty() {
             println!("\n{}", results::table(rows));
             println!("CPU cores used by the idle sides: {}", results::idle_share(rows));
@@ -176,11 +183,15 @@ impl Report {
         if !moves.is_empty() {
             println!("\n{}", rebalance::results::table(moves));
         }
+        if !figures.is_empty() {
+            println!("\n{}", goals::table(figures));
+        }
         for row in rows.iter().flat_map(Row::client_bound_sides) {
             println!("the client was CPU-bound and may have been the bottleneck: {row}");
         }
         let rows = rows.iter().flat_map(Row::goals);
-        let goals: Vec<_> = rows.chain(moves.iter().flat_map(Moves::goals)).collect();
+        let mut goals: Vec<_> = rows.chain(moves.iter().flat_map(Moves::goals)).collect();
+        goals.extend(figures.iter().filter(|figure| figure.has_goal()).cloned());
         let missed = missed(&goals);
         println!("{} of {} goals missed", missed.len(), goals.len());
         missed.iter().for_each(|goal| println!("  {goal}"));

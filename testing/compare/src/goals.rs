@@ -26,6 +26,10 @@ impl Figure {
         Self { label: label.into(), value, goal }
     }
 
+    pub(crate) fn has_goal(&self) -> bool {
+        !matches!(self.goal, Goal::Informational)
+    }
+
     /// A missing measurement (NaN) meets no threshold.
     fn is_reached(&self) -> bool {
         match self.goal {
