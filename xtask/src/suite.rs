@@ -17,12 +17,15 @@ const REDIS_TOOLS: [(&str, &str); 3] = [
     ("redis-server", "redis-server"),
 ];
 /// Name filters for the end-to-end load tests, which take as long as all the others together.
-const UNDER_LOAD: [&str; 4] = [
+const UNDER_LOAD: [&str; 5] = [
     "redis_clients_against",
     "gets_hash_tags_under_load",
     "rescaling_under_load",
     "back_to_back_rescaling_and_kills",
+    "every_backup_is_one_instant",
 ];
+/// The number of backups that `--full` checks for consistency under load and faults.
+const FULL_BACKUPS: &str = "200";
 /// The niceness of CPU-bound stages, so that they do not starve tests that have deadlines.
 const CPU_BOUND_NICE: i32 = 15;
 
@@ -93,6 +96,7 @@ fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> 
     }
     report.call("no planted bugs in the build", || planted::require_absence(options.build()))?;
     let mut under_load = end_to_end_tests(options.build(), options);
+    under_load.envs(options.full.then_some(("RINGKV_BACKUPS", FULL_BACKUPS)));
     report.run("end-to-end tests under load", under_load.args(UNDER_LOAD))?;
     // Build these before the background stages start, because cargo lets only one command use a
     // target directory at a time.

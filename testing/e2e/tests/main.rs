@@ -1,5 +1,6 @@
 //! End-to-end tests against real `ringkv` processes, with one module per scenario.
 
+mod backup;
 mod bad_input;
 mod bench;
 mod cancel;
