@@ -136,11 +136,11 @@ fn names(items: &[Value]) -> BTreeSet<String> {
 fn what_does_not_fit_is_never_dropped_silently() -> Result<()> {
     scenario(async {
         let cluster = target().await?;
+        let mut client = cluster.client().await?;
         for flavor in Flavor::ALL {
             let arguments = ["--databases", "32"];
             let Some(server) = RedisServer::start(flavor, &arguments).await? else { continue };
-            let fitting: Contents = [((0, b"fits".to_vec()), Record::string("1"))].into();
-            contents::write(&mut server.client().await?, &fitting).await?;
+            run(&mut server.client().await?, "SET fits 1").await?;
             assert_eq!(import_of(&server).arg("--check").json().await?["keys"], 1);
             let expected = add_unsupported(&server, flavor).await?;
             let list = server.directory().join("skipped.jsonl");
@@ -151,7 +151,7 @@ fn what_does_not_fit_is_never_dropped_silently() -> Result<()> {
                 let checked: Value = serde_json::from_slice(&check.stdout)?;
                 assert_eq!(names(checked["listed"].as_array().context("no list")?), expected);
                 require_failure(&import, "--skip-unsupported").await?;
-                require_contents(&cluster, &Contents::new()).await?;
+                client.require("DBSIZE", "0").await?;
 
                 let summary = import.arg("--skip-unsupported").arg(&list).json().await?;
                 assert_eq!(summary["skipped"], expected.len());
@@ -159,8 +159,8 @@ fn what_does_not_fit_is_never_dropped_silently() -> Result<()> {
                 let lines =
                     text.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>()?;
                 assert_eq!(names(&lines), expected);
-                require_contents(&cluster, &fitting).await?;
-                run(&mut cluster.client().await?, "FLUSHALL").await?;
+                client.require("KEYS *", "[fits]").await?;
+                run(&mut client, "FLUSHALL").await?;
             }
         }
         Ok(())
