@@ -63,8 +63,10 @@ fn classify_response(response: &str) -> StorageProblem {
         (Some(401 | 403), _) | (_, Some("ExpiredToken" | "InvalidToken")) => {
             StorageProblem::Denied(reason)
         }
-        (Some(404), _) => StorageProblem::NotFound,
-        (Some(408 | 429 | 500 | 502..=504), _) | (_, Some("RequestTimeout")) => {
+        // A proxy whose backend is down may answer 404 too, but without an error code. Believing
+        // it would make a complete backup look unfinished, and retention would delete that.
+        (Some(404), Some(_)) => StorageProblem::NotFound,
+        (Some(404 | 408 | 429 | 500 | 502..=504), _) | (_, Some("RequestTimeout")) => {
             StorageProblem::Unavailable(reason)
         }
         _ => StorageProblem::Other(format!("{reason}; check the endpoint and the credentials")),
@@ -90,6 +92,14 @@ mod tests {
             let body = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
             let text = classify_response(&format!("{status}: {body}")).to_string();
             assert!(text.contains(expected) && !text.contains("hunter2"), "{code}: {text}");
+        }
+    }
+
+    #[test]
+    fn only_the_storage_itself_can_report_a_missing_file() {
+        for body in ["", "404 page not found", "<html><h1>404 Not Found</h1></html>"] {
+            let problem = classify_response(&format!("404 Not Found: {body}"));
+            assert_eq!(problem, StorageProblem::Unavailable("404 Not Found".to_owned()));
         }
     }
 }
