@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use shell::clock::{Clock, SystemClock};
 
 use crate::error::{Defect, Error};
 use crate::layout::{BackupId, BackupPath, MANIFEST, is_backup_file, is_cluster_id};
@@ -88,7 +89,9 @@ pub(crate) async fn prune_before(
     let mut paths = paths_of_cluster(storage, &newest.cluster_id).await?;
     paths.retain(|path| path <= newest);
     paths.sort();
-    let (pruned, _) = retention.partition(read_states(storage, paths).await?, newest.id.unix_ms());
+    // One clock that has jumped ahead, the router's or this machine's, must not expire all backups.
+    let now_ms = newest.id.unix_ms().min(SystemClock::new().unix_ms());
+    let (pruned, _) = retention.partition(read_states(storage, paths).await?, now_ms);
     for backup in &pruned {
         delete(storage, &backup.path).await?;
     }
@@ -112,7 +115,8 @@ pub(crate) async fn delete(storage: &Storage, path: &BackupPath) -> Result<(), E
 
 pub(crate) async fn select(storage: &Storage, selector: Selector) -> Result<BackupPath, Error> {
     let selected = match selector {
-        Selector::Latest => policy::latest(&list(storage).await?).map(|backup| backup.path.clone()),
+        Selector::Latest => policy::latest(&list(storage).await?, SystemClock::new().unix_ms())
+            .map(|backup| backup.path.clone()),
         Selector::Id(id) => find(storage, id)
             .await?
             .ok_or_else(|| format!("has no backup {id}; `ringkv backup list` shows the IDs")),

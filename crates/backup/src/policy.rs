@@ -9,6 +9,8 @@ use crate::manifest::Summary;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// A younger backup without a manifest may still be running.
 const MAX_UNFINISHED_AGE_MS: u64 = 7 * DAY_MS;
+/// A backup that is dated further in the future was taken with a wrong clock, or is judged by one.
+const MAX_CLOCK_SKEW_MS: u64 = 60 * 60 * 1000;
 /// Keeps the message within the 4 KiB of a termination log.
 const MAX_CHOICES_SHOWN: usize = 10;
 
@@ -40,6 +42,10 @@ impl Listed {
             State::Unfinished | State::Unreadable(_) => None,
         }
     }
+
+    fn is_in_the_future(&self, now_ms: u64) -> bool {
+        self.path.id.unix_ms() > now_ms.saturating_add(MAX_CLOCK_SKEW_MS)
+    }
 }
 
 /// Which complete backups to keep. A backup stays if either rule keeps it, or if neither is set.
@@ -54,11 +60,17 @@ pub struct Retention {
 impl Retention {
     /// Splits the backups of one cluster, given oldest first, into those to delete and those to
     /// keep. The newest complete backup always stays, as does any with an unreadable manifest.
+    /// One that is dated in the future stays too, and does not count as newer than the others.
     pub(crate) fn partition(self, backups: Vec<Listed>, now_ms: u64) -> (Vec<Listed>, Vec<Listed>) {
-        let mut newer = backups.iter().filter_map(Listed::summary).count();
+        let mut newer = backups
+            .iter()
+            .filter(|it| !it.is_in_the_future(now_ms))
+            .filter_map(Listed::summary)
+            .count();
         backups.into_iter().partition(|backup| {
             let age_ms = now_ms.saturating_sub(backup.path.id.unix_ms());
             match backup.state {
+                _ if backup.is_in_the_future(now_ms) => false,
                 State::Complete(_) => {
                     newer -= 1;
                     self != Self::default()
@@ -78,9 +90,16 @@ impl Retention {
 /// # Errors
 /// There is no such backup, or it may not be the one that the user wants. The text continues a
 /// sentence about the location.
-pub(crate) fn latest(backups: &[Listed]) -> Result<&Listed, String> {
+pub(crate) fn latest(backups: &[Listed], now_ms: u64) -> Result<&Listed, String> {
     let newest = backups.iter().rfind(|backup| backup.state != State::Unfinished);
     let newest = newest.ok_or("has no complete backup; check the location")?;
+    if newest.is_in_the_future(now_ms) {
+        return Err(format!(
+            "has backup {}, which is dated in the future and may not be the latest; correct this \
+             machine's clock, or choose a backup with --id",
+            newest.path.id
+        ));
+    }
     let complete = backups.iter().filter_map(|backup| Some((&backup.path, backup.summary()?)));
     let by_cluster: BTreeMap<_, _> =
         complete.map(|backup| (&backup.0.cluster_id, backup)).collect();
@@ -122,6 +141,20 @@ mod tests {
 
     fn day(backup: &Listed) -> u64 {
         backup.path.id.unix_ms() / DAY_MS
+    }
+
+    fn latest(backups: &[Listed]) -> Result<&Listed, String> {
+        super::latest(backups, 30 * DAY_MS)
+    }
+
+    #[test]
+    fn a_backup_from_the_future_neither_displaces_others_nor_is_the_latest() {
+        let backups = [1, 2, 900].map(|day| backup(day, "a", complete(None, 1)));
+        let retention = Retention { keep_last: Some(1), keep_days: None };
+        let deleted = |now_ms| retention.partition(backups.to_vec(), now_ms).0;
+        assert_eq!(deleted(30 * DAY_MS), backups[..1]);
+        assert_eq!(deleted(900 * DAY_MS - MAX_CLOCK_SKEW_MS), backups[..2]);
+        assert!(latest(&backups).unwrap_err().contains("dated in the future"));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use rdb::{Entry, Fragment, Item, Reader, Value};
 use ring::{Point, RingRange};
 use shard_api::{ClusterSnapshot, ShardSnapshot};
+use shell::clock::{Clock, SystemClock};
 
 use crate::create::Draft;
 use crate::read::Backup;
@@ -244,4 +245,16 @@ async fn deleting_a_failed_backup_also_removes_its_temporary_files() {
     catalog::delete(&storage, &failed).await.unwrap();
     let left: Vec<_> = list(&storage).await.unwrap().into_iter().map(|it| it.path).collect();
     assert_eq!(left, [good]);
+}
+
+#[tokio::test]
+async fn a_router_whose_clock_is_years_ahead_expires_no_backup() {
+    let directory = tempfile::tempdir().unwrap();
+    let (storage, today) = (open(directory.path()), SystemClock::new().unix_ms() / DAY_MS);
+    for day in [today - 2, today - 1] {
+        create(&storage, day, None).await;
+    }
+    let new = create(&storage, today + 900, None).await;
+    let retention = Retention { keep_last: None, keep_days: Some(30) };
+    assert!(catalog::prune_before(&storage, &new, retention).await.unwrap().is_empty());
 }
