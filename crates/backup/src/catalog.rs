@@ -100,6 +100,10 @@ pub(crate) async fn prune_before(
 
 /// Deletes the files of a backup, starting with its manifest.
 pub(crate) async fn delete(storage: &Storage, path: &BackupPath) -> Result<(), Error> {
+    // A link leads out of the location, for example to an archive.
+    if storage.remove_link(&path.directory()).await? {
+        return Ok(());
+    }
     let mut files = storage.files(&path.directory()).await?;
     if files.remove(MANIFEST).is_some() {
         storage.delete(&path.file(MANIFEST)).await?;

@@ -135,6 +135,18 @@ impl Storage {
         }
     }
 
+    /// Removes `path` if it is a symbolic link, and returns whether it was one.
+    pub(crate) async fn remove_link(&self, path: &str) -> Result<bool, Error> {
+        match &self.backend {
+            Backend::Directory(directory) => directory
+                .remove_link(path)
+                .await
+                .map_err(|problem| self.failed("delete", path, problem)),
+            #[cfg(feature = "cloud")]
+            Backend::Bucket(_) => Ok(false),
+        }
+    }
+
     /// Removes a directory if it is empty. A bucket has no empty directories.
     pub(crate) async fn remove_if_empty(&self, path: &str) {
         match &self.backend {

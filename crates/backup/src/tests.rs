@@ -258,3 +258,16 @@ async fn a_router_whose_clock_is_years_ahead_expires_no_backup() {
     let retention = Retention { keep_last: None, keep_days: Some(30) };
     assert!(catalog::prune_before(&storage, &new, retention).await.unwrap().is_empty());
 }
+
+#[tokio::test]
+async fn pruning_a_linked_backup_removes_only_the_link() {
+    let [location, archive] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (storage, archived) = (open(location.path()), open(archive.path()));
+    let (old, new) = (create(&archived, 1, None).await, create(&storage, 2, None).await);
+    let [link, target] = [&location, &archive].map(|root| root.path().join(old.directory()));
+    std::os::unix::fs::symlink(target, &link).unwrap();
+    let retention = Retention { keep_last: Some(1), keep_days: None };
+    assert_eq!(catalog::prune_before(&storage, &new, retention).await.unwrap(), [old.id]);
+    assert!(!link.exists());
+    assert_eq!(verify_latest(&archived, None).await.unwrap().keys, 6);
+}

@@ -75,6 +75,17 @@ impl Directory {
         self.run(path, |path| Ok(fs::remove_file(path).and_then(|()| sync_parent(path))?)).await
     }
 
+    pub(super) async fn remove_link(&self, path: &str) -> Result<bool> {
+        self.run(path, |path| {
+            let is_link = path.is_symlink();
+            if is_link {
+                fs::remove_file(path)?;
+            }
+            Ok(is_link)
+        })
+        .await
+    }
+
     pub(super) async fn remove_if_empty(&self, path: &str) {
         // This fails if the user keeps other files in the directory, and then it should stay.
         let _ = self.run(path, |path| Ok(fs::remove_dir(path)?)).await;
