@@ -24,11 +24,11 @@ fn http_client(cluster: &Cluster) -> HttpClient {
     HttpClient::new(crate::TIMEOUT).with_authorization(password.bearer())
 }
 
-fn client(cluster: &Cluster) -> bulk::Cluster {
+pub(crate) fn client(cluster: &Cluster) -> bulk::Cluster {
     bulk::Cluster::new(format!("http://127.0.0.1:{}", cluster.http), http_client(cluster))
 }
 
-fn string(database: u32, key: &str, value: &str, expiry_ms: Option<u64>) -> Entry {
+pub(crate) fn string(database: u32, key: &str, value: &str, expiry_ms: Option<u64>) -> Entry {
     let value = Value::String(value.to_owned().into());
     Entry { database, key: key.to_owned().into(), expiry_ms, value }
 }

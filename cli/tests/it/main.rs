@@ -12,6 +12,7 @@ mod local;
 mod reference;
 mod released;
 mod repository;
+mod restore;
 mod signals;
 mod usage;
 

@@ -95,7 +95,7 @@ impl Run<'_> {
         let path = catalog::select(self.storage, self.options.selector).await?;
         let backup = Backup::open(self.storage, &path, self.options.key.as_ref()).await?;
         backup.check_files().await?;
-        let write = async |rdb, _| self.write_chunk(rdb).await;
+        let write = async |rdb, _| self.write_chunk(rdb, None).await;
         backup.for_each_chunk("restoring", self.progress, None, write).await?;
         let written = self.written.get();
         let keys = written.written + written.skipped_existing + written.expired;
@@ -136,11 +136,6 @@ impl Run<'_> {
 
     async fn write_and_compare(&self, backup: &Backup<'_>, target: &Target) -> Result<(), Error> {
         let id = backup.manifest.path.id;
-        let require_claim = |is_held: bool| {
-            let lost = "another restore, an import or FLUSHALL has changed the cluster; stop it, \
-                        and run this command again";
-            is_held.then_some(()).ok_or_else(|| Error::Target(lost.to_owned()))
-        };
         backup.check_files().await?;
         let running = marker(id, MarkerState::Running);
         require_claim(self.cluster.set_marker(target.marker.as_ref(), &running).await?)?;
@@ -149,10 +144,8 @@ impl Run<'_> {
         let empty = Digest::new(start_ms);
         let expected = RefCell::new(empty.clone());
         let write = async |rdb, digest: Option<Digest>| {
-            // Once another run has finished, this one would bring back keys that clients delete.
-            require_claim(self.has_marker(id, MarkerState::Running).await?)?;
             digest.iter().for_each(|digest| expected.borrow_mut().merge(digest));
-            self.write_chunk(rdb).await
+            self.write_chunk(rdb, Some(id)).await
         };
         backup.for_each_chunk("restoring", self.progress, Some(&empty), write).await?;
 
@@ -185,8 +178,9 @@ impl Run<'_> {
         }
     }
 
-    /// Writes the selected contents of an RDB file that has been checked.
-    async fn write_chunk(&self, rdb: Bytes) -> Result<(), Error> {
+    /// Writes the selected contents of an RDB file that has been checked. With a `claim`, stops
+    /// once the marker no longer shows a running restore of that backup.
+    async fn write_chunk(&self, rdb: Bytes, claim: Option<BackupId>) -> Result<(), Error> {
         let mut reader = Reader::from_bytes(rdb, chunk::LIMITS);
         let patterns: Vec<Glob> = self.options.only.iter().map(|text| Glob::new(text)).collect();
         let now_ms = self.cluster.now_ms().await?;
@@ -205,21 +199,36 @@ impl Run<'_> {
             });
             let position = Reader::position(&reader);
             if batch.len() == MAX_BATCH_WRITES || position - batch_start >= MAX_BATCH_BYTES {
-                self.write(&batch, position - batch_start).await?;
+                self.write(&batch, position - batch_start, claim).await?;
                 batch.clear();
                 batch_start = position;
             }
         }
-        self.write(&batch, Reader::position(&reader) - batch_start).await
+        self.write(&batch, Reader::position(&reader) - batch_start, claim).await
     }
 
-    async fn write(&self, batch: &[Write], bytes: u64) -> Result<(), Error> {
+    async fn write(
+        &self,
+        batch: &[Write],
+        bytes: u64,
+        claim: Option<BackupId>,
+    ) -> Result<(), Error> {
         let _reservation = self.requests.reserve(MEMORY_PER_BATCH_BYTE * bytes).await?;
+        if let Some(id) = claim {
+            // Once another run has finished, this one would bring back keys that clients delete.
+            require_claim(self.has_marker(id, MarkerState::Running).await?)?;
+        }
         let mut written = self.cluster.write(batch).await?;
         written += self.written.get();
         self.written.set(written);
         Ok(())
     }
+}
+
+fn require_claim(is_held: bool) -> Result<(), Error> {
+    const LOST: &str = "another restore, an import or FLUSHALL has changed the cluster; stop it, \
+                        and run this command again";
+    is_held.then_some(()).ok_or_else(|| Error::Target(LOST.to_owned()))
 }
 
 fn is_selected(patterns: &[Glob], key: &[u8]) -> Result<bool, Error> {

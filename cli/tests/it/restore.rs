@@ -1,0 +1,58 @@
+//! Restores that race with clients and with each other.
+
+use backup::{Error, Location, RestoreOptions, Restored, Selector, Storage, StorageOptions};
+use bulk::{Progress, Write};
+
+use crate::bulk::{client, string};
+use crate::local::Cluster;
+
+/// More than a restore sends in one batch.
+const KEYS: u64 = 4_200;
+
+/// Starts a cluster that is empty, and has a backup with a single chunk.
+async fn start() -> Cluster {
+    let cluster = Cluster::start("--nodes 1");
+    let writes = (0..KEYS).map(|n| Write::Insert(string(0, &format!("k{n}"), "v", None)));
+    client(&cluster).write(&writes.collect::<Vec<_>>()).await.expect("written");
+    cluster.run("backup backups");
+    assert_eq!(cluster.send_commands("FLUSHALL"), "+OK\r\n");
+    cluster
+}
+
+fn count_keys(cluster: &Cluster) -> u64 {
+    cluster.send_commands("DBSIZE").trim_start_matches(':').trim().parse().expect("a number")
+}
+
+/// Restores the backup, and suspends the restore during its first batch to call `interfere`.
+async fn restore_with(cluster: &Cluster, interfere: impl FnOnce()) -> Result<Restored, Error> {
+    let location = Location::Directory(cluster.dir.path().join("backups"));
+    let storage = Storage::new(location, &StorageOptions::default())?;
+    let options = RestoreOptions {
+        selector: Selector::Latest,
+        key: None,
+        only: Vec::new(),
+        overwrite: false,
+    };
+    let (client, progress) = (client(cluster), Progress::new());
+    let mut restore = Box::pin(backup::restore(&client, &storage, &options, &progress));
+    while count_keys(cluster) == 0 {
+        tokio::select! {
+            biased;
+            result = &mut restore => return result,
+            () = std::future::ready(()) => {}
+        }
+        tokio::task::yield_now().await;
+    }
+    interfere();
+    restore.await
+}
+
+#[tokio::test]
+async fn a_restore_that_another_has_overtaken_sends_no_further_batch() {
+    let cluster = start().await;
+    let restored = restore_with(&cluster, || drop(cluster.run("restore backups"))).await.unwrap();
+    assert!(restored.already_finished);
+    assert!(restored.written.written + restored.written.skipped_existing < KEYS, "{restored:?}");
+    assert_eq!(count_keys(&cluster), KEYS);
+    cluster.stop();
+}
