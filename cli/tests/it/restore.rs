@@ -56,3 +56,18 @@ async fn a_restore_that_another_has_overtaken_sends_no_further_batch() {
     assert_eq!(count_keys(&cluster), KEYS);
     cluster.stop();
 }
+
+#[tokio::test]
+async fn a_restore_that_a_client_has_disturbed_can_be_completed_without_losing_its_write() {
+    let cluster = start().await;
+    let error = restore_with(&cluster, || drop(cluster.send_commands("SET k1 new"))).await;
+    assert!(matches!(error, Err(Error::Mismatch { .. })), "{error:?}");
+    cluster.run("restore backups --only k1*");
+    let refusal = client(&cluster).snapshot(std::time::Duration::from_secs(2)).await.unwrap_err();
+    assert!(matches!(refusal, bulk::Error::RestoreUnfinished { .. }), "{refusal}");
+
+    cluster.run("restore backups --only *");
+    assert_eq!(cluster.send_commands("GET k1"), "$3\r\nnew\r\n");
+    cluster.run("backup backups");
+    cluster.stop();
+}

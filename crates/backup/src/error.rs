@@ -41,10 +41,12 @@ pub enum Error {
     /// After a restore, the contents of the cluster differ from the backup.
     #[error(
         "the restored cluster differs from the backup: it has {found} keys, and should have \
-         {expected} with the backup's values; if a client wrote to it, stop the client, run \
-         FLUSHALL and restore again"
+         {expected} with the backup's values; if clients wrote to it, either stop them, run \
+         FLUSHALL and restore again, or keep their writes by restoring with --id {id} --only '*'"
     )]
     Mismatch {
+        /// The ID of the backup.
+        id: String,
         /// The number of keys in the backup, without those that were about to expire.
         expected: u64,
         /// The corresponding number in the cluster.

@@ -99,6 +99,13 @@ impl Run<'_> {
         backup.for_each_chunk("restoring", self.progress, None, write).await?;
         let written = self.written.get();
         let keys = written.written + written.skipped_existing + written.expired;
+        if keys == backup.manifest.summary().keys {
+            // This also completes a restore that clients have disturbed. Its comparison can never
+            // succeed, so the cluster could otherwise not be backed up again without FLUSHALL.
+            let [running, finished] =
+                [MarkerState::Running, MarkerState::Finished].map(|state| marker(path.id, state));
+            self.cluster.set_marker(Some(&running), &finished).await?;
+        }
         Ok(Restored { id: path.id, keys, written, already_finished: false })
     }
 
@@ -153,7 +160,11 @@ impl Run<'_> {
         let end_ms = self.cluster.now_ms().await?.saturating_add(MAX_CLOCK_SKEW_MS);
         let (expected, found) = (expected.into_inner().checksum(end_ms), found.checksum(end_ms));
         if found != expected {
-            return Err(Error::Mismatch { expected: expected.keys, found: found.keys });
+            return Err(Error::Mismatch {
+                id: id.to_string(),
+                expected: expected.keys,
+                found: found.keys,
+            });
         }
         let finished = marker(id, MarkerState::Finished);
         require_claim(self.cluster.set_marker(Some(&running), &finished).await?)
