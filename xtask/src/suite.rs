@@ -91,7 +91,8 @@ fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> 
     if options.full {
         release::build(report, options)?;
     } else {
-        let quick = ["--profile", "quick", "--no-default-features", "--features", "kubernetes"];
+        // The images contain this binary, and their Jobs back up to S3.
+        let quick = ["--profile=quick", "--no-default-features", "--features=cloud,kubernetes"];
         report.run("quick build", cargo(options, "build").args(quick))?;
     }
     report.call("no planted bugs in the build", || planted::require_absence(options.build()))?;
