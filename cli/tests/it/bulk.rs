@@ -128,6 +128,23 @@ async fn the_marker_is_hidden_survives_a_rebalance_and_ends_with_flushall() {
     cluster.stop();
 }
 
+#[tokio::test]
+async fn a_ring_that_waits_for_its_restore_can_be_restored_but_not_backed_up() {
+    let mut cluster = Cluster::start("--nodes 1 --virtual-nodes 4");
+    cluster.run("backup saved");
+    cluster.restart_with_ring(|document| document.format = ring::RESTORING_FORMAT);
+    assert!(cluster.send_commands("GET a").starts_with("-LOADING"));
+    let client = client(&cluster);
+    assert_eq!(client.marker().await.unwrap(), None);
+    let error = client.snapshot(MAX_PAUSE).await.unwrap_err();
+    assert!(matches!(error, Error::Restoring), "{error}");
+
+    assert!(cluster.run("restore saved").starts_with("restored backup"));
+    cluster.restart_with_ring(|document| document.format = ring::DEFAULT_FORMAT);
+    client.snapshot(MAX_PAUSE).await.unwrap().close().await;
+    cluster.stop();
+}
+
 /// Forwards a connection to a loopback port, and closes it in place of a response with this end.
 async fn forward_until(mut client: TcpStream, port: u16, end: &[u8]) {
     let mut router = TcpStream::connect(("127.0.0.1", port)).await.expect("a connection");

@@ -2,8 +2,10 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::process::Command;
 
+use ring::RingDocument;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -11,10 +13,12 @@ use tempfile::TempDir;
 use crate::{Running, command, exchange, free_port, http, until};
 
 const PASSWORD: &str = "open-sesame";
+const RING: &str = "data/ring.json";
 
 /// A cluster that runs from a hard link to the binary, so that a test can replace the file.
 pub(crate) struct Cluster {
     process: Running,
+    arguments: String,
     resp: u16,
     pub(crate) http: u16,
     coordinator: u16,
@@ -24,8 +28,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn start(options: &str) -> Self {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-        let program = dir.path().join("ringkv");
-        fs::hard_link(env!("CARGO_BIN_EXE_ringkv"), &program).expect("linked");
+        fs::hard_link(env!("CARGO_BIN_EXE_ringkv"), dir.path().join("ringkv")).expect("linked");
         let password = format!("\u{feff}{PASSWORD}\r\n");
         fs::write(dir.path().join("password"), password).expect("written");
         let [resp, http, coordinator] = [(); 3].map(|()| free_port());
@@ -34,16 +37,19 @@ impl Cluster {
              --coordinator-port {coordinator} --durability everysec --disk-reserve-bytes 4096 \
              --cache-bytes 1000000 --max-value-bytes 100 --max-clients 50 {options}"
         );
-        let output = File::create(dir.path().join("output")).expect("a file");
-        let child = Command::new(program)
-            .args(arguments.split_whitespace())
-            .current_dir(dir.path())
-            .stdout(output.try_clone().expect("shared"))
-            .stderr(output)
-            .spawn();
-        let cluster = Self { process: Running(child.expect("runs")), resp, http, coordinator, dir };
-        until("the cluster is ready", || cluster.read("output").contains("ringkv is ready"));
-        cluster
+        let process = spawn(dir.path(), &arguments);
+        Self { process, arguments, resp, http, coordinator, dir }
+    }
+
+    /// Stops the cluster, changes its ring document, and starts it again. The epoch must stay, or
+    /// the shards' volumes appear to have been rolled back.
+    pub(crate) fn restart_with_ring(&mut self, change: impl FnOnce(&mut RingDocument)) {
+        self.terminate();
+        let mut document = RingDocument::from_json(self.read(RING).as_bytes()).expect("a ring");
+        change(&mut document);
+        let json = serde_json::to_vec(&document).expect("JSON");
+        fs::write(self.dir.path().join(RING), json).expect("written");
+        self.process = spawn(self.dir.path(), &self.arguments);
     }
 
     fn read(&self, file: &str) -> String {
@@ -105,13 +111,33 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn stop(mut self) {
+    fn terminate(&mut self) {
         kill_process(Pid::from_child(&self.process.0), Signal::TERM).expect("it runs");
         assert!(self.process.0.wait().expect("a child").success());
+    }
+
+    pub(crate) fn stop(mut self) {
+        self.terminate();
         let (output, token) = (self.read("output"), self.read("data/cluster.token"));
         assert!(!output.contains("restarting it"), "{output}");
         assert!(!output.contains(PASSWORD) && !output.contains(token.trim()), "{output}");
     }
+}
+
+/// Runs the binary in `dir`, and waits until the cluster is ready.
+fn spawn(dir: &Path, arguments: &str) -> Running {
+    let output = File::create(dir.join("output")).expect("a file");
+    let child = Command::new(dir.join("ringkv"))
+        .args(arguments.split_whitespace())
+        .current_dir(dir)
+        .stdout(output.try_clone().expect("shared"))
+        .stderr(output)
+        .spawn();
+    let process = Running(child.expect("runs"));
+    until("the cluster is ready", || {
+        fs::read_to_string(dir.join("output")).expect("the output").contains("ringkv is ready")
+    });
+    process
 }
 
 #[test]

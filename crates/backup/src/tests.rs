@@ -39,6 +39,7 @@ async fn copy<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, value: &[u8
         id: "snapshot".to_owned(),
         cluster_id: CLUSTER.to_owned(),
         cluster_name: None,
+        restoring: false,
         created_at_ms: day * DAY_MS,
         pause_us: 0,
         shards: vec![shard("kv-0", 0, 99), shard("kv-1", 100, u128::MAX)],

@@ -57,6 +57,12 @@ pub enum Error {
         /// The ID of the backup.
         backup: String,
     },
+    /// The cluster was created for a restore, and is still closed to clients.
+    #[error(
+        "the cluster is waiting for its restore to finish; try again when the KvCluster's \
+         condition Restored is true"
+    )]
+    Restoring,
     /// The cluster refused to write a key, for example because a disk is full.
     #[error("cannot write key {} in database {database}: {reason}", escape_key(.key))]
     WriteRefused {

@@ -86,7 +86,8 @@ impl Cluster {
     /// Takes a snapshot, for which clients pause for at most `max_pause`.
     ///
     /// # Errors
-    /// [`Error::RestoreUnfinished`] if the snapshot might contain only a part of a backup.
+    /// [`Error::RestoreUnfinished`] or [`Error::Restoring`] if the snapshot might contain only a
+    /// part of a backup.
     pub async fn snapshot(&self, max_pause: Duration) -> Result<Snapshot, Error> {
         let is_restore = |marker: &Marker| marker.operation == Operation::Restore;
         let before = self.marker().await?.filter(is_restore);
@@ -94,6 +95,11 @@ impl Cluster {
             return Err(Error::RestoreUnfinished { backup: marker.source.clone() });
         }
         let snapshot = self.snapshot_for_restore(max_pause).await?;
+        // There is no marker until the restore Job has started.
+        if snapshot.info.restoring {
+            snapshot.close().await;
+            return Err(Error::Restoring);
+        }
         // A restore that has started since may have been running at the barrier, even if it has
         // finished by now.
         match self.marker().await?.filter(is_restore) {

@@ -71,6 +71,8 @@ async fn create(
             #[cfg(feature = "kubernetes")]
             Administration::Kubernetes { cluster, .. } => Some(cluster.to_string()),
         },
+        // The table predates the barrier, so this is also true if the restore ended meanwhile.
+        restoring: table.is_restoring,
         created_at_ms,
         pause_us,
         shards: parts.collect(),

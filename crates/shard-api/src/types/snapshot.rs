@@ -76,6 +76,9 @@ pub struct ClusterSnapshot {
     pub cluster_id: String,
     /// `NAMESPACE/NAME` on Kubernetes.
     pub cluster_name: Option<String>,
+    /// Whether the cluster was created for a restore that has not finished. If so, the snapshot may
+    /// lack any of the keys, and must not be stored as a backup.
+    pub restoring: bool,
     /// The instant, in Unix milliseconds on the router's clock.
     pub created_at_ms: u64,
     /// The longest time for which a shard held its clients' commands, in microseconds.
