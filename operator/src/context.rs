@@ -18,6 +18,7 @@ use crate::coordinator::RunningCoordinator;
 use crate::hosting::Hosting;
 use crate::infrastructure::Infrastructure;
 use crate::metrics::Metrics;
+use crate::observed::ObservedState;
 use crate::validate::ValidCluster;
 use crate::watches::{Cluster, Watched};
 
@@ -60,6 +61,18 @@ impl ClusterMemory {
         let membership = self.coordinator.as_ref()?.coordinator.watch_membership();
         Some(membership.borrow().as_ref()?.document.clone())
     }
+
+    /// Gives the coordinator the addresses for the last valid spec. The address of a replicated
+    /// shard is that of its leader, which only the hosts know.
+    pub(crate) fn update_addresses(&mut self, observed: &ObservedState) {
+        if let Some(document) = self.document()
+            && let (Some(coordinator), Some(cluster)) = (&self.coordinator, &self.last_valid)
+            && let Some(hosting) = &mut self.hosting
+        {
+            hosting.observe(observed, Some(&document));
+            coordinator.set_addresses(hosting.planner.groups.addresses(cluster, observed));
+        }
+    }
 }
 
 impl Context {
@@ -82,4 +95,41 @@ pub(crate) fn name_of(cluster: &Cluster) -> ClusterName {
 
 pub(crate) fn revision_of(cluster: &Cluster) -> Revision {
     (cluster.uid(), cluster.meta().generation)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use shard_api::Secret;
+
+    use super::*;
+    use crate::tests::{api_with_ring, replicated_cluster};
+
+    #[tokio::test]
+    async fn an_invalid_spec_does_not_bypass_the_placement_of_replicas() {
+        let mut case = replicated_cluster(4);
+        let mut document = replicated_cluster(3).document.unwrap();
+        document.cluster = case.cluster.id.to_string();
+        let (cluster, token) = (case.cluster.clone(), Secret::new(b"token").unwrap());
+        let (triggers, _receiver) = mpsc::channel(1);
+        let (status, nothing) = (KvClusterStatus::default(), ObservedState::default());
+        let hosting = Hosting::start(&cluster, &status, &nothing, &token, triggers.clone()).await;
+        let client = api_with_ring(json!(document));
+        let coordinator =
+            RunningCoordinator::start(client, &cluster, token, BTreeMap::new(), triggers).await;
+        let mut memory = ClusterMemory {
+            coordinator: Some(coordinator.unwrap()),
+            hosting: Some(hosting),
+            last_valid: Some(cluster),
+            ..ClusterMemory::default()
+        };
+
+        // The test no longer yields, so no background task runs and no pod is contacted.
+        case.observed.pods.values_mut().for_each(|pod| pod.address = Some("::1".to_owned()));
+        memory.update_addresses(&case.observed);
+        let mut expected = case.observed.addresses();
+        // A new shard must not join the ring before it has several voters.
+        expected.remove("demo-3").unwrap();
+        assert_eq!(memory.coordinator.unwrap().addresses(), expected);
+    }
 }

@@ -77,6 +77,11 @@ impl RunningCoordinator {
             && self.coordinator.status().state != ClusterState::Superseded
     }
 
+    #[cfg(test)]
+    pub(crate) fn addresses(&self) -> BTreeMap<String, ShardAddresses> {
+        self.directory.borrow().clone()
+    }
+
     pub(crate) fn set_addresses(&self, addresses: BTreeMap<String, ShardAddresses>) {
         self.directory.send_if_modified(|known| {
             let changed = *known != addresses;

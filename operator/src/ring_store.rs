@@ -97,11 +97,20 @@ fn replacement(next: &RingDocument) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::stable_cluster;
+    use crate::tests::{api_with_ring, stable_cluster};
 
-    #[test]
-    fn the_end_of_a_migration_removes_its_progress() {
-        let finished = stable_cluster(1).document.unwrap();
-        assert_eq!(replacement(&finished).get("tag_migration"), Some(&Value::Null));
+    #[tokio::test]
+    async fn a_migration_to_hash_tags_is_stored_from_start_to_end() {
+        let case = stable_cluster(1);
+        let finished = case.document.unwrap();
+        let mut stored = RingDocument { format: ring::FIRST_FORMAT, ..finished.clone() };
+        let store = ResourceRingStore::new(api_with_ring(json!(stored)), &case.cluster);
+        let migrating = stored.with_hash_tags().unwrap();
+        assert!(migrating.tag_migration.is_some());
+        for next in [migrating, finished] {
+            store.compare_and_swap(Some(&stored), &next).await.unwrap();
+            stored = store.load().await.unwrap().unwrap();
+            assert_eq!(stored, next);
+        }
     }
 }

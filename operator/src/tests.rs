@@ -1,7 +1,7 @@
 //! Fixtures that the tests of several modules share.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use crd::{FailedJob, SucceededJob};
 use handoff::ClusterId;
@@ -20,7 +20,7 @@ use crate::observed::{
     ObservedStatefulSet, ObservedVolume,
 };
 use crate::validate::ValidCluster;
-use crate::validate::tests::valid;
+use crate::validate::tests::{cluster, valid};
 use crate::view::View;
 
 /// Returns a client whose fake API server maps a method, path and body to a status and a body.
@@ -38,6 +38,33 @@ pub(crate) fn client(
         }
     });
     Client::new(service, "default")
+}
+
+/// Returns a client whose fake API server stores the KvCluster `demo` with this ring document, and
+/// applies merge patches to it.
+pub(crate) fn api_with_ring(document: Value) -> Client {
+    let mut resource = json!(cluster("demo", &json!({})));
+    resource["status"]["ring"] = document;
+    let resource = Arc::new(Mutex::new(resource));
+    client(move |method, _, patch| {
+        let mut resource = resource.lock().unwrap();
+        if method == "PATCH" {
+            merge(&mut resource, patch);
+        }
+        (200, resource.clone())
+    })
+}
+
+/// Applies a JSON merge patch (RFC 7386).
+fn merge(target: &mut Value, patch: Value) {
+    let Value::Object(fields) = patch else { return *target = patch };
+    for (name, value) in fields {
+        match (target.as_object_mut(), value) {
+            (Some(known), Value::Null) => drop(known.remove(&name)),
+            (None, Value::Null) => {}
+            (_, value) => merge(&mut target[&name], value),
+        }
+    }
 }
 
 /// An error response from the API server.

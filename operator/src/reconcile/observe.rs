@@ -58,26 +58,9 @@ impl<'a> Reconcile<'a> {
         observed: &ObservedState,
     ) -> Result<ValidCluster, ReconcileError> {
         validate(resource, id, &self.context.config.image).map_err(|why| {
-            self.update_addresses(observed);
+            self.memory.update_addresses(observed);
             ReconcileError::InvalidSpec(why)
         })
-    }
-
-    /// Gives the coordinator the addresses for the last valid spec. The address of a replicated
-    /// shard is that of its leader, which only the hosts know.
-    fn update_addresses(&mut self, observed: &ObservedState) {
-        let document = self.memory.document();
-        if let ClusterMemory {
-            coordinator: Some(coordinator),
-            hosting: Some(hosting),
-            last_valid: Some(cluster),
-            ..
-        } = &mut *self.memory
-            && let Some(document) = document
-        {
-            hosting.observe(observed, Some(&document));
-            coordinator.set_addresses(hosting.planner.groups.addresses(cluster, observed));
-        }
     }
 
     /// Reads the latest reports of the hosts, and starts watching them if necessary.
