@@ -19,7 +19,8 @@ spec:
     credentialsSecret: s3
     encryptionKeySecret: backup-key
     id: latest
-  # Backups start once the restore has finished. They can go to the same location.
+  # Backups start once the restore has finished. They can go to the same location if the cluster
+  # keeps its name and namespace. Otherwise `latest` would be ambiguous there.
   backup:
     location: s3://my-backups/orders
     credentialsSecret: s3
