@@ -85,6 +85,10 @@ fn run_campaign(campaign: Campaign) -> anyhow::Result<()> {
         "the simulation found {} violations",
         totals.failures.len()
     );
+    ensure!(
+        totals.sums.snapshots > 0,
+        "no snapshot was checked; run a seed with --trace to see why"
+    );
     Ok(())
 }
 
@@ -116,6 +120,7 @@ struct SeedReport {
     errors: u64,
     scales: u64,
     faults: u64,
+    snapshots: u64,
     simulated_ms: u64,
     trace: String,
     violation: Option<String>,
@@ -171,6 +176,7 @@ impl Totals {
         self.sums.errors += outcome.errors;
         self.sums.scales += outcome.scales;
         self.sums.faults += outcome.faults;
+        self.sums.snapshots += outcome.snapshots;
         self.sums.simulated_ms += outcome.simulated_ms;
     }
 
@@ -182,12 +188,13 @@ impl Totals {
     }
 
     fn summary(&self) -> String {
-        let SeedReport { operations, errors, scales, faults, simulated_ms, .. } = self.sums;
+        let SeedReport { operations, errors, scales, faults, snapshots, simulated_ms, .. } =
+            self.sums;
         let hours = Duration::from_millis(simulated_ms).as_secs_f64() / 3_600.0;
         format!(
             "{} seeds, {operations} operations ({errors} refused or uncertain), {scales} scale \
-             changes, {faults} faults, {hours:.1} simulated hours, {} seeds reproduced, {} \
-             violations",
+             changes, {faults} faults, {snapshots} snapshots checked, {hours:.1} simulated \
+             hours, {} seeds reproduced, {} violations",
             self.seeds,
             self.n_reproduced,
             self.failures.len()

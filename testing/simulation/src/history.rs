@@ -88,7 +88,7 @@ impl History {
 
     /// Whether the key was in a lost range. Checks its point with and without hash tags, because
     /// enabling them may have been moving the key.
-    fn is_lost(&self, key: &str) -> bool {
+    pub(crate) fn is_lost(&self, key: &str) -> bool {
         let points = [HashTags::Off, HashTags::On]
             .map(|hash_tags| KeyHash { hash_tags, database: 0 }.point(key.as_bytes()));
         points.into_iter().any(|point| self.lost.contains(point))

@@ -1,5 +1,6 @@
 //! Shell. The programs that run on the simulated hosts.
 
+pub(crate) mod backup;
 pub(crate) mod client;
 pub(crate) mod coordinator;
 pub(crate) mod directory;

@@ -7,6 +7,7 @@ mod history;
 mod hosts;
 mod plan;
 mod shared;
+mod snapshot;
 mod trace;
 mod world;
 

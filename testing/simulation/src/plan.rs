@@ -57,6 +57,7 @@ pub(crate) enum Host {
     Coordinator(usize),
     Directory,
     Client(usize),
+    Backup,
 }
 
 impl Host {
@@ -67,6 +68,7 @@ impl Host {
             Self::Coordinator(number) => format!("coordinator-{number}"),
             Self::Directory => "directory".to_owned(),
             Self::Client(number) => format!("client-{number}"),
+            Self::Backup => "backup".to_owned(),
         }
     }
 }

@@ -17,7 +17,7 @@ use shard_api::ShardAddresses;
 use tokio::sync::watch;
 
 use crate::history::History;
-use crate::plan::Plan;
+use crate::plan::{Host, Plan};
 use crate::trace::Trace;
 
 /// The ID of the simulated cluster.
@@ -40,11 +40,15 @@ pub(crate) enum Phase {
     ReadAll,
 }
 
-/// A coordinator's request to start or remove shard processes.
+/// A host's request to the driver of the run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
+    /// Starts these shards, unless they exist.
     Start(BTreeSet<String>),
+    /// Removes a shard and its volume.
     Remove(String),
+    /// Sets the maximum latency between two hosts, in milliseconds.
+    SetMaxLatency(Host, Host, u64),
 }
 
 /// The state shared by the simulated hosts and the driver of the run.
@@ -70,6 +74,8 @@ pub(crate) struct Shared {
     pub(crate) n_idle: Cell<usize>,
     /// Number of clients that have finished the final reads.
     pub(crate) n_finished: Cell<usize>,
+    /// Number of snapshots that were read in full and checked.
+    pub(crate) n_snapshots: Cell<u64>,
     pub(crate) addresses: RefCell<BTreeMap<String, IpAddr>>,
     root: PathBuf,
     n_directories: Cell<u64>,
@@ -94,6 +100,7 @@ impl Shared {
             phase: Cell::new(Phase::Workload),
             n_idle: Cell::new(0),
             n_finished: Cell::new(0),
+            n_snapshots: Cell::new(0),
             addresses: RefCell::default(),
             root: root.to_owned(),
             n_directories: Cell::new(0),

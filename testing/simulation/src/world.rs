@@ -30,6 +30,8 @@ pub(crate) struct Report {
     pub(crate) errors: u64,
     pub(crate) scales: u64,
     pub(crate) faults: u64,
+    /// Number of snapshots that were read in full and checked.
+    pub(crate) snapshots: u64,
     /// Simulated duration of the run, including the final reads.
     pub(crate) simulated_ms: u64,
     /// Time from the end of the faults until the cluster converged.
@@ -60,6 +62,7 @@ fn attempt(seed: u64, is_shown: bool, report: &mut Report) -> anyhow::Result<()>
     let history = shared.history.borrow();
     report.operations = history.n_operations;
     report.errors = history.n_errors;
+    report.snapshots = shared.n_snapshots.get();
     report.simulated_ms = world.now_ms();
     report.trace = format!("{:016x}", shared.trace.hash());
     let document = shared.document.borrow().1.clone();
@@ -115,6 +118,7 @@ impl World<'_> {
                     Host::Coordinator(number) => Box::pin(hosts::coordinator::run(shared, number)),
                     Host::Directory => Box::pin(hosts::directory::run(shared)),
                     Host::Client(number) => Box::pin(hosts::client::run(shared, number)),
+                    Host::Backup => Box::pin(hosts::backup::run(shared)),
                 }
             };
             self.sim.host(host.name(), software);
@@ -205,6 +209,10 @@ impl World<'_> {
                 self.shared.directory.send_modify(|shards| {
                     shards.remove(&name);
                 });
+            }
+            Request::SetMaxLatency(one, other, ms) => {
+                let latency = Duration::from_millis(ms);
+                self.sim.set_link_max_message_latency(one.name(), other.name(), latency);
             }
         }
         Ok(())
@@ -378,5 +386,6 @@ fn all_hosts(clients: usize) -> Vec<Host> {
         .chain(routers)
         .chain(coordinators)
         .chain(clients)
+        .chain([Host::Backup])
         .collect()
 }

@@ -369,20 +369,21 @@ fn text_of(value: &Value) -> String {
     }
 }
 
-struct Connection {
+/// A RESP connection with one request at a time.
+pub(super) struct Connection {
     stream: TcpStream,
     decoder: ReplyDecoder,
     input: BytesMut,
 }
 
 impl Connection {
-    async fn open(address: &str) -> anyhow::Result<Self> {
+    pub(super) async fn open(address: &str) -> anyhow::Result<Self> {
         let stream = timeout(REPLY_TIMEOUT, TcpStream::connect(address)).await??;
         let decoder = ReplyDecoder::new(Limits::default());
         Ok(Self { stream, decoder, input: BytesMut::new() })
     }
 
-    async fn call(&mut self, words: &[&str]) -> anyhow::Result<Value> {
+    pub(super) async fn call(&mut self, words: &[&str]) -> anyhow::Result<Value> {
         let call = async {
             self.stream.write_all(Command::new(words).raw()).await?;
             loop {

@@ -1,0 +1,186 @@
+//! Shell. Takes snapshots of the cluster through the routers' HTTP API and checks them, while a
+//! second client writes numbered keys one after another.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use axum::http::{Method, Response, StatusCode};
+use bytes::Bytes;
+use net::http::HttpClient;
+use rdb::{Entry, Item, Limits, Reader};
+use resp::Value;
+use ring::Point;
+use shard_api::{ClusterSnapshot, DEFAULT_PAUSE_MS, NEXT_HEADER, PageQuery, SnapshotRequest};
+use shell::simulation::next_u64;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::client::Connection;
+use super::{HTTP_PORT, RESP_PORT};
+use crate::plan::{Host, ROUTERS};
+use crate::shared::{Phase, Request, Shared};
+use crate::snapshot::{self, step_key};
+
+/// The time between snapshots. A shard refuses to hold commands more often.
+const INTERVAL: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(30);
+/// Maximum time between taking a snapshot and reading it, in which ranges may move.
+const MAX_READ_DELAY_MS: u64 = 300;
+/// Maximum latency of a slow link. It lets several writes overtake a request of the barrier, and
+/// makes some holds lapse.
+const MAX_SLOW_LATENCY_MS: u64 = 400;
+
+/// Takes snapshots until the final reads begin. Fails if a snapshot is wrong.
+pub(crate) async fn run(shared: Rc<Shared>) -> turmoil::Result {
+    let backup = Backup {
+        shared,
+        http: HttpClient::new(TIMEOUT),
+        writer_router: watch::Sender::new(None),
+        n_acknowledged: Cell::new(0),
+    };
+    tokio::select! {
+        never = backup.count_up() => match never {},
+        result = backup.take_snapshots() => result.map_err(|error| format!("{error:#}"))?,
+    }
+    std::future::pending().await
+}
+
+struct Backup {
+    shared: Rc<Shared>,
+    http: HttpClient,
+    /// The router that the writer uses. To keep runs short, it writes only around barriers.
+    writer_router: watch::Sender<Option<usize>>,
+    /// The steps up to this one are acknowledged. At most one more has been sent.
+    n_acknowledged: Cell<u64>,
+}
+
+impl Backup {
+    fn log(&self, text: &str) {
+        self.shared.log(&format!("backup {text}"));
+    }
+
+    async fn count_up(&self) -> Infallible {
+        let mut routers = self.writer_router.subscribe();
+        loop {
+            let router = routers.wait_for(Option::is_some).await.ok().and_then(|router| *router);
+            if let Err(error) = self.write_steps(router.unwrap_or_default()).await {
+                self.log(&format!("writer reconnects: {error:#}"));
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Writes each step after the previous one is acknowledged. Every step has its own key, so an
+    /// attempt with an unknown outcome does no harm if it takes effect late.
+    async fn write_steps(&self, router: usize) -> anyhow::Result<()> {
+        let address = format!("{}:{RESP_PORT}", Host::Router(router).name());
+        let mut connection = Connection::open(&address).await?;
+        while *self.writer_router.borrow() == Some(router) {
+            let step = self.n_acknowledged.get() + 1;
+            let reply = connection.call(&["SET", &step_key(step), "x"]).await?;
+            ensure!(matches!(reply, Value::Simple(_)), "{reply:?}");
+            self.log(&format!("step {step} is acknowledged"));
+            self.n_acknowledged.set(step);
+        }
+        Ok(())
+    }
+
+    async fn take_snapshots(&self) -> anyhow::Result<()> {
+        while self.shared.phase.get() == Phase::Workload {
+            sleep(INTERVAL).await;
+            let router = below(ROUTERS);
+            self.writer_router.send_replace(Some((router + 1) % ROUTERS));
+            sleep(Duration::from_millis(next_u64() % (10 * self.shared.plan.latency_max_ms))).await;
+            let first = self.n_acknowledged.get();
+            let taken = self.run_barrier(router).await?;
+            let steps = first..=self.n_acknowledged.get() + 1;
+            self.writer_router.send_replace(None);
+            let Some(taken) = taken else { continue };
+            sleep(Duration::from_millis(next_u64() % MAX_READ_DELAY_MS)).await;
+            if let Some(entries) = self.read(&taken).await? {
+                let is_lost = |key: &str| self.shared.history.borrow().is_lost(key);
+                snapshot::check(&taken.shards, &entries, steps, is_lost).context("OneInstant")?;
+                self.log(&format!("checked a snapshot of {} keys", entries.len()));
+                self.shared.n_snapshots.set(self.shared.n_snapshots.get() + 1);
+            }
+            self.send(Method::DELETE, router, &format!("/{}", taken.id), Bytes::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// Requests a snapshot, sometimes while the router's link to one shard is slow.
+    async fn run_barrier(&self, router: usize) -> anyhow::Result<Option<ClusterSnapshot>> {
+        let shard = Host::Shard(below(self.shared.desired.borrow().len()));
+        let set_max_latency = |ms| {
+            let request = Request::SetMaxLatency(Host::Router(router), shard, ms);
+            self.shared.requests.borrow_mut().push(request);
+        };
+        if below(2) == 0 {
+            set_max_latency(MAX_SLOW_LATENCY_MS);
+        }
+        let max_pause_ms = if below(4) == 0 { 1 + next_u64() % 50 } else { DEFAULT_PAUSE_MS };
+        let body = serde_json::to_vec(&SnapshotRequest { max_pause_ms })?;
+        let response = self.send(Method::POST, router, "", body.into()).await?;
+        set_max_latency(self.shared.plan.latency_max_ms);
+        Ok(response.map(|response| serde_json::from_slice(response.body())).transpose()?)
+    }
+
+    /// Reads all pages through random routers. Returns `None` if a fault prevents that.
+    async fn read(&self, taken: &ClusterSnapshot) -> anyhow::Result<Option<Vec<Entry>>> {
+        let mut entries = Vec::new();
+        for shard in &taken.shards {
+            let mut from = Some(Point::MIN);
+            while from.is_some() {
+                let path = format!("/{}/{}?{}", taken.id, shard.name, PageQuery { from, to: None });
+                let page = self.send(Method::GET, below(ROUTERS), &path, Bytes::new()).await?;
+                let Some(page) = page else { return Ok(None) };
+                let next = page.headers().get(NEXT_HEADER);
+                from = next.map(|next| anyhow::Ok(next.to_str()?.parse()?)).transpose()?;
+                for item in Reader::from_fragment(page.into_body(), Limits::default()) {
+                    match item? {
+                        Item::Entry(entry) => entries.push(entry),
+                        Item::Script(_) => {}
+                        Item::Skipped(skipped) => bail!("a page cannot be read: {skipped}"),
+                    }
+                }
+            }
+        }
+        Ok(Some(entries))
+    }
+
+    /// Sends a request to a path below `/snapshots`. Returns `None` for a failure that a fault or
+    /// the migration to hash tags can explain, and an error for any other.
+    async fn send(
+        &self,
+        method: Method,
+        router: usize,
+        path: &str,
+        body: Bytes,
+    ) -> anyhow::Result<Option<Response<Bytes>>> {
+        let url = format!("http://{}:{HTTP_PORT}/snapshots{path}", Host::Router(router).name());
+        let failure = match self.http.send(method.clone(), &url, body, TIMEOUT).await {
+            Ok(response) if response.status().is_success() => return Ok(Some(response)),
+            Ok(response) => {
+                let (status, problem) = (response.status(), response.body());
+                let is_expected = match status {
+                    StatusCode::SERVICE_UNAVAILABLE | StatusCode::GONE => true,
+                    StatusCode::CONFLICT => self.shared.plan.hash_tags_at_ms.is_some(),
+                    _ => false,
+                };
+                ensure!(is_expected, "{method} {url}: {status}: {problem:?}");
+                String::from_utf8_lossy(problem).into_owned()
+            }
+            Err(error) => error.to_string(),
+        };
+        self.log(&format!("{method} {url}: {failure}"));
+        Ok(None)
+    }
+}
+
+fn below(limit: usize) -> usize {
+    next_u64() as usize % limit
+}
