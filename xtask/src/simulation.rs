@@ -57,12 +57,18 @@ fn simulation_dir() -> PathBuf {
     root().join("testing/simulation")
 }
 
-/// Builds the simulation and runs its unit tests. Cargo runs in the simulation's directory to pick
-/// up its compiler flags.
-fn build(options: Options) -> anyhow::Result<()> {
+/// Returns the path of the executable that [`build`] produces.
+pub(crate) fn program() -> PathBuf {
+    simulation_dir().join("target/debug/ringkv-sim")
+}
+
+/// Builds the simulation, with the planted bugs compiled in, and runs its unit tests. Cargo runs in
+/// the simulation's directory to pick up its compiler flags.
+pub(crate) fn build(options: Options) -> anyhow::Result<()> {
     for subcommand in ["build", "test"] {
         let mut command = cargo(options, subcommand);
         command.env("CARGO_TARGET_DIR", simulation_dir().join("target"));
+        command.args(["--features", "planted"]);
         let status = command.arg("--quiet").current_dir(simulation_dir()).status()?;
         ensure!(status.success(), "`cargo {subcommand}` in testing/simulation failed");
     }
@@ -71,7 +77,7 @@ fn build(options: Options) -> anyhow::Result<()> {
 
 fn run_campaign(campaign: Campaign) -> anyhow::Result<()> {
     let started = Instant::now();
-    let program = simulation_dir().join("target/debug/ringkv-sim");
+    let program = program();
     let (next, totals) = (AtomicU64::new(0), Mutex::new(Totals::default()));
     std::thread::scope(|scope| {
         for _ in 0..JOBS {

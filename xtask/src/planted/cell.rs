@@ -17,9 +17,12 @@ use stages::{Build, Options, release, root};
 
 use super::model;
 use super::tiers::Tier;
+use crate::simulation;
 
 /// A tier that runs longer counts as stuck. Most take seconds, or minutes on a busy machine.
 const TIME_LIMIT: Duration = Duration::from_secs(5 * 60);
+/// About one seed in ten catches the bugs that the simulation must catch.
+const MAX_SEEDS: u64 = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The exit code of the model checker if it is given an unknown scenario.
 const USAGE_ERROR: i32 = 2;
@@ -53,6 +56,10 @@ pub(crate) fn build(tier: Tier) -> anyhow::Result<Vec<PathBuf>> {
         run_cargo(&mut model(Options::default()))?;
         return Ok(vec![release::program(directory)]);
     }
+    if tier == Tier::Simulation {
+        simulation::build(Options::default())?;
+        return Ok(vec![simulation::program()]);
+    }
     let mut command = Build::Test.tests(Options::default(), &["--tests"]);
     command.args(["--no-run", "--message-format", "json"]);
     let messages = run_cargo(&mut command)?;
@@ -83,11 +90,16 @@ fn test_program(message: &str, directory: &str) -> Option<PathBuf> {
 /// Runs a tier's executables with the bug enabled, and stops at the first test failure.
 pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<TierResult> {
     let started = Instant::now();
-    for program in programs {
+    let arguments = match tier {
+        Tier::Simulation => (1..=MAX_SEEDS).map(|seed| format!("--seed={seed}")).collect(),
+        _ => vec![tier.directory_and_filter().1.to_owned()],
+    };
+    let runs = programs.iter().flat_map(|program| std::iter::repeat(program).zip(&arguments));
+    for (program, argument) in runs {
         let output = tempfile::tempfile().context("cannot create a temporary file")?;
         let into = || output.try_clone().map(Stdio::from);
         let mut command = Command::new(program);
-        command.arg(tier.directory_and_filter().1);
+        command.arg(argument);
         // Keep the failures that a planted bug causes out of the regression files and snapshots.
         command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true").env("INSTA_UPDATE", "no");
         command.current_dir(root()).env(VARIABLE, bug.name()).env("RUST_BACKTRACE", "0");

@@ -11,6 +11,8 @@ pub(crate) enum Tier {
     Unit(&'static str),
     /// A scenario of `testing/model`, searched exhaustively or up to the first violation.
     ModelCheck(&'static str),
+    /// Seeds of `testing/simulation`, up to the first violation.
+    Simulation,
 }
 
 impl Tier {
@@ -19,22 +21,26 @@ impl Tier {
         match self {
             Self::Unit(path) => path.split_once("::").unwrap_or((path, "")),
             Self::ModelCheck(scenario) => ("model", scenario),
+            Self::Simulation => ("simulation", ""),
         }
     }
 }
 
 impl fmt::Display for Tier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Unit(name) | Self::ModelCheck(name)) = self;
-        f.write_str(name)
+        f.write_str(match self {
+            Self::Unit(name) | Self::ModelCheck(name) => name,
+            Self::Simulation => "simulation",
+        })
     }
 }
 
 /// Returns the fastest tier that catches the bug. If the bug is planted in both the product and the
-/// model checker's own code, returns the fastest tier for each. The model must also catch each
-/// bug of the barrier, which shows that every one of its conditions is necessary.
+/// model checker's own code, returns the fastest tier for each. The barrier's bugs are left to
+/// the model, which shows that each condition is necessary, and to the simulation where a few seeds
+/// suffice.
 pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
-    use Tier::{ModelCheck, Unit};
+    use Tier::{ModelCheck, Simulation, Unit};
     match bug {
         Bug::SkipEpochCheckOnShard | Bug::RetiredDiskRejoins => &[Unit("handoff")],
         Bug::OverlappingHandoffs => &[Unit("handoff"), ModelCheck("anywhere")],
@@ -82,15 +88,13 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         | Bug::RemovedLeaderStays
         | Bug::TwoChangesBehind
         | Bug::ConfirmBeforeSync => &[Unit("consensus")],
-        Bug::SnapshotBeforeCommit
-        | Bug::EarlyRelease
-        | Bug::HoldNeverLapses
-        | Bug::LapsedHoldConfirmed => &[Unit("barrier"), ModelCheck("barrier-faults")],
-        Bug::ChangedClaimsConfirmed | Bug::GapAccepted => {
-            &[Unit("barrier"), ModelCheck("barrier-handoff")]
+        Bug::SnapshotBeforeCommit | Bug::EarlyRelease | Bug::LapsedHoldConfirmed => {
+            &[ModelCheck("barrier-faults"), Simulation]
         }
-        Bug::DeposedLeaderConfirms => &[Unit("barrier"), ModelCheck("barrier-failover")],
-        Bug::OverlapAccepted => &[Unit("barrier"), ModelCheck("barrier-regrant")],
+        Bug::HoldNeverLapses => &[ModelCheck("barrier-faults")],
+        Bug::ChangedClaimsConfirmed | Bug::GapAccepted => &[ModelCheck("barrier-handoff")],
+        Bug::DeposedLeaderConfirms => &[ModelCheck("barrier-failover")],
+        Bug::OverlapAccepted => &[ModelCheck("barrier-regrant")],
         Bug::OperatorDeletesPvcByName | Bug::ScaleSetBeforeDrainReport => &[Unit("operator")],
         Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync | Bug::StreamUnsynced => {
             &[ModelCheck("stream")]
