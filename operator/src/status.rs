@@ -159,7 +159,11 @@ impl View<'_> {
         }
         if outdated_pods > 0 {
             let all = self.observed.pods.len();
-            let message = format!("{outdated_pods} of {all} storage pods still need to be updated");
+            let mut message =
+                format!("{outdated_pods} of {all} storage pods still need to be updated");
+            if self.ring.shards.iter().any(|shard| shard.has_open_snapshot) {
+                message.push_str("; waiting for a backup or export to finish");
+            }
             return ConditionState::yes(reason::ROLLING, message);
         }
         let set = self.observed.stateful_set.as_ref();

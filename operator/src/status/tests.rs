@@ -159,6 +159,15 @@ fn pending_pod_updates_and_volume_expansions_are_reported() {
 }
 
 #[test]
+fn an_update_that_waits_for_a_backup_says_so() {
+    let mut case = stable_cluster(2);
+    case.shard_status("demo-0").has_open_snapshot = true;
+    let pending = Pending { outdated_pods: 1, growing_volumes: 0, is_workload_stale: false };
+    let status = case.assert_status_with(pending, "Rolling", &["Progressing=True Rolling"]);
+    assert!(status.conditions.iter().any(|it| it.message.contains("waiting for a backup")));
+}
+
+#[test]
 fn a_volume_that_cannot_grow_names_both_remedies() {
     let mut case = stable_cluster(2);
     case.cluster.storage_bytes = 2 << 30;
