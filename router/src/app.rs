@@ -186,7 +186,7 @@ fn source(config: &Config) -> anyhow::Result<(MembershipSource, Administration)>
             let client =
                 ShardClient::new(MEMBERSHIP_TIMEOUT).with_token(config.access.token.as_ref());
             let administration = Administration::Coordinator(url_of(&address));
-            Ok((MembershipSource::Coordinator(client, address), administration))
+            Ok((MembershipSource::Coordinator(Box::new(client), address), administration))
         }
         #[cfg(feature = "kubernetes")]
         Source::Kubernetes { cluster, api_server } => {

@@ -8,7 +8,7 @@ use crate::kubernetes::KubernetesSource;
 /// Where the router gets the cluster's membership.
 pub(crate) enum MembershipSource {
     /// The coordinator at this address.
-    Coordinator(ShardClient, String),
+    Coordinator(Box<ShardClient>, String),
     /// A KvCluster and the endpoints of its storage pods.
     #[cfg(feature = "kubernetes")]
     Kubernetes(Box<KubernetesSource>),

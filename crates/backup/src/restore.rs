@@ -182,7 +182,7 @@ impl Run<'_> {
             snapshot.close().await;
             match digest {
                 Err(bulk::Error::SnapshotGone(_)) if restarts < MAX_COMPARISON_RESTARTS => {
-                    restarts += 1
+                    restarts += 1;
                 }
                 digest => return Ok(digest?),
             }

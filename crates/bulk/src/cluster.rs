@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::Error;
 
-/// How long transient failures are retried by default. It covers a failover or a pod's restart.
+/// How long transient failures are retried. It covers a failover or a pod's restart.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The timeout for a request that changes no key.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,7 +29,6 @@ const MAX_CLOCK_AGE: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct Cluster {
     shared: Arc<Shared>,
-    retry_timeout: Duration,
 }
 
 #[derive(Debug)]
@@ -77,7 +76,7 @@ impl Retry<'_> {
             Failed::Fatal(error) => return Err(error),
         };
         let waited = self.started.elapsed();
-        if waited >= self.cluster.retry_timeout {
+        if waited >= RETRY_TIMEOUT {
             return Err(Error::Unavailable { url: self.cluster.url().to_owned(), cause, waited });
         }
         // The next attempt may reach another router.
@@ -98,13 +97,7 @@ impl Cluster {
             clock: Mutex::new(None),
             unknown_outcomes: AtomicU64::new(0),
         };
-        Self { shared: Arc::new(shared), retry_timeout: RETRY_TIMEOUT }
-    }
-
-    /// Sets how long an operation is retried without progress. The default is two minutes.
-    #[must_use]
-    pub fn with_retry_timeout(self, retry_timeout: Duration) -> Self {
-        Self { retry_timeout, ..self }
+        Self { shared: Arc::new(shared) }
     }
 
     /// The router's URL.

@@ -25,7 +25,7 @@ const MAX_BARRIER_BACKOFF: Duration = Duration::from_secs(4);
 /// How long to wait for the cluster to end a snapshot. Failing that, it ends once it is idle.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of pages that [`Snapshot::pages`] reads at a time.
-const MAX_CONCURRENT_PAGES: usize = 8;
+const MAX_CONCURRENT_PAGES: usize = 4;
 /// Each shard is read in two halves, so that even a single shard reads while its client works.
 const HALVES: [(Point, Option<Point>); 2] =
     [(Point::MIN, Some(Point(1 << 127))), (Point(1 << 127), None)];

@@ -190,9 +190,12 @@ pub(super) fn decode(bytes: &Bytes) -> Option<Vec<(Bytes, Bytes)>> {
     rest.0.is_empty().then_some(fields)
 }
 
+/// The name and the value of a field.
+type Field<'a> = (&'a [u8], &'a [u8]);
+
 /// Returns the number of fields in a stored hash, and an iterator over their names and values.
 /// Returns `None` if the hash is corrupt.
-pub fn hash_fields(stored: &[u8]) -> Option<(usize, impl Iterator<Item = (&[u8], &[u8])>)> {
+pub fn hash_fields(stored: &[u8]) -> Option<(usize, impl Iterator<Item = Field<'_>>)> {
     let mut rest = Fields(stored);
     let n_fields = rest.by_ref().count();
     rest.0.is_empty().then_some((n_fields, Fields(stored)))

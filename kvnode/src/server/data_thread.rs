@@ -122,7 +122,7 @@ impl DataThread {
                     }
                 }
                 Hold::Barrier(until) => {
-                    tokio::time::sleep(until.saturating_sub(since_boot())).await
+                    tokio::time::sleep(until.saturating_sub(since_boot())).await;
                 }
                 Hold::Lease(lease, arrived) => lease.wait(*arrived).await,
                 Hold::Backlog => {

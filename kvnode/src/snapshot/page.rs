@@ -5,12 +5,10 @@
 
 use bytes::Bytes;
 use rdb::Fragment;
-use resp::redis::DATABASES;
+use resp::redis::{DATABASES, SCRIPT_DATABASE};
 use ring::{Point, RingRange};
 use store::{Kind, Record, RecordKey, Snapshot, StoreError};
 
-/// The database in which routers store scripts.
-const SCRIPTS_DATABASE: u8 = 16;
 /// A page ends at the first new point after it has reached this size.
 const MAX_PAGE_BYTES: usize = 1 << 20;
 /// Limits the work for a page when most records are deleted or expired.
@@ -67,7 +65,7 @@ pub(crate) fn read_page(
                 put_record(&mut fragment, database.into(), &key, expiry_ms, kind, &value)?;
                 n_keys += 1;
             }
-            SCRIPTS_DATABASE => fragment.put_script(&value),
+            SCRIPT_DATABASE => fragment.put_script(&value),
             // The other databases hold this cluster's own state, such as the intents of renames.
             _ => {}
         }
