@@ -90,10 +90,16 @@ impl Connection {
         Ok(())
     }
 
+    /// Fails while the server is loading, because INFO then omits databases without an error.
     pub(crate) async fn info(&mut self) -> Result<Info, Error> {
         let reply = self.call(command!["INFO"]).await?;
         let info = reply.text().map(|text| Info::parse(&String::from_utf8_lossy(text)));
-        info.flatten().ok_or_else(|| Error::unexpected("INFO", &reply))
+        let info = info.flatten().ok_or_else(|| Error::unexpected("INFO", &reply))?;
+        if info.is_loading {
+            let cause = "it is loading its data".to_owned();
+            return Err(Error::SourceUnavailable { address: self.address.clone(), cause });
+        }
+        Ok(info)
     }
 
     pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Error> {

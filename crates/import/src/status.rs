@@ -12,6 +12,8 @@ pub(crate) struct Info {
     /// Changes whenever the server restarts.
     pub(crate) run_id: String,
     pub(crate) is_cluster: bool,
+    /// Whether the server is loading its data. `keys` is incomplete meanwhile.
+    pub(crate) is_loading: bool,
     pub(crate) replication_id: String,
     pub(crate) offset: u64,
     /// The address of the server's primary, if it is a replica.
@@ -34,6 +36,7 @@ impl Info {
         Some(Self {
             run_id: field("run_id").to_owned(),
             is_cluster: field("cluster_enabled") == "1",
+            is_loading: field("loading") == "1",
             replication_id: field("master_replid").to_owned(),
             offset: field("master_repl_offset").parse().unwrap_or(0),
             primary: fields.get("master_host").map(|host| join(host, field("master_port"))),
@@ -174,6 +177,13 @@ e 10.0.0.5:7005@17005 master - 0 1 0 connected
         let info = Info::parse(&format!("{text}# Keyspace\r\ndb20:keys=3,expires=1\r\n")).unwrap();
         assert_eq!((info.offset, info.primary.as_deref()), (42, Some("[::1]:7")));
         assert_eq!(info.keys, BTreeMap::from([(20, 3)]));
+    }
+
+    #[test]
+    fn a_server_that_serves_its_old_data_is_not_loading() {
+        let is_loading = |text| Info::parse(text).unwrap().is_loading;
+        assert!(is_loading("loading:1\r\nasync_loading:0\r\n# Keyspace\r\n"));
+        assert!(!is_loading("loading:0\r\nasync_loading:1\r\n# Keyspace\r\n"));
     }
 
     #[test]
