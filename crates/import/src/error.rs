@@ -123,6 +123,12 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn out_of_sync(address: String) -> Self {
+        let cause = "it is a replica that is out of sync with its primary (if the primary is gone, \
+                     promote it with REPLICAOF NO ONE)";
+        Self::SourceUnavailable { address, cause: cause.to_owned() }
+    }
+
     pub(crate) fn unexpected(command: &'static str, reply: &Reply) -> Self {
         let cause = match reply {
             Reply::Error(message) => message.clone(),

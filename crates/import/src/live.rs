@@ -82,7 +82,7 @@ impl<'a> Importer<'a> {
         if self.is_following {
             self.open_streams().await?;
         } else {
-            self.source.require_no_migration().await?;
+            self.source.require_complete_scan().await?;
         }
         self.claim.start().await?;
         let mut outage_start = None;
@@ -131,7 +131,7 @@ impl<'a> Importer<'a> {
         if !is_caught_up || self.changes.lock().n_writes != n_writes {
             return Ok(false);
         }
-        self.source.require_no_migration().await?;
+        self.source.require_complete_scan().await?;
         let is_finished = self.claim.finish(MarkerState::Running, self.summary).await?;
         is_finished.then_some(true).ok_or(Error::Superseded)
     }

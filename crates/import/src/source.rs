@@ -75,8 +75,12 @@ impl Source {
         Ok(has_changed)
     }
 
-    /// Fails if a slot is being migrated, because its keys can then escape a SCAN.
-    pub(crate) async fn require_no_migration(&mut self) -> Result<(), Error> {
+    /// Fails if a SCAN alone can miss keys: on a replica that is not connected to its primary, or
+    /// while a slot is being migrated.
+    pub(crate) async fn require_complete_scan(&mut self) -> Result<(), Error> {
+        if let Some(server) = self.status.servers.iter().find(|it| it.info.is_link_down) {
+            return Err(Error::out_of_sync(server.address.clone()));
+        }
         for address in self.addresses() {
             if self.is_cluster && status::is_migrating(&self.cluster_nodes(&address).await?) {
                 return Err(Error::SlotMigration);
@@ -90,9 +94,15 @@ impl Source {
         let mut offsets = Vec::new();
         for address in self.addresses() {
             let mut info = self.server(&address).await?.info().await?;
+            let replication_id = info.replication_id.clone();
             for _ in 0..MAX_REPLICA_CHAIN {
-                let Some(primary) = info.primary else { break };
-                info = self.server(&primary).await?.info().await?;
+                let Some(primary) = &info.primary else { break };
+                let server = self.server(primary).await?;
+                info = server.info().await?;
+            }
+            // Offsets are comparable only within one replication history.
+            if info.primary.is_some() || info.replication_id != replication_id {
+                return Err(Error::out_of_sync(address));
             }
             offsets.push(info.offset);
         }

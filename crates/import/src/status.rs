@@ -18,6 +18,8 @@ pub(crate) struct Info {
     pub(crate) offset: u64,
     /// The address of the server's primary, if it is a replica.
     pub(crate) primary: Option<String>,
+    /// Whether it is a replica that has lost its primary, or has not synchronized yet.
+    pub(crate) is_link_down: bool,
     /// The number of keys in each database that has any.
     pub(crate) keys: BTreeMap<u32, u64>,
 }
@@ -40,6 +42,7 @@ impl Info {
             replication_id: field("master_replid").to_owned(),
             offset: field("master_repl_offset").parse().unwrap_or(0),
             primary: fields.get("master_host").map(|host| join(host, field("master_port"))),
+            is_link_down: field("master_link_status") == "down",
             keys: keys.collect(),
         })
     }

@@ -171,6 +171,32 @@ fn a_replica_is_followed_through_a_failover() -> Result<()> {
 }
 
 #[test]
+fn a_replica_that_has_not_synchronized_is_not_taken_for_current() -> Result<()> {
+    scenario(async {
+        let start = async || RedisServer::start(Flavor::Redis, &ARGUMENTS).await;
+        let (Some(replica), Some(primary)) = (start().await?, start().await?) else {
+            return Ok(());
+        };
+        let (cluster, mut source) = (target().await?, replica.client().await?);
+        let demote = format!("REPLICAOF 127.0.0.1 {}", primary.port());
+        run(&mut source, &format!("SET stale 1; CONFIG SET masterauth wrong; {demote}")).await?;
+        let import = import_of(&replica).url(&cluster);
+        require_failure(&import, "out of sync").await?;
+
+        run(&mut source, "REPLICAOF NO ONE").await?;
+        let importer = import.arg("--follow").spawn()?;
+        await_value(&cluster, "stale", "1").await?;
+        // The primary's offset is 0, which the stream has reached, but in another history.
+        run(&mut source, &demote).await?;
+        let impatient = finish(&cluster).args(["--timeout-seconds", "3"]);
+        require_failure(&impatient, "has not finished").await?;
+        run(&mut source, "REPLICAOF NO ONE").await?;
+        cut_over(&cluster, importer).await?;
+        require_copy(&cluster, &replica).await
+    })
+}
+
+#[test]
 fn a_user_without_psync_can_copy_but_not_follow() -> Result<()> {
     scenario(async {
         let Some(server) = RedisServer::start(Flavor::Redis, &ARGUMENTS).await? else {
