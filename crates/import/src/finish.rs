@@ -27,8 +27,10 @@ pub async fn finish(
         let marker = cluster.marker().await?.filter(|it| it.operation == Operation::Import);
         let state = marker.as_ref().map(|marker| marker.state);
         if state == Some(MarkerState::Finished) {
-            let last = heartbeat::read(cluster).await?.map(|stored| stored.heartbeat.summary);
-            return Ok(Summary { already_finished: is_first, ..last.unwrap_or_default() });
+            let last = heartbeat::read(cluster).await?.map(|stored| stored.heartbeat);
+            // An import that did not follow its source says nothing about later writes.
+            let last = last.filter(|last| last.is_following).ok_or(Error::NoImporter(None))?;
+            return Ok(Summary { already_finished: is_first, ..last.summary });
         }
         is_first = false;
         let liveness = observer.observe(stored.as_ref());

@@ -223,6 +223,7 @@ fn a_user_without_psync_can_copy_but_not_follow() -> Result<()> {
         require_failure(&with_password("mover@").arg("--follow"), "without --follow").await?;
         let summary = with_password("mover@").json().await?;
         assert_eq!((&summary["keys"], &summary["skipped"]), (&1_502.into(), &0.into()));
+        require_failure(&finish(&cluster), "no importer is running").await?;
         require_copy(&cluster, &server).await
     })
 }
