@@ -13,7 +13,7 @@ mod scripts;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 21] = [
+pub const TARGETS: [Target; 22] = [
     ("administration", administration::requests),
     ("backup_manifest", backup::fuzz_manifest),
     ("command_decode", codec::command_decode),
@@ -23,6 +23,7 @@ pub const TARGETS: [Target; 21] = [
     ("decisions_file", kvnode::fuzzing::decisions),
     ("dump", rdb_input::payload),
     ("handoff_frames", kvnode::fuzzing::frames),
+    ("import_source", import::fuzzing::replies),
     ("kvcluster", operator::fuzzing::cluster),
     ("rdb_file", rdb_input::file),
     ("record", store::fuzzing::record),
