@@ -12,6 +12,7 @@ mod cutover;
 mod error;
 mod file;
 mod finish;
+#[doc(hidden)]
 pub mod fuzzing;
 mod heartbeat;
 mod keyspec;
