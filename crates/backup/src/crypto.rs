@@ -81,6 +81,9 @@ impl Key {
         // Raw bytes may end in a line break of their own, so the exact length takes precedence.
         let candidates = [Some(file), file.strip_suffix(b"\n"), file.strip_suffix(b"\r\n")];
         let raw = candidates.into_iter().flatten().find_map(|bytes| bytes.try_into().ok());
+        // A passphrase of the right length is not a random key.
+        let is_text = |byte: &u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
+        let raw = raw.filter(|_| !file.iter().all(is_text));
         let text: String = shell::text::decode(file).split_whitespace().collect();
         let hex = || Hex256::parse(text.to_ascii_lowercase().as_bytes()).map(|hex| hex.0);
         let base64 = || {
@@ -175,7 +178,8 @@ mod tests {
         for file in files {
             assert_eq!(Key::parse(&file).unwrap().0, raw, "{}", file.escape_ascii());
         }
-        for file in [&b""[..], b"hunter2\n", &raw[1..], &hex.as_bytes()[2..], &[7; 33]] {
+        let passphrase = b"correct horse battery staple 31\n";
+        for file in [&b""[..], passphrase, &raw[1..], &hex.as_bytes()[2..], &[7; 33]] {
             assert!(Key::parse(file).is_err(), "{}", file.escape_ascii());
         }
     }
