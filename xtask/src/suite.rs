@@ -28,6 +28,8 @@ const UNDER_LOAD: [&str; 5] = [
 const FULL_BACKUPS: &str = "200";
 /// The niceness of CPU-bound stages, so that they do not starve tests that have deadlines.
 const CPU_BOUND_NICE: i32 = 15;
+/// The niceness of the test cluster, because Kubernetes has deadlines to meet.
+const KUBERNETES_NICE: i32 = -10;
 
 /// Runs the stages that the options select. Stops at the first failure.
 pub(crate) fn run(options: Options) -> anyhow::Result<()> {
@@ -35,6 +37,8 @@ pub(crate) fn run(options: Options) -> anyhow::Result<()> {
     let runs_all_stages = options.ci || options.full;
     report.run("formatting", cargo(options, "fmt").args(["--all", "--check"]))?;
     report.call("tidy", tidy::run)?;
+    let needs_quick_build = options.ci && !options.full;
+    let quick_build = needs_quick_build.then(|| start_quick_build(&report, options)).transpose()?;
     if options.quick || runs_all_stages {
         let everything = ["--workspace", "--all-targets", "--test", "*", "--", "-D", "warnings"];
         report.run("lints", cargo(options, "clippy").args(everything))?;
@@ -52,6 +56,10 @@ pub(crate) fn run(options: Options) -> anyhow::Result<()> {
         end_to_end(&mut report, options)?;
     }
     if runs_all_stages {
+        match quick_build {
+            Some(build) => report.wait_for(build)?,
+            None => release::build(&mut report, options)?,
+        }
         extended_stages(&mut report, options)?;
     } else {
         println!(
@@ -60,6 +68,28 @@ pub(crate) fn run(options: Options) -> anyhow::Result<()> {
     }
     report.finish();
     Ok(())
+}
+
+/// Starts the build that the load, fault and Kubernetes tests of `--ci` run. It has a directory of
+/// its own and a low priority, so it uses the CPU time that the earlier stages leave idle.
+fn start_quick_build(report: &Report, options: Options) -> anyhow::Result<BackgroundStage> {
+    let mut build = cargo(options, "build");
+    build.args(["--profile=quick", "--no-default-features", "--features=kubernetes"]);
+    report.start_in_background("quick build", &mut with_niceness(CPU_BOUND_NICE, &build))
+}
+
+/// Wraps a command in `nice`. Without root, a negative value leaves the priority unchanged.
+fn with_niceness(niceness: i32, command: &Command) -> Command {
+    let mut nice = Command::new("nice");
+    nice.arg(format!("--adjustment={niceness}"));
+    nice.arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => nice.env(name, value),
+            None => nice.env_remove(name),
+        };
+    }
+    nice
 }
 
 /// Runs the tests against real processes, reusing the build of the unit tests.
@@ -88,13 +118,6 @@ fn end_to_end_tests(build: Build, options: Options) -> Command {
 
 /// Runs the stages of `--ci` and `--full`. Those that mostly wait run alongside the CPU-bound ones.
 fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    if options.full {
-        release::build(report, options)?;
-    } else {
-        // The images contain this binary, and their Jobs back up to S3.
-        let quick = ["--profile=quick", "--no-default-features", "--features=cloud,kubernetes"];
-        report.run("quick build", cargo(options, "build").args(quick))?;
-    }
     report.call("no planted bugs in the build", || planted::require_absence(options.build()))?;
     let mut under_load = end_to_end_tests(options.build(), options);
     under_load.envs(options.full.then_some(("RINGKV_BACKUPS", FULL_BACKUPS)));
@@ -105,16 +128,10 @@ fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> 
     report.run("build of the other suites", &mut options.build().tests(options, &suites))?;
     let mut background_stages: Vec<BackgroundStage> = Vec::new();
     if e2e::can_run()? {
-        // Raise the priority, because Kubernetes has deadlines to meet. Without root, `nice` leaves
-        // the priority unchanged.
-        let mut nice = Command::new("nice");
-        nice.args(["-n", "-10"]).arg(env::current_exe()?);
-        background_stages.push(report.start_in_background(
-            "tests on Kubernetes",
-            &mut subtask(nice, "kubernetes", options),
-        )?);
+        let mut tests = with_niceness(KUBERNETES_NICE, &subtask("kubernetes", options)?);
+        background_stages.push(report.start_in_background("tests on Kubernetes", &mut tests)?);
     }
-    let mut faults = subtask(Command::new(env::current_exe()?), "faults", options);
+    let mut faults = subtask("faults", options)?;
     background_stages.push(report.start_in_background("tests under faults", &mut faults)?);
     // This fails harmlessly if the priority is already lower.
     let _ = rustix::process::setpriority_process(None, CPU_BOUND_NICE);
@@ -130,12 +147,13 @@ fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> 
     operator_faults::stages(report, options)
 }
 
-/// Adds the task name and the current options to a command that runs xtask.
-fn subtask(mut command: Command, task: &str, options: Options) -> Command {
+/// Returns a command that runs a task of xtask with the current options.
+fn subtask(task: &str, options: Options) -> anyhow::Result<Command> {
+    let mut command = Command::new(env::current_exe()?);
     let flags =
         [("--ci", options.ci), ("--full", options.full), ("--no-install", options.no_install)];
     command.arg(task).args(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag));
-    command
+    Ok(command)
 }
 
 /// Runs the fault tests, using the existing build.
