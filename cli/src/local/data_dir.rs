@@ -1,11 +1,11 @@
 //! Shell. The data directory of a local cluster: its layout, its lock, and access to cluster.json.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
+use shell::file_lock::FileLock;
 
 use super::cluster_file::ClusterFile;
 use crate::failure::Failure;
@@ -21,40 +21,35 @@ pub(super) struct DataDir {
     root: PathBuf,
     /// Whether this run created the directory.
     is_new: bool,
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl DataDir {
     /// Creates the directory if necessary, and locks it.
     pub(super) fn open(root: &Path) -> Result<Self, Failure> {
         let is_new = !root.exists();
-        let make = || -> io::Result<(PathBuf, File)> {
-            fs::create_dir_all(root)?;
-            let root = root.canonicalize()?;
-            let lock = root.join(LOCK_FILE);
-            let lock = File::options().create(true).truncate(false).write(true).open(lock)?;
-            Ok((root, lock))
-        };
         let what = || format!("cannot create the data directory {} (see --data)", root.display());
-        let (root, lock) = make().with_context(what).map_err(Failure::storage)?;
+        let root = fs::create_dir_all(root).and_then(|()| root.canonicalize());
+        let root = root.with_context(what).map_err(Failure::storage)?;
         // A failed start deletes its lock file, so check that the locked file is still in place.
-        match lock.try_lock() {
-            Ok(()) if is_same_file(&lock, &root.join(LOCK_FILE)) => {
+        match FileLock::try_acquire(&root.join(LOCK_FILE)) {
+            Ok(Some(lock)) if lock.is_at(&root.join(LOCK_FILE)) => {
                 fs::create_dir_all(root.join(LOGS)).with_context(what).map_err(Failure::storage)?;
                 Ok(Self { root, is_new, _lock: lock })
             }
-            Ok(()) => Err(Failure::unavailable(format!(
+            Ok(Some(_)) => Err(Failure::unavailable(format!(
                 "{} was just removed by another `ringkv local` that failed to start; try again",
                 root.display()
             ))),
-            Err(TryLockError::WouldBlock) => Err(Failure::unavailable(format!(
+            Ok(None) => Err(Failure::unavailable(format!(
                 "{} is in use by another `ringkv local`: stop that process, or choose another \
                  directory with --data",
                 root.display()
             ))),
-            Err(TryLockError::Error(error)) => Err(Failure::storage(
-                anyhow::Error::new(error).context(format!("cannot lock {}", root.display())),
-            )),
+            Err(error) => Err(Failure::storage(anyhow::Error::new(error).context(format!(
+                "cannot lock the data directory {} (see --data)",
+                root.display()
+            )))),
         }
     }
 
@@ -156,13 +151,6 @@ impl Drop for DataDir {
     }
 }
 
-/// Whether `path` still refers to the open file.
-fn is_same_file(file: &File, path: &Path) -> bool {
-    let inode = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
-    let named = fs::metadata(path).map(inode);
-    file.metadata().map(inode).is_ok_and(|file| named.is_ok_and(|named| named == file))
-}
-
 /// Replaces a file so that a crash leaves either the old or the new content.
 pub(super) fn replace(path: &Path, content: &[u8]) -> anyhow::Result<()> {
     let new = path.with_extension("new");
@@ -235,17 +223,5 @@ mod tests {
         assert!(new.join("ring.json").exists(), "other files are kept");
         drop(DataDir::open(directory.path()).expect("there"));
         assert!(directory.path().exists(), "an existing directory is kept");
-    }
-
-    #[test]
-    fn a_replaced_lock_file_is_detected() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let path = directory.path().join(LOCK_FILE);
-        let file = File::create(&path).expect("made");
-        assert!(is_same_file(&file, &path));
-        std::fs::remove_file(&path).expect("there");
-        assert!(!is_same_file(&file, &path));
-        let another = File::create(&path).expect("made");
-        assert!(is_same_file(&another, &path) && !is_same_file(&file, &path));
     }
 }

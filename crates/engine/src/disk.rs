@@ -14,7 +14,7 @@ mod snapshot;
 mod space;
 
 use std::collections::VecDeque;
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
@@ -24,6 +24,7 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
+use shell::file_lock::FileLock;
 use tokio::time::Instant;
 
 use super::frame::Position;
@@ -50,7 +51,7 @@ pub struct DiskEngine {
     pub(super) shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     /// Holds the lock on the directory.
-    _lock: File,
+    _lock: FileLock,
 }
 
 pub(super) struct Shared {
@@ -428,13 +429,8 @@ fn read_flushed_position(dir: &Path, tables: &Tables) -> Result<Position, OpenEr
         .map(Option::unwrap_or_default)
 }
 
-fn lock_dir(dir: &Path) -> Result<File, OpenError> {
+fn lock_dir(dir: &Path) -> Result<FileLock, OpenError> {
     let path = dir.join(LOCK_FILE);
-    let file = File::options().create(true).truncate(false).write(true).open(&path);
-    let file = file.map_err(|error| OpenError::from_io(&path, error))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(OpenError::Locked(dir.to_owned())),
-        Err(TryLockError::Error(error)) => Err(OpenError::from_io(path, error)),
-    }
+    let lock = FileLock::try_acquire(&path).map_err(|error| OpenError::from_io(path, error))?;
+    lock.ok_or_else(|| OpenError::Locked(dir.to_owned()))
 }

@@ -1,12 +1,13 @@
 //! Shell. The operating system services that every ringkv process needs: clocks, randomness,
-//! signals, graceful shutdown, resource limits and exit codes. Only this crate reads the wall clock
-//! or entropy. Timeouts use tokio's clock, which a simulation controls.
+//! signals, graceful shutdown, file locks, resource limits and exit codes. Only this crate reads
+//! the wall clock or entropy. Timeouts use tokio's clock, which a simulation controls.
 
 pub mod blocking;
 pub mod budget;
 pub mod clock;
 pub mod drain;
 pub mod exit;
+pub mod file_lock;
 pub mod log_limiter;
 pub mod open_files;
 pub mod panic;

@@ -1,10 +1,12 @@
 //! Shell. The exclusive lock on a data directory, and the errors of opening one.
 
-use std::fs::{self, File, TryLockError};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use shell::file_lock::FileLock;
 
 const LOCK_FILE: &str = "LOCK";
 /// How long to wait for the lock, since the previous process may still be shutting down.
@@ -60,7 +62,7 @@ pub(crate) enum VolumeError {
 /// Held for as long as the process uses the directory.
 #[derive(Debug)]
 pub(crate) struct VolumeLock {
-    _file: File,
+    _lock: FileLock,
     path: PathBuf,
 }
 
@@ -80,19 +82,12 @@ impl VolumeLock {
         let path = dir.join(LOCK_FILE);
         let failed = |source| VolumeError::Io { path: path.clone(), source };
         fs::create_dir_all(dir).map_err(failed)?;
-        let file =
-            File::options().create(true).truncate(false).write(true).open(&path).map_err(failed)?;
         let started = Instant::now();
         loop {
-            match file.try_lock() {
-                Ok(()) => return Ok(Self { _file: file, path }),
-                Err(TryLockError::WouldBlock) if started.elapsed() < wait => {
-                    thread::sleep(LOCK_RETRY);
-                }
-                Err(TryLockError::WouldBlock) => {
-                    return Err(VolumeError::Locked { dir: dir.to_owned() });
-                }
-                Err(TryLockError::Error(error)) => return Err(failed(error)),
+            match FileLock::try_acquire(&path).map_err(failed)? {
+                Some(lock) => return Ok(Self { _lock: lock, path }),
+                None if started.elapsed() < wait => thread::sleep(LOCK_RETRY),
+                None => return Err(VolumeError::Locked { dir: dir.to_owned() }),
             }
         }
     }
