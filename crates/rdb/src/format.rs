@@ -1,14 +1,14 @@
 //! Pure. The versions, opcodes, type numbers and checksum of the RDB format.
 
-use crc::{CRC_64_REDIS, Crc, Table};
+use crc_fast::CrcAlgorithm;
 
 /// The version of Redis 8.8.
 pub(crate) const MAX_REDIS_VERSION: u16 = 14;
 /// The version of Valkey 9.0 and 9.1. Earlier releases write Redis' header.
 pub(crate) const VALKEY_VERSION: u16 = 80;
 
-/// Processes 16 bytes per step, several times faster than the default table.
-pub(crate) static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+/// The checksum of files and of DUMP payloads.
+pub(crate) const CRC: CrcAlgorithm = CrcAlgorithm::Crc64Redis;
 
 pub(crate) const STRING: u8 = 0;
 pub(crate) const HASH: u8 = 4;

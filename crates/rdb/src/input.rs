@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 
 use bytes::{Buf as _, Bytes};
-use crc::{Digest, Table};
+use crc_fast::Digest;
 
 use crate::error::{Error, ErrorKind};
 use crate::format::CRC;
@@ -23,7 +23,7 @@ pub(crate) struct Input<S> {
     /// The total size of the earlier blocks.
     block_offset: u64,
     /// The checksum of the earlier blocks.
-    digest: Digest<'static, u64, Table<16>>,
+    digest: Digest,
 }
 
 /// The prefix of a string, which gives its size before anything is allocated for it.
@@ -63,7 +63,7 @@ impl Input<io::Empty> {
 
 impl<S: Read> Input<S> {
     pub(crate) fn new(source: S) -> Self {
-        Self { source, block: Bytes::new(), consumed: 0, block_offset: 0, digest: CRC.digest() }
+        Self { source, block: Bytes::new(), consumed: 0, block_offset: 0, digest: Digest::new(CRC) }
     }
 
     pub(crate) fn position(&self) -> u64 {
@@ -80,7 +80,7 @@ impl<S: Read> Input<S> {
 
     /// The checksum of everything consumed so far.
     pub(crate) fn checksum(&self) -> u64 {
-        let mut digest = self.digest.clone();
+        let mut digest = self.digest;
         digest.update(&self.block[..self.consumed]);
         digest.finalize()
     }

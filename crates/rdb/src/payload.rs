@@ -26,7 +26,7 @@ pub fn encode(value: &Value) -> Bytes {
     bytes.put_u8(writer::type_number(value));
     writer::put_value(&mut bytes, value);
     bytes.put_u16_le(VERSION);
-    bytes.put_u64_le(CRC.checksum(&bytes));
+    bytes.put_u64_le(crc_fast::checksum(CRC, &bytes));
     bytes.into()
 }
 
@@ -41,7 +41,9 @@ pub fn encode(value: &Value) -> Bytes {
 pub fn decode(payload: &Bytes, limits: &Limits) -> Result<Value, Error> {
     let footer = payload
         .split_last_chunk()
-        .filter(|(checked, checksum)| CRC.checksum(checked) == u64::from_le_bytes(**checksum))
+        .filter(|(checked, checksum)| {
+            crc_fast::checksum(CRC, checked) == u64::from_le_bytes(**checksum)
+        })
         .and_then(|(checked, _)| checked.split_last_chunk());
     let Some((body, version)) = footer else {
         return Err(Error { offset: payload.len() as u64, kind: ErrorKind::Checksum });

@@ -30,7 +30,7 @@ fn read(file: &[u8]) -> Result<Vec<Item>, Error> {
 
 fn with_checksum(parts: &[&[u8]]) -> Bytes {
     let content = parts.concat();
-    [&content[..], &CRC.checksum(&content).to_le_bytes()].concat().into()
+    [&content[..], &crc_fast::checksum(CRC, &content).to_le_bytes()].concat().into()
 }
 
 /// A file of Redis 8.8 with the given records.

@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 
 use bytes::{BufMut as _, Bytes};
-use crc::{Digest, Table};
+use crc_fast::Digest;
 
 use crate::format::{self, CRC};
 use crate::item::{Entry, Value};
@@ -95,13 +95,13 @@ impl Fragment {
 /// the file must be discarded.
 pub struct Writer<W> {
     output: W,
-    digest: Digest<'static, u64, Table<16>>,
+    digest: Digest,
 }
 
 impl<W: Write> Writer<W> {
     /// Writes the header.
     pub fn new(output: W) -> io::Result<Self> {
-        let mut writer = Self { output, digest: CRC.digest() };
+        let mut writer = Self { output, digest: Digest::new(CRC) };
         writer.write_fragment(HEADER)?;
         Ok(writer)
     }

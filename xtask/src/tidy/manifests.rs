@@ -12,7 +12,7 @@ const FORBIDDEN: [(&str, [&str; 2]); 3] = [
 /// The only dependencies allowed in pure crates. None of them does I/O, blocks or reads the clock.
 const PURE_DEPENDENCIES: [&str; 16] = [
     "bytes",
-    "crc",
+    "crc-fast",
     "insta",
     "judge",
     "md-5",
