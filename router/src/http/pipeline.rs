@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::BytesMut;
 use futures_util::StreamExt as _;
@@ -44,14 +44,8 @@ pub(super) struct Options {
 pub(super) async fn post(
     State(api): State<Api>,
     options: Result<Query<Options>, QueryRejection>,
-    headers: HeaderMap,
     body: Body,
 ) -> Result<Response, HttpError> {
-    // A browser lets any web page POST text to localhost, without a CORS preflight.
-    if headers.contains_key(header::ORIGIN) {
-        let detail = "web pages cannot send pipelines; send the request without an Origin header";
-        return Err(HttpError::new(StatusCode::FORBIDDEN, "request from a browser", detail));
-    }
     let Query(Options { deadline_ms }) = options.map_err(|error| {
         let detail = format!("{error}; the only parameter is deadline_ms, in Unix milliseconds");
         HttpError::new(StatusCode::BAD_REQUEST, "invalid query", detail)

@@ -128,12 +128,3 @@ fn requests_wait_while_the_most_pipelines_are_open() {
     streams.pop();
     assert_eq!(world.pipeline("PING\r\n").body, "+PONG\r\n");
 }
-
-#[test]
-fn a_web_page_cannot_send_a_pipeline() {
-    let world = World::start(1);
-    let response =
-        world.http("POST", "/pipeline", &[("Origin", "https://example.com")], b"SET a 1\r\n");
-    assert_refused(&response, 403, "Origin");
-    assert_eq!(world.pipeline("GET a\r\n").body, "$-1\r\n");
-}
