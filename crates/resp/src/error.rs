@@ -63,7 +63,9 @@ pub enum LimitExceeded {
         limit: usize,
     },
     /// An argument longer than [`crate::Limits::max_bulk_bytes`].
-    #[error("value of {bytes} bytes is over the limit of {limit} bytes")]
+    #[error(
+        "value of {bytes} bytes is over the limit of {limit} bytes; split it or raise the limit"
+    )]
     ArgumentTooLarge {
         /// The size of the argument, in bytes.
         bytes: usize,
