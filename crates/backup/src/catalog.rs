@@ -5,6 +5,7 @@ use std::str::FromStr;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use shell::clock::{Clock, SystemClock};
 
+use crate::chunk;
 use crate::error::{Defect, Error};
 use crate::layout::{BackupId, BackupPath, MANIFEST, is_backup_file, is_cluster_id};
 use crate::manifest::{MAX_MANIFEST_BYTES, Manifest};
@@ -52,7 +53,7 @@ pub async fn list(storage: &Storage) -> Result<Vec<Listed>, Error> {
 /// `cluster_id` may be omitted if the location has backups of only one cluster.
 ///
 /// # Errors
-/// The cluster is unknown or ambiguous, or the storage failed.
+/// The cluster is unknown or ambiguous, its newest backup lacks a chunk, or the storage failed.
 pub async fn prune(
     storage: &Storage,
     cluster_id: Option<&str>,
@@ -73,6 +74,12 @@ pub async fn prune(
         return refuse("backups of several clusters");
     }
     let (pruned, kept) = retention.partition(read_states(storage, paths).await?, now_ms);
+    // A manifest does not prove that its chunks exist, for example after an interrupted copy.
+    if pruned.iter().any(|backup| backup.summary().is_some())
+        && let Some(newest) = kept.iter().rfind(|backup| backup.summary().is_some())
+    {
+        check_files(storage, &read_manifest(storage, &newest.path).await?.0).await?;
+    }
     for backup in pruned.iter().filter(|_| !is_dry_run) {
         delete(storage, &backup.path).await?;
     }
@@ -145,6 +152,16 @@ pub(crate) async fn read_manifest(
         return Err(storage.unusable(&name, defect));
     }
     Ok((manifest, file))
+}
+
+/// Checks that all chunks of a backup exist and have the right size, without reading them.
+pub(crate) async fn check_files(storage: &Storage, manifest: &Manifest) -> Result<(), Error> {
+    let files = storage.files(&manifest.path.directory()).await?;
+    manifest.chunks().try_for_each(|(name, chunk)| {
+        let bytes = files.get(&name).ok_or(Defect::Missing);
+        let checked = bytes.and_then(|bytes| chunk::check_size(&chunk, *bytes));
+        checked.map_err(|defect| storage.unusable(&manifest.path.file(&name), defect))
+    })
 }
 
 /// The directories of all backups, oldest first. Directories with other names are not ours.

@@ -124,7 +124,7 @@ impl<'a> Creation<'a> {
         if self.options.verify {
             backup.check_contents(self.progress).await?;
         }
-        backup.check_files().await?;
+        catalog::check_files(self.storage, &backup.manifest).await?;
         let (path, manifest) =
             (&backup.manifest.path, backup.manifest.encode(backup.cipher.as_deref())?);
         // A request to a bucket can take effect after it has failed or was cancelled. The chunks

@@ -10,7 +10,7 @@ use crate::budget::{self, Budget, MAX_CHUNKS_IN_FLIGHT};
 use crate::catalog::{self, Selector};
 use crate::chunk;
 use crate::crypto::{Cipher, Key};
-use crate::error::{Defect, Error};
+use crate::error::Error;
 use crate::layout::{BackupId, BackupPath, MANIFEST};
 use crate::manifest::{Manifest, Summary};
 use crate::storage::Storage;
@@ -27,7 +27,7 @@ pub async fn verify(
 ) -> Result<(BackupId, Summary), Error> {
     let path = catalog::select(storage, selector).await?;
     let backup = Backup::open(storage, &path, key).await?;
-    backup.check_files().await?;
+    catalog::check_files(storage, &backup.manifest).await?;
     backup.check_contents(progress).await?;
     Ok((path.id, backup.manifest.summary()))
 }
@@ -49,16 +49,6 @@ impl<'a> Backup<'a> {
         let cipher = manifest.authenticate(&file, key);
         let cipher = cipher.map_err(|defect| storage.unusable(&path.file(MANIFEST), defect))?;
         Ok(Self { storage, manifest, cipher: cipher.map(Arc::new) })
-    }
-
-    /// Checks that all chunks exist and have the right size, without reading them.
-    pub(crate) async fn check_files(&self) -> Result<(), Error> {
-        let files = self.storage.files(&self.manifest.path.directory()).await?;
-        self.manifest.chunks().try_for_each(|(name, chunk)| {
-            let bytes = files.get(&name).ok_or(Defect::Missing);
-            let checked = bytes.and_then(|bytes| chunk::check_size(&chunk, *bytes));
-            checked.map_err(|defect| self.storage.unusable(&self.manifest.path.file(&name), defect))
-        })
     }
 
     pub(crate) async fn check_contents(&self, progress: &Progress) -> Result<(), Error> {

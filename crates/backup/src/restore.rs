@@ -94,7 +94,7 @@ impl Run<'_> {
     async fn merge(&self) -> Result<Restored, Error> {
         let path = catalog::select(self.storage, self.options.selector).await?;
         let backup = Backup::open(self.storage, &path, self.options.key.as_ref()).await?;
-        backup.check_files().await?;
+        catalog::check_files(self.storage, &backup.manifest).await?;
         let write = async |rdb, _| self.write_chunk(rdb, None).await;
         backup.for_each_chunk("restoring", self.progress, None, write).await?;
         let written = self.written.get();
@@ -143,7 +143,7 @@ impl Run<'_> {
 
     async fn write_and_compare(&self, backup: &Backup<'_>, target: &Target) -> Result<(), Error> {
         let id = backup.manifest.path.id;
-        backup.check_files().await?;
+        catalog::check_files(self.storage, &backup.manifest).await?;
         let running = marker(id, MarkerState::Running);
         require_claim(self.cluster.set_marker(target.marker.as_ref(), &running).await?)?;
 

@@ -206,6 +206,18 @@ async fn pruning_needs_no_key_and_deletes_only_files_of_backups() {
 }
 
 #[tokio::test]
+async fn nothing_is_pruned_while_the_newest_backup_lacks_a_chunk() {
+    let directory = tempfile::tempdir().unwrap();
+    let storage = open(directory.path());
+    let (old, new) = (create(&storage, 1, None).await, create(&storage, 2, None).await);
+    fs::remove_file(file(directory.path(), &new, "kv-1-000000.rdb.zst")).unwrap();
+    let retention = Retention { keep_last: Some(1), keep_days: None };
+    let error = prune(&storage, None, retention, 3 * DAY_MS, false).await.unwrap_err();
+    assert!(error.to_string().contains("kv-1-000000.rdb.zst is missing"), "{error}");
+    verify(&storage, Selector::Id(old.id), None, &Progress::new()).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_new_backup_survives_its_retention_even_if_another_seems_newer() {
     let directory = tempfile::tempdir().unwrap();
     let storage = open(directory.path());
