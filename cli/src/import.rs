@@ -126,6 +126,13 @@ fn parse_source<'a>(source: &'a Path, args: &ImportArgs) -> Result<Source<'a>, F
         None if args.follow || args.source_password_file.is_some() => Err(Failure::usage(
             "--follow and --source-password-file need a server, such as redis://HOST:PORT",
         )),
+        None if source == Path::new("-") => Err(Failure::usage(
+            "standard input cannot be imported, because the data is read twice; save it to a file",
+        )),
+        // A mistyped URL may contain a password, so it is not repeated.
+        None if !source.exists() && source.to_string_lossy().contains(':') => {
+            Err(Failure::usage("there is no such file; for a server, use redis://HOST:PORT"))
+        }
         None => Ok(Source::File(source)),
     }
 }
@@ -161,7 +168,8 @@ fn report_check(args: &ImportArgs, checked: Checked, elapsed: Duration) -> Resul
             "the first {} are listed; add --skip-unsupported FILE for the full list",
             count(listed)
         ),
-        None => "remove them at the source, or import with --skip-unsupported FILE".to_owned(),
+        None => "remove what is listed from the source, or import with --skip-unsupported FILE"
+            .to_owned(),
     };
     Err(Failure::other(format!("found {}; {rest}", plural(unsupported, "unsupported item"))))
 }

@@ -10,7 +10,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::timeout;
 
 use crate::error::Error;
-use crate::status::Info;
+use crate::status::{Info, unsuitable};
 use crate::wire::{Reader, Reply};
 
 const MAX_CONNECT_WAIT: Duration = Duration::from_secs(5);
@@ -93,8 +93,11 @@ impl Connection {
     /// Fails while the server is loading, because INFO then omits databases without an error.
     pub(crate) async fn info(&mut self) -> Result<Info, Error> {
         let reply = self.call(command!["INFO"]).await?;
-        let info = reply.text().map(|text| Info::parse(&String::from_utf8_lossy(text)));
-        let info = info.flatten().ok_or_else(|| Error::unexpected("INFO", &reply))?;
+        let text = reply.text().map(|text| String::from_utf8_lossy(text)).unwrap_or_default();
+        if let Some(what) = unsuitable(&text) {
+            return Err(Error::Unsuitable(what));
+        }
+        let info = Info::parse(&text).ok_or_else(|| Error::unexpected("INFO", &reply))?;
         if info.is_loading {
             let cause = "it is loading its data".to_owned();
             return Err(Error::SourceUnavailable { address: self.address.clone(), cause });

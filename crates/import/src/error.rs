@@ -14,7 +14,8 @@ pub enum Error {
     Target(#[from] bulk::Error),
     /// The cluster has keys that no import of this source wrote.
     #[error(
-        "the cluster is not empty; import into a new cluster, or delete its keys with FLUSHALL"
+        "the cluster is not empty; import into a new cluster, or delete its keys with FLUSHALL (a \
+         cluster takes one file, so import a Redis Cluster from its running servers)"
     )]
     NotEmpty,
     /// Another import or a restore has claimed the cluster.
@@ -85,6 +86,9 @@ pub enum Error {
         /// The server's address.
         address: String,
     },
+    /// The source speaks RESP, but cannot be imported. Holds what it is, and the remedy.
+    #[error("the source is {0}")]
+    Unsuitable(&'static str),
     /// The source refused a command, or its reply has the wrong form.
     #[error(
         "{command} failed at the source: {cause}; check that its user may run this command, or \
@@ -116,8 +120,8 @@ pub enum Error {
     NoImporter(Option<String>),
     /// The cut-over did not happen in time. Holds the importer's last report.
     #[error(
-        "the import has not finished, and goes on ({0}); stop all writers, and run this command \
-         again"
+        "the import has not finished, and goes on ({0}); stop all writers, let the importer catch \
+         up, and run this command again"
     )]
     FinishTimeout(String),
 }

@@ -102,7 +102,10 @@ impl Input {
         let failed = |error: io::Error| file_error(path, error);
         let metadata = path.metadata().map_err(failed)?;
         if !metadata.is_file() {
-            return Err(file_error(path, "it is read twice, so it must be a regular file"));
+            return Err(file_error(
+                path,
+                "it is not a regular file; name an RDB file, such as dump.rdb",
+            ));
         }
         Ok(Self {
             path: path.to_owned(),

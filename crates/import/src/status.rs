@@ -48,6 +48,18 @@ impl Info {
     }
 }
 
+/// If INFO shows a server that cannot be a source, returns what it is, and the remedy.
+pub(crate) fn unsuitable(info: &str) -> Option<&'static str> {
+    info.lines().find_map(|line| match line.split_once(':')? {
+        // Its key counts may be outdated, so a database that has keys could be left out.
+        ("ringkv_version", _) => Some("a ringkv cluster; use `ringkv backup` and `ringkv restore`"),
+        ("redis_mode" | "server_mode", "sentinel") => {
+            Some("a Sentinel; name the primary that it monitors")
+        }
+        _ => None,
+    })
+}
+
 /// A server that holds a part of the source's keys: a primary of a cluster, or the only server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Server {
@@ -180,6 +192,13 @@ e 10.0.0.5:7005@17005 master - 0 1 0 connected
         let info = Info::parse(&format!("{text}# Keyspace\r\ndb20:keys=3,expires=1\r\n")).unwrap();
         assert_eq!((info.offset, info.primary.as_deref()), (42, Some("[::1]:7")));
         assert_eq!(info.keys, BTreeMap::from([(20, 3)]));
+    }
+
+    #[test]
+    fn a_sentinel_is_not_a_source() {
+        assert!(unsuitable("redis_mode:sentinel\r\n").is_some());
+        assert!(unsuitable("server_mode:sentinel\r\n").is_some());
+        assert_eq!(unsuitable("redis_mode:cluster\r\n"), None);
     }
 
     #[test]

@@ -29,7 +29,9 @@ pub enum UrlError {
     )]
     Password,
     /// The URL selects a database or has options.
-    #[error("the URL must not have a path or query; an import always copies all databases")]
+    #[error(
+        "the URL must not have a database, path or query; an import always copies all databases"
+    )]
     Path,
     /// Anything else.
     #[error("the source must be an RDB file or redis://[USER@]HOST[:PORT]")]

@@ -197,6 +197,18 @@ fn a_replica_that_has_not_synchronized_is_not_taken_for_current() -> Result<()> 
 }
 
 #[test]
+fn a_source_that_cannot_be_imported_is_refused_with_a_remedy() -> Result<()> {
+    scenario(async {
+        let cluster = target().await?;
+        let check = |source: &str| Ringkv::new(["import", source, "--check"]);
+        require_failure(&check(&format!("redis://{}", cluster.resp)), "ringkv backup").await?;
+        require_failure(&check(&cluster.resp), "redis://HOST:PORT").await?;
+        require_failure(&check("-"), "save it to a file").await?;
+        require_failure(&check("."), "name an RDB file").await
+    })
+}
+
+#[test]
 fn a_user_without_psync_can_copy_but_not_follow() -> Result<()> {
     scenario(async {
         let Some(server) = RedisServer::start(Flavor::Redis, &ARGUMENTS).await? else {
