@@ -127,6 +127,9 @@ impl ClusterClient {
 
 /// Validates the URL and removes its trailing slash.
 fn parse_base(url: &str) -> Result<String, String> {
+    if url.contains('@') {
+        return Err("--url must not contain credentials; use --password-file".to_owned());
+    }
     let base = base_url(url).map(str::to_owned);
     base.ok_or_else(|| format!("--url {url}: expected http://host:port"))
 }
@@ -152,5 +155,6 @@ mod tests {
         {
             assert!(parse_base(bad).is_err(), "{bad}");
         }
+        assert!(!parse_base("http://user:sesame@host").unwrap_err().contains("sesame"));
     }
 }

@@ -66,7 +66,9 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
 /// Refuses an existing file before any work is done. The final rename would replace a device or a
 /// symbolic link rather than write through it, so those are refused even with `--force`.
 fn check_target(args: &ExportArgs) -> Result<(), Failure> {
+    let is_stream = args.file == Path::new("-") || args.file.to_string_lossy().contains("://");
     let remedy = match fs::symlink_metadata(&args.file) {
+        _ if is_stream => "is not a local file; name a file to create",
         Ok(found) if !found.is_file() => "is not a regular file; name a file to create",
         Ok(_) if !args.force => "already exists; choose another name, or replace it with --force",
         Ok(_) | Err(_) => return Ok(()),

@@ -74,8 +74,10 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
     let text = if already_finished {
         format!(
             "backup {id} has already been restored into this cluster; to restore keys again, pass \
-             --only or --overwrite, or run FLUSHALL first\n"
+             --id {id} with --only or --overwrite; to restore another backup, run FLUSHALL first\n"
         )
+    } else if keys == 0 && !args.only.is_empty() {
+        format!("no key in backup {id} matches --only; nothing was restored\n")
     } else {
         let [written, existing, expired] = [written, existing, expired].map(humanize::count);
         format!(

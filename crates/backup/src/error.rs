@@ -105,6 +105,9 @@ impl From<io::Error> for StorageProblem {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full,
             io::ErrorKind::NotFound => Self::NotFound,
+            io::ErrorKind::NotADirectory => Self::Other(
+                "it is not a directory; to load an RDB file, use `ringkv import`".to_owned(),
+            ),
             _ => Self::Other(format!("{error}; check the directory and its permissions")),
         }
     }

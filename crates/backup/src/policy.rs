@@ -92,7 +92,9 @@ impl Retention {
 /// sentence about the location.
 pub(crate) fn latest(backups: &[Listed], now_ms: u64) -> Result<&Listed, String> {
     let newest = backups.iter().rfind(|backup| backup.state != State::Unfinished);
-    let newest = newest.ok_or("has no complete backup; check the location")?;
+    let newest = newest.ok_or(
+        "has no complete backup; the location is the directory that holds CLUSTER_ID/BACKUP_ID",
+    )?;
     if newest.is_in_the_future(now_ms) {
         return Err(format!(
             "has backup {}, which is dated in the future and may not be the latest; correct this \

@@ -107,6 +107,7 @@ fn redis_and_valkey_load_an_export_and_the_chunks_of_a_backup() -> anyhow::Resul
         let export = |file: &Path| Ringkv::new(["export"]).arg(file).url(&cluster);
         fs::write(&file, "precious")?;
         require_failure(export(&file), &["--force"]).await?;
+        require_failure(export(Path::new("-")), &["not a local file"]).await?;
         ensure!(fs::read(&file)? == b"precious");
         let exported = export(&file).arg("--force").json().await?;
         ensure!(exported["keys"] == expected.len(), "{exported}");
