@@ -15,9 +15,9 @@ use crate::transfer::{Activity, PauseDeadline};
 const MAX_READS: usize = 2;
 /// Maximum time that a request waits for its turn. It is below the routers' timeout for a page.
 const MAX_WAIT: Duration = Duration::from_secs(15);
-/// Ratio of a pause to the CPU time of the read before it. Reading is about a third of what a page
-/// costs; the router and the backup command, which may share the CPUs, account for the rest.
-const PAUSE_FACTOR: u32 = 12;
+/// Ratio of a pause to the CPU time of the read before it. Reading is about an eighth of what a
+/// page costs; the router and the backup command, which may share the CPUs, account for the rest.
+const PAUSE_FACTOR: u32 = 30;
 /// Maximum pause after one page.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
