@@ -24,7 +24,8 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 /// A running bank workload.
 pub struct Transfers {
     stopped: Rc<Cell<bool>>,
-    clients: Vec<JoinHandle<anyhow::Result<u64>>>,
+    done: Rc<Cell<u64>>,
+    clients: Vec<JoinHandle<anyhow::Result<()>>>,
     address: String,
 }
 
@@ -32,23 +33,29 @@ impl Transfers {
     /// Spawns the clients on the current `LocalSet`. `address` is the router's RESP address.
     #[must_use]
     pub fn start(address: &str) -> Self {
-        let stopped = Rc::new(Cell::new(false));
+        let (stopped, done) = (Rc::new(Cell::new(false)), Rc::new(Cell::new(0)));
         let start = |number| {
-            let (address, stopped) = (address.to_owned(), Rc::clone(&stopped));
+            let (address, stopped, done) =
+                (address.to_owned(), Rc::clone(&stopped), Rc::clone(&done));
             tokio::task::spawn_local(async move {
-                let mut done = 0;
                 while !stopped.get() {
                     // Connection failures and error replies are ignored; only the sum matters.
                     if let Ok(mut client) = Client::connect(&address).await {
-                        work(&mut client, number, &stopped, &mut done).await?;
+                        work(&mut client, number, &stopped, &done).await?;
                     }
                     tokio::time::sleep(RECONNECT_DELAY).await;
                 }
-                Ok(done)
+                Ok(())
             })
         };
         let clients = (0..CLIENTS).map(start).collect();
-        Self { stopped, clients, address: address.to_owned() }
+        Self { stopped, done, clients, address: address.to_owned() }
+    }
+
+    /// The number of successful transfers so far.
+    #[must_use]
+    pub fn done(&self) -> u64 {
+        self.done.get()
     }
 
     /// Stops the clients and deletes their keys. Returns the number of successful transfers.
@@ -57,15 +64,14 @@ impl Transfers {
     /// Fails if a client saw a wrong sum or the keys cannot be deleted.
     pub async fn stop(self) -> anyhow::Result<u64> {
         self.stopped.set(true);
-        let mut done = 0;
         for task in self.clients {
-            done += task.await??;
+            task.await??;
         }
         let mut client = Client::connect(&self.address).await?;
         for line in [DATABASE, "FLUSHDB"] {
             client.require(line, "OK").await?;
         }
-        Ok(done)
+        Ok(self.done.get())
     }
 }
 
@@ -74,7 +80,7 @@ async fn work(
     client: &mut Client,
     number: usize,
     stopped: &Cell<bool>,
-    done: &mut u64,
+    done: &Cell<u64>,
 ) -> anyhow::Result<()> {
     let Ok(selected) = client.words(DATABASE).await else { return Ok(()) };
     ensure!(selected == "OK", "{DATABASE}: {selected}");
@@ -98,7 +104,7 @@ async fn work(
             Ok(Reply::Error(_)) => {}
             Ok(sum) => {
                 ensure!(sum.text() == SUM, "{a} and {b} sum to {}", sum.text());
-                *done += 1;
+                done.set(done.get() + 1);
             }
             Err(_) => return Ok(()),
         }

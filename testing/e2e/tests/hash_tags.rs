@@ -6,10 +6,12 @@ use std::rc::Rc;
 use anyhow::ensure;
 use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
 use e2e::resp::Client;
-use e2e::scenario;
 use e2e::transfers::Transfers;
+use e2e::{scenario, wait};
 use serde_json::json;
 
+/// Ensures that there are accounts to move, and that the clients are still working.
+const TRANSFERS_BEFORE_CHANGE: u64 = 50;
 /// The load during the migration to hash tags. `KEYS` is per client.
 const CLIENTS: u32 = 4;
 const KEYS: u32 = 250;
@@ -23,12 +25,16 @@ fn transfers_within_a_hash_tag_are_atomic_while_rescaling() -> anyhow::Result<()
             ("/add-server", json!({ "count": 2 }), 5),
             ("/remove-server", json!({ "count": 3 }), 2),
         ] {
+            let wanted = transfers.done() + TRANSFERS_BEFORE_CHANGE;
+            wait::until("the clients make transfers", SETTLE_TIMEOUT, async || {
+                ensure!(transfers.done() >= wanted, "only {} transfers", transfers.done());
+                Ok(())
+            })
+            .await?;
             cluster.change(path, body).await?;
             cluster.wait_settled(shards).await?;
         }
-        let done = transfers.stop().await?;
-        println!("    {done} transfers");
-        ensure!(done > 100, "only {done} transfers");
+        println!("    {} transfers", transfers.stop().await?);
         cluster.stop().await
     })
 }

@@ -245,7 +245,10 @@ fn a_replica_that_lags_beyond_the_log_gets_a_snapshot() -> anyhow::Result<()> {
             client.call(&[b"SET", b"large", &value]).await?;
         }
         client.require("DEL large", "1").await?;
-        lagging.iter().try_for_each(|id| send(*id, Signal::CONT))?;
+        for id in lagging {
+            // On a slow machine, the host has replaced the unresponsive process by now.
+            let _ = send(id, Signal::CONT);
+        }
         wait::until("a replica gets a second snapshot", SETTLE_TIMEOUT, async || {
             let logs = fs::read_dir(cluster.data.join("logs"))?.flatten();
             let mut logs = logs.filter_map(|log| fs::read_to_string(log.path()).ok());
