@@ -61,6 +61,7 @@ async fn a_live_import_under_writes_ends_equal(flavor: Flavor) -> Result<()> {
         // A scan may have copied the key before the stream has resumed.
         await_reply(&mut source, "INFO stats", |it| !it.contains("sync_partial_ok:0")).await?;
         assert_eq!(info(&mut source, "sync_full").await?, 1);
+        assert!(info(&mut source, "sync_partial_ok").await? >= 1);
 
         let impatient = finish(&cluster).args(["--timeout-seconds", "1"]);
         require_failure(&impatient, "stop all writers").await?;
