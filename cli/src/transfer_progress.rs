@@ -28,7 +28,7 @@ pub(crate) async fn with_progress<T, E: Into<Failure>>(
     let mut shutdown = Shutdown::listen(false).context("cannot install the signal handlers")?;
     let result = tokio::select! {
         result = work => result.map_err(Into::into),
-        _ = shutdown.recv() => Err(Failure::other("interrupted; repeat the command to continue")),
+        _ = shutdown.recv() => Err(Failure::other("interrupted; run the command again")),
         never = show(progress) => match never {},
     };
     bulk::wait_for_snapshots_to_end().await;

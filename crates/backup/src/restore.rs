@@ -237,8 +237,8 @@ impl Run<'_> {
 }
 
 fn require_claim(is_held: bool) -> Result<(), Error> {
-    const LOST: &str = "another restore, an import or FLUSHALL has changed the cluster; stop it, \
-                        discard the keys written so far with FLUSHALL, and run this command again";
+    const LOST: &str = "another restore, an import or FLUSHALL has changed the cluster; to start \
+                        over, stop it, delete all keys with FLUSHALL, and run this command again";
     is_held.then_some(()).ok_or_else(|| Error::Target(LOST.to_owned()))
 }
 
