@@ -187,7 +187,7 @@ async fn count(
             Ok(Ok(Some((count, stored)))) => {
                 metrics.set_stored(count.keys, count.bytes);
                 let n_expiring = stored.databases.values().map(|(_, expiring)| expiring).sum();
-                let _ = requests.send(ControlRequest::Stored(stored));
+                let _ = requests.send(ControlRequest::Stored { stored, large_keys: Vec::new() });
                 if pruning.as_ref().is_none_or(JoinHandle::is_finished) {
                     pruning = Some(tokio::spawn(prune(store.clone(), n_expiring, drain.clone())));
                 }

@@ -9,6 +9,7 @@ mod origin;
 pub mod router_protocol;
 mod secret;
 mod server;
+mod statistics;
 mod types;
 mod usage;
 mod users;
@@ -22,6 +23,9 @@ pub use origin::check_origin;
 pub use router_protocol::{RangeClaim, ShardView};
 pub use secret::{Access, MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};
 pub use server::{serve, serve_with_half_close};
+pub use statistics::{
+    Activity, HotKey, KeyName, LargeKey, MAX_KEY_NAME_BYTES, MAX_LISTED_KEYS, MIN_LARGE_KEY_BYTES,
+};
 pub use types::*;
 pub use usage::process_usage;
 pub use users::{LineError, MAX_USERS_FILE_BYTES, Users, UsersError};

@@ -22,6 +22,8 @@ use resp::{Command, Value};
 use ring::{Point, RangeMap, RingRange};
 use serde::{Deserialize, Serialize};
 
+use crate::statistics::{Activity, LargeKey};
+
 /// A push message announcing that the shard is shutting down. The router must send nothing more on
 /// this connection, and closes it after receiving the outstanding replies.
 pub const LEAVING: &[u8] = b">1\r\n$7\r\nLEAVING\r\n";
@@ -318,7 +320,7 @@ pub fn parse_watch(command: &Command) -> Option<u64> {
 }
 
 /// The state that a shard reports to routers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ShardView {
     /// The shard's name and incarnation.
     #[serde(rename = "server")]
@@ -335,12 +337,18 @@ pub struct ShardView {
     /// Whether the shard supports databases other than 0. Older releases do not.
     #[serde(rename = "takes_databases", default)]
     pub supports_databases: bool,
-    /// The amount of data stored.
+    /// The amount of data in the ranges that the shard owns.
     #[serde(default)]
     pub stored: Stored,
     /// Key lookup counters, up to a few seconds old.
     #[serde(default)]
     pub lookups: Lookups,
+    /// The recent load and replication lag.
+    #[serde(default)]
+    pub activity: Activity,
+    /// The largest keys in the ranges that the shard owns, largest first.
+    #[serde(default)]
+    pub large_keys: Vec<LargeKey>,
     /// The state of the shard's followers.
     #[serde(default)]
     pub replication: Replication,

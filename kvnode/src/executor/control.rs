@@ -31,8 +31,9 @@ impl Executor {
                 let _ = closed.send(());
                 return true;
             }
-            ControlRequest::Stored(stored) => {
+            ControlRequest::Stored { stored, large_keys } => {
                 self.data.stats.stored = stored;
+                self.data.stats.large_keys = large_keys;
                 self.publish_view();
             }
             ControlRequest::Sample(replication) => {

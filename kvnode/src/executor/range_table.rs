@@ -7,7 +7,7 @@ use renaming::Rename;
 use resp::redis::Sampler;
 use ring::{HashTags, Point, RangeMap, RingRange};
 use shard_api::router_protocol::{Lookups, Replication, Stored};
-use shard_api::{Given, RangeClaim, ShardView};
+use shard_api::{Activity, Given, LargeKey, RangeClaim, ShardView};
 
 /// Whether the shard may serve at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,6 +78,8 @@ impl RangeTable {
             supports_databases: true,
             stored: stats.stored.clone(),
             lookups: stats.lookups,
+            activity: stats.activity.clone(),
+            large_keys: stats.large_keys.clone(),
             replication: stats.replication,
             abandoned_renames: stats.abandoned_renames.clone(),
             shard: shard.clone(),
@@ -93,7 +95,9 @@ impl RangeTable {
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
     pub(super) stored: Stored,
+    pub(super) large_keys: Vec<LargeKey>,
     pub(super) lookups: Lookups,
+    pub(super) activity: Activity,
     pub(super) replication: Replication,
     pub(super) sampler: Sampler,
     pub(super) abandoned_renames: Vec<Rename>,

@@ -9,7 +9,7 @@ use commands::CommandError;
 use handoff::{HandoffId, Version};
 use ring::RangeSet;
 use shard_api::router_protocol::{Replication, Stored};
-use shard_api::{Problem, SnapshotId, TagRequest, TagResponse};
+use shard_api::{LargeKey, Problem, SnapshotId, TagRequest, TagResponse};
 use store::{BatchNo, RecordKey};
 use tokio::sync::{mpsc, oneshot};
 
@@ -55,7 +55,7 @@ pub(crate) enum ControlRequest {
         closed: oneshot::Sender<()>,
     },
     /// Updates the statistics about stored data.
-    Stored(Stored),
+    Stored { stored: Stored, large_keys: Vec<LargeKey> },
     /// Takes a sample for INFO and publishes the current statistics to routers.
     Sample(Replication),
     /// Removes these records if they are still expired and this shard serves them.

@@ -45,6 +45,8 @@ fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
             supports_databases: true,
             stored: Stored::default(),
             lookups: Lookups::default(),
+            activity: shard_api::Activity::default(),
+            large_keys: Vec::new(),
             replication: Replication::default(),
         },
     )

@@ -299,6 +299,8 @@ impl Connection<'_> {
             supports_databases: true,
             stored: Stored::default(),
             lookups: Lookups::default(),
+            activity: shard_api::Activity::default(),
+            large_keys: Vec::new(),
             replication: Replication::default(),
         };
         Reply::text(serde_json::to_string(&view).expect("JSON"))

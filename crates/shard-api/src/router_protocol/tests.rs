@@ -115,16 +115,23 @@ fn the_view_has_a_stable_wire_format() {
         supports_databases: true,
         stored: Stored::default(),
         lookups: Lookups::default(),
+        activity: Activity::default(),
+        large_keys: Vec::new(),
         replication: Replication::default(),
     };
-    let wire_form = json!({
+    let mut wire_form = json!({
         "server": { "name": "kv-1", "incarnation": format!("{:032x}", 2) },
         "view": 7, "ring_epoch": 4, "admitted": true,
         "arcs": [{ "start": LOW, "last": HIGH, "value": { "epoch": 3, "frozen": true } }],
         "takes_databases": true, "stored": { "databases": {}, "bytes": 0 },
         "lookups": { "hits": 0, "misses": 0, "expired": 0 },
+        "activity": { "commands_per_second": 0, "hot_keys": [], "leader": null, "lag_ms": {} },
+        "large_keys": [],
         "replication": { "followers": 0, "quorum_followers": 0 },
     });
     assert_eq!(serde_json::to_value(&view).unwrap(), wire_form);
-    assert_eq!(serde_json::from_value::<ShardView>(wire_form).unwrap(), view);
+    assert_eq!(ShardView::deserialize(&wire_form).unwrap(), view);
+    // Older releases do not send these fields.
+    wire_form.as_object_mut().unwrap().retain(|name, _| name != "activity" && name != "large_keys");
+    assert_eq!(ShardView::deserialize(&wire_form).unwrap(), view);
 }

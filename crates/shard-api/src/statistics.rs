@@ -1,0 +1,151 @@
+//! Pure. The load and the notable keys that a shard reports in its view.
+//!
+//! Key names are user data. They belong only in responses that require the `read` role, and never
+//! in metrics or logs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Maximum length of a list of hot keys or large keys.
+pub const MAX_LISTED_KEYS: usize = 10;
+/// Maximum length of [`KeyName::key`], after escaping.
+pub const MAX_KEY_NAME_BYTES: usize = 128;
+/// Minimum size of a [`LargeKey`].
+pub const MIN_LARGE_KEY_BYTES: u64 = 64 * 1_024;
+
+/// A shard's recent load and replication lag.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Activity {
+    /// The rate of client commands on keys during the last interval.
+    pub commands_per_second: u64,
+    /// The keys that stand out from sampling noise, hottest first.
+    pub hot_keys: Vec<HotKey>,
+    /// The leader's host, if the shard is replicated.
+    pub leader: Option<String>,
+    /// How far each follower is behind the leader in milliseconds, by host.
+    pub lag_ms: BTreeMap<String, u64>,
+}
+
+/// A key in a form that is safe to print.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct KeyName {
+    /// The key's database.
+    pub database: u8,
+    /// The key as text. Backslashes are doubled. Invalid UTF-8, control characters and invisible
+    /// formatting characters are escaped as `redis-cli` reads them: `\n`, `\r`, `\t` or `\xNN`.
+    pub key: String,
+    /// Whether `key` is only a prefix, because of [`MAX_KEY_NAME_BYTES`].
+    pub truncated: bool,
+}
+
+impl KeyName {
+    /// Escapes and truncates `key`. Never splits a character or its escape sequence.
+    pub fn new(database: u8, key: &[u8]) -> Self {
+        // Escaping never shortens, so the remainder of a long key cannot affect the result.
+        let prefix = key.get(..MAX_KEY_NAME_BYTES + size_of::<char>()).unwrap_or(key);
+        let pieces = prefix.utf8_chunks().flat_map(|chunk| {
+            let invalid = chunk.invalid().iter().map(|byte| byte.escape_ascii().to_string());
+            chunk.valid().chars().map(printable).chain(invalid)
+        });
+        let mut name = Self { database, key: String::new(), truncated: false };
+        for piece in pieces {
+            name.truncated = name.key.len() + piece.len() > MAX_KEY_NAME_BYTES;
+            if name.truncated {
+                break;
+            }
+            name.key.push_str(&piece);
+        }
+        name
+    }
+}
+
+/// Shows the key in double quotes, followed by `...` if it is truncated. Omits the database.
+impl fmt::Display for KeyName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ellipsis = if self.truncated { "..." } else { "" };
+        write!(f, "\"{}\"{ellipsis}", self.key.replace('"', "\\\""))
+    }
+}
+
+fn printable(character: char) -> String {
+    // Bidirectional controls and line separators rearrange the surrounding text, and zero-width
+    // characters make different keys look the same.
+    let is_formatting = matches!(
+        u32::from(character),
+        0x61c | 0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x206f | 0xfeff
+    );
+    let text = character.to_string();
+    if is_formatting || character.is_control() || character == '\\' {
+        text.as_bytes().escape_ascii().to_string()
+    } else {
+        text
+    }
+}
+
+/// A key that receives a large part of its shard's commands. The figures are estimates.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct HotKey {
+    /// The key.
+    #[serde(flatten)]
+    pub name: KeyName,
+    /// The rate of commands that name the key.
+    pub commands_per_second: u64,
+    /// The fraction of the shard's commands that name the key, from 0 to 1.
+    pub share: f64,
+}
+
+/// A key of at least [`MIN_LARGE_KEY_BYTES`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LargeKey {
+    /// The key.
+    #[serde(flatten)]
+    pub name: KeyName,
+    /// The size of the key and its value.
+    pub bytes: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn key_names_are_printable() {
+        for (key, expected) in [
+            ("<b>'é' \"日本\"".as_bytes(), "<b>'é' \"日本\""),
+            (b"a\\n\n\t\0\x1b[0m\x7f", r"a\\n\n\t\x00\x1b[0m\x7f"),
+            (b"\xff\xe2\x80", r"\xff\xe2\x80"),
+            ("\u{202e}\u{85}".as_bytes(), r"\xe2\x80\xae\xc2\x85"),
+            (b"", ""),
+        ] {
+            let expected = KeyName { database: 3, key: expected.to_owned(), truncated: false };
+            assert_eq!(KeyName::new(3, key), expected);
+        }
+        assert_eq!(KeyName::new(0, b"a\"b").to_string(), r#""a\"b""#);
+    }
+
+    #[test]
+    fn long_key_names_are_truncated_between_characters() {
+        let fits = "k".repeat(MAX_KEY_NAME_BYTES);
+        assert_eq!(KeyName::new(0, fits.as_bytes()).to_string(), format!("\"{fits}\""));
+        let prefix = &fits[1..];
+        for rest in ["é", "\n", "😀😀😀"] {
+            let name = KeyName::new(0, format!("{prefix}{rest}").as_bytes());
+            assert_eq!(name.to_string(), format!("\"{prefix}\"..."));
+        }
+    }
+
+    #[test]
+    fn key_names_are_flattened_in_json() {
+        let key = HotKey { name: KeyName::new(1, b"k"), commands_per_second: 50, share: 0.25 };
+        let wire_form = json!({
+            "database": 1, "key": "k", "truncated": false, "commands_per_second": 50, "share": 0.25,
+        });
+        assert_eq!(serde_json::to_value(&key).unwrap(), wire_form);
+        assert_eq!(serde_json::from_value::<HotKey>(wire_form).unwrap(), key);
+    }
+}
