@@ -94,6 +94,7 @@ mod tests {
             keys: 1_024,
             bytes: 102_400,
             refused: vec!["kv-1 is unreachable".into()],
+            command: None,
         };
         assert_eq!(
             text(&plan),

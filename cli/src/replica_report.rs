@@ -80,7 +80,7 @@ mod tests {
                 leader,
                 hosts,
                 settled,
-                survivor: None,
+                ..ReplicationStatus::default()
             });
             let shard =
                 ShardStatus { name: "a".into(), ready: true, replication, ..Default::default() };

@@ -152,8 +152,14 @@ pub(crate) fn replicated_cluster(shards: i32) -> Case {
         let desired: Vec<_> = (0..3).map(|next| pod_name((number + next) % shards)).collect();
         let hosts = desired.iter().map(|host| (host.clone(), SyncState::InSync)).collect();
         let (leader, settled) = (Some(pod_name(number)), true);
-        let status =
-            ReplicationStatus { desired: 3, in_sync: 3, leader, hosts, settled, survivor: None };
+        let status = ReplicationStatus {
+            desired: 3,
+            in_sync: 3,
+            leader,
+            hosts,
+            settled,
+            ..Default::default()
+        };
         let group = ObservedGroup {
             status,
             desired_hosts: desired,

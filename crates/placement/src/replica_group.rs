@@ -193,6 +193,7 @@ impl ReplicaGroup {
                 && self.has_desired_voters()
                 && in_sync == policy.replication_factor,
             hosts,
+            lag_ms: BTreeMap::new(),
             survivor: self.survivor(),
         }
     }

@@ -350,6 +350,7 @@ impl<S: RingStore> Driver<S> {
             lost: plan.map(|plan| plan.lost.clone()).unwrap_or_default(),
             hash_tags: document.map_or(0.0, |document| document.hash_tags().share()),
             desired_members: self.desired.members.clone(),
+            ..Status::default()
         };
         send_if_changed(&self.shared.removable, input.removable());
         self.shared.publish_status(status, &self.desired);

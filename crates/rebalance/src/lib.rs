@@ -36,7 +36,7 @@ pub use desired::DesiredState;
 pub use plan::{PlanInput, plan};
 pub use shared::Directory;
 pub use status::{
-    ChangeError, ClusterState, HandoffProgress, HandoffState, LostVolume, MemberChange,
+    ChangeError, ClusterState, HandoffProgress, HandoffState, ListedKey, LostVolume, MemberChange,
     PairProgress, Preview, PreviewMove, Rebalance, ReplicationStatus, ShardRole, ShardStatus,
     Status, SurvivingReplica,
 };

@@ -40,6 +40,7 @@ impl StatusInput<'_> {
             role: self.role(name),
             keys: count.keys,
             bytes: count.bytes,
+            commands_per_second: 0,
             ring_share: state.map_or(0.0, |state| state.owned.ranges().share()),
             error: error.or_else(|| self.observation.observed.unreachable.get(name).cloned()),
             replication: None,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use handoff::{HandoffId, Shard};
 use ring::RangeSet;
 use serde::{Deserialize, Serialize};
-use shard_api::SyncState;
+use shard_api::{HotKey, LargeKey, SyncState};
 
 /// The response to `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -30,6 +30,12 @@ pub struct Status {
     /// cluster was created without hash tags and has not been fully migrated.
     #[serde(default)]
     pub hash_tags: f64,
+    /// The cluster's hottest keys, highest rate first. Filled in by the router.
+    #[serde(default)]
+    pub hot_keys: Vec<ListedKey<HotKey>>,
+    /// The cluster's largest keys, largest first. Filled in by the router.
+    #[serde(default)]
+    pub large_keys: Vec<ListedKey<LargeKey>>,
     /// The desired members in the round that produced this status. Once this shows a requested set
     /// of members, no commit for an earlier request is still in flight.
     #[serde(skip)]
@@ -51,6 +57,16 @@ impl Status {
         }
         self.mark_unfinished();
     }
+}
+
+/// A hot key or a large key, and the shard that reported it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedKey<K> {
+    /// The key's name and its figures.
+    #[serde(flatten)]
+    pub key: K,
+    /// The name of the shard.
+    pub shard: String,
 }
 
 /// The overall state of a cluster.
@@ -91,6 +107,9 @@ pub struct ShardStatus {
     pub keys: u64,
     /// The size of those keys and their values, in bytes.
     pub bytes: u64,
+    /// Its recent rate of client commands. Filled in by the router.
+    #[serde(default)]
+    pub commands_per_second: u64,
     /// The fraction of the ring that it currently owns, in `0.0..=1.0`.
     #[serde(rename = "arc_share")]
     pub ring_share: f64,
@@ -117,6 +136,10 @@ pub struct ReplicationStatus {
     pub leader: Option<String>,
     /// The state of each existing replica, by host.
     pub hosts: BTreeMap<String, SyncState>,
+    /// How far each follower is behind the leader in milliseconds, by host. Filled in by the
+    /// router.
+    #[serde(default)]
+    pub lag_ms: BTreeMap<String, u64>,
     /// Whether all desired replicas are in sync on the right hosts and no others remain.
     pub settled: bool,
     /// The replica to recover from if the quorum is permanently lost.
@@ -275,6 +298,9 @@ pub struct Preview {
     pub bytes: u64,
     /// Why the change would be rejected or delayed. Empty if it would start immediately.
     pub refused: Vec<String>,
+    /// On Kubernetes, the kubectl command that applies the change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
 }
 
 /// The data that would move from one shard to another.

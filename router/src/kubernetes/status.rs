@@ -35,10 +35,8 @@ pub(crate) fn status(cluster: &ClusterName, observed: &ObservedState, table: &Ta
             .rebalance
             .as_ref()
             .map(|reported| rebalance(reported, table.ring_epoch)),
-        last_rebalance: None,
-        lost: Vec::new(),
         hash_tags: table.hash_tags.share(),
-        desired_members: Vec::new(),
+        ..Status::default()
     };
     if reported.observed_generation < object.metadata.generation {
         status.mark_unfinished();
