@@ -48,9 +48,39 @@ impl<T> Rounds<T> {
 
     /// Summarizes the per-round ratios of ringkv's metric to that of `side`.
     pub(crate) fn ratio(&self, side: usize, figure: impl Fn(&T) -> f64) -> Spread {
-        let pairs = self.of_side(0).zip(self.of_side(side));
-        Spread::of(pairs.map(|(ours, theirs)| figure(ours) / figure(theirs)))
+        Spread::of(self.ratios(side, figure))
     }
+
+    /// Iterates over the per-round ratios of ringkv's metric to that of `side`.
+    pub(crate) fn ratios(
+        &self,
+        side: usize,
+        figure: impl Fn(&T) -> f64,
+    ) -> impl Iterator<Item = f64> {
+        let pairs = self.of_side(0).zip(self.of_side(side));
+        pairs.map(move |(ours, theirs)| figure(ours) / figure(theirs))
+    }
+}
+
+/// Returns a 95 % confidence interval for the median of independent values, whatever their
+/// distribution. Both bounds are NaN for fewer than six values.
+pub(crate) fn median_interval(values: &[f64]) -> [f64; 2] {
+    let mut values = values.to_vec();
+    values.sort_by(f64::total_cmp);
+    // The number of values below the true median is binomial. Move the bounds inwards while the
+    // probability that the median lies beyond each of them is at most 2.5 %.
+    let count = values.len() as f64;
+    let (mut interval, mut tail, mut ln_probability) = ([f64::NAN; 2], 0.0, count * 0.5_f64.ln());
+    for (below, (low, high)) in (0_u32..).map(f64::from).zip(values.iter().zip(values.iter().rev()))
+    {
+        tail += ln_probability.exp();
+        if tail > 0.025 {
+            break;
+        }
+        interval = [*low, *high];
+        ln_probability += ((count - below) / (below + 1.0)).ln();
+    }
+    interval
 }
 
 /// The minimum, median and maximum of a set of values. All are NaN if the set is empty.
@@ -93,6 +123,14 @@ mod tests {
         ] {
             assert_eq!(Spread::of(values.clone()).to_string(), expected, "{values:?}");
         }
+    }
+
+    #[test]
+    fn the_interval_of_the_median_has_the_ranks_of_the_sign_test() {
+        let interval =
+            |count: u32| median_interval(&(1..=count).rev().map(f64::from).collect::<Vec<_>>());
+        assert!(interval(5).iter().all(|bound| bound.is_nan()));
+        assert_eq!([6, 20, 100].map(interval), [[1.0, 6.0], [6.0, 15.0], [40.0, 61.0]]);
     }
 
     #[test]

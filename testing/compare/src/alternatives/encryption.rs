@@ -53,6 +53,7 @@ impl TlsBenchmark {
             proxy_pids: Vec::new(),
             storage_pids: vec![valkey.process.id()],
             script_ports: vec![valkey.port],
+            console_url: None,
         };
         let tls = |port| Protocol::Tls { port, ca_file: certificates.join("ca.crt") };
         let sides = [

@@ -2,7 +2,7 @@
 
 use super::cell::{Cell, Durability, Kind};
 use crate::goals::{Figure, Goal};
-use crate::rounds::{Rounds, Spread};
+use crate::rounds::{Rounds, Spread, median_interval};
 use crate::table::{markdown, number};
 
 /// CPU utilization at which the client may be the bottleneck.
@@ -62,6 +62,25 @@ impl Row {
             Some(Figure::new(label, self.ratio(side).median, Goal::AtLeast(goal)))
         });
         figures.collect()
+    }
+
+    /// The median percentages of throughput that ringkv loses against the second side and of CPU
+    /// time that it adds, each with its confidence interval. The goal applies to the throughput.
+    pub(crate) fn overhead(&self, goal: Goal) -> [Figure; 2] {
+        let figure = |what: &str, percentages: Vec<f64>, goal| {
+            let [low, high] = median_interval(&percentages).map(number);
+            let label = format!("{}, % {what} (95 % CI {low} to {high})", self.name());
+            Figure::new(label, Spread::of(percentages).median, goal)
+        };
+        let throughput = self.rounds.ratios(1, |sample| sample.per_second);
+        // All rounds have the same number of requests.
+        let cpu = self.rounds.ratios(1, |it| it.proxy_cpu_seconds + it.storage_cpu_seconds);
+        let lost = throughput.map(|ratio| 100.0 * (1.0 - ratio)).collect();
+        let added = cpu.map(|ratio| 100.0 * (ratio - 1.0)).collect();
+        [
+            figure("less throughput", lost, goal),
+            figure("more CPU per request", added, Goal::Informational),
+        ]
     }
 
     /// Lists the sides on which the client may have been the bottleneck.
@@ -147,6 +166,14 @@ mod tests {
         assert_eq!(missed(&row.goals()), [expected]);
         assert_eq!(row.client_bound_sides(), ["everysec get,1,1,16 on nutcracker"]);
         assert_eq!(idle_share(&[row]).max, 0.01);
+    }
+
+    #[test]
+    fn overhead_is_a_percentage_of_the_other_side() {
+        let figures = row("get,1,1,16", 97.0, 100.0).overhead(Goal::AtMost(2.0));
+        let expected =
+            "everysec get,1,1,16, % less throughput (95 % CI - to -): 3.00, goal at most 2.00";
+        assert_eq!(missed(&figures), [expected]);
     }
 
     #[test]

@@ -57,6 +57,7 @@ impl RouterBenchmark {
             proxy_pids,
             storage_pids: pids(&servers),
             script_ports: ports.clone(),
+            console_url: None,
         };
         let sides = [
             side("ringkv", router.port, vec![router.process.id()]),
