@@ -1,6 +1,7 @@
 //! Shell. Development tasks such as `cargo xtask test` and `cargo xtask ci`. [`TASKS`] lists them
 //! all.
 
+mod console;
 mod crash;
 mod e2e;
 mod filters;
@@ -43,6 +44,7 @@ const TASKS: &[Task] = &[
     ("simulate", "run the deterministic simulation with many seeds", simulation::run),
     ("model", "model-check the protocol; takes scenario names and --large", model::run),
     ("e2e", "run end-to-end tests on Kubernetes; takes name filters and --long", e2e::run),
+    ("console", "test the console in Chromium, or take screenshots; --help", console::run),
     ("foreign", "run third-party Redis tests against ringkv; --help", foreign::run),
     ("fuzz", "run the named fuzz targets, or all of them; --help", fuzz::run),
     ("peers", "benchmark ringkv against similar systems; --help", compare::alternatives::run),

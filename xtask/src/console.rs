@@ -1,0 +1,156 @@
+//! Shell. `cargo xtask console` lints and type-checks the console and tests it in Chromium, or
+//! takes screenshots of it. The work is done by the npm scripts of `testing/console`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs, thread};
+
+use anyhow::Context;
+use clap::{Parser, Subcommand};
+use stages::processes::output_of;
+use stages::{Build, Options, Report, cargo, conda, packages, release, root};
+
+/// The oldest major and minor version of Node.js that runs the tests.
+const MIN_NODE_VERSION: [u32; 2] = [20, 10];
+/// The environment variable that names a browser to use instead of `chromium`.
+const BROWSER_VARIABLE: &str = "RINGKV_CHROMIUM";
+
+/// Lint and type-check the console, and test it in headless Chromium
+///
+/// Uses `chromium` from PATH, or the program that RINGKV_CHROMIUM names. Missing programs are
+/// installed: Chromium from Debian, and Node.js with micromamba.
+#[derive(Debug, Parser)]
+#[command(bin_name = "cargo xtask console", no_binary_name = true)]
+struct Arguments {
+    #[command(subcommand)]
+    task: Option<Task>,
+    /// The ringkv binary [default: build one; for screenshots, with the dist profile]
+    #[arg(long, value_name = "FILE", global = true)]
+    program: Option<PathBuf>,
+    /// Do not install Chromium or Node.js
+    #[arg(long, global = true)]
+    no_install: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Task {
+    /// Write docs/figures/console.png, and more screenshots to target/console
+    Screenshots,
+}
+
+pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
+    let Arguments { task, program, no_install } = Arguments::parse_from(flags);
+    let (mut report, options) = (Report::default(), Options { no_install, ..Options::default() });
+    let npm = Npm::new();
+    report.call("install Chromium and npm packages", || npm.install(options))?;
+    let program = if program.is_none() && task.is_none() {
+        report.run("build", &mut cargo(options, "build"))?;
+        Build::Test.program("ringkv")
+    } else {
+        release::given_or_built(program.as_deref())?
+    };
+    match task {
+        None => check(&mut report, &npm, &program)?,
+        Some(Task::Screenshots) => {
+            let mut script = npm.script("screenshots");
+            script.arg(root().join("docs/figures/console.png"));
+            script.arg(release::target_directory().join("console"));
+            report.run("screenshots", script.env("RINGKV_BIN", program))?;
+        }
+    }
+    report.finish();
+    Ok(())
+}
+
+/// Checks the console as part of the test suite, using the existing build: the optimized one with
+/// `--ci` or `--full`, and otherwise that of the unit tests.
+pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let npm = Npm::new();
+    if let Err(why) = report.call("install Chromium and npm packages", || npm.install(options)) {
+        return options.skip("the tests of the console", &why);
+    }
+    let build = if options.ci || options.full { options.build() } else { Build::Test };
+    check(report, &npm, &build.program("ringkv"))
+}
+
+fn check(report: &mut Report, npm: &Npm, program: &Path) -> anyhow::Result<()> {
+    report.run("lints of the console", &mut npm.script("lint"))?;
+    report.run("types of the console", &mut npm.script("types"))?;
+    report.run("tests of the console", npm.script("test").env("RINGKV_BIN", program))
+}
+
+/// Runs npm for the package in `testing/console`.
+struct Npm {
+    package: PathBuf,
+    /// The Node.js to install and use if the system has none that is recent enough.
+    own_node: Option<conda::Environment>,
+}
+
+impl Npm {
+    fn new() -> Self {
+        let version = output_of(Command::new("node").arg("--version")).unwrap_or_default();
+        let is_usable = is_recent(&version) && packages::exists("npm");
+        let own_node = (!is_usable).then(|| conda::Environment::new("node", &["nodejs=24.16.0"]));
+        Self { package: root().join("testing/console"), own_node }
+    }
+
+    fn command(&self) -> Command {
+        let mut npm = Command::new("npm");
+        if let Some(node) = &self.own_node {
+            let mut path = node.programs().into_os_string();
+            path.push(":");
+            path.push(env::var_os("PATH").unwrap_or_default());
+            npm.env("PATH", path);
+        }
+        npm.arg("--prefix").arg(&self.package).arg("--no-update-notifier");
+        npm
+    }
+
+    fn script(&self, name: &str) -> Command {
+        let mut npm = self.command();
+        npm.args(["run", "--silent", name]);
+        npm
+    }
+
+    /// Installs whatever is missing, the browser and the packages in parallel.
+    fn install(&self, options: Options) -> anyhow::Result<()> {
+        let has_own_browser = env::var_os(BROWSER_VARIABLE).is_some();
+        let browser: &[_] = if has_own_browser { &[] } else { &[("chromium", "chromium")] };
+        thread::scope(|scope| {
+            let browser = scope.spawn(|| packages::ensure_installed(browser, !options.no_install));
+            self.install_packages(options)?;
+            browser.join().expect("the installation of Chromium panicked")
+        })
+    }
+
+    fn install_packages(&self, options: Options) -> anyhow::Result<()> {
+        if let Some(node) = &self.own_node {
+            node.install(!options.no_install)?;
+        }
+        let lock = self.package.join("package-lock.json");
+        let wanted = fs::read(&lock).with_context(|| lock.display().to_string())?;
+        let installed = self.package.join("node_modules/.installed-lock");
+        if fs::read(&installed).is_ok_and(|installed| installed == wanted) {
+            return Ok(());
+        }
+        output_of(self.command().args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]))?;
+        fs::write(&installed, wanted).with_context(|| installed.display().to_string())
+    }
+}
+
+/// Whether the output of `node --version` names at least [`MIN_NODE_VERSION`].
+fn is_recent(version: &str) -> bool {
+    let numbers = version.trim_start_matches('v').split('.');
+    numbers.map_while(|number| number.parse::<u32>().ok()).ge(MIN_NODE_VERSION)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_of_node_are_compared_by_number() {
+        assert_eq!(["v20.10.0\n", "v24.1.0\n", "v100.0.0\n"].map(is_recent), [true; 3]);
+        assert_eq!(["v20.9.0\n", "v18.19.0\n", ""].map(is_recent), [false; 3]);
+    }
+}
