@@ -1,0 +1,92 @@
+// Requests to the router. URLs are relative, so that the page works under a path prefix.
+
+/** @import { KeyLocation, Overview, Preview } from "./types.js" */
+
+const MAX_POLL_MS = 5000;
+/** A plan or a change waits for every shard. */
+const MAX_CHANGE_MS = 30_000;
+
+/** The Authorization header. It is never stored, so it ends with the page. */
+let authorization = "";
+
+/** A request that the router refused, or that got no response (status 0). */
+export class ApiError extends Error {
+  /**
+   * @param {number} status
+   * @param {string} message
+   */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** @type {(user: string, password: string) => void} */
+export function setPassword(user, password) {
+  const utf8 = new TextEncoder().encode(`${user || "default"}:${password}`);
+  authorization = `Basic ${btoa(String.fromCharCode(...utf8))}`;
+}
+
+/** @param {string} token */
+export function setToken(token) {
+  authorization = `Bearer ${token}`;
+}
+
+export function forgetCredentials() {
+  authorization = "";
+}
+
+export const hasCredentials = () => authorization !== "";
+
+/**
+ * Sends a GET, or a POST if there is a body, and returns the JSON of the response.
+ * @param {string} url
+ * @param {number} timeoutMs
+ * @param {object} [body]
+ * @throws {ApiError}
+ */
+async function request(url, timeoutMs, body) {
+  const signal = AbortSignal.timeout(timeoutMs);
+  /** @type {(reason: string) => never} */
+  const fail = (reason) => {
+    throw new ApiError(0, signal.aborted ? `no response in ${timeoutMs / 1000} seconds` : reason);
+  };
+  const response = await fetch(url, {
+    method: body ? "POST" : "GET",
+    headers: {
+      ...(authorization && { authorization }),
+      ...(body && { "content-type": "application/json" }),
+    },
+    body: body && JSON.stringify(body),
+    // Keeps the browser from opening its own password dialog on a 401.
+    credentials: "omit",
+    // Under `no-referrer`, some browsers send `Origin: null`, which the router refuses.
+    referrerPolicy: "same-origin",
+    signal,
+  }).catch(() => fail("the router cannot be reached"));
+  if (response.ok) return response.json().catch(() => fail("the response is not valid JSON"));
+  const problem = await response.json().catch(() => null);
+  throw new ApiError(response.status, problem?.detail ?? `HTTP status ${response.status}`);
+}
+
+/**
+ * Leaves out the ring if its version is `ring`, and the samples up to the time `since`.
+ * @type {(ring?: string, since?: number) => Promise<Overview>}
+ */
+export function overview(ring, since) {
+  const query = new URLSearchParams({ ...(ring && { ring }), ...(since && { since: `${since}` }) });
+  return request(`overview?${query}`, MAX_POLL_MS);
+}
+
+/** @type {(key: string, database: string) => Promise<KeyLocation>} */
+export const locate = (key, database) =>
+  request(`locate?${new URLSearchParams({ key, database })}`, MAX_POLL_MS);
+
+/** @type {(shards: number) => Promise<Preview>} */
+export const plan = (shards) => request(`plan?replicas=${shards}&estimate=true`, MAX_CHANGE_MS);
+
+/** @type {(shards: number) => Promise<unknown>} */
+export const scale = (shards) => request("scale", MAX_CHANGE_MS, { servers: shards });
+
+/** @type {(error: unknown) => string} */
+export const explain = (error) => (error instanceof Error ? error.message : String(error));

@@ -1,0 +1,167 @@
+// The key lookup and the scaling preview.
+
+/** @import { Child } from "./dom.js" */
+/** @import { KeyLocation, Overview, Preview } from "./types.js" */
+
+import * as api from "./api.js";
+import { byId, closest, command, field, h, icon, note, onSubmit, render, table } from "./dom.js";
+import { bytes, count, percent, plural, sum } from "./format.js";
+import { prose } from "./panels.js";
+import { markKey, moveLabel, shardLabel } from "./ring.js";
+
+const DATABASES = 16;
+const TYPING_PAUSE_MS = 250;
+const MAX_LISTED_MOVES = 8;
+
+/** @type {Overview | undefined} */
+let cluster;
+/** @type {Preview | undefined} The plan on the screen, which is the only one that can be applied. */
+let preview;
+/** Count the requests, so that a slow response cannot replace a newer one. */
+let [lookups, plans] = [0, 0];
+
+/** @param {unknown} error */
+const failure = (error) =>
+  h("p", { class: "error" }, icon("critical"), ...prose(api.explain(error)));
+
+/** @param {KeyLocation} location */
+const describeLocation = ({ shard, target, point, position, hash_tag }) => [
+  shard === null
+    ? h("p", {}, "No shard owns this point now")
+    : h("p", { "data-shard": shard }, "Belongs to ", shardLabel(shard)),
+  target !== null && h("p", {}, "Moving to ", shardLabel(target)),
+  note("Point ", h("code", {}, point), `, ${percent(position)} around the ring`),
+  hash_tag !== null && note("Placed by its hash tag ", h("bdi", {}, hash_tag)),
+];
+
+async function locate() {
+  const request = ++lookups;
+  const key = field("key").value;
+  try {
+    const location = key ? await api.locate(key, field("database").value) : undefined;
+    if (request !== lookups) return;
+    markKey(location);
+    render(byId("location"), ...(location ? describeLocation(location) : []));
+  } catch (error) {
+    if (request !== lookups) return;
+    markKey();
+    render(byId("location"), failure(error));
+  }
+}
+
+/** @type {(plan: Preview) => Child[]} */
+function nextStep({ to, refused, command: text }) {
+  const reasons = refused.map((reason) => h("p", {}, icon("warning"), ...prose(reason)));
+  if (text) return [...reasons, command(text)];
+  if (reasons.length > 0 || cluster?.kubernetes) return reasons;
+  if (cluster?.login.role !== "admin") {
+    return [note("Scaling needs the role admin. As an admin, run:"), command(`ringkv scale ${to}`)];
+  }
+  return [
+    h(
+      "button",
+      { id: "apply", type: "button", class: "primary" },
+      `Scale to ${plural(to, "shard")}`,
+    ),
+  ];
+}
+
+/** @type {(plan: Preview) => Child[]} */
+function describePlan(plan) {
+  const { from, to, moves } = plan;
+  if (from === to && moves.length === 0) {
+    return [h("p", {}, `The cluster already has ${plural(to, "shard")}.`)];
+  }
+  const share = percent(sum(moves.map((move) => move.arc_share)));
+  const rows = moves
+    .toSorted((a, b) => b.arc_share - a.arc_share)
+    .slice(0, MAX_LISTED_MOVES)
+    .map((move) => [
+      moveLabel(move.source, move.target),
+      count(move.keys),
+      bytes(move.bytes),
+      percent(move.arc_share),
+    ]);
+  return [
+    h(
+      "p",
+      {},
+      `Scaling from ${from} to ${plural(to, "shard")} moves `,
+      h("strong", {}, `about ${plural(plan.keys, "key")}`),
+      ` (${bytes(plan.bytes)}), or ${share} of the ring.`,
+    ),
+    rows.length > 0 && table(["Move", "Keys", "Data", "Share"], rows),
+    moves.length > rows.length &&
+      note(`And ${plural(moves.length - rows.length, "smaller move")}.`),
+    ...nextStep(plan),
+  ];
+}
+
+/**
+ * Withdraws the preview, and any that is on its way.
+ * @param {Child} [message]
+ */
+function resetPlan(message) {
+  preview = undefined;
+  render(byId("plan"), message);
+  return ++plans;
+}
+
+async function plan() {
+  const request = resetPlan(note("Estimating…"));
+  try {
+    const result = await api.plan(field("count").valueAsNumber);
+    if (request !== plans) return;
+    preview = result;
+    render(byId("plan"), ...describePlan(result));
+  } catch (error) {
+    if (request === plans) resetPlan(failure(error));
+  }
+}
+
+/** @param {Preview} plan */
+async function apply({ to }) {
+  resetPlan(note("Sending…"));
+  // The button that had the focus is gone.
+  byId("scale").querySelector("button")?.focus({ preventScroll: true });
+  try {
+    await api.scale(to);
+    resetPlan(
+      h("p", {}, icon("good"), `The cluster has accepted the change to ${plural(to, "shard")}.`),
+    );
+    scrollTo(0, 0);
+  } catch (error) {
+    resetPlan(failure(error));
+  }
+}
+
+/**
+ * Keeps the results true when the cluster or the login changes.
+ * @param {Overview} overview
+ */
+export function updateForms(overview) {
+  const { status, login, ring } = overview;
+  if (preview && (status?.epoch !== cluster?.status?.epoch || login.role !== cluster?.login.role)) {
+    resetPlan(note("The cluster has changed. Preview again."));
+  }
+  if (status && !field("count").defaultValue) {
+    field("count").defaultValue = `${status.servers.length + 1}`;
+  }
+  if (ring && field("key").value) locate();
+  cluster = overview;
+}
+
+export function connectForms() {
+  render(byId("database"), ...Array.from({ length: DATABASES }, (_, n) => h("option", {}, `${n}`)));
+  let typing = 0;
+  byId("lookup").addEventListener("input", () => {
+    clearTimeout(typing);
+    typing = setTimeout(locate, TYPING_PAUSE_MS);
+  });
+  onSubmit("lookup", locate);
+  onSubmit("scale", plan);
+  byId("count").addEventListener("input", () => resetPlan());
+  byId("plan").addEventListener("click", (event) => {
+    if (preview && closest(event, "#apply")) apply(preview);
+  });
+}

@@ -1,0 +1,125 @@
+// Polls the router, and handles logins and lost connections.
+
+/** @import { Overview } from "./types.js" */
+
+import * as api from "./api.js";
+import { connectCharts, MAX_HISTORY_MS, showCharts } from "./charts.js";
+import { byId, copyCommand, field, onSubmit, render, setAttribute, show } from "./dom.js";
+import { duration, sentence } from "./format.js";
+import { connectForms, updateForms } from "./forms.js";
+import { showPanels, showStale } from "./panels.js";
+import { showRing } from "./ring.js";
+import { connectShards, showShards } from "./shards.js";
+
+const POLL_MS = 2000;
+const POLL_WHILE_MOVING_MS = 1000;
+
+/** @type {{ overview: Overview, ringVersion?: string, receivedAt: number } | undefined} */
+let last;
+/** Counts the polls, so that only the latest one is shown and schedules another. */
+let polls = 0;
+let timer = 0;
+
+/** @param {"live" | "lost" | "login"} connection */
+function setConnection(connection) {
+  setAttribute(document.body, "data-connection", connection);
+  show("offline", connection === "lost");
+  show("login", connection === "login");
+  show("console", last !== undefined);
+  show("logout", Boolean(last?.overview.login.required));
+}
+
+/** Fetches what has changed, and adds the samples that the page already has. */
+async function fetchOverview() {
+  const known = last?.overview;
+  const overview = await api.overview(last?.ringVersion, known?.history.at(-1)?.at_ms);
+  if (!known) return overview;
+  // Ring versions and samples belong to one router process.
+  if (overview.router.id !== known.router.id) return api.overview();
+  const history = [...known.history, ...overview.history];
+  return {
+    ...overview,
+    history: history.filter(({ at_ms }) => at_ms >= overview.now_ms - MAX_HISTORY_MS),
+  };
+}
+
+/** @param {Overview} overview */
+function showOverview(overview) {
+  const ringVersion = overview.ring?.version ?? last?.ringVersion;
+  last = { overview, ringVersion, receivedAt: Date.now() };
+  setConnection("live");
+  render(byId("login-error"));
+  showPanels(overview);
+  showShards(overview.status);
+  showCharts(overview);
+  if (overview.ring) showRing(overview.ring);
+  updateForms(overview);
+}
+
+function askForLogin() {
+  if (api.hasCredentials()) {
+    const reason = last ? "Your login is no longer valid." : "Wrong user or password.";
+    render(byId("login-error"), reason);
+  }
+  // Polling continues without credentials, in case the router stops requiring them.
+  api.forgetCredentials();
+  last = undefined;
+  if (document.body.dataset.connection === "login") return;
+  setConnection("login");
+  document.title = "Log in · ringkv";
+  field("password").focus();
+}
+
+/** @param {unknown} error */
+function showFailure(error) {
+  setConnection("lost");
+  if (last) showStale(last.overview);
+  render(
+    byId("offline-detail"),
+    last && `The data below is ${duration(Date.now() - last.receivedAt)} old. `,
+    `${sentence(api.explain(error))} Retrying…`,
+  );
+}
+
+async function poll() {
+  clearTimeout(timer);
+  const current = ++polls;
+  if (document.hidden) return;
+  try {
+    const overview = await fetchOverview();
+    if (current !== polls) return;
+    showOverview(overview);
+  } catch (error) {
+    if (current !== polls) return;
+    if (error instanceof api.ApiError && error.status === 401) askForLogin();
+    else showFailure(error);
+  }
+  const isMoving = last?.overview.status?.state === "moving";
+  timer = setTimeout(poll, isMoving ? POLL_WHILE_MOVING_MS : POLL_MS);
+}
+
+/** Takes the token of `kubectl ringkv console` from the address, and keeps it out of bookmarks. */
+function start() {
+  const token = /^#token=(.+)/.exec(location.hash)?.[1];
+  if (token) {
+    api.setToken(token);
+    history.replaceState(null, "", location.pathname + location.search);
+  }
+  poll();
+}
+
+connectCharts();
+connectShards();
+connectForms();
+onSubmit("login", () => {
+  api.setPassword(field("user").value, field("password").value);
+  field("password").value = "";
+  render(byId("login-error"));
+  poll();
+});
+// A reload discards the credentials, and everything that they gave access to.
+byId("logout").addEventListener("click", () => location.reload());
+document.addEventListener("click", copyCommand);
+document.addEventListener("visibilitychange", poll);
+addEventListener("hashchange", start);
+start();

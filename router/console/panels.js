@@ -1,0 +1,255 @@
+// The parts of the page that only display an overview: health, totals, progress, problems,
+// events, keys, the backup and the certificates.
+
+/** @import { Child, Description, Tone } from "./dom.js" */
+/** @import { Certificate, ListedKey, Overview, Problem, Rebalance, Status } from "./types.js" */
+
+import { byId, command, h, icon, note, render, setAttribute, show, table } from "./dom.js";
+import * as format from "./format.js";
+import { moveLabel, shardLabel } from "./ring.js";
+
+const MAX_LISTED_PAIRS = 6;
+
+/** @satisfies {Record<string, [Tone, string]>} */
+const HEADLINES = {
+  healthy: ["good", "Healthy"],
+  moving: ["busy", "Rebalancing"],
+  starting: ["busy", "Starting"],
+  warning: ["warning", "Needs attention"],
+  critical: ["critical", "Unhealthy"],
+  unknown: ["idle", "Unknown"],
+};
+
+/** @type {(overview: Overview) => keyof typeof HEADLINES} */
+function health({ status, problems }) {
+  if (problems[0]) return problems[0].severity;
+  if (!status) return "unknown";
+  if (status.state === "converged") return "healthy";
+  if (status.state === "moving") return "moving";
+  return ["starting", "bootstrapping"].includes(status.state) ? "starting" : "warning";
+}
+
+/** @type {(state: keyof typeof HEADLINES, detail: string) => void} */
+function showHeadline(state, detail) {
+  const [tone, headline] = HEADLINES[state];
+  setAttribute(byId("summary"), "data-state", state);
+  render(byId("health-icon"), icon(tone));
+  render(byId("headline"), headline);
+  render(byId("subline"), detail);
+  const title = `${headline} · ${byId("cluster").textContent} · ringkv`;
+  if (document.title !== title) document.title = title;
+}
+
+/** @param {Status | null} status */
+function describe(status) {
+  if (!status) return "The coordinator is not responding.";
+  if (status.reasons[0] && status.state !== "blocked" && !status.rebalance) {
+    return format.sentence(status.reasons[0]);
+  }
+  const owners = status.servers.filter((shard) => shard.role === "member" || shard.arc_share > 0);
+  const serving = owners.filter(({ ready }) => ready).length;
+  const groups = owners.flatMap(({ copies }) => copies ?? []);
+  const wanted = format.sum(groups.map((group) => group.wanted));
+  const inSync = format.sum(groups.map((group) => group.complete));
+  const replicas =
+    wanted > owners.length ? `${inSync} of ${wanted} replicas in sync` : "not replicated";
+  return `${serving} of ${format.plural(owners.length, "shard")} serving, ${replicas}`;
+}
+
+/** @param {Overview} overview */
+function totals({ status, history }) {
+  const shards = status?.servers.filter(({ role }) => role !== "retired");
+  const latest = history.at(-1);
+  /** @type {[string, string, number | null | undefined, (value: number) => string][]} */
+  const all = [
+    ["shards", "Shards", shards?.length, format.count],
+    ["keys", "Keys", shards && format.sum(shards.map(({ keys }) => keys)), format.count],
+    ["bytes", "Data", shards && format.sum(shards.map(({ bytes }) => bytes)), format.bytes],
+    ["requests", "Requests/s", latest?.commands_per_second, format.count],
+    ["latency", "p99 latency", latest?.p99_ms, format.latency],
+  ];
+  return all.map(([id, label, value, toText]) => {
+    const text = typeof value === "number" ? toText(value) : format.UNKNOWN;
+    return h(
+      "div",
+      {},
+      h("dt", {}, label),
+      h("dd", { "data-total": id, "data-value": value }, text),
+    );
+  });
+}
+
+/** @param {Rebalance} rebalance */
+function progress({ from, to, pairs, keys_moved, keys_total, bytes_moved, duration_ms }) {
+  /** @type {(moved: number, total: number) => number} */
+  const done = (moved, total) => Math.min(100, Math.floor((100 * moved) / Math.max(total, 1)));
+  const isLong = pairs.length > MAX_LISTED_PAIRS;
+  const unfinished = pairs.filter((pair) => !isLong || pair.keys_moved < pair.keys_total);
+  const items = unfinished.slice(0, MAX_LISTED_PAIRS).map((pair) => {
+    const keys = h("span", { class: "note" }, ` ${format.plural(pair.keys_moved, "key")}`);
+    return h("li", {}, moveLabel(pair.source, pair.target), keys);
+  });
+  const more = unfinished.length - items.length;
+  const title =
+    from === to ? "Moving ranges" : `Scaling from ${from} to ${format.plural(to, "shard")}`;
+  const value = done(keys_moved, keys_total);
+  return [
+    h("strong", {}, title),
+    note(
+      `${value}%: ${format.count(keys_moved)} of about ${format.plural(keys_total, "key")}, `,
+      `${format.bytes(bytes_moved)} in ${format.duration(duration_ms)}`,
+    ),
+    h("progress", { max: 100, value, "aria-label": "Data moved" }),
+    h("ul", {}, ...items, more > 0 && h("li", { class: "note" }, `and ${more} more`)),
+  ];
+}
+
+/**
+ * Shows the parts of a message that are between backticks as code.
+ * @type {(text: string) => Child[]}
+ */
+export const prose = (text) =>
+  format
+    .sentence(text)
+    .split(/`([^`]+)`/)
+    .map((part, index) => (index % 2 ? h("code", {}, part) : part));
+
+/** @param {Problem} problem */
+const problemItem = ({ severity, summary, remedy, command: text, topic }) =>
+  h(
+    "li",
+    { "data-severity": severity },
+    h("span", { class: `severity ${severity}` }, icon(severity), format.capitalize(severity)),
+    h(
+      "div",
+      {},
+      h("strong", {}, ...prose(summary)),
+      h(
+        "p",
+        {},
+        ...prose(remedy),
+        topic && h("span", { class: "note" }, ` See docs/troubleshooting.md#${topic}.`),
+      ),
+      text && command(text),
+    ),
+  );
+
+/** @param {Overview} overview */
+function eventList({ events }) {
+  if (events.length === 0) return note("No scaling, failover or restart in the last ten minutes.");
+  const items = events.map(({ at_ms, kind, text }) =>
+    h(
+      "li",
+      { key: `${at_ms} ${text}`, "data-kind": kind },
+      h("time", { class: "note" }, format.clock(at_ms)),
+      format.capitalize(text),
+    ),
+  );
+  return h(
+    "ol",
+    { class: "scroll", tabindex: 0, "aria-label": "Latest first" },
+    ...items.reverse(),
+  );
+}
+
+/** @param {ListedKey} key */
+const keyName = ({ key, truncated, database }) =>
+  h(
+    "span",
+    { class: "key" },
+    h("bdi", {}, key),
+    h(
+      "span",
+      { class: "note" },
+      key === "" && "(empty)",
+      truncated && "…",
+      database > 0 && ` db ${database}`,
+    ),
+  );
+
+/** @param {Status | null} status */
+function showKeys(status) {
+  /** @type {(id: string, columns: string[], rows: Child[][], empty: string) => void} */
+  const list = (id, columns, rows, empty) =>
+    render(byId(id), rows.length ? table(columns, rows) : note(status ? empty : "Unknown."));
+  const hot = (status?.hot_keys ?? []).map((key) => [
+    keyName(key),
+    shardLabel(key.shard),
+    format.count(key.commands_per_second),
+    `${Math.round(key.share * 100)}%`,
+  ]);
+  const large = (status?.large_keys ?? []).map((key) => [
+    keyName(key),
+    shardLabel(key.shard),
+    format.bytes(key.bytes),
+  ]);
+  list(
+    "hot-keys",
+    ["Key", "Shard", "Req/s", "Of shard"],
+    hot,
+    "No key stands out from its shard's requests.",
+  );
+  list("large-keys", ["Key", "Shard", "Size"], large, "No key of 64 KiB or more has been found.");
+}
+
+/** @type {(term: string, ...details: Child[]) => Description} */
+const fact = (term, ...details) => h("div", {}, h("dt", {}, term), h("dd", {}, ...details));
+
+/** @param {Overview} overview */
+function backupFact({ backup, kubernetes, now_ms }) {
+  if (!backup) {
+    const remedy = kubernetes ? "Schedule one with `spec.backup`" : "Run `ringkv backup LOCATION`";
+    return fact("Last backup", "None recorded", note(...prose(remedy)));
+  }
+  const { finished_ms: at, bytes } = backup;
+  const detail = note(
+    `${format.date(at)}, ${format.clock(at)}`,
+    bytes !== null && `, ${format.bytes(bytes)}`,
+  );
+  return fact("Last backup", `${format.duration(now_ms - at)} ago`, detail);
+}
+
+/** @type {(certificate: Certificate, now: number) => Description} */
+function certificateFact({ scope, certificate, expires_ms: at }, now) {
+  const term = `${scope === "clients" ? "Client" : "Internal"} ${certificate === "ca" ? "CA" : "TLS"}`;
+  const left = format.duration(Math.abs(at - now));
+  const text = at > now ? `Expires in ${left}` : `Expired ${left} ago`;
+  return fact(term, at <= now && icon("critical"), text, note(format.date(at)));
+}
+
+/** @param {Overview} overview With the whole history. */
+export function showPanels(overview) {
+  const { status, kubernetes, router, login, problems, certificates } = overview;
+  render(
+    byId("cluster"),
+    kubernetes ? `${kubernetes.namespace}/${kubernetes.name}` : "Local cluster",
+  );
+  render(
+    byId("router"),
+    `Router ${router.name} · version ${overview.version}`,
+    login.required && ` · role ${login.role}`,
+  );
+  showHeadline(health(overview), describe(status));
+  render(byId("totals"), ...totals(overview));
+  show("progress", Boolean(status?.rebalance));
+  render(byId("progress"), ...(status?.rebalance ? progress(status.rebalance) : []));
+  show("problems", problems.length > 0);
+  render(byId("problem-list"), ...problems.map(problemItem));
+  render(byId("events"), eventList(overview));
+  showKeys(status);
+  const enableTls = kubernetes ? "Turn it on with `spec.tls`" : "Turn it on with `--tls-dir`";
+  render(
+    byId("backup"),
+    backupFact(overview),
+    ...certificates.map((certificate) => certificateFact(certificate, overview.now_ms)),
+    certificates.length === 0 && fact("Certificates", "TLS is off", note(...prose(enableTls))),
+  );
+}
+
+/**
+ * Replaces the headline, which must not claim health that the page can no longer see.
+ * @param {Overview} last
+ */
+export function showStale(last) {
+  showHeadline("unknown", `Last known state: ${HEADLINES[health(last)][1].toLowerCase()}`);
+}

@@ -1,0 +1,126 @@
+// The router's responses, as far as the page reads them. Times are in Unix milliseconds.
+
+/** The response to `GET /overview`. */
+export interface Overview {
+  now_ms: number;
+  version: string;
+  router: { id: string; name: string };
+  kubernetes: { name: string; namespace: string } | null;
+  login: { required: boolean; role: "read" | "write" | "admin" };
+  /** Null if the coordinator does not respond. */
+  status: Status | null;
+  /** Null if the page already has the current version. */
+  ring: Ring | null;
+  history: Sample[];
+  events: ClusterEvent[];
+  problems: Problem[];
+  backup: { finished_ms: number; bytes: number | null } | null;
+  certificates: Certificate[];
+}
+
+export interface Status {
+  epoch: number;
+  state: "starting" | "bootstrapping" | "converged" | "moving" | "blocked" | "lost" | "superseded";
+  reasons: string[];
+  servers: Shard[];
+  rebalance: Rebalance | null;
+  lost: { server: { name: string } }[];
+  hot_keys: (ListedKey & { commands_per_second: number; share: number })[];
+  large_keys: (ListedKey & { bytes: number })[];
+}
+
+export interface Shard {
+  name: string;
+  ready: boolean;
+  role: "joining" | "member" | "leaving" | "retired";
+  keys: number;
+  bytes: number;
+  arc_share: number;
+  commands_per_second: number;
+  copies?: Replication;
+}
+
+export interface Replication {
+  wanted: number;
+  complete: number;
+  leader: string | null;
+  hosts: Record<string, SyncState>;
+  lag_ms?: Record<string, number>;
+}
+
+export interface SyncState {
+  state: "complete" | "filling" | "behind" | "empty" | "different" | "away";
+  percent?: number;
+}
+
+export interface Rebalance {
+  from: number;
+  to: number;
+  pairs: { source: string; target: string; keys_moved: number; keys_total: number }[];
+  keys_moved: number;
+  keys_total: number;
+  bytes_moved: number;
+  duration_ms: number;
+}
+
+export interface ListedKey {
+  shard: string;
+  database: number;
+  key: string;
+  truncated: boolean;
+}
+
+export interface Ring {
+  version: string;
+  shards: string[];
+  /** A range ends where the next one starts. Owner and target are indices into `shards`. */
+  ranges: [start: number, owner: number | null, target: number | null][];
+}
+
+export interface Sample {
+  at_ms: number;
+  commands_per_second: number;
+  p50_ms: number | null;
+  p99_ms: number | null;
+}
+
+export interface ClusterEvent {
+  at_ms: number;
+  kind: "scaling" | "scaled" | "failover" | "restart";
+  text: string;
+}
+
+export interface Problem {
+  severity: "critical" | "warning";
+  summary: string;
+  remedy: string;
+  command: string | null;
+  topic: string | null;
+}
+
+export interface Certificate {
+  scope: "clients" | "internal";
+  certificate: "leaf" | "ca";
+  expires_ms: number;
+}
+
+/** The response to `GET /locate`. */
+export interface KeyLocation {
+  point: string;
+  position: number;
+  hash_tag: string | null;
+  shard: string | null;
+  target: string | null;
+}
+
+/** The response to `GET /plan`. */
+export interface Preview {
+  from: number;
+  to: number;
+  moves: { source: string; target: string; arc_share: number; keys: number; bytes: number }[];
+  keys: number;
+  bytes: number;
+  refused: string[];
+  /** The `kubectl scale` command, on Kubernetes. */
+  command?: string | null;
+}
