@@ -165,6 +165,7 @@ pub(crate) async fn supervise(
     );
     tokio::spawn(maintenance::sample(
         opened.replica.clone(),
+        parts.config.replication.as_ref().map(|it| it.assignment.host.clone()),
         parts.requests.clone(),
         drain.token(),
     ));

@@ -21,6 +21,7 @@ mod requests;
 mod script;
 mod tag_migration;
 mod time_limit;
+mod traffic;
 mod transaction;
 
 use std::borrow::Cow;
@@ -44,7 +45,7 @@ pub(crate) use range::ChunkResult;
 pub(crate) use range_table::{Admission, PublishedView, RangeTable};
 pub(crate) use rename::INTENTS_EXPIRY_MS;
 pub(crate) use requests::{
-    BarrierRequest, BegunHold, ControlRequest, ControlSender, OpenedCapture,
+    BarrierRequest, BegunHold, ControlRequest, ControlSender, OpenedCapture, ReplicaSample,
 };
 
 use commands::{Chunk, CommandError, Context, Keyspace, Session};
@@ -60,6 +61,7 @@ use outcome::Blocked;
 use range_table::{Claims, Stats};
 use rename_index::Renames;
 use script::ScriptRunner;
+use traffic::Traffic;
 use transaction::{Capture, ShardData, Transaction};
 
 /// Capacity of the key buffer that is retained between commands.
@@ -89,6 +91,9 @@ pub(crate) struct Executor {
     renames: Renames,
     view: watch::Sender<PublishedView>,
     metrics: Arc<Metrics>,
+    traffic: Traffic,
+    /// The newest batch with a write when the current interval of `traffic` started.
+    sampled_batch: BatchNo,
     scripts: ScriptRunner,
     /// Scripts cached for directly connected clients.
     script_cache: ScriptCache,
@@ -129,6 +134,8 @@ impl Executor {
             renames: Renames::default(),
             view,
             metrics,
+            traffic: Traffic::new(),
+            sampled_batch: 0,
             scripts: ScriptRunner::default(),
             script_cache: ScriptCache::default(),
             database: 0,
@@ -234,6 +241,7 @@ impl Executor {
         let hash = self.key_hash();
         collect_keys(command, spec, hash, keys)?;
         self.check_keys(session, spec, keys)?;
+        self.traffic.record(self.database, keys);
         let limits = self.limits;
         let (mut space, guards, scripts) = self.begin_transaction(session.blocked_ranges());
         space.counts_hits = spec.kind == Kind::Read;

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::admin::ReplicaApi;
-use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS};
+use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS, ReplicaSample};
 use crate::metrics::Metrics;
 
 /// Maximum number of records per sweep. The data thread removes them all between two commands.
@@ -37,8 +37,8 @@ const MIN_COUNT_PAUSE: Duration = Duration::from_secs(30);
 const COUNT_PAUSE_FACTOR: u32 = 100;
 /// Pruning blocks commits, so each chunk is followed by a pause this many times as long.
 const PRUNE_PAUSE_FACTOR: u32 = 30;
-/// Interval between samples for INFO. Each changed sample makes every router rebuild its table.
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between samples of the statistics. Each changed sample is sent to every router.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Spawns the maintenance tasks, which run until the drain signal.
 pub(crate) fn start(
@@ -56,9 +56,11 @@ pub(crate) fn start(
     tokio::spawn(reserve_versions(clock.clone(), drain.token()));
 }
 
-/// Refreshes the statistics for INFO and WAIT periodically, and whenever followers change.
+/// Refreshes the shard's statistics periodically, and whenever followers change. `host` is where
+/// this replica runs.
 pub(crate) async fn sample(
     replica: Option<ReplicaApi>,
+    host: Option<String>,
     requests: ControlSender,
     drain: DrainToken,
 ) {
@@ -68,7 +70,9 @@ pub(crate) async fn sample(
     loop {
         replication =
             replica.as_ref().map_or(replication, |replica| replica.replication(replication));
-        let _ = requests.send(ControlRequest::Sample(replication));
+        let lag = replica.as_ref().map(|replica| replica.lag.borrow().clone()).unwrap_or_default();
+        let sample = ReplicaSample { replication, leader: host.clone(), lag };
+        let _ = requests.send(ControlRequest::Sample(sample));
         let changed = async {
             match &mut watched {
                 Some((state, membership)) => tokio::select! {

@@ -1,11 +1,14 @@
 //! Shell. The data thread's metrics, for /metrics and INFO.
 
+use std::sync::atomic::AtomicU64;
+
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry, Unit};
 use resp::commands::Kind;
+use shard_api::router_protocol::Lookups;
 
 /// A metric family with a single label.
 pub(crate) type Labelled<M> = Family<[(&'static str, &'static str); 1], M>;
@@ -25,6 +28,10 @@ pub(crate) struct Metrics {
     pub(crate) disconnected: Counter,
     pub(crate) batches: Counter,
     pub(crate) commit_seconds: Histogram,
+    pub(crate) hottest_key_share: Gauge<f64, AtomicU64>,
+    hits: Counter,
+    misses: Counter,
+    expired: Counter,
     keys: Gauge,
     bytes: Gauge,
 }
@@ -74,6 +81,14 @@ impl Metrics {
                 Unit::Seconds,
                 Histogram::new(exponential_buckets(0.000_05, 2.0, 18)),
             ),
+            hottest_key_share: register(
+                registry,
+                "hottest_key_share",
+                "Fraction of recent commands that named the hottest key; 0 if no key is hot",
+            ),
+            hits: register(registry, "keyspace_hits", "Keys that read commands found"),
+            misses: register(registry, "keyspace_misses", "Keys that read commands did not find"),
+            expired: register(registry, "expired_keys", "Keys removed because their TTL elapsed"),
             keys: register(registry, "keys", "Live keys on disk, as of the last count"),
             bytes: register_with_unit(
                 registry,
@@ -97,6 +112,14 @@ impl Metrics {
     pub(crate) fn set_stored(&self, keys: u64, bytes: u64) {
         self.keys.set(i64::try_from(keys).unwrap_or(i64::MAX));
         self.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+    }
+
+    /// Advances the lookup counters to these totals, which the data thread counts without atomics.
+    pub(crate) fn set_lookups(&self, Lookups { hits, misses, expired }: Lookups) {
+        let totals = [(&self.hits, hits), (&self.misses, misses), (&self.expired, expired)];
+        for (counter, total) in totals {
+            counter.inc_by(total.saturating_sub(counter.get()));
+        }
     }
 
     pub(crate) fn total_commands(&self) -> u64 {

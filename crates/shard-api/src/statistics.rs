@@ -25,7 +25,8 @@ pub struct Activity {
     pub hot_keys: Vec<HotKey>,
     /// The leader's host, if the shard is replicated.
     pub leader: Option<String>,
-    /// How far each follower is behind the leader in milliseconds, by host.
+    /// An upper bound on each reachable follower's lag in milliseconds, by host. It is 0 for a
+    /// follower that is in sync while there are no writes.
     pub lag_ms: BTreeMap<String, u64>,
 }
 

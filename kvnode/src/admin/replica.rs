@@ -1,8 +1,10 @@
 //! Shell. The HTTP endpoints and metrics of a replica, whether it is leader or follower.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
@@ -30,6 +32,9 @@ const MAX_REPLICAS: usize = ring::MAX_MEMBERS;
 pub(crate) struct ReplicaApi {
     pub(crate) state: watch::Sender<ReplicaState>,
     pub(crate) membership: watch::Sender<Membership>,
+    /// The lag of each reachable follower, by host. It is not part of `state`, because it changes
+    /// on every tick and would end the long polls.
+    pub(crate) lag: watch::Sender<BTreeMap<String, Duration>>,
     pub(crate) metrics: ReplicaMetrics,
     /// Shared by the snapshots and the handoffs that this replica sends.
     pub(crate) rate_limit: RateLimit,
@@ -39,10 +44,11 @@ pub(crate) struct ReplicaApi {
 
 impl ReplicaApi {
     pub(crate) fn new(membership: Membership) -> Self {
-        let (state, metrics, rate_limit, open_snapshots) = Default::default();
+        let (state, lag, metrics, rate_limit, open_snapshots) = Default::default();
         Self {
             state,
             membership: watch::Sender::new(membership),
+            lag,
             metrics,
             rate_limit,
             open_snapshots,

@@ -1,5 +1,7 @@
 //! Shell. Handles the control thread's requests on the data thread.
 
+use std::time::Duration;
+
 use shard_api::ShardView;
 use shell::clock::since_boot;
 use store::RecordKey;
@@ -8,7 +10,7 @@ use super::check::check_point;
 use super::keys::check_captures;
 use super::range_table::Stats;
 use super::transaction::Capture;
-use super::{ControlRequest, Executor, OpenedCapture, PublishedView, RangeTable};
+use super::{ControlRequest, Executor, OpenedCapture, PublishedView, RangeTable, ReplicaSample};
 
 impl Executor {
     /// Handles a request from the control thread. Returns whether held commands should be retried.
@@ -36,12 +38,7 @@ impl Executor {
                 self.data.stats.large_keys = large_keys;
                 self.publish_view();
             }
-            ControlRequest::Sample(replication) => {
-                let Stats { sampler, stored, .. } = &mut self.data.stats;
-                sampler.record(since_boot(), self.metrics.total_commands(), stored.bytes);
-                self.data.stats.replication = replication;
-                self.publish_view();
-            }
+            ControlRequest::Sample(replicas) => self.sample(since_boot(), replicas),
             ControlRequest::Expire { keys, removed } => {
                 let now_ms = self.now_ms();
                 keys.iter().for_each(|key| self.expire(key, now_ms));
@@ -64,6 +61,29 @@ impl Executor {
         if (previous.ranges.ranges(), previous.hash_tags) != (ranges.ranges(), *hash_tags) {
             self.data.missing.retain(|point| ranges.get(point).is_some());
             self.load_renames();
+        }
+        self.publish_view();
+    }
+
+    /// Refreshes the statistics in INFO, the metrics and the view.
+    pub(super) fn sample(&mut self, now: Duration, replicas: ReplicaSample) {
+        let Stats { sampler, stored, lookups, activity, replication, .. } = &mut self.data.stats;
+        sampler.record(now, self.metrics.total_commands(), stored.bytes);
+        self.metrics.set_lookups(*lookups);
+        (*replication, activity.leader) = (replicas.replication, replicas.leader);
+        if let Some(load) = self.traffic.end_interval(now) {
+            let batch = self.data.writer.last_batch();
+            let has_written = std::mem::replace(&mut self.sampled_batch, batch) != batch;
+            // The measured lag varies with the phase of the heartbeats. If the last write is older
+            // than that, the follower lacks nothing, and reporting 0 lets an idle view settle.
+            let lag_ms = replicas.lag.into_iter().map(|(host, lag)| {
+                let lag = if has_written || lag > load.duration { lag.as_millis() } else { 0 };
+                (host, u64::try_from(lag).unwrap_or(u64::MAX))
+            });
+            activity.lag_ms = lag_ms.collect();
+            self.metrics.hottest_key_share.set(load.hot_keys.first().map_or(0.0, |key| key.share));
+            activity.commands_per_second = load.commands_per_second;
+            activity.hot_keys = load.hot_keys;
         }
         self.publish_view();
     }

@@ -69,6 +69,9 @@ impl Executor {
             queued.push((command, spec, keys));
         }
         self.check_capacity(grows)?;
+        for (.., keys) in queued.iter().filter(|(_, spec, _)| spec.kind != Kind::Connection) {
+            self.traffic.record(self.database, keys);
+        }
         self.run_queued(session, &versions, &queued)
     }
 

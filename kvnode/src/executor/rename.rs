@@ -89,6 +89,7 @@ impl Executor {
             self.guards(session).check(target, true)?;
         }
         self.check_capacity(true)?;
+        self.traffic.record(self.database, std::slice::from_ref(source));
         let now_ms = self.now_ms();
         let mut space = self.transaction(now_ms);
         let reply = match space.load(source)? {

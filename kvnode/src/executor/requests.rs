@@ -1,6 +1,7 @@
 //! Pure. Requests from the control thread to the data thread, such as changing the served ranges or
 //! capturing writes for a handoff. Every request takes effect between two commands.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +58,7 @@ pub(crate) enum ControlRequest {
     /// Updates the statistics about stored data.
     Stored { stored: Stored, large_keys: Vec<LargeKey> },
     /// Takes a sample for INFO and publishes the current statistics to routers.
-    Sample(Replication),
+    Sample(ReplicaSample),
     /// Removes these records if they are still expired and this shard serves them.
     Expire { keys: Vec<RecordKey>, removed: oneshot::Sender<()> },
     /// Publishes the abandoned renames to routers.
@@ -73,6 +74,16 @@ pub(crate) enum ControlRequest {
         /// Receives the response, and the batch that must be durable before it is sent.
         done: oneshot::Sender<Result<(TagResponse, BatchNo), CommandError>>,
     },
+}
+
+/// The state of a shard's replicas, as its leader sees it. Empty if the shard is unreplicated.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReplicaSample {
+    pub(crate) replication: Replication,
+    /// The leader's host.
+    pub(crate) leader: Option<String>,
+    /// By host, the age beyond which each reachable follower is known to have every write.
+    pub(crate) lag: BTreeMap<String, Duration>,
 }
 
 /// A step of a snapshot's barrier, with the channel for its result.

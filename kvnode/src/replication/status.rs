@@ -46,8 +46,9 @@ impl Status {
         metrics.term.set(i64::try_from(replica.term()).unwrap_or(i64::MAX));
         metrics.is_leader.set(i64::from(is_serving));
         metrics.snapshots_in_progress.set(i64::try_from(self.snapshots.len()).unwrap_or(0));
-        let follower_state =
-            |it: &Follower| Some((peers.get(it.id)?.host.clone(), self.follower_state(it)));
+        let reachable = || followers.iter().filter_map(|it| Some((&peers.get(it.id)?.host, it)));
+        api.lag.send_replace(reachable().map(|(host, it)| (host.clone(), it.lag)).collect());
+        let states = reachable().map(|(host, it)| (host.clone(), self.follower_state(it)));
         api.state.send_if_modified(|known| {
             let state = ReplicaState {
                 generation: known.generation,
@@ -59,7 +60,7 @@ impl Status {
                 has_data: !replica.log().is_empty(),
                 voters: replica.voters(),
                 error: error_message,
-                followers: followers.iter().filter_map(follower_state).collect(),
+                followers: states.collect(),
             };
             let is_new = state != *known;
             *known = ReplicaState { generation: state.generation + u64::from(is_new), ..state };

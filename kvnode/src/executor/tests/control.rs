@@ -1,10 +1,24 @@
 use shard_api::router_protocol::{Lookups, Replication};
-use shard_api::{Given, ShardView};
+use shard_api::{Given, KeyName, ShardView};
 
 use super::*;
 
 fn range(start: u128, last: u128) -> RingRange {
     RingRange::new(Point(start), Point(last)).expect("start before last")
+}
+
+impl Fixture {
+    fn view(&self) -> ShardView {
+        serde_json::from_slice(&self.executor.watch_view().borrow().json).expect("a view")
+    }
+
+    /// Samples at `second`, with a follower `b` that has the given lag. Returns the view.
+    fn sample_at(&mut self, second: u64, lag_ms: u64) -> ShardView {
+        let lag = [("b".to_owned(), Duration::from_millis(lag_ms))].into();
+        let replicas = ReplicaSample { leader: Some("a".into()), lag, ..ReplicaSample::default() };
+        self.executor.sample(Duration::from_secs(second), replicas);
+        self.view()
+    }
 }
 
 #[test]
@@ -60,10 +74,57 @@ fn a_sample_publishes_lookups_and_followers() {
     fixture.call("GET b");
     assert_eq!(fixture.call("WAIT 1 0"), "0");
     let replication = Replication { followers: 2, quorum_followers: 1 };
-    fixture.executor.control(ControlRequest::Sample(replication));
+    let replicas = ReplicaSample { replication, ..ReplicaSample::default() };
+    fixture.executor.control(ControlRequest::Sample(replicas));
     assert_eq!(fixture.call("WAIT 2 0"), "1");
-    let view = fixture.executor.watch_view();
-    let view: ShardView = serde_json::from_slice(&view.borrow().json).expect("a view");
+    let view = fixture.view();
     assert_eq!(view.lookups, Lookups { hits: 3, misses: 2, expired: 1 });
     assert_eq!(view.replication, replication);
+}
+
+#[test]
+fn all_kinds_of_client_commands_count_towards_a_hot_key() {
+    let mut fixture = Fixture::new();
+    fixture.sample_at(0, 0);
+    fixture.call("SELECT 3");
+    for _ in 0..20 {
+        for line in ["SET k 1", "GET k", "MGET other k", "EVAL return 1 k"] {
+            fixture.call(line);
+        }
+        for line in ["MULTI", "INCR k", "PING", "EXEC"] {
+            fixture.call(line);
+        }
+    }
+    let activity = fixture.sample_at(1, 0).activity;
+    assert_eq!(activity.commands_per_second, 100);
+    let hot = activity.hot_keys.iter().map(|hot| (hot.name.clone(), hot.commands_per_second));
+    assert_eq!(hot.collect::<Vec<_>>(), [(KeyName::new(3, b"k"), 100)]);
+    assert_eq!(fixture.executor.metrics.hottest_key_share.get(), 1.0);
+}
+
+#[test]
+fn the_view_of_an_idle_shard_settles() {
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.sample_at(0, 0).activity.leader.as_deref(), Some("a"));
+    fixture.call("SET k v");
+    let busy = fixture.sample_at(2, 70).activity;
+    assert_eq!((busy.commands_per_second, busy.lag_ms["b"]), (1, 70));
+    let idle = fixture.sample_at(4, 210);
+    assert_eq!((idle.activity.commands_per_second, idle.activity.lag_ms["b"]), (0, 0));
+    for line in ["PING", "INFO", "RINGKV.WATCH 1"] {
+        fixture.run_as_router(line);
+    }
+    assert_eq!(fixture.sample_at(6, 380), idle);
+    assert_eq!(fixture.sample_at(8, 2_300).activity.lag_ms["b"], 2_300, "the follower hangs");
+}
+
+#[test]
+fn commands_in_reserved_databases_are_not_counted() {
+    let mut fixture = Fixture::new();
+    fixture.sample_at(0, 0);
+    for _ in 0..100 {
+        assert_eq!(reply_of(fixture.run_as_router("RINGKV.IN 16 SET k v")).0, Reply::Ok);
+    }
+    let activity = fixture.sample_at(1, 0).activity;
+    assert_eq!((activity.commands_per_second, activity.hot_keys), (0, Vec::new()));
 }

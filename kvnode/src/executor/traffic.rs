@@ -1,0 +1,224 @@
+//! Pure. Measures a shard's command rate, and finds its hot keys by sampling.
+//!
+//! A countdown selects a few hundred key accesses per interval at any load. Its stride is random,
+//! because a fixed one would keep selecting the same position in a repeated pipeline. The samples
+//! are counted with the Space-Saving algorithm (Metwally, Agrawal and El Abbadi, 2005), in a table
+//! that is cleared after each interval.
+
+use std::time::Duration;
+
+use resp::redis::DATABASES;
+use shard_api::{HotKey, KeyName, MAX_LISTED_KEYS};
+use store::RecordKey;
+
+/// Minimum length of an interval. A shorter one would give a noisy rate.
+pub(super) const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// An interval with enough key accesses has between this many samples and twice as many.
+const TARGET_SAMPLES: usize = 512;
+/// Size of the table. It contains every key that has more than one in this many samples.
+const MAX_COUNTERS: usize = 128;
+
+/// What it takes to be listed as hot: about 3 % of the accesses, if the others are spread widely.
+const BECOMES_HOT: Threshold =
+    Threshold { per_second: 50.0, margin: 14.0, median_factor: 3.0, dominant_share: 0.45 };
+/// What it takes to remain listed. It is lower, so that sampling noise does not cause flicker.
+const STAYS_HOT: Threshold =
+    Threshold { per_second: 25.0, margin: 3.0, median_factor: 2.0, dominant_share: 0.38 };
+
+/// The conditions for a hot key.
+struct Threshold {
+    /// The minimum rate of accesses.
+    per_second: f64,
+    /// The allowance for sampling noise, in samples per [`TARGET_SAMPLES`].
+    margin: f64,
+    /// Beyond the margin, a key needs this many times the samples of the median key. Uniform load
+    /// therefore has no hot keys, even if it is on so few keys that each has a large share.
+    median_factor: f64,
+    /// A key with this share of the samples is exempt from that, since it may be the median itself.
+    dominant_share: f64,
+}
+
+impl Threshold {
+    /// Returns the number of samples that a key needs, out of `total`.
+    fn min_samples(&self, total: f64, median: f64) -> f64 {
+        let margin = self.margin * (total / TARGET_SAMPLES as f64).max(1.0);
+        (margin + self.median_factor * median).min(self.dominant_share * total).max(margin)
+    }
+}
+
+/// The load during one interval.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Load {
+    pub(super) duration: Duration,
+    /// Rounded up, so that only an idle shard reports 0.
+    pub(super) commands_per_second: u64,
+    /// Hottest first.
+    pub(super) hot_keys: Vec<HotKey>,
+}
+
+/// The commands and the sampled keys of the current interval.
+#[derive(Debug)]
+pub(super) struct Traffic {
+    /// `None` until the first call of [`Self::end_interval`].
+    started: Option<Duration>,
+    n_commands: u64,
+    n_accesses: usize,
+    /// The number of accesses to skip before the next sample.
+    countdown: usize,
+    /// The mean number of accesses per sample.
+    stride: usize,
+    random: Random,
+    n_samples: usize,
+    counters: Vec<Counter>,
+    /// The hot keys of the previous interval.
+    listed: Vec<RecordKey>,
+}
+
+#[derive(Debug)]
+struct Counter {
+    key: RecordKey,
+    /// The key's samples since it entered the table.
+    samples: f64,
+    /// An upper bound on its samples before that.
+    error: f64,
+}
+
+impl Counter {
+    fn upper_bound(&self) -> f64 {
+        self.samples + self.error
+    }
+}
+
+impl Traffic {
+    pub(super) const fn new() -> Self {
+        Self {
+            started: None,
+            n_commands: 0,
+            n_accesses: 0,
+            countdown: 0,
+            stride: 1,
+            random: Random(0x9e37_79b9_7f4a_7c15),
+            n_samples: 0,
+            counters: Vec::new(),
+            listed: Vec::new(),
+        }
+    }
+
+    /// Counts a command on `keys`. Ignores the reserved databases, whose commands are internal.
+    #[inline]
+    pub(super) fn record(&mut self, database: u8, keys: &[RecordKey]) {
+        if database >= DATABASES {
+            return;
+        }
+        self.n_commands += 1;
+        self.n_accesses += keys.len();
+        match self.countdown.checked_sub(keys.len()) {
+            Some(countdown) => self.countdown = countdown,
+            None => self.sample(keys),
+        }
+    }
+
+    #[cold]
+    fn sample(&mut self, mut keys: &[RecordKey]) {
+        while let Some([key, rest @ ..]) = keys.get(self.countdown..) {
+            self.count(key);
+            if self.n_samples == 2 * TARGET_SAMPLES {
+                self.halve_sampling_rate();
+            }
+            self.restart_countdown();
+            keys = rest;
+        }
+        self.countdown -= keys.len();
+    }
+
+    fn restart_countdown(&mut self) {
+        self.countdown = self.random.below(2 * self.stride - 1);
+    }
+
+    fn count(&mut self, key: &RecordKey) {
+        self.n_samples += 1;
+        if let Some(counter) = self.counters.iter_mut().find(|counter| counter.key == *key) {
+            counter.samples += 1.0;
+        } else if self.counters.len() < MAX_COUNTERS {
+            self.counters.push(Counter { key: key.clone(), samples: 1.0, error: 0.0 });
+        } else if let Some(least) =
+            self.counters.iter_mut().min_by(|a, b| a.upper_bound().total_cmp(&b.upper_bound()))
+        {
+            *least = Counter { key: key.clone(), samples: 1.0, error: least.upper_bound() };
+        }
+    }
+
+    /// Adapts to a rising load. The earlier samples are scaled down, so that the start of a burst
+    /// weighs no more than its end.
+    fn halve_sampling_rate(&mut self) {
+        self.stride *= 2;
+        self.n_samples /= 2;
+        for counter in &mut self.counters {
+            counter.samples /= 2.0;
+            counter.error /= 2.0;
+        }
+    }
+
+    /// Returns the load since the previous interval ended, and starts the next one. Does nothing
+    /// if that is less than [`MIN_INTERVAL`] ago. `now` must come from a monotonic clock.
+    pub(super) fn end_interval(&mut self, now: Duration) -> Option<Load> {
+        let duration = now.saturating_sub(*self.started.get_or_insert(now));
+        if duration < MIN_INTERVAL {
+            return None;
+        }
+        let seconds = duration.as_secs_f64();
+        let hot = self.take_hot_keys(seconds);
+        let describe = |(key, n_accesses): &(RecordKey, f64)| {
+            // A command can name a key more than once.
+            let n_commands = n_accesses.min(self.n_commands as f64);
+            Some(HotKey {
+                name: KeyName::new(key.database()?, key.key()),
+                commands_per_second: (n_commands / seconds).ceil() as u64,
+                share: (n_commands / self.n_commands as f64 * 1e3).round() / 1e3,
+            })
+        };
+        let hot_keys = hot.iter().filter_map(describe).collect();
+        let commands_per_second = (self.n_commands as f64 / seconds).ceil() as u64;
+        *self = Self {
+            started: Some(now),
+            stride: (self.n_accesses / TARGET_SAMPLES).max(1),
+            random: self.random,
+            listed: hot.into_iter().map(|(key, _)| key).collect(),
+            ..Self::new()
+        };
+        self.restart_countdown();
+        Some(Load { duration, commands_per_second, hot_keys })
+    }
+
+    /// Empties the table. Returns the hot keys with their estimated accesses, hottest first.
+    fn take_hot_keys(&mut self, seconds: f64) -> Vec<(RecordKey, f64)> {
+        let mut counters = std::mem::take(&mut self.counters);
+        counters.sort_by(|a, b| b.samples.total_cmp(&a.samples));
+        let median = counters.get(counters.len() / 2).map_or(0.0, |counter| counter.samples);
+        let total = self.n_samples as f64;
+        let hot = counters.into_iter().filter_map(|Counter { key, samples, .. }| {
+            let threshold = if self.listed.contains(&key) { STAYS_HOT } else { BECOMES_HOT };
+            let n_accesses = samples / total * self.n_accesses as f64;
+            let is_hot = samples >= threshold.min_samples(total, median)
+                && n_accesses >= threshold.per_second * seconds;
+            is_hot.then_some((key, n_accesses))
+        });
+        hot.take(MAX_LISTED_KEYS).collect()
+    }
+}
+
+/// A xorshift generator (Marsaglia, 2003). Its state must not be 0.
+#[derive(Clone, Copy, Debug)]
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, bound: usize) -> usize {
+        self.0 ^= self.0 << 13;
+        self.0 ^= self.0 >> 7;
+        self.0 ^= self.0 << 17;
+        (self.0 % bound as u64) as usize
+    }
+}
+
+#[cfg(test)]
+mod tests;
