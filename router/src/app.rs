@@ -149,8 +149,9 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
         });
     }
     let readiness = Readiness::new(leaving);
-    let api = Api::new(senders, administration, metrics, published, readiness, &config);
-    let control = Control { config, source, tables, http_listener, api, drain: token };
+    let api =
+        Api::new(senders, administration, Arc::clone(&metrics), published, readiness, &config);
+    let control = Control { config, source, tables, metrics, http_listener, api, drain: token };
     Ok(Components { resp_address, http_address, leave, drain, data, control })
 }
 
@@ -159,6 +160,7 @@ pub(crate) struct Control {
     config: Arc<Config>,
     source: MembershipSource,
     tables: watch::Sender<Arc<Table>>,
+    metrics: Arc<Metrics>,
     http_listener: StdListener,
     api: Api,
     drain: DrainToken,
@@ -167,7 +169,7 @@ pub(crate) struct Control {
 impl Control {
     /// Runs until the router shuts down. Must be called inside a `LocalSet`.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let Self { config, source, tables, http_listener, api, drain } = self;
+        let Self { config, source, tables, metrics, http_listener, api, drain } = self;
         let drain_timeout = config.drain_timeout;
         if let Some(users) = config.users.clone() {
             if users.users().count() == 0 && config.access.password.is_none() {
@@ -175,7 +177,7 @@ impl Control {
             }
             tokio::task::spawn_local(users.follow());
         }
-        tokio::task::spawn_local(crate::control::run(source, tables.clone(), config));
+        tokio::task::spawn_local(crate::control::run(source, tables.clone(), metrics, config));
         http::serve(http_listener, api, drain, drain_timeout).await?;
         // Keep updating the table: draining commands may still need a new leader or owner.
         let _ = tokio::time::timeout(drain_timeout, tables.closed()).await;

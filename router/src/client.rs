@@ -35,7 +35,7 @@ pub(crate) use connection::Sink;
 use in_flight::InFlight;
 use pipeline::Pipeline;
 use retry::Retry;
-pub(crate) use slot::{PipelineSlot, Work, tag_with_database};
+pub(crate) use slot::{PipelineSlot, Timing, Work, tag_with_database};
 pub(crate) use submitted::{RepliesTooLarge, SubmittedPipeline};
 
 /// Growth of a client's unwritten replies, in bytes, that triggers the next memory check.
@@ -222,7 +222,14 @@ impl ClientState {
         }
     }
 
+    /// Ends the command at this position with its reply, and records its latency.
     pub(crate) fn complete(&mut self, position: usize, reply: Bytes) {
+        if let Some(slot) = self.pipeline.slot(position)
+            && let Timing { command: Some(command), read_at_micros } = slot.timing
+        {
+            let micros = self.thread.stall_clock.elapsed_micros().saturating_sub(read_at_micros);
+            self.thread.counters.latencies.record(command, micros);
+        }
         self.pipeline.complete(position, reply, &mut self.connection.output);
     }
 

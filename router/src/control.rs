@@ -1,5 +1,5 @@
 //! Shell. Follows the membership and the ranges that each shard claims, and publishes the resulting
-//! routing table. Runs on the control thread.
+//! routing table and statistics. Runs on the control thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,13 +7,17 @@ use std::time::Duration;
 
 use planted::Bug;
 use shard_api::{RingMembership, ShardView};
+use shell::clock::{Clock as _, SystemClock};
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Config;
+use crate::history::{History, SAMPLE_INTERVAL, Sample};
 use crate::membership::MembershipSource;
+use crate::metrics::Metrics;
+use crate::statistics::{self, Reports};
 use crate::table::{ShardInfo, Table};
 
 mod watcher;
@@ -22,38 +26,66 @@ mod watcher;
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 const MAX_UPDATES: usize = 256;
 
-/// A change to one of the routing table's inputs.
+/// News from the membership source or from a shard.
 pub(crate) enum Update {
     Membership(RingMembership),
-    View(ShardView),
+    View {
+        address: Arc<str>,
+        view: ShardView,
+    },
+    Unreachable {
+        name: Arc<str>,
+        /// Whether the connection was refused, as opposed to lost or timed out.
+        has_exited: bool,
+    },
 }
 
-/// Keeps the table up to date until the thread exits. Must be called inside a `LocalSet`.
+/// Keeps the table, the statistics and the history up to date until the thread exits. Must be
+/// called inside a `LocalSet`.
 pub(crate) async fn run(
     source: MembershipSource,
     tables: watch::Sender<Arc<Table>>,
+    metrics: Arc<Metrics>,
     config: Arc<Config>,
 ) {
     let (sender, mut updates) = mpsc::channel(MAX_UPDATES);
     spawn_local(follow(source, sender.clone()));
-    let mut inputs = TableInputs::default();
+    spawn_local(sample(Arc::clone(&metrics)));
+    let mut inputs = Inputs::default();
     while let Some(update) = updates.recv().await {
-        inputs.apply(update);
+        let (mut history, now_ms) = (metrics.history.lock(), SystemClock::new().unix_ms());
+        let mut is_outdated = inputs.apply(update, &mut history, now_ms);
         while let Ok(another) = updates.try_recv() {
-            inputs.apply(another);
+            is_outdated |= inputs.apply(another, &mut history, now_ms);
         }
-        let Some(membership) = &inputs.membership else { continue };
-        let table = Table::build(membership, &inputs.views);
-        inputs.watch(&table, &sender, &config);
-        tables.send_if_modified(|published| {
-            let changed = **published != table;
-            if changed {
+        if is_outdated && let Some(membership) = &inputs.membership {
+            let table = Table::build(membership, &inputs.views);
+            inputs.watch(&table, &sender, &config);
+            if **tables.borrow() != table {
                 let (ring_epoch, ranges) = (table.ring_epoch, table.owners.len());
                 tracing::debug!(ring_epoch, ranges, "routing table changed");
-                *published = Arc::new(table);
+                history.observe_table(&table, now_ms);
+                tables.send_replace(Arc::new(table));
             }
-            changed
+        }
+        metrics.set_statistics(inputs.reports.current(&tables.borrow()));
+    }
+}
+
+/// Adds samples to the history, whether or not a console is open.
+async fn sample(metrics: Arc<Metrics>) {
+    let mut earlier = metrics.latency();
+    loop {
+        sleep(SAMPLE_INTERVAL).await;
+        let (total, shards) = (metrics.latency(), metrics.statistics());
+        let latency = total.since(&earlier);
+        metrics.history.lock().record(Sample {
+            at_ms: SystemClock::new().unix_ms(),
+            commands_per_second: statistics::sum(&shards, |it| it.activity.commands_per_second),
+            p50_ms: latency.quantile_ms(0.5),
+            p99_ms: latency.quantile_ms(0.99),
         });
+        earlier = total;
     }
 }
 
@@ -104,24 +136,42 @@ fn is_stale_or_foreign(membership: &RingMembership, known: Option<&RingMembershi
 }
 
 #[derive(Default)]
-struct TableInputs {
+struct Inputs {
     membership: Option<RingMembership>,
+    /// The views without their statistics, which are in `reports`.
     views: BTreeMap<String, ShardView>,
+    reports: Reports,
     watchers: Vec<(ShardInfo, AbortOnDropHandle<()>)>,
 }
 
-impl TableInputs {
-    fn apply(&mut self, update: Update) {
+impl Inputs {
+    /// Returns whether the routing table must be rebuilt.
+    fn apply(&mut self, update: Update, history: &mut History, now_ms: u64) -> bool {
         match update {
-            Update::View(view) => {
+            Update::View { address, mut view } => {
+                history.observe_view(address, &view, now_ms);
+                self.reports.extract(&mut view);
+                let has_changed = self.views.get(&view.shard.name) != Some(&view);
                 self.views.insert(view.shard.name.clone(), view);
+                has_changed
+            }
+            Update::Unreachable { name, has_exited } => {
+                self.reports.lapse(&name);
+                if has_exited {
+                    history.observe_exit(&name);
+                }
+                false
             }
             // A deliberately planted bug, which checks that the tests detect it.
             Update::Membership(_)
-                if self.membership.is_some() && planted::is(Bug::RouterKeepsOldRing) => {}
+                if self.membership.is_some() && planted::is(Bug::RouterKeepsOldRing) =>
+            {
+                false
+            }
             Update::Membership(membership) => {
                 self.views.retain(|name, _| membership.shards.contains_key(name));
                 self.membership = Some(membership);
+                true
             }
         }
     }
@@ -138,3 +188,6 @@ impl TableInputs {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

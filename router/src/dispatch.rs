@@ -15,7 +15,7 @@ use ring::{KeyHash, Point};
 use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 
-use crate::client::{Client, ClientState, PipelineSlot, Work, tag_with_database};
+use crate::client::{Client, ClientState, PipelineSlot, Timing, Work, tag_with_database};
 use crate::error_replies::RESTORING;
 use crate::merge::Gather;
 use crate::route::{Route, route};
@@ -62,7 +62,7 @@ impl ClientState {
         let (hash, [key, _]) = (self.key_hash(), request.keys());
         let (frame, point) = (request.command().into_raw(), hash.point(key));
         let work = Work::One { frame, point, writes: true, multi_key: false, sent: false };
-        self.enqueue(hash.database, 0, work, ctx);
+        self.enqueue(None, hash.database, 0, work, ctx);
     }
 
     /// Resends waiting commands if a retry is due. Returns whether new commands may be sent.
@@ -150,7 +150,7 @@ impl ClientState {
         self.thread.counters.commands.add(1);
         if self.session.is_restricted() {
             if let Some(transaction) = self.session.end_transaction(&command) {
-                self.accept_script_request(ScriptRequest::Transaction(transaction), ctx);
+                self.accept_script_request(Id::Exec, ScriptRequest::Transaction(transaction), ctx);
                 self.connection.awaits_exec = self.in_flight.count() > 0;
                 return;
             }
@@ -161,7 +161,7 @@ impl ClientState {
         let (len, hash) = (command.raw().len(), self.key_hash());
         let needs_databases =
             |spec: &CommandSpec| matches!(spec.id, Id::Select | Id::Move | Id::Copy);
-        let work = match self.route(&command) {
+        let (id, work) = match self.route(&command) {
             Route::Local(spec) | Route::One { spec, .. }
                 if needs_databases(spec)
                     && !self.thread.supports_databases.get()
@@ -176,21 +176,24 @@ impl ClientState {
             Route::Unlisted => return self.handle_unlisted(&command),
             Route::One { point, writes, spec } if !spec.is_script() => {
                 let multi_key = spec.spread == Spread::Together || spec.id == Id::Move;
-                Work::One { frame: command.into_raw(), point, writes, multi_key, sent: false }
+                let frame = command.into_raw();
+                (spec.id, Work::One { frame, point, writes, multi_key, sent: false })
             }
-            Route::Local(_) | Route::One { .. } => {
-                return self.accept_script_request(ScriptRequest::Command(command), ctx);
+            Route::Local(spec) | Route::One { spec, .. } => {
+                return self.accept_script_request(spec.id, ScriptRequest::Command(command), ctx);
             }
-            Route::Gather(spec) => Work::Gather(Box::new(Gather::new(spec, command, hash))),
-            Route::Rename => Work::Rename(Some(Box::new(command))),
-            Route::Walk(mut walk) => {
+            Route::Gather(spec) => {
+                (spec.id, Work::Gather(Box::new(Gather::new(spec, command, hash))))
+            }
+            Route::Rename => (Id::Rename, Work::Rename(Some(Box::new(command)))),
+            Route::Walk(id, mut walk) => {
                 if !self.thread.supports_databases.get() {
                     walk.restrict_to_one_database();
                 }
-                Work::Walk(walk)
+                (id, Work::Walk(walk))
             }
         };
-        self.enqueue(hash.database, len, work, ctx);
+        self.enqueue(Some(id), hash.database, len, work, ctx);
     }
 
     fn route(&self, command: &Command) -> Route {
@@ -205,17 +208,17 @@ impl ClientState {
     }
 
     /// Accepts a request that may refer to scripts, and first looks up any that are not cached.
-    fn accept_script_request(&mut self, request: ScriptRequest, ctx: &DispatchContext) {
+    fn accept_script_request(&mut self, id: Id, request: ScriptRequest, ctx: &DispatchContext) {
         let (len, hash) = (request.n_bytes(), self.key_hash());
         let lookups = self.thread.scripts.lookups(&request, self.session.role());
         if !lookups.is_empty() && self.thread.supports_databases.get() {
             let hash = KeyHash { database: SCRIPT_DATABASE, ..hash };
             let gather = Box::new(Gather::of_transaction(&lookups, hash));
             let work = Work::Lookup { gather, then: Box::new(request) };
-            return self.enqueue(hash.database, len, work, ctx);
+            return self.enqueue(Some(id), hash.database, len, work, ctx);
         }
         match self.plan(request) {
-            Ok((database, work)) => self.enqueue(database, len, work, ctx),
+            Ok((database, work)) => self.enqueue(Some(id), database, len, work, ctx),
             Err(reply) => self.reply_with(&reply, false),
         }
     }
@@ -273,13 +276,22 @@ impl ClientState {
         true
     }
 
-    fn enqueue(&mut self, database: u8, mut len: usize, mut work: Work, ctx: &DispatchContext) {
+    /// Appends work to the pipeline and tries to send it. Its latency counts for `command`.
+    fn enqueue(
+        &mut self,
+        command: Option<Id>,
+        database: u8,
+        mut len: usize,
+        mut work: Work,
+        ctx: &DispatchContext,
+    ) {
         if let Work::One { frame, .. } = &mut work {
             tag_with_database(frame, database);
             // Resolving a script may make the frame longer than what the client sent.
             len = frame.len();
         }
-        self.pipeline.push(self.session.protocol(), database, len, work);
+        let timing = Timing { command, read_at_micros: self.thread.stall_clock.elapsed_micros() };
+        self.pipeline.push(self.session.protocol(), database, len, work, timing);
         if let Attempt::Blocked | Attempt::Advanced = self.attempt(self.pipeline.len() - 1, ctx) {
             self.retry.stall();
         }

@@ -24,6 +24,7 @@ use crate::accounts::Accounts;
 use crate::data::Request as DataRequest;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
+use crate::statistics::Statistics;
 use crate::table::Table;
 use crate::{Access, Config};
 
@@ -106,6 +107,11 @@ impl Api {
                 clients: Some(config.client_tls.clone()),
             },
         }))
+    }
+
+    /// The latest statistics of the shards.
+    fn statistics(&self) -> Arc<Statistics> {
+        self.0.metrics.statistics()
     }
 
     /// Queues a request for the next data thread.

@@ -14,6 +14,7 @@ mod dispatch;
 mod error_replies;
 #[doc(hidden)]
 pub mod fuzzing;
+mod history;
 #[doc(hidden)]
 pub mod hot_paths;
 mod http;
@@ -32,6 +33,7 @@ mod shard_connection;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 mod stall_clock;
+mod statistics;
 mod table;
 mod thread;
 mod transaction;

@@ -18,7 +18,12 @@ use shard_api::router_protocol::RangeRefusal;
 use shell::budget::Budget;
 use shell::rng::{OsRng, Rng as _};
 
+use self::latency::{ByCommand, CommandLatencies, Distribution};
+use crate::history::History;
+use crate::statistics::Statistics;
 use crate::table::Table;
+
+mod latency;
 
 /// Longer write pauses are recorded as this value.
 const MAX_PAUSE_MICROS: u64 = 600_000_000;
@@ -32,7 +37,15 @@ pub(crate) struct LocalCounter(AtomicU64);
 
 impl LocalCounter {
     pub(crate) fn add(&self, count: usize) {
-        self.0.store(self.0.load(Relaxed) + count as u64, Relaxed);
+        self.add_u64(count as u64);
+    }
+
+    fn add_u64(&self, amount: u64) {
+        self.0.store(self.get() + amount, Relaxed);
+    }
+
+    fn get(&self) -> u64 {
+        self.0.load(Relaxed)
     }
 }
 
@@ -50,6 +63,8 @@ pub(crate) struct Counters {
     pub(crate) input_bytes: LocalCounter,
     /// Bytes written to RESP clients.
     pub(crate) output_bytes: LocalCounter,
+    /// The latency of the commands that went to shards.
+    pub(crate) latencies: CommandLatencies,
     frozen: LocalCounter,
     moved: LocalCounter,
     loading: LocalCounter,
@@ -110,6 +125,10 @@ pub(crate) struct Metrics {
     pause_buckets: Buckets,
     /// The latest slow commands. Locked only to add one, or to read them.
     pub(crate) slow_log: Mutex<SlowLog>,
+    /// What the shards report about themselves. The control thread replaces it.
+    statistics: Mutex<Arc<Statistics>>,
+    /// Used only by the control thread.
+    pub(crate) history: Mutex<History>,
 }
 
 impl Metrics {
@@ -123,12 +142,28 @@ impl Metrics {
             pauses: Mutex::new(Histogram::new_with_bounds(1, MAX_PAUSE_MICROS, 3)?),
             pause_buckets: Buckets::new(PAUSE_BUCKETS),
             slow_log: Mutex::default(),
+            statistics: Mutex::default(),
+            history: Mutex::default(),
         })
     }
 
     /// Sums one counter over all threads.
     pub(crate) fn sum(&self, of: impl Fn(&Counters) -> &LocalCounter) -> u64 {
-        self.threads.iter().map(|counters| of(counters).0.load(Relaxed)).sum()
+        self.threads.iter().map(|counters| of(counters).get()).sum()
+    }
+
+    /// The latest statistics of the shards.
+    pub(crate) fn statistics(&self) -> Arc<Statistics> {
+        Arc::clone(&self.statistics.lock())
+    }
+
+    pub(crate) fn set_statistics(&self, statistics: Statistics) {
+        *self.statistics.lock() = Arc::new(statistics);
+    }
+
+    /// The latency of all commands since the router started.
+    pub(crate) fn latency(&self) -> Distribution {
+        Distribution::of_all(self.threads.iter().map(|thread| &thread.latencies))
     }
 
     /// Records how long a write waited for a handoff.
@@ -195,6 +230,12 @@ impl Metrics {
             "Time that writes waited for a handoff of their range",
             Unit::Seconds,
             self.pause_buckets.clone(),
+        );
+        registry.register_with_unit(
+            "command_duration",
+            "Time from reading a command to its reply, for commands that go to shards",
+            Unit::Seconds,
+            ByCommand::read(&self.threads.iter().map(|thread| &thread.latencies)),
         );
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &root)?;

@@ -23,7 +23,7 @@ pub(crate) enum Route {
     /// Rename a key to a name that may live on another shard.
     Rename,
     /// Iterate over the whole ring.
-    Walk(Box<Walk>),
+    Walk(Id, Box<Walk>),
     /// Reply with this error.
     Refuse(String),
     /// The command is unknown or internal.
@@ -53,7 +53,7 @@ pub(crate) fn route(
         Kind::Connection | Kind::Server | Kind::Internal => Route::Local(spec),
         Kind::Read | Kind::Write => keyed(command, spec, hash),
         Kind::Range => match walk_of(command, spec.id, random, max_keys_bytes) {
-            Ok(walk) => Route::Walk(Box::new(walk)),
+            Ok(walk) => Route::Walk(spec.id, Box::new(walk)),
             Err(error) => Route::Refuse(error),
         },
     }
@@ -127,7 +127,7 @@ mod tests {
             }
             Route::Gather(spec) => format!("gather {}", spec.name),
             Route::Rename => "rename".to_owned(),
-            Route::Walk(_) => "walk".to_owned(),
+            Route::Walk(..) => "walk".to_owned(),
             Route::Refuse(error) => error,
             Route::Unlisted => "unlisted".to_owned(),
         }

@@ -16,13 +16,21 @@ pub(crate) const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// be compared with each other.
 #[derive(Debug)]
 pub(crate) struct StallClock {
+    start: Instant,
     last_reading: Cell<Instant>,
+    /// The time from `start` to `last_reading`.
+    elapsed_micros: Cell<u64>,
     stalled: Cell<Duration>,
 }
 
 impl StallClock {
     pub(crate) fn start_at(now: Instant) -> Self {
-        Self { last_reading: Cell::new(now), stalled: Cell::default() }
+        Self {
+            start: now,
+            last_reading: Cell::new(now),
+            elapsed_micros: Cell::new(0),
+            stalled: Cell::default(),
+        }
     }
 
     /// Returns the current time. The first reading after a stall detects it, and all later readings
@@ -31,7 +39,15 @@ impl StallClock {
         self.at(Instant::now())
     }
 
+    /// The time of the latest reading in microseconds, including stalls, because clients wait
+    /// through those too. Commands are timed with it, so a whole batch shares one reading.
+    pub(crate) fn elapsed_micros(&self) -> u64 {
+        self.elapsed_micros.get()
+    }
+
     fn at(&self, now: Instant) -> Instant {
+        let elapsed = now.saturating_duration_since(self.start);
+        self.elapsed_micros.set(elapsed.as_secs() * 1_000_000 + u64::from(elapsed.subsec_micros()));
         let gap = now.saturating_duration_since(self.last_reading.replace(now));
         if gap > MAX_GAP {
             self.stalled.set(self.stalled.get() + gap.saturating_sub(TICK_INTERVAL));
@@ -70,6 +86,7 @@ mod tests {
         let pause = Duration::from_secs(12);
         let after = clock.at(start + STEP + pause);
         assert_eq!(after - before, STEP);
+        assert_eq!(clock.elapsed_micros(), 12_100_000, "latency includes the stall");
         assert_eq!(clock.at(start + STEP + pause), after);
         assert_eq!(clock.at(start + STEP + pause + STEP), after + STEP);
         let again = clock.at(start + STEP + pause + STEP + pause);

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use handoff::{Epoch, Incarnation};
 use renaming::Rename;
-use ring::{HashTags, RangeMap, RangeSet, Ring, RingDocument, RingRange};
-use shard_api::router_protocol::{Lookups, Replication, Stored};
+use ring::{HashTags, Point, RangeMap, RangeSet, Ring, RingDocument, RingRange};
+use shard_api::router_protocol::Replication;
 use shard_api::{RingMembership, ShardView};
 
 /// An index into [`Table::shards`].
@@ -46,11 +46,13 @@ pub(crate) enum Owner {
     Expected(ShardIndex),
 }
 
-/// The routing table, with the cluster-wide statistics that INFO reports.
+/// The routing table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Table {
     /// The cluster ID from the ring document; empty before the first membership arrives.
     pub(crate) cluster_id: Arc<str>,
+    /// `None` before the first membership arrives.
+    pub(crate) document: Option<Arc<RingDocument>>,
     pub(crate) ring_epoch: Epoch,
     pub(crate) hash_tags: HashTags,
     /// Whether the cluster is being restored from a backup, and so must not serve clients.
@@ -63,10 +65,6 @@ pub(crate) struct Table {
     pub(crate) owners: RangeMap<Owner>,
     /// Whether some shard runs an older release that supports only database 0.
     pub(crate) one_database: bool,
-    /// Stored keys and bytes, summed over all shards.
-    pub(crate) stored: Stored,
-    /// Keyspace hits, misses and expirations, summed over all shards.
-    pub(crate) lookups: Lookups,
     /// The weakest replication of any owner, which therefore holds for every key.
     pub(crate) replication: Replication,
     /// The abandoned renames that shards need a router to finish.
@@ -112,9 +110,6 @@ impl Table {
         let claimed = claims.iter().map(|(range, (epoch, Reverse(shard), frozen))| {
             (range, Owner::Claimed { shard: *shard, epoch: *epoch, frozen: *frozen })
         });
-        let (mut stored, mut lookups) = (Stored::default(), Lookups::default());
-        views.values().for_each(|view| stored += &view.stored);
-        views.values().for_each(|view| lookups += view.lookups);
         let unclaimed = claims.ranges().complement();
         let owning = views.values().filter(|view| !view.ranges.is_empty());
         let replication = owning.map(|view| view.replication).reduce(Replication::weakest);
@@ -125,6 +120,7 @@ impl Table {
             membership.shards.iter().map(|(name, at)| (name.clone(), at.http.clone()));
         Self {
             cluster_id: document.cluster.as_str().into(),
+            document: Some(Arc::new(document.clone())),
             ring_epoch: document.epoch,
             hash_tags: document.hash_tags(),
             is_restoring: document.is_restoring(),
@@ -132,8 +128,6 @@ impl Table {
             admin_addresses: admin_addresses.collect(),
             owners: owners.into_iter().collect(),
             one_database: views.values().any(|view| !view.supports_databases),
-            stored,
-            lookups,
             replication: replication.filter(|_| unclaimed.is_empty()).unwrap_or_default(),
             abandoned_renames: views
                 .values()
@@ -144,6 +138,37 @@ impl Table {
 
     pub(crate) fn shard(&self, index: ShardIndex) -> Option<&ShardInfo> {
         self.shards.get(index as usize)
+    }
+
+    /// Whether this incarnation of the named shard belongs to the cluster, reachable or not.
+    pub(crate) fn includes(&self, name: &str, incarnation: Incarnation) -> bool {
+        let Some(document) = &self.document else { return false };
+        let is_expected = match document.listed().find(|member| member.name == name) {
+            Some(member) => member.incarnation.parse().ok() == Some(incarnation),
+            None => self.shards.iter().any(|shard| *shard.name == *name),
+        };
+        is_expected && !document.is_dead(name, &incarnation.to_string())
+    }
+
+    /// The name of the shard that claims this point.
+    pub(crate) fn claimant(&self, point: Point) -> Option<&str> {
+        let Owner::Claimed { shard, .. } = self.owners.get(point)? else { return None };
+        Some(&self.shard(*shard)?.name)
+    }
+
+    /// The ownership that the ring document asks for. Hashes every token, so it is slow.
+    pub(crate) fn assignment(&self) -> RangeMap<String> {
+        self.document.as_deref().map(assignment_of).unwrap_or_default()
+    }
+
+    /// Whether every point is claimed by the shard that `assignment` names.
+    pub(crate) fn has_owners(&self, assignment: &RangeMap<String>) -> bool {
+        let is_assigned = |range: RingRange| {
+            assignment.entry(range.start()).is_some_and(|(assigned, name)| {
+                assigned.contains(range.last()) && self.claimant(range.start()) == Some(name)
+            })
+        };
+        self.owners.iter().all(|(range, _)| is_assigned(range)) && self.is_complete()
     }
 
     /// Whether both tables route every command identically.
@@ -176,10 +201,13 @@ fn expected_owners(
         let index = shards.binary_search_by(|shard| (*shard.name).cmp(name.as_str())).ok()?;
         ShardIndex::try_from(index).ok().map(Owner::Expected)
     };
-    let assignment = Ring::from_document(document).map(|ring| ring.assignment());
-    let assignment = assignment.unwrap_or_default().restrict(unclaimed);
+    let assignment = assignment_of(document).restrict(unclaimed);
     assignment.iter().filter_map(|(range, name)| Some((range, owner(name)?))).collect()
 }
 
+fn assignment_of(document: &RingDocument) -> RangeMap<String> {
+    Ring::from_document(document).map(|ring| ring.assignment()).unwrap_or_default()
+}
+
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

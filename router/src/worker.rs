@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 
 use crate::client::Client;
 use crate::error_replies::tls_cause;
+use crate::statistics;
 use crate::table::{Owner, ShardIndex, ShardInfo, Table};
 use crate::thread::Thread;
 use crate::upstream::{Destination, Upstream};
@@ -170,7 +171,8 @@ impl Worker {
         let now = self.thread.now();
         upstreams.iter().for_each(|upstream| upstream.check_timeouts(now));
         let Thread { metrics, clock, .. } = &*self.thread;
-        let (commands, bytes) = (metrics.sum(|of| &of.commands), self.table.borrow().stored.bytes);
+        let commands = metrics.sum(|of| &of.commands);
+        let bytes = statistics::sum(&metrics.statistics(), |shard| shard.stored.bytes);
         self.sampler.borrow_mut().record(clock.monotonic(), commands, bytes);
     }
 
@@ -209,6 +211,7 @@ impl Worker {
         let table = self.table.borrow();
         let connected = self.upstreams.borrow().iter().filter(|up| up.is_connected()).count();
         let Thread { config, metrics, clock, .. } = &*self.thread;
+        let (stored, lookups) = statistics::totals(&metrics.statistics());
         let run_id = format!("{:040x}", metrics.run_id);
         let server = vec![("run_id", run_id), ("ringkv_role", "router".to_owned())];
         let stats = vec![
@@ -230,14 +233,14 @@ impl Worker {
             total_connections: metrics.sum(|of| &of.clients_accepted),
             total_commands: metrics.sum(|of| &of.commands),
             max_value_bytes: config.value_bytes_max as u64,
-            keyspace: table.stored.databases.clone(),
+            keyspace: stored.databases,
             is_loading: table.is_restoring,
-            stored_bytes: table.stored.bytes,
+            stored_bytes: stored.bytes,
             rejected_connections: metrics.sum(|of| &of.clients_refused),
             evicted_clients: metrics.sum(|of| &of.clients_disconnected),
-            keyspace_hits: table.lookups.hits,
-            keyspace_misses: table.lookups.misses,
-            expired_keys: table.lookups.expired,
+            keyspace_hits: lookups.hits,
+            keyspace_misses: lookups.misses,
+            expired_keys: lookups.expired,
             followers: table.replication.followers,
             quorum_followers: table.replication.quorum_followers,
             sampler: *self.sampler.borrow(),

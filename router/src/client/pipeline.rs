@@ -6,7 +6,7 @@ use bytes::Bytes;
 use resp::Protocol;
 use ring::HashTags;
 
-use super::slot::{PipelineSlot, Work};
+use super::slot::{PipelineSlot, Timing, Work};
 use crate::output::Output;
 
 /// The commands whose replies have not reached the output buffer. A command's *sequence* number
@@ -56,15 +56,22 @@ impl Pipeline {
     }
 
     /// Appends a command of `len` bytes.
-    pub(crate) fn push(&mut self, protocol: Protocol, database: u8, len: usize, work: Work) {
+    pub(crate) fn push(
+        &mut self,
+        protocol: Protocol,
+        database: u8,
+        len: usize,
+        work: Work,
+        timing: Timing,
+    ) {
         self.command_bytes += len;
-        self.slots.push_back(PipelineSlot { protocol, database, len, work, wait: None });
+        self.slots.push_back(PipelineSlot { protocol, database, len, work, timing, wait: None });
     }
 
     /// Appends a reply that is already known. The queue must not be empty.
     pub(super) fn push_reply(&mut self, protocol: Protocol, reply: Bytes) {
         self.reply_bytes += reply.len();
-        self.push(protocol, 0, 0, Work::Done(reply));
+        self.push(protocol, 0, 0, Work::Done(reply), Timing::default());
     }
 
     /// Records a command's reply, and moves the replies that are now in order to `output`.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use resp::commands::Id;
 use resp::redis::{SCRIPT_DATABASE, Session};
 use resp::{Command, Protocol, Value};
 use ring::{HashTags, KeyHash, Point};
@@ -27,8 +28,18 @@ pub(crate) struct PipelineSlot {
     /// Size of the command, in bytes.
     pub(crate) len: usize,
     pub(crate) work: Work,
+    pub(crate) timing: Timing,
     /// Boxed to keep slots cheap to move, since most commands never wait.
     pub(crate) wait: Option<Box<WaitRecord>>,
+}
+
+/// What is needed to record a command's latency.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Timing {
+    /// `None` if the slot is not timed.
+    pub(crate) command: Option<Id>,
+    /// When the command was read, in microseconds since the thread started.
+    pub(crate) read_at_micros: u64,
 }
 
 /// Records why, and since when, a command has been waiting to be sent.

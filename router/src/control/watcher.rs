@@ -30,6 +30,10 @@ pub(super) async fn watch(
             (backoff, logged) = (BACKOFF.0, LoggedFailures::default());
         }
         let Err(error) = end else { continue };
+        let has_exited = error.kind() == io::ErrorKind::ConnectionRefused;
+        // A closed channel ends the loop.
+        let _ =
+            updates.send(Update::Unreachable { name: Arc::clone(&shard.name), has_exited }).await;
         if logged.insert(&error) {
             tracing::warn!(shard = %shard, %error, "cannot watch a shard");
         }
@@ -67,7 +71,8 @@ async fn follow(
         }
         if view.as_ref() != Some(&new) {
             *view = Some(new.clone());
-            if updates.send(Update::View(new)).await.is_err() {
+            let update = Update::View { address: Arc::clone(&shard.address), view: new };
+            if updates.send(update).await.is_err() {
                 return Ok(());
             }
         }

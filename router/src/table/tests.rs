@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use ring::Point;
+use shard_api::router_protocol::{Lookups, Stored};
 use shard_api::{RangeClaim, ShardAddresses};
 
 use super::*;
@@ -13,7 +13,7 @@ fn incarnation(index: usize) -> Incarnation {
     Incarnation(index as u128 + 1)
 }
 
-fn membership() -> RingMembership {
+pub(crate) fn membership() -> RingMembership {
     let members = [0, 1, 2].map(|index| (NAMES[index], incarnation(index).to_string()));
     let members = members.iter().map(|(name, incarnation)| (*name, &**incarnation));
     let document = RingDocument::bootstrap(&"9".repeat(32), ring::Placement::Classic, 4, members);
@@ -25,7 +25,7 @@ fn membership() -> RingMembership {
     RingMembership { generation: 1, document, shards: shards.into() }
 }
 
-fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
+pub(crate) fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
     let mut ranges = RangeMap::default();
     for (start, last, epoch, frozen) in claims {
         let range = RingRange::new(Point(*start), Point(*last)).expect("a range");
