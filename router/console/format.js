@@ -19,7 +19,8 @@ export const compact = (value) => short.format(value);
 export const plural = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
 
 /** @type {(fraction: number) => string} */
-export const percent = (fraction) => `${(fraction * 100).toFixed(1)}%`;
+export const percent = (fraction) =>
+  fraction > 0 && fraction < 0.001 ? "<0.1%" : `${(fraction * 100).toFixed(1)}%`;
 
 /** @param {number} value */
 export function bytes(value) {
@@ -47,8 +48,12 @@ export const clock = (unixMs) => timeOfDay.format(unixMs);
 /** @type {(unixMs: number) => string} */
 export const date = (unixMs) => day.format(unixMs);
 
-/** @type {(text: string) => string} */
-export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+/**
+ * Capitalizes the first word, unless it is a name such as `kv-0`.
+ * @type {(text: string) => string}
+ */
+export const capitalize = (text) =>
+  text.replace(/^[a-z](?=[a-z]*([ :,]|$))/, (first) => first.toUpperCase());
 
 /** @type {(text: string) => string} */
 export const sentence = (text) => capitalize(text) + (/[.?!]$/.test(text) ? "" : ".");

@@ -153,18 +153,14 @@ function eventList({ events }) {
 }
 
 /** @param {ListedKey} key */
-const keyName = ({ key, truncated, database }) =>
+const keyName = ({ key, truncated, database, shard }) =>
   h(
-    "span",
+    "div",
     { class: "key" },
     h("bdi", {}, key),
-    h(
-      "span",
-      { class: "note" },
-      key === "" && "(empty)",
-      truncated && "…",
-      database > 0 && ` db ${database}`,
-    ),
+    key === "" && "(empty)",
+    truncated && "…",
+    note(shardLabel(shard), database > 0 && `, database ${database}`),
   );
 
 /** @param {Status | null} status */
@@ -174,22 +170,17 @@ function showKeys(status) {
     render(byId(id), rows.length ? table(columns, rows) : note(status ? empty : "Unknown."));
   const hot = (status?.hot_keys ?? []).map((key) => [
     keyName(key),
-    shardLabel(key.shard),
     format.count(key.commands_per_second),
     `${Math.round(key.share * 100)}%`,
   ]);
-  const large = (status?.large_keys ?? []).map((key) => [
-    keyName(key),
-    shardLabel(key.shard),
-    format.bytes(key.bytes),
-  ]);
+  const large = (status?.large_keys ?? []).map((key) => [keyName(key), format.bytes(key.bytes)]);
   list(
     "hot-keys",
-    ["Key", "Shard", "Req/s", "Of shard"],
+    ["Key", "Requests/s", "Of its shard"],
     hot,
     "No key stands out from its shard's requests.",
   );
-  list("large-keys", ["Key", "Shard", "Size"], large, "No key of 64 KiB or more has been found.");
+  list("large-keys", ["Key", "Size"], large, "No key of 64 KiB or more has been found.");
 }
 
 /** @type {(term: string, ...details: Child[]) => Description} */

@@ -9,8 +9,8 @@ import { percent, plural, sum } from "./format.js";
 
 const RADIUS = { shares: 98, ranges: 126, moving: 153 };
 /** Ranges narrower than a pixel blur into grey, so a ring with more is drawn from samples. */
-const MAX_DRAWN_RANGES = 1500;
-const SAMPLES = 360;
+const MAX_DRAWN_RANGES = 1200;
+const SAMPLES = 240;
 /** The least fraction of the ring that a highlighted or moving range covers on the screen. */
 const MIN_ARC = 0.0007;
 const PALETTE =
