@@ -193,16 +193,7 @@ impl<'a> Clients<'a> {
 
 /// Accepts TLS or plaintext, as the mode allows. A silent peer does not delay a shutdown.
 async fn handshake(thread: &DataThread, stream: Stream) -> Option<Stream> {
-    let stopping = async {
-        thread.drain.signaled().await;
-        // Let the runtime poll for input that has already arrived.
-        tokio::task::yield_now().await;
-    };
-    tokio::select! {
-        biased;
-        stream = encryption::accept_client(&thread.config.access.tls, stream) => stream,
-        () = stopping => None,
-    }
+    thread.drain.until_signaled(encryption::accept_client(&thread.config.access.tls, stream)).await
 }
 
 fn open_session(

@@ -11,7 +11,6 @@ use resp::redis::{TOO_MANY_CLIENTS, limits_before_auth};
 use resp::{CommandDecoder, Limits};
 use shell::drain::DrainToken;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::task::yield_now;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
@@ -77,16 +76,7 @@ async fn negotiate(stream: Stream, worker: &Worker, drain: DrainToken) -> Option
             Err(Refused::Failed) => None,
         }
     };
-    let drained = async {
-        drain.signaled().await;
-        // Let the runtime poll the socket again, in case a command has arrived.
-        yield_now().await;
-    };
-    tokio::select! {
-        biased;
-        stream = accept => stream,
-        () = drained => None,
-    }
+    drain.until_signaled(accept).await
 }
 
 /// Answers every command with [`TLS_REQUIRED`]. One reply would not reach the user: clients start

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use handoff::ClusterId;
 use net::{Tls, read_tls_directory};
-use shell::clock::{Clock as _, SystemClock};
+use shell::clock::unix_seconds;
 use tls::{Authority, Files, Mode, Scope, Settings, Validity};
 
 use super::data_dir::DataDir;
@@ -47,7 +47,8 @@ impl PublicTls {
         }
         let files = read_tls_directory(dir)
             .map_err(|error| Failure::unavailable(format!("--tls-dir: {error}")))?;
-        tls::check(&files, Scope::Clients, &[], now()).map_err(|it| unusable(it.to_string()))?;
+        tls::check(&files, Scope::Clients, &[], unix_seconds())
+            .map_err(|it| unusable(it.to_string()))?;
         Ok(Self { dir: dir.to_owned(), files })
     }
 
@@ -60,7 +61,8 @@ impl PublicTls {
             _ => None,
         };
         let covers = |name: &String| {
-            tls::check(&self.files, Scope::Clients, std::slice::from_ref(name), now()).is_ok()
+            tls::check(&self.files, Scope::Clients, std::slice::from_ref(name), unix_seconds())
+                .is_ok()
         };
         let host = if ready::is_localhost(ip) { "localhost".to_owned() } else { ip.to_string() };
         let listed = chain.iter().take(1).flat_map(tls::Certificate::dns_names);
@@ -103,7 +105,7 @@ impl Certificates {
             return Ok(Self::default());
         }
         let name = tls::internal_name(&cluster.to_string(), "local");
-        let internal = Tls::new(ensure_internal(&dir, &[name], now()).map_err(failed)?);
+        let internal = Tls::new(ensure_internal(&dir, &[name], unix_seconds()).map_err(failed)?);
         Ok(Self { public, internal_dir: Some(dir), internal })
     }
 
@@ -167,10 +169,6 @@ fn delete_files(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn now() -> i64 {
-    (SystemClock::new().unix_ms() / 1_000).cast_signed()
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
@@ -185,23 +183,23 @@ mod tests {
             let settings = ensure_internal(&dir, &[tls::internal_name(cluster, "local")], time);
             settings.expect("issued").digest().to_owned()
         };
-        let first = digest("a", now());
+        let first = digest("a", unix_seconds());
         for file in fs::read_dir(&dir).expect("created") {
             let mode = file.and_then(|it| it.metadata()).expect("a file").permissions().mode();
             assert_eq!(mode & 0o777, PRIVATE);
         }
-        assert_eq!(digest("a", now() + YEAR_SECONDS), first);
+        assert_eq!(digest("a", unix_seconds() + YEAR_SECONDS), first);
         fs::write(dir.join(tls::KEY_FILE), "").expect("truncated");
-        let repaired = digest("a", now());
+        let repaired = digest("a", unix_seconds());
         assert_ne!(repaired, first);
-        let renamed = digest("b", now());
+        let renamed = digest("b", unix_seconds());
         assert_ne!(renamed, repaired);
-        assert_ne!(digest("b", now() + MIN_REMAINING_SECONDS + YEAR_SECONDS), renamed);
+        assert_ne!(digest("b", unix_seconds() + MIN_REMAINING_SECONDS + YEAR_SECONDS), renamed);
     }
 
     #[test]
     fn the_hints_name_something_that_the_certificate_covers() {
-        let validity = Validity { not_before: 0, not_after: now() + YEAR_SECONDS };
+        let validity = Validity { not_before: 0, not_after: unix_seconds() + YEAR_SECONDS };
         let authority = Authority::generate("test", validity).expect("a CA");
         for (name, ip, expected) in [
             ("localhost", [127, 0, 0, 1], None),

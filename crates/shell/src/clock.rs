@@ -63,6 +63,11 @@ impl SystemClock {
     }
 }
 
+/// The system's wall-clock time in seconds since the Unix epoch, as certificates state it.
+pub fn unix_seconds() -> i64 {
+    (SystemClock::new().unix_ms() / 1_000).cast_signed()
+}
+
 impl Default for SystemClock {
     fn default() -> Self {
         Self::new()

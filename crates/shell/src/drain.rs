@@ -54,6 +54,21 @@ impl DrainToken {
         let _ = self.0.clone().wait_for(|draining| *draining).await;
     }
 
+    /// Runs `work` unless the drain starts first. Work that can finish with input that has already
+    /// arrived is not abandoned.
+    pub async fn until_signaled<T>(&self, work: impl Future<Output = Option<T>>) -> Option<T> {
+        let signaled = async {
+            self.signaled().await;
+            // Lets the runtime poll the sockets once more.
+            tokio::task::yield_now().await;
+        };
+        tokio::select! {
+            biased;
+            result = work => result,
+            () = signaled => None,
+        }
+    }
+
     /// Whether the drain has started or the [`Drain`] has been dropped.
     pub fn is_draining(&self) -> bool {
         *self.0.borrow() || self.0.has_changed().is_err()

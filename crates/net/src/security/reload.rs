@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::Duration;
 
-use shell::clock::{Clock as _, SystemClock};
+use shell::clock::unix_seconds;
 use tls::{CERTIFICATE_FILE, CLIENT_CA_FILE, Files, MAX_FILE_BYTES, Scope, Settings};
 
 use super::Tls;
@@ -167,8 +167,4 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
     Ok(bytes)
-}
-
-fn unix_seconds() -> i64 {
-    i64::try_from(SystemClock::new().unix_ms() / 1_000).unwrap_or(i64::MAX)
 }
