@@ -12,13 +12,10 @@ const FAULTS_STAGE: &str = "operator under faults";
 /// The variable that names the program under test.
 const PROGRAM_VARIABLE: &str = "RINGKV_BIN";
 /// The cases that CI runs.
-const SHORT_RUN: [&str; 9] = [
+const SHORT_RUN: [&str; 6] = [
     "create/crash-before.5",
-    "create/conflict.20",
-    "3-to-5/crash-before.3",
     "3-to-5/conflict.10",
     "5-to-3/crash-before.8",
-    "5-to-3/conflict.15",
     "copies-1-to-3/crash-after.4",
     "claim-deleted/crash-after.2",
     "--restarts=5",

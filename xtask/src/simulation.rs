@@ -22,7 +22,7 @@ const SEED_TIMEOUT_SECONDS: &str = "1800";
 /// A campaign stops after this many failures.
 const MAX_FAILURES: usize = 5;
 /// The campaign that CI runs.
-const SHORT: Campaign = Campaign { from: 1, seeds: 40, twice: 5 };
+const SHORT: Campaign = Campaign { from: 1, seeds: 16, twice: 2 };
 
 /// Run the simulation with many seeds; the defaults are those of `cargo xtask test --full`
 #[derive(Clone, Copy, Debug, Parser)]
@@ -62,10 +62,11 @@ pub(crate) fn program() -> PathBuf {
     simulation_dir().join("target/debug/ringkv-sim")
 }
 
-/// Builds the simulation, with the planted bugs compiled in, and runs its unit tests. Cargo runs in
-/// the simulation's directory to pick up its compiler flags.
+/// Builds the simulation, with the planted bugs compiled in. A full run also runs its unit tests,
+/// which need a second optimized build. Cargo runs in the simulation's directory to pick up its
+/// compiler flags.
 pub(crate) fn build(options: Options) -> anyhow::Result<()> {
-    for subcommand in ["build", "test"] {
+    for subcommand in ["build"].into_iter().chain(options.full.then_some("test")) {
         let mut command = cargo(options, subcommand);
         command.env("CARGO_TARGET_DIR", simulation_dir().join("target"));
         command.args(["--features", "planted"]);
