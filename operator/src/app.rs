@@ -108,6 +108,8 @@ async fn run_elected(
                 // Dropping the controller has canceled every reconcile in progress.
                 metrics.is_leader.set(0);
                 metrics.backlog().observe([], Duration::ZERO);
+                metrics.status.clear();
+                metrics.replication.clear();
                 metrics.backup.clear();
                 metrics.tls.clear();
                 tracing::warn!("lost leadership: the Lease expired or was taken over");

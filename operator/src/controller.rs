@@ -121,6 +121,7 @@ fn record_outcome<E: Display>(context: &Context, outcome: ControllerResult<E>) {
             let (namespace, name) = (cluster.namespace.unwrap_or_default(), cluster.name);
             let gone = ClusterName { namespace, name };
             context.memories().remove(&gone);
+            context.metrics.status.forget(&gone);
             context.metrics.replication.forget(&gone);
             context.metrics.backup.forget(&gone);
             context.metrics.tls.forget(&gone);

@@ -2,6 +2,7 @@
 
 mod backup;
 mod replication;
+mod status;
 mod tls;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,6 +30,7 @@ pub(crate) struct Metrics {
     unreconciled: Family<Labels, Gauge>,
     pub(crate) reconciles: Family<OutcomeLabels, Counter>,
     pub(crate) is_leader: Gauge,
+    pub(crate) status: status::StatusMetrics,
     pub(crate) replication: replication::ReplicationMetrics,
     pub(crate) backup: backup::BackupMetrics,
     pub(crate) tls: self::tls::TlsMetrics,
@@ -60,9 +62,12 @@ impl Metrics {
         registry.register("leads", help, all.is_leader.clone());
         let help = "How long a cluster has been waiting for a reconcile";
         registry.register("unreconciled_seconds", help, all.unreconciled.clone());
+        all.status.register(registry);
         all.replication.register(registry);
         all.backup.register(registry);
         all.tls.register(registry);
+        // Prometheus sees no increase in a counter that first appears with the value 1.
+        all.reconciles.get_or_create(&OutcomeLabels { outcome: "failed" }).inc_by(0);
         Arc::new(all)
     }
 
@@ -111,10 +116,9 @@ pub fn sample_metrics() -> anyhow::Result<String> {
     let cluster = labels(&name);
     all.tls.add_samples(&name);
     all.requests.get_or_create(&RequestLabels { verb: "", resource: String::new() }).inc();
-    all.reconciles.get_or_create(&OutcomeLabels { outcome: "" }).inc();
     all.replication.leader_changes.get_or_create(&cluster).inc();
-    for gauge in all.replication.gauges.iter().chain(&all.backup.gauges).chain([&all.unreconciled])
-    {
+    let gauges = all.status.gauges.iter().chain(&all.replication.gauges).chain(&all.backup.gauges);
+    for gauge in gauges.chain([&all.unreconciled]) {
         gauge.get_or_create(&cluster).inc();
     }
     let mut text = String::new();

@@ -10,11 +10,12 @@ use shard_api::SyncState;
 
 use crate::view::View;
 
-const GAUGES: [(&str, &str); 5] = [
+const GAUGES: [(&str, &str); 6] = [
     ("copies_wanted", "Desired number of replicas per shard"),
     ("copies_complete", "Lowest number of in-sync replicas of any shard"),
     ("copies_filling", "Replicas that are receiving a snapshot"),
     ("copies_filled_percent", "Progress of the slowest snapshot transfer; 100 if there is none"),
+    ("copies_different", "Replicas whose records differ from their leader's"),
     ("pods_sharing_a_machine", "Pods that share a node with another replica of the same shard"),
 ];
 
@@ -46,16 +47,17 @@ impl ReplicationMetrics {
             return self.forget(cluster);
         }
         let groups = view.observed.replication.groups.values();
-        let percentages =
-            groups.flat_map(|it| it.status.hosts.values()).filter_map(|it| match it {
-                SyncState::CatchingUp { percent } => Some(usize::from(*percent)),
-                _ => None,
-            });
+        let states = groups.flat_map(|it| it.status.hosts.values());
+        let percentages = states.clone().filter_map(|it| match it {
+            SyncState::CatchingUp { percent } => Some(usize::from(*percent)),
+            _ => None,
+        });
         let values = [
             view.cluster.replication_factor,
             view.min_in_sync_replicas(),
             percentages.clone().count(),
             percentages.min().unwrap_or(100),
+            states.filter(|it| **it == SyncState::Diverged).count(),
             view.observed.colocated_pods().into_values().filter(|shares_node| *shares_node).count(),
         ];
         for (gauge, value) in self.gauges.iter().zip(values) {
@@ -75,6 +77,11 @@ impl ReplicationMetrics {
             gauge.remove(&labels(cluster));
         }
         self.leader_changes.remove(&labels(cluster));
+    }
+
+    /// Removes all gauges. Those of a former leader would keep alerts firing.
+    pub(crate) fn clear(&self) {
+        self.gauges.iter().for_each(Family::clear);
     }
 }
 

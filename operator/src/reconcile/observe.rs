@@ -34,6 +34,7 @@ impl<'a> Reconcile<'a> {
             )),
         };
         (self.memory.coordinator, self.memory.hosting) = (None, None);
+        self.context.metrics.status.forget(&name_of(self.object));
         self.context.metrics.replication.forget(&name_of(self.object));
         Err(error)
     }

@@ -62,6 +62,9 @@ impl Reconcile<'_> {
         };
         let (next, due_in) = self.report_backups(next, &before);
         let (next, check_in) = self.report_security(next, &before);
+        if let Some(resource) = self.object.0.as_ref().ok().filter(|it| !it.spec.paused) {
+            self.context.metrics.status.set(&name_of(self.object), resource.spec.replicas, &next);
+        }
         let requeue = [requeue, due_in, check_in].into_iter().flatten().min();
         let is_stored = next == before || self.write_status(&next, fields).await?;
         if is_stored {
