@@ -42,6 +42,10 @@ pub(crate) struct NodeArgs {
     /// Listen address for handoffs from other shards
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6402")]
     peer: SocketAddr,
+    /// Listen address for a port that serves only /metrics, in plaintext [env:
+    /// RINGKV_METRICS_ADDRESS]
+    #[arg(long, value_name = "IP:PORT")]
+    metrics: Option<SocketAddr>,
     /// Listen address for replication; runs this process as one replica of the shard
     #[arg(long, value_name = "IP:PORT", requires_all = ["host", "group"])]
     copy: Option<SocketAddr>,
@@ -91,6 +95,9 @@ pub(crate) struct NodeArgs {
     process: ProcessOptions,
 }
 
+/// Stands in for `--metrics` in pods, because older images would reject the flag.
+const METRICS_VARIABLE: &str = "RINGKV_METRICS_ADDRESS";
+
 /// The default of `--delete-after`, in seconds.
 const DELETE_AFTER: u64 = HandoffLimits::DEFAULT.trim_delay.as_secs();
 
@@ -133,7 +140,22 @@ fn configure(args: NodeArgs) -> Result<Config, Failure> {
         return Err(Failure::usage(text));
     }
     let tls = args.access.internal_tls()?;
-    Ok(Config { access: Access { token, password, tls }, ..config(args) })
+    let metrics_address = metrics_address(&args)?;
+    Ok(Config { access: Access { token, password, tls }, metrics_address, ..config(args) })
+}
+
+fn metrics_address(args: &NodeArgs) -> Result<Option<SocketAddr>, Failure> {
+    let variable = std::env::var_os(METRICS_VARIABLE).filter(|it| !it.is_empty());
+    let address = match (args.metrics, variable) {
+        (None, Some(text)) => Some(text.to_string_lossy().parse().map_err(|_| {
+            Failure::usage(format!("{METRICS_VARIABLE} must be an address such as [::]:6403"))
+        })?),
+        (given, _) => given,
+    };
+    if address.is_some() && args.http.port() == 0 {
+        return Err(Failure::usage("the metrics port needs a fixed port in --http instead of 0"));
+    }
+    Ok(address)
 }
 
 fn config(args: NodeArgs) -> Config {

@@ -14,6 +14,7 @@ use tokio::task::JoinError;
 
 use crate::config::{Addresses, Config};
 use crate::control::{self, ControlParts, OpenedVolume};
+use crate::disk_metrics::DiskMetrics;
 use crate::executor::{Executor, ExecutorLimits};
 use crate::metrics::Metrics;
 use crate::run_error::RunError;
@@ -114,6 +115,7 @@ pub(crate) fn assemble(
         "Reads of stored data that failed",
         opened.store.read_failures().count(),
     );
+    registry.register_collector(Box::new(DiskMetrics(opened.store.clone())));
     if let Some(replica) = &opened.replica {
         replica.metrics.register(&mut registry);
     }

@@ -26,6 +26,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// The listen addresses and the source of the ring document.
     pub addresses: Addresses,
+    /// The address of a port that serves only metrics. Replicas ignore it.
+    pub metrics_address: Option<SocketAddr>,
     /// The replication settings, if this process is a replica.
     pub replication: Option<ReplicaConfig>,
     /// The command line without the program name. A host passes it on to its replicas.
@@ -75,6 +77,7 @@ impl Config {
             cluster,
             data_dir,
             addresses,
+            metrics_address: None,
             replication: None,
             arguments: Vec::new(),
             replica_logs: None,

@@ -27,6 +27,8 @@ use crate::run_error::RunError;
 use crate::server::{DataServer, DataServerExit};
 use crate::{app, unreplicated};
 use api::{CommandQueue, HostApi};
+pub(crate) use metrics::merge as merge_metrics;
+pub(crate) use process::own_address;
 use volume::{Entry, Volume};
 pub use volume::{Entry as HostEntry, create_host_file};
 

@@ -7,6 +7,7 @@ mod config;
 #[doc(hidden)]
 pub mod contents;
 mod control;
+mod disk_metrics;
 mod encryption;
 mod executor;
 #[doc(hidden)]
@@ -16,6 +17,7 @@ mod host;
 pub mod hot_paths;
 mod maintenance;
 mod metrics;
+mod metrics_port;
 mod ownership;
 mod replication;
 mod run_error;
@@ -45,6 +47,10 @@ pub use transfer::{HandoffLimits, ScanPauses};
 /// # Errors
 /// Fails if startup fails or a component stops unexpectedly.
 pub fn run(config: &Config) -> Result<(), RunError> {
+    // A replica inherits its host's options, but the metrics port is the host's.
+    if let (Some(address), None) = (config.metrics_address, &config.replication) {
+        metrics_port::start(config, address)?;
+    }
     match (&config.replication, &config.addresses.ring_source) {
         (Some(replication), _) => match replication::run(config, replication)? {},
         (None, RingSource::Coordinator(_)) if config.replica_logs.is_none() => {

@@ -22,13 +22,14 @@ pub(crate) struct Components {
     /// The router's port for Redis clients.
     pub(crate) resp: u16,
     /// The HTTP port of each component, by its name in released.txt.
-    http: [(&'static str, u16); 6],
+    http: [(&'static str, u16); 7],
 }
 
 impl Components {
     pub(crate) fn start() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let [resp, router, coordinator, replica, host, operator] = [(); 6].map(|()| free_port());
+        let [resp, router, coordinator, replica, host, metrics, operator] =
+            [(); 7].map(|()| free_port());
 
         // Stands in for the API server and for a coordinator. It never responds, so its clients
         // keep waiting.
@@ -48,7 +49,10 @@ impl Components {
                 "{node} --data replica --http 127.0.0.1:{replica} --coordinator http://{silent} \
                  --copy 127.0.0.1:0 --host kv-0 --group 1"
             ),
-            format!("{node} --data host --http 127.0.0.1:{host} --kubernetes default/kv"),
+            format!(
+                "{node} --data host --http 127.0.0.1:{host} --metrics 127.0.0.1:{metrics} \
+                 --kubernetes default/kv"
+            ),
             format!("operator --image x --http 127.0.0.1:{operator}"),
         ]
         .map(|arguments| {
@@ -70,6 +74,7 @@ impl Components {
             ("a shard", u16::try_from(shard).expect("a port")),
             ("a replica", replica),
             ("a host", host),
+            ("a metrics port", metrics),
             ("a router", router),
             ("a coordinator", coordinator),
             ("an operator", operator),
@@ -91,6 +96,19 @@ impl Components {
             _ => self.request(component, "GET", "/metrics"),
         };
         text.split("# HELP ").skip(1).map(|text| Metric::parse(text).expect(text)).collect()
+    }
+}
+
+#[test]
+fn the_metrics_port_serves_only_metrics() {
+    let components = Components::start();
+    let get = |path| components.request("a metrics port", "GET", path);
+    let text = get("/metrics");
+    for sample in ["\nringkv_disk_full{server=\"kv-0\"} 0\n", "\nringkv_volume_size_bytes "] {
+        assert!(text.contains(sample), "no {sample}: {text}");
+    }
+    for path in ["/", "/healthz", "/tls", "/admin/v1/state", "/admin/v1/host"] {
+        assert!(get(path).starts_with("HTTP/1.1 404 "), "{path}");
     }
 }
 

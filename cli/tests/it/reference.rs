@@ -23,7 +23,13 @@ shown as the message with which the API server rejects a value.";
 
 const METRICS_INTRODUCTION: &str = "\
 Each component serves Prometheus metrics at `/metrics` on its HTTP port. A host that runs several
-replicas serves the metrics of all of them, and adds the label `server` with the shard's name.";
+replicas serves the metrics of all of them, and adds the label `server` with the shard's name. A
+storage pod's metrics port adds that label for an unreplicated shard too. See also
+[monitoring](../monitoring.md).";
+
+/// The metrics that have samples, and therefore labels, only while TLS is on.
+const CERTIFICATE_METRICS: [&str; 2] =
+    ["ringkv_tls_expiry_timestamp_seconds", "ringkv_tls_start_timestamp_seconds"];
 
 /// The keywords of a schema that limit a value, and the text around each limit.
 const LIMITS: [(&str, &str, &str); 5] = [
@@ -145,9 +151,16 @@ pub(crate) fn metrics() -> String {
         ("Router", "a router"),
         ("Shard (from its leader, if it is replicated)", "a shard"),
         ("Replica of a replicated shard", "a replica"),
+        ("Volume (only on the metrics port)", "a metrics port"),
         ("Operator", "an operator"),
     ] {
         let mut metrics = components.metrics(component);
+        if component == "a metrics port" {
+            metrics.retain(|metric| metric.name.starts_with("ringkv_volume_"));
+        }
+        for metric in metrics.iter_mut().filter(|it| CERTIFICATE_METRICS.contains(&&*it.name)) {
+            metric.labels.extend(["certificate", "scope"].map(str::to_owned));
+        }
         metrics.sort_by(|left, right| left.name.cmp(&right.name));
         let rows = metrics.into_iter().map(|metric| {
             let labels: Vec<String> = metric.labels.iter().map(|label| code(label)).collect();

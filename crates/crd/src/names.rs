@@ -9,6 +9,8 @@ pub const STORAGE_RESP_PORT: u16 = 6400;
 pub const STORAGE_HTTP_PORT: u16 = 6401;
 /// The port on which a storage pod accepts handoff streams.
 pub const STORAGE_PEER_PORT: u16 = 6402;
+/// The port of a storage pod that serves only metrics, and that anyone may reach.
+pub const STORAGE_METRICS_PORT: u16 = 6403;
 /// The base ports of a replica for RESP, HTTP, handoff streams and Raft, in that order. A replica
 /// adds the ordinal of its shard to each.
 pub const REPLICA_BASE_PORTS: [u16; 4] = [7000, 7300, 7600, 7900];

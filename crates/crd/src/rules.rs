@@ -221,9 +221,11 @@ pub(crate) const PRIORITY_CLASS: Rule = (
 );
 pub(crate) const RESERVED_ENV: Rule = (
     "self.all(variable, !(variable.name in \
-     ['POD_NAME', 'RINGKV_TLS_DIR', 'RINGKV_INTERNAL_TLS_DIR', 'RINGKV_USERS_FILE']))",
+     ['POD_NAME', 'RINGKV_TLS_DIR', 'RINGKV_INTERNAL_TLS_DIR', 'RINGKV_USERS_FILE', \
+     'RINGKV_METRICS_ADDRESS']))",
     "the operator sets the environment variables POD_NAME, RINGKV_TLS_DIR, \
-     RINGKV_INTERNAL_TLS_DIR and RINGKV_USERS_FILE itself: remove them from env",
+     RINGKV_INTERNAL_TLS_DIR, RINGKV_USERS_FILE and RINGKV_METRICS_ADDRESS itself: remove them \
+     from env",
 );
 pub(crate) const RESERVED_VOLUMES: Rule = (
     "self.all(volume, !(volume.name in \

@@ -13,6 +13,8 @@ pub enum Purpose {
     Tables,
     /// HTTP connections: health checks, metrics, the admin API and the data API.
     Requests,
+    /// Connections to the metrics port, which anyone may reach.
+    Scrapes,
     /// Inbound handoff connections.
     Handoffs,
     /// Inbound TLS handshakes within the cluster.
@@ -30,6 +32,7 @@ impl Purpose {
             Self::Requests => 8,
             Self::Handoffs => 16,
             Self::Handshakes => 32,
+            Self::Scrapes => 128,
         }
     }
 }
@@ -81,10 +84,10 @@ mod tests {
 
     #[test]
     fn all_quotas_fit_within_the_limit() {
-        use Purpose::{Clients, Handoffs, Handshakes, Requests, Tables};
-        let parts = [Clients, Tables, Requests, Handoffs, Handshakes];
+        use Purpose::{Clients, Handoffs, Handshakes, Requests, Scrapes, Tables};
+        let parts = [Clients, Tables, Requests, Handoffs, Handshakes, Scrapes];
         let all: usize = parts.map(|purpose| quota(usize::MAX, purpose, Some(1_024))).iter().sum();
-        assert_eq!(all, 992);
+        assert_eq!(all, 1_000);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// Merges the host's `own` OpenMetrics text with pairs of shard name and text. Handles only text
 /// that ringkv itself writes.
-pub(super) fn merge(own: &str, replicas: &[(String, String)]) -> String {
+pub(crate) fn merge(own: &str, replicas: &[(String, String)]) -> String {
     // OpenMetrics requires a family's lines to be contiguous, and its metadata to appear once.
     let mut families: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let replicas = replicas.iter().map(|(shard, text)| (Some(shard), text.as_str()));

@@ -196,7 +196,7 @@ impl Process {
 }
 
 /// The address at which a host reaches its own replicas.
-pub(super) fn own_address(config: &Config) -> IpAddr {
+pub(crate) fn own_address(config: &Config) -> IpAddr {
     let bound = config.addresses.http.ip();
     if bound.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { bound }
 }

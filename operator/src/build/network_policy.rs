@@ -3,7 +3,7 @@
 
 use crd::names::{
     Component, REPLICA_BASE_PORTS, ROUTER_HTTP_PORT, ROUTER_RESP_PORT, STORAGE_HTTP_PORT,
-    STORAGE_PEER_PORT, STORAGE_RESP_PORT,
+    STORAGE_METRICS_PORT, STORAGE_PEER_PORT, STORAGE_RESP_PORT,
 };
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use crate::validate::ValidCluster;
 
 /// Allows data traffic from the cluster's routers and storage pods, and admin and handoff traffic
 /// from its storage pods and the operator. Routers also use the admin API, to take and read
-/// snapshots and to poll for leaders.
+/// snapshots and to poll for leaders. Anyone may scrape the metrics port.
 pub(super) fn for_storage(
     cluster: &ValidCluster,
     operator_namespace: &str,
@@ -32,6 +32,7 @@ pub(super) fn for_storage(
         json!({ "from": [storage, routers], "ports": ports(&[STORAGE_RESP_PORT]) }),
         json!({ "from": [storage, operator], "ports": internal_ports }),
         json!({ "from": [routers], "ports": ports(&[STORAGE_HTTP_PORT]) }),
+        json!({ "ports": ports(&[STORAGE_METRICS_PORT]) }),
     ];
     if is_replicated {
         let [resp, http, peer, raft] = REPLICA_BASE_PORTS.map(|first| {

@@ -18,6 +18,7 @@ use crate::validate::ValidCluster;
 pub(super) const RESP: &str = "resp";
 pub(super) const HTTP: &str = "http";
 pub(super) const PEER: &str = "peer";
+pub(super) const METRICS: &str = "metrics";
 
 /// The non-root UID, which matches the image's.
 const USER: i64 = 65532;

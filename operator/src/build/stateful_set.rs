@@ -3,13 +3,13 @@
 
 use crd::Durability;
 use crd::names::{
-    CLUSTER_ID_LABEL, CLUSTER_LABEL, Component, DATA_VOLUME, STORAGE_HTTP_PORT, STORAGE_PEER_PORT,
-    STORAGE_RESP_PORT,
+    CLUSTER_ID_LABEL, CLUSTER_LABEL, Component, DATA_VOLUME, STORAGE_HTTP_PORT,
+    STORAGE_METRICS_PORT, STORAGE_PEER_PORT, STORAGE_RESP_PORT,
 };
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::{Value, json};
 
-use super::pod::{self, HTTP, PEER, RESP, port, probe, wildcard_address};
+use super::pod::{self, HTTP, METRICS, PEER, RESP, port, probe, wildcard_address};
 use super::{Manifest, manifest, metadata, selector};
 use crate::observed::ObservedStatefulSet;
 use crate::validate::ValidCluster;
@@ -69,11 +69,14 @@ fn container(cluster: &ValidCluster) -> Value {
         "args": pod::arguments(cluster, "node", options, limits),
         "env": [
             { "name": "POD_NAME", "valueFrom": { "fieldRef": { "fieldPath": "metadata.name" } } },
+            // Older images ignore the variable, but would reject the flag.
+            { "name": "RINGKV_METRICS_ADDRESS", "value": wildcard_address(STORAGE_METRICS_PORT) },
         ],
         "ports": [
             port(RESP, STORAGE_RESP_PORT),
             port(HTTP, STORAGE_HTTP_PORT),
             port(PEER, STORAGE_PEER_PORT),
+            port(METRICS, STORAGE_METRICS_PORT),
         ],
         "startupProbe": probe("/healthz", 2, STARTUP_FAILURE_THRESHOLD),
         "readinessProbe": probe("/readyz", 2, 2),

@@ -222,8 +222,11 @@ fn enabling_replication_opens_ports_without_restarting_pods() {
         assert_eq!(find(&three, kind, name), build(&json!({}), kind, name));
     }
     let rules = &find(&three, "NetworkPolicy", "demo-nodes")["spec"]["ingress"];
-    assert_eq!(rules[3]["ports"][0], json!({ "port": 7000, "endPort": 7255, "protocol": "TCP" }));
-    assert_eq!(rules[3]["ports"][1]["port"], 7300, "routers read snapshots from replicas");
+    assert_eq!(rules[4]["ports"][0], json!({ "port": 7000, "endPort": 7255, "protocol": "TCP" }));
+    assert_eq!(rules[4]["ports"][1]["port"], 7300, "routers read snapshots from replicas");
+    let rules = rules.as_array().unwrap();
+    let open: Vec<_> = rules.iter().filter(|rule| rule["from"].is_null()).collect();
+    assert_eq!(open, [&json!({ "ports": [{ "port": 6403, "protocol": "TCP" }] })]);
 }
 
 #[test]

@@ -42,7 +42,7 @@ pub(crate) async fn run(pod: &mut Pod, pvc_uid: &str) -> anyhow::Result<()> {
     let log = OpenOptions::new().create(true).append(true).open(log)?;
     let mut command = Command::new(&kubelet.binary);
     command.args(arguments(pod, &address, &data, &mounts));
-    command.envs(mounts.variables(pod)).env("NO_COLOR", "1");
+    command.envs(mounts.variables(pod)).envs(listen_variables(pod, &address)).env("NO_COLOR", "1");
     // The process exits when this pipe closes, so it cannot outlive the test.
     command.env("KUBECONFIG", &kubelet.kubeconfig).stdin(Stdio::piped());
     command.stdout(log.try_clone()?).stderr(log);
@@ -132,6 +132,15 @@ pub(crate) async fn wait_for_pvc(pod: &mut Pod) -> anyhow::Result<Option<String>
             return Ok(None);
         }
     }
+}
+
+/// The container's variables that hold a listen address, with the local address substituted.
+fn listen_variables(pod: &Pod, address: &str) -> Vec<(String, String)> {
+    let all = pod.object["spec"]["containers"][0]["env"].as_array().into_iter().flatten();
+    let wildcards = all.filter(|one| text(&one["value"]).starts_with("[::]"));
+    wildcards
+        .map(|one| (text(&one["name"]), text(&one["value"]).replace("[::]", address)))
+        .collect()
 }
 
 /// The container's arguments, with the pod name, local address and local paths substituted.

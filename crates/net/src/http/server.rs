@@ -12,12 +12,15 @@ use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
 use shell::open_files::{self, Purpose};
 use tokio::time::timeout;
+use tower::ServiceExt as _;
 
 use super::security::Security;
 use crate::{BoundedListener, Stream, TcpListener};
 
 /// Connections beyond this limit are closed. It leaves room for the clients' connection pools.
 const MAX_CONNECTIONS: usize = 4_096;
+/// The same limit for a port that only scrapers use.
+const MAX_SCRAPERS: usize = 64;
 /// Timeout for request headers, including the idle time before them. It exceeds the clients' idle
 /// timeouts, so that a connection is not closed just as it is being reused.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
@@ -46,6 +49,14 @@ pub async fn serve_with_half_close(
     serve_with_limits(listener, server, stop, max_connections()).await;
 }
 
+/// Serves `routes` and nothing else, in plaintext, to a few connections at a time. Never returns.
+pub async fn serve_scrapers(listener: TcpListener, routes: Router) {
+    let mut server = Server::new(routes, Security::default(), HEADER_TIMEOUT);
+    server.is_routes_only = true;
+    let max_connections = open_files::cap_to_quota(MAX_SCRAPERS, Purpose::Scrapes);
+    serve_with_limits(listener, server, std::future::pending(), max_connections).await;
+}
+
 fn max_connections() -> usize {
     open_files::cap_to_quota(MAX_CONNECTIONS, Purpose::Requests)
 }
@@ -54,6 +65,8 @@ fn max_connections() -> usize {
 struct Server {
     routes: Router,
     security: Security,
+    /// Whether to omit `GET /tls`.
+    is_routes_only: bool,
     http: http1::Builder,
     header_timeout: Duration,
 }
@@ -62,7 +75,7 @@ impl Server {
     fn new(routes: Router, security: Security, header_timeout: Duration) -> Self {
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(header_timeout);
-        Self { routes, security, http, header_timeout }
+        Self { routes, security, is_routes_only: false, http, header_timeout }
     }
 }
 
@@ -103,7 +116,12 @@ async fn serve_connection(server: &Arc<Server>, stream: Stream, watcher: Watcher
     let is_tls = stream.is_tls();
     let service = TowerToHyperService::new(tower::service_fn(|request| {
         let server = Arc::clone(server);
-        async move { server.security.respond(&server.routes, request, is_tls).await }
+        async move {
+            if server.is_routes_only {
+                return server.routes.clone().oneshot(request).await;
+            }
+            server.security.respond(&server.routes, request, is_tls).await
+        }
     }));
     let connection = server.http.serve_connection(TokioIo::new(stream), service);
     if let Err(error) = watcher.watch(connection).await {
@@ -180,6 +198,22 @@ mod tests {
         first.read_exact(&mut byte).await.expect("a response");
         assert_eq!(exchange(address, b"").await, "");
         drop(first);
+        while !exchange(address, REQUEST).await.ends_with("here\n") {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn scrapers_are_bounded() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("bound");
+        tokio::spawn(serve_scrapers(listener, Router::new().route("/", get(async || "here\n"))));
+        let mut idle = Vec::new();
+        for _ in 0..MAX_SCRAPERS {
+            idle.push(TcpStream::connect(address).await.expect("a connection"));
+        }
+        assert_eq!(exchange(address, b"").await, "");
+        drop(idle);
         while !exchange(address, REQUEST).await.ends_with("here\n") {
             tokio::task::yield_now().await;
         }
