@@ -76,14 +76,27 @@ serviceMonitor:
   enabled: false
   interval: 30s
   labels: {}
-# Scrapes the routers of all clusters in the watched namespaces. The alerts on certificates need it.
+# Scrapes the routers and storage pods of all clusters in the watched namespaces.
 podMonitor:
   enabled: false
   interval: 30s
   labels: {}
+# Alerts. They need both monitors.
 prometheusRule:
   enabled: false
   labels: {}
+  # The page that alerts link to, with the alert's name in lower case as the anchor. Defaults to
+  # docs/troubleshooting.md in ringkv's repository.
+  runbookUrl: ""
+
+# A ConfigMap with the dashboard, for Grafana's sidecar. The dashboard needs both monitors.
+grafanaDashboard:
+  enabled: false
+  # Defaults to the release's namespace.
+  namespace: ""
+  # The labels that the sidecar looks for. If empty, grafana_dashboard: "1".
+  labels: {}
+  annotations: {}
 
 nameOverride: ""
 fullnameOverride: ""

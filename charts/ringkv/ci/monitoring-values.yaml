@@ -6,9 +6,14 @@ serviceMonitor:
     release: prometheus
 prometheusRule:
   enabled: true
+  runbookUrl: https://wiki.example.com/ringkv
   labels:
     release: prometheus
 podMonitor:
   enabled: true
   labels:
     release: prometheus
+grafanaDashboard:
+  enabled: true
+  annotations:
+    grafana_folder: Databases
