@@ -103,8 +103,8 @@ jobs:
             ~/.cargo/git
             target
           key: e2e-${{ runner.os }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock') }}
-      - name: Install redis-cli and redis-benchmark
-        run: sudo apt-get update && sudo apt-get install --yes redis-tools
+      - name: Install redis-cli, redis-benchmark and promtool
+        run: sudo apt-get update && sudo apt-get install --yes redis-tools promtool
       - uses: azure/setup-helm@v4
         with:
           version: ${{ env.HELM_VERSION }}

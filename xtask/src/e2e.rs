@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use cluster::Image;
 use stages::processes::output_of;
-use stages::{Build, Options, Report, cargo, conda, release, root};
+use stages::{Build, Options, Report, cargo, conda, packages, release, root};
 
 use crate::filters;
 
@@ -44,15 +44,19 @@ const THREADS: &str = "--test-threads=3";
 /// Must match the user in the Containerfile.
 const USER: &str = "65532:65532";
 /// Substrings of the names of the scenarios that CI runs.
-const MAIN_SCENARIOS: [&str; 7] = [
+const MAIN_SCENARIOS: [&str; 8] = [
     "the_readme_is_true",
     "three_five_two_four",
     "charts_are_clean",
+    "monitoring::definitions",
     "a_lost_volume_and_the_death_of_all_pods",
     "drains_and_updates",
     "nodes_die",
     "tls_is_switched_on",
 ];
+
+/// The test that runs Prometheus, as a path within the `scenarios` module.
+const PROMETHEUS_SCENARIO: &str = "monitoring::scraping::prometheus_has_data_for_every_query";
 
 /// An earlier release, built from the history of this repository.
 struct Release {
@@ -83,9 +87,13 @@ pub(crate) fn stages(options: Options) -> anyhow::Result<()> {
 
 fn scenarios(mut report: Report, options: Options, args: &[String]) -> anyhow::Result<()> {
     let mut names = Vec::from(RELEASES.map(|release| release.scenario));
+    names.push(PROMETHEUS_SCENARIO);
     names.extend(args.iter().map(String::as_str).filter(|word| *word != LONG_FLAG));
     report.call("scenario names", || {
         filters::require_matches(options.build().tests(options, &SUITE), &names)
+    })?;
+    report.call("install promtool", || {
+        packages::ensure_installed(&[("promtool", "prometheus")], !options.no_install)
     })?;
     if has_external_cluster() {
         tests(&mut report, options, args, |_| ())?;
@@ -119,6 +127,9 @@ fn has_external_cluster() -> bool {
 
 fn on_test_cluster(report: &mut Report, options: Options, args: &[String]) -> anyhow::Result<()> {
     report.call("install Garage", || conda::test_servers().install(!options.no_install))?;
+    if is_selected(PROMETHEUS_SCENARIO, args) {
+        report.call("install Prometheus", || conda::prometheus().install(!options.no_install))?;
+    }
     let mut archives = Vec::new();
     report.call("images", || {
         archives = pack(options.build())?;
@@ -165,12 +176,17 @@ fn pack(build: Build) -> anyhow::Result<Vec<PathBuf>> {
 
 /// The releases that the selected scenarios upgrade from.
 fn releases(args: &[String]) -> impl Iterator<Item = Release> {
-    let (long, args): (Vec<_>, Vec<_>) = args.iter().partition(|word| *word == LONG_FLAG);
-    RELEASES.into_iter().filter(move |release| {
-        let test = format!("scenarios::{}", release.scenario);
-        (!release.needs_long || !long.is_empty())
-            && (args.is_empty() || args.iter().any(|word| test.contains(*word)))
-    })
+    let is_long = args.iter().any(|word| word == LONG_FLAG);
+    RELEASES
+        .into_iter()
+        .filter(move |it| (is_long || !it.needs_long) && is_selected(it.scenario, args))
+}
+
+/// Whether the arguments select a test, given as a path within the `scenarios` module.
+fn is_selected(scenario: &str, args: &[String]) -> bool {
+    let test = format!("scenarios::{scenario}");
+    let mut filters = args.iter().filter(|word| *word != LONG_FLAG).peekable();
+    filters.peek().is_none() || filters.any(|word| test.contains(word))
 }
 
 impl Release {

@@ -14,6 +14,7 @@ pub(crate) mod nodes;
 pub(crate) mod operator;
 pub(crate) mod pod;
 pub(crate) mod pool;
+pub(crate) mod prometheus;
 pub(crate) mod secrets;
 pub(crate) mod settings;
 pub(crate) mod story;

@@ -13,6 +13,7 @@ mod guards;
 mod helm_release;
 mod image_roll;
 mod isolation;
+mod monitoring;
 mod operator_upgrade;
 mod partition;
 mod replication;

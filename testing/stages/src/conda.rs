@@ -22,6 +22,12 @@ pub fn test_servers() -> Environment {
     Environment::new("test-servers", &["garage=2.2.0", "valkey-server=9.1.0"])
 }
 
+/// A Prometheus with Kubernetes service discovery, which Debian's build omits.
+#[must_use]
+pub fn prometheus() -> Environment {
+    Environment::new("prometheus", &["prometheus=2.34.0"])
+}
+
 impl Environment {
     /// Describes an environment in `target/DIRECTORY`. Each package is given as `NAME=VERSION`.
     #[must_use]

@@ -15,7 +15,7 @@ const CERT_MANAGER: &str = "apiVersion: cert-manager.io/";
 #[test]
 fn examples_are_accepted_and_run() -> anyhow::Result<()> {
     scenario("examples", |namespace| {
-        for file in files_in("examples")? {
+        for file in files_in("examples")?.into_iter().filter(|path| path.is_file()) {
             let path = file.display().to_string();
             let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let text = without_cert_manager(&std::fs::read_to_string(&file)?);

@@ -1,5 +1,5 @@
-//! Shell. Clusters in different namespaces are independent, and a namespaced installation of the
-//! chart needs no cluster-wide permissions.
+//! Shell. Clusters in different namespaces are independent, storage pods expose only their metrics,
+//! and a namespaced installation of the chart needs no cluster-wide permissions.
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
@@ -22,6 +22,7 @@ fn clusters_in_two_namespaces_are_independent() -> anyhow::Result<()> {
         ensure!(ids.0 != ids.1, "both clusters have the id {}", ids.0);
         mine.require_replies(&[("SET a mine", "OK"), ("GET a", "mine")])?;
         yours.require_replies(&[("GET a", "(nil)"), ("SET a yours", "OK")])?;
+        require_only_metrics_open(ours)?;
         mine.scale(3)?;
         mine.wait_settled(3)?;
         yours.wait_settled(2)?;
@@ -29,6 +30,22 @@ fn clusters_in_two_namespaces_are_independent() -> anyhow::Result<()> {
         yours.require_replies(&[("GET a", "yours")])?;
         theirs.delete()
     })
+}
+
+/// Checks that the storage pods' NetworkPolicy admits strangers only to the metrics port, and that
+/// this port has no admin API. Where policies are enforced, the API server's proxy is a stranger.
+fn require_only_metrics_open(namespace: &Namespace) -> anyhow::Result<()> {
+    let Namespace { kubectl, name, .. } = namespace;
+    let policy = kubectl.get(&["networkpolicy", "demo-nodes"])?;
+    let rules = policy["spec"]["ingress"].as_array().into_iter().flatten();
+    let open: Value = rules.filter(|rule| rule["from"].is_null()).cloned().collect();
+    ensure!(open == json!([{ "ports": [{ "port": 6403, "protocol": "TCP" }] }]), "{open}");
+    let port = format!("/api/v1/namespaces/{name}/pods/demo-0:6403/proxy");
+    let metrics = kubectl.raw(&format!("{port}/metrics"))?;
+    ensure!(metrics.contains("ringkv_keys{server=\"demo-0\"} "), "{metrics}");
+    let refusal = kubectl.refused(&["get", "--raw", &format!("{port}/admin/v1/state")], None)?;
+    ensure!(refusal.contains("NotFound"), "{refusal}");
+    Ok(())
 }
 
 fn id(cluster: &Cluster) -> anyhow::Result<Value> {
