@@ -14,7 +14,7 @@ const SAMPLES = 240;
 /** The least fraction of the ring that a highlighted or moving range covers on the screen. */
 const MIN_ARC = 0.0007;
 const PALETTE =
-  "3b7ddd e08a1e 17a398 9a62d6 dd5c8c 7fa32b 45b4dd b06c46 6468c9 c9a716 c564c0 6f8a9e".split(" ");
+  "2f6fd0 f2a93b 2bb5a3 d2407f 9d86ec 5f8f22 62c3ee b5603a 6b55c4 cdbd3c e58ad0 6f8a9e".split(" ");
 
 /** The shards on the ring, with the paths that change only when the ring does. */
 let shards = layOut({ version: "", shards: [], ranges: [] });
