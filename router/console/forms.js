@@ -30,7 +30,11 @@ const describeLocation = ({ shard, target, point, position, hash_tag }) => [
     ? h("p", {}, "No shard owns this point now")
     : h("p", { "data-shard": shard }, "Belongs to ", shardLabel(shard)),
   target !== null && h("p", {}, "Moving to ", shardLabel(target)),
-  note("Point ", h("code", {}, point), `, ${percent(position)} around the ring`),
+  note(
+    "Point ",
+    h("code", { title: point }, `${point.slice(0, 8)}…`),
+    `, ${percent(position)} around the ring`,
+  ),
   hash_tag !== null && note("Placed by its hash tag ", h("bdi", {}, hash_tag)),
 ];
 

@@ -36,11 +36,11 @@ async function fetchOverview() {
   if (!known) return overview;
   // Ring versions and samples belong to one router process.
   if (overview.router.id !== known.router.id) return api.overview();
-  const history = [...known.history, ...overview.history];
-  return {
-    ...overview,
-    history: history.filter(({ at_ms }) => at_ms >= overview.now_ms - MAX_HISTORY_MS),
-  };
+  const history = [...known.history, ...overview.history].filter(
+    // Samples lie in the future if the router's clock has been set back.
+    ({ at_ms }) => at_ms >= overview.now_ms - MAX_HISTORY_MS && at_ms <= overview.now_ms,
+  );
+  return { ...overview, history };
 }
 
 /** @param {Overview} overview */

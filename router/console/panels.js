@@ -7,6 +7,7 @@
 import { byId, command, h, icon, note, render, setAttribute, show, table } from "./dom.js";
 import * as format from "./format.js";
 import { moveLabel, shardLabel } from "./ring.js";
+import { shardState } from "./shards.js";
 
 const MAX_LISTED_PAIRS = 6;
 
@@ -15,6 +16,7 @@ const HEADLINES = {
   healthy: ["good", "Healthy"],
   moving: ["busy", "Rebalancing"],
   starting: ["busy", "Starting"],
+  degraded: ["warning", "Degraded"],
   warning: ["warning", "Needs attention"],
   critical: ["critical", "Unhealthy"],
   unknown: ["idle", "Unknown"],
@@ -24,9 +26,13 @@ const HEADLINES = {
 function health({ status, problems }) {
   if (problems[0]) return problems[0].severity;
   if (!status) return "unknown";
-  if (status.state === "converged") return "healthy";
+  if (status.state === "starting" || status.state === "bootstrapping") return "starting";
+  // The router reports a problem only once it has lasted for a few seconds.
+  const states = status.servers.map((shard) => shardState(shard, status));
+  if (status.state === "moving" && status.rebalance) return "moving";
+  if (states.includes("unavailable") || states.includes("degraded")) return "degraded";
   if (status.state === "moving") return "moving";
-  return ["starting", "bootstrapping"].includes(status.state) ? "starting" : "warning";
+  return status.state === "converged" ? "healthy" : "degraded";
 }
 
 /** @type {(state: keyof typeof HEADLINES, detail: string) => void} */
@@ -42,7 +48,7 @@ function showHeadline(state, detail) {
 
 /** @param {Status | null} status */
 function describe(status) {
-  if (!status) return "The coordinator is not responding.";
+  if (!status) return "The router cannot get the cluster's status.";
   if (status.reasons[0] && status.state !== "blocked" && !status.rebalance) {
     return format.sentence(status.reasons[0]);
   }
@@ -123,7 +129,8 @@ const problemItem = ({ severity, summary, remedy, command: text, topic }) =>
     h(
       "div",
       {},
-      h("strong", {}, ...prose(summary)),
+      // A summary can contain a key, whose backticks must stay.
+      h("strong", {}, summary),
       h(
         "p",
         {},

@@ -104,7 +104,7 @@ function draw() {
   );
   render(
     byId("shards-note"),
-    status ? "Select a shard to see its ranges." : "Unknown until the coordinator responds.",
+    status ? "Select a shard to see its ranges." : "Unknown.",
     rows.length > MAX_UNSORTED_ROWS && ` Scroll for all ${rows.length}.`,
     isSorted && " Those that are changing or need attention come first.",
   );
