@@ -21,6 +21,7 @@ mod records;
 mod snapshot;
 mod sweep;
 mod wall_time;
+mod write_counts;
 mod writer;
 
 #[cfg(test)]
@@ -48,6 +49,7 @@ pub use op::Op;
 pub use pipeline::{BlockingLimit, Pipeline};
 pub use snapshot::Snapshot;
 pub use sweep::{ExpiredKeys, Sweeper};
+pub use write_counts::{Slice, WriteCounts, Writes};
 pub use writer::{Writer, WriterScan};
 
 use record::key_range;

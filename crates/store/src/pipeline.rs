@@ -24,6 +24,7 @@ use super::BatchNo;
 use super::commit_queue::{Commit, Queue, SealedBatch};
 use super::disk_watch::DiskWatch;
 use super::records::Records;
+use super::write_counts::WriteCounts;
 
 /// How long a commit may stay unsynced.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,6 +47,7 @@ pub struct Pipeline {
     lease: Option<Arc<Lease>>,
     durability: Durability,
     disk: DiskWatch,
+    write_counts: WriteCounts,
     on_failure: OnFailure,
     /// Whether committer threads exist. If not, syncs run on the calling thread and
     /// [`Pipeline::step`] does the remaining work.
@@ -74,6 +76,7 @@ impl Pipeline {
             engine,
             durability: config.durability,
             disk: DiskWatch::new(config.disk_reserve_bytes),
+            write_counts: WriteCounts::new(),
             on_failure,
             has_threads,
             commit_lock: Mutex::default(),
@@ -118,6 +121,11 @@ impl Pipeline {
     #[inline]
     pub const fn lease(&self) -> Option<&Arc<Lease>> {
         self.lease.as_ref()
+    }
+
+    /// Returns the number of committed writes to each slice of the ring.
+    pub const fn write_counts(&self) -> &WriteCounts {
+        &self.write_counts
     }
 
     /// Returns the engine's record of failed reads.
@@ -172,8 +180,8 @@ impl Pipeline {
     }
 
     fn begin_commit(self: &Arc<Self>, commit: Commit, batches: Vec<SealedBatch>) {
-        let pipeline = Arc::clone(self);
-        let done = Box::new(move || pipeline.complete_commit(commit));
+        let (pipeline, committed) = (Arc::clone(self), batches.clone());
+        let done = Box::new(move || pipeline.complete_commit(commit, committed));
         match self.engine.begin_commit(&self.changes(&batches), self.syncs_each_commit(), done) {
             Ok(()) => {}
             // Requeue the batches for a committer thread, which can wait for space.
@@ -228,6 +236,7 @@ impl Pipeline {
         self.disk.record_write(changes.iter().map(Change::n_bytes).sum());
         self.mark_unsynced(&mut self.queue.lock());
         let committed = self.commit_changes(&changes, false);
+        self.write_counts.record_changes(&changes);
         // Otherwise a caller that commits in a loop would retake the lock before waiters wake up.
         MutexGuard::unlock_fair(commits);
         committed
@@ -314,7 +323,7 @@ impl Pipeline {
         if let Some((commit, batches)) = self.take_batches(&mut queue) {
             MutexGuard::unlocked(&mut queue, || {
                 let result = self.commit_changes(&self.changes(&batches), self.syncs_each_commit());
-                result.map(|()| self.complete_commit(commit))
+                result.map(|()| self.complete_commit(commit, batches))
             })?;
             n_syncs_covered = commit.n_syncs_covered;
         }
@@ -351,7 +360,8 @@ impl Pipeline {
     }
 
     /// Releases the batches of a completed commit, and marks them durable if it was synced.
-    fn complete_commit(&self, commit: Commit) {
+    fn complete_commit(&self, commit: Commit, batches: Vec<SealedBatch>) {
+        batches.into_iter().for_each(|batch| self.write_counts.record_ops(&batch.ops));
         let mut queue = self.queue.lock();
         if self.syncs_each_commit() {
             queue.start_group_window(commit, self.lease.is_some(), Instant::now());

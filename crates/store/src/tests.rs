@@ -11,6 +11,7 @@ mod ranges;
 mod record;
 mod snapshot;
 mod sweep;
+mod write_counts;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
