@@ -187,8 +187,7 @@ async fn count(
 ) -> Result<Json<CountResponse>, ApiError> {
     let CountRequest { ranges, records_max } = request;
     let (now_ms, records_max) = (api.clock.expiry_now(), records_max.unwrap_or(u64::MAX));
-    let counted =
-        store_work::run(move || api.store.count_chunk(&ranges, now_ms, records_max, |_, _| {}));
+    let counted = store_work::run(move || api.store.count_chunk(&ranges, now_ms, records_max));
     let counted = counted.await.map_err(|error| ChangeError::Failed(error.to_string()))?;
     Ok(Json(counted))
 }

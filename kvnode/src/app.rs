@@ -124,6 +124,7 @@ pub(crate) fn assemble(
     let writer = writer.ok_or_else(|| RunError::ended("store", &"its writer is already in use"))?;
     let (clock, identity) = (opened.clock.clone(), opened.identity.clone());
     let executor = Executor::new(writer, clock, identity, limits, Arc::clone(&metrics));
+    let owned = executor.watch_owned();
     let (requests, receiver) = mpsc::unbounded_channel();
     let (drain, token) = drain::channel();
     let Listeners { resp, http, peer } = listeners;
@@ -141,6 +142,7 @@ pub(crate) fn assemble(
         http,
         peer,
         requests,
+        owned,
         registry,
         client_metrics: metrics,
     };
@@ -161,6 +163,7 @@ pub(crate) async fn supervise(
     maintenance::start(
         &opened.store,
         &opened.clock,
+        &parts.owned,
         &parts.requests,
         &parts.client_metrics,
         &drain,

@@ -11,6 +11,7 @@ use net::{StdListener, TcpListener};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use ring::RangeSet;
 use shard_api::Peers;
 use shell::clock::Clock;
 use shell::drain::{self, Drain, DrainToken};
@@ -58,6 +59,8 @@ pub(crate) struct ControlParts {
     pub(crate) peer: StdListener,
     /// Sends requests to the data thread.
     pub(crate) requests: ControlSender,
+    /// The ranges that the data thread treats as owned.
+    pub(crate) owned: watch::Receiver<RangeSet>,
     pub(crate) registry: Registry,
     /// Client metrics, from which the throttle detects load.
     pub(crate) client_metrics: Arc<Metrics>,
@@ -102,7 +105,7 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     let open_snapshots = add_snapshot_routes(&mut opened, &mut parts);
     let OpenedVolume { identity, store, clock, decisions, lock: _lock, replica, routes } = opened;
-    let ControlParts { config, http, peer, requests, mut registry, client_metrics } = parts;
+    let ControlParts { config, http, peer, requests, mut registry, client_metrics, .. } = parts;
     let access = config.access;
     let ring = Arc::new(RingReader::new(config.addresses.ring_source, &access));
     let read_ring = Arc::new(Notify::new());

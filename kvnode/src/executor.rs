@@ -90,6 +90,8 @@ pub(crate) struct Executor {
     captures: Vec<Capture>,
     renames: Renames,
     view: watch::Sender<PublishedView>,
+    /// The ranges of `range_table`, for counting their keys.
+    owned: watch::Sender<RangeSet>,
     metrics: Arc<Metrics>,
     traffic: Traffic,
     /// The newest batch with a write when the current interval of `traffic` started.
@@ -133,6 +135,7 @@ impl Executor {
             captures: Vec::new(),
             renames: Renames::default(),
             view,
+            owned: watch::Sender::default(),
             metrics,
             traffic: Traffic::new(),
             sampled_batch: 0,
@@ -411,6 +414,10 @@ impl Executor {
 
     pub(crate) fn watch_view(&self) -> watch::Receiver<PublishedView> {
         self.view.subscribe()
+    }
+
+    pub(crate) fn watch_owned(&self) -> watch::Receiver<RangeSet> {
+        self.owned.subscribe()
     }
 }
 

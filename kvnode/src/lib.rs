@@ -7,6 +7,7 @@ mod config;
 #[doc(hidden)]
 pub mod contents;
 mod control;
+mod counting;
 mod disk_metrics;
 mod encryption;
 mod executor;

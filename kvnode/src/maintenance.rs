@@ -1,21 +1,18 @@
 //! Shell. Background maintenance of the store: expiring records, counting keys, pruning indexes,
 //! reserving versions and reclaiming disk space.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use resp::redis::DATABASES;
 use ring::RangeSet;
-use shard_api::Count;
-use shard_api::router_protocol::{Replication, Stored};
+use shard_api::router_protocol::Replication;
 use shell::drain::{Drain, DrainToken};
 use store::{ExpiredKeys, HybridClock, Store, StoreError, Sweeper};
-use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::admin::ReplicaApi;
+use crate::counting::Counting;
 use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS, ReplicaSample};
 use crate::metrics::Metrics;
 
@@ -29,12 +26,10 @@ const RENAMES_INTERVAL: Duration = Duration::from_millis(500);
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks of the version reservation.
 const RESERVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of records counted between checks for shutdown.
-const COUNT_CHUNK_RECORDS: u64 = 16_384;
-/// Minimum delay between key counts.
-const MIN_COUNT_PAUSE: Duration = Duration::from_secs(30);
-/// Ratio of the pause after a count to the count's duration.
-const COUNT_PAUSE_FACTOR: u32 = 100;
+/// Minimum delay between checks for stale entries in the expiry index.
+const MIN_STALE_CHECK_PAUSE: Duration = Duration::from_secs(30);
+/// Ratio of the pause after such a check to the check's duration.
+const STALE_CHECK_PAUSE_FACTOR: u32 = 500;
 /// Pruning blocks commits, so each chunk is followed by a pause this many times as long.
 const PRUNE_PAUSE_FACTOR: u32 = 30;
 /// Interval between samples of the statistics. Each changed sample is sent to every router.
@@ -44,12 +39,22 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) fn start(
     store: &Store,
     clock: &HybridClock,
+    owned: &watch::Receiver<RangeSet>,
     requests: &ControlSender,
     metrics: &Arc<Metrics>,
     drain: &Drain,
 ) {
-    let (requests, metrics) = (requests.clone(), Arc::clone(metrics));
-    tokio::spawn(count(store.clone(), clock.clone(), requests.clone(), metrics, drain.token()));
+    let (requests, (n_expiring, counted)) = (requests.clone(), watch::channel(None));
+    let counting = Counting {
+        store: store.clone(),
+        clock: clock.clone(),
+        owned: owned.clone(),
+        requests: requests.clone(),
+        metrics: Arc::clone(metrics),
+        n_expiring,
+    };
+    tokio::spawn(counting.run(drain.token()));
+    tokio::spawn(prune_when_stale(store.clone(), counted, drain.token()));
     tokio::spawn(report_renames(store.clone(), requests.clone(), drain.token()));
     tokio::spawn(sweep(store.clone(), clock.clone(), requests, drain.token()));
     tokio::spawn(manage_space(store.clone(), drain.token()));
@@ -173,31 +178,22 @@ async fn report_renames(store: Store, requests: ControlSender, drain: DrainToken
     }
 }
 
-/// Periodically counts live keys for metrics and INFO.
-async fn count(
+/// Drops the index entries of deleted and overwritten records if they are the majority. They would
+/// otherwise take up space until their TTLs elapse. Checks only if there have been writes.
+async fn prune_when_stale(
     store: Store,
-    clock: HybridClock,
-    requests: ControlSender,
-    metrics: Arc<Metrics>,
+    mut counted: watch::Receiver<Option<u64>>,
     drain: DrainToken,
 ) {
-    let mut pruning = None;
-    loop {
-        let started = Instant::now();
-        let (counted, now_ms, token) = (store.clone(), clock.expiry_now(), drain.clone());
-        let count = shell::blocking::run(move || count_in_chunks(&counted, now_ms, &token)).await;
-        let pause = MIN_COUNT_PAUSE.max(started.elapsed() * COUNT_PAUSE_FACTOR);
-        match count {
-            Ok(Ok(Some((count, stored)))) => {
-                metrics.set_stored(count.keys, count.bytes);
-                let n_expiring = stored.databases.values().map(|(_, expiring)| expiring).sum();
-                let _ = requests.send(ControlRequest::Stored { stored, large_keys: Vec::new() });
-                if pruning.as_ref().is_none_or(JoinHandle::is_finished) {
-                    pruning = Some(tokio::spawn(prune(store.clone(), n_expiring, drain.clone())));
-                }
-            }
-            Ok(Ok(None)) | Err(_) => return,
-            Ok(Err(error)) => log_or_exit(error, "cannot count keys"),
+    // The sender is dropped at shutdown.
+    while counted.changed().await.is_ok() {
+        let Some(n_expiring) = *counted.borrow_and_update() else { continue };
+        let (sweeper, started) = (Sweeper::new(store.clone()), Instant::now());
+        let check = shell::blocking::run(move || (sweeper.is_mostly_stale(n_expiring), sweeper));
+        let Ok((is_stale, sweeper)) = check.await else { return };
+        let pause = MIN_STALE_CHECK_PAUSE.max(started.elapsed() * STALE_CHECK_PAUSE_FACTOR);
+        if is_stale {
+            prune(sweeper, &drain).await;
         }
         if !sleep_unless_draining(&drain, pause).await {
             return;
@@ -205,12 +201,8 @@ async fn count(
     }
 }
 
-/// Drops the index entries of deleted and overwritten records if they are the majority. They would
-/// otherwise take up space until their TTLs elapse.
-async fn prune(store: Store, n_expiring: u64, drain: DrainToken) {
-    let sweeper = Sweeper::new(store);
-    let check = shell::blocking::run(move || (sweeper.is_mostly_stale(n_expiring), sweeper));
-    let Ok((true, mut sweeper)) = check.await else { return };
+/// Makes one pass over the expiry index.
+async fn prune(mut sweeper: Sweeper, drain: &DrainToken) {
     loop {
         let started = Instant::now();
         let chunk = shell::blocking::run(move || (sweeper.prune(SWEEP_RECORDS), sweeper));
@@ -219,35 +211,10 @@ async fn prune(store: Store, n_expiring: u64, drain: DrainToken) {
             Ok((Ok(false), _)) | Err(_) => return,
             Ok((Err(error), _)) => return log_or_exit(error, "cannot prune the expiry index"),
         };
-        if !sleep_unless_draining(&drain, started.elapsed() * PRUNE_PAUSE_FACTOR).await {
+        if !sleep_unless_draining(drain, started.elapsed() * PRUNE_PAUSE_FACTOR).await {
             return;
         }
     }
-}
-
-/// Counts all keys in chunks. Returns `None` if shutdown interrupts the count.
-fn count_in_chunks(
-    store: &Store,
-    now_ms: u64,
-    drain: &DrainToken,
-) -> Result<Option<(Count, Stored)>, StoreError> {
-    let (mut total, mut rest) = (Count::default(), RangeSet::full());
-    let mut databases: BTreeMap<u8, (u64, u64)> = BTreeMap::new();
-    while !rest.is_empty() {
-        if drain.is_draining() {
-            return Ok(None);
-        }
-        let counted = store.count_chunk(&rest, now_ms, COUNT_CHUNK_RECORDS, |key, head| {
-            if let Some(database) = key.database().filter(|database| *database < DATABASES) {
-                let (keys, expiring) = databases.entry(database).or_default();
-                *keys += 1;
-                *expiring += u64::from(head.expiry_ms.is_some());
-            }
-        })?;
-        total += counted.count;
-        rest = counted.rest;
-    }
-    Ok(Some((total, Stored { databases, bytes: total.bytes })))
 }
 
 /// Exits on a fatal error. Logs any other at debug level, since the store has already reported it.

@@ -89,11 +89,11 @@ impl Metrics {
             hits: register(registry, "keyspace_hits", "Keys that read commands found"),
             misses: register(registry, "keyspace_misses", "Keys that read commands did not find"),
             expired: register(registry, "expired_keys", "Keys removed because their TTL elapsed"),
-            keys: register(registry, "keys", "Live keys on disk, as of the last count"),
+            keys: register(registry, "keys", "Live keys in the ranges that the shard owns"),
             bytes: register_with_unit(
                 registry,
                 "data",
-                "Bytes of live keys and values, as of the last count",
+                "Bytes of live keys and values in the ranges that the shard owns",
                 Unit::Bytes,
                 Gauge::default(),
             ),

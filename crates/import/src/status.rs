@@ -51,7 +51,8 @@ impl Info {
 /// If INFO shows a server that cannot be a source, returns what it is, and the remedy.
 pub(crate) fn unsuitable(info: &str) -> Option<&'static str> {
     info.lines().find_map(|line| match line.split_once(':')? {
-        // Its key counts may be outdated, so a database that has keys could be left out.
+        // Its key counts trail the writes, and are estimates under load, so a database that has
+        // keys could be left out.
         ("ringkv_version", _) => Some("a ringkv cluster; use `ringkv backup` and `ringkv restore`"),
         ("redis_mode" | "server_mode", "sentinel") => {
             Some("a Sentinel; name the primary that it monitors")

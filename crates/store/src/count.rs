@@ -5,17 +5,16 @@ use shard_api::router_protocol::{MARKER_DATABASE, MARKER_PREFIX};
 use shard_api::{Count, CountResponse};
 
 use super::record::RecordHeader;
-use super::{RecordKey, Store, StoreError};
+use super::{Store, StoreError};
 
 impl Store {
-    /// Counts committed records in `ranges`, and passes each live one to the callback. Stops at the
-    /// first new point after `max_records` records. Returns the count and the remaining ranges.
+    /// Counts committed records in `ranges`. Stops at the first new point after `max_records`
+    /// records. Returns the count and the remaining ranges.
     pub fn count_chunk(
         &self,
         ranges: &RangeSet,
         now_ms: u64,
         max_records: u64,
-        mut visit: impl FnMut(&RecordKey, &RecordHeader),
     ) -> Result<CountResponse, StoreError> {
         let mut count = Count::default();
         let mut last = None;
@@ -35,7 +34,6 @@ impl Store {
             match RecordHeader::decode(&record) {
                 Ok(header) if header.is_live(now_ms) => {
                     count.keys += 1;
-                    visit(&key, &header);
                     count.bytes += (key.key().len() + record.len() - header.len()) as u64;
                 }
                 Ok(_) => {}

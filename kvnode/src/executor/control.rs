@@ -36,7 +36,10 @@ impl Executor {
             ControlRequest::Stored { stored, large_keys } => {
                 self.data.stats.stored = stored;
                 self.data.stats.large_keys = large_keys;
-                self.publish_view();
+                // If this waited for the next sample, routers could count moved keys twice.
+                if std::mem::take(&mut self.data.stats.has_moved) {
+                    self.publish_view();
+                }
             }
             ControlRequest::Sample(replicas) => self.sample(since_boot(), replicas),
             ControlRequest::Expire { keys, removed } => {
@@ -59,6 +62,8 @@ impl Executor {
         let previous = std::mem::replace(&mut self.range_table, range_table);
         let RangeTable { ranges, hash_tags, .. } = &self.range_table;
         if (previous.ranges.ranges(), previous.hash_tags) != (ranges.ranges(), *hash_tags) {
+            self.owned.send_replace(ranges.ranges());
+            self.data.stats.has_moved = true;
             self.data.missing.retain(|point| ranges.get(point).is_some());
             self.load_renames();
         }

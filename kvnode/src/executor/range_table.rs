@@ -95,6 +95,8 @@ impl RangeTable {
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
     pub(super) stored: Stored,
+    /// Whether the owned ranges have changed since `stored` was updated.
+    pub(super) has_moved: bool,
     pub(super) large_keys: Vec<LargeKey>,
     pub(super) lookups: Lookups,
     pub(super) activity: Activity,

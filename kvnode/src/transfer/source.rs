@@ -240,7 +240,7 @@ impl Driver {
         let now_ms = self.context.clock.expiry_now();
         let progress = Arc::clone(&self.progress);
         let estimate = store_work::run(move || {
-            let counted = store.count_chunk(&ranges, now_ms, SAMPLED_RECORDS, |_, _| {})?;
+            let counted = store.count_chunk(&ranges, now_ms, SAMPLED_RECORDS)?;
             Ok(counted.extrapolated(&ranges))
         });
         tokio::spawn(async move {

@@ -13,6 +13,7 @@ mod full_disk;
 mod full_log;
 mod hash_tags;
 mod import;
+mod key_counts;
 mod paused_router;
 mod pressure;
 mod renames;

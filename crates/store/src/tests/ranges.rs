@@ -14,7 +14,7 @@ fn half() -> RangeSet {
 }
 
 fn count(store: &Store, ranges: &RangeSet, now_ms: u64) -> Count {
-    store.count_chunk(ranges, now_ms, u64::MAX, |_, _| {}).unwrap().count
+    store.count_chunk(ranges, now_ms, u64::MAX).unwrap().count
 }
 
 fn delete(store: &Store, ranges: &RangeSet, max_version: u64, kind: TrimKind) -> TrimProgress {
@@ -45,7 +45,7 @@ fn counting_in_chunks_gives_the_same_total() {
     for records_max in [0, 1, 7, whole.records - 1, whole.records, whole.records + 1] {
         let (mut total, mut rest, mut n_chunks) = (Count::default(), ranges.clone(), 0);
         while !rest.is_empty() {
-            let chunk = store.count_chunk(&rest, 0, records_max, |_, _| {}).unwrap();
+            let chunk = store.count_chunk(&rest, 0, records_max).unwrap();
             assert!(chunk.count.records <= records_max.max(1), "{records_max}: {chunk:?}");
             assert!(rest.covers(&chunk.rest) && rest != chunk.rest);
             total += chunk.count;

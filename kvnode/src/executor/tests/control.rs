@@ -1,4 +1,4 @@
-use shard_api::router_protocol::{Lookups, Replication};
+use shard_api::router_protocol::{Lookups, Replication, Stored};
 use shard_api::{Given, KeyName, ShardView};
 
 use super::*;
@@ -127,4 +127,22 @@ fn commands_in_reserved_databases_are_not_counted() {
     }
     let activity = fixture.sample_at(1, 0).activity;
     assert_eq!((activity.commands_per_second, activity.hot_keys), (0, Vec::new()));
+}
+
+#[test]
+fn counts_wait_for_the_next_sample_unless_ranges_have_moved() {
+    let mut fixture = Fixture::new();
+    let (view, owned) = (fixture.executor.watch_view(), fixture.executor.watch_owned());
+    let published_after = |fixture: &mut Fixture, bytes| {
+        let stored = Stored { bytes, ..Stored::default() };
+        fixture.executor.control(ControlRequest::Stored { stored, large_keys: Vec::new() });
+        serde_json::from_slice::<ShardView>(&view.borrow().json).expect("a view").stored.bytes
+    };
+    assert_eq!(published_after(&mut fixture, 1), 1);
+    assert_eq!(published_after(&mut fixture, 2), 1);
+    let mut range_table = serving();
+    range_table.ranges.remove(&range(10, 19).into());
+    fixture.publish(&range_table);
+    assert_eq!(*owned.borrow(), range_table.ranges.ranges());
+    assert_eq!(published_after(&mut fixture, 3), 3);
 }

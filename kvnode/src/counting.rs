@@ -1,0 +1,206 @@
+//! Shell. Keeps the key counts and the list of large keys up to date, for the owned ranges.
+//!
+//! A write does not read the record that it replaces, so it cannot maintain a count. The store
+//! instead counts the writes to each slice of the ring, and this task rescans the slices that have
+//! changed. While it lacks the CPU budget to keep up, it estimates the rest.
+
+mod budget;
+mod slices;
+mod tally;
+#[cfg(test)]
+mod tests;
+mod trend;
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use resp::redis::DATABASES;
+use ring::RangeSet;
+use shard_api::LargeKey;
+use shard_api::router_protocol::Stored;
+use shell::clock::thread_time;
+use shell::drain::DrainToken;
+use store::{HybridClock, Record, Store, StoreError};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use crate::executor::{ControlRequest, ControlSender};
+use crate::metrics::Metrics;
+use budget::{Budget, Pace};
+use slices::{Recount, Slices, Step};
+
+/// Pause between rounds.
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// A round starts no step after this much time, which also bounds the delay of a shutdown.
+const MAX_ROUND_TIME: Duration = Duration::from_millis(400);
+/// A step ends after this many records, or after this many bytes of records.
+const MAX_STEP_RECORDS: usize = 1_024;
+const MAX_STEP_BYTES: usize = 1 << 20;
+
+/// The inputs and outputs of the counting task.
+pub(crate) struct Counting {
+    pub(crate) store: Store,
+    pub(crate) clock: HybridClock,
+    pub(crate) owned: watch::Receiver<RangeSet>,
+    pub(crate) requests: ControlSender,
+    pub(crate) metrics: Arc<Metrics>,
+    /// Receives the number of keys with a TTL after writes. It is `None` while that may be far from
+    /// the number in the whole store: before the first count, and while ranges are moving.
+    pub(crate) n_expiring: watch::Sender<Option<u64>>,
+}
+
+impl Counting {
+    /// Counts in rounds until the drain signal.
+    pub(crate) async fn run(mut self, drain: DrainToken) {
+        let mut counter = Counter::new(self.store.clone());
+        let mut published = None;
+        let (mut last_round, mut n_commands) = (Instant::now(), 0);
+        // Count as soon as the ranges are known, so that a failover does not show an empty shard.
+        tokio::select! {
+            _ = self.owned.changed() => self.owned.mark_changed(),
+            () = drain.signaled() => return,
+        }
+        loop {
+            let elapsed = mem::replace(&mut last_round, Instant::now()).elapsed();
+            let n_earlier = mem::replace(&mut n_commands, self.metrics.total_commands());
+            let has_moved = self.owned.has_changed().unwrap_or(false);
+            let round = Round {
+                elapsed,
+                n_commands: n_commands - n_earlier,
+                owned: has_moved.then(|| self.owned.borrow_and_update().clone()),
+                now_ms: self.clock.expiry_now(),
+            };
+            if has_moved || counter.has_work() {
+                let token = drain.clone();
+                let work = move || (counter.count(&round, || token.is_draining()), counter);
+                let Ok((report, returned)) = shell::blocking::run(work).await else { return };
+                counter = returned;
+                self.publish(report, &mut published);
+            } else {
+                counter.budget.refill(elapsed);
+            }
+            if timeout(ROUND_PAUSE, drain.signaled()).await.is_ok() {
+                return;
+            }
+        }
+    }
+
+    fn publish(&self, report: Report, published: &mut Option<(Stored, Vec<LargeKey>)>) {
+        let Report { stored, large_keys, is_partial } = report;
+        let databases = stored.databases.values();
+        self.metrics.set_stored(databases.clone().map(|(keys, _)| keys).sum(), stored.bytes);
+        let n_expiring = databases.map(|(_, expiring)| expiring).sum();
+        self.n_expiring.send_replace((!is_partial).then_some(n_expiring));
+        let current = Some((stored.clone(), large_keys.clone()));
+        if *published != current {
+            *published = current;
+            let _ = self.requests.send(ControlRequest::Stored { stored, large_keys });
+        }
+    }
+}
+
+/// What has happened since the previous round.
+#[derive(Debug)]
+struct Round {
+    elapsed: Duration,
+    n_commands: u64,
+    /// The owned ranges, if they have changed.
+    owned: Option<RangeSet>,
+    /// The time against which TTLs are checked.
+    now_ms: u64,
+}
+
+#[derive(Debug)]
+struct Report {
+    stored: Stored,
+    large_keys: Vec<LargeKey>,
+    /// Whether some owned ranges are uncounted, or other ranges are being received or trimmed.
+    is_partial: bool,
+}
+
+/// The blocking part of the task.
+struct Counter {
+    store: Store,
+    slices: Slices,
+    budget: Budget,
+    /// The store's total writes at the start of the last round.
+    n_writes: u64,
+    /// Whether the last report holds until the next write or change of ownership.
+    is_settled: bool,
+}
+
+impl Counter {
+    fn new(store: Store) -> Self {
+        let (slices, budget) = (Slices::default(), Budget::default());
+        Self { store, slices, budget, n_writes: 0, is_settled: true }
+    }
+
+    fn has_work(&self) -> bool {
+        !self.is_settled || self.store.write_counts().total() != self.n_writes
+    }
+
+    /// Counts outdated slices for as long as the budget allows, or until `should_stop` is true.
+    fn count(&mut self, round: &Round, mut should_stop: impl FnMut() -> bool) -> Report {
+        if let Some(owned) = &round.owned {
+            self.slices.set_owned(owned);
+        }
+        let writes = self.store.write_counts();
+        let n_earlier = mem::replace(&mut self.n_writes, writes.total());
+        let n_writes = self.n_writes - n_earlier;
+        let n_owned_writes = self.slices.begin_round(|slice| writes.of(slice));
+        let pace =
+            Pace::of(round.elapsed, round.n_commands.max(n_writes), self.slices.is_complete());
+        self.budget.refill(round.elapsed);
+
+        let available = self.budget.available(pace);
+        let (started, cpu_before) = (Instant::now(), thread_time());
+        let spent = || thread_time().saturating_sub(cpu_before);
+        while spent() < available
+            && started.elapsed() < MAX_ROUND_TIME
+            && !should_stop()
+            && let Some(mut recount) = self.slices.next_recount()
+        {
+            let step = scan(&self.store, &mut recount, round.now_ms).unwrap_or_else(|error| {
+                // The store has already reported the error.
+                let error = error.or_fatal();
+                tracing::debug!(%error, "cannot count keys");
+                Step::Failed
+            });
+            self.slices.end_step(recount, step);
+        }
+        self.budget.spend(pace, spent());
+
+        let (stored, large_keys) = self.slices.end_round();
+        let is_moving = n_owned_writes < n_writes;
+        self.is_settled = self.slices.is_exact() && !is_moving;
+        Report { stored, large_keys, is_partial: is_moving || !self.slices.is_complete() }
+    }
+}
+
+/// Runs one step of a count. A record that expires later is counted again when it is swept.
+fn scan(store: &Store, recount: &mut Recount, now_ms: u64) -> Result<Step, StoreError> {
+    let (after, mut n_bytes) = (recount.after.take(), 0);
+    let entries = recount.ranges.iter().flat_map(|range| store.scan(range, after.as_ref()));
+    for (n_records, entry) in (1..).zip(entries) {
+        let (key, record) = entry?;
+        n_bytes += key.key().len() + record.len();
+        match Record::decode(record) {
+            Ok(Record { value: Some(value), expiry_ms, .. })
+                if expiry_ms.is_none_or(|expiry_ms| expiry_ms > now_ms) =>
+            {
+                if let Some(database) = key.database().filter(|database| *database < DATABASES) {
+                    let bytes = (key.key().len() + value.len()) as u64;
+                    recount.contents.add(&key, database, expiry_ms.is_some(), bytes);
+                }
+            }
+            Ok(_) => {}
+            Err(error) => tracing::warn!(point = %key.point(), %error, "found a corrupt record"),
+        }
+        if n_records >= MAX_STEP_RECORDS || n_bytes >= MAX_STEP_BYTES {
+            recount.after = Some(key);
+            return Ok(Step::Paused);
+        }
+    }
+    Ok(Step::Finished)
+}

@@ -1,0 +1,287 @@
+//! Pure. The last count of each owned slice. Decides which slice to count next, and estimates the
+//! totals in the meantime. They are exact once no slice is outdated.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+use std::sync::Arc;
+
+use ring::{Point, RangeSet, RingRange};
+use shard_api::router_protocol::Stored;
+use shard_api::{KeyName, LargeKey, MAX_LISTED_KEYS, MIN_LARGE_KEY_BYTES};
+use store::{RecordKey, Slice, Writes};
+
+use super::tally::Tally;
+use super::trend::{Sample, Trend};
+
+/// A slice is urgent if it has this many times the average number of uncounted writes.
+const URGENT_WRITES_FACTOR: u64 = 4;
+/// Number of rounds after which a slice that could not be read is tried again.
+pub(super) const RETRY_ROUNDS: u64 = 60;
+
+/// What a scan has found.
+#[derive(Debug, Default)]
+pub(super) struct Contents {
+    tally: Tally,
+    /// The largest keys, largest first.
+    large_keys: Vec<(Point, LargeKey)>,
+}
+
+impl Contents {
+    /// Adds a live key whose name and value have `bytes` together.
+    pub(super) fn add(&mut self, key: &RecordKey, database: u8, has_ttl: bool, bytes: u64) {
+        self.tally.add_key(database, has_ttl, bytes);
+        if bytes >= MIN_LARGE_KEY_BYTES {
+            let rank = self.large_keys.partition_point(|(_, other)| other.bytes >= bytes);
+            let name = KeyName::new(database, key.key());
+            self.large_keys.insert(rank, (key.point(), LargeKey { name, bytes }));
+            self.large_keys.truncate(MAX_LISTED_KEYS);
+        }
+    }
+}
+
+/// The count of a slice, which may take many steps and rounds.
+#[derive(Debug)]
+pub(super) struct Recount {
+    slice: Slice,
+    lane: usize,
+    /// The writes that preceded the scan.
+    writes: Writes,
+    /// The ranges to scan.
+    pub(super) ranges: RangeSet,
+    /// The last key scanned.
+    pub(super) after: Option<RecordKey>,
+    pub(super) contents: Contents,
+}
+
+/// The outcome of one step of a [`Recount`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Paused,
+    Finished,
+    Failed,
+}
+
+#[derive(Debug, Default)]
+struct SliceState {
+    owned: RangeSet,
+    /// The part of `owned` that `contents` describes.
+    counted: RangeSet,
+    contents: Contents,
+    /// Whether `owned` is unchanged since the last count.
+    is_complete: bool,
+    /// The store's running totals as of this round, and as of the start of the last count.
+    writes: Writes,
+    counted_writes: Writes,
+    /// The round of the last count, or 0.
+    counted_in: u64,
+    /// The density of the ring in that round.
+    density: Arc<Tally>,
+    /// The round from which the slice may be counted again after a read error, or 0.
+    retry_in: u64,
+}
+
+impl SliceState {
+    const fn n_new_writes(&self) -> u64 {
+        self.writes.all - self.counted_writes.all
+    }
+
+    const fn is_outdated(&self) -> bool {
+        !self.is_complete || self.writes.all != self.counted_writes.all
+    }
+
+    /// Until the next count, assumes that the keys were spread evenly over the slice.
+    fn resize(&mut self, owned: RangeSet) {
+        let kept = self.counted.intersection(&owned);
+        if kept != self.counted {
+            self.contents.tally.scale(kept.share() / self.counted.share());
+            self.contents.large_keys.retain(|(point, _)| kept.contains(*point));
+        }
+        (self.owned, self.counted, self.is_complete) = (owned, kept, false);
+    }
+}
+
+/// The index of the lane whose counts are a fair sample of the ring.
+const ROUTINE: usize = 0;
+
+/// A queue of slices. The routine lane takes those that have waited longest. The urgent lane takes
+/// those whose large keys may have changed, or that have unusually many writes. The lanes take
+/// turns, so that neither starves the other.
+#[derive(Debug, Default)]
+struct Lane {
+    queue: VecDeque<Slice>,
+    paused: Option<Recount>,
+}
+
+/// The counts of the owned slices. Work proceeds in rounds: [`Self::begin_round`], any number of
+/// steps between [`Self::next_recount`] and [`Self::end_step`], and [`Self::end_round`].
+#[derive(Debug, Default)]
+pub(super) struct Slices {
+    slices: BTreeMap<Slice, SliceState>,
+    round: u64,
+    lanes: [Lane; 2],
+    turn: usize,
+    /// The samples of this round.
+    samples: Vec<Sample>,
+    trend: Trend,
+    /// The slices of the keys that the last round listed.
+    listed: BTreeSet<Slice>,
+}
+
+impl Slices {
+    /// Changes the owned ranges. The totals reflect this at the end of the next round.
+    pub(super) fn set_owned(&mut self, owned: &RangeSet) {
+        let parts: Vec<(Slice, RingRange)> = owned.iter().flat_map(Slice::split).collect();
+        let mut previous = mem::take(&mut self.slices);
+        let slices = parts.chunk_by(|a, b| a.0 == b.0).map(|parts| {
+            let (slice, owned) = (parts[0].0, parts.iter().map(|(_, range)| *range).collect());
+            let mut state = previous.remove(&slice).unwrap_or_default();
+            if state.owned != owned {
+                state.resize(owned);
+            }
+            (slice, state)
+        });
+        self.slices = slices.collect();
+        for lane in &mut self.lanes {
+            lane.paused.take_if(|recount| {
+                self.slices.get(&recount.slice).is_none_or(|state| state.owned != recount.ranges)
+            });
+        }
+    }
+
+    /// Whether every owned range has been counted at least once, or cannot be read.
+    pub(super) fn is_complete(&self) -> bool {
+        self.slices.values().all(|state| state.is_complete || state.retry_in > 0)
+    }
+
+    /// Whether the totals are exact as of the start of the last round.
+    pub(super) fn is_exact(&self) -> bool {
+        !self.slices.values().any(SliceState::is_outdated)
+    }
+
+    /// Plans a round, given the store's running totals of writes. Returns how many writes the owned
+    /// slices have received since the previous round.
+    pub(super) fn begin_round(&mut self, writes_to: impl Fn(Slice) -> Writes) -> u64 {
+        self.round += 1;
+        let mut n_writes = 0;
+        for (slice, state) in &mut self.slices {
+            let previous = mem::replace(&mut state.writes, writes_to(*slice));
+            n_writes += state.writes.all - previous.all;
+        }
+        let is_due = |state: &SliceState| state.is_outdated() && state.retry_in <= self.round;
+        let mut due: Vec<_> = self.slices.iter().filter(|(_, state)| is_due(state)).collect();
+        due.sort_by_key(|(_, state)| state.counted_in);
+        let queues = if due.iter().any(|(_, state)| !state.is_complete) {
+            // Use both lanes, because one may be occupied by a huge slice.
+            due.retain(|(_, state)| !state.is_complete);
+            [due.clone(), due]
+        } else {
+            let n_pending: u64 = due.iter().map(|(_, state)| state.n_new_writes()).sum();
+            let n_usual = URGENT_WRITES_FACTOR * n_pending.div_ceil(due.len().max(1) as u64);
+            let mut urgent = due.clone();
+            urgent.retain(|(slice, state)| {
+                self.listed.contains(slice)
+                    || state.writes.large != state.counted_writes.large
+                    || state.n_new_writes() > n_usual
+            });
+            urgent.sort_by_key(|(slice, _)| !self.listed.contains(slice));
+            [due, urgent]
+        };
+        for (lane, queue) in self.lanes.iter_mut().zip(queues) {
+            lane.queue = queue.into_iter().map(|(slice, _)| *slice).collect();
+        }
+        n_writes
+    }
+
+    /// Returns the count to continue or start, or `None` if this round has nothing left to do.
+    pub(super) fn next_recount(&mut self) -> Option<Recount> {
+        self.turn ^= 1;
+        [self.turn, self.turn ^ 1].into_iter().find_map(|lane| self.next_in(lane))
+    }
+
+    fn next_in(&mut self, lane: usize) -> Option<Recount> {
+        if let Some(recount) = self.lanes[lane].paused.take() {
+            return Some(recount);
+        }
+        let in_other_lane = self.lanes[lane ^ 1].paused.as_ref().map(|recount| recount.slice);
+        loop {
+            let slice = self.lanes[lane].queue.pop_front()?;
+            if let Some(state) = self.slices.get(&slice)
+                && state.is_outdated()
+                && state.retry_in <= self.round
+                && in_other_lane != Some(slice)
+            {
+                let (writes, ranges) = (state.writes, state.owned.clone());
+                let contents = Contents::default();
+                return Some(Recount { slice, lane, writes, ranges, after: None, contents });
+            }
+        }
+    }
+
+    /// Takes back the count from [`Self::next_recount`]. If it failed, the previous one stands.
+    pub(super) fn end_step(&mut self, recount: Recount, step: Step) {
+        let (slice, lane) = (recount.slice, recount.lane);
+        let Some(state) = self.slices.get_mut(&slice) else { return };
+        match step {
+            Step::Paused => self.lanes[lane].paused = Some(recount),
+            Step::Failed => state.retry_in = self.round + RETRY_ROUNDS,
+            Step::Finished => {
+                let before = mem::replace(&mut state.contents, recount.contents).tally;
+                if lane == ROUTINE || !state.is_complete {
+                    let (share, after) = (state.owned.share(), state.contents.tally.clone());
+                    self.samples.push(Sample { slice, share, before, after });
+                }
+                (state.counted, state.counted_writes) = (recount.ranges, recount.writes);
+                (state.is_complete, state.counted_in, state.retry_in) = (true, self.round, 0);
+            }
+        }
+    }
+
+    /// Returns the totals and the largest keys.
+    pub(super) fn end_round(&mut self) -> (Stored, Vec<LargeKey>) {
+        self.trend.observe(mem::take(&mut self.samples));
+        for state in self.slices.values_mut().filter(|state| state.counted_in == self.round) {
+            state.density = Arc::clone(&self.trend.density);
+        }
+        if self.is_exact() {
+            self.trend.reset();
+        }
+        (self.estimate().to_stored(), self.list_large_keys())
+    }
+
+    fn estimate(&self) -> Tally {
+        let mut total = Tally::default();
+        // Slices that were counted in the same round share their density, and so its change.
+        let mut changes = BTreeMap::new();
+        for state in self.slices.values() {
+            total.add_scaled(&state.contents.tally, 1.0);
+            if !state.is_outdated() {
+                continue;
+            }
+            let share = state.counted.share();
+            if !state.is_complete {
+                total.add_scaled(&self.trend.density, state.owned.share() - share);
+            }
+            let change = changes
+                .entry(state.counted_in)
+                .or_insert_with(|| self.trend.change_since(&state.density));
+            // A write adds or removes at most one key.
+            let max_share = state.n_new_writes() as f64 / change.max_keys().max(1.0);
+            total.add_scaled(change, share.min(max_share));
+        }
+        total
+    }
+
+    fn list_large_keys(&mut self) -> Vec<LargeKey> {
+        let mut keys: Vec<_> =
+            self.slices.values().flat_map(|state| &state.contents.large_keys).collect();
+        let rank = |(point, key): &&(Point, LargeKey)| (Reverse(key.bytes), *point);
+        if keys.len() > MAX_LISTED_KEYS {
+            keys.select_nth_unstable_by_key(MAX_LISTED_KEYS, rank);
+            keys.truncate(MAX_LISTED_KEYS);
+        }
+        keys.sort_unstable_by_key(rank);
+        self.listed = keys.iter().map(|(point, _)| Slice::of(*point)).collect();
+        keys.into_iter().map(|(_, key)| key.clone()).collect()
+    }
+}
