@@ -5,7 +5,7 @@ mod metrics;
 mod reload;
 mod slots;
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::{fmt, io};
 
@@ -55,6 +55,18 @@ impl Tls {
     /// Describes the current settings. `None` if there never were any.
     pub fn report(&self) -> Option<Report> {
         self.settings().map(|settings| settings.report())
+    }
+
+    /// The validity of the loaded certificates, each with its kind: `leaf` or `ca`.
+    pub fn validities(&self) -> Vec<(&'static str, tls::Validity)> {
+        let Some(settings) = self.settings() else { return Vec::new() };
+        let both = [("leaf", settings.validity()), ("ca", settings.ca_validity())];
+        both.into_iter().filter_map(|(kind, validity)| Some((kind, validity?))).collect()
+    }
+
+    /// Whether the TLS directory is unusable, so that the previous settings are still in use.
+    pub fn has_reload_failed(&self) -> bool {
+        self.0.has_reload_failed.load(Relaxed)
     }
 
     /// Completes once the mode no longer allows plaintext. Cancel safe.

@@ -36,13 +36,9 @@ impl Metrics {
     ) -> fmt::Result {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (scope, tls) in &self.0 {
-            let Some(settings) = tls.settings() else { continue };
-            for (kind, validity) in [("leaf", settings.validity()), ("ca", settings.ca_validity())]
-            {
-                if let Some(validity) = validity {
-                    let labels = [("scope", scope.as_str()), ("certificate", kind)];
-                    family.encode_family(&labels)?.encode_gauge(&date(validity))?;
-                }
+            for (kind, validity) in tls.validities() {
+                let labels = [("scope", scope.as_str()), ("certificate", kind)];
+                family.encode_family(&labels)?.encode_gauge(&date(validity))?;
             }
         }
         Ok(())
@@ -69,7 +65,7 @@ impl Collector for Metrics {
         let help = "1 while the TLS directory is unusable and the previous files stay in use.";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (scope, tls) in &self.0 {
-            let has_failed = i64::from(tls.0.has_reload_failed.load(Relaxed));
+            let has_failed = i64::from(tls.has_reload_failed());
             family.encode_family(&[("scope", scope.as_str())])?.encode_gauge(&has_failed)?;
         }
         Ok(())
