@@ -18,6 +18,9 @@ use crate::humanize;
 use crate::options::ClusterOptions;
 use crate::transfer_progress::with_progress;
 
+/// How long to keep trying to record a successful backup in the cluster.
+const MAX_RECORD_TIME: Duration = Duration::from_secs(5);
+
 /// Back up a running cluster to a directory or to object storage
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -168,6 +171,7 @@ async fn create(args: &BackupArgs) -> Result<Report, Failure> {
     let result = with_progress(&progress, work).await;
     creation.clean_up().await;
     let Created { path, summary, pause, pruned } = result?;
+    record(&cluster, summary.bytes).await;
 
     let (elapsed, pause_ms) = (started.elapsed(), pause.as_micros() as f64 / 1000.0);
     let mut text = format!(
@@ -192,6 +196,17 @@ async fn create(args: &BackupArgs) -> Result<Report, Failure> {
         "pruned": pruned,
     });
     Ok((document, text))
+}
+
+/// Tells the cluster about the backup, for the console. The backup is valid even if this fails.
+async fn record(cluster: &bulk::Cluster, bytes: u64) {
+    let cause = match tokio::time::timeout(MAX_RECORD_TIME, cluster.record_backup(bytes)).await {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the cluster did not respond in time".to_owned(),
+    };
+    Console::new()
+        .eprintln(&format!("the backup succeeded, but the console may not show it: {cause}"));
 }
 
 fn describe(summary: &Summary) -> String {

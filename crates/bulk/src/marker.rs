@@ -5,6 +5,7 @@
 
 use resp::{Command, Value};
 use serde::{Deserialize, Serialize};
+use shard_api::LastBackup;
 use shard_api::router_protocol::{MARKER_DATABASE, MARKER_KEY};
 
 use crate::{Cluster, Error};
@@ -66,6 +67,13 @@ impl Cluster {
         // A retried write conflicts with its own first attempt.
         Ok(matches!(reply.as_slice(), Some([Value::Integer(1), ..]))
             || self.marker().await?.as_ref() == Some(new))
+    }
+
+    /// Records next to the marker that a backup of this size has just succeeded.
+    pub async fn record_backup(&self, bytes: u64) -> Result<(), Error> {
+        let record = LastBackup { finished_ms: self.now_ms().await?, bytes: Some(bytes) };
+        let json = serde_json::to_string(&record).map_err(Error::invalid)?;
+        self.call(MARKER_DATABASE, Command::new(&["SET", LastBackup::KEY, &json])).await.map(drop)
     }
 
     async fn versioned_marker(&self) -> Result<Option<(Marker, i64)>, Error> {

@@ -5,6 +5,7 @@
 mod client;
 mod host_watch;
 mod hosts;
+mod last_backup;
 mod origin;
 pub mod router_protocol;
 mod secret;
@@ -19,6 +20,7 @@ mod watchdog;
 pub use client::{ClientError, ShardClient};
 pub use host_watch::HostWatch;
 pub use hosts::{Host, Hosts};
+pub use last_backup::LastBackup;
 pub use origin::check_origin;
 pub use router_protocol::{RangeClaim, ShardView};
 pub use secret::{Access, MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};
