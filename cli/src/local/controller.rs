@@ -8,10 +8,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 use handoff::Shard;
 use placement::{Desired, Groups, Infrastructure, ReplicaGroup, View};
-use rebalance::{Coordinator, ReplicationStatus, ShardRole, Status};
+use rebalance::{Coordinator, ShardRole, Status};
 use shard_api::{
     ClientError, HostCommand, HostOperation, HostWatch, Hosts, RingMembership, ShardAddresses,
-    ShardClient, SyncState,
+    ShardClient,
 };
 use shell::clock::{Clock as _, SystemClock, since_boot};
 use shell::rng::{OsRng, Rng as _};
@@ -122,20 +122,9 @@ impl Controller {
         let mut is_finished = cluster.hosts.len() == cluster.desired.len();
         for shard in &mut status.shards {
             let (name, group) = (&shard.name, groups.get(&shard.name));
-            let unknown = ReplicationStatus {
-                desired: policy.replication_factor,
-                ..ReplicationStatus::default()
-            };
             shard.replication = match group {
                 Some(group) => Some(group.status(policy)),
-                None if policy.replication_factor == 1 => None,
-                None if groups.unreplicated_shard(name).is_none() => Some(unknown),
-                None => Some(ReplicationStatus {
-                    in_sync: 1,
-                    leader: Some(name.clone()),
-                    hosts: [(name.clone(), SyncState::InSync)].into(),
-                    ..unknown
-                }),
+                None => groups.status_without_group(name, policy.replication_factor),
             };
             let is_placed =
                 group.map_or(policy.replication_factor == 1, |group| group.is_placed(policy));

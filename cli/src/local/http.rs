@@ -12,7 +12,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use rebalance::{ChangeError, Coordinator, MemberChange, Preview, Status};
+use rebalance::{ChangeError, Coordinator, MemberChange, Preview, PreviewRequest, Status};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use shard_api::{
@@ -28,10 +28,6 @@ use crate::cluster_api::{
 
 /// How long a long poll is held if nothing changes.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum age of the key counts in a response. Older counts are accepted during a rebalance,
-/// because counting would slow it down.
-const COUNT_AGE_IDLE: Duration = Duration::from_secs(1);
-const COUNT_AGE_MOVING: Duration = Duration::from_secs(5);
 const TOO_FEW: &str = "too few servers";
 
 /// The state that all handlers share.
@@ -112,9 +108,7 @@ async fn status(
     let query = query.map_err(|error| ApiError::bad_request(error.body_text()))?.0;
     let mut status = api.coordinator.status();
     if query.count {
-        let moving = status.rebalance.is_some();
-        let age = if moving { COUNT_AGE_MOVING } else { COUNT_AGE_IDLE };
-        status = api.coordinator.status_counted(age).await;
+        status = api.coordinator.status_counted(status.max_count_age()).await;
     }
     Ok((StatusCode::OK, Json(api.with_replicas(&status))))
 }
@@ -175,23 +169,17 @@ async fn set_replication_factor(
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
 
-#[derive(Deserialize)]
-struct PlanQuery {
-    replicas: usize,
-}
-
 async fn plan(
     State(api): State<Api>,
-    query: Result<Query<PlanQuery>, QueryRejection>,
+    query: Result<Query<PreviewRequest>, QueryRejection>,
 ) -> ApiResult<Preview> {
-    let query = query.map_err(|error| {
-        let reason = error.body_text();
-        ApiError::bad_request(format!(
-            "{reason}; expected a number of shards, as in /plan?replicas=5"
-        ))
+    let Query(request) = query.map_err(|error| {
+        ApiError::bad_request(format!("{}; {}", error.body_text(), PreviewRequest::USAGE))
     })?;
-    let n_shards = check_max_shards(query.0.replicas)?;
-    Ok((StatusCode::OK, Json(api.coordinator.preview(n_shards).await?)))
+    check_max_shards(request.shards)?;
+    let mut preview = api.coordinator.preview(request).await?;
+    preview.refused.extend(api.check_shard_count(request.shards).err().map(|it| it.0.detail));
+    Ok((StatusCode::OK, Json(preview)))
 }
 
 #[derive(Deserialize)]
@@ -351,17 +339,7 @@ impl ApiError {
 
 impl From<ChangeError> for ApiError {
     fn from(error: ChangeError) -> Self {
-        let (status, title) = match &error {
-            ChangeError::UnknownShard { .. } => (404, "unknown server"),
-            ChangeError::NotLost { .. } => (404, "no such loss"),
-            ChangeError::AlreadyMember(_) => (409, "already in the ring"),
-            ChangeError::BeingRemoved(_) => (409, "being removed"),
-            ChangeError::LastShard => (409, "the last server stays"),
-            ChangeError::InvalidShardCount(_) => (400, "impossible number of servers"),
-            ChangeError::Document(_) => (400, "impossible ring"),
-            ChangeError::Starting => (503, "starting"),
-        };
-        Self::new(status, title, error.to_string())
+        Self(error.into())
     }
 }
 

@@ -84,6 +84,20 @@ impl ObservedGroup {
 }
 
 impl Groups {
+    /// Derives the groups from a single set of reports, for a process that plans nothing. A desired
+    /// host that does not respond is assumed to have a replica.
+    #[must_use]
+    pub fn from_reports(hosts: Hosts, document: &RingDocument) -> Self {
+        let mut groups = Self::default();
+        groups.observe(hosts, [], Some(document), Duration::ZERO);
+        for Group { replicas, .. } in groups.by_shard.values_mut() {
+            let desired = replicas.membership().desired_voters;
+            let silent = desired.iter().filter(|host| groups.hosts.reachable(host).is_none());
+            silent.for_each(|host| replicas.mark_added(host));
+        }
+        groups
+    }
+
     /// Records the hosts' reports and sites, and the ring document. `now` is monotonic time.
     pub fn observe(
         &mut self,
@@ -190,6 +204,18 @@ impl Groups {
     /// The group of a shard, if it is replicated.
     pub fn get(&self, shard: &str) -> Option<&ReplicaGroup> {
         self.by_shard.get(shard).map(|group| &group.replicas)
+    }
+
+    /// The status of a shard that has no group, or `None` if it should not have one.
+    pub fn status_without_group(&self, shard: &str, desired: usize) -> Option<ReplicationStatus> {
+        let leader = self.unreplicated_shard(shard).map(|_| shard.to_owned());
+        (desired > 1).then(|| ReplicationStatus {
+            desired,
+            in_sync: leader.iter().count(),
+            hosts: leader.iter().map(|host| (host.clone(), SyncState::InSync)).collect(),
+            leader,
+            ..ReplicationStatus::default()
+        })
     }
 
     /// The groups of all replicated shards.

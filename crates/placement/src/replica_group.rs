@@ -182,18 +182,29 @@ impl ReplicaGroup {
     /// Summarizes the state of the replicas.
     #[must_use]
     pub fn status(&self, policy: PlacementPolicy<'_>) -> ReplicationStatus {
+        let status = self.reported_status(policy.replication_factor);
+        ReplicationStatus { settled: status.settled && self.is_placed(policy), ..status }
+    }
+
+    /// Like [`Self::status`], but trusts that the desired hosts are the right ones.
+    #[must_use]
+    pub fn reported_status(&self, replication_factor: usize) -> ReplicationStatus {
         let hosts = self.replicas.keys().map(|host| (host.clone(), self.sync_state(host)));
         let hosts: BTreeMap<_, _> = hosts.collect();
         let in_sync = hosts.values().filter(|it| **it == SyncState::InSync).count();
+        let errors =
+            self.reachable().filter_map(|(host, it)| Some((host.clone(), it.error.clone()?)));
         ReplicationStatus {
-            desired: policy.replication_factor,
+            desired: replication_factor,
             in_sync,
             leader: self.leader().map(ToOwned::to_owned),
-            settled: self.is_placed(policy)
+            settled: replication_factor > 1
                 && self.has_desired_voters()
-                && in_sync == policy.replication_factor,
+                && in_sync == replication_factor
+                && in_sync == hosts.len(),
             hosts,
             lag_ms: BTreeMap::new(),
+            errors: errors.collect(),
             survivor: self.survivor(),
         }
     }

@@ -7,13 +7,14 @@ use std::time::Duration;
 use handoff::Shard;
 use shard_api::{RingMembership, ShardClient};
 use shell::clock::SystemClock;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 
 use crate::config::CoordinatorConfig;
+use crate::count::Counter;
 use crate::desired::DesiredState;
 use crate::driver::Driver;
 use crate::shared::{Directory, Shared};
-use crate::status::{ChangeError, MemberChange, Preview, Status};
+use crate::status::{ChangeError, MemberChange, Preview, PreviewRequest, Status};
 use crate::store::{RingStore, RingStoreError};
 
 /// A handle to a running coordinator, which stops when the last clone is dropped.
@@ -52,10 +53,12 @@ impl Coordinator {
             let (document, shards) = (document.clone(), directory.borrow().clone());
             Arc::new(RingMembership { generation: 1, document, shards })
         });
+        let client = ShardClient::new(config.request_timeout)
+            .with_token(config.token.as_ref())
+            .with_tls(config.tls.clone());
         let shared = Arc::new(Shared {
-            client: ShardClient::new(config.request_timeout)
-                .with_token(config.token.as_ref())
-                .with_tls(config.tls.clone()),
+            counter: Counter::new(client.clone()),
+            client,
             config,
             desired_shards: watch::Sender::new(desired.shards()),
             desired: watch::Sender::new(desired),
@@ -63,9 +66,6 @@ impl Coordinator {
             membership: watch::Sender::new(membership),
             removable: watch::Sender::new(BTreeSet::new()),
             observation: watch::Sender::default(),
-            counts: watch::Sender::default(),
-            count_lock: Mutex::default(),
-            preview_lock: Mutex::default(),
             clock: SystemClock::new(),
         });
         let alive = watch::Sender::new(());
@@ -120,10 +120,13 @@ impl Coordinator {
         self.shared.update_desired(|desired| desired.is_restored = true);
     }
 
-    /// Reports what scaling to this number of shards would move, and what would block it. This
-    /// counts keys on the shards, so it can be slow.
-    pub async fn preview(&self, shard_count: usize) -> Result<Preview, ChangeError> {
-        crate::count::preview(&self.shared, shard_count).await
+    /// Reports what scaling would move, and what would block it. Unless the request asks for an
+    /// estimate, this scans keys on the shards, so it can be slow.
+    pub async fn preview(&self, request: PreviewRequest) -> Result<Preview, ChangeError> {
+        let observation = self.shared.observation.borrow().clone();
+        let mut desired = self.shared.desired.borrow().clone();
+        desired.scale(request.shards, &self.shared.config.name_prefix)?;
+        self.shared.counter.preview(&observation, desired.members, request.estimate).await
     }
 
     /// Returns the current status. Key and byte counts are from the most recent count.
@@ -134,7 +137,10 @@ impl Coordinator {
 
     /// Returns the current status, first recounting keys and bytes if the counts are too old.
     pub async fn status_counted(&self, max_age: Duration) -> Arc<Status> {
-        crate::count::count_shards(&self.shared, max_age).await;
+        let (counter, observation) =
+            (&self.shared.counter, self.shared.observation.borrow().clone());
+        counter.recount(&observation, max_age).await;
+        self.shared.status.send_modify(|status| counter.fill_in(Arc::make_mut(status)));
         self.status()
     }
 

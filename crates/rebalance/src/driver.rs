@@ -1,6 +1,6 @@
 //! Shell. The coordinator's main loop. Each round polls the shards, plans, and executes the plan.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use tokio::sync::watch;
 use crate::action::{Action, Plan};
 use crate::change::{first_document, has_ring_history, latest_committable};
 use crate::desired::DesiredState;
-use crate::observe::observe;
+use crate::observe::{Observation, observe};
 use crate::plan::{PlanInput, plan};
 use crate::progress::Progress;
 use crate::report::StatusInput;
 use crate::request::Requester;
-use crate::shared::{Directory, Observation, Shared, send_if_changed};
+use crate::shared::{Directory, Shared, send_if_changed};
 use crate::status::{ClusterState, Status};
 use crate::store::{RingStore, RingStoreError};
 use crate::term::term_above;
@@ -178,13 +178,9 @@ impl<S: RingStore> Driver<S> {
         if let Some(document) = &self.document {
             publish_membership(&self.shared, document, &addresses);
         }
-        let listed = self.document.iter().flat_map(RingDocument::listed);
-        let listed = listed.map(|member| member.name.clone());
-        let names: BTreeSet<String> = listed.chain(addresses.keys().cloned()).collect();
         let (client, cluster) = (&self.shared.client, self.shared.config.cluster_id);
-        let observed = observe(client, cluster, names, &addresses).await;
         self.observation =
-            Arc::new(Observation { document: self.document.clone(), addresses, observed });
+            Arc::new(observe(client, cluster, self.document.clone(), addresses).await);
         self.shared.observation.send_replace(Arc::clone(&self.observation));
     }
 
@@ -327,10 +323,9 @@ impl<S: RingStore> Driver<S> {
             let states = &self.observation.observed.states;
             self.progress.observe(now_ms, document, states, plan);
         }
-        let (observation, counts) = (&*self.observation, self.shared.counts.borrow());
+        let (observation, counts) = (&*self.observation, self.shared.counter.by_shard.borrow());
         let document = self.document.as_ref();
-        let input =
-            StatusInput { document, desired: &self.desired, observation, counts: &counts.by_shard };
+        let input = StatusInput { document, desired: &self.desired, observation, counts: &counts };
         let state = match plan.map(|plan| plan.state) {
             // A pending change means that the cluster has not converged.
             Some(ClusterState::Converged) if !wait_reasons.is_empty() => ClusterState::Blocked,

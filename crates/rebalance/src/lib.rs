@@ -14,6 +14,7 @@ mod desired;
 mod driver;
 mod loss;
 mod observe;
+mod observer;
 mod plan;
 mod progress;
 mod report;
@@ -33,12 +34,13 @@ pub use change::{next_document, propose};
 pub use config::{CoordinatorConfig, DEFAULT_PARALLEL_HANDOFFS, DEFAULT_VIRTUAL_NODES};
 pub use coordinator::Coordinator;
 pub use desired::DesiredState;
+pub use observer::{Observer, Survey};
 pub use plan::{PlanInput, plan};
 pub use shared::Directory;
 pub use status::{
     ChangeError, ClusterState, HandoffProgress, HandoffState, ListedKey, LostVolume, MemberChange,
-    PairProgress, Preview, PreviewMove, Rebalance, ReplicationStatus, ShardRole, ShardStatus,
-    Status, SurvivingReplica,
+    PairProgress, Preview, PreviewMove, PreviewRequest, Rebalance, ReplicationStatus, ShardRole,
+    ShardStatus, Status, SurvivingReplica,
 };
 pub use store::{FileRingStore, RingStore, RingStoreError};
 pub use view::Observed;

@@ -4,17 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use handoff::ClusterId;
+use ring::RingDocument;
 use shard_api::{ShardAddresses, ShardClient, ShardState};
 
 use crate::view::Observed;
 
-/// Polls each named shard once.
+/// The state observed in one round.
+#[derive(Debug, Default)]
+pub(crate) struct Observation {
+    pub(crate) document: Option<RingDocument>,
+    pub(crate) addresses: BTreeMap<String, ShardAddresses>,
+    pub(crate) observed: Observed,
+}
+
+/// Polls each shard that is in the ring document or has an address.
 pub(crate) async fn observe(
     client: &ShardClient,
     cluster: ClusterId,
-    names: BTreeSet<String>,
-    addresses: &BTreeMap<String, ShardAddresses>,
-) -> Observed {
+    document: Option<RingDocument>,
+    directory: BTreeMap<String, ShardAddresses>,
+) -> Observation {
+    let listed = document.iter().flat_map(RingDocument::listed).map(|member| member.name.clone());
+    let names: BTreeSet<String> = listed.chain(directory.keys().cloned()).collect();
+    let addresses = &directory;
     let polls = names.into_iter().map(|name| async move {
         let state = match addresses.get(&name) {
             Some(at) => client.state(&at.http).await.map_err(|error| error.to_string()),
@@ -30,7 +42,7 @@ pub(crate) async fn observe(
             Err(reason) => drop(observed.unreachable.insert(name, reason)),
         }
     }
-    observed
+    Observation { document, addresses: directory, observed }
 }
 
 fn check_identity(cluster: ClusterId, name: &str, state: ShardState) -> Result<ShardState, String> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use handoff::{HandoffId, Shard};
+use handoff::{Epoch, HandoffId};
 use ring::RingDocument;
 use shard_api::{HandoffStatus, Phase, Role, ShardState};
 
@@ -19,6 +19,8 @@ pub(crate) struct Progress {
     last: Option<Rebalance>,
     /// The number of members when the cluster was last converged.
     settled_members: Option<usize>,
+    /// The highest epoch of any shard at that time. Every later handoff has a higher one.
+    settled_epoch: Option<Epoch>,
 }
 
 #[derive(Debug, Default)]
@@ -53,8 +55,12 @@ impl Progress {
             Action::Start(handoff) | Action::Give(handoff) => Some(handoff),
             _ => None,
         });
+        // An observer can miss a whole handoff between two polls.
+        let is_current = |status: &HandoffStatus| {
+            !status.finished || self.settled_epoch.is_some_and(|settled| status.epoch > settled)
+        };
         let is_active =
-            started.clone().next().is_some() || statuses().any(|(_, one)| !one.finished);
+            started.clone().next().is_some() || statuses().any(|(_, one)| is_current(one));
         if self.current.is_none() && is_active {
             let from = self.settled_members.unwrap_or(members);
             self.current =
@@ -65,15 +71,27 @@ impl Progress {
                 (members, epoch, plan.pending_moves);
             running.forget_refused(states);
             started.for_each(|handoff| running.track(handoff));
-            statuses().for_each(|(shard, status)| running.update(shard, status));
+            for (shard, status) in statuses() {
+                if is_current(status) && !running.handoffs.contains_key(&status.id) {
+                    running.track(&Handoff::reported_by(shard, status));
+                }
+                running.update(status);
+            }
         }
         // The hash tag migration uses no handoffs, so it does not count as a rebalance.
         if plan.state == ClusterState::Converged || plan.commit_after_migration.is_some() {
             self.settled_members = Some(members);
+            let highest = states.values().map(|state| state.highest_epoch).max();
+            self.settled_epoch = self.settled_epoch.max(highest);
             if let Some(running) = self.current.take() {
                 self.last = Some(running.summary(now_ms));
             }
         }
+    }
+
+    /// Sets the number of members before the current rebalance, unless it has been observed.
+    pub(crate) fn assume_previous_members(&mut self, n_members: Option<usize>) {
+        self.settled_members = self.settled_members.or(n_members);
     }
 
     /// The rebalance in progress.
@@ -105,11 +123,8 @@ impl RunningRebalance {
         });
     }
 
-    /// Applies one side's status. Ignores handoffs that finished before this rebalance started.
-    fn update(&mut self, shard: &Shard, status: &HandoffStatus) {
-        if !status.finished && !self.handoffs.contains_key(&status.id) {
-            self.track(&Handoff::reported_by(shard, status));
-        }
+    /// Applies one side's status, if the handoff is being tracked.
+    fn update(&mut self, status: &HandoffStatus) {
         let Some((_, progress)) = self.handoffs.get_mut(&status.id) else { return };
         progress.state = progress.state.max(state_of(status.phase));
         match status.role {

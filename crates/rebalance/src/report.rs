@@ -6,7 +6,7 @@ use ring::RingDocument;
 use shard_api::Count;
 
 use crate::desired::DesiredState;
-use crate::shared::Observation;
+use crate::observe::Observation;
 use crate::status::{ShardRole, ShardStatus};
 
 /// The inputs for the shards' status.

@@ -2,17 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
-use ring::RingDocument;
-use shard_api::{Count, RingMembership, ShardAddresses, ShardClient};
+use shard_api::{RingMembership, ShardAddresses, ShardClient};
 use shell::clock::SystemClock;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 
 use crate::config::CoordinatorConfig;
+use crate::count::Counter;
 use crate::desired::DesiredState;
+use crate::observe::Observation;
 use crate::status::Status;
-use crate::view::Observed;
 
 /// The current addresses of every shard that has a process. The component that starts and stops
 /// shards owns the sender, and updates it whenever an address changes.
@@ -27,28 +26,8 @@ pub(crate) struct Shared {
     pub(crate) desired_shards: watch::Sender<BTreeSet<String>>,
     pub(crate) removable: watch::Sender<BTreeSet<String>>,
     pub(crate) observation: watch::Sender<Arc<Observation>>,
-    pub(crate) counts: watch::Sender<Counts>,
-    /// Serializes key counts.
-    pub(crate) count_lock: Mutex<()>,
-    /// Serializes the ring computations for previews.
-    pub(crate) preview_lock: Mutex<()>,
+    pub(crate) counter: Counter,
     pub(crate) clock: SystemClock,
-}
-
-/// The state observed in the latest round.
-#[derive(Debug, Default)]
-pub(crate) struct Observation {
-    pub(crate) document: Option<RingDocument>,
-    pub(crate) addresses: BTreeMap<String, ShardAddresses>,
-    pub(crate) observed: Observed,
-}
-
-/// The most recent count of each shard's keys and bytes.
-#[derive(Debug, Default)]
-pub(crate) struct Counts {
-    /// Monotonic time of the count; `None` before the first.
-    pub(crate) counted_at: Option<Duration>,
-    pub(crate) by_shard: BTreeMap<String, Count>,
 }
 
 impl Shared {

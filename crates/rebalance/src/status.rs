@@ -1,11 +1,12 @@
 //! Pure. The public status of a cluster and the results of scaling requests, served as JSON.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use handoff::{HandoffId, Shard};
 use ring::RangeSet;
 use serde::{Deserialize, Serialize};
-use shard_api::{HotKey, LargeKey, SyncState};
+use shard_api::{HotKey, LargeKey, Problem, SyncState};
 
 /// The response to `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -21,7 +22,8 @@ pub struct Status {
     pub shards: Vec<ShardStatus>,
     /// The rebalance in progress.
     pub rebalance: Option<Rebalance>,
-    /// The most recently completed rebalance since the coordinator started.
+    /// The most recently completed rebalance since the coordinator started. On Kubernetes,
+    /// since the router started.
     pub last_rebalance: Option<Rebalance>,
     /// Lost volumes. Their ranges are not reassigned until the user accepts the loss by shard name
     /// and incarnation.
@@ -43,6 +45,13 @@ pub struct Status {
 }
 
 impl Status {
+    /// How old the key counts in a response may be. Older counts are accepted during a rebalance,
+    /// because counting would slow it down.
+    #[must_use]
+    pub const fn max_count_age(&self) -> Duration {
+        Duration::from_secs(if self.rebalance.is_some() { 5 } else { 1 })
+    }
+
     /// Changes `Converged` to `Moving`, for use when part of the desired state is still pending.
     pub fn mark_unfinished(&mut self) {
         if self.state == ClusterState::Converged {
@@ -140,6 +149,9 @@ pub struct ReplicationStatus {
     /// router.
     #[serde(default)]
     pub lag_ms: BTreeMap<String, u64>,
+    /// The errors that replicas report, such as a full disk, by host.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub errors: BTreeMap<String, String>,
     /// Whether all desired replicas are in sync on the right hosts and no others remain.
     pub settled: bool,
     /// The replica to recover from if the quorum is permanently lost.
@@ -279,6 +291,23 @@ pub struct LostVolume {
     pub ranges: RangeSet,
 }
 
+/// The query of `GET /plan`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub struct PreviewRequest {
+    /// The number of shards after the change.
+    #[serde(rename = "replicas")]
+    pub shards: usize,
+    /// Whether to extrapolate from a sample instead of counting every key that would move.
+    #[serde(default)]
+    pub estimate: bool,
+}
+
+impl PreviewRequest {
+    /// Describes the valid queries, for error messages.
+    pub const USAGE: &str =
+        "expected a number of shards, as in /plan?replicas=5 or /plan?replicas=5&estimate=true";
+}
+
 /// A dry run of a scaling request, as shown by `ringkv plan --replicas N`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Preview {
@@ -378,4 +407,20 @@ pub enum ChangeError {
         /// The volume's incarnation.
         incarnation: String,
     },
+}
+
+impl From<ChangeError> for Problem {
+    fn from(error: ChangeError) -> Self {
+        let (status, title) = match &error {
+            ChangeError::UnknownShard { .. } => (404, "unknown server"),
+            ChangeError::NotLost { .. } => (404, "no such loss"),
+            ChangeError::AlreadyMember(_) => (409, "already in the ring"),
+            ChangeError::BeingRemoved(_) => (409, "being removed"),
+            ChangeError::LastShard => (409, "the last server stays"),
+            ChangeError::InvalidShardCount(_) => (400, "impossible number of servers"),
+            ChangeError::Document(_) => (400, "impossible ring"),
+            ChangeError::Starting => (503, "starting"),
+        };
+        Self::new(status, title, error.to_string())
+    }
 }

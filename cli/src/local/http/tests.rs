@@ -106,6 +106,8 @@ fn rejected_requests_explain_why_and_change_nothing() {
         ("POST", "/scale", "{}", 400, "servers"),
         ("POST", "/scale", r#"{"servers": 0}"#, 400, "1 to"),
         ("GET", "/plan?replicas=many", "", 400, "replicas"),
+        ("GET", "/plan?replicas=3&estimate=1", "", 400, "estimate=true"),
+        ("GET", "/plan?replicas=0", "", 400, "1 to"),
         ("POST", "/accept-data-loss", "{}", 400, "incarnation"),
         ("POST", "/hosts", r#"{"kv-0": "nowhere"}"#, 400, "address"),
         ("POST", "/replica-ports", r#"{"host": "kv-7", "shard": "kv-0"}"#, 409, "no such host"),

@@ -190,20 +190,24 @@ async fn a_coordinator_cannot_start_after_the_maximum_term() {
 async fn a_preview_counts_keys_without_changing_the_ring() {
     let (shards, coordinator) = cluster(2).await;
     let before = shards.world().document.clone();
-    let preview = coordinator.preview(4).await.unwrap();
+    let request = |shards| PreviewRequest { shards, estimate: false };
+    let preview = coordinator.preview(request(4)).await.unwrap();
     assert_eq!((preview.from, preview.to), (2, 4));
     assert_eq!(preview.joining, ["kv-2", "kv-3"]);
     assert_eq!(preview.moves.len(), 4);
     assert!(preview.keys > 40_000 && preview.keys < 60_000, "{}", preview.keys);
     assert!(preview.refused.is_empty(), "{:?}", preview.refused);
-    assert!(matches!(coordinator.preview(0).await, Err(ChangeError::InvalidShardCount(0))));
+    assert!(matches!(
+        coordinator.preview(request(0)).await,
+        Err(ChangeError::InvalidShardCount(0))
+    ));
 
     shards.world().disk_free_bytes = 1_000;
     status_with(&coordinator, |status| status.state == ClusterState::Converged).await;
     // Previews use the free space from the last poll, so wait for the next one.
     let refused = async {
         loop {
-            let preview = coordinator.preview(1).await.unwrap();
+            let preview = coordinator.preview(request(1)).await.unwrap();
             if !preview.refused.is_empty() {
                 return preview.refused;
             }

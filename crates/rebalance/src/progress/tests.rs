@@ -1,4 +1,4 @@
-use handoff::Incarnation;
+use handoff::{Incarnation, Shard};
 use ring::{Point, RangeSet, RingRange};
 
 use super::*;
