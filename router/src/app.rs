@@ -20,7 +20,7 @@ use tokio_util::task::LocalPoolHandle;
 use crate::data::DataThread;
 use crate::http::{self, Administration, Api};
 #[cfg(feature = "kubernetes")]
-use crate::kubernetes::KubernetesSource;
+use crate::kubernetes::{Inspector, KubernetesSource};
 use crate::membership::MembershipSource;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
@@ -117,7 +117,7 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
     let http_address = http_listener.local_addr()?;
     let listeners = bind_shared(config.resp_address, config.threads)?;
     let resp_address = listeners.first().context("no RESP listener")?.local_addr()?;
-    config.resp_address = resp_address;
+    (config.resp_address, config.http_address) = (resp_address, http_address);
 
     let config = Arc::new(config);
     let clients_memory = Budget::new(config.clients_bytes_max, config.unread_timeout);
@@ -202,7 +202,10 @@ fn source(config: &Config) -> anyhow::Result<(MembershipSource, Administration)>
             use crd::api::LazyClient;
             let client = api_server.clone().map_or_else(LazyClient::default, LazyClient::at);
             let (source, observed) = KubernetesSource::new(cluster.clone(), client, &config.access);
-            let administration = Administration::Kubernetes { cluster: cluster.clone(), observed };
+            let cluster = cluster.clone();
+            let inspector =
+                Inspector::new(cluster.clone(), observed.clone(), &config.access).into();
+            let administration = Administration::Kubernetes { cluster, observed, inspector };
             Ok((MembershipSource::Kubernetes(Box::new(source)), administration))
         }
     }

@@ -26,8 +26,8 @@ use crate::worker::Worker;
 
 /// Work from the HTTP server.
 pub(crate) enum Request {
-    /// A command, and the channel for its reply.
-    Command(Command, oneshot::Sender<Bytes>),
+    /// A database, a command, and the channel for its reply.
+    Command(u8, Command, oneshot::Sender<Bytes>),
     /// A pipeline. The permit counts it against the router's limit until it has ended.
     Pipeline { pipeline: Box<SubmittedPipeline>, deadline: Instant, permit: OwnedSemaphorePermit },
 }
@@ -125,9 +125,10 @@ async fn serve_requests(mut requests: mpsc::Receiver<Request>, worker: Rc<Worker
         let worker = Rc::clone(&worker);
         spawn_local(async move {
             match request {
-                Request::Command(command, reply) => {
+                Request::Command(database, command, reply) => {
+                    let bytes = client_task::submit(database, command, &worker).await;
                     // The HTTP client may have gone away, in which case nobody needs the reply.
-                    client_task::submit(0, command, &worker).await.map(|bytes| reply.send(bytes));
+                    bytes.map(|bytes| reply.send(bytes));
                 }
                 Request::Pipeline { pipeline, deadline, permit } => {
                     client_task::run_pipeline(pipeline, deadline, &worker).await;

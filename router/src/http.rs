@@ -35,6 +35,7 @@ mod login;
 mod pipeline;
 mod routes;
 mod snapshots;
+mod status;
 
 /// Timeout for a request to a shard's admin API. It exceeds the longest pause of a barrier.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,6 +65,7 @@ struct Inner {
     accounts: Accounts,
     value_bytes_max: usize,
     security: Security,
+    memory: status::Memory,
 }
 
 /// How admin requests are handled.
@@ -75,6 +77,7 @@ pub(crate) enum Administration {
     Kubernetes {
         cluster: crd::api::ClusterName,
         observed: watch::Receiver<Arc<crate::kubernetes::ObservedState>>,
+        inspector: Arc<crate::kubernetes::Inspector>,
     },
 }
 
@@ -101,6 +104,7 @@ impl Api {
             readiness,
             access: config.access.clone(),
             accounts: Accounts::new(config),
+            memory: status::Memory::new(config),
             value_bytes_max: config.value_bytes_max,
             security: Security {
                 internal: config.access.tls.clone(),
@@ -131,8 +135,13 @@ impl Api {
 
     /// Executes a command on a data thread and returns its reply.
     async fn execute(&self, command: Command) -> Result<Bytes, HttpError> {
+        self.execute_in(0, command).await
+    }
+
+    /// Like [`Self::execute`], but in any database.
+    async fn execute_in(&self, database: u8, command: Command) -> Result<Bytes, HttpError> {
         let (sender, reply) = oneshot::channel();
-        self.submit(DataRequest::Command(command, sender))?;
+        self.submit(DataRequest::Command(database, command, sender))?;
         reply.await.map_err(|_| {
             HttpError::new(
                 StatusCode::BAD_GATEWAY,
@@ -153,6 +162,7 @@ fn guarded_routes(max_value_bytes: usize) -> Routes {
         .limit_bodies(max_value_bytes)
         // A pipeline reaches the reserved databases, and writes while a restore is in progress.
         .route(Method::POST, "/pipeline", Role::Admin, pipeline::post)
+        .merge(status::routes())
         .merge(forward::routes())
         .merge(snapshots::routes())
 }
@@ -170,6 +180,10 @@ pub(crate) async fn serve(
     drain_timeout: Duration,
 ) -> anyhow::Result<()> {
     let listener = TcpListener::from_std(listener).context("register the HTTP listener")?;
+    #[cfg(feature = "kubernetes")]
+    if let Administration::Kubernetes { inspector, .. } = &api.0.administration {
+        tokio::spawn(Arc::clone(inspector).run());
+    }
     let security = api.0.security.clone();
     let routes = guarded_routes(api.0.value_bytes_max)
         .router

@@ -16,13 +16,16 @@ use shard_api::{Access, RingMembership};
 use tokio::sync::watch;
 
 mod advice;
+mod conditions;
 mod endpoints;
+mod inspector;
 mod leaders;
+mod resource;
 mod status;
 mod watch_state;
 
 pub(crate) use advice::advice;
-pub(crate) use status::status;
+pub(crate) use inspector::Inspector;
 pub(crate) use watch_state::ObservedState;
 
 use leaders::Leaders;

@@ -24,6 +24,7 @@ mod membership;
 mod merge;
 mod metrics;
 mod output;
+mod problems;
 mod readiness;
 mod rename;
 mod route;

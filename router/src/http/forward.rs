@@ -1,6 +1,5 @@
 //! Shell. Forwards admin requests to the coordinator. On Kubernetes, suggests a kubectl command.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -9,7 +8,6 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use net::http::HttpClient;
 use resp::commands::Role;
-use serde_json::{Value, json};
 
 use super::routes::Routes;
 use super::{Administration, Api, HttpError};
@@ -25,8 +23,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route(Method::GET, "/status", Role::Read, status)
-        .route(Method::GET, "/plan", Role::Read, forward)
         .route(Method::POST, "/add-server", Role::Admin, forward)
         .route(Method::POST, "/remove-server", Role::Admin, forward)
         .route(Method::POST, "/scale", Role::Admin, forward)
@@ -46,57 +42,26 @@ async fn forward(
 ) -> Result<Response, HttpError> {
     match &api.0.administration {
         Administration::Coordinator(coordinator) => {
-            call_coordinator(&api, coordinator, method, &uri, body).await.map(relay)
+            let path = uri.path_and_query().map_or("/", |path| path.as_str());
+            call_coordinator(&api, coordinator, method, path, body).await.map(relay)
         }
         #[cfg(feature = "kubernetes")]
-        Administration::Kubernetes { cluster, observed } => {
-            let observed = Arc::clone(&observed.borrow());
+        Administration::Kubernetes { cluster, observed, .. } => {
+            let observed = observed.borrow().clone();
             let detail = kubernetes::advice(cluster, &observed, uri.path(), &body);
             Err(HttpError::new(StatusCode::CONFLICT, "changed with kubectl", detail))
         }
     }
 }
 
-/// Returns the cluster status, with this router's own measurements added.
-async fn status(State(api): State<Api>, uri: Uri) -> Result<Response, HttpError> {
-    let status = match &api.0.administration {
-        Administration::Coordinator(coordinator) => {
-            let response =
-                call_coordinator(&api, coordinator, Method::GET, &uri, Bytes::new()).await?;
-            if response.status() != StatusCode::OK {
-                return Ok(relay(response));
-            }
-            serde_json::from_slice(response.body())
-        }
-        #[cfg(feature = "kubernetes")]
-        Administration::Kubernetes { cluster, observed } => {
-            let observed = Arc::clone(&observed.borrow());
-            let table = Arc::clone(&api.0.tables.borrow());
-            serde_json::to_value(kubernetes::status(cluster, &observed, &table))
-        }
-    };
-    let Ok(Value::Object(mut status)) = status else {
-        let detail = "the coordinator's status is not a JSON object";
-        return Err(HttpError::new(StatusCode::BAD_GATEWAY, "bad status", detail));
-    };
-    let table = Arc::clone(&api.0.tables.borrow());
-    let router = json!({
-        "ring_epoch": table.ring_epoch,
-        "complete": table.is_complete(),
-        "write_pause": api.0.metrics.write_pauses(),
-    });
-    status.insert("router".to_owned(), router);
-    Ok(axum::Json(Value::Object(status)).into_response())
-}
-
-async fn call_coordinator(
+/// Sends a request to the coordinator. `path` includes the query.
+pub(super) async fn call_coordinator(
     api: &Api,
     coordinator: &str,
     method: Method,
-    uri: &Uri,
+    path: &str,
     body: Bytes,
 ) -> Result<Response<Bytes>, HttpError> {
-    let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let is_change = method == Method::POST;
     let mut client =
         HttpClient::new(CONNECT_TIMEOUT).with_internal_tls(api.0.security.internal.clone());
@@ -117,7 +82,7 @@ async fn call_coordinator(
 }
 
 /// Converts the coordinator's response for the client, dropping all headers but the content type.
-fn relay(response: Response<Bytes>) -> Response {
+pub(super) fn relay(response: Response<Bytes>) -> Response {
     let (head, body) = response.into_parts();
     let format = head.headers.get(header::CONTENT_TYPE).cloned();
     let format = format.unwrap_or_else(|| HeaderValue::from_static("application/octet-stream"));

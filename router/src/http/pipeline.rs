@@ -74,7 +74,10 @@ pub(super) async fn post(
     let (sender, replies) = oneshot::channel();
     let pipeline = SubmittedPipeline::new(commands, n_bytes, max_bytes, sender);
     api.submit(Request::Pipeline { pipeline: Box::new(pipeline), deadline, permit })?;
-    let (status, title, cause) = match replies.await {
+    let replies = replies.await;
+    // This is how `ringkv backup` records its success.
+    api.0.memory.invalidate_backup();
+    let (status, title, cause) = match replies {
         Ok(Ok(replies)) => {
             let content_type = [(header::CONTENT_TYPE, "application/octet-stream")];
             return Ok((content_type, replies).into_response());

@@ -1,5 +1,7 @@
 //! Pure. Translates an admin request into the kubectl command that has that effect on Kubernetes.
 
+use std::fmt::Display;
+
 use crd::api::ClusterName;
 use serde::Deserialize;
 
@@ -26,7 +28,7 @@ pub(crate) fn advice(
     let request: AdminRequest = serde_json::from_slice(body).unwrap_or_default();
     let scale = |replicas: Option<i64>| {
         let replicas = replicas.map_or("<N>".to_owned(), |replicas| replicas.max(1).to_string());
-        format!("kubectl scale kvcluster/{name} -n {namespace} --replicas={replicas}")
+        scale_command(cluster, &replicas)
     };
     let patch = |field: &str, value: &str| {
         format!(
@@ -46,11 +48,7 @@ pub(crate) fn advice(
                 request.name.as_deref().filter(|name| is_shell_safe(name)).unwrap_or("<shard>");
             let incarnation = request.incarnation.as_deref().filter(|text| is_shell_safe(text));
             let incarnation = incarnation.unwrap_or("<incarnation>");
-            format!(
-                "kubectl annotate kvcluster/{name} -n {namespace} --overwrite {}={shard}/\
-                 {incarnation}",
-                crd::ACCEPT_DATA_LOSS
-            )
+            accept_loss_command(cluster, shard, &incarnation)
         }
         // The annotation's value identifies the quorum loss, and only the operator computes it.
         "/accept-lost-copies" => format!(
@@ -62,14 +60,23 @@ pub(crate) fn advice(
             patch("copies", &factor.map_or("<1 or 3>".to_owned(), |factor| factor.to_string()))
         }
         "/hash-tags" => patch("hashTags", "true"),
-        "/plan" => {
-            return "a cluster on Kubernetes does not serve /plan; use `ringkv ring` to compute \
-                    rings offline"
-                .to_owned();
-        }
         _ => scale(request.servers),
     };
     format!("the operator manages this cluster; change the KvCluster instead: {command}")
+}
+
+/// The command that sets the number of shards.
+pub(super) fn scale_command(cluster: &ClusterName, replicas: &dyn Display) -> String {
+    let ClusterName { namespace, name } = cluster;
+    format!("kubectl scale kvcluster/{name} -n {namespace} --replicas={replicas}")
+}
+
+/// The command that accepts a shard's loss with this ID.
+pub(super) fn accept_loss_command(cluster: &ClusterName, shard: &str, id: &dyn Display) -> String {
+    let (ClusterName { namespace, name }, annotation) = (cluster, crd::ACCEPT_DATA_LOSS);
+    format!(
+        "kubectl annotate kvcluster/{name} -n {namespace} --overwrite {annotation}={shard}/{id}"
+    )
 }
 
 /// Whether `text` is safe to put into a shell command unquoted.
@@ -114,7 +121,6 @@ mod tests {
         }
         let unseen = advice(&cluster, &ObservedState::default(), "/add-server", b"");
         assert!(unseen.ends_with("--replicas=<N>"), "{unseen}");
-        assert!(!advice(&cluster, &observed, "/plan", b"").contains("kubectl"));
     }
 
     #[test]

@@ -24,6 +24,15 @@ pub(crate) struct ObservedState {
     pub(crate) document: Option<Arc<RingDocument>>,
     /// The storage pod endpoints, by shard name.
     pub(crate) shards: BTreeMap<String, ShardLocation>,
+    /// The hosts' reports. `None` until the cluster is seen to use replication.
+    pub(crate) hosts: Option<Arc<Hosts>>,
+}
+
+impl ObservedState {
+    /// The epoch of the ring document, or 0 if there is none.
+    pub(super) fn ring_epoch(&self) -> u64 {
+        self.document.as_ref().map_or(0, |document| document.epoch)
+    }
 }
 
 /// The latest state from the watches. The ring and the addresses of its shards are kept until they
@@ -36,8 +45,6 @@ pub(super) struct WatchState {
     slices: Writer<EndpointSlice>,
     /// Whether a list of EndpointSlices has completed.
     has_slices: bool,
-    /// The hosts' reports. `None` until the cluster is seen to use replication.
-    hosts: Option<Hosts>,
     /// Each shard's last known leader, with its group and term. The entry stays while the shard has
     /// no leader, because its commands would have to wait without the entry too.
     leaders: BTreeMap<String, (Option<(u64, u64)>, ShardAddresses)>,
@@ -52,7 +59,6 @@ impl WatchState {
             list_has_cluster: false,
             slices: Writer::default(),
             has_slices: false,
-            hosts: None,
             leaders: BTreeMap::new(),
             published: None,
         }
@@ -114,9 +120,9 @@ impl WatchState {
     /// The storage pods to long-poll for leaders, or `None` if the cluster never used replication.
     pub(super) fn hosts(&mut self) -> Option<(ClusterId, BTreeMap<String, SocketAddr>)> {
         if self.is_replicated() {
-            self.hosts.get_or_insert_default();
+            self.observed.hosts.get_or_insert_default();
         }
-        let document = self.observed.document.as_ref().filter(|_| self.hosts.is_some())?;
+        let document = self.observed.document.as_ref().filter(|_| self.observed.hosts.is_some())?;
         let pods = self.observed.shards.iter();
         let pods =
             pods.filter_map(|(name, it)| Some((name.clone(), it.addresses.http.parse().ok()?)));
@@ -124,7 +130,7 @@ impl WatchState {
     }
 
     pub(super) fn set_hosts(&mut self, hosts: Hosts) {
-        self.hosts = Some(hosts);
+        self.observed.hosts = Some(Arc::new(hosts));
     }
 
     /// Whether any shard is replicated, or the spec requests replication.
@@ -137,7 +143,9 @@ impl WatchState {
     }
 
     fn update_leaders(&mut self) {
-        let (Some(document), Some(hosts)) = (&self.observed.document, &self.hosts) else { return };
+        let (Some(document), Some(hosts)) = (&self.observed.document, &self.observed.hosts) else {
+            return;
+        };
         let listed = document.listed().filter_map(Shard::of);
         let listed: BTreeMap<_, _> = listed.map(|it| (it.name, it.incarnation)).collect();
         let is_replicated = self.is_replicated();

@@ -1,13 +1,16 @@
-//! Tests of shard discovery through the Kubernetes API server.
+//! Tests of shard discovery through the Kubernetes API server, and of the admin routes there.
 
 use std::net::SocketAddr;
 
 use crd::names::STORAGE_RESP_PORT;
-use rebalance::{ClusterState, Status};
+use handoff::{HandoffId, Incarnation, Shard};
+use rebalance::{ClusterState, HandoffState, Preview, Status};
 use router::{Config, Router, Source};
 use serde_json::{Value, json};
+use shard_api::{HandoffStatus, Phase, Role, SAMPLED_RECORDS};
 use tokio::sync::watch;
 
+use crate::admin_api::{AdminApi, KEYS};
 use crate::api_server::ApiServer;
 use crate::fake::FakeShard;
 use crate::world::{World, any_port, background, key_in, membership, part, start_shards, until};
@@ -15,6 +18,7 @@ use crate::world::{World, any_port, background, key_in, membership, part, start_
 struct Kubernetes {
     api: ApiServer,
     world: World,
+    admins: Vec<AdminApi>,
     /// The address that the second shard can move to.
     elsewhere: SocketAddr,
 }
@@ -33,7 +37,20 @@ impl Kubernetes {
         config.threads = 1;
         let router = Router::start(config).expect("the router starts");
         let memberships = watch::Sender::new(membership(&shards));
-        Self { api, world: World { shards, router, memberships }, elsewhere }
+        let document = membership(&shards).document;
+        let admins = shards.iter().map(|it| AdminApi::start(&background, it, &document)).collect();
+        Self { api, world: World { shards, router, memberships }, admins, elsewhere }
+    }
+
+    /// Waits until the response to `GET /status` with this query has the given state.
+    fn status_in(&self, state: ClusterState, query: &str) -> Status {
+        let mut status = Status::default();
+        until(&format!("the state is {state:?}"), || {
+            let response = self.world.get(&format!("/status{query}"));
+            status = serde_json::from_value(response.json()).expect("a status");
+            status.state == state
+        });
+        status
     }
 
     /// Publishes the ring and the endpoints, and waits until the router is ready.
@@ -135,14 +152,17 @@ fn the_last_table_is_kept_while_the_api_server_is_down() {
 }
 
 #[test]
-fn status_comes_from_the_operator_and_changes_require_kubectl() {
+fn status_comes_from_the_shards_and_changes_require_kubectl() {
     let kubernetes = Kubernetes::start(4);
     let world = &kubernetes.world;
     let before = world.get("/status").body;
     assert!(before.contains("has not seen KvCluster apps/kv yet"), "{before}");
     kubernetes.publish_cluster();
-    let status: Status = serde_json::from_value(world.get("/status").json()).expect("a status");
-    assert_eq!(status.state, ClusterState::Converged);
+    kubernetes.status_in(ClusterState::Converged, "?count=false");
+    assert!(kubernetes.admins.iter().all(|admin| admin.script().counts.is_empty()));
+    let status = kubernetes.status_in(ClusterState::Converged, "");
+    let sum = |of: fn(&rebalance::ShardStatus) -> u64| status.shards.iter().map(of).sum::<u64>();
+    assert_eq!((sum(|it| it.keys), sum(|it| it.bytes)), (KEYS, 10 * KEYS));
     let shards: Vec<_> = status.shards.iter().map(|one| (&*one.name, one.ready)).collect();
     assert_eq!(shards, [("kv-0", true), ("kv-1", true)]);
     assert_eq!(status.shards[1].address, Some(world.shards[1].address.to_string()));
@@ -153,10 +173,93 @@ fn status_comes_from_the_operator_and_changes_require_kubectl() {
         ("POST", "/add-server", "--replicas=3"),
         ("POST", "/remove-server", "--replicas=1"),
         ("POST", "/accept-data-loss", "kubectl annotate"),
-        ("GET", "/plan?servers=5", "`ringkv ring`"),
     ] {
         let response = world.http(method, path, &[], b"");
         assert_eq!(response.status, 409, "{path}");
         assert!(response.body.contains(expected), "{path}: {}", response.body);
     }
+}
+
+#[test]
+fn a_plan_counts_or_samples_the_moves_and_names_the_command() {
+    let kubernetes = Kubernetes::start(21);
+    let world = &kubernetes.world;
+    assert_eq!(world.get("/plan?replicas=1").status, 503);
+    kubernetes.publish_cluster();
+    let leaver = kubernetes.status_in(ClusterState::Converged, "").shards.remove(1);
+    for (query, is_sampled) in [("", false), ("&estimate=true", true)] {
+        let plan = world.get(&format!("/plan?replicas=1{query}")).json();
+        let plan: Preview = serde_json::from_value(plan).expect("a preview");
+        assert_eq!((plan.from, plan.to, plan.keys), (2, 1, leaver.keys));
+        assert_eq!((plan.leaving, plan.refused), (vec![leaver.name.clone()], vec![]));
+        assert_eq!(
+            plan.command.as_deref(),
+            Some("kubectl scale kvcluster/kv -n apps --replicas=1")
+        );
+        let limit = kubernetes.admins[1].script().counts.pop().flatten();
+        assert_eq!(limit == Some(SAMPLED_RECORDS), is_sampled);
+    }
+    assert_eq!(world.get("/plan?replicas=4").json()["joining"], json!(["kv-2", "kv-3"]));
+    for (path, expected) in [
+        ("/plan", "/plan?replicas=5"),
+        ("/plan?replicas=-1", "/plan?replicas=5"),
+        ("/plan?replicas=3&estimate=maybe", "estimate=true"),
+        ("/plan?replicas=0", "1 to 256 shards, not 0"),
+        ("/plan?replicas=257", "1 to 256 shards, not 257"),
+        ("/status?count=7", "count=false"),
+    ] {
+        let response = world.get(path);
+        assert!(response.status == 400 && response.body.contains(expected), "{}", response.body);
+    }
+}
+
+#[test]
+fn handoffs_are_followed_without_the_operator() {
+    let kubernetes = Kubernetes::start(22);
+    kubernetes.publish_cluster();
+    kubernetes.status_in(ClusterState::Converged, "");
+    let source = kubernetes.admins[0].script().state.clone();
+    let mut handoff = HandoffStatus {
+        id: HandoffId(1),
+        role: Role::Target,
+        peer: source.shard,
+        ranges: source.owned.ranges(),
+        epoch: 3,
+        phase: Phase::Receiving,
+        finished: false,
+        keys_moved: 40,
+        keys_total: 0,
+        bytes_moved: 400,
+        bytes_total: 0,
+        error: None,
+    };
+    kubernetes.admins[1].script().state.handoffs = vec![handoff.clone()];
+    let rebalance = kubernetes.status_in(ClusterState::Moving, "").rebalance.expect("a rebalance");
+    let pair = &rebalance.pairs[0];
+    assert_eq!((&*pair.source, &*pair.target, pair.keys_moved), ("kv-0", "kv-1", 40));
+    assert_eq!(rebalance.handoffs[0].state, HandoffState::Copying);
+
+    (handoff.phase, handoff.finished) = (Phase::Refused, true);
+    kubernetes.admins[1].script().state.handoffs = vec![handoff];
+    let last = kubernetes.status_in(ClusterState::Converged, "").last_rebalance;
+    assert_eq!(last.expect("a rebalance").handoffs[0].state, HandoffState::Cancelled);
+}
+
+#[test]
+fn a_hung_shard_and_a_lost_volume_are_noticed_without_the_operator() {
+    let kubernetes = Kubernetes::start(23);
+    kubernetes.admins[1].script().hangs = true;
+    kubernetes.publish_cluster();
+    let status = kubernetes.status_in(ClusterState::Blocked, "");
+    let shards: Vec<_> = status.shards.iter().map(|it| (it.ready, it.keys > 0)).collect();
+    assert_eq!(shards, [(true, true), (false, false)]);
+    assert!(status.reasons[0].starts_with("kv-1 is unreachable"), "{:?}", status.reasons);
+
+    let lost = {
+        let script = &mut *kubernetes.admins[1].script();
+        let empty = Shard { name: "kv-1".into(), incarnation: Incarnation(99) };
+        (script.hangs, script.state.owned) = (false, ring::RangeMap::default());
+        std::mem::replace(&mut script.state.shard, empty)
+    };
+    assert_eq!(kubernetes.status_in(ClusterState::Lost, "").lost[0].shard, lost);
 }

@@ -7,6 +7,7 @@ mod client;
 mod fake;
 mod world;
 
+mod admin_api;
 mod api_server;
 mod drain;
 mod handoffs;

@@ -63,11 +63,16 @@ pub(crate) fn background() -> Handle {
 
 /// Serves HTTP on the given runtime, and returns the address.
 pub(crate) fn serve(background: &Handle, routes: axum::Router) -> SocketAddr {
-    serve_with_tls(background, routes, Tls::default())
+    serve_at(background, any_port(), routes, Tls::default())
 }
 
-fn serve_with_tls(background: &Handle, routes: axum::Router, internal: Tls) -> SocketAddr {
-    let listener = std::net::TcpListener::bind(any_port()).expect("a port");
+pub(crate) fn serve_at(
+    background: &Handle,
+    address: SocketAddr,
+    routes: axum::Router,
+    internal: Tls,
+) -> SocketAddr {
+    let listener = std::net::TcpListener::bind(address).expect("a port");
     listener.set_nonblocking(true).expect("a setting");
     let address = listener.local_addr().expect("an address");
     background.spawn(async {
@@ -125,14 +130,14 @@ impl World {
         let memberships = watch::Sender::new(membership(&shards));
         let routes = axum::Router::new()
             .route("/membership", get(poll))
-            .route("/status", get(|| async { axum::Json(serde_json::json!({ "epoch": 1 })) }))
+            .route("/status", get(status))
             .route("/add-server", post(|body: String| async move { (StatusCode::ACCEPTED, body) }))
             .with_state(memberships.clone());
         let mut config = Config::new(any_port(), any_port(), Source::Coordinator(String::new()));
         config.threads = 2;
         config.drain_timeout = Duration::from_secs(5);
         configure(&mut config);
-        let coordinator = serve_with_tls(&background, routes, config.access.tls.clone());
+        let coordinator = serve_at(&background, any_port(), routes, config.access.tls.clone());
         config.source = Source::Coordinator(format!("http://{coordinator}"));
         let router = Router::start(config).expect("the router starts");
         Self { shards, router, memberships }
@@ -198,6 +203,10 @@ pub(crate) fn membership(shards: &[FakeShard]) -> RingMembership {
         document: document.expect("a document").bootstrapped(),
         shards: shards.iter().map(addresses).collect(),
     }
+}
+
+async fn status() -> impl IntoResponse {
+    axum::Json(rebalance::Status { epoch: 1, ..rebalance::Status::default() })
 }
 
 async fn poll(

@@ -1,0 +1,237 @@
+//! Shell. `GET /status` and `GET /plan`, and the problems, certificates and last backup that the
+//! console shows.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::{Method, StatusCode, Uri};
+use axum::response::Response;
+use bytes::Bytes;
+use rebalance::Status;
+use resp::commands::Role;
+use resp::{Command, Value};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use shard_api::LastBackup;
+use shard_api::router_protocol::MARKER_DATABASE;
+use shell::clock::{Clock as _, SystemClock};
+use tokio::time::{Instant, timeout};
+
+use super::forward::{call_coordinator, relay};
+use super::routes::Routes;
+use super::{Administration, Api, HttpError};
+use crate::Config;
+use crate::problems::{Certificate, Credentials, Facts, Onsets, Problem};
+
+mod figures;
+
+/// How long the record of the last backup is cached. Reading it is a command like any other, so
+/// doing that for each request would show up as traffic.
+const MAX_BACKUP_RECORD_AGE: Duration = Duration::from_secs(60);
+/// How long a request waits for that record, and when to try again if its shard is down.
+const BACKUP_READ_TIMEOUT: Duration = Duration::from_millis(250);
+const BACKUP_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+pub(super) fn routes() -> Routes {
+    Routes::default().route(Method::GET, "/status", Role::Read, status).route(
+        Method::GET,
+        "/plan",
+        Role::Read,
+        plan,
+    )
+}
+
+/// What the router remembers between requests.
+pub(super) struct Memory {
+    started_at: Instant,
+    /// The router's URL for clients on its own machine.
+    url: String,
+    onsets: parking_lot::Mutex<Onsets>,
+    /// The record of the last backup, and when to read it again.
+    backup: tokio::sync::Mutex<(Option<LastBackup>, Instant)>,
+    is_backup_stale: AtomicBool,
+}
+
+impl Memory {
+    pub(super) fn new(config: &Config) -> Self {
+        let scheme = if config.client_tls.mode().accepts_tls() { "https" } else { "http" };
+        let url = match config.http_address {
+            address if address.ip().is_unspecified() => {
+                format!("{scheme}://localhost:{}", address.port())
+            }
+            address => format!("{scheme}://{address}"),
+        };
+        let (started_at, (onsets, is_backup_stale)) = (Instant::now(), Default::default());
+        Self { started_at, url, onsets, backup: (None, started_at).into(), is_backup_stale }
+    }
+
+    /// Discards the cached record of the last backup, because it may have been overwritten.
+    pub(super) fn invalidate_backup(&self) {
+        self.is_backup_stale.store(true, Relaxed);
+    }
+}
+
+#[derive(Deserialize)]
+struct StatusQuery {
+    /// Whether to count the keys exactly, which is the default.
+    count: Option<bool>,
+}
+
+#[derive(Serialize)]
+struct StatusResponse {
+    #[serde(flatten)]
+    status: Status,
+    router: serde_json::Value,
+}
+
+/// Returns the cluster status, with this router's own measurements added.
+async fn status(
+    State(api): State<Api>,
+    query: Result<Query<StatusQuery>, QueryRejection>,
+) -> Result<Json<StatusResponse>, HttpError> {
+    let Query(StatusQuery { count }) =
+        query.map_err(|error| bad_query(&error, "expected /status or /status?count=false"))?;
+    let status = cluster_status(&api, count.unwrap_or(true)).await?;
+    let table = Arc::clone(&api.0.tables.borrow());
+    let router = json!({
+        "ring_epoch": table.ring_epoch,
+        "complete": table.is_complete(),
+        "write_pause": api.0.metrics.write_pauses(),
+    });
+    Ok(Json(StatusResponse { status, router }))
+}
+
+/// Returns the cluster status. With `recount`, the shards count their keys exactly. Without it, the
+/// counts come from their views, and nothing is scanned.
+pub(super) async fn cluster_status(api: &Api, recount: bool) -> Result<Status, HttpError> {
+    let mut status = match &api.0.administration {
+        Administration::Coordinator(coordinator) => {
+            let path = format!("/status?count={recount}");
+            let response = call_coordinator(api, coordinator, Method::GET, &path, Bytes::new());
+            parse_status(&response.await?)?
+        }
+        #[cfg(feature = "kubernetes")]
+        Administration::Kubernetes { inspector, .. } => inspector.status(recount).await?,
+    };
+    figures::add(&mut status, &api.statistics(), recount);
+    Ok(status)
+}
+
+fn parse_status(response: &Response<Bytes>) -> Result<Status, HttpError> {
+    let invalid = |error| {
+        let detail = format!("the coordinator's status is invalid: {error}");
+        HttpError::new(StatusCode::BAD_GATEWAY, "bad status", detail)
+    };
+    if response.status() == StatusCode::OK {
+        return serde_json::from_slice(response.body()).map_err(invalid);
+    }
+    let problem = serde_json::from_slice(response.body()).map_err(invalid)?;
+    Err(HttpError { problem, etag: None })
+}
+
+async fn plan(State(api): State<Api>, uri: Uri) -> Result<Response, HttpError> {
+    match &api.0.administration {
+        Administration::Coordinator(coordinator) => {
+            let path = format!("/plan?{}", uri.query().unwrap_or_default());
+            call_coordinator(&api, coordinator, Method::GET, &path, Bytes::new()).await.map(relay)
+        }
+        #[cfg(feature = "kubernetes")]
+        Administration::Kubernetes { inspector, .. } => {
+            let usage = rebalance::PreviewRequest::USAGE;
+            let Query(request) = Query::try_from_uri(&uri).map_err(|it| bad_query(&it, usage))?;
+            Ok(axum::response::IntoResponse::into_response(Json(inspector.preview(request).await?)))
+        }
+    }
+}
+
+fn bad_query(error: &QueryRejection, usage: &str) -> HttpError {
+    let detail = format!("{}; {usage}", error.body_text());
+    HttpError::new(StatusCode::BAD_REQUEST, "bad request", detail)
+}
+
+#[cfg(feature = "kubernetes")]
+impl From<rebalance::ChangeError> for HttpError {
+    fn from(error: rebalance::ChangeError) -> Self {
+        Self { problem: error.into(), etag: None }
+    }
+}
+
+/// Returns the most recent successful backup, whether a person or a Job made it.
+pub(super) async fn last_backup(api: &Api) -> Option<LastBackup> {
+    let reported = match &api.0.administration {
+        Administration::Coordinator(_) => None,
+        #[cfg(feature = "kubernetes")]
+        Administration::Kubernetes { inspector, .. } => inspector.read(|it| it.last_backup()),
+    };
+    let recorded = recorded_backup(api).await;
+    reported.into_iter().chain(recorded).max_by_key(|backup| backup.finished_ms)
+}
+
+/// Returns the record that `ringkv backup` left, or the last known one while it cannot be read.
+async fn recorded_backup(api: &Api) -> Option<LastBackup> {
+    let memory = &api.0.memory;
+    let (record, due_at) = &mut *memory.backup.lock().await;
+    let is_readable = {
+        let table = api.0.tables.borrow();
+        table.is_complete() && !table.one_database
+    };
+    if is_readable && (memory.is_backup_stale.swap(false, Relaxed) || Instant::now() >= *due_at) {
+        // Set this first, in case the request is cancelled.
+        *due_at = Instant::now() + BACKUP_RETRY_DELAY;
+        let read = api.execute_in(MARKER_DATABASE, Command::new(&["GET", LastBackup::KEY]));
+        let reply = timeout(BACKUP_READ_TIMEOUT, read).await.ok().and_then(Result::ok);
+        if let Some(Ok(Value::Bulk(json))) = reply.as_ref().map(Value::parse) {
+            *record = json.and_then(|json| serde_json::from_slice(&json).ok());
+            *due_at = Instant::now() + MAX_BACKUP_RECORD_AGE;
+        }
+    }
+    *record
+}
+
+/// Lists the certificates that this router has loaded.
+pub(super) fn certificates(api: &Api) -> Vec<Certificate> {
+    let to_ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000);
+    let certificates = scopes(api).flat_map(|(scope, tls)| {
+        tls.validities().into_iter().map(move |(certificate, validity)| Certificate {
+            scope,
+            certificate,
+            starts_ms: to_ms(validity.not_before),
+            expires_ms: to_ms(validity.not_after),
+        })
+    });
+    certificates.collect()
+}
+
+fn scopes(api: &Api) -> impl Iterator<Item = (&'static str, &net::Tls)> {
+    let clients = api.0.security.clients.iter().map(|tls| ("clients", tls));
+    clients.chain([("internal", &api.0.security.internal)])
+}
+
+/// Lists the current problems, most severe first. `status` is `None` if it cannot be obtained.
+pub(super) fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem> {
+    let (memory, table) = (&api.0.memory, Arc::clone(&api.0.tables.borrow()));
+    let facts = Facts {
+        status,
+        table: &table,
+        kubernetes: match &api.0.administration {
+            Administration::Coordinator(_) => None,
+            #[cfg(feature = "kubernetes")]
+            Administration::Kubernetes { inspector, .. } => {
+                Some(inspector.read(|it| it.facts(status)))
+            }
+        },
+        credentials: Credentials {
+            certificates: certificates(api),
+            has_tls_reload_failed: scopes(api).any(|(_, tls)| tls.has_reload_failed()),
+            has_users_reload_failed: api.0.accounts.has_reload_failed(),
+        },
+        url: &memory.url,
+        uptime: memory.started_at.elapsed(),
+        now_ms: SystemClock::new().unix_ms(),
+    };
+    memory.onsets.lock().lasting(facts.uptime, crate::problems::problems(&facts))
+}

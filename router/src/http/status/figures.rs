@@ -1,0 +1,93 @@
+//! Pure. Adds the statistics from the shards' views to the cluster status.
+
+use std::cmp::Reverse;
+
+use rebalance::{ListedKey, Status};
+use shard_api::MAX_LISTED_KEYS;
+
+use crate::statistics::{ShardStatistics, Statistics};
+
+/// Fills in load, lag, hot keys and large keys. Also fills in keys and bytes, except for the shards
+/// that have just counted them, which all reachable ones have if `is_counted` is set.
+pub(super) fn add(status: &mut Status, statistics: &Statistics, is_counted: bool) {
+    for shard in &mut status.shards {
+        let Some(ShardStatistics { stored, activity, .. }) = statistics.get(&shard.name) else {
+            continue;
+        };
+        if !is_counted || !shard.ready {
+            let keys = stored.databases.values().map(|(keys, _)| *keys);
+            (shard.keys, shard.bytes) = (keys.fold(0, u64::saturating_add), stored.bytes);
+        }
+        shard.commands_per_second = activity.commands_per_second;
+        // After a failover, the statistics may still be those of the previous leader.
+        if let Some(group) = shard.replication.as_mut().filter(|it| it.leader == activity.leader) {
+            group.lag_ms.clone_from(&activity.lag_ms);
+        }
+    }
+    status.hot_keys = top(statistics, |it| &it.activity.hot_keys, |key| key.commands_per_second);
+    status.large_keys = top(statistics, |it| &it.large_keys, |key| key.bytes);
+}
+
+/// Merges the shards' lists of keys, and keeps those with the highest rank.
+fn top<K: Clone>(
+    statistics: &Statistics,
+    list: impl Fn(&ShardStatistics) -> &Vec<K>,
+    rank: impl Fn(&K) -> u64,
+) -> Vec<ListedKey<K>> {
+    let keys =
+        statistics.iter().flat_map(|(shard, it)| list(it).iter().map(move |key| (shard, key)));
+    let mut keys: Vec<_> = keys.collect();
+    keys.sort_by_key(|(_, key)| Reverse(rank(key)));
+    let top = keys.into_iter().take(MAX_LISTED_KEYS);
+    top.map(|(shard, key)| ListedKey { key: key.clone(), shard: shard.clone() }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use rebalance::{ReplicationStatus, ShardStatus};
+    use shard_api::router_protocol::Stored;
+    use shard_api::{Activity, KeyName, LargeKey};
+
+    use super::*;
+
+    #[test]
+    fn views_supply_the_load_and_any_counts_that_are_missing() {
+        let view = |first_size: u64| ShardStatistics {
+            stored: Stored { databases: [(0, (5, 1)), (3, (2, 0))].into(), bytes: 70 },
+            activity: Activity {
+                commands_per_second: 9,
+                leader: Some("a".into()),
+                lag_ms: [("c".into(), 4)].into(),
+                ..Activity::default()
+            },
+            large_keys: (0..8)
+                .map(|n| LargeKey { name: KeyName::new(0, b"k"), bytes: first_size + 2 * n })
+                .collect(),
+            ..ShardStatistics::default()
+        };
+        let statistics = [("a".to_owned(), view(0)), ("b".to_owned(), view(1))].into();
+        let shard = |name: &str, ready| ShardStatus {
+            name: name.into(),
+            ready,
+            keys: 1,
+            replication: Some(ReplicationStatus {
+                leader: Some(name.into()),
+                ..Default::default()
+            }),
+            ..ShardStatus::default()
+        };
+        for (is_counted, keys) in [(true, 1), (false, 7)] {
+            let shards = vec![shard("a", true), shard("b", false), shard("new", true)];
+            let mut status = Status { shards, ..Status::default() };
+            add(&mut status, &statistics, is_counted);
+            let figures = status.shards.iter().map(|it| {
+                (it.keys, it.commands_per_second, it.replication.as_ref().unwrap().lag_ms.len())
+            });
+            assert_eq!(figures.collect::<Vec<_>>(), [(keys, 9, 1), (7, 9, 0), (1, 0, 0)]);
+            let largest: Vec<_> =
+                status.large_keys.iter().map(|it| (&*it.shard, it.key.bytes)).collect();
+            assert_eq!(largest.len(), MAX_LISTED_KEYS);
+            assert_eq!(largest[..3], [("b", 15), ("a", 14), ("b", 13)]);
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Pure. Problems with the router's own certificates and users.
+
+use serde::Serialize;
+
+use super::{Facts, Problem, Severity};
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+/// A certificate is reported in the last fifth of its lifetime, but no earlier than this before it
+/// expires. The alert RingkvCertificateExpiring uses the same rule.
+const MAX_NOTICE_MS: u64 = 90 * DAY_MS;
+
+/// A certificate that the router has loaded.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Certificate {
+    /// `clients` or `internal`.
+    pub(crate) scope: &'static str,
+    /// `leaf` or `ca`.
+    pub(crate) certificate: &'static str,
+    #[serde(skip)]
+    pub(crate) starts_ms: u64,
+    pub(crate) expires_ms: u64,
+}
+
+/// The state of the files that the router reloads while it runs.
+#[derive(Default)]
+pub(crate) struct Credentials {
+    pub(crate) certificates: Vec<Certificate>,
+    pub(crate) has_tls_reload_failed: bool,
+    pub(crate) has_users_reload_failed: bool,
+}
+
+pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
+    let mut problems: Vec<_> =
+        ["clients", "internal"].into_iter().filter_map(|scope| expiry(facts, scope)).collect();
+    let cluster = facts.kubernetes.as_ref();
+    let logs = cluster.and_then(|it| facts.kubectl(&format!("logs deployment/{}-router", it.name)));
+    let failed_reload = |what: &str| {
+        let summary =
+            format!("The router cannot load its {what}, and is using the previous version.");
+        let remedy = "Fix the error that the router's log describes. Do not restart the router \
+                      until then, because it may fail to start.";
+        Problem::new(Severity::Warning, summary, remedy).with_command(logs.clone())
+    };
+    if facts.credentials.has_tls_reload_failed {
+        problems.push(failed_reload("TLS configuration").with_topic("tls-alerts"));
+    }
+    if facts.credentials.has_users_reload_failed {
+        problems.push(failed_reload("users file"));
+    }
+    problems
+}
+
+/// Reports the scope's first certificate to expire, since a leaf and its CA often expire together.
+fn expiry(facts: &Facts<'_>, scope: &str) -> Option<Problem> {
+    let left_ms = |it: &Certificate| it.expires_ms.saturating_sub(facts.now_ms);
+    let is_due = |it: &&Certificate| {
+        left_ms(it) <= MAX_NOTICE_MS.min(it.expires_ms.saturating_sub(it.starts_ms) / 5)
+    };
+    let due = facts.credentials.certificates.iter().filter(|it| it.scope == scope).filter(is_due);
+    let first = due.min_by_key(|it| it.expires_ms)?;
+    let is_reported = facts.kubernetes.as_ref().is_some_and(|cluster| cluster.reports_client_ca);
+    let name = match (first.scope, first.certificate) {
+        ("clients", "ca") if is_reported && left_ms(first) > 0 => return None,
+        ("clients", "ca") => "The CA certificate for client connections",
+        ("clients", _) => "The certificate for client connections",
+        (_, "ca") => "The cluster's internal CA certificate",
+        _ => "The cluster's internal certificate",
+    };
+    let (severity, when) = match left_ms(first) {
+        0 => (Severity::Critical, "has expired".to_owned()),
+        ms if ms < 2 * HOUR_MS => (Severity::Warning, "expires within two hours".to_owned()),
+        ms if ms < 2 * DAY_MS => (Severity::Warning, format!("expires in {} hours", ms / HOUR_MS)),
+        ms => (Severity::Warning, format!("expires in {} days", ms / DAY_MS)),
+    };
+    let local_remedy = match first.scope {
+        "clients" => "Replace the files in the TLS directory. They are reloaded without a restart.",
+        _ => "Restart `ringkv local`, which issues a new one.",
+    };
+    let remedy = facts.either(
+        local_remedy,
+        "If the operator issues it, check that the operator is running and the cluster is not \
+         paused. Otherwise, renew the certificate in your Secret.",
+    );
+    let problem = Problem::new(severity, format!("{name} {when}."), remedy);
+    Some(problem.with_command(facts.describe()).with_topic("tls-alerts"))
+}
