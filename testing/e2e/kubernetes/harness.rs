@@ -17,6 +17,7 @@ pub(crate) mod pool;
 pub(crate) mod prometheus;
 pub(crate) mod secrets;
 pub(crate) mod settings;
+mod status;
 pub(crate) mod story;
 pub(crate) mod undo;
 pub(crate) mod wait;

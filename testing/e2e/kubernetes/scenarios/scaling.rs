@@ -23,14 +23,21 @@ fn three_five_two_four_under_load_and_kills() -> anyhow::Result<()> {
         let mut load = Load::start(&cluster, LOAD, None)?;
         let pods = Watch::storage_pods(&cluster)?;
         let resource = Watch::resource(&cluster)?;
+        cluster.wait_status(3, 1)?;
+        cluster.require_plan(3, 5)?;
 
         cluster.scale(5)?;
         cluster.wait_rebalancing()?;
+        cluster.wait_response("/status?count=false", "a router reports handoffs", |status| {
+            has_moved_keys(&status["rebalance"], 3, 5)
+        })?;
         kill_storage_pod(&cluster, &mut load, 0).context("a source")?;
         operator::kill(cluster.settings)?;
         cluster.wait_settled(5)?;
         load.record_ring()?;
         cluster.wait_pvcs(0..5)?;
+        let status = cluster.wait_status(5, 1)?;
+        ensure!(has_moved_keys(&status["last_rebalance"], 3, 5), "{status}");
 
         cluster.scale(2)?;
         cluster.wait_rebalancing()?;
@@ -49,6 +56,18 @@ fn three_five_two_four_under_load_and_kills() -> anyhow::Result<()> {
         require_scaling_events(&cluster)?;
         require_drained_before_deletion(&pods.stop()?, &resource.stop()?)
     })
+}
+
+/// Whether a rebalance in a router's status has this size, and has moved keys in some handoff.
+fn has_moved_keys(rebalance: &Value, from: usize, to: usize) -> bool {
+    let has_moved = |list: &str| {
+        let mut entries = rebalance[list].as_array().into_iter().flatten();
+        entries.any(|entry| entry["keys_moved"].as_u64() > Some(0))
+    };
+    rebalance["from"] == from
+        && rebalance["to"] == to
+        && has_moved("handoffs")
+        && has_moved("pairs")
 }
 
 fn kill_storage_pod(cluster: &Cluster, load: &mut Load, ordinal: usize) -> anyhow::Result<()> {

@@ -41,6 +41,8 @@ fn drains_and_updates_fail_no_request() -> anyhow::Result<()> {
         fixture.cluster.patch_spec(&json!({ "image": settings.next_image, "node": node }))?;
         wait_image(&fixture.cluster, &settings.next_image)?;
         fixture.settle_spread()?;
+        fixture.cluster.wait_status(fixture.shards, 3)?;
+        fixture.cluster.require_plan(fixture.shards, 5)?;
         fixture.require_no_errors("a rolling update", LEADERSHIP_TRANSFER_GOAL)?;
         let pod = fixture.cluster.pod("demo-1")?;
         fixture.cluster.kubectl.run(&["delete", "pod", "demo-1"])?;
