@@ -63,8 +63,12 @@ fn refuse(title: &str) -> Response {
     let detail = "use basic authentication with a user's name and password, or send \
                   Authorization: Bearer <password> for the default user";
     let mut response = HttpError::new(StatusCode::UNAUTHORIZED, title, detail).into_response();
-    let schemes = HeaderValue::from_static("Basic realm=\"ringkv\", Bearer");
-    response.headers_mut().insert(header::WWW_AUTHENTICATE, schemes);
+    // Chromium ignores a header line that has more than one challenge.
+    for challenge in ["Basic realm=\"ringkv\"", "Bearer"] {
+        response
+            .headers_mut()
+            .append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+    }
     response
 }
 

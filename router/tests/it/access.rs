@@ -82,11 +82,7 @@ fn http_accepts_bearer_and_basic_authentication() {
             let response = world.http(method, path, &[("Authorization", given)], b"");
             assert_eq!(response.status, 401, "{method} {path} {given}: {}", response.body);
             assert_eq!(response.header("content-type"), Some("application/problem+json"));
-            assert!(
-                response
-                    .header("www-authenticate")
-                    .is_some_and(|expected| expected.contains("Basic"))
-            );
+            assert_eq!(response.header("www-authenticate"), Some("Basic realm=\"ringkv\""));
         }
     }
     assert!(world.shards[0].executed().is_empty());
