@@ -1,4 +1,4 @@
-//! Shell. The HTTP server: the key-value API, health checks, metrics, and admin routes.
+//! Shell. The HTTP server: the key-value API, the console, health checks, metrics, and admin routes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -29,9 +29,11 @@ use crate::table::Table;
 use crate::{Access, Config};
 
 pub(crate) mod conditions;
+mod console;
 mod forward;
 pub(crate) mod kv;
 mod login;
+mod overview;
 mod pipeline;
 mod routes;
 mod snapshots;
@@ -40,9 +42,9 @@ mod status;
 /// Timeout for a request to a shard's admin API. It exceeds the longest pause of a barrier.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 
-const NO_PATH: &str = "there is nothing at this path; values are at /kv/{key}, RESP \
-    commands at /pipeline, snapshots at /snapshots, admin routes at \
-    /status, /plan, /scale, /copies, /add-server, /remove-server, /accept-data-loss, /hash-tags, \
+const NO_PATH: &str = "there is nothing at this path; the console is at /, values at /kv/{key}, \
+    RESP commands at /pipeline, snapshots at /snapshots, admin routes at /status, /overview, \
+    /locate, /plan, /scale, /copies, /add-server, /remove-server, /accept-data-loss, /hash-tags, \
     /accept-lost-copies, and health and metrics at /healthz, /readyz, /metrics";
 const NO_METHOD: &str = "use GET, PUT or DELETE for values, POST to change the cluster, \
     and GET for everything else";
@@ -60,6 +62,7 @@ struct Inner {
     shards: ShardClient,
     metrics: Arc<Metrics>,
     tables: watch::Receiver<Arc<Table>>,
+    overview: overview::Cache,
     readiness: Readiness,
     access: Access,
     accounts: Accounts,
@@ -101,6 +104,7 @@ impl Api {
                 .with_tls(config.access.tls.clone()),
             metrics,
             tables,
+            overview: overview::Cache::default(),
             readiness,
             access: config.access.clone(),
             accounts: Accounts::new(config),
@@ -162,7 +166,7 @@ fn guarded_routes(max_value_bytes: usize) -> Routes {
         .limit_bodies(max_value_bytes)
         // A pipeline reaches the reserved databases, and writes while a restore is in progress.
         .route(Method::POST, "/pipeline", Role::Admin, pipeline::post)
-        .merge(status::routes())
+        .merge(status::routes().merge(overview::routes()).no_store())
         .merge(forward::routes())
         .merge(snapshots::routes())
 }
@@ -188,6 +192,7 @@ pub(crate) async fn serve(
     let routes = guarded_routes(api.0.value_bytes_max)
         .router
         .route_layer(from_fn_with_state(api.clone(), login::check))
+        .merge(console::routes())
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))

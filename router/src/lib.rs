@@ -27,6 +27,7 @@ mod output;
 mod problems;
 mod readiness;
 mod rename;
+mod ring_layout;
 mod route;
 mod script_store;
 mod scripts;

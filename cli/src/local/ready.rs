@@ -42,6 +42,7 @@ pub(super) fn text(
     );
     let (rediss, https) = if access.tls.is_some() { ("rediss://", "https://") } else { ("", "") };
     text.push_str(&format!("  Redis clients  {rediss}{resp}\n  HTTP clients   {https}{http}\n"));
+    text.push_str(&format!("  Console        {}/\n", http_url(http, access)));
     for shard in &status.shards {
         let address = shard.address.as_deref().unwrap_or("-");
         let replicas =
@@ -57,6 +58,12 @@ pub(super) fn text(
         "try:\n  {redis_cli} set greeting hello\n  {curl}/add-server\n  {}\n",
         ringkv_status(http, access)
     )
+}
+
+/// The router's URL for a client on this machine.
+fn http_url(http: SocketAddr, access: &Access) -> String {
+    let scheme = if access.tls.is_some() { "https" } else { "http" };
+    format!("{scheme}://{}:{}", host(http), http.port())
 }
 
 fn redis_cli(resp: SocketAddr, access: &Access) -> String {
@@ -100,8 +107,7 @@ fn ringkv_status(http: SocketAddr, access: &Access) -> String {
         options.extend(tls.server_name.iter().map(|name| format!(" --server-name {name}")));
     }
     let default_url = if options.is_empty() { DEFAULT_URL } else { DEFAULT_TLS_URL };
-    let scheme = if access.tls.is_some() { "https" } else { "http" };
-    let url = format!("{scheme}://{}:{}", host(http), http.port());
+    let url = http_url(http, access);
     let url = if url == default_url { String::new() } else { format!(" --url {url}") };
     let login = match (&access.password_file, access.has_users) {
         (Some(path), _) => format!(" --password-file {}", quote(path)),
@@ -207,6 +213,7 @@ mod tests {
 ringkv is ready: 2 shards, data in /data
   Redis clients  127.0.0.1:6379
   HTTP clients   0.0.0.0:5000
+  Console        http://localhost:5000/
   kv-0           127.0.0.1:10001
   kv-1           127.0.0.1:10001
 try:
@@ -238,6 +245,7 @@ try:
         let banner = tls_banner(TlsHints { ca_file, ..TlsHints::default() }, false);
         assert!(banner.contains(" rediss://127.0.0.1:6379\n"), "{banner}");
         assert!(banner.contains(" https://127.0.0.1:5000\n"), "{banner}");
+        assert!(banner.contains("Console        https://localhost:5000/\n"), "{banner}");
         let commands = "
   redis-cli -p 6379 --tls --cacert certs/ca.crt set greeting hello
   curl --cacert certs/ca.crt -X POST https://localhost:5000/add-server

@@ -31,6 +31,12 @@ impl KeyHash {
         tag.map_or(untagged, |tag| in_slot_of(tag, untagged))
     }
 
+    /// Returns the hash tag of `key`, if it has one and is placed by it.
+    #[must_use]
+    pub fn tag(self, key: &[u8]) -> Option<&[u8]> {
+        hash_tag(key).filter(|_| self.hash_tags.applies_at(self.untagged_point(key)))
+    }
+
     /// Returns the point that `key` has if hash tags are ignored.
     fn untagged_point(self, key: &[u8]) -> Point {
         Point(Point::of(key).0 ^ u128::from(self.database) & DATABASE_MASK)
@@ -113,6 +119,8 @@ mod tests {
             ("", None),
         ] {
             assert_eq!(hash_tag(key.as_bytes()), tag.map(str::as_bytes), "{key}");
+            assert_eq!(TAGGED.tag(key.as_bytes()), tag.map(str::as_bytes), "{key}");
+            assert_eq!(PLAIN.tag(key.as_bytes()), None, "{key}");
         }
     }
 

@@ -201,7 +201,7 @@ pub(crate) fn key(uri: &Uri) -> Result<Vec<u8>, HttpError> {
         .ok_or_else(|| bad_request("% in a key must be followed by two hexadecimal digits"))
 }
 
-fn percent_decode(mut text: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn percent_decode(mut text: &[u8]) -> Option<Vec<u8>> {
     let mut decoded = Vec::with_capacity(text.len());
     while let Some((first, rest)) = text.split_first() {
         text = rest;

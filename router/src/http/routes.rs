@@ -3,8 +3,8 @@
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::handler::Handler;
-use axum::http::{Method, StatusCode};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::http::{Method, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::Response;
 use axum::routing::{MethodFilter, on};
 use resp::commands::Role;
@@ -38,6 +38,12 @@ impl Routes {
     /// Limits the size of request bodies for the routes added so far.
     pub(super) fn limit_bodies(self, max_bytes: usize) -> Self {
         Self { router: self.router.layer(DefaultBodyLimit::max(max_bytes)), ..self }
+    }
+
+    /// Forbids caching the responses of the routes added so far.
+    pub(super) fn no_store(self) -> Self {
+        let add = async |response: Response| ([(header::CACHE_CONTROL, "no-store")], response);
+        Self { router: self.router.route_layer(map_response(add)), ..self }
     }
 
     pub(super) fn merge(mut self, other: Self) -> Self {

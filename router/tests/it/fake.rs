@@ -16,7 +16,7 @@ use ring::{Point, RangeMap, RangeSet, RingRange};
 use shard_api::router_protocol::{
     self, BYE, Hello, LEAVING, Lookups, RangeRefusal, Replication, Stored, Welcome,
 };
-use shard_api::{RangeClaim, ShardView};
+use shard_api::{Activity, RangeClaim, ShardView};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -56,6 +56,9 @@ pub(crate) enum Cut {
 pub(crate) struct State {
     pub(crate) records: Records,
     pub(crate) ranges: RangeMap<RangeClaim>,
+    /// The statistics in the shard's view.
+    pub(crate) stored: Stored,
+    pub(crate) activity: Activity,
     /// The token that routers must present.
     pub(crate) token: Option<&'static str>,
     /// Once it requires TLS, the shard sends `LEAVING` on its plaintext connections.
@@ -288,18 +291,19 @@ impl Connection<'_> {
     fn view(&self) -> Reply {
         let FakeShard { name, incarnation, changes, .. } = self.shard;
         let shard = Shard { name: name.clone(), incarnation: *incarnation };
-        let (view, ranges) = (*changes.borrow(), self.shard.state().ranges.clone());
+        let view = *changes.borrow();
+        let state = self.shard.state();
         let view = ShardView {
             abandoned_renames: Vec::new(),
             shard,
             view,
             ring_epoch: 1,
             admitted: true,
-            ranges,
+            ranges: state.ranges.clone(),
             supports_databases: true,
-            stored: Stored::default(),
+            stored: state.stored.clone(),
             lookups: Lookups::default(),
-            activity: shard_api::Activity::default(),
+            activity: state.activity.clone(),
             large_keys: Vec::new(),
             replication: Replication::default(),
         };

@@ -9,6 +9,7 @@ mod world;
 
 mod admin_api;
 mod api_server;
+mod console;
 mod drain;
 mod handoffs;
 mod http;

@@ -7,12 +7,14 @@ use super::{Client, Cluster, WRONGPASS, basic, request};
 
 /// Each route, the role that it needs, and its status if it is allowed. The body is never valid
 /// JSON, so the cluster stays as it is.
-const ROUTES: [(&str, Role, u16); 17] = [
+const ROUTES: [(&str, Role, u16); 19] = [
     ("PUT /kv/{*key}", Write, 201),
     ("DELETE /kv/{*key}", Write, 204),
     ("GET /kv/{*key}", Read, 404),
     ("POST /pipeline", Admin, 200),
     ("GET /status", Read, 200),
+    ("GET /overview", Read, 200),
+    ("GET /locate", Read, 400),
     ("GET /plan", Read, 400),
     ("POST /add-server", Admin, 400),
     ("POST /remove-server", Admin, 400),
@@ -65,7 +67,7 @@ fn each_role_reaches_exactly_its_routes() {
         // The response does not reveal whether the user exists.
         assert!(wrong.iter().all(|login| send(login) == refusal), "{route}");
     }
-    for open in ["GET /healthz", "GET /readyz", "GET /metrics"] {
+    for open in ["GET /", "GET /console/main.js", "GET /healthz", "GET /readyz", "GET /metrics"] {
         assert_eq!(request(cluster.http, "", open, "").0, 200, "{open}");
     }
 }
