@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use renaming::Request;
 use resp::commands::{CommandSpec, Id, Kind, Role, Spread};
 use resp::redis::{
-    CommandResult, Reply, SCRIPT_DATABASE, Unlisted, execute_acl, execute_server_command,
+    CommandResult, DATABASES, Reply, SCRIPT_DATABASE, Unlisted, execute_acl, execute_server_command,
 };
 use resp::{Command, Decoded, encode};
 use ring::{KeyHash, Point};
@@ -290,6 +290,8 @@ impl ClientState {
             // Resolving a script may make the frame longer than what the client sent.
             len = frame.len();
         }
+        // Commands in the reserved databases are the cluster's own, not its clients'.
+        let command = command.filter(|_| self.session.database() < DATABASES);
         let timing = Timing { command, read_at_micros: self.thread.stall_clock.elapsed_micros() };
         self.pipeline.push(self.session.protocol(), database, len, work, timing);
         if let Attempt::Blocked | Attempt::Advanced = self.attempt(self.pipeline.len() - 1, ctx) {

@@ -186,6 +186,8 @@ fn each_forwarded_command_is_timed_once() {
         client.call(command);
     }
     assert_eq!(world.http("PUT", "/kv/http", &[], b"1").status, 201);
+    // This reads the record of the last backup, which is not a client's command.
+    assert_eq!(world.get("/overview").status, 200);
     let metrics = world.get("/metrics").body;
     let prefix = "ringkv_router_command_duration_seconds";
     let counts = metrics.lines().filter_map(|line| line.strip_prefix(&format!("{prefix}_count")));
