@@ -94,7 +94,7 @@ async function poll() {
     if (error instanceof api.ApiError && error.status === 401) askForLogin();
     else showFailure(error);
   }
-  const isMoving = last?.overview.status?.state === "moving";
+  const isMoving = ["moving", "blocked"].includes(last?.overview.status?.state ?? "");
   timer = setTimeout(poll, isMoving ? POLL_WHILE_MOVING_MS : POLL_MS);
 }
 

@@ -27,12 +27,13 @@ function health({ status, problems }) {
   if (problems[0]) return problems[0].severity;
   if (!status) return "unknown";
   if (status.state === "starting" || status.state === "bootstrapping") return "starting";
+  if (status.rebalance) return "moving";
   // The router reports a problem only once it has lasted for a few seconds.
   const states = status.servers.map((shard) => shardState(shard, status));
-  if (status.state === "moving" && status.rebalance) return "moving";
-  if (states.includes("unavailable") || states.includes("degraded")) return "degraded";
-  if (status.state === "moving") return "moving";
-  return status.state === "converged" ? "healthy" : "degraded";
+  if (states.includes("unavailable")) return "degraded";
+  // A replica that is being moved to another host is briefly out of sync.
+  if (status.state !== "converged") return "moving";
+  return states.includes("degraded") ? "degraded" : "healthy";
 }
 
 /** @type {(state: keyof typeof HEADLINES, detail: string) => void} */
@@ -46,10 +47,10 @@ function showHeadline(state, detail) {
   if (document.title !== title) document.title = title;
 }
 
-/** @param {Status | null} status */
-function describe(status) {
+/** @param {Overview} overview */
+function describe({ status, problems }) {
   if (!status) return "The router cannot get the cluster's status.";
-  if (status.reasons[0] && status.state !== "blocked" && !status.rebalance) {
+  if (status.reasons[0] && status.state === "moving" && !status.rebalance && !problems[0]) {
     return format.sentence(status.reasons[0]);
   }
   const owners = status.servers.filter((shard) => shard.role === "member" || shard.arc_share > 0);
@@ -59,7 +60,9 @@ function describe(status) {
   const inSync = format.sum(groups.map((group) => group.complete));
   const replicas =
     wanted > owners.length ? `${inSync} of ${wanted} replicas in sync` : "not replicated";
-  return `${serving} of ${format.plural(owners.length, "shard")} serving, ${replicas}`;
+  const joining = status.servers.filter((shard) => shard.role === "joining").length;
+  const shards = `${serving} of ${format.plural(owners.length, "shard")} serving`;
+  return `${shards}, ${joining ? `${joining} starting, ` : ""}${replicas}`;
 }
 
 /** @param {Overview} overview */
@@ -227,7 +230,7 @@ export function showPanels(overview) {
     `Router ${router.name} · version ${overview.version}`,
     login.required && ` · role ${login.role}`,
   );
-  showHeadline(health(overview), describe(status));
+  showHeadline(health(overview), describe(overview));
   render(byId("totals"), ...totals(overview));
   show("progress", Boolean(status?.rebalance));
   render(byId("progress"), ...(status?.rebalance ? progress(status.rebalance) : []));

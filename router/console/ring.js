@@ -136,7 +136,7 @@ function draw() {
 function describe(chosen) {
   const moving = sum(shards.map(({ incomingShare }) => incomingShare));
   const unowned = 1 - sum(shards.map(({ share }) => share));
-  const owners = shards.filter(({ share }) => share > 0).length;
+  const owners = shards.filter(({ share, incomingShare }) => share + incomingShare > 0).length;
   const lines = chosen
     ? [plural(chosen.owned.length, "range"), `${percent(chosen.share)} of the ring`]
     : [

@@ -37,11 +37,13 @@ let shown = null;
 const chosen = {};
 
 /** @type {(shard: Shard, status: Status) => keyof typeof STATES} */
-export function shardState({ name, role, ready, arc_share, copies }, { lost }) {
+export function shardState({ name, role, ready, arc_share, copies }, { lost, state, rebalance }) {
   if (lost.some(({ server }) => server.name === name)) return "lost";
   if (role === "retired" || (role === "joining" && arc_share === 0)) return role;
-  if (!ready) return "unavailable";
+  if (!ready) return state === "bootstrapping" ? "joining" : "unavailable";
   if (role !== "member") return role;
+  const isGrowing = rebalance && rebalance.to > rebalance.from;
+  if (isGrowing && rebalance.pairs.some(({ target }) => target === name)) return "joining";
   return copies && copies.complete < copies.wanted ? "degraded" : "serving";
 }
 
