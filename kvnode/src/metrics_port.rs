@@ -90,7 +90,7 @@ fn volume_metrics(data_dir: &Path) -> String {
         Ok(space) => {
             for (name, help, n_blocks) in [
                 ("size", "Size of the file system that holds the data", space.f_blocks),
-                ("available", "Free space on that file system", space.f_bavail),
+                ("available", "Free space on the file system that holds the data", space.f_bavail),
             ] {
                 let bytes = i64::try_from(n_blocks.saturating_mul(space.f_frsize));
                 let gauge = ConstGauge::new(bytes.unwrap_or(i64::MAX));

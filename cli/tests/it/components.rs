@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::{Running, command, free_port, http, until};
+use crate::{Running, command, exchange, free_port, http, until};
 
 const KUBECONFIG: &str = r#"{"apiVersion": "v1", "kind": "Config", "current-context": "test",
     "clusters": [{"name": "test", "cluster": {"server": "http://ADDRESS"}}],
@@ -63,6 +63,8 @@ impl Components {
 
         let is_ok = |port, path| http(port, "GET", path).is_some_and(|it| it.contains(" 200 "));
         until("the cluster is ready", || is_ok(router, "/readyz"));
+        // A command's latency is exported only once the command has been used.
+        exchange(resp, "GET a\r\nQUIT\r\n").expect("a reply");
         for (name, port) in [("replica", replica), ("host", host), ("operator", operator)] {
             until(&format!("the {name} responds"), || http(port, "GET", "/healthz").is_some());
         }
