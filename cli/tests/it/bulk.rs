@@ -19,7 +19,7 @@ fn client_without_password(port: u16) -> bulk::Cluster {
     bulk::Cluster::new(format!("http://127.0.0.1:{port}"), HttpClient::new(crate::TIMEOUT))
 }
 
-fn http_client(cluster: &Cluster) -> HttpClient {
+pub(crate) fn http_client(cluster: &Cluster) -> HttpClient {
     let password = Secret::read(&cluster.dir.path().join("password")).expect("a password");
     HttpClient::new(crate::TIMEOUT).with_authorization(password.bearer())
 }

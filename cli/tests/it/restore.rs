@@ -1,9 +1,12 @@
-//! Restores that race with clients and with each other.
+//! Restores that race with clients and with each other, and the record of the last backup.
 
+use axum::http::Method;
 use backup::{Error, Location, RestoreOptions, Restored, Selector, Storage, StorageOptions};
 use bulk::{Progress, Write};
+use serde_json::Value;
 
-use crate::bulk::{client, string};
+use crate::TIMEOUT;
+use crate::bulk::{client, http_client, string};
 use crate::local::Cluster;
 
 /// More than a restore sends in one batch.
@@ -69,5 +72,40 @@ async fn a_restore_that_a_client_has_disturbed_can_be_completed_without_losing_i
     cluster.run("restore backups --only *");
     assert_eq!(cluster.send_commands("GET k1"), "$3\r\nnew\r\n");
     cluster.run("backup backups");
+    cluster.stop();
+}
+
+/// Waits until the console reports a backup, and returns it.
+async fn last_backup(cluster: &Cluster) -> Value {
+    let url = format!("http://127.0.0.1:{}/overview", cluster.http);
+    let reported = async {
+        loop {
+            let client = http_client(cluster);
+            let response = client.send(Method::GET, &url, "".into(), TIMEOUT).await.unwrap();
+            let overview: Value = serde_json::from_slice(response.body()).expect("JSON");
+            if !overview["backup"].is_null() {
+                return overview["backup"].clone();
+            }
+        }
+    };
+    tokio::time::timeout(TIMEOUT, reported).await.expect("a backup is reported")
+}
+
+#[tokio::test]
+async fn the_last_backup_is_remembered_without_counting_as_data() {
+    let mut cluster = Cluster::start("--nodes 1");
+    cluster.converged();
+    assert_eq!(cluster.send_commands("SET a 1"), "+OK\r\n");
+    let created: Value = serde_json::from_str(&cluster.run("backup backups --json")).expect("JSON");
+    let recorded = last_backup(&cluster).await;
+    assert_eq!(recorded["bytes"], created["bytes"]);
+
+    cluster.run("export dump.rdb");
+    assert_eq!(cluster.send_commands("DEL a"), ":1\r\n");
+    cluster.restart_with_ring(|_| {});
+    assert_eq!(cluster.converged()[0]["keys"], 0);
+    assert_eq!(last_backup(&cluster).await, recorded, "an export is not a backup");
+    cluster.run("restore backups");
+    assert_eq!(count_keys(&cluster), 1);
     cluster.stop();
 }
