@@ -92,13 +92,16 @@ function totals({ status, history }) {
 function progress({ from, to, pairs, keys_moved, keys_total, bytes_moved, duration_ms }) {
   /** @type {(moved: number, total: number) => number} */
   const done = (moved, total) => Math.min(100, Math.floor((100 * moved) / Math.max(total, 1)));
-  const isLong = pairs.length > MAX_LISTED_PAIRS;
-  const unfinished = pairs.filter((pair) => !isLong || pair.keys_moved < pair.keys_total);
-  const items = unfinished.slice(0, MAX_LISTED_PAIRS).map((pair) => {
+  /** @param {Rebalance["pairs"][number]} pair */
+  const rank = (pair) =>
+    Number(pairs.length > MAX_LISTED_PAIRS && pair.keys_moved >= pair.keys_total);
+  // A list that is cut off starts with the unfinished pairs.
+  const sorted = pairs.toSorted((a, b) => rank(a) - rank(b));
+  const items = sorted.slice(0, MAX_LISTED_PAIRS).map((pair) => {
     const keys = h("span", { class: "note" }, ` ${format.plural(pair.keys_moved, "key")}`);
     return h("li", {}, moveLabel(pair.source, pair.target), keys);
   });
-  const more = unfinished.length - items.length;
+  const more = pairs.length - items.length;
   const title =
     from === to ? "Moving ranges" : `Scaling from ${from} to ${format.plural(to, "shard")}`;
   const value = done(keys_moved, keys_total);

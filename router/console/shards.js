@@ -127,7 +127,8 @@ export function connectShards() {
     Object.assign(chosen, change);
     highlightShard(chosen.hovered ?? chosen.focused ?? chosen.pinned);
   };
-  table.addEventListener("pointerover", (event) => choose({ hovered: shardAt(event) }));
+  // Unlike `pointerover`, this ignores a row that scrolls under a resting pointer.
+  table.addEventListener("pointermove", (event) => choose({ hovered: shardAt(event) }));
   table.addEventListener("pointerleave", () => choose({ hovered: undefined }));
   table.addEventListener("focusout", () => choose({ focused: undefined }));
   table.addEventListener("focusin", (event) => {
