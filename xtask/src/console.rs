@@ -62,15 +62,13 @@ pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks the console as part of the test suite, using the existing build: the optimized one with
-/// `--ci` or `--full`, and otherwise that of the unit tests.
+/// Checks the console as part of the test suite, using the existing build.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let npm = Npm::new();
     if let Err(why) = report.call("install Chromium and npm packages", || npm.install(options)) {
         return options.skip("the tests of the console", &why);
     }
-    let build = if options.ci || options.full { options.build() } else { Build::Test };
-    check(report, &npm, &build.program("ringkv"))
+    check(report, &npm, &options.build().program("ringkv"))
 }
 
 fn check(report: &mut Report, npm: &Npm, program: &Path) -> anyhow::Result<()> {

@@ -7,8 +7,8 @@ use std::process::Command;
 use stages::{BackgroundStage, Build, Options, Report, cargo, conda, packages, release};
 
 use crate::{
-    crash, e2e, filters, foreign, instructions, model, operator_faults, planted, simulation, tidy,
-    torture,
+    console, crash, e2e, filters, foreign, instructions, model, operator_faults, planted,
+    simulation, tidy, torture,
 };
 
 /// The programs that the end-to-end tests run, each with its Debian package.
@@ -71,7 +71,8 @@ pub(crate) fn run(options: Options) -> anyhow::Result<()> {
         extended_stages(&mut report, options)?;
     } else {
         println!(
-            "\nnot run: lints, load, faults, Kubernetes and the simulation; see docs/testing.md"
+            "\nnot run: lints, load, faults, the console, Kubernetes and the simulation; \
+             see docs/testing.md"
         );
     }
     report.finish();
@@ -141,6 +142,7 @@ fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> 
     }
     let mut faults = subtask("faults", options)?;
     background_stages.push(report.start_in_background("tests under faults", &mut faults)?);
+    console::stages(report, options)?;
     // This fails harmlessly if the priority is already lower.
     let _ = rustix::process::setpriority_process(None, CPU_BOUND_NICE);
     simulation::stages(report, options)?;

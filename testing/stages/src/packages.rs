@@ -1,5 +1,6 @@
 //! Shell. Finds the programs that tasks need, and installs their Debian packages.
 
+use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
@@ -23,6 +24,9 @@ pub fn ensure_installed(programs: &[(&str, &str)], may_install: bool) -> anyhow:
     let may_install = may_install && Path::new("/etc/debian_version").exists() && is_root();
     ensure!(may_install, "not installed; on Debian: apt-get install {packages}");
     println!("installing {packages} (disable with `--no-install`)");
+    // Stages run in parallel, and apt fails instead of waiting if another instance is running.
+    let lock = File::create("/run/lock/ringkv-packages")?;
+    lock.lock()?;
     apt_get("update")?;
     apt_get(&format!("install --yes --no-install-recommends {packages}"))
 }
