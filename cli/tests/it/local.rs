@@ -32,10 +32,12 @@ impl Cluster {
         let password = format!("\u{feff}{PASSWORD}\r\n");
         fs::write(dir.path().join("password"), password).expect("written");
         let [resp, http, coordinator] = [(); 3].map(|()| free_port());
+        let limit =
+            if options.contains("--max-value-bytes") { "" } else { "--max-value-bytes 100" };
         let arguments = format!(
             "local --data data --password-file password --resp-port {resp} --http-port {http} \
              --coordinator-port {coordinator} --durability everysec --disk-reserve-bytes 4096 \
-             --cache-bytes 1000000 --max-value-bytes 100 --max-clients 50 {options}"
+             --cache-bytes 1000000 {limit} --max-clients 50 {options}"
         );
         let process = spawn(dir.path(), &arguments);
         Self { process, arguments, resp, http, coordinator, dir }
@@ -87,14 +89,18 @@ impl Cluster {
         inner.expect(&replies).to_owned()
     }
 
-    /// Checks that no port serves a client without the password.
-    fn check_locked(&self) {
+    /// Returns the first shard's port with this name, such as `http`.
+    pub(crate) fn shard_port(&self, name: &str) -> u16 {
         let file: Value = serde_json::from_str(&self.read("data/cluster.json")).expect("JSON");
         let shard = &file["servers"][0];
         let replica = &shard["replicas"]["kv-0"];
         let ports = if replica.is_object() { replica } else { &shard["ports"] };
-        let port = |name: &str| ports[name].as_u64().and_then(|it| it.try_into().ok()).expect(name);
-        for port in [self.resp, port("resp")] {
+        ports[name].as_u64().and_then(|it| it.try_into().ok()).expect(name)
+    }
+
+    /// Checks that no port serves a client without the password.
+    fn check_locked(&self) {
+        for port in [self.resp, self.shard_port("resp")] {
             let reply = exchange(port, "GET a\r\nQUIT\r\n").expect("a reply");
             assert!(reply.starts_with("-NOAUTH"), "{reply}");
         }
@@ -104,7 +110,7 @@ impl Cluster {
             (self.coordinator, "POST", "/add-server"),
             (self.coordinator, "GET", "/membership"),
             (self.coordinator, "POST", "/replica-ports"),
-            (port("http"), "GET", "/admin/v1/state"),
+            (self.shard_port("http"), "GET", "/admin/v1/state"),
         ] {
             let reply = http(port, method, path).expect("a reply");
             assert!(reply.starts_with("HTTP/1.1 401 "), "{path}: {reply}");

@@ -10,6 +10,7 @@ mod certs;
 mod committed;
 mod components;
 mod local;
+mod notable_keys;
 mod reference;
 mod released;
 mod repository;
