@@ -1,0 +1,68 @@
+// One unreplicated cluster, with keys that look like markup. It is restarted at the end.
+
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+import { assertAccessible, launch, preview, shows, withPage } from "./browser.js";
+import { Cluster } from "./cluster.js";
+
+const MARKUP = "<img src=x onerror=alert(1)>";
+/** Has no place to break a line, and is much wider than a phone. */
+const LONG_KEY = `<b>${"W".repeat(100)}</b>`;
+const cluster = new Cluster([]);
+let browser;
+
+before(async () => {
+  browser = await launch();
+  await cluster.start();
+  await cluster.send([MARKUP, LONG_KEY].map((key) => ["SET", key, "v".repeat(100_000)]));
+});
+
+after(() => Promise.all([browser?.close(), cluster.remove()]));
+
+test("keys and error messages that look like markup are shown as text", () =>
+  withPage(browser, cluster.url, async (page) => {
+    await shows(page.locator("#large-keys"), MARKUP);
+    await shows(page.locator("#large-keys"), LONG_KEY);
+
+    // The key's hash tag is the part that the lookup quotes.
+    await page.getByLabel("Key", { exact: true }).fill(`user:{${MARKUP}}`);
+    await shows(page.locator("#location"), `hash tag ${MARKUP}`);
+    const shard = await page.locator("#location [data-shard]").getAttribute("data-shard");
+    await shows(page.locator("#large-keys tr", { hasText: MARKUP }), shard);
+    await page.locator("#ring [data-marker]").waitFor();
+
+    // The forms send nothing that the server would quote in an error, so alter a request.
+    const postData = JSON.stringify({ servers: MARKUP });
+    await page.route("**/scale", (route) => route.continue({ postData }));
+    await preview(page, 4);
+    await page.getByRole("button", { name: "Scale to 4 shards" }).click();
+    await shows(page.locator("#plan"), MARKUP);
+
+    // This key does not exist, so that reading it is cheap.
+    await cluster.whileReading(`${MARKUP}!`, 300, async () => {
+      await shows(page.locator("#hot-keys"), `${MARKUP}!`);
+      assert.equal(await page.locator("main :is(img, b)").count(), 0);
+      await assertAccessible(page);
+    });
+  }));
+
+test("a lost connection to the router is shown until the router returns", () =>
+  withPage(browser, cluster.url, async (page) => {
+    await shows(page.locator("#headline"), "Healthy");
+
+    await cluster.stop();
+    await shows(
+      page.locator("#offline"),
+      /Connection to the router lost.*The data below is .* old/s,
+    );
+    await shows(page.locator("#headline"), "Unknown");
+    await shows(page.locator("#shards"), "kv-2");
+    await assertAccessible(page);
+
+    await cluster.start();
+    await page.locator("#offline").waitFor({ state: "hidden" });
+    await shows(page.locator("#headline"), "Healthy");
+    // The page follows the new router.
+    await cluster.run("scale", "2");
+    await shows(page.locator("#ring-centre"), "2 shards");
+  }));

@@ -1,0 +1,64 @@
+// One cluster that requires a login.
+
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { after, before, test } from "node:test";
+import { assertAccessible, launch, preview, shows, withPage } from "./browser.js";
+import { Cluster } from "./cluster.js";
+
+/** Includes a colon and non-ASCII characters, which Basic authentication must preserve. */
+const PASSWORD = `pä:€${randomUUID()}`;
+const cluster = new Cluster([], `reader read ${PASSWORD}\noperator admin ${PASSWORD}\n`);
+let browser;
+
+before(async () => {
+  browser = await launch();
+  await cluster.start();
+});
+
+after(() => Promise.all([browser?.close(), cluster.remove()]));
+
+async function logIn(page, user, password) {
+  await page.getByLabel("User").fill(user);
+  await page.getByLabel("Password").fill(password);
+  await page.keyboard.press("Enter");
+}
+
+/** Waits for the login form, and checks that not even a hidden element describes the cluster. */
+async function showsOnlyLogin(page) {
+  await page.getByRole("form", { name: "Log in" }).waitFor();
+  assert.equal(await page.locator("#console").isVisible(), false);
+  assert.doesNotMatch(await page.content(), /kv-\d/);
+}
+
+test("nothing is shown before a login, or after a wrong password", () =>
+  withPage(browser, cluster.url, async (page) => {
+    await showsOnlyLogin(page);
+    await logIn(page, "reader", "wrong");
+    await shows(page.locator("#login-error"), "Wrong user or password");
+    await showsOnlyLogin(page);
+    await assertAccessible(page);
+
+    await logIn(page, "reader", PASSWORD);
+    await shows(page.locator("#shards"), "kv-0");
+    assert.deepEqual(await page.context().storageState(), { cookies: [], origins: [] });
+    assert.equal(await page.evaluate(() => sessionStorage.length), 0);
+
+    await page.getByRole("button", { name: "Log out" }).click();
+    await showsOnlyLogin(page);
+  }));
+
+test("a reader can preview a plan, but only an admin can apply it", () =>
+  withPage(browser, cluster.url, async (page) => {
+    const apply = page.getByRole("button", { name: "Scale to 4 shards" });
+    await logIn(page, "reader", PASSWORD);
+    await preview(page, 4);
+    await shows(page.locator("#plan"), /from 3 to 4 shards.*needs the role admin/s);
+    assert.equal(await apply.count(), 0);
+
+    await page.reload();
+    await logIn(page, "operator", PASSWORD);
+    await preview(page, 4);
+    await apply.click();
+    await shows(page.locator("#shards"), "kv-3");
+  }));

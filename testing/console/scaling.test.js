@@ -1,0 +1,98 @@
+// One unreplicated cluster, which grows from three shards to four.
+
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+import { assertAccessible, launch, preview, shows, withPage } from "./browser.js";
+import { Cluster, eventually } from "./cluster.js";
+
+const KEYS = 3000;
+/** Each shard gives up about 250 KB, so the rebalance lasts for several polls of the page. */
+const cluster = new Cluster(["--max-bytes-per-second=25000"]);
+let browser;
+
+before(async () => {
+  browser = await launch();
+  await cluster.start();
+  await cluster.bench(`--keys=${KEYS}`, "--value-size=1000", "--preload", "--requests=100");
+});
+
+after(() => Promise.all([browser?.close(), cluster.remove()]));
+
+/** Waits until the table lists the shards with the same key counts as `GET /status`. */
+function showsExactCounts(page) {
+  return eventually(async () => {
+    const { servers } = await cluster.status();
+    const expected = servers.map(({ name, keys }) => [name, keys.toLocaleString("en")]);
+    const cells = (rows) =>
+      rows.map((row) => [row.dataset.shard, row.querySelector("[data-column=keys]").textContent]);
+    assert.deepEqual(await page.locator("#shards tbody tr").evaluateAll(cells), expected);
+    assert.equal(await page.locator("[data-total=keys]").innerText(), KEYS.toLocaleString("en"));
+  });
+}
+
+test("a scale-out is shown from its preview to its end", () =>
+  withPage(browser, cluster.url, async (page) => {
+    await shows(page.locator("#headline"), "Healthy");
+    await showsExactCounts(page);
+
+    await preview(page, 4);
+    await shows(page.locator("#plan"), /from 3 to 4 shards moves about \d{3} keys.* 2\d\.\d%/);
+    assert.equal((await cluster.status()).servers.length, 3, "a preview changes nothing");
+
+    await page.getByRole("button", { name: "Scale to 4 shards" }).click();
+    await Promise.all([
+      shows(page.locator("#headline"), "Rebalancing"),
+      shows(page.locator("#progress"), /Scaling from 3 to 4 shards.*kv-0 → kv-3/s),
+      shows(page.locator("#ring-centre"), "to move"),
+      page.locator("#ring [data-target=kv-3]").waitFor(),
+    ]);
+    await assertAccessible(page);
+
+    await shows(page.locator("#events"), /Scaled to 4 shards.*Scaling from 3 to 4 shards/s);
+    await shows(page.locator("#headline"), "Healthy");
+    await shows(page.locator("#ring-centre"), "4 shards");
+    await page.locator("#ring [data-target]").waitFor({ state: "detached" });
+    await page.locator("#progress").waitFor({ state: "hidden" });
+    await page.locator("#ring [data-shard=kv-3]").waitFor();
+    await showsExactCounts(page);
+    for (const chart of ["#throughput", "#latency"]) {
+      const kinds = (marks) => marks.map((mark) => mark.dataset.event);
+      const marks = await page.locator(`${chart} [data-event]`).evaluateAll(kinds);
+      assert.deepEqual(marks, ["scaling", "scaled"]);
+    }
+  }));
+
+test("the console can be used with the keyboard alone", () =>
+  withPage(browser, cluster.url, async (page) => {
+    const { keyboard } = page;
+    const focused = page.locator(":focus");
+    /** Presses Tab until `target` has the focus, and checks that each stop is visibly marked. */
+    const tabTo = async (target) => {
+      await target.waitFor();
+      while (!(await target.evaluate((element) => element === document.activeElement))) {
+        await keyboard.press("Tab");
+        assert.equal(await focused.count(), 1, `Tab left the page before it reached ${target}`);
+        const outline = await focused.evaluate((element) => getComputedStyle(element).outlineStyle);
+        assert.notEqual(outline, "none");
+      }
+    };
+
+    await tabTo(page.getByLabel("Key", { exact: true }));
+    await keyboard.type("user:42\n");
+    await shows(page.locator("#location"), /Belongs to kv-\d/);
+
+    await tabTo(page.getByRole("button", { name: "kv-0" }));
+    await keyboard.press("ArrowDown");
+    await shows(page.locator("#ring-centre"), "kv-1");
+    // The focus survives an update of its row.
+    await cluster.send(Array.from({ length: 100 }, (_, index) => ["SET", `new:${index}`, ""]));
+    await shows(page.locator("[data-total=keys]"), (KEYS + 100).toLocaleString("en"));
+    assert.equal(await focused.innerText(), "kv-1");
+
+    await tabTo(page.getByLabel("Number of shards"));
+    await keyboard.type("5\n");
+    await tabTo(page.getByRole("button", { name: "Scale to 5 shards" }));
+    await keyboard.press("Enter");
+    await shows(page.locator("#plan"), "accepted the change to 5 shards");
+    assert.equal(await focused.innerText(), "Preview");
+  }));
