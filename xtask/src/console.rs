@@ -14,6 +14,8 @@ use stages::{Build, Options, Report, cargo, conda, packages, release, root};
 const MIN_NODE_VERSION: [u32; 2] = [20, 10];
 /// The environment variable that names a browser to use instead of `chromium`.
 const BROWSER_VARIABLE: &str = "RINGKV_CHROMIUM";
+/// A file of the font that the console uses if it is installed, and its Debian package.
+const PREFERRED_FONT: (&str, &str) = ("/usr/share/doc/fonts-inter/copyright", "fonts-inter");
 
 /// Lint and type-check the console, and test it in headless Chromium
 ///
@@ -52,6 +54,8 @@ pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
     match task {
         None => check(&mut report, &npm, &program)?,
         Some(Task::Screenshots) => {
+            packages::ensure_installed(&[PREFERRED_FONT], !no_install)
+                .or_else(|why| options.skip("the console's preferred font", &why))?;
             let mut script = npm.script("screenshots");
             script.arg(root().join("docs/figures/console.png"));
             script.arg(release::target_directory().join("console"));
