@@ -334,6 +334,10 @@ impl Connection<'_> {
             return Ok(Reply::Ok);
         }
         assert!(self.is_router, "a command before the handshake: {text}");
+        // The overview reads the record of the last backup, and there is none.
+        if router_protocol::parse_in(command).is_some_and(|(_, inner)| inner.name_is("GET")) {
+            return Ok(Reply::Null);
+        }
         if let Some(refusal) = refuse(&state, &self.marks, spec, command) {
             state.refusals += 1;
             self.marks = self.marks.union(&refusal.range().into());
