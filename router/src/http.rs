@@ -1,4 +1,4 @@
-//! Shell. The HTTP server: the key-value API, the console, health checks, metrics, and admin routes.
+//! Shell. The HTTP server: the key-value API, the console, health checks, metrics and admin routes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
