@@ -30,6 +30,14 @@ pub(crate) fn run<A>(_: A) -> Result<(), Failure> {
     Err(Failure::usage(REMEDY))
 }
 
+/// Fails if the binary runs as the kubectl plugin.
+#[cfg(not(feature = "kubernetes"))]
+pub(crate) fn run_as(program: &std::ffi::OsStr) -> Option<Result<u8, Failure>> {
+    let is_plugin = program == crate::PLUGIN_NAME || program == crate::COMPLETER_NAME;
+    let text = format!("the kubectl plugin needs the feature `kubernetes`, but {REMEDY}");
+    is_plugin.then(|| Err(Failure::usage(text)))
+}
+
 /// An uninhabited stand-in for the name of a KvCluster. Parsing one always fails.
 #[cfg(not(feature = "kubernetes"))]
 #[derive(Clone, Debug)]

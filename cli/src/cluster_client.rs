@@ -146,7 +146,8 @@ fn url_of(options: &ClusterOptions) -> Result<&str, String> {
     }
 }
 
-fn basic_authorization(user: &str, password: &Secret) -> Result<HeaderValue, Failure> {
+/// The `Authorization` header of a named user.
+pub(crate) fn basic_authorization(user: &str, password: &Secret) -> Result<HeaderValue, Failure> {
     if user.contains(':') {
         return Err(Failure::usage(
             "--user takes only a name; put the password in --password-file",

@@ -1,4 +1,5 @@
 //! Shell. The `ringkv` binary. Every process role and administrative task is a subcommand.
+//! Under the name `kubectl-ringkv`, it is a kubectl plugin instead.
 
 #[cfg(not(all(feature = "kubernetes", feature = "plot")))]
 mod absent;
@@ -10,6 +11,7 @@ mod certs;
 mod client_tls;
 mod cluster_api;
 mod cluster_client;
+mod completions;
 mod console;
 mod copies;
 #[cfg(feature = "kubernetes")]
@@ -28,6 +30,8 @@ mod node;
 mod operator;
 mod options;
 mod plan;
+#[cfg(feature = "kubernetes")]
+mod plugin;
 mod progress;
 mod reasons;
 mod replica_report;
@@ -39,10 +43,11 @@ mod status;
 mod transfer_progress;
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 #[cfg(not(feature = "kubernetes"))]
-use absent::{self as crd, self as operator};
+use absent::{self as crd, self as operator, self as plugin};
 use clap::{Parser, Subcommand};
 use failure::Failure;
 use mimalloc::MiMalloc;
@@ -59,6 +64,10 @@ struct Cli {
     #[command(subcommand)]
     command: Command,
 }
+
+/// The program names under which kubectl looks for the plugin, and for its completions.
+const PLUGIN_NAME: &str = "kubectl-ringkv";
+const COMPLETER_NAME: &str = "kubectl_complete-ringkv";
 
 const VERSION: &str = if planted::IS_ENABLED {
     concat!(
@@ -99,27 +108,33 @@ enum Command {
     Router(router::RouterArgs),
     Operator(operator::OperatorArgs),
     Crd(crd::CrdArgs),
+    Completions(completions::CompletionsArgs),
     #[command(hide = true)]
     HelpMarkdown(help_markdown::HelpMarkdownArgs),
 }
 
 fn main() -> ExitCode {
     shell::panic::abort_on_panic();
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
-        Err(error) => {
-            let _ = error.print();
-            return if error.use_stderr() { shell::exit::USAGE } else { shell::exit::OK }.into();
-        }
-    };
-    match run(cli.command) {
-        Ok(()) => shell::exit::OK.into(),
+    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    let result = program.file_name().and_then(plugin::run_as).unwrap_or_else(|| {
+        parse_arguments().map_or_else(Ok, |cli: Cli| run(cli.command).map(|()| shell::exit::OK))
+    });
+    match result {
+        Ok(code) => code.into(),
         Err(failure) => {
             // If stderr is closed, the exit code still reports the failure.
             let _ = writeln!(std::io::stderr(), "ringkv: {failure}");
             failure.code().into()
         }
     }
+}
+
+/// Parses the command line, or prints the help or the error and returns the exit code.
+fn parse_arguments<T: Parser>() -> Result<T, u8> {
+    T::try_parse().map_err(|error| {
+        let _ = error.print();
+        if error.use_stderr() { shell::exit::USAGE } else { shell::exit::OK }
+    })
 }
 
 fn run(command: Command) -> Result<(), Failure> {
@@ -142,6 +157,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Router(args) => router::run(args),
         Command::Operator(args) => operator::run(args),
         Command::Crd(args) => crd::run(&args),
+        Command::Completions(args) => completions::run(&args),
         Command::HelpMarkdown(args) => help_markdown::run(&args),
     }
 }

@@ -38,7 +38,8 @@ pub(crate) fn run(args: &PlanArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn text(plan: &Preview) -> String {
+/// Renders a plan, ending with the command that applies it, if it has one.
+pub(crate) fn text(plan: &Preview) -> String {
     let names = [("add", &plan.joining), ("remove", &plan.leaving)];
     let mut text = cluster_api::change_text(plan.from, plan.to, names);
     if plan.moves.is_empty() {
@@ -67,6 +68,9 @@ fn text(plan: &Preview) -> String {
     for refusal in &plan.refused {
         text.push_str(&format!("would not start: {refusal}\n"));
     }
+    if let Some(command) = &plan.command {
+        text.push_str(&format!("\nto apply the plan, run:\n  {command}\n"));
+    }
     text
 }
 
@@ -94,7 +98,7 @@ mod tests {
             keys: 1_024,
             bytes: 102_400,
             refused: vec!["kv-1 is unreachable".into()],
-            command: None,
+            command: Some("kubectl scale kvcluster/kv --replicas=3".into()),
         };
         assert_eq!(
             text(&plan),
@@ -107,6 +111,9 @@ kv-1 -> kv-2     16.67 %     24   2.3 KiB
 
 total: 1,024 keys, 100.0 KiB
 would not start: kv-1 is unreachable
+
+to apply the plan, run:
+  kubectl scale kvcluster/kv --replicas=3
 "
         );
         let idle = Preview { from: 3, to: 3, ..Preview::default() };

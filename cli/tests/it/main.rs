@@ -11,6 +11,7 @@ mod committed;
 mod components;
 mod local;
 mod notable_keys;
+mod plugin;
 mod reference;
 mod released;
 mod repository;

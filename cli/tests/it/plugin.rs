@@ -1,0 +1,117 @@
+//! The kubectl plugin and the shell completions, as far as they need no Kubernetes.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::{Running, stdout_of, until};
+
+/// A directory that is all of PATH, with the plugin's links.
+struct Installation(TempDir);
+
+impl Installation {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        for link in ["kubectl-ringkv", "kubectl_complete-ringkv"] {
+            symlink(env!("CARGO_BIN_EXE_ringkv"), directory.path().join(link)).expect("a link");
+        }
+        Self(directory)
+    }
+
+    /// Adds a kubectl that runs this script, unless it is asked for the current context.
+    fn with_kubectl(script: &str) -> Self {
+        let installation = Self::new();
+        let path = installation.0.path().join("kubectl");
+        let script = format!("#!/bin/sh\n[ $1 = config ] && echo lab && exit\n{script}\n");
+        fs::write(&path, script).expect("writable");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("executable");
+        installation
+    }
+
+    fn command(&self, program: &str, arguments: &str) -> Command {
+        let mut command = Command::new(self.0.path().join(program));
+        command.args(arguments.split_whitespace()).env_clear().env("PATH", self.0.path());
+        command.current_dir(&self.0).stdin(Stdio::null());
+        command
+    }
+
+    /// Runs the plugin, checks its exit code, and checks that it prints all of `expected`.
+    fn check(&self, arguments: &str, code: i32, expected: &[&str]) {
+        let output = self.command("kubectl-ringkv", arguments).output().expect("runs");
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+        assert_eq!(output.status.code(), Some(code), "{arguments}: {text}");
+        assert!(expected.iter().all(|part| text.contains(part)), "{arguments}: {text}");
+    }
+}
+
+#[test]
+fn the_plugin_has_help_and_refuses_bad_arguments() {
+    let plugin = Installation::new();
+    for command in ["status", "plan", "cli", "console", "backup", "report"] {
+        let usage = format!("Usage: kubectl ringkv {command}");
+        plugin.check(&format!("{command} --help"), 0, &[&usage, "\nExamples:\n", "--namespace"]);
+    }
+    for arguments in ["", "local", "plan", "status pod/a", "status -o wide", "status --token a"] {
+        plugin.check(arguments, 64, &[]);
+    }
+    plugin.check("cli PING", 64, &["go after --"]);
+    plugin.check("status", 69, &["kubectl is not in PATH"]);
+    plugin.check("cli", 69, &["neither redis-cli nor valkey-cli", "redis-tools"]);
+}
+
+#[test]
+fn errors_list_the_clusters_and_repeat_what_kubectl_says() {
+    let plugin = Installation::with_kubectl(
+        r#"case "$*" in
+        *--as=ann*) echo 'User "ann" cannot list resource "kvclusters"' >&2; exit 1;;
+        *" missing "*) ;;
+        *) echo '{"items": [{"metadata": {"name": "a", "namespace": "x"}},
+                            {"metadata": {"name": "b", "namespace": "x"}}]}';;
+        esac"#,
+    );
+    let choices = "\n  a --namespace x\n  b --namespace x";
+    plugin.check("status", 64, &["several clusters", choices]);
+    plugin.check("backup missing -n y", 69, &["no KvCluster missing in namespace y", choices]);
+    plugin.check("--as ann report", 69, &["cannot list resource", "with the cluster's name"]);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn kubectl_does_not_outlive_the_plugin() {
+    for (signal, code) in
+        [(Signal::INT, Some(130)), (Signal::TERM, Some(143)), (Signal::KILL, None)]
+    {
+        let plugin = Installation::with_kubectl("echo $$ > pid; exec /bin/sleep 600");
+        let mut running =
+            Running(plugin.command("kubectl-ringkv", "status").spawn().expect("runs"));
+        let pid = || fs::read_to_string(plugin.0.path().join("pid")).unwrap_or_default();
+        until("kubectl runs", || pid().ends_with('\n'));
+        kill_process(Pid::from_child(&running.0), signal).expect("a signal");
+        assert_eq!(running.0.wait().expect("exits").code(), code);
+        // A zombie has no command line.
+        let command_line = format!("/proc/{}/cmdline", pid().trim());
+        until("kubectl is gone", || fs::read(&command_line).unwrap_or_default().is_empty());
+    }
+}
+
+#[test]
+fn cluster_names_are_completed_in_the_given_namespace() {
+    let plugin = Installation::with_kubectl(
+        r#"case "$*" in
+        *--namespace=shop*) printf 'kvcluster.ringkv.dev/%s\n' carts orders;;
+        esac"#,
+    );
+    let output =
+        plugin.command("kubectl_complete-ringkv", "plan -n shop o").output().expect("runs");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "orders\n:4\n");
+}
+
+#[test]
+fn each_shell_gets_a_completion_script() {
+    for shell in ["bash", "zsh", "fish"] {
+        assert!(stdout_of(&format!("completions {shell}")).contains("accept-loss"), "{shell}");
+    }
+}
