@@ -16,6 +16,7 @@ mod isolation;
 mod monitoring;
 mod operator_upgrade;
 mod partition;
+mod plugin;
 mod replication;
 mod revert;
 mod scaling;

@@ -35,7 +35,7 @@ fn start(namespace: &Namespace, name: &str, spec: &Value) -> anyhow::Result<Clus
 }
 
 /// A period from a day ago until `seconds` from now.
-fn valid_for(seconds: i64) -> anyhow::Result<Validity> {
+pub(super) fn valid_for(seconds: i64) -> anyhow::Result<Validity> {
     let now = i64::try_from(unix_ms() / 1_000)?;
     Ok(Validity { not_before: now - DAY_SECONDS, not_after: now + seconds })
 }
