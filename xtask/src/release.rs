@@ -18,6 +18,8 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const IMAGE: &str = concat!("ghcr.io/ringkv/ringkv:", env!("CARGO_PKG_VERSION"));
 /// Must match the user in the Containerfile.
 const USER: &str = "65532:65532";
+/// The names under which the binary is the kubectl plugin, and completes its arguments.
+const PLUGIN_LINKS: [&str; 2] = ["kubectl-ringkv", "kubectl_complete-ringkv"];
 const CHARTS: [&str; 2] = ["ringkv", "kvcluster"];
 const CRD: &str = "kvclusters.ringkv.dev.yaml";
 const CHECKSUMS: &str = "SHA256SUMS";
@@ -69,6 +71,9 @@ fn build(dir: &Path, program: Option<&Path>) -> anyhow::Result<()> {
     let contents = staging.path().join(binary_directory());
     fs::create_dir(&contents)?;
     fs::copy(program, contents.join("ringkv"))?;
+    for link in PLUGIN_LINKS {
+        std::os::unix::fs::symlink("ringkv", contents.join(link))?;
+    }
     for file in ["LICENSE", "NOTICE"] {
         fs::copy(root().join(file), contents.join(file))?;
     }

@@ -13,8 +13,8 @@ use stages::processes::output_of;
 use stages::{Options, Report, cargo, root};
 
 use super::{
-    CHARTS, CHECKSUMS, VERSION, binary_archive, binary_directory, chart_archive, image_archive,
-    test_cluster, tool,
+    CHARTS, CHECKSUMS, PLUGIN_LINKS, VERSION, binary_archive, binary_directory, chart_archive,
+    image_archive, test_cluster, tool,
 };
 
 /// How long `ringkv local` may take to start serving.
@@ -46,7 +46,12 @@ pub(super) fn run(
             download(files, dir)?;
             let mut tar = Command::new("tar");
             output_of(tar.args(["--extract", "--file", &binary_archive()]).current_dir(dir))?;
-            run_local(&dir.join(binary_directory()).join("ringkv"), dir)
+            let contents = dir.join(binary_directory());
+            let [plugin, completer] = PLUGIN_LINKS.map(|link| contents.join(link));
+            output_of(Command::new(plugin).args(["cli", "--help"]))?;
+            let commands = output_of(Command::new(completer).arg("st"))?;
+            ensure!(commands.starts_with("status"), "unexpected completions: {commands}");
+            run_local(&contents.join("ringkv"), dir)
         }),
         Installation::Charts => report.call("the charts and the image", || {
             download(files, dir)?;
