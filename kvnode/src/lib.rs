@@ -22,6 +22,7 @@ mod metrics_port;
 mod ownership;
 mod replication;
 mod run_error;
+mod scrub;
 mod server;
 #[cfg(feature = "simulation")]
 pub mod simulated;

@@ -1,5 +1,5 @@
 //! Shell. Background maintenance of the store: expiring records, counting keys, pruning indexes,
-//! reserving versions and reclaiming disk space.
+//! scrubbing, reserving versions and reclaiming disk space.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use crate::admin::ReplicaApi;
 use crate::counting::Counting;
 use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS, ReplicaSample};
 use crate::metrics::Metrics;
+use crate::scrub;
 
 /// Maximum number of records per sweep. The data thread removes them all between two commands.
 const SWEEP_RECORDS: usize = 256;
@@ -57,6 +58,7 @@ pub(crate) fn start(
     tokio::spawn(prune_when_stale(store.clone(), counted, drain.token()));
     tokio::spawn(report_renames(store.clone(), requests.clone(), drain.token()));
     tokio::spawn(sweep(store.clone(), clock.clone(), requests, drain.token()));
+    tokio::spawn(scrub::run(store.clone(), drain.token()));
     tokio::spawn(manage_space(store.clone(), drain.token()));
     tokio::spawn(reserve_versions(clock.clone(), drain.token()));
 }
