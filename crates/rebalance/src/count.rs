@@ -8,11 +8,14 @@ use futures_util::future::{join_all, try_join_all};
 use ring::Move;
 use shard_api::{Count, ShardAddresses, ShardClient};
 use shell::clock::{Clock, SystemClock};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Semaphore, watch};
 
 use crate::change::{moves_to, targets_without_space, with_members};
 use crate::observe::Observation;
 use crate::status::{ChangeError, MemberChange, Preview, PreviewMove, Status};
+
+/// How many moves are counted at once. A large change has thousands, and each needs a connection.
+const MAX_PARALLEL_COUNTS: usize = 64;
 
 /// Counts keys on behalf of clients. Concurrent requests share a count or take turns, which bounds
 /// the load on the shards.
@@ -24,9 +27,11 @@ pub(crate) struct Counter {
     /// The monotonic time of that count. Locked while counting.
     counted_at: Mutex<Option<Duration>>,
     /// Serializes the ring computations for previews.
-    ring_lock: Mutex<()>,
+    ring_lock: Arc<Mutex<()>>,
     /// Serializes the scans for exact previews.
     scan_lock: Mutex<()>,
+    /// Serializes estimates, which should not wait for a scan.
+    sample_lock: Mutex<()>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +49,9 @@ pub(crate) async fn count_moves(
     moves: Vec<Move>,
     precision: Precision,
 ) -> Result<Vec<(Move, Count)>, String> {
+    let permits = Semaphore::new(MAX_PARALLEL_COUNTS);
     let counted = moves.into_iter().map(|one| async {
+        let _permit = permits.acquire().await;
         let address = addresses.get(&one.source).map_or("", |addresses| &addresses.http);
         let count = match precision {
             Precision::Exact => client.count(address, one.ranges.clone()).await,
@@ -60,8 +67,9 @@ pub(crate) async fn count_moves(
 
 impl Counter {
     pub(crate) fn new(client: ShardClient) -> Self {
-        let (by_shard, counted_at, ring_lock, scan_lock) = Default::default();
-        Self { client, clock: SystemClock::new(), by_shard, counted_at, ring_lock, scan_lock }
+        let (by_shard, counted_at, ring_lock, scan_lock, sample_lock) = Default::default();
+        let clock = SystemClock::new();
+        Self { client, clock, by_shard, counted_at, ring_lock, scan_lock, sample_lock }
     }
 
     /// Recounts each shard's keys and bytes, unless the last count is more recent than `max_age`.
@@ -99,9 +107,11 @@ impl Counter {
         observation: &Arc<Observation>,
         members: &[String],
     ) -> Result<Vec<Move>, ChangeError> {
-        let _guard = self.ring_lock.lock().await;
+        let guard = Arc::clone(&self.ring_lock).lock_owned().await;
         let (observation, members) = (Arc::clone(observation), members.to_vec());
         let computed = shell::blocking::run(move || {
+            // The work continues if the request is cancelled, so it must own the lock.
+            let _guard = guard;
             let document = observation.document.clone().ok_or(ChangeError::Starting)?;
             let next = with_members(document, &members, &observation.observed)?;
             Ok(moves_to(&next, &observation.observed)?)
@@ -132,8 +142,8 @@ impl Counter {
             ..Preview::default()
         };
         let (precision, _guard) = match estimate {
-            true => (Precision::Estimate, None),
-            false => (Precision::Exact, Some(self.scan_lock.lock().await)),
+            true => (Precision::Estimate, self.sample_lock.lock().await),
+            false => (Precision::Exact, self.scan_lock.lock().await),
         };
         match count_moves(&self.client, &observation.addresses, moves, precision).await {
             Ok(counted) => {
@@ -152,5 +162,55 @@ impl Counter {
             Err(message) => preview.refused.push(message),
         }
         Ok(preview)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use ring::{RangeSet, RingRange};
+    use shard_api::CountResponse;
+    use tokio::sync::Barrier;
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn a_cancelled_preview_keeps_its_turn_until_its_ring_is_computed() {
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build();
+        runtime.unwrap().block_on(async {
+            let (release, gate) = std::sync::mpsc::channel::<()>();
+            tokio::task::spawn_blocking(move || gate.recv());
+            let counter = Counter::new(ShardClient::new(TIMEOUT));
+            assert!(counter.moves_of(&Arc::default(), &[]).now_or_never().is_none());
+            assert!(counter.ring_lock.try_lock().is_err());
+            drop(release);
+            drop(counter.ring_lock.lock().await);
+        });
+    }
+
+    #[tokio::test]
+    async fn only_a_limited_number_of_moves_are_counted_at_once() {
+        let limit = MAX_PARALLEL_COUNTS;
+        let state = Arc::new((Semaphore::new(limit), Barrier::new(limit)));
+        let count = move || {
+            let state = Arc::clone(&state);
+            async move {
+                let _permit = state.0.try_acquire().expect("too many requests at once");
+                state.1.wait().await;
+                axum::Json(CountResponse { count: Count::default(), rest: RangeSet::default() })
+            }
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let http = listener.local_addr().unwrap().to_string();
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(count)).into_future());
+
+        let at = ShardAddresses { resp: String::new(), http, peer: String::new() };
+        let ranges = [RingRange::FULL].into_iter().collect();
+        let moves = vec![Move { source: "a".into(), target: "b".into(), ranges }; 2 * limit];
+        let (client, addresses) = (ShardClient::new(TIMEOUT), [("a".to_owned(), at)].into());
+        let counted = count_moves(&client, &addresses, moves, Precision::Exact).await;
+        assert_eq!(counted.unwrap().len(), 2 * limit);
     }
 }
