@@ -14,12 +14,7 @@ impl Resource<'_> {
     pub(super) fn status(&self, surveyed: Option<Status>) -> Status {
         let mut status = surveyed.unwrap_or_else(|| self.status_without_ring());
         self.add_replicas(&mut status);
-        let progressing = self.reported.condition(ConditionType::Progressing);
-        let is_blocked = progressing.is_some_and(|condition| condition.reason == reason::BLOCKED)
-            || self.condition(ConditionType::Degraded, true).is_some_and(|condition| {
-                [reason::INVALID_SPEC, reason::RESTORE_FAILED].contains(&&*condition.reason)
-            });
-        if is_blocked && status.state == ClusterState::Converged {
+        if status.state == ClusterState::Converged && self.is_blocked(&status) {
             status.state = ClusterState::Blocked;
         }
         if self.is_changing(&status) {
@@ -64,6 +59,20 @@ impl Resource<'_> {
                 self.reported.servers.iter().find(|it| it.name == shard.name && !it.ready);
             shard.error = reported.and_then(|it| it.error.clone()).or(shard.error.take());
         }
+    }
+
+    /// Whether the operator cannot, or may not, apply some part of the spec.
+    fn is_blocked(&self, status: &Status) -> bool {
+        self.reported.conditions.iter().any(|condition| match &*condition.reason {
+            reason::PAUSED => self.is_changing(status),
+            reason::BLOCKED
+            | reason::INVALID_SPEC
+            | reason::RECONCILE_FAILED
+            | reason::RESTORE_BLOCKED
+            | reason::RESTORE_FAILED
+            | reason::VOLUMES_CANNOT_GROW => true,
+            _ => false,
+        })
     }
 
     /// Whether some work remains, or the survey predates the current spec or ring.

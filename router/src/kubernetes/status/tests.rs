@@ -96,6 +96,10 @@ fn conditions_can_delay_convergence_but_never_hide_what_the_shards_report() {
         (condition("Progressing", "True", "Scaling", "3 to 5"), Converged, Moving, "3 to 5"),
         (condition("Progressing", "False", "Blocked", "no node"), Converged, Blocked, "no node"),
         (condition("Degraded", "True", "InvalidSpec", ""), Converged, Blocked, "InvalidSpec"),
+        (condition("Degraded", "True", "RestoreBlocked", "no key"), Converged, Blocked, "no key"),
+        (condition("Degraded", "True", "ReconcileFailed", "quota"), Converged, Blocked, "quota"),
+        (condition("Degraded", "True", "VolumesCannotGrow", "no"), Converged, Blocked, "no"),
+        (condition("Progressing", "False", "Paused", "paused"), Converged, Converged, "paused"),
         (condition("Degraded", "True", "SharedMachine", "shared"), Converged, Converged, "shared"),
     ] {
         let observed = observed(&json!({ "conditions": [condition, condition] }));
@@ -115,6 +119,15 @@ fn a_survey_or_status_that_predates_a_change_is_not_converged() {
         Arc::make_mut(observed.object.as_mut().unwrap()).metadata.generation = Some(generation);
         assert_eq!(status(&observed, surveyed()).state, state);
     }
+}
+
+#[test]
+fn a_change_to_a_paused_cluster_is_blocked() {
+    let paused = condition("Progressing", "False", "Paused", "");
+    let mut surveyed = surveyed();
+    surveyed.shards[2].role = ShardRole::Leaving;
+    let status = status(&observed(&json!({ "conditions": [paused] })), surveyed);
+    assert_eq!(status.state, ClusterState::Blocked);
 }
 
 #[test]
