@@ -1,5 +1,7 @@
 //! Pure. The ring as the console draws it: who owns each range, and who is about to.
 
+use std::collections::BTreeMap;
+
 use ring::{Point, RangeMap, RingRange};
 use serde::Serialize;
 
@@ -38,7 +40,8 @@ impl RingLayout {
             all.flat_map(|range| [Some(range.start()), range.last().next()]).flatten().collect();
         starts.sort_unstable();
         starts.dedup();
-        let index = |name: &str| shards.iter().position(|known| known == name);
+        let indexes: BTreeMap<&str, usize> = shards.iter().map(String::as_str).zip(0..).collect();
+        let index = |name: &str| indexes.get(name).copied();
         let range = |start: Point| {
             let owner = table.claimant(start).and_then(index);
             let target = assignment.get(start).and_then(|name| index(name));
@@ -58,8 +61,6 @@ pub(crate) fn position(point: Point) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
     use crate::table::tests::{membership, view};
 
