@@ -83,6 +83,17 @@ spec:
             summary: {{ $cluster }} is unavailable
             description: >-
               Some or all keys cannot be read or written. The Available condition says why.
+        # Covers the problems that have no alert of their own, and waits for those that do.
+        - alert: RingkvClusterDegraded
+          expr: ringkv_operator_degraded{{ $of }} == 1 and ringkv_operator_available{{ $of }} == 1
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            runbook_url: {{ $runbook }}#ringkvclusterdegraded
+            summary: {{ $cluster }} is degraded
+            description: >-
+              It serves clients, but needs attention. The Degraded condition says why.
         - alert: RingkvPodDown
           expr: up{{ $targets }} == 0
           for: 10m

@@ -1,4 +1,4 @@
-# Tests for `promtool test rules`. alerts.rs renders rules.yaml from the chart, as the release
+# Tests for `promtool test rules`. definitions.rs renders rules.yaml from the chart, as the release
 # ringkv in ringkv-system. Series have one sample a minute. Those of shop/quiet must not fire.
 rule_files: [rules.yaml]
 evaluation_interval: 1m
@@ -108,6 +108,32 @@ tests:
               summary: KvCluster shop/demo is unavailable
               description: >-
                 Some or all keys cannot be read or written. The Available condition says why.
+
+  - name: one cluster stays degraded, another is repaired, and a third is unavailable
+    interval: 1m
+    input_series:
+      - series: ringkv_operator_degraded{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/demo"}
+        values: 1x70
+      - series: ringkv_operator_available{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/demo"}
+        values: 1x70
+      - series: ringkv_operator_degraded{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/quiet"}
+        values: 1x39 0x30
+      - series: ringkv_operator_available{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/quiet"}
+        values: 1x70
+      - series: ringkv_operator_degraded{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/down"}
+        values: 1x70
+      - series: ringkv_operator_available{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/down"}
+        values: 0x70
+    alert_rule_test:
+      - {alertname: RingkvClusterDegraded, eval_time: 59m, exp_alerts: []}
+      - alertname: RingkvClusterDegraded
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ringkv-system, service: ringkv-metrics, kvcluster: shop/demo}
+            exp_annotations:
+              runbook_url: https://example.com/runbook#ringkvclusterdegraded
+              summary: KvCluster shop/demo is degraded
+              description: It serves clients, but needs attention. The Degraded condition says why.
 
   - name: one pod stays down, and another restarts
     interval: 1m
