@@ -81,7 +81,8 @@ async fn last_backup(cluster: &Cluster) -> Value {
     let reported = async {
         loop {
             let client = http_client(cluster);
-            let response = client.send(Method::GET, &url, "".into(), TIMEOUT).await.unwrap();
+            let response = client.send(Method::GET, &url, "".into(), TIMEOUT).await;
+            let response = response.expect("a response");
             let overview: Value = serde_json::from_slice(response.body()).expect("JSON");
             if !overview["backup"].is_null() {
                 return overview["backup"].clone();
