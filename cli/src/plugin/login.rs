@@ -83,7 +83,7 @@ impl LoginOptions {
                 })?
             }
         };
-        let password = Secret::new(&password).context("the password is invalid")?;
+        let password = Secret::decode(&password).context("the password is invalid")?;
         Ok(Some(password))
     }
 }

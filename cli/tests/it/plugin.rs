@@ -24,11 +24,15 @@ impl Installation {
     /// Adds a kubectl that runs this script, unless it is asked for the current context.
     fn with_kubectl(script: &str) -> Self {
         let installation = Self::new();
-        let path = installation.0.path().join("kubectl");
-        let script = format!("#!/bin/sh\n[ $1 = config ] && echo lab && exit\n{script}\n");
-        fs::write(&path, script).expect("writable");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("executable");
+        let script = format!("[ $1 = config ] && echo lab && exit\n{script}");
+        installation.add_program("kubectl", &script);
         installation
+    }
+
+    fn add_program(&self, name: &str, script: &str) {
+        let path = self.0.path().join(name);
+        fs::write(&path, format!("#!/bin/sh\n{script}\n")).expect("writable");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("executable");
     }
 
     fn command(&self, program: &str, arguments: &str) -> Command {
@@ -76,6 +80,21 @@ fn errors_list_the_clusters_and_repeat_what_kubectl_says() {
     plugin.check("status", 64, &["several clusters", choices]);
     plugin.check("backup missing -n y", 69, &["no KvCluster missing in namespace y", choices]);
     plugin.check("--as ann report", 69, &["cannot list resource", "with the cluster's name"]);
+}
+
+#[test]
+fn redis_cli_gets_a_password_that_was_saved_as_utf_16() {
+    // The Secret holds "pw" and CRLF, as Windows PowerShell saves them.
+    let plugin = Installation::with_kubectl(
+        r#"case "$*" in
+        *secret/a-auth*) echo '{"data": {"password": "//5wAHcADQAKAA=="}}';;
+        "get pods"*) echo '{"items": [{"status": {"phase": "Running"}}]}';;
+        port-forward*) echo 'Forwarding from 127.0.0.1:0 -> 6379';;
+        *) echo '{"metadata": {"name": "a", "namespace": "x"}, "spec": {"auth": {}}}';;
+        esac"#,
+    );
+    plugin.add_program("redis-cli", r#"echo "<$REDISCLI_AUTH>""#);
+    plugin.check("cli a", 0, &["<pw>"]);
 }
 
 #[test]

@@ -121,6 +121,18 @@ impl Secret {
         Ok(Self(bytes.into()))
     }
 
+    /// Creates a secret from the contents of a file, which may be in UTF-16.
+    ///
+    /// # Errors
+    /// Fails if the contents are not a valid secret.
+    pub fn decode(bytes: &[u8]) -> Result<Self, SecretError> {
+        // Try the raw bytes before decoding, because a random secret may look like UTF-16.
+        Self::new(bytes).or_else(|error| match Encoding::of(bytes) {
+            Encoding::Utf16Le | Encoding::Utf16Be => Self::new(text::decode(bytes).as_bytes()),
+            Encoding::Utf8 | Encoding::Windows1252 => Err(error),
+        })
+    }
+
     /// Reads a password from a file as an editor would show it: UTF-16 is converted to UTF-8, and a
     /// byte order mark is dropped.
     ///
@@ -142,11 +154,7 @@ impl Secret {
         let shown = path.display();
         let secret = match read {
             Ok(length) if length > MAX_FILE_BYTES => Err(too_long()),
-            // Try the raw bytes before decoding, because a random secret may look like UTF-16.
-            Ok(_) => Self::new(&bytes).or_else(|error| match Encoding::of(&bytes) {
-                Encoding::Utf16Le | Encoding::Utf16Be => Self::new(text::decode(&bytes).as_bytes()),
-                Encoding::Utf8 | Encoding::Windows1252 => Err(error),
-            }),
+            Ok(_) => Self::decode(&bytes),
             Err(error) => {
                 return Err(SecretError(format!("cannot read the secret in {shown}: {error}")));
             }
