@@ -16,8 +16,9 @@ use anyhow::Context as _;
 use clap::Args;
 use crd::names::ROUTER_RESP_PORT;
 use net::{Acceptor, TcpListener, TcpStream};
-use rustix::process::{Pid, kill_process};
-use shell::signal::Shutdown;
+use rustix::process::{Pid, getpgrp, kill_process};
+use rustix::termios::tcgetpgrp;
+use shell::signal::{Reason, Shutdown};
 
 use super::cluster::{Cluster, Target};
 use super::forward::Forward;
@@ -101,7 +102,10 @@ impl Session<'_> {
             tokio::select! {
                 status = client.wait() => break status.context("cannot wait for redis-cli")?,
                 reason = signals.recv() => {
-                    let _ = pid.map(|pid| kill_process(pid, signal_of(reason)));
+                    let is_foreground = tcgetpgrp(io::stdin()) == Ok(getpgrp());
+                    if let Some(pid) = pid.filter(|_| must_pass_on(reason, is_foreground)) {
+                        let _ = kill_process(pid, signal_of(reason));
+                    }
                 }
                 never = &mut relay => match never {},
             }
@@ -109,6 +113,13 @@ impl Session<'_> {
         let code = status.code().and_then(|code| u8::try_from(code).ok());
         Ok(code.unwrap_or_else(|| child::exit_code(status.signal().unwrap_or_default())))
     }
+}
+
+/// Whether the client needs the plugin to pass a signal on. A terminal sends Ctrl-C to its whole
+/// foreground process group. The first SIGINT takes redis-cli from MONITOR or SUBSCRIBE back to its
+/// prompt, and a second one would end it.
+fn must_pass_on(reason: Reason, is_foreground: bool) -> bool {
+    reason != Reason::Interrupt || !is_foreground
 }
 
 fn connection_options(port: u16, user: Option<&str>, tls: Option<&TlsOptions>) -> Vec<OsString> {
@@ -161,6 +172,13 @@ async fn copy(mut client: TcpStream, forward: &Forward) -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ctrl_c_reaches_the_client_only_once() {
+        assert!(!must_pass_on(Reason::Interrupt, true));
+        assert!(must_pass_on(Reason::Interrupt, false));
+        assert!(must_pass_on(Reason::Terminate, true));
+    }
 
     #[test]
     fn the_client_gets_the_user_and_the_tls_files() {
