@@ -165,8 +165,11 @@ fn state(job: &Value, pods: &[Value]) -> State {
     } else if condition(job, "Complete", "True").is_some() {
         State::Succeeded(result)
     } else if let Some(failed) = condition(job, "Failed", "True") {
-        let other = || explain(if exit.is_null() { failed } else { exit });
-        State::Failed(result["error"].as_str().map_or_else(other, str::to_owned))
+        // At the deadline, Kubernetes deletes the running pod, so only earlier attempts remain.
+        if exit.is_null() || failed["reason"] == "DeadlineExceeded" {
+            return State::Failed(explain(failed));
+        }
+        State::Failed(result["error"].as_str().map_or_else(|| explain(exit), str::to_owned))
     } else if let Some(unscheduled) = condition(pod, "PodScheduled", "False") {
         State::Waiting(explain(unscheduled))
     } else if container["waiting"].is_object() {
@@ -185,8 +188,8 @@ mod tests {
     use super::*;
 
     fn job(condition: &str) -> Value {
-        let condition =
-            json!({ "type": condition, "status": "True", "reason": "DeadlineExceeded" });
+        let (kind, reason) = condition.split_once(' ').unwrap_or((condition, ""));
+        let condition = json!({ "type": kind, "status": "True", "reason": reason });
         json!({ "status": { "conditions": [condition] } })
     }
 
@@ -207,9 +210,10 @@ mod tests {
             (job(""), vec![denied.clone(), pod("running", "", "")], State::Running),
             (job("Complete"), vec![denied.clone(), done], State::Succeeded(json!({ "id": "b1" }))),
             (job("Complete"), vec![pod("terminated", "", "[]")], State::Succeeded(json!({}))),
-            (job("Failed"), vec![denied], failed("denied")),
+            (job("Failed"), vec![denied.clone()], failed("denied")),
+            (job("Failed DeadlineExceeded"), vec![denied], failed("DeadlineExceeded")),
             (job("Failed"), vec![pod("terminated", "OOMKilled", "")], failed("OOMKilled")),
-            (job("Failed"), vec![], failed("DeadlineExceeded")),
+            (job("Failed BackoffLimitExceeded"), vec![], failed("BackoffLimitExceeded")),
             (Value::Null, vec![], failed("its Job was deleted")),
         ] {
             assert_eq!(state(&job, &pods), expected);
