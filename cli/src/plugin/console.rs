@@ -124,7 +124,7 @@ fn admit<B>(request: &Request<B>, token: &Secret) -> Result<String, Problem> {
     }
     // Not 401, because the page would ask for a password.
     if !field(header::AUTHORIZATION).and_then(bearer).is_some_and(|given| token.matches(given)) {
-        let detail = "open the whole URL that `kubectl ringkv console` has printed";
+        let detail = "open the whole URL that `kubectl ringkv console` printed";
         return Err(Problem::new(403, "token required", detail));
     }
     Ok(request.uri().path_and_query().map_or(path, |it| it.as_str()).to_owned())

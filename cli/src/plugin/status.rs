@@ -31,7 +31,7 @@ Examples:
   kubectl ringkv status orders --namespace shop --user reports
   kubectl ringkv status -o json | jq '.servers[].keys, .kvcluster.status.phase'
 
-If no router can be asked, the command prints what the operator last saw, and then fails.";
+If no router responds, the command prints what the operator last saw, and then fails.";
 
 pub(super) async fn run(args: &StatusArgs, options: KubectlOptions) -> Result<(), Failure> {
     let cluster = args.target.find(options).await?;
