@@ -891,10 +891,10 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                     x-kubernetes-validations:
-                    - message: "the operator sets the environment variables POD_NAME, RINGKV_TLS_DIR, RINGKV_INTERNAL_TLS_DIR and RINGKV_USERS_FILE itself: remove them from env"
+                    - message: "the operator sets the environment variables POD_NAME, RINGKV_TLS_DIR, RINGKV_INTERNAL_TLS_DIR, RINGKV_USERS_FILE and RINGKV_METRICS_ADDRESS itself: remove them from env"
                       rule: >-
                         self.all(variable, !(variable.name in ['POD_NAME', 'RINGKV_TLS_DIR',
-                        'RINGKV_INTERNAL_TLS_DIR', 'RINGKV_USERS_FILE']))
+                        'RINGKV_INTERNAL_TLS_DIR', 'RINGKV_USERS_FILE', 'RINGKV_METRICS_ADDRESS']))
                   labels:
                     additionalProperties:
                       maxLength: 63
@@ -2276,10 +2276,10 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                     x-kubernetes-validations:
-                    - message: "the operator sets the environment variables POD_NAME, RINGKV_TLS_DIR, RINGKV_INTERNAL_TLS_DIR and RINGKV_USERS_FILE itself: remove them from env"
+                    - message: "the operator sets the environment variables POD_NAME, RINGKV_TLS_DIR, RINGKV_INTERNAL_TLS_DIR, RINGKV_USERS_FILE and RINGKV_METRICS_ADDRESS itself: remove them from env"
                       rule: >-
                         self.all(variable, !(variable.name in ['POD_NAME', 'RINGKV_TLS_DIR',
-                        'RINGKV_INTERNAL_TLS_DIR', 'RINGKV_USERS_FILE']))
+                        'RINGKV_INTERNAL_TLS_DIR', 'RINGKV_USERS_FILE', 'RINGKV_METRICS_ADDRESS']))
                   labels:
                     additionalProperties:
                       maxLength: 63
