@@ -77,11 +77,14 @@ function runs(samples, field) {
  * @param {number} width
  */
 function marks(events, x, width) {
-  const rowEnds = [0, 0];
+  const rows = [0, 1].map(() => ({ end: 0, kind: "" }));
   return events.map(({ at_ms, kind, text }) => {
     const centre = Math.min(x(at_ms), width - LABEL_WIDTH / 2);
-    const row = rowEnds.findIndex((end) => end <= centre - LABEL_WIDTH / 2);
-    if (row >= 0) rowEnds[row] = centre + LABEL_WIDTH / 2;
+    const start = centre - LABEL_WIDTH / 2;
+    // Neighbouring events of one kind share a label, which leaves a row for another kind.
+    const isLabelled = rows.some((last) => last.kind === kind && last.end > start);
+    const row = isLabelled ? -1 : rows.findIndex(({ end }) => end <= start);
+    if (row >= 0) rows[row] = { end: start + LABEL_WIDTH, kind };
     const y = TOP - 8 - 12 * Math.max(row, 0);
     return h(
       "g",

@@ -70,7 +70,7 @@ impl Change {
             Self::NewProcess { shard, previous: Placement::Replicated(old), host: Some(new) }
                 if old.as_ref() != Some(new) =>
             {
-                ("failover", format!("Shard {shard} failed over to host {new}"))
+                ("failover", format!("Shard {shard} failed over to its replica on {new}"))
             }
             Self::NewProcess { shard, .. } => ("restart", format!("Shard {shard} restarted")),
         }

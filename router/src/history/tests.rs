@@ -96,9 +96,9 @@ fn a_failover_names_the_new_host_once_it_is_known() {
     observe(&mut history, "c", 1, Some("h1"));
     observe(&mut history, "a", 1, Some("h0"));
     let expected = [
-        "failover: Shard kv-0 failed over to host h1",
+        "failover: Shard kv-0 failed over to its replica on h1",
         "restart: Shard kv-0 restarted",
-        "failover: Shard kv-0 failed over to host h0",
+        "failover: Shard kv-0 failed over to its replica on h0",
     ];
     assert_eq!(texts(&history), expected);
 }

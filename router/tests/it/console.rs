@@ -126,7 +126,7 @@ fn restarts_failovers_and_scaling_become_events() {
     world.shards[0] = world.shards[0].restart_at(any_port());
     world.shards[0].change(|state| state.activity.leader = Some("kv-1".to_owned()));
     world.announce(&world.shards);
-    world.until_event(1, "Shard kv-0 failed over to host kv-1");
+    world.until_event(1, "Shard kv-0 failed over to its replica on kv-1");
 
     world.memberships.send_modify(|membership| {
         membership.generation += 1;
