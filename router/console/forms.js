@@ -6,7 +6,7 @@
 import * as api from "./api.js";
 import { byId, closest, command, field, h, icon, note, onSubmit, render, table } from "./dom.js";
 import { bytes, count, percent, plural, sum } from "./format.js";
-import { prose } from "./panels.js";
+import { accessHint, prose, withUrl } from "./panels.js";
 import { markKey, moveLabel, shardLabel } from "./ring.js";
 
 const DATABASES = 16;
@@ -59,7 +59,12 @@ function nextStep({ to, refused, command: text }) {
   if (text) return [...reasons, command(text)];
   if (reasons.length > 0 || cluster?.kubernetes) return reasons;
   if (cluster?.login.role !== "admin") {
-    return [note("Scaling needs the role admin. As an admin, run:"), command(`ringkv scale ${to}`)];
+    const hint = accessHint();
+    return [
+      note("Scaling needs the role admin. As an admin, run:"),
+      command(withUrl(`ringkv scale ${to}`)),
+      hint && note(hint),
+    ];
   }
   return [
     h(

@@ -10,6 +10,12 @@ import { moveLabel, shardLabel } from "./ring.js";
 import { shardState } from "./shards.js";
 
 const MAX_LISTED_PAIRS = 6;
+/** Where the CLI looks for a cluster without `--url`. */
+const DEFAULT_URL = "http://localhost:5000";
+const CLUSTER_COMMAND = /^ringkv (backup|copies|plan|scale|status)\b(?!.* --url )/;
+
+/** @type {Overview | undefined} */
+let shown;
 
 /** @satisfies {Record<string, [Tone, string]>} */
 const HEADLINES = {
@@ -116,15 +122,41 @@ function progress({ from, to, pairs, keys_moved, keys_total, bytes_moved, durati
   ];
 }
 
+/** @type {(text: string) => boolean} */
+const isLocalCommand = (text) => !shown?.kubernetes && CLUSTER_COMMAND.test(text);
+
+/**
+ * Points a `ringkv` command at the local cluster that serves this page.
+ * @param {string} text
+ */
+export function withUrl(text) {
+  const url = new URL(".", location.href).href.slice(0, -1);
+  if (!isLocalCommand(text) || url === DEFAULT_URL) return text;
+  const isPlain = /^[\w:/.%-]+$/.test(url);
+  return `${text} --url ${isPlain ? url : `'${url.replaceAll("'", "%27")}'`}`;
+}
+
+/** Names the options that a `ringkv` command needs and whose values the page cannot know. */
+export function accessHint() {
+  const needs = [
+    shown?.login.required && "your login (--user, --password-file)",
+    location.protocol === "https:" && "the cluster's CA (--ca-file)",
+  ].filter(Boolean);
+  return needs.length > 0 && `Add ${needs.join(" and ")}.`;
+}
+
 /**
  * Shows the parts of a message that are between backticks as code.
  * @type {(text: string) => Child[]}
  */
-export const prose = (text) =>
-  format
-    .sentence(text)
-    .split(/`([^`]+)`/)
-    .map((part, index) => (index % 2 ? h("code", {}, part) : part));
+export function prose(text) {
+  const parts = format.sentence(text).split(/`([^`]+)`/);
+  const hint = parts.some((part, index) => index % 2 && isLocalCommand(part)) && accessHint();
+  return [
+    ...parts.map((part, index) => (index % 2 ? h("code", {}, withUrl(part)) : part)),
+    hint && ` ${hint}`,
+  ];
+}
 
 /** @param {Problem} problem */
 const problemItem = ({ severity, summary, remedy, command: text, topic }) =>
@@ -224,6 +256,7 @@ function certificateFact({ scope, certificate, expires_ms: at }, now) {
 /** @param {Overview} overview With the whole history. */
 export function showPanels(overview) {
   const { status, kubernetes, router, login, problems, certificates } = overview;
+  shown = overview;
   render(
     byId("cluster"),
     kubernetes ? `${kubernetes.namespace}/${kubernetes.name}` : "Local cluster",

@@ -55,6 +55,10 @@ test("a reader can preview a plan, but only an admin can apply it", () =>
     await preview(page, 4);
     await shows(page.locator("#plan"), /from 3 to 4 shards.*needs the role admin/s);
     assert.equal(await apply.count(), 0);
+    const { origin } = new URL(cluster.url);
+    await shows(page.locator("#plan"), `ringkv scale 4 --url ${origin}`);
+    await shows(page.locator("#plan"), "--password-file");
+    await shows(page.locator("#backup"), `ringkv backup LOCATION --url ${origin}`);
 
     await page.reload();
     await logIn(page, "operator", PASSWORD);
