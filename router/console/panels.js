@@ -7,7 +7,7 @@
 import { byId, command, h, icon, note, render, setAttribute, show, table } from "./dom.js";
 import * as format from "./format.js";
 import { moveLabel, shardLabel } from "./ring.js";
-import { shardState } from "./shards.js";
+import { isServing, shardState } from "./shards.js";
 
 const MAX_LISTED_PAIRS = 6;
 /** Where the CLI looks for a cluster without `--url`. */
@@ -28,6 +28,21 @@ const HEADLINES = {
   unknown: ["idle", "Unknown"],
 };
 
+/** @param {Status} status */
+const owners = ({ servers }) =>
+  servers.filter((shard) => shard.role === "member" || shard.arc_share > 0);
+
+/**
+ * Whether a shard is down, has no leader, or is short of a replica that is unreachable.
+ * @param {Status} status
+ */
+const hasFailure = (status) =>
+  owners(status).some((shard) => {
+    const { complete = 0, wanted = 0, hosts = {} } = shard.copies ?? {};
+    const isAway = Object.values(hosts).some(({ state }) => state === "away");
+    return !isServing(shard) || (isAway && complete < wanted);
+  });
+
 /** @type {(overview: Overview) => keyof typeof HEADLINES} */
 function health({ status, problems }) {
   if (problems[0]) return problems[0].severity;
@@ -35,10 +50,10 @@ function health({ status, problems }) {
   if (status.state === "starting" || status.state === "bootstrapping") return "starting";
   if (status.rebalance) return "moving";
   // The router reports a problem only once it has lasted for a few seconds.
-  const states = status.servers.map((shard) => shardState(shard, status));
-  if (states.includes("unavailable")) return "degraded";
+  if (hasFailure(status)) return "degraded";
   // A replica that is being moved to another host is briefly out of sync.
   if (status.state !== "converged") return "moving";
+  const states = status.servers.map((shard) => shardState(shard, status));
   return states.includes("degraded") ? "degraded" : "healthy";
 }
 
@@ -53,22 +68,41 @@ function showHeadline(state, detail) {
   if (document.title !== title) document.title = title;
 }
 
+/** @param {Status["servers"]} shards */
+function describeReplicas(shards) {
+  const groups = shards.flatMap(({ copies }) => copies ?? []);
+  const wanted = format.sum(groups.map((group) => group.wanted));
+  if (wanted <= shards.length) return "not replicated";
+  const replicas = groups.flatMap(({ hosts }) => Object.values(hosts));
+  const leaderless = groups.filter(({ leader }) => !leader).length;
+  // Only a leader knows which replicas are in sync.
+  if (leaderless > 0) {
+    const reachable = replicas.filter(({ state }) => state !== "away").length;
+    return `${leaderless} without a leader, ${reachable} of ${wanted} replicas reachable`;
+  }
+  const inSync = format.sum(groups.map((group) => group.complete));
+  const missing = wanted - replicas.length;
+  const filling = replicas.filter(({ state }) => state === "filling").length;
+  return [
+    `${inSync} of ${wanted} replicas in sync`,
+    filling > 0 && `${filling} catching up`,
+    missing > 0 && `${missing} to be added`,
+  ]
+    .filter(Boolean)
+    .join(", ");
+}
+
 /** @param {Overview} overview */
 function describe({ status, problems }) {
   if (!status) return "The router cannot get the cluster's status.";
-  if (status.reasons[0] && status.state === "moving" && !status.rebalance && !problems[0]) {
-    return format.sentence(status.reasons[0]);
-  }
-  const owners = status.servers.filter((shard) => shard.role === "member" || shard.arc_share > 0);
-  const serving = owners.filter(({ ready }) => ready).length;
-  const groups = owners.flatMap(({ copies }) => copies ?? []);
-  const wanted = format.sum(groups.map((group) => group.wanted));
-  const inSync = format.sum(groups.map((group) => group.complete));
-  const replicas =
-    wanted > owners.length ? `${inSync} of ${wanted} replicas in sync` : "not replicated";
+  const isChanging = status.state === "moving" && !status.rebalance && !hasFailure(status);
+  const change = isChanging && status.reasons[0] && format.sentence(status.reasons[0]);
+  if (change && !problems[0]) return change;
+  const all = owners(status);
   const joining = status.servers.filter((shard) => shard.role === "joining").length;
-  const shards = `${serving} of ${format.plural(owners.length, "shard")} serving`;
-  return `${shards}, ${joining ? `${joining} starting, ` : ""}${replicas}`;
+  const shards = `${all.filter(isServing).length} of ${format.plural(all.length, "shard")} serving`;
+  const counts = `${shards}, ${joining ? `${joining} starting, ` : ""}${describeReplicas(all)}`;
+  return change ? `${counts}. ${change}` : counts;
 }
 
 /** @param {Overview} overview */

@@ -36,11 +36,18 @@ let shown = null;
 /** @type {{ hovered?: string, focused?: string, pinned?: string }} */
 const chosen = {};
 
+/**
+ * A shard can still be reported as ready just after it has lost its leader.
+ * @type {(shard: Shard) => boolean}
+ */
+export const isServing = ({ ready, copies }) => ready && (!copies || Boolean(copies.leader));
+
 /** @type {(shard: Shard, status: Status) => keyof typeof STATES} */
-export function shardState({ name, role, ready, arc_share, copies }, { lost, state, rebalance }) {
+export function shardState(shard, { lost, state, rebalance }) {
+  const { name, role, arc_share, copies } = shard;
   if (lost.some(({ server }) => server.name === name)) return "lost";
   if (role === "retired" || (role === "joining" && arc_share === 0)) return role;
-  if (!ready) return state === "bootstrapping" ? "joining" : "unavailable";
+  if (!isServing(shard)) return state === "bootstrapping" ? "joining" : "unavailable";
   if (role !== "member") return role;
   const isGrowing = rebalance && rebalance.to > rebalance.from;
   if (isGrowing && rebalance.pairs.some(({ target }) => target === name)) return "joining";
