@@ -5,18 +5,30 @@
 
 import * as api from "./api.js";
 import { byId, closest, command, field, h, icon, note, onSubmit, render, table } from "./dom.js";
-import { bytes, count, percent, plural, sum } from "./format.js";
+import { bytes, clock, count, percent, plural, sum } from "./format.js";
 import { accessHint, prose, withUrl } from "./panels.js";
 import { markKey, moveLabel, shardLabel } from "./ring.js";
 
 const DATABASES = 16;
 const TYPING_PAUSE_MS = 250;
 const MAX_LISTED_MOVES = 8;
+/** The router accepts URLs of just under 64 KiB. */
+const MAX_ENCODED_KEY_BYTES = 65_000;
+/** The hexadecimal digits of a point that its hash tag determines. */
+const SLOT_DIGITS = 6;
+/** A preview is withdrawn once the keys or bytes have grown or shrunk by more than this factor. */
+const MAX_DATA_CHANGE = 1.5;
+/** Changes below these are ignored, so that a nearly empty cluster keeps its preview. */
+const MIN_DATA_CHANGE = { keys: 100, bytes: 1024 * 1024 };
 
 /** @type {Overview | undefined} */
 let cluster;
 /** @type {Preview | undefined} The plan on the screen, which is the only one that can be applied. */
 let preview;
+/** @type {Overview | undefined} The cluster when the preview was made. */
+let previewed;
+/** Whether a key is being shown. The field cannot tell, since the empty key is valid. */
+let isLocating = false;
 /** Count the requests, so that a slow response cannot replace a newer one. */
 let [lookups, plans] = [0, 0];
 
@@ -32,17 +44,22 @@ const describeLocation = ({ shard, target, point, position, hash_tag }) => [
   target !== null && h("p", {}, "Moving to ", shardLabel(target)),
   note(
     "Point ",
-    h("code", { title: point }, `${point.slice(0, 8)}…`),
+    h("code", { title: point }, `${point.slice(0, SLOT_DIGITS)}…`),
     `, ${percent(position)} around the ring`,
   ),
   hash_tag !== null && note("Placed by its hash tag ", h("bdi", {}, hash_tag)),
+  field("key").value === "" && note("This is the empty key."),
 ];
 
 async function locate() {
   const request = ++lookups;
   const key = field("key").value;
   try {
-    const location = key ? await api.locate(key, field("database").value) : undefined;
+    if (new URLSearchParams({ key }).toString().length > "key=".length + MAX_ENCODED_KEY_BYTES) {
+      const limit = plural(MAX_ENCODED_KEY_BYTES, "byte");
+      throw new Error(`the console can locate keys of up to ${limit}, after URL encoding`);
+    }
+    const location = isLocating ? await api.locate(key, field("database").value) : undefined;
     if (request !== lookups) return;
     markKey(location);
     render(byId("location"), ...(location ? describeLocation(location) : []));
@@ -91,14 +108,16 @@ function describePlan(plan) {
       bytes(move.bytes),
       percent(move.arc_share),
     ]);
+  const amount =
+    plan.keys === 0
+      ? [h("strong", {}, `${share} of the ring`), ", in which no keys were found."]
+      : [
+          h("strong", {}, `about ${plural(plan.keys, "key")}`),
+          ` (${bytes(plan.bytes)}), or ${share} of the ring.`,
+        ];
   return [
-    h(
-      "p",
-      {},
-      `Scaling from ${from} to ${plural(to, "shard")} moves `,
-      h("strong", {}, `about ${plural(plan.keys, "key")}`),
-      ` (${bytes(plan.bytes)}), or ${share} of the ring.`,
-    ),
+    h("p", {}, `Scaling from ${from} to ${plural(to, "shard")} moves `, ...amount),
+    note(`Estimated at ${clock(Date.now())}.`),
     rows.length > 0 && table(["Move", "Keys", "Data", "Share"], rows),
     moves.length > rows.length &&
       note(`And ${plural(moves.length - rows.length, "smaller move")}.`),
@@ -122,6 +141,7 @@ async function plan() {
     const result = await api.plan(field("count").valueAsNumber);
     if (request !== plans) return;
     preview = result;
+    previewed = cluster;
     render(byId("plan"), ...describePlan(result));
   } catch (error) {
     if (request === plans) resetPlan(failure(error));
@@ -145,18 +165,42 @@ async function apply({ to }) {
 }
 
 /**
+ * What a preview depends on, apart from the data.
+ * @param {Overview} overview
+ */
+const shape = ({ status, login }) =>
+  JSON.stringify([
+    login.role,
+    status?.epoch,
+    status?.servers.map(({ name, role, copies }) => [name, role, copies?.wanted]),
+  ]);
+
+/** @type {(before: Overview, now: Overview) => boolean} */
+function isOutdated(before, now) {
+  /** @param {"keys" | "bytes"} figure */
+  const hasChanged = (figure) => {
+    const totals = [before, now].map(({ status }) =>
+      sum(status?.servers.map((shard) => shard[figure]) ?? []),
+    );
+    const [low, high] = [Math.min(...totals), Math.max(...totals)];
+    return high - low >= MIN_DATA_CHANGE[figure] && high > low * MAX_DATA_CHANGE;
+  };
+  return shape(before) !== shape(now) || hasChanged("keys") || hasChanged("bytes");
+}
+
+/**
  * Keeps the results true when the cluster or the login changes.
  * @param {Overview} overview
  */
 export function updateForms(overview) {
-  const { status, login, ring } = overview;
-  if (preview && (status?.epoch !== cluster?.status?.epoch || login.role !== cluster?.login.role)) {
+  const { status, ring } = overview;
+  if (preview && previewed && isOutdated(previewed, overview)) {
     resetPlan(note("The cluster has changed. Preview again."));
   }
   if (status && !field("count").defaultValue) {
     field("count").defaultValue = `${status.servers.length + 1}`;
   }
-  if (ring && field("key").value) locate();
+  if (ring && isLocating) locate();
   cluster = overview;
 }
 
@@ -165,9 +209,13 @@ export function connectForms() {
   let typing = 0;
   byId("lookup").addEventListener("input", () => {
     clearTimeout(typing);
+    isLocating = field("key").value !== "";
     typing = setTimeout(locate, TYPING_PAUSE_MS);
   });
-  onSubmit("lookup", locate);
+  onSubmit("lookup", () => {
+    isLocating = true;
+    locate();
+  });
   onSubmit("scale", plan);
   byId("count").addEventListener("input", () => resetPlan());
   byId("plan").addEventListener("click", (event) => {

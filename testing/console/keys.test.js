@@ -46,6 +46,22 @@ test("keys and error messages that look like markup are shown as text", () =>
     });
   }));
 
+test("empty and long keys are located or refused, and a preview does not outlive its data", () =>
+  withPage(browser, cluster.url, async (page) => {
+    const [key, result] = [page.getByLabel("Key", { exact: true }), page.locator("#location")];
+    await page.getByRole("button", { name: "Locate" }).click();
+    await shows(result, /Belongs to kv-\d.*the empty key/s);
+    await key.fill(`{${"t".repeat(200)}}`);
+    await shows(result, /hash tag t+…/);
+    await key.fill("k".repeat(70_000));
+    await shows(result, "up to 65,000 bytes");
+
+    await preview(page, 4);
+    await shows(page.locator("#plan"), /Estimated at \d\d:\d\d/);
+    await cluster.send(Array.from({ length: 200 }, (_, index) => ["SET", `new:${index}`, ""]));
+    await shows(page.locator("#plan"), "Preview again");
+  }));
+
 test("a lost connection to the router is shown until the router returns", () =>
   withPage(browser, cluster.url, async (page) => {
     await shows(page.locator("#headline"), "Healthy");

@@ -167,10 +167,12 @@ async fn locate(State(api): State<Api>, uri: Uri) -> Result<Json<Value>, HttpErr
     let hash = KeyHash { hash_tags: table.hash_tags, database };
     let (point, ring) = (hash.point(&key), api.0.overview.ring(Arc::clone(&table)));
     let shard = table.claimant(point);
+    let tag = hash.tag(&key).map(|tag| KeyName::new(database, tag));
+    let tag = tag.map(|tag| if tag.truncated { format!("{}…", tag.key) } else { tag.key });
     Ok(Json(json!({
         "point": point,
         "position": position(point),
-        "hash_tag": hash.tag(&key).map(|tag| KeyName::new(database, tag).key),
+        "hash_tag": tag,
         "shard": shard,
         "target": ring.assignment.get(point).filter(|target| Some(target.as_str()) != shard),
     })))
