@@ -26,7 +26,7 @@ const LABEL_WIDTH = 54;
 const charts = [
   {
     id: "throughput",
-    series: [{ field: "commands_per_second", label: "Requests" }],
+    series: [{ field: "commands_per_second", label: "Commands" }],
     format: (value) => `${count(value)}/s`,
     width: 0,
   },
@@ -126,13 +126,14 @@ function draw({ id, series, format, width, pointer }) {
       left: x(run[0]?.[0] ?? now),
       points: run.map(([ms, value]) => `${x(ms)} ${y(value)}`).join("L"),
     }));
+    const dots = parts.filter(({ points }) => !points.includes("L"));
     const area = parts.map(({ left, points }) => `M${points}V${BOTTOM}H${left}z`).join("");
     return h(
       "g",
       { class: field },
       series.length === 1 && h("path", { class: "area", d: area }),
-      // `h0` makes a run of one sample visible as a dot.
-      h("path", { "data-series": field, d: parts.map(({ points }) => `M${points}h0`).join("") }),
+      h("path", { "data-series": field, d: parts.map(({ points }) => `M${points}`).join("") }),
+      h("path", { class: "dots", d: dots.map(({ points }) => `M${points}h0`).join("") }),
     );
   });
   const pointed = history.findLast(({ at_ms }) => x(at_ms) <= (pointer ?? 0) + 1);
@@ -142,7 +143,7 @@ function draw({ id, series, format, width, pointer }) {
     const text = value === null ? UNKNOWN : format(value);
     return h("span", { class: `series ${field}` }, `${label} `, h("strong", {}, text));
   });
-  const summary = max ? `Peak of ${format(max)} in the last ${span / 60_000} min` : "No requests";
+  const summary = max ? `Peak of ${format(max)} in the last ${span / 60_000} min` : "No commands";
   render(
     byId(id),
     h(

@@ -66,6 +66,7 @@ function askForLogin() {
   last = undefined;
   if (document.body.dataset.connection === "login") return;
   setConnection("login");
+  show("token-hint", Boolean(history.state?.hadToken));
   document.title = "Log in · ringkv";
   field("password").focus();
 }
@@ -103,7 +104,8 @@ function start() {
   const token = /^#token=(.+)/.exec(location.hash)?.[1];
   if (token) {
     api.setToken(token);
-    history.replaceState(null, "", location.pathname + location.search);
+    // The state survives a reload, which the token does not.
+    history.replaceState({ hadToken: true }, "", location.pathname + location.search);
   }
   poll();
 }

@@ -108,13 +108,14 @@ function describe({ status, problems }) {
 /** @param {Overview} overview */
 function totals({ status, history }) {
   const shards = status?.servers.filter(({ role }) => role !== "retired");
+  const rates = status?.servers.map((shard) => shard.commands_per_second);
   const latest = history.at(-1);
   /** @type {[string, string, number | null | undefined, (value: number) => string][]} */
   const all = [
     ["shards", "Shards", shards?.length, format.count],
     ["keys", "Keys", shards && format.sum(shards.map(({ keys }) => keys)), format.count],
     ["bytes", "Data", shards && format.sum(shards.map(({ bytes }) => bytes)), format.bytes],
-    ["requests", "Requests/s", latest?.commands_per_second, format.count],
+    ["requests", "Commands/s", rates && format.sum(rates), format.count],
     ["latency", "p99 latency", latest?.p99_ms, format.latency],
   ];
   return all.map(([id, label, value, toText]) => {
@@ -192,6 +193,18 @@ export function prose(text) {
   ];
 }
 
+/**
+ * Turns an anchor of docs/troubleshooting.md back into the words of its heading.
+ * @param {string} topic
+ */
+const sectionTitle = (topic) =>
+  format.capitalize(
+    topic
+      .replaceAll("-", " ")
+      .replace(/\b(tls|pvc)\b/g, (acronym) => acronym.toUpperCase())
+      .replace("backedup", "BackedUp"),
+  );
+
 /** @param {Problem} problem */
 const problemItem = ({ severity, summary, remedy, command: text, topic }) =>
   h(
@@ -207,7 +220,12 @@ const problemItem = ({ severity, summary, remedy, command: text, topic }) =>
         "p",
         {},
         ...prose(remedy),
-        topic && h("span", { class: "note" }, ` See docs/troubleshooting.md#${topic}.`),
+        topic &&
+          h(
+            "span",
+            { class: "note" },
+            ` See “${sectionTitle(topic)}” in the troubleshooting guide.`,
+          ),
       ),
       text && command(text),
     ),
@@ -255,9 +273,9 @@ function showKeys(status) {
   const large = (status?.large_keys ?? []).map((key) => [keyName(key), format.bytes(key.bytes)]);
   list(
     "hot-keys",
-    ["Key", "Requests/s", "Of its shard"],
+    ["Key", "Commands/s", "Of its shard"],
     hot,
-    "No key stands out from its shard's requests.",
+    "No key stands out from its shard's commands.",
   );
   list("large-keys", ["Key", "Size"], large, "No key of 64 KiB or more has been found.");
 }
@@ -274,7 +292,7 @@ function backupFact({ backup, kubernetes, now_ms }) {
   const { finished_ms: at, bytes } = backup;
   const detail = note(
     `${format.date(at)}, ${format.clock(at)}`,
-    bytes !== null && `, ${format.bytes(bytes)}`,
+    bytes !== null && `, ${format.bytes(bytes)} stored`,
   );
   return fact("Last backup", `${format.duration(now_ms - at)} ago`, detail);
 }
@@ -297,7 +315,7 @@ export function showPanels(overview) {
   );
   render(
     byId("router"),
-    `Router ${router.name} · version ${overview.version}`,
+    `Router on ${router.name} · version ${overview.version}`,
     login.required && ` · role ${login.role}`,
   );
   showHeadline(health(overview), describe(overview));

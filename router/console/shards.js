@@ -104,7 +104,7 @@ function draw() {
       isReplicated && h("td", { "data-column": "followers" }, copies && followers(copies)),
     );
   });
-  const columns = ["Shard", "State", "Keys", "Data", "Requests/s", "Share"];
+  const columns = ["Shard", "State", "Keys", "Data", "Commands/s", "Share"];
   if (isReplicated) columns.push("Leader", "Followers and lag");
   render(
     byId("shards"),

@@ -36,6 +36,7 @@ test("nothing is shown before a login, or after a wrong password", () =>
     await showsOnlyLogin(page);
     await logIn(page, "reader", "wrong");
     await shows(page.locator("#login-error"), "Wrong user or password");
+    assert.doesNotMatch(await page.locator("#login").innerText(), /kubectl/);
     await showsOnlyLogin(page);
     await assertAccessible(page);
 
