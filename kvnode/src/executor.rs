@@ -419,6 +419,11 @@ impl Executor {
     pub(crate) fn watch_owned(&self) -> watch::Receiver<RangeSet> {
         self.owned.subscribe()
     }
+
+    /// Samples keys as sparsely as after an interval with this many key accesses.
+    pub(crate) fn expect_accesses(&mut self, n_accesses: usize) {
+        self.traffic.expect_accesses(n_accesses);
+    }
 }
 
 impl ChunkResult {

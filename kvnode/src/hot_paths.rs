@@ -28,6 +28,8 @@ use crate::transfer::ToTarget;
 
 /// About the number of ranges that a real shard owns.
 const N_RANGES: u128 = 128;
+/// The key accesses of a busy shard in one sampling interval. An idle shard samples every access.
+const N_ACCESSES: usize = 200_000;
 const UNIX_MS: u64 = 1_700_000_000_000;
 
 /// A shard that owns the whole ring, split into many ranges, with one router session.
@@ -61,6 +63,7 @@ impl BenchShard {
         let metrics = Arc::new(Metrics::register(&mut Registry::default()));
         let writer = store.writer().expect("a new store has its writer");
         let mut executor = Executor::new(writer, clock, identity, limits, metrics);
+        executor.expect_accesses(N_ACCESSES);
         let (applied, _reply) = oneshot::channel();
         executor.control(ControlRequest::Publish { range_table: range_table(), applied });
         let client = resp::redis::Session::new(1, "router:1".into(), "node:1".into(), 0);

@@ -104,6 +104,12 @@ impl Traffic {
         }
     }
 
+    /// Sets the sampling rate for an interval with about this many key accesses.
+    pub(super) fn expect_accesses(&mut self, n_accesses: usize) {
+        self.stride = (n_accesses / TARGET_SAMPLES).max(1);
+        self.restart_countdown();
+    }
+
     /// Counts a command on `keys`. Ignores the reserved databases, whose commands are internal.
     #[inline]
     pub(super) fn record(&mut self, database: u8, keys: &[RecordKey]) {
@@ -179,14 +185,14 @@ impl Traffic {
         };
         let hot_keys = hot.iter().filter_map(describe).collect();
         let commands_per_second = (self.n_commands as f64 / seconds).ceil() as u64;
+        let n_accesses = self.n_accesses;
         *self = Self {
             started: Some(now),
-            stride: (self.n_accesses / TARGET_SAMPLES).max(1),
             random: self.random,
             listed: hot.into_iter().map(|(key, _)| key).collect(),
             ..Self::new()
         };
-        self.restart_countdown();
+        self.expect_accesses(n_accesses);
         Some(Load { duration, commands_per_second, hot_keys })
     }
 
