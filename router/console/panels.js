@@ -44,7 +44,7 @@ const hasFailure = (status) =>
   });
 
 /** @type {(overview: Overview) => keyof typeof HEADLINES} */
-function health({ status, problems }) {
+export function health({ status, problems }) {
   if (problems[0]) return problems[0].severity;
   if (!status) return "unknown";
   if (status.state === "starting" || status.state === "bootstrapping") return "starting";
@@ -93,7 +93,7 @@ function describeReplicas(shards) {
 }
 
 /** @param {Overview} overview */
-function describe({ status, problems }) {
+export function describe({ status, problems }) {
   if (!status) return "The router cannot get the cluster's status.";
   const isChanging = status.state === "moving" && !status.rebalance && !hasFailure(status);
   const change = isChanging && status.reasons[0] && format.sentence(status.reasons[0]);

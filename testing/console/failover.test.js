@@ -45,27 +45,3 @@ test("a killed leader is shown with its successor, until it has recovered", () =
     await shows(page.locator("#headline"), "Healthy");
     await page.locator("#problems").waitFor({ state: "hidden" });
   }));
-
-test("an election is shown as degraded, not as a rebalance", () =>
-  withPage(browser, cluster.url, async (page) => {
-    await shows(page.locator("#subline"), "9 of 9 replicas in sync");
-    // An election is too short to be seen reliably, so replay a response from the middle of one.
-    const json = await (await fetch(new URL("overview", cluster.url))).json();
-    json.problems = [];
-    json.status.state = "moving";
-    Object.assign(json.status.servers[1].copies, {
-      leader: null,
-      complete: 0,
-      hosts: {
-        "kv-0": { state: "behind" },
-        "kv-1": { state: "away" },
-        "kv-2": { state: "behind" },
-      },
-    });
-    await page.route(/\/overview\?/, (route) => route.fulfill({ json }));
-    await shows(page.locator("#headline"), "Degraded");
-    await shows(
-      page.locator("#subline"),
-      "2 of 3 shards serving, 1 without a leader, 8 of 9 replicas reachable",
-    );
-  }));
