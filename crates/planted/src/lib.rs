@@ -162,6 +162,12 @@ bugs! {
     GapAccepted = "gap-accepted",
     /// A router accepts two snapshots of the same range.
     OverlapAccepted = "overlap-accepted",
+    /// Writes to the pages of a collection during its handoff are not sent to the target.
+    PagesNotCaptured = "pages-not-captured",
+    /// The garbage collector deletes pages in a range that the shard does not serve yet.
+    CollectUnservedPages = "collect-unserved-pages",
+    /// The pages of a deleted collection are never collected.
+    KeepGarbagePages = "keep-garbage-pages",
 
     // The remaining bugs exist only in the shards of `testing/model`.
     /// Ownership decisions are persisted before the data that they depend on.

@@ -95,6 +95,7 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         Bug::ChangedClaimsConfirmed | Bug::GapAccepted => &[ModelCheck("barrier-handoff")],
         Bug::DeposedLeaderConfirms => &[ModelCheck("barrier-failover")],
         Bug::OverlapAccepted => &[ModelCheck("barrier-regrant")],
+        Bug::PagesNotCaptured | Bug::CollectUnservedPages | Bug::KeepGarbagePages => &[Simulation],
         Bug::OperatorDeletesPvcByName | Bug::ScaleSetBeforeDrainReport => &[Unit("operator")],
         Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync | Bug::StreamUnsynced => {
             &[ModelCheck("stream")]
