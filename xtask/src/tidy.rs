@@ -22,8 +22,9 @@ const EXTENSIONS: [&str; 11] =
     ["rs", "toml", "md", "yml", "yaml", "json", "sh", "snap", "svg", "tpl", "txt"];
 
 /// Crates in which every file is pure.
-const PURE_CRATES: [&str; 7] = [
+const PURE_CRATES: [&str; 8] = [
     "crates/barrier/",
+    "crates/btree/",
     "crates/consensus/",
     "crates/ring/",
     "crates/resp/",

@@ -1,0 +1,281 @@
+//! Pure. Updates a tree. Every update replaces a span of one node, and then repairs the path from
+//! that node to the root.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::node::{FIRST_ENTRY, Link, Node, put_entry, put_link};
+use crate::search::Step;
+use crate::{Corrupt, PAGE_BYTES, PageNo, PageSource, Tree};
+
+/// A node that shrinks below this size is merged with a sibling, if both fit into one page.
+const MIN_PAGE_BYTES: usize = PAGE_BYTES / 4;
+
+impl Tree {
+    /// Sets the value of a key, and returns the previous one.
+    pub fn insert<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Option<Bytes>, P::Error> {
+        let mut path = Vec::new();
+        let previous = self.seek_key(pages, key, |step| path.push(step))?.value;
+        if previous.as_deref() != Some(value) {
+            self.splice(pages, path, encoded(key, value), previous.is_none().into())?;
+        }
+        Ok(previous)
+    }
+
+    /// Removes a key, and returns its value.
+    pub fn remove<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        key: &[u8],
+    ) -> Result<Option<Bytes>, P::Error> {
+        let mut path = Vec::new();
+        let previous = self.seek_key(pages, key, |step| path.push(step))?.value;
+        if previous.is_some() {
+            self.splice(pages, path, Vec::new(), -1)?;
+        }
+        Ok(previous)
+    }
+
+    /// Inserts values before the entry at `rank`, or at the end if there is none. Their keys are
+    /// empty, so this is only for lists.
+    pub fn insert_at<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        rank: u64,
+        values: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<(), P::Error> {
+        let mut path = match self.len.checked_sub(1) {
+            Some(last) => self.seek_rank(pages, rank.min(last), 0)?,
+            None => vec![Step { node: self.root.clone(), span: FIRST_ENTRY..FIRST_ENTRY }],
+        };
+        let Step { span, .. } = path.last_mut().ok_or(Corrupt)?;
+        let offset = if rank < self.len { span.start } else { span.end };
+        *span = offset..offset;
+        let (mut entries, mut n_added) = (Vec::new(), 0);
+        for value in values {
+            put_entry(&mut entries, &[], value.as_ref());
+            n_added += 1;
+        }
+        self.splice(pages, path, entries, n_added)
+    }
+
+    /// Replaces the value at `rank`, which must be less than the length.
+    pub fn set_at<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        rank: u64,
+        value: &[u8],
+    ) -> Result<(), P::Error> {
+        let path = self.seek_rank(pages, rank, 0)?;
+        let entry = encoded(path.last().ok_or(Corrupt)?.entry()?.key, value);
+        self.splice(pages, path, entry, 0)
+    }
+
+    /// Removes the entries in `ranks`, without reading the leaves that lie wholly within them.
+    /// Ranks beyond the end are ignored.
+    pub fn remove_range<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        ranks: Range<u64>,
+    ) -> Result<(), P::Error> {
+        let mut n_left = ranks.end.min(self.len).saturating_sub(ranks.start);
+        while n_left > 0 {
+            let mut path = self.seek_rank(pages, ranks.start, n_left)?;
+            let Step { node, span } = path.last_mut().ok_or(Corrupt)?;
+            let mut n_removed = 0;
+            for entry in node.entries(span.start) {
+                let entry = entry?;
+                let weight = node.weight(&entry)?;
+                if weight > n_left - n_removed {
+                    break;
+                }
+                if node.level() > 0 {
+                    self.free_subtree(pages, node, entry.link()?.page)?;
+                }
+                (n_removed, span.end) = (n_removed + weight, entry.span.end);
+            }
+            n_left -= n_removed;
+            let n_removed = i64::try_from(n_removed).map_err(|_| Corrupt)?;
+            self.splice(pages, path, Vec::new(), -n_removed)?;
+        }
+        Ok(())
+    }
+
+    /// Moves the entries of an oversized root into pages.
+    pub fn split_root(&mut self) -> Result<(), Corrupt> {
+        while self.root.end() > PAGE_BYTES {
+            let root = self.root.clone();
+            let pieces = root.split()?;
+            if pieces.len() < 2 {
+                break;
+            }
+            let mut parent = vec![root.level().checked_add(1).ok_or(Corrupt)?];
+            for piece in pieces {
+                let page = self.allocate()?;
+                self.write(page, &piece.node);
+                put_link(&mut parent, piece.separator, Link { page, count: piece.count });
+            }
+            self.root = Node::from_vec(parent);
+        }
+        Ok(())
+    }
+
+    /// Replaces the span at the end of `path` with `entries`, which changes the number of leaf
+    /// entries by `delta`.
+    fn splice<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        mut path: Vec<Step>,
+        mut entries: Vec<u8>,
+        delta: i64,
+    ) -> Result<(), P::Error> {
+        self.len = self.len.checked_add_signed(delta).ok_or(Corrupt)?;
+        while let Some(Step { node, span }) = path.pop() {
+            if node.slice(span.clone()) == entries {
+                return Ok(());
+            }
+            let changed = node.spliced(&span, &entries);
+            match path.last_mut() {
+                Some(parent) => entries = self.store(pages, parent, &node, &changed, delta)?,
+                None => self.root = changed,
+            }
+        }
+        self.collapse_root(pages)?;
+        Ok(self.split_root()?)
+    }
+
+    /// Stores the new content of the child that `parent` selects. Returns the links that replace
+    /// the parent's span, which a merge extends.
+    fn store<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        parent: &mut Step,
+        before: &Node,
+        after: &Node,
+        delta: i64,
+    ) -> Result<Vec<u8>, P::Error> {
+        let (entry, mut links) = (parent.entry()?, Vec::new());
+        let Link { page, count } = entry.link()?;
+        let link = Link { page, count: count.checked_add_signed(delta).ok_or(Corrupt)? };
+        if after.is_empty() {
+            self.free(page);
+        } else if after.end() > PAGE_BYTES {
+            let pieces = after.split()?;
+            // A push next to a long element must not rewrite it.
+            let unchanged = pieces.iter().position(|piece| piece.node == *before);
+            for (index, piece) in pieces.iter().enumerate() {
+                let page = if index == unchanged.unwrap_or(0) { page } else { self.allocate()? };
+                if Some(index) != unchanged {
+                    self.write(page, &piece.node);
+                }
+                let separator = if index == 0 { entry.key } else { piece.separator };
+                put_link(&mut links, separator, Link { page, count: piece.count });
+            }
+        } else if after.end() < before.end().min(MIN_PAGE_BYTES)
+            && let Some(span) = self.merge(pages, parent, after, link, &mut links)?
+        {
+            parent.span = span;
+        } else {
+            self.write(page, after);
+            put_link(&mut links, entry.key, link);
+        }
+        Ok(links)
+    }
+
+    /// Merges `node`, the child that `parent` selects, with an adjacent one. If that fits, appends
+    /// the new link to `links` and returns the span of the two old ones.
+    fn merge<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        parent: &Step,
+        node: &Node,
+        link: Link,
+        links: &mut Vec<u8>,
+    ) -> Result<Option<Range<usize>>, P::Error> {
+        let entry = parent.entry()?;
+        for other in parent.node.entries(FIRST_ENTRY) {
+            let other = other?;
+            let is_left = other.span.end == entry.span.start;
+            if !is_left && other.span.start != entry.span.end {
+                continue;
+            }
+            let other_link = other.link()?;
+            let sibling = self.child(pages, &parent.node, other_link.page)?;
+            let ((left, left_node), (right, right_node)) = if is_left {
+                ((&other, &sibling), (&entry, node))
+            } else {
+                ((&entry, node), (&other, &sibling))
+            };
+            if left_node.end() + right.key.len() + right_node.end() <= PAGE_BYTES {
+                self.write(link.page, &left_node.joined(right.key, right_node)?);
+                self.free(other_link.page);
+                let count = link.count.checked_add(other_link.count).ok_or(Corrupt)?;
+                put_link(links, left.key, Link { count, ..link });
+                return Ok(Some(left.span.start..right.span.end));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Removes levels from the top while the root has fewer than two children.
+    fn collapse_root<P: PageSource>(&mut self, pages: &mut P) -> Result<(), P::Error> {
+        while self.root.level() > 0 {
+            self.root = match self.root.entry_at(FIRST_ENTRY)? {
+                None => Node::default(),
+                Some(only) if only.span.end == self.root.end() => {
+                    let page = only.link()?.page;
+                    let child = self.child(pages, &self.root, page)?;
+                    self.free(page);
+                    child
+                }
+                Some(_) => break,
+            };
+        }
+        Ok(())
+    }
+
+    fn free_subtree<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        parent: &Node,
+        page: PageNo,
+    ) -> Result<(), P::Error> {
+        if parent.level() > 1 {
+            let node = self.child(pages, parent, page)?;
+            for entry in node.entries(FIRST_ENTRY) {
+                self.free_subtree(pages, &node, entry?.link()?.page)?;
+            }
+        }
+        self.free(page);
+        Ok(())
+    }
+
+    fn allocate(&mut self) -> Result<PageNo, Corrupt> {
+        self.last_page = self.last_page.checked_add(1).ok_or(Corrupt)?;
+        Ok(self.last_page)
+    }
+
+    fn write(&mut self, page: PageNo, node: &Node) {
+        self.changes.insert(page, Some(node.bytes().clone()));
+    }
+
+    fn free(&mut self, page: PageNo) {
+        if page > self.last_stored_page {
+            self.changes.remove(&page);
+        } else {
+            self.changes.insert(page, None);
+        }
+    }
+}
+
+fn encoded(key: &[u8], value: &[u8]) -> Vec<u8> {
+    let mut entry = Vec::new();
+    put_entry(&mut entry, key, value);
+    entry
+}

@@ -1,0 +1,230 @@
+//! Pure. Compares trees with a `Vec`, storing and reloading them after every update.
+
+use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use proptest::prelude::*;
+use proptest::test_runner::{Config, RngSeed};
+
+use super::*;
+
+type Entries = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// A stored tree.
+#[derive(Clone, Default)]
+struct Stored {
+    tree: Tree,
+    pages: Pages,
+}
+
+#[derive(Clone, Default)]
+struct Pages {
+    all: BTreeMap<PageNo, Bytes>,
+    n_reads: usize,
+}
+
+impl PageSource for Pages {
+    type Error = Corrupt;
+
+    fn page(&mut self, number: PageNo) -> Result<Option<Bytes>, Corrupt> {
+        self.n_reads += 1;
+        Ok(self.all.get(&number).cloned())
+    }
+}
+
+impl Stored {
+    fn of(entries: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Self {
+        let mut builder = Builder::default();
+        entries.into_iter().for_each(|(key, value)| builder.push(&key, &value));
+        let mut stored = Self { tree: builder.finish(), pages: Pages::default() };
+        stored.tree.split_root().unwrap();
+        stored.save();
+        stored
+    }
+
+    /// Returns the number of bytes written.
+    fn save(&mut self) -> usize {
+        let mut head = Vec::new();
+        self.tree.encode(&mut head);
+        let mut n_bytes = head.len();
+        let reloaded = Tree::decode(&head.into()).unwrap();
+        for (number, page) in std::mem::replace(&mut self.tree, reloaded).into_changes() {
+            match page {
+                Some(page) => {
+                    n_bytes += page.len();
+                    self.pages.all.insert(number, page);
+                }
+                None => assert!(self.pages.all.remove(&number).is_some()),
+            }
+        }
+        n_bytes
+    }
+
+    fn read(&mut self, ranks: Range<u64>, direction: Direction) -> Result<Entries, Corrupt> {
+        let mut entries = Vec::new();
+        self.tree.visit(&mut self.pages, ranks, direction, |key, value| {
+            entries.push((key.to_vec(), value.to_vec()));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(entries)
+    }
+
+    fn check(&mut self, model: &Entries, ranks: Range<usize>) {
+        assert_eq!(self.tree.len(), model.len() as u64);
+        self.pages.n_reads = 0;
+        assert!(self.read(0..u64::MAX, Direction::Forward).unwrap() == *model);
+        assert_eq!(self.pages.n_reads, self.pages.all.len(), "a page is unreachable");
+        let mut part = self.read(wide(&ranks), Direction::Backward).unwrap();
+        part.reverse();
+        assert!(part == model[ranks]);
+    }
+}
+
+fn wide(ranks: &Range<usize>) -> Range<u64> {
+    ranks.start as u64..ranks.end as u64
+}
+
+fn within(model: &Entries, start: usize, length: usize) -> Range<usize> {
+    let start = start % (model.len() + 1);
+    start..model.len().min(start + length)
+}
+
+/// A long shared prefix makes the separators long, and so the tree deep.
+fn key_of(number: usize, n_prefix_bytes: usize) -> Vec<u8> {
+    [vec![b'k'; n_prefix_bytes], number.to_string().into_bytes()].concat()
+}
+
+/// The kind of update, a position, a length, and the size of a value.
+fn updates() -> impl Strategy<Value = Vec<(u8, usize, usize, usize)>> {
+    let size = prop_oneof![6 => 0..40_usize, 3 => 100..400_usize, 1 => 1_000..3_000_usize];
+    let length = prop_oneof![8 => 0..12_usize, 1 => 0..400_usize];
+    prop::collection::vec((0..8_u8, 0..600_usize, length, size), 0..150)
+}
+
+proptest! {
+    #![proptest_config(Config {
+        cases: 24,
+        rng_seed: RngSeed::Fixed(39),
+        failure_persistence: None,
+        ..Config::default()
+    })]
+
+    #[test]
+    fn a_list_behaves_like_a_vec(updates in updates()) {
+        let (mut stored, mut model) = (Stored::default(), Entries::new());
+        for (step, (kind, start, length, size)) in updates.into_iter().enumerate() {
+            let (ranks, Stored { tree, pages }) = (within(&model, start, length), &mut stored);
+            let value = |n: usize| [key_of(step * 1_000 + n, 0), vec![0; size]].concat();
+            match kind {
+                0..4 => {
+                    tree.insert_at(pages, ranks.start as u64, (0..length).map(value)).unwrap();
+                    let added = (0..length).map(|n| (Vec::new(), value(n)));
+                    model.splice(ranks.start..ranks.start, added);
+                }
+                4 if ranks.start < model.len() => {
+                    tree.set_at(pages, ranks.start as u64, &value(0)).unwrap();
+                    model[ranks.start].1 = value(0);
+                }
+                _ => {
+                    tree.remove_range(pages, wide(&ranks)).unwrap();
+                    model.drain(ranks);
+                }
+            }
+            stored.save();
+            stored.check(&model, within(&model, size, length));
+        }
+    }
+
+    #[test]
+    fn a_map_behaves_like_a_sorted_vec(
+        updates in updates(),
+        n_prefix_bytes in prop::sample::select(vec![0, 150, 1_500]),
+    ) {
+        let (mut stored, mut model) = (Stored::default(), Entries::new());
+        for (kind, start, length, size) in updates {
+            let Stored { tree, pages } = &mut stored;
+            if kind == 7 {
+                let ranks = within(&model, start, length);
+                tree.remove_range(pages, wide(&ranks)).unwrap();
+                model.drain(ranks);
+            }
+            for number in (start..).step_by(7).take(length.min(40)) {
+                let (key, value) = (key_of(number % 600, n_prefix_bytes), vec![kind; size]);
+                let position = model.binary_search_by(|(other, _)| other.cmp(&key));
+                let (Ok(rank) | Err(rank)) = position;
+                let previous = position.ok().map(|rank| Bytes::from(model.remove(rank).1));
+                let found = Found { rank: rank as u64, value: previous.clone() };
+                prop_assert_eq!(tree.find(pages, &key), Ok(found));
+                if kind < 4 {
+                    prop_assert_eq!(tree.insert(pages, &key, &value), Ok(previous));
+                    model.insert(rank, (key, value));
+                } else {
+                    prop_assert_eq!(tree.remove(pages, &key), Ok(previous));
+                }
+            }
+            stored.save();
+            stored.check(&model, within(&model, size, length));
+        }
+    }
+
+    #[test]
+    fn damaged_pages_cause_no_panic_or_endless_loop(
+        damage in prop::collection::vec((1..12_u64, 0..PAGE_BYTES, any::<u8>()), 1..40),
+    ) {
+        let mut stored = Stored::of((100..400).map(|n| (key_of(n, 200), vec![1; 9])));
+        let last_page = *stored.pages.all.keys().last().unwrap();
+        for (back, offset, byte) in damage {
+            // The interior pages have the highest numbers.
+            let page = stored.pages.all.get_mut(&(last_page + 1 - back)).unwrap();
+            let mut bytes = page.to_vec();
+            bytes[offset % page.len()] = byte;
+            *page = bytes.into();
+        }
+        let n_read = stored.read(0..300, Direction::Backward).map_or(0, |entries| entries.len());
+        prop_assert!(n_read <= 300);
+        let Stored { tree, pages } = &mut stored;
+        let _ = tree.clone().insert(pages, &key_of(250, 200), b"");
+        let _ = tree.remove_range(pages, 20..280);
+    }
+}
+
+#[test]
+fn the_cost_of_an_update_hardly_depends_on_the_size() {
+    let cost = |len: u32| {
+        let mut stored = Stored::of((0..len).map(|n| ((2 * n).to_be_bytes().into(), vec![0; 16])));
+        for n in 0..200 {
+            let key = (len / 200 * n * 2 + 1).to_be_bytes();
+            stored.tree.insert(&mut stored.pages, &key, &[0; 16]).unwrap();
+            assert!(stored.save() <= 5 * PAGE_BYTES);
+        }
+        stored.pages.n_reads / 200
+    };
+    assert!(cost(10_000) <= 2 && cost(200_000) <= 3);
+}
+
+#[test]
+fn a_push_does_not_rewrite_a_long_neighbor() {
+    let mut stored = Stored::of([1, 2].map(|byte| (Vec::new(), vec![byte; 100_000])));
+    for rank in [0, 3] {
+        stored.tree.insert_at(&mut stored.pages, rank, [b"short"]).unwrap();
+        assert!(stored.save() < PAGE_BYTES);
+    }
+}
+
+#[test]
+fn trimming_reads_no_removed_leaf_and_frees_every_page() {
+    let mut stored = Stored::of((0..50_000).map(|_| (Vec::new(), vec![0; 30])));
+    let n_pages = stored.pages.all.len();
+    stored.tree.remove_range(&mut stored.pages, 2..49_998).unwrap();
+    assert!(stored.pages.n_reads < n_pages / 10);
+    stored.save();
+    assert!(!stored.tree.has_pages() && stored.pages.all.is_empty());
+}
+
+#[test]
+fn a_missing_page_is_an_error() {
+    let mut stored = Stored::of((0..500).map(|_| (Vec::new(), vec![0; 30])));
+    stored.pages.all.remove(&2);
+    assert_eq!(stored.read(0..500, Direction::Forward), Err(Corrupt));
+}
