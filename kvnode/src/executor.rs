@@ -36,6 +36,7 @@ use resp::redis::{ScriptCache, ServerInfo, SlowLog, Unlisted, execute_server_com
 use ring::RangeSet;
 use shard_api::router_protocol::{RangeRefusal, next_reply, parse_in, parse_range, parse_watch};
 use shell::clock::since_boot;
+use shell::rng::{OsRng, Rng as _};
 use tokio::sync::watch;
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
@@ -48,6 +49,7 @@ pub(crate) use requests::{
     BarrierRequest, BegunHold, ControlRequest, ControlSender, OpenedCapture, ReplicaSample,
 };
 
+use commands::collection::Work;
 use commands::{Chunk, CommandError, Context, Keyspace, Session};
 use resp::redis::Reply;
 use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
@@ -126,6 +128,8 @@ impl Executor {
                 provisional_ttls: ProvisionalTtls::default(),
                 missing: MissingKeys::new(),
                 stats,
+                supports_collections: false,
+                random_state: OsRng.next_u64(),
             },
             identity,
             access: Access::default(),
@@ -459,8 +463,9 @@ fn run_one(
 ) -> Result<Reply, CommandError> {
     let Some(key) = keys.first() else { return Err(spec.arity_error().into()) };
     let ExecutorLimits { max_value_bytes, max_reply_bytes, .. } = limits;
-    let mut context = Context { command, key, keys, keyspace, max_value_bytes, max_reply_bytes };
-    commands::run(spec.id, &mut context)
+    let work = Work::default();
+    let mut ctx = Context { command, key, keys, keyspace, max_value_bytes, max_reply_bytes, work };
+    commands::run(spec.id, &mut ctx)
 }
 
 fn immediate_reply(

@@ -104,6 +104,7 @@ fn range_table() -> RangeTable {
         admission: Admission::Admitted,
         ring_epoch: 2,
         hash_tags: HashTags::On,
+        supports_collections: true,
         ranges: (0..N_RANGES).filter_map(range).collect(),
         given: RangeMap::default(),
     }

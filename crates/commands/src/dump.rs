@@ -17,6 +17,7 @@ pub(super) fn dump(ctx: &mut Context<'_>) -> CommandResult {
     let value = match kind {
         Kind::String => rdb::Value::String(value),
         Kind::Hash => rdb::Value::Hash(hash::decode(&value).ok_or(hash::DAMAGED)?),
+        _ => return Err(CommandError::limit("ERR DUMP supports only strings and small hashes")),
     };
     Ok(Reply::Bulk(rdb::payload::encode(&value)))
 }

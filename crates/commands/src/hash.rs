@@ -339,3 +339,7 @@ pub(super) fn scan(ctx: &mut Context<'_>) -> CommandResult {
     }
     Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(items)]))
 }
+
+pub(super) fn random_fields(_: &mut Context<'_>) -> CommandResult {
+    Err(super::not_a_command(resp::commands::Id::HRandField))
+}

@@ -5,16 +5,23 @@
 mod bit_field;
 mod bits;
 mod chunk;
+pub mod collection;
 mod connection;
 mod counter;
 mod dump;
 mod expiry;
 mod hash;
+mod hyperloglog;
 mod keys;
 mod lcs;
+mod list;
 mod number;
 mod object;
+mod set;
 mod slice;
+mod sort;
+mod sorted_set;
+mod stream;
 mod string;
 mod versioned;
 
@@ -49,6 +56,14 @@ pub trait Keyspace {
     fn set_expiry(&mut self, key: &RecordKey, entry: &Entry, expiry_ms: Option<u64>);
     /// Removes the record of a key. WATCH sees this as a change even if the key was missing.
     fn remove(&mut self, key: &RecordKey);
+    /// Returns a page of a collection. Pages are written and removed like other records.
+    fn page(&mut self, key: &RecordKey) -> Result<Option<Bytes>, CommandError>;
+    /// Returns a number other than 0 that no collection on this shard's ranges has used before.
+    fn new_generation(&mut self) -> u64;
+    /// Whether every replica of the cluster can store trees, and every slot has a single owner.
+    fn supports_collections(&self) -> bool;
+    /// Returns 64 random bits.
+    fn random(&mut self) -> u64;
     /// The current time for expiry, in Unix milliseconds. Constant during a command.
     fn now_ms(&self) -> u64;
     /// Like [`Self::now_ms`], but also records that the command sets a TTL relative to this time.
@@ -135,6 +150,12 @@ impl From<Cow<'static, str>> for CommandError {
     }
 }
 
+impl From<btree::Corrupt> for CommandError {
+    fn from(error: btree::Corrupt) -> Self {
+        StoreError::Corrupt(error.to_string()).into()
+    }
+}
+
 type CommandResult = Result<Reply, CommandError>;
 
 /// The inputs of one key command.
@@ -151,6 +172,8 @@ pub struct Context<'a> {
     pub max_value_bytes: usize,
     /// Maximum size of the reply, in bytes.
     pub max_reply_bytes: usize,
+    /// The work on collections that the command has done so far.
+    pub work: collection::Work,
 }
 
 impl<'a> Context<'a> {
@@ -325,28 +348,58 @@ pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, CommandError> {
         Id::RingkvInsert => string::insert(ctx),
         Id::RingkvPut => versioned::put(ctx),
         Id::RingkvRemove => versioned::remove(ctx),
-        other => Err(format!("ERR {other:?} is not a command on keys").into()),
+        other => run_on_collection(other, ctx),
     }
+}
+
+#[rustfmt::skip]
+fn run_on_collection(id: Id, ctx: &mut Context<'_>) -> CommandResult {
+    match id {
+        Id::BLMove | Id::BLMPop | Id::BLPop | Id::BRPop | Id::BRPopLPush | Id::LIndex | Id::LInsert
+        | Id::LLen | Id::LMove | Id::LMPop | Id::LPop | Id::LPos | Id::LPush | Id::LPushX
+        | Id::LRange | Id::LRem | Id::LSet | Id::LTrim | Id::RPop | Id::RPopLPush | Id::RPush
+        | Id::RPushX => list::run(id, ctx),
+        Id::SAdd | Id::SCard | Id::SDiff | Id::SDiffStore | Id::SInter | Id::SInterCard
+        | Id::SInterStore | Id::SIsMember | Id::SMembers | Id::SMIsMember | Id::SMove | Id::SPop
+        | Id::SRandMember | Id::SRem | Id::SScan | Id::SUnion | Id::SUnionStore
+        => set::run(id, ctx),
+        Id::BZMPop | Id::BZPopMax | Id::BZPopMin | Id::ZAdd | Id::ZCard | Id::ZCount | Id::ZDiff
+        | Id::ZDiffStore | Id::ZIncrBy | Id::ZInter | Id::ZInterCard | Id::ZInterStore
+        | Id::ZLexCount | Id::ZMPop | Id::ZMScore | Id::ZPopMax | Id::ZPopMin | Id::ZRandMember
+        | Id::ZRange | Id::ZRangeByLex | Id::ZRangeByScore | Id::ZRangeStore | Id::ZRank | Id::ZRem
+        | Id::ZRemRangeByLex | Id::ZRemRangeByRank | Id::ZRemRangeByScore | Id::ZRevRange
+        | Id::ZRevRangeByLex | Id::ZRevRangeByScore | Id::ZRevRank | Id::ZScan | Id::ZScore
+        | Id::ZUnion | Id::ZUnionStore => sorted_set::run(id, ctx),
+        Id::XAck | Id::XAdd | Id::XAutoClaim | Id::XClaim | Id::XDel | Id::XGroup | Id::XInfo
+        | Id::XLen | Id::XPending | Id::XRange | Id::XRead | Id::XReadGroup | Id::XRevRange
+        | Id::XSetId | Id::XTrim => stream::run(id, ctx),
+        Id::PfAdd | Id::PfCount | Id::PfMerge => hyperloglog::run(id, ctx),
+        Id::Sort | Id::SortRo => sort::run(id, ctx),
+        Id::HRandField => hash::random_fields(ctx),
+        other => Err(not_a_command(other)),
+    }
+}
+
+/// The error for a command that a module was asked to run, but does not implement.
+fn not_a_command(id: Id) -> CommandError {
+    format!("ERR {id:?} is not a command on keys").into()
 }
 
 /// Whether a command can increase the stored data. If so, it must be rejected on a full disk.
 #[inline]
+#[rustfmt::skip]
 pub fn may_grow_data(id: Id) -> bool {
     !matches!(
         id,
-        Id::Del
-            | Id::Unlink
-            | Id::HDel
-            | Id::GetDel
-            | Id::GetEx
-            | Id::Persist
-            | Id::Expire
-            | Id::PExpire
-            | Id::ExpireAt
-            | Id::PExpireAt
-            | Id::RingkvRemove
+        Id::Del | Id::Unlink | Id::GetDel | Id::HDel | Id::RingkvRemove
+            | Id::GetEx | Id::Persist | Id::Expire | Id::PExpire | Id::ExpireAt | Id::PExpireAt
+            | Id::LPop | Id::RPop | Id::LMPop | Id::BLPop | Id::BRPop | Id::BLMPop
+            | Id::LRem | Id::LTrim | Id::SPop | Id::SRem | Id::XAck | Id::XDel | Id::XTrim
+            | Id::ZPopMin | Id::ZPopMax | Id::ZMPop | Id::BZPopMin | Id::BZPopMax | Id::BZMPop
+            | Id::ZRem | Id::ZRemRangeByLex | Id::ZRemRangeByRank | Id::ZRemRangeByScore
+            // Without these, consumers could not drain a queue that has filled the disk.
+            | Id::LMove | Id::RPopLPush | Id::BLMove | Id::BRPopLPush
             // The commands that a script calls are checked individually.
-            | Id::Eval
-            | Id::EvalSha
+            | Id::Eval | Id::EvalSha
     )
 }

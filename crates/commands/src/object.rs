@@ -37,6 +37,10 @@ fn encoding(entry: &Entry) -> &'static str {
         Kind::String if parse_integer(&entry.value).is_some() => "int",
         Kind::String if entry.value.len() <= MAX_EMBEDDED_BYTES => "embstr",
         Kind::String => "raw",
+        Kind::LargeHash | Kind::Set => "hashtable",
+        Kind::List => "quicklist",
+        Kind::SortedSet => "skiplist",
+        Kind::Stream => "stream",
         Kind::Hash => {
             let fields = hash::decode(&entry.value).unwrap_or_default();
             let (max_fields, max_field_bytes) = LISTPACK_LIMITS;

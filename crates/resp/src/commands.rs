@@ -5,6 +5,8 @@ mod missing;
 mod role;
 mod table;
 
+use std::ops::Range;
+
 pub use missing::missing_feature;
 pub use role::Role;
 pub use table::{COMMANDS, Id};
@@ -45,7 +47,8 @@ pub struct Keys {
     /// The position of the first key, or 0 if the command has no keys.
     pub first: usize,
     /// The position of the last key. Negative values count from the end, so -1 is the last
-    /// argument. 0 means that the argument before the first key holds the number of keys.
+    /// argument. 0 means that it depends on the arguments: usually, the argument before the first
+    /// key holds the number of keys.
     pub last: i32,
     /// The distance between consecutive keys.
     pub step: usize,
@@ -151,14 +154,46 @@ impl CommandSpec {
             Ok(last) => last.saturating_add(1).min(words),
             Err(_) => (words + 1).saturating_sub(last.unsigned_abs() as usize),
         };
-        let range = if first == 0 { 0..0 } else { first..end };
-        range.step_by(step.max(1))
+        let (leading, range) = match self.id {
+            _ if first == 0 => (None, 0..0),
+            Id::ZDiffStore | Id::ZInterStore | Id::ZUnionStore => (Some(1), first..end),
+            Id::Sort => (Some(1), sort_destination(command)),
+            Id::XRead | Id::XReadGroup => (None, stream_keys(command)),
+            _ => (None, first..end),
+        };
+        // A malformed command still has to reach a shard, which words the error as Redis does.
+        let is_malformed = range.is_empty() && first < words && last == 0 && !self.is_script();
+        leading.or(is_malformed.then_some(first)).into_iter().chain(range.step_by(step.max(1)))
     }
 
     /// The error text for a wrong number of arguments.
     pub fn arity_error(&self) -> String {
         arity_error(self.name)
     }
+}
+
+/// The position of the key after SORT's last STORE option, if there is one.
+fn sort_destination(command: &Command) -> Range<usize> {
+    let (mut index, mut destination) = (2, 0..0);
+    while index + 1 < command.len() {
+        let is = |option| command.arg_is(index, option);
+        if is("STORE") {
+            destination = index + 1..index + 2;
+        }
+        let has_argument = is("STORE") || is("BY") || is("GET");
+        index += if is("LIMIT") { 3 } else { 1 + usize::from(has_argument) };
+    }
+    destination
+}
+
+/// The positions of the keys of XREAD or XREADGROUP: the first half of what follows STREAMS.
+fn stream_keys(command: &Command) -> Range<usize> {
+    let mut index = 1;
+    while index < command.len() && !command.arg_is(index, "STREAMS") {
+        index += if command.arg_is(index, "GROUP") { 3 } else { 1 };
+    }
+    let first = index + 1;
+    first..first + command.len().saturating_sub(first) / 2
 }
 
 /// Looks up a command by name, ignoring ASCII case.

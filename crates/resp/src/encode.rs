@@ -78,6 +78,41 @@ pub fn map_header(out: &mut BytesMut, protocol: Protocol, pairs: usize) {
     }
 }
 
+/// The type byte of a map.
+pub(crate) const MAP: u8 = b'%';
+/// The type byte of [`Reply::Pairs`](crate::redis::Reply::Pairs) between shards and routers. It
+/// extends RESP3, from whose encoding a router could not derive the one for RESP2.
+pub(crate) const PAIRS: u8 = b'&';
+/// Like [`PAIRS`], for [`Reply::PairMap`](crate::redis::Reply::PairMap).
+pub(crate) const PAIR_MAP: u8 = b'^';
+
+/// Writes an aggregate of the type [`MAP`], [`PAIRS`] or [`PAIR_MAP`].
+pub(crate) fn pairs<T>(
+    out: &mut BytesMut,
+    protocol: Protocol,
+    kind: u8,
+    pairs: &[(T, T)],
+    encode: impl Fn(&T, &mut BytesMut, Protocol),
+) {
+    let is_nested = matches!(
+        (kind, protocol),
+        (PAIRS, Protocol::Resp3) | (PAIR_MAP, Protocol::Resp2 | Protocol::Resp2WithMaps)
+    );
+    match (kind, protocol) {
+        _ if is_nested => array_header(out, pairs.len()),
+        (_, Protocol::Resp3WithResp2Nulls) => length(out, kind, pairs.len()),
+        (PAIRS, _) => array_header(out, pairs.len().saturating_mul(2)),
+        _ => map_header(out, protocol, pairs.len()),
+    }
+    for (first, second) in pairs {
+        if is_nested {
+            array_header(out, 2);
+        }
+        encode(first, out, protocol);
+        encode(second, out, protocol);
+    }
+}
+
 /// Writes the header of a RESP3 aggregate such as a set, or of an array in RESP2.
 pub(crate) fn aggregate_header(out: &mut BytesMut, protocol: Protocol, kind: u8, count: usize) {
     length(out, if protocol.has_resp3_types() { kind } else { b'*' }, count);

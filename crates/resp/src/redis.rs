@@ -13,6 +13,7 @@ mod script_cache;
 mod server;
 mod server_info;
 mod slow_log;
+mod timeout;
 mod transaction;
 mod unlisted;
 
@@ -32,6 +33,7 @@ pub use script_cache::{SCRIPT_DATABASE, ScriptCache, script_sha, store_script_co
 pub use server::{execute_acl, execute_server_command};
 pub use server_info::{InfoFields, ProcessUsage, Sampler, ServerInfo};
 pub use slow_log::{MAX_SLOW_COMMANDS, SLOW_THRESHOLD, SlowCommand, SlowLog};
+pub use timeout::{parse_timeout_ms, parse_timeout_seconds};
 pub use transaction::{Transaction, WatchedKey, may_be_queued};
 pub use unlisted::Unlisted;
 

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::encode::{MAP, PAIR_MAP, PAIRS};
 use crate::error::ProtocolError;
 use crate::limits::Limits;
 use crate::number::{self, NumberLine};
@@ -125,10 +126,10 @@ pub(crate) fn read_element(
                 _ => Err(ProtocolError::ExpectedCrlf),
             }
         }
-        b'*' | b'~' | b'>' | b'%' => {
+        b'*' | b'~' | b'>' | &MAP | &PAIRS | &PAIR_MAP => {
             let Some((count, size)) = read_length(rest, *kind == b'*')? else { return Ok(None) };
             let Some(count) = count else { return Ok(scalar(size)) };
-            let per_entry = if *kind == b'%' { 2 } else { 1 };
+            let per_entry = if matches!(*kind, MAP | PAIRS | PAIR_MAP) { 2 } else { 1 };
             let values = count.checked_mul(per_entry).ok_or(INVALID_LENGTH)?;
             Ok(Some(Element { size, values: Some(values) }))
         }

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::encode::{self, Protocol};
+use crate::encode::{self, MAP, PAIR_MAP, PAIRS, Protocol};
 use crate::error::ProtocolError;
 use crate::limits::Limits;
 use crate::reply::{Element, TOO_DEEP, read_element};
@@ -26,6 +26,10 @@ pub enum Value {
     Null,
     /// A map (`%`), in the order received.
     Map(Vec<(Value, Value)>),
+    /// A shard's [`Reply::Pairs`](crate::redis::Reply::Pairs) (`&`).
+    Pairs(Vec<(Value, Value)>),
+    /// A shard's [`Reply::PairMap`](crate::redis::Reply::PairMap) (`^`).
+    PairMap(Vec<(Value, Value)>),
     /// A push message (`>`).
     Push(Vec<Value>),
     /// A set (`~`), in the order received.
@@ -83,13 +87,9 @@ impl Value {
             Self::Double(text) => encode::number(out, protocol, b',', text),
             Self::BigNumber(text) => encode::number(out, protocol, b'(', text),
             Self::Boolean(value) => encode::boolean(out, protocol, *value),
-            Self::Map(pairs) => {
-                encode::map_header(out, protocol, pairs.len());
-                for (key, value) in pairs {
-                    key.encode(out, protocol);
-                    value.encode(out, protocol);
-                }
-            }
+            Self::Map(pairs) => encode::pairs(out, protocol, MAP, pairs, Self::encode),
+            Self::Pairs(pairs) => encode::pairs(out, protocol, PAIRS, pairs, Self::encode),
+            Self::PairMap(pairs) => encode::pairs(out, protocol, PAIR_MAP, pairs, Self::encode),
         }
     }
 
@@ -129,9 +129,13 @@ fn parse_value(rest: &mut Bytes, depth_left: usize) -> Result<Value, ProtocolErr
     let depth_left = depth_left.checked_sub(1).ok_or(TOO_DEEP)?;
     let mut next = |_| parse_value(rest, depth_left);
     // Grow the vectors as values are parsed, because the count in the header is untrusted.
-    if kind == b'%' {
+    if matches!(kind, MAP | PAIRS | PAIR_MAP) {
         let pairs = (0..count / 2).map(|n| Ok((next(n)?, next(n)?)));
-        return pairs.collect::<Result<_, _>>().map(Value::Map);
+        return pairs.collect::<Result<_, _>>().map(match kind {
+            PAIRS => Value::Pairs,
+            PAIR_MAP => Value::PairMap,
+            _ => Value::Map,
+        });
     }
     let values = (0..count).map(next).collect::<Result<_, _>>()?;
     Ok(match kind {

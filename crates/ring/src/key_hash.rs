@@ -2,7 +2,7 @@
 
 use memchr::memchr;
 
-use crate::{HashTags, Point, RingRange};
+use crate::{HashTags, PAGE_DATABASE, PageRange, Point, RingRange};
 
 /// Number of high bits of a point that form its slot. With hash tags, a slot has a single owner.
 const SLOT_BITS: u32 = 24;
@@ -73,7 +73,8 @@ pub fn database_of(key: &[u8], point: Point) -> Option<u8> {
     // bits, but only if it lies in the slot of the key's hash tag.
     let is_valid = difference <= DATABASE_MASK
         || difference & SLOT_OFFSET_MASK <= DATABASE_MASK && hash_tag(key).is_some_and(is_in_slot);
-    u8::try_from(difference & DATABASE_MASK).ok().filter(|_| is_valid)
+    let database = u8::try_from(difference & DATABASE_MASK).ok().filter(|_| is_valid);
+    database.or_else(|| PageRange::of_page(key, point).map(|_| PAGE_DATABASE))
 }
 
 /// Extracts the hash tag as Redis Cluster does: the bytes between the first `{` and the next `}`.

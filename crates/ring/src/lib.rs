@@ -7,6 +7,7 @@ mod distribution;
 mod document;
 mod hash_tags;
 mod key_hash;
+mod page;
 mod placement;
 mod point;
 mod range;
@@ -23,6 +24,7 @@ pub use document::{
 };
 pub use hash_tags::{HashTags, MIGRATION_PARTS, TagMigration};
 pub use key_hash::{KeyHash, database_of};
+pub use page::{PAGE_DATABASE, PageRange};
 pub use placement::{CANDIDATES, token};
 pub use point::Point;
 pub use range::{RangeMap, RangeSet, RingRange};

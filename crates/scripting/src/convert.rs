@@ -51,12 +51,10 @@ pub(crate) fn to_lua(
         table.raw_set(name, value)?;
         Ok(table)
     };
-    let array = |values: &mut dyn Iterator<Item = &Reply>| -> Result<Table, Abort> {
-        let table = lua.create_table()?;
-        for (index, value) in (1..).zip(values) {
-            table.raw_seti(index, convert(value)?)?;
-        }
-        Ok(table)
+    let array = |values: &mut dyn Iterator<Item = &Reply>| sequence(lua, values.map(convert));
+    let nested = |pairs: &[(Reply, Reply)]| {
+        let pair = |(a, b): &(Reply, Reply)| array(&mut [a, b].into_iter()).map(Value::Table);
+        sequence(lua, pairs.iter().map(pair))
     };
     meter.charge(0)?;
     Ok(Value::Table(match reply {
@@ -73,22 +71,45 @@ pub(crate) fn to_lua(
             table
         }
         Reply::Array(values) => array(&mut values.iter())?,
-        Reply::Map(pairs) if is_resp3 => {
+        Reply::Map(pairs) | Reply::PairMap(pairs) if is_resp3 => {
             let map = lua.create_table()?;
             for (name, value) in pairs {
                 map.raw_set(convert(name)?, convert(value)?)?;
             }
             typed("map", Value::Table(map))?
         }
-        Reply::Map(pairs) => array(&mut pairs.iter().flat_map(|(name, value)| [name, value]))?,
+        Reply::PairMap(pairs) => nested(pairs)?,
+        Reply::Pairs(pairs) if is_resp3 => nested(pairs)?,
+        Reply::Map(pairs) | Reply::Pairs(pairs) => {
+            array(&mut pairs.iter().flat_map(|(name, value)| [name, value]))?
+        }
+        Reply::Set(members) if is_resp3 => {
+            let set = lua.create_table()?;
+            for member in members {
+                set.raw_set(convert(member)?, true)?;
+            }
+            typed("set", Value::Table(set))?
+        }
+        Reply::Set(members) => array(&mut members.iter())?,
+        Reply::Double(text) if is_resp3 => typed("double", Value::Number(parse_double(text)))?,
+        Reply::Double(text) => return string(text),
         // No command available to scripts returns these types.
-        Reply::Set(_)
-        | Reply::Verbatim(_)
-        | Reply::VerbatimAs(..)
-        | Reply::Double(_)
-        | Reply::BigNumber(_)
-        | Reply::Boolean(_) => return Err(Abort::Unsupported("this type of reply".into())),
+        Reply::Verbatim(_) | Reply::VerbatimAs(..) | Reply::BigNumber(_) | Reply::Boolean(_) => {
+            return Err(Abort::Unsupported("this type of reply".into()));
+        }
     }))
+}
+
+fn sequence(lua: &Lua, values: impl Iterator<Item = Result<Value, Abort>>) -> Result<Table, Abort> {
+    let table = lua.create_table()?;
+    for (index, value) in (1..).zip(values) {
+        table.raw_seti(index, value?)?;
+    }
+    Ok(table)
+}
+
+fn parse_double(text: &[u8]) -> f64 {
+    std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).unwrap_or(f64::NAN)
 }
 
 /// Converts a script's result to a reply, enforcing the size and depth limits.

@@ -3,14 +3,14 @@
 //! A key consists of the point (its position on the hash ring, 16 bytes) and the client's key, so a
 //! range of the ring is a contiguous key range. A value consists of the format version (1), flags
 //! (1), the record version (8), an optional expiry in Unix milliseconds (8), and the client's
-//! value. The flags mark a tombstone, an expiry, and a value of the Redis hash type.
+//! value. The flags mark a tombstone (bit 0) and an expiry (bit 1), and hold the [`Kind`].
 
 use std::fmt;
 use std::ops::Bound;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use engine::StoreError;
-use ring::{KeyHash, Point, RingRange, database_of};
+use ring::{KeyHash, PageRange, Point, RingRange, database_of};
 
 /// Maximum length of a client's key: the engine's limit of 65,535 bytes minus the point.
 pub const MAX_KEY_BYTES: usize = resp::commands::MAX_KEY_BYTES;
@@ -20,7 +20,7 @@ pub(super) const POINT_BYTES: usize = 16;
 const FORMAT: u8 = 1;
 const TOMBSTONE: u8 = 0b01;
 const EXPIRY: u8 = 0b10;
-const HASH: u8 = 0b100;
+const KIND_SHIFT: u32 = 2;
 const HEADER_BYTES: usize = 10;
 const EXPIRY_BYTES: usize = 8;
 
@@ -49,6 +49,12 @@ impl RecordKey {
         bytes.put_u128(point.0);
         bytes.put_slice(key);
         Self(bytes.freeze())
+    }
+
+    /// Builds the record key for a page of a collection.
+    #[inline]
+    pub fn page(range: PageRange, number: u64) -> Self {
+        Self::with_point(range.point(number), &number.to_be_bytes())
     }
 
     /// Parses the output of [`RecordKey::as_bytes`]. Returns `None` if the length is invalid.
@@ -105,23 +111,54 @@ pub(super) fn key_range(
     Some((from, end.map_or(Bound::Unbounded, Bound::Excluded)))
 }
 
-/// The Redis type of a value.
+/// The Redis type of a value, and its layout. The numbers are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// A binary string.
     #[default]
-    String,
-    /// A map of fields to values.
-    Hash,
+    String = 0,
+    /// A map of fields to values, stored in the order of insertion.
+    Hash = 1,
+    /// A hash that is stored as a tree.
+    LargeHash = 2,
+    /// A sequence of strings.
+    List = 3,
+    /// A set of strings.
+    Set = 4,
+    /// A set of strings that are ordered by score.
+    SortedSet = 5,
+    /// A log of entries, with consumer groups.
+    Stream = 6,
 }
 
 impl Kind {
+    /// All kinds, in the order of their numbers.
+    pub const ALL: [Self; 7] = [
+        Self::String,
+        Self::Hash,
+        Self::LargeHash,
+        Self::List,
+        Self::Set,
+        Self::SortedSet,
+        Self::Stream,
+    ];
+
+    /// Whether the value is the head of a tree, which may have pages in other records.
+    #[must_use]
+    pub const fn is_tree(self) -> bool {
+        !matches!(self, Self::String | Self::Hash)
+    }
+
     /// Returns the name that the TYPE command reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::String => "string",
-            Self::Hash => "hash",
+            Self::Hash | Self::LargeHash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::Stream => "stream",
         }
     }
 }
@@ -182,13 +219,12 @@ impl RecordHeader {
         }
         let flags = bytes.try_get_u8().map_err(truncated)?;
         let version = bytes.try_get_u64().map_err(truncated)?;
-        let expires = flags & !HASH == EXPIRY;
+        let expires = flags & (TOMBSTONE | EXPIRY) == EXPIRY;
         let expiry_ms = expires.then(|| bytes.try_get_u64()).transpose().map_err(truncated)?;
         let is_tombstone = flags == TOMBSTONE && bytes.is_empty();
-        if !is_tombstone && flags & !HASH != 0 && !expires {
-            return Err(RecordError::Flags(flags));
-        }
-        let kind = if flags & HASH == 0 { Kind::String } else { Kind::Hash };
+        let kind = Kind::ALL.get(usize::from(flags >> KIND_SHIFT));
+        let kind = kind.filter(|_| is_tombstone || flags & TOMBSTONE == 0);
+        let kind = *kind.ok_or(RecordError::Flags(flags))?;
         Ok(Self { version, expiry_ms, kind, is_tombstone })
     }
 
@@ -214,7 +250,7 @@ impl Record {
         let value = self.value.as_deref().unwrap_or_default();
         let mut bytes = BytesMut::with_capacity(HEADER_BYTES + EXPIRY_BYTES + value.len());
         bytes.put_u8(FORMAT);
-        let kind = if self.kind == Kind::Hash { HASH } else { 0 };
+        let kind = (self.kind as u8) << KIND_SHIFT;
         bytes.put_u8(match (&self.value, expiry) {
             (None, _) => TOMBSTONE,
             (Some(_), Some(_)) => kind | EXPIRY,

@@ -17,6 +17,7 @@ impl Executor {
     pub(crate) fn control(&mut self, request: ControlRequest) -> bool {
         match request {
             ControlRequest::Publish { range_table, applied } => {
+                self.data.supports_collections = range_table.supports_collections;
                 self.publish(range_table);
                 let _ = applied.send(self.data.writer.last_batch());
                 return true;

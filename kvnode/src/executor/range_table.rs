@@ -26,6 +26,8 @@ pub(crate) struct RangeTable {
     pub(crate) ring_epoch: Epoch,
     /// Which keys are placed by their hash tags, according to that document.
     pub(crate) hash_tags: HashTags,
+    /// Whether lists, sets, sorted sets, streams and large hashes may be stored.
+    pub(crate) supports_collections: bool,
     /// The owned ranges, each with its epoch and whether a handoff has frozen it.
     pub(crate) ranges: RangeMap<RangeClaim>,
     /// The new owners of ranges that were handed off, for the hint in MOVED.
@@ -47,6 +49,7 @@ impl RangeTable {
             admission: Admission::Waiting(reason.into()),
             ring_epoch: 0,
             hash_tags: HashTags::Off,
+            supports_collections: false,
             ranges: RangeMap::default(),
             given: RangeMap::default(),
         }

@@ -179,6 +179,7 @@ fn reply_of(outcome: CommandOutcome) -> (Reply, BatchNo) {
 fn serving() -> RangeTable {
     let mut range_table = RangeTable::waiting("");
     (range_table.admission, range_table.hash_tags) = (Admission::Admitted, HashTags::On);
+    range_table.supports_collections = true;
     range_table.ranges.insert(RingRange::FULL, RangeClaim { epoch: 1, frozen: false });
     range_table
 }

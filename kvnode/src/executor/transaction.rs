@@ -42,6 +42,10 @@ pub(super) struct ShardData {
     pub(super) provisional_ttls: ProvisionalTtls,
     pub(super) missing: MissingKeys,
     pub(super) stats: Stats,
+    /// Follows the range table.
+    pub(super) supports_collections: bool,
+    /// The state of the generator behind commands such as SPOP.
+    pub(super) random_state: u64,
 }
 
 /// One command's reads and writes.
@@ -155,6 +159,16 @@ impl<'a> Transaction<'a> {
         Ok(record)
     }
 
+    /// Checks the time limit, if enough has been loaded since the last check.
+    fn charge_lookup(&mut self, value: Option<&Bytes>) -> Result<(), CommandError> {
+        self.n_unchecked_bytes += LOOKUP_BYTES + value.map_or(0, Bytes::len);
+        if self.n_unchecked_bytes < BYTES_PER_TIME_CHECK {
+            return Ok(());
+        }
+        self.n_unchecked_bytes = 0;
+        self.time_limit.check()
+    }
+
     /// Writes a record under a new version.
     fn write(
         &mut self,
@@ -207,12 +221,31 @@ impl Keyspace for Transaction<'_> {
         let entry = self.load(key)?;
         let Lookups { hits, misses, .. } = &mut self.data.stats.lookups;
         *(if entry.is_some() { hits } else { misses }) += u64::from(self.counts_hits);
-        self.n_unchecked_bytes += LOOKUP_BYTES + entry.as_ref().map_or(0, |it| it.value.len());
-        if self.n_unchecked_bytes >= BYTES_PER_TIME_CHECK {
-            self.n_unchecked_bytes = 0;
-            self.time_limit.check()?;
-        }
+        self.charge_lookup(entry.as_ref().map(|entry| &entry.value))?;
         Ok(entry)
+    }
+
+    fn page(&mut self, key: &RecordKey) -> Result<Option<Bytes>, CommandError> {
+        let page = self.record(key)?.and_then(|record| record.value);
+        self.charge_lookup(page.as_ref())?;
+        Ok(page)
+    }
+
+    fn new_generation(&mut self) -> u64 {
+        self.data.clock.next_version()
+    }
+
+    fn supports_collections(&self) -> bool {
+        self.data.supports_collections
+    }
+
+    /// SplitMix64. The operating system's generator would cost a system call for each element.
+    fn random(&mut self) -> u64 {
+        self.data.random_state = self.data.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let bits = self.data.random_state;
+        let bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+        bits ^ bits >> 31
     }
 
     fn watch(&mut self, key: &RecordKey) -> Result<i64, CommandError> {

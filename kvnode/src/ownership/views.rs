@@ -22,10 +22,12 @@ pub(crate) fn range_table(decisions: &Decisions, admission: &Admission) -> Range
         );
     }
     claims.sort_unstable_by_key(|(range, _)| *range);
+    let hash_tags = decisions.ring().map(RingDocument::hash_tags).unwrap_or_default();
     RangeTable {
         admission: admission.clone(),
         ring_epoch: decisions.ring_epoch(),
-        hash_tags: decisions.ring().map(RingDocument::hash_tags).unwrap_or_default(),
+        hash_tags,
+        supports_collections: hash_tags == ring::HashTags::On,
         ranges: claims.into_iter().collect(),
         given: decisions.given().clone(),
     }

@@ -88,6 +88,7 @@ fn put_record(
                 commands::hash_fields(value).ok_or_else(|| corrupt(key, "the hash is invalid"))?;
             fragment.put_hash(database, key.key(), expiry_ms, n_fields, fields);
         }
+        _ => return Err(corrupt(key, "snapshots support only strings and small hashes")),
     }
     Ok(())
 }

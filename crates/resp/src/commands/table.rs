@@ -50,6 +50,24 @@ commands! {
         "Combines strings bit by bit into a destination key." "(AND|OR|XOR|NOT) destination key...";
     BitPos "bitpos" -3 [1 1 1] Read One Read "2.8.7"
         "Gives the offset of the first 0 or 1 bit of a string." "key bit [start [end [BYTE|BIT]]]";
+    BLMove "blmove" 6 [1 2 1] Write Together Write "6.2.0" "Like LMOVE, but waits for an element."
+        "source destination (LEFT|RIGHT) (LEFT|RIGHT) timeout";
+    BLMPop "blmpop" -5 [3 0 1] Write Together Write "7.0.0" "Like LMPOP, but waits for an element."
+        "timeout number-of-keys key... (LEFT|RIGHT) [COUNT count]";
+    BLPop "blpop" -3 [1 -2 1] Write Together Write "2.0.0"
+        "Pops from the start of the first list that has elements, waiting if none has."
+        "key... timeout";
+    BRPop "brpop" -3 [1 -2 1] Write Together Write "2.0.0" "Like BLPOP, but pops from the end."
+        "key... timeout";
+    BRPopLPush "brpoplpush" 4 [1 2 1] Write Together Write "2.2.0"
+        "Like RPOPLPUSH, but waits for an element." "source destination timeout";
+    BZMPop "bzmpop" -5 [3 0 1] Write Together Write "7.0.0" "Like ZMPOP, but waits for a member."
+        "timeout number-of-keys key... (MIN|MAX) [COUNT count]";
+    BZPopMax "bzpopmax" -3 [1 -2 1] Write Together Write "5.0.0"
+        "Like BZPOPMIN, but pops the highest score." "key... timeout";
+    BZPopMin "bzpopmin" -3 [1 -2 1] Write Together Write "5.0.0"
+        "Pops the lowest score of the first sorted set that has members, waiting if none has."
+        "key... timeout";
     Client "client" -2 [0 0 0] Connection One Admin "2.4.0"
         "Inspects or configures client connections." "subcommand [argument]...";
     Command "command" -1 [0 0 0] Server One Read "2.8.13" "Describes the supported commands."
@@ -121,6 +139,8 @@ commands! {
     HMGet "hmget" -3 [1 1 1] Read One Read "2.0.0" "Reads several hash fields." "key field...";
     HMSet "hmset" -4 [1 1 1] Write One Write "2.0.0" "Like HSET, but replies OK."
         "key (field value)...";
+    HRandField "hrandfield" -2 [1 1 1] Read One Read "6.2.0" "Picks fields of a hash at random."
+        "key [count [WITHVALUES]]";
     HScan "hscan" -3 [1 1 1] Read One Read "2.8.0"
         "Lists a hash's matching fields and their values, all in one page."
         "key cursor [MATCH pattern] [COUNT count]";
@@ -144,6 +164,33 @@ commands! {
     Lcs "lcs" -3 [1 2 1] Read Together Read "7.0.0"
         "Compares two strings for their longest common subsequence."
         "key1 key2 [LEN] [IDX] [MINMATCHLEN minimum] [WITHMATCHLEN]";
+    LIndex "lindex" 3 [1 1 1] Read One Read "1.0.0" "Reads the list element at an index."
+        "key index";
+    LInsert "linsert" 5 [1 1 1] Write One Write "2.2.0"
+        "Puts an element next to another one in a list." "key (BEFORE|AFTER) pivot element";
+    LLen "llen" 2 [1 1 1] Read One Read "1.0.0" "Counts the elements of a list." "key";
+    LMove "lmove" 5 [1 2 1] Write Together Write "6.2.0"
+        "Pops from one list and pushes onto another, atomically."
+        "source destination (LEFT|RIGHT) (LEFT|RIGHT)";
+    LMPop "lmpop" -4 [2 0 1] Write Together Write "7.0.0"
+        "Pops from the first list that has elements."
+        "number-of-keys key... (LEFT|RIGHT) [COUNT count]";
+    LPop "lpop" -2 [1 1 1] Write One Write "1.0.0" "Takes elements off the start of a list."
+        "key [count]";
+    LPos "lpos" -3 [1 1 1] Read One Read "6.0.6" "Finds the indexes of an element in a list."
+        "key element [RANK rank] [COUNT count] [MAXLEN length]";
+    LPush "lpush" -3 [1 1 1] Write One Write "1.0.0" "Adds elements at the start of a list."
+        "key element...";
+    LPushX "lpushx" -3 [1 1 1] Write One Write "2.2.0" "Like LPUSH, but only if the list exists."
+        "key element...";
+    LRange "lrange" 4 [1 1 1] Read One Read "1.0.0" "Reads the list elements between two indexes."
+        "key start end";
+    LRem "lrem" 4 [1 1 1] Write One Write "1.0.0" "Deletes occurrences of an element from a list."
+        "key count element";
+    LSet "lset" 4 [1 1 1] Write One Write "1.0.0" "Overwrites the list element at an index."
+        "key index element";
+    LTrim "ltrim" 4 [1 1 1] Write One Write "1.0.0"
+        "Keeps only the list elements between two indexes." "key start end";
     Memory "memory" -2 [2 2 1] Read One Read "4.0.0"
         "Gives a key's approximate stored size in bytes." "USAGE [key] [SAMPLES samples]";
     MGet "mget" -2 [1 -1 1] Read Elements Read "1.0.0" "Reads several strings." "key...";
@@ -167,6 +214,12 @@ commands! {
         "key unix-time-milliseconds [NX|XX|GT|LT]";
     PExpireTime "pexpiretime" 2 [1 1 1] Read One Read "7.0.0"
         "Shows when a key expires, in Unix milliseconds." "key";
+    PfAdd "pfadd" -2 [1 1 1] Write One Write "2.8.9" "Records elements in a HyperLogLog."
+        "key [element]...";
+    PfCount "pfcount" -2 [1 -1 1] Read Together Read "2.8.9"
+        "Estimates how many distinct elements HyperLogLogs have recorded." "key...";
+    PfMerge "pfmerge" -2 [1 -1 1] Write Together Write "2.8.9"
+        "Adds the elements of HyperLogLogs to another one." "destination [source]...";
     Ping "ping" -1 [0 0 0] Connection One Read "1.0.0" "Replies with PONG, or with the message."
         "[message]";
     PSetEx "psetex" 4 [1 1 1] Write One Write "2.6.0" "Writes a string with a TTL in milliseconds."
@@ -215,10 +268,24 @@ commands! {
     RingkvWatch "ringkv.watch" 2 [0 0 0] Internal One Admin "7.0.0"
         "Waits until the shard's ranges differ from the caller's view." "";
     Role "role" 1 [0 0 0] Server One Read "2.8.12" "Always replies with the role master." "";
+    RPop "rpop" -2 [1 1 1] Write One Write "1.0.0" "Takes elements off the end of a list."
+        "key [count]";
+    RPopLPush "rpoplpush" 3 [1 2 1] Write Together Write "1.2.0" "Same as LMOVE with RIGHT LEFT."
+        "source destination";
+    RPush "rpush" -3 [1 1 1] Write One Write "1.0.0" "Adds elements at the end of a list."
+        "key element...";
+    RPushX "rpushx" -3 [1 1 1] Write One Write "2.2.0" "Like RPUSH, but only if the list exists."
+        "key element...";
+    SAdd "sadd" -3 [1 1 1] Write One Write "1.0.0" "Puts members into a set." "key member...";
     Scan "scan" -2 [0 0 0] Range One Read "2.8.0" "Lists the keys of all shards, one page per call."
         "cursor [MATCH pattern] [COUNT count] [TYPE type]";
+    SCard "scard" 2 [1 1 1] Read One Read "1.0.0" "Counts the members of a set." "key";
     Script "script" -2 [0 0 0] Server One Admin "2.6.0" "Loads, checks or drops cached Lua scripts."
         "subcommand [argument]...";
+    SDiff "sdiff" -2 [1 -1 1] Read Together Read "1.0.0"
+        "Lists the members that are only in the first set." "key...";
+    SDiffStore "sdiffstore" -3 [1 -1 1] Write Together Write "1.0.0"
+        "Like SDIFF, but writes the result to a key." "destination key...";
     Select "select" 2 [0 0 0] Connection One Read "1.0.0" "Switches this connection to a database."
         "database";
     Set "set" -3 [1 1 1] Write One Write "1.0.0"
@@ -233,16 +300,46 @@ commands! {
         "key value";
     SetRange "setrange" 4 [1 1 1] Write One Write "2.2.0"
         "Writes bytes into a string at an offset, padding with zeros if needed." "key offset value";
+    SInter "sinter" -2 [1 -1 1] Read Together Read "1.0.0"
+        "Lists the members that are in all of the sets." "key...";
+    SInterCard "sintercard" -3 [2 0 1] Read Together Read "7.0.0"
+        "Counts the members that are in all of the sets." "number-of-keys key... [LIMIT count]";
+    SInterStore "sinterstore" -3 [1 -1 1] Write Together Write "1.0.0"
+        "Like SINTER, but writes the result to a key." "destination key...";
+    SIsMember "sismember" 3 [1 1 1] Read One Read "1.0.0" "Tells whether a set has a member."
+        "key member";
     SlowLog "slowlog" -2 [0 0 0] Server One Admin "2.2.12"
         "Shows or clears the record of slow commands." "subcommand [argument]...";
+    SMembers "smembers" 2 [1 1 1] Read One Read "1.0.0" "Lists the members of a set." "key";
+    SMIsMember "smismember" -3 [1 1 1] Read One Read "6.2.0" "Like SISMEMBER, for several members."
+        "key member...";
+    SMove "smove" 4 [1 2 1] Write Together Write "1.0.0"
+        "Transfers a member from one set to another, atomically." "source destination member";
+    Sort "sort" -2 [1 0 1] Write Together Write "1.0.0"
+        "Orders the elements of a list, set or sorted set."
+        "key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA] \
+         [STORE destination]";
+    SortRo "sort_ro" -2 [1 1 1] Read One Read "7.0.0" "Like SORT, but without STORE."
+        "key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA]";
+    SPop "spop" -2 [1 1 1] Write One Write "1.0.0" "Takes random members out of a set."
+        "key [count]";
+    SRandMember "srandmember" -2 [1 1 1] Read One Read "1.0.0" "Picks members of a set at random."
+        "key [count]";
+    SRem "srem" -3 [1 1 1] Write One Write "1.0.0" "Deletes members from a set." "key member...";
+    SScan "sscan" -3 [1 1 1] Read One Read "2.8.0" "Lists the members of a set, one page per call."
+        "key cursor [MATCH pattern] [COUNT count]";
     StrLen "strlen" 2 [1 1 1] Read One Read "2.2.0" "Gives a string's size in bytes." "key";
     SubStr "substr" 4 [1 1 1] Read One Read "1.0.0" "Same as GETRANGE." "key start end";
+    SUnion "sunion" -2 [1 -1 1] Read Together Read "1.0.0"
+        "Lists the members that are in any of the sets." "key...";
+    SUnionStore "sunionstore" -3 [1 -1 1] Write Together Write "1.0.0"
+        "Like SUNION, but writes the result to a key." "destination key...";
     Time "time" 1 [0 0 0] Server One Read "2.6.0"
         "Reads the clock, as Unix seconds and microseconds." "";
     Touch "touch" -2 [1 -1 1] Read Sum Read "3.2.1" "Same as EXISTS: ringkv tracks no access times."
         "key...";
     Ttl "ttl" 2 [1 1 1] Read One Read "1.0.0" "Shows a key's remaining TTL in seconds." "key";
-    Type "type" 2 [1 1 1] Read One Read "1.0.0" "Replies with string, hash or none for a key."
+    Type "type" 2 [1 1 1] Read One Read "1.0.0" "Names the type of a key's value, or none."
         "key";
     Unlink "unlink" -2 [1 -1 1] Write Sum Write "4.0.0" "Same as DEL." "key...";
     Unwatch "unwatch" 1 [0 0 0] Connection One Read "2.2.0"
@@ -251,4 +348,111 @@ commands! {
         "Counts the followers known to have all earlier writes." "numreplicas timeout";
     Watch "watch" -2 [1 -1 1] Read Versions Read "2.2.0"
         "Makes the next EXEC abort if one of the keys changes first." "key...";
+    XAck "xack" -4 [1 1 1] Write One Write "5.0.0"
+        "Marks stream entries as processed by a consumer group." "key group id...";
+    XAdd "xadd" -5 [1 1 1] Write One Write "5.0.0" "Adds an entry at the end of a stream."
+        "key [NOMKSTREAM] [(MAXLEN|MINID) threshold [LIMIT count]] id (field value)...";
+    XAutoClaim "xautoclaim" -6 [1 1 1] Write One Write "6.2.0"
+        "Like XCLAIM, but finds the idle entries itself."
+        "key group consumer milliseconds id [COUNT count] [JUSTID]";
+    XClaim "xclaim" -6 [1 1 1] Write One Write "5.0.0"
+        "Reassigns pending entries that have been idle for long enough."
+        "key group consumer milliseconds id... [IDLE milliseconds] [TIME unix-time-milliseconds] \
+         [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]";
+    XDel "xdel" -3 [1 1 1] Write One Write "5.0.0" "Deletes entries from a stream." "key id...";
+    XGroup "xgroup" -2 [2 2 1] Write One Write "5.0.0" "Manages the consumer groups of a stream."
+        "subcommand key group [argument]...";
+    XInfo "xinfo" -2 [2 2 1] Read One Read "5.0.0"
+        "Describes a stream, its groups or their consumers." "subcommand key [argument]...";
+    XLen "xlen" 2 [1 1 1] Read One Read "5.0.0" "Counts the entries of a stream." "key";
+    XPending "xpending" -3 [1 1 1] Read One Read "5.0.0"
+        "Shows the entries that a group has received but not acknowledged."
+        "key group [[IDLE milliseconds] first last count [consumer]]";
+    XRange "xrange" -4 [1 1 1] Read One Read "5.0.0" "Reads the stream entries between two IDs."
+        "key first last [COUNT count]";
+    XRead "xread" -4 [2 0 1] Read Together Read "5.0.0"
+        "Reads the entries after an ID, optionally waiting for them."
+        "[COUNT count] [BLOCK milliseconds] STREAMS key... id...";
+    XReadGroup "xreadgroup" -7 [5 0 1] Write Together Write "5.0.0"
+        "Like XREAD, but shares the entries among a group's consumers."
+        "GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key... id...";
+    XRevRange "xrevrange" -4 [1 1 1] Read One Read "5.0.0" "Like XRANGE, but newest first."
+        "key last first [COUNT count]";
+    XSetId "xsetid" -3 [1 1 1] Write One Write "5.0.0" "Overwrites the last ID of a stream."
+        "key id [ENTRIESADDED count] [MAXDELETEDID id]";
+    XTrim "xtrim" -4 [1 1 1] Write One Write "5.0.0" "Deletes the oldest entries of a stream."
+        "key (MAXLEN|MINID) threshold [LIMIT count]";
+    ZAdd "zadd" -4 [1 1 1] Write One Write "1.2.0"
+        "Puts members into a sorted set, or changes their scores."
+        "key [NX|XX] [GT|LT] [CH] [INCR] (score member)...";
+    ZCard "zcard" 2 [1 1 1] Read One Read "1.2.0" "Counts the members of a sorted set." "key";
+    ZCount "zcount" 4 [1 1 1] Read One Read "2.0.0" "Counts the members between two scores."
+        "key min max";
+    ZDiff "zdiff" -3 [2 0 1] Read Together Read "6.2.0"
+        "Lists the members that are only in the first sorted set."
+        "number-of-keys key... [WITHSCORES]";
+    ZDiffStore "zdiffstore" -4 [3 0 1] Write Together Write "6.2.0"
+        "Like ZDIFF, but writes the result to a key." "destination number-of-keys key...";
+    ZIncrBy "zincrby" 4 [1 1 1] Write One Write "1.2.0" "Adds a number to a member's score."
+        "key amount member";
+    ZInter "zinter" -3 [2 0 1] Read Together Read "6.2.0"
+        "Lists the members that are in all of the sorted sets."
+        "number-of-keys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]";
+    ZInterCard "zintercard" -3 [2 0 1] Read Together Read "7.0.0"
+        "Counts the members that are in all of the sorted sets."
+        "number-of-keys key... [LIMIT count]";
+    ZInterStore "zinterstore" -4 [3 0 1] Write Together Write "2.0.0"
+        "Like ZINTER, but writes the result to a key."
+        "destination number-of-keys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)]";
+    ZLexCount "zlexcount" 4 [1 1 1] Read One Read "2.8.9" "Counts the members between two names."
+        "key min max";
+    ZMPop "zmpop" -4 [2 0 1] Write Together Write "7.0.0"
+        "Pops from the first sorted set that has members."
+        "number-of-keys key... (MIN|MAX) [COUNT count]";
+    ZMScore "zmscore" -3 [1 1 1] Read One Read "6.2.0" "Like ZSCORE, for several members."
+        "key member...";
+    ZPopMax "zpopmax" -2 [1 1 1] Write One Write "5.0.0"
+        "Takes the members with the highest scores out of a sorted set." "key [count]";
+    ZPopMin "zpopmin" -2 [1 1 1] Write One Write "5.0.0"
+        "Takes the members with the lowest scores out of a sorted set." "key [count]";
+    ZRandMember "zrandmember" -2 [1 1 1] Read One Read "6.2.0"
+        "Picks members of a sorted set at random." "key [count [WITHSCORES]]";
+    ZRange "zrange" -4 [1 1 1] Read One Read "1.2.0"
+        "Reads the members between two ranks, scores or names."
+        "key min max [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES]";
+    ZRangeByLex "zrangebylex" -4 [1 1 1] Read One Read "2.8.9" "Same as ZRANGE with BYLEX."
+        "key min max [LIMIT offset count]";
+    ZRangeByScore "zrangebyscore" -4 [1 1 1] Read One Read "1.0.5" "Same as ZRANGE with BYSCORE."
+        "key min max [WITHSCORES] [LIMIT offset count]";
+    ZRangeStore "zrangestore" -5 [1 2 1] Write Together Write "6.2.0"
+        "Like ZRANGE, but writes the result to a key."
+        "destination source min max [BYSCORE|BYLEX] [REV] [LIMIT offset count]";
+    ZRank "zrank" 3 [1 1 1] Read One Read "2.0.0"
+        "Gives a member's position, counting from the lowest score." "key member";
+    ZRem "zrem" -3 [1 1 1] Write One Write "1.2.0" "Deletes members from a sorted set."
+        "key member...";
+    ZRemRangeByLex "zremrangebylex" 4 [1 1 1] Write One Write "2.8.9"
+        "Deletes the members between two names." "key min max";
+    ZRemRangeByRank "zremrangebyrank" 4 [1 1 1] Write One Write "2.0.0"
+        "Deletes the members between two ranks." "key start end";
+    ZRemRangeByScore "zremrangebyscore" 4 [1 1 1] Write One Write "1.2.0"
+        "Deletes the members between two scores." "key min max";
+    ZRevRange "zrevrange" -4 [1 1 1] Read One Read "1.2.0" "Same as ZRANGE with REV."
+        "key start end [WITHSCORES]";
+    ZRevRangeByLex "zrevrangebylex" -4 [1 1 1] Read One Read "2.8.9"
+        "Same as ZRANGE with BYLEX and REV." "key max min [LIMIT offset count]";
+    ZRevRangeByScore "zrevrangebyscore" -4 [1 1 1] Read One Read "2.2.0"
+        "Same as ZRANGE with BYSCORE and REV." "key max min [WITHSCORES] [LIMIT offset count]";
+    ZRevRank "zrevrank" 3 [1 1 1] Read One Read "2.0.0"
+        "Gives a member's position, counting from the highest score." "key member";
+    ZScan "zscan" -3 [1 1 1] Read One Read "2.8.0"
+        "Lists the members and scores of a sorted set, one page per call."
+        "key cursor [MATCH pattern] [COUNT count]";
+    ZScore "zscore" 3 [1 1 1] Read One Read "1.2.0" "Reads a member's score." "key member";
+    ZUnion "zunion" -3 [2 0 1] Read Together Read "6.2.0"
+        "Lists the members that are in any of the sorted sets."
+        "number-of-keys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]";
+    ZUnionStore "zunionstore" -4 [3 0 1] Write Together Write "2.0.0"
+        "Like ZUNION, but writes the result to a key."
+        "destination number-of-keys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)]";
 }

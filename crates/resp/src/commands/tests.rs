@@ -42,6 +42,14 @@ fn key_positions_lists_the_keys_of_a_command() {
     check("evalsha_ro x 9 a", &[3]);
     check("eval x -1 a", &[]);
     check("eval x y a", &[]);
+    check("blpop a b 0", &[1, 2]);
+    check("blmpop 0 2 a b left", &[3, 4]);
+    check("zunionstore d 2 a b weights 1 2", &[1, 3, 4]);
+    check("zunion 0 a", &[2]);
+    check("sort a by store limit 0 1", &[1]);
+    check("sort a store b alpha", &[1, 3]);
+    check("xread count 1 streams a b 0 0", &[4, 5]);
+    check("xreadgroup group streams streams streams a >", &[5]);
     check("ping a", &[]);
     check("dbsize", &[]);
     check("get", &[]);
@@ -84,11 +92,11 @@ fn the_unknown_command_error_matches_redis() {
 
 #[test]
 fn an_unsupported_command_names_the_missing_feature() {
-    for (name, feature) in [("LPUSH", "lists"), ("zAdd", "sorted sets"), ("publish", "pub/sub")] {
+    for (name, feature) in [("GEOADD", "geospatial indexes"), ("fCall", "functions")] {
         let error = unknown_command_error(name.as_bytes(), [b"k".as_slice()]);
         assert!(error.ends_with(&format!(": 'k' (ringkv does not support {feature})")), "{error}");
     }
-    for name in ["get", "", "lpus", "lpush lpushx", "json.get"] {
+    for name in ["get", "", "fcal", "fcall fcall_ro", "json.get"] {
         assert_eq!(missing_feature(name.as_bytes()), None, "{name}");
     }
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::Protocol;
-use crate::encode;
+use crate::encode::{self, MAP, PAIR_MAP, PAIRS};
 use bytes::{Bytes, BytesMut};
 
 /// A reply that has not been encoded yet.
@@ -29,6 +29,10 @@ pub enum Reply {
     Array(Vec<Reply>),
     /// A map, encoded as a flat array in RESP2.
     Map(Vec<(Reply, Reply)>),
+    /// Pairs such as members with scores: an array of arrays in RESP3, and a flat array in RESP2.
+    Pairs(Vec<(Reply, Reply)>),
+    /// The reply of XREAD: a map in RESP3, and an array of arrays in RESP2.
+    PairMap(Vec<(Reply, Reply)>),
     /// A set, encoded as an array in RESP2.
     Set(Vec<Reply>),
     /// A verbatim string of human-readable text.
@@ -80,7 +84,7 @@ impl Reply {
             Self::Error(text) => text.len(),
             Self::Verbatim(text) => text.len(),
             Self::Array(values) | Self::Set(values) => values.iter().map(Self::n_bytes).sum(),
-            Self::Map(pairs) => {
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::PairMap(pairs) => {
                 pairs.iter().map(|(name, value)| name.n_bytes() + value.n_bytes()).sum()
             }
             _ => 0,
@@ -103,13 +107,9 @@ impl Reply {
                 encode::array_header(out, values.len());
                 values.iter().for_each(|value| value.encode(out, protocol));
             }
-            Self::Map(pairs) => {
-                encode::map_header(out, protocol, pairs.len());
-                for (name, value) in pairs {
-                    name.encode(out, protocol);
-                    value.encode(out, protocol);
-                }
-            }
+            Self::Map(pairs) => encode::pairs(out, protocol, MAP, pairs, Self::encode),
+            Self::Pairs(pairs) => encode::pairs(out, protocol, PAIRS, pairs, Self::encode),
+            Self::PairMap(pairs) => encode::pairs(out, protocol, PAIR_MAP, pairs, Self::encode),
             Self::Set(values) => {
                 encode::aggregate_header(out, protocol, b'~', values.len());
                 values.iter().for_each(|value| value.encode(out, protocol));

@@ -17,7 +17,7 @@ pub struct ScanOptions {
 }
 
 /// The supported value types. Any other name maps to [`NO_TYPE`], which matches no key.
-const TYPES: [&str; 2] = ["string", "hash"];
+const TYPES: [&str; 6] = ["string", "hash", "list", "set", "zset", "stream"];
 const NO_TYPE: &str = "other";
 
 impl ScanOptions {

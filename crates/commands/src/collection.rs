@@ -1,0 +1,275 @@
+//! Pure. Stores a list, set, sorted set, stream or large hash as a [`Tree`] (ADR 30).
+//!
+//! A command opens a [`Collection`], works on it, and saves it. Nothing is written before that, so
+//! a command that fails halfway has changed nothing. A command that changes two collections does
+//! all the work on both before it saves the first.
+
+mod head;
+mod members;
+mod work;
+
+use std::ops::{ControlFlow, Range};
+
+use btree::{PageNo, PageSource, Tree};
+use bytes::Bytes;
+use ring::PageRange;
+use store::{Kind, RecordKey};
+
+use super::{CommandError, Context, Entry, Keyspace, Value, WRONG_TYPE};
+
+pub use btree::{Builder, Direction, Found};
+pub use head::{Head, OWNER_PAGE};
+pub use members::{member_key, member_of, random_ranks};
+pub use work::{MAX_BYTES_READ, MAX_ELEMENTS, MAX_LOOKUPS, Work};
+
+const NOT_SUPPORTED: &str = "ERR lists, sets, sorted sets, streams and hashes over 1 MiB need hash \
+    tags, and every shard and replica on this version; finish the upgrade, and turn on hash tags \
+    with `ringkv hash-tags` or with hashTags in the KvCluster";
+
+/// A collection that a command is working on. Every method that takes the command's context counts
+/// towards its [`Work`], and fails at the limits of that or if a page cannot be read.
+#[derive(Debug)]
+pub struct Collection {
+    key: RecordKey,
+    kind: Kind,
+    expiry_ms: Option<u64>,
+    head: Head,
+    exists: bool,
+    is_changed: bool,
+}
+
+/// The pages of one collection.
+struct Pages<'a> {
+    keyspace: &'a mut dyn Keyspace,
+    range: PageRange,
+}
+
+impl PageSource for Pages<'_> {
+    type Error = CommandError;
+
+    fn page(&mut self, number: PageNo) -> Result<Option<Bytes>, CommandError> {
+        self.keyspace.page(&RecordKey::page(self.range, number))
+    }
+}
+
+impl Collection {
+    /// Opens the collection at `key`, which is empty if the key is missing. Fails if the key holds
+    /// another kind of value.
+    pub fn open(ctx: &mut Context<'_>, key: &RecordKey, kind: Kind) -> Result<Self, CommandError> {
+        match ctx.keyspace.get(key)? {
+            Some(entry) if entry.kind == kind => Self::of(key, &entry),
+            Some(_) => Err(WRONG_TYPE.into()),
+            None => Ok(Self { is_changed: false, ..Self::new(key, kind, Builder::default()) }),
+        }
+    }
+
+    /// Opens the collection whose head has already been read.
+    pub fn of(key: &RecordKey, entry: &Entry) -> Result<Self, CommandError> {
+        let Entry { kind, expiry_ms, .. } = *entry;
+        let head = Head::decode(&entry.value)?;
+        Ok(Self { key: key.clone(), kind, expiry_ms, head, exists: true, is_changed: false })
+    }
+
+    /// Creates a collection without a TTL. Saving it replaces whatever `key` holds.
+    pub fn new(key: &RecordKey, kind: Kind, entries: Builder) -> Self {
+        let head = Head { generation: 0, metadata: Bytes::new(), tree: entries.finish() };
+        Self { key: key.clone(), kind, expiry_ms: None, head, exists: false, is_changed: true }
+    }
+
+    /// Whether the key existed when it was opened. Only a stream can exist and be empty.
+    pub const fn exists(&self) -> bool {
+        self.exists
+    }
+
+    /// The number of entries in the tree.
+    pub const fn len(&self) -> u64 {
+        self.head.tree.len()
+    }
+
+    /// Whether the tree has no entries.
+    pub const fn is_empty(&self) -> bool {
+        self.head.tree.is_empty()
+    }
+
+    /// See [`Head::metadata`].
+    pub const fn metadata(&self) -> &Bytes {
+        &self.head.metadata
+    }
+
+    /// Replaces the metadata, which is rewritten with every change and must therefore be short.
+    pub fn set_metadata(&mut self, metadata: Bytes) {
+        self.is_changed |= self.head.metadata != metadata;
+        self.head.metadata = metadata;
+    }
+
+    /// Sets the expiry time, in Unix milliseconds.
+    pub const fn set_expiry(&mut self, expiry_ms: Option<u64>) {
+        (self.expiry_ms, self.is_changed) = (expiry_ms, true);
+    }
+
+    /// Returns the rank of a key, and its value if it is present.
+    pub fn find(&self, ctx: &mut Context<'_>, key: &[u8]) -> Result<Found, CommandError> {
+        ctx.work.look_up(1)?;
+        let found = self.head.tree.find(&mut self.pages(ctx.keyspace), key)?;
+        ctx.work.read(0, found.value.as_ref().map_or(0, Bytes::len))?;
+        Ok(found)
+    }
+
+    /// Returns the value of a key.
+    pub fn get(&self, ctx: &mut Context<'_>, key: &[u8]) -> Result<Option<Bytes>, CommandError> {
+        Ok(self.find(ctx, key)?.value)
+    }
+
+    /// Calls `visit` with the key and the value of each entry in `ranks`, until it breaks. Ranks
+    /// beyond the end are ignored.
+    pub fn visit(
+        &self,
+        ctx: &mut Context<'_>,
+        ranks: Range<u64>,
+        direction: Direction,
+        mut visit: impl FnMut(Bytes, Bytes) -> Result<ControlFlow<()>, CommandError>,
+    ) -> Result<(), CommandError> {
+        let Context { keyspace, work, .. } = ctx;
+        work.look_up(1)?;
+        self.head.tree.visit(&mut self.pages(*keyspace), ranks, direction, |key, value| {
+            work.read(1, key.len() + value.len())?;
+            visit(key, value)
+        })
+    }
+
+    /// Collects the result of `convert` for the key and the value of each entry in `ranks`. Fails
+    /// at once if there are too many.
+    pub fn read<T>(
+        &self,
+        ctx: &mut Context<'_>,
+        ranks: Range<u64>,
+        direction: Direction,
+        mut convert: impl FnMut(Bytes, Bytes) -> Result<T, CommandError>,
+    ) -> Result<Vec<T>, CommandError> {
+        let n_entries = ranks.end.min(self.len()).saturating_sub(ranks.start);
+        let mut all = Vec::with_capacity(ctx.work.reserve(n_entries)?);
+        self.visit(ctx, ranks, direction, |key, value| {
+            all.push(convert(key, value)?);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(all)
+    }
+
+    /// Sets the value of a key, and returns the previous one. Even if the two are equal, saving
+    /// gives the collection a new version.
+    pub fn insert(
+        &mut self,
+        ctx: &mut Context<'_>,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Option<Bytes>, CommandError> {
+        self.update(ctx, |tree, pages| tree.insert(pages, key, value))
+    }
+
+    /// Removes a key, and returns its value.
+    pub fn remove(
+        &mut self,
+        ctx: &mut Context<'_>,
+        key: &[u8],
+    ) -> Result<Option<Bytes>, CommandError> {
+        let was_changed = self.is_changed;
+        let previous = self.update(ctx, |tree, pages| tree.remove(pages, key))?;
+        self.is_changed = was_changed || previous.is_some();
+        Ok(previous)
+    }
+
+    /// Inserts list elements before `rank`, or at the end if that is the length.
+    pub fn insert_at(
+        &mut self,
+        ctx: &mut Context<'_>,
+        rank: u64,
+        values: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<(), CommandError> {
+        self.update(ctx, |tree, pages| tree.insert_at(pages, rank, values))
+    }
+
+    /// Replaces the value at `rank`, which must be less than the length.
+    pub fn set_at(
+        &mut self,
+        ctx: &mut Context<'_>,
+        rank: u64,
+        value: &[u8],
+    ) -> Result<(), CommandError> {
+        self.update(ctx, |tree, pages| tree.set_at(pages, rank, value))
+    }
+
+    /// Removes the entries in `ranks`. Each page that this frees counts as a lookup.
+    pub fn remove_range(
+        &mut self,
+        ctx: &mut Context<'_>,
+        ranks: Range<u64>,
+    ) -> Result<(), CommandError> {
+        if ranks.start >= ranks.end.min(self.len()) {
+            return Ok(());
+        }
+        let n_before = self.head.tree.n_changes();
+        self.update(ctx, |tree, pages| tree.remove_range(pages, ranks))?;
+        ctx.work.look_up(self.head.tree.n_changes().saturating_sub(n_before))
+    }
+
+    fn update<T>(
+        &mut self,
+        ctx: &mut Context<'_>,
+        update: impl FnOnce(&mut Tree, &mut Pages<'_>) -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
+        ctx.work.look_up(1)?;
+        self.is_changed = true;
+        let mut pages = self.pages(ctx.keyspace);
+        update(&mut self.head.tree, &mut pages)
+    }
+
+    fn pages<'a>(&self, keyspace: &'a mut dyn Keyspace) -> Pages<'a> {
+        Pages { keyspace, range: PageRange::new(self.key.point(), self.head.generation) }
+    }
+
+    /// Writes the changes, if there are any. An empty collection is deleted, unless it is a stream.
+    /// Fails, before writing anything, only if the cluster cannot store collections yet.
+    pub fn save(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        if self.is_changed { self.write(ctx.keyspace) } else { Ok(()) }
+    }
+
+    fn write(self, keyspace: &mut dyn Keyspace) -> Result<(), CommandError> {
+        let Self { key, kind, expiry_ms, mut head, .. } = self;
+        let is_deleted = head.tree.is_empty() && kind != Kind::Stream;
+        if !is_deleted && !keyspace.supports_collections() {
+            return Err(CommandError::limit(NOT_SUPPORTED));
+        }
+        head.tree.split_root()?;
+        let (had_pages, has_pages) = (head.generation != 0, head.tree.has_pages());
+        let generation =
+            if has_pages && !had_pages { keyspace.new_generation() } else { head.generation };
+        head.generation = if has_pages { generation } else { 0 };
+        if is_deleted {
+            keyspace.remove(&key);
+        } else {
+            keyspace.put(&key, Value { kind, bytes: head.encode() }, expiry_ms);
+        }
+        let owner_page = (had_pages != has_pages)
+            .then(|| (OWNER_PAGE, has_pages.then(|| key.as_bytes().clone())));
+        let range = PageRange::new(key.point(), generation);
+        for (number, page) in head.tree.into_changes().chain(owner_page) {
+            let key = RecordKey::page(range, number);
+            match page {
+                Some(page) => drop(keyspace.put(&key, page.into(), None)),
+                None => keyspace.remove(&key),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Converts the inclusive indexes of a command such as LRANGE into ranks. Negative indexes count
+/// from the end.
+pub fn ranks_between(start: i64, end: i64, len: u64) -> Range<u64> {
+    let resolve = |index: i64, offset: i128| {
+        let base = if index < 0 { i128::from(len) } else { 0 };
+        u64::try_from(base + i128::from(index) + offset).unwrap_or(0).min(len)
+    };
+    let start = resolve(start, 0);
+    start..resolve(end, 1).max(start)
+}

@@ -1,0 +1,49 @@
+//! Pure. The value that is stored under a collection's key.
+
+use btree::{Corrupt, PageNo, Tree};
+use bytes::{Buf as _, BufMut as _, Bytes};
+use ring::PageRange;
+use store::RecordKey;
+
+/// The page that holds the record key of the collection, so that the garbage collector can tell
+/// whether the other pages are still in use. It exists as long as any of them does.
+pub const OWNER_PAGE: PageNo = 0;
+
+/// A collection's head. It is stored as the generation (8 bytes, big-endian), the length of the
+/// metadata (2 bytes), the metadata, and the root of the tree.
+#[derive(Clone, Debug)]
+pub struct Head {
+    /// Distinguishes the collection's pages from all others in its slot. 0 if it has no pages.
+    pub generation: u64,
+    /// A few bytes that belong to the type, such as the last ID of a stream.
+    pub metadata: Bytes,
+    /// The entries.
+    pub tree: Tree,
+}
+
+impl Head {
+    /// Decodes the value of a record whose kind is a tree.
+    pub fn decode(stored: &Bytes) -> Result<Self, Corrupt> {
+        let mut rest = &stored[..];
+        let generation = rest.try_get_u64().map_err(|_| Corrupt)?;
+        let n_bytes = rest.try_get_u16().map_err(|_| Corrupt)?;
+        let (metadata, tree) = rest.split_at_checked(n_bytes.into()).ok_or(Corrupt)?;
+        let tree = Tree::decode(&stored.slice_ref(tree))?;
+        Ok(Self { generation, metadata: stored.slice_ref(metadata), tree })
+    }
+
+    /// Encodes the head.
+    pub fn encode(&self) -> Bytes {
+        let mut bytes = Vec::with_capacity(10 + self.metadata.len());
+        bytes.put_u64(self.generation);
+        bytes.put_u16(u16::try_from(self.metadata.len()).unwrap_or(u16::MAX));
+        bytes.put_slice(&self.metadata);
+        self.tree.encode(&mut bytes);
+        bytes.into()
+    }
+
+    /// Where the pages of the collection at `key` are, if it has any. See [`RecordKey::page`].
+    pub fn pages(&self, key: &RecordKey) -> Option<PageRange> {
+        (self.generation != 0).then(|| PageRange::new(key.point(), self.generation))
+    }
+}
