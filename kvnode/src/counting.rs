@@ -189,7 +189,9 @@ fn scan(store: &Store, recount: &mut Recount, now_ms: u64) -> Result<Step, Store
             Ok(Record { value: Some(value), expiry_ms, .. })
                 if expiry_ms.is_none_or(|expiry_ms| expiry_ms > now_ms) =>
             {
-                if let Some(database) = key.database().filter(|database| *database < DATABASES) {
+                if let Some((range, number)) = key.as_page() {
+                    recount.contents.add_page(range, number, value);
+                } else if let Some(database) = key.database().filter(|it| *it < DATABASES) {
                     let bytes = (key.key().len() + value.len()) as u64;
                     recount.contents.add(&key, database, expiry_ms.is_some(), bytes);
                 }
@@ -202,5 +204,6 @@ fn scan(store: &Store, recount: &mut Recount, now_ms: u64) -> Result<Step, Store
             return Ok(Step::Paused);
         }
     }
+    recount.contents.end_collection();
     Ok(Step::Finished)
 }

@@ -7,6 +7,7 @@ mod check;
 mod clock_step;
 mod control;
 mod exec;
+mod garbage;
 mod handshake;
 mod info;
 mod keys;
@@ -40,6 +41,7 @@ use shell::rng::{OsRng, Rng as _};
 use tokio::sync::watch;
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
+pub(crate) use garbage::{Collected, is_garbage};
 pub(crate) use limits::{ExecutorLimits, MAX_TRANSACTION_TIME};
 pub(crate) use outcome::{CommandOutcome, Hold};
 pub(crate) use range::ChunkResult;

@@ -13,6 +13,7 @@ mod encryption;
 mod executor;
 #[doc(hidden)]
 pub mod fuzzing;
+mod garbage;
 mod host;
 #[doc(hidden)]
 pub mod hot_paths;

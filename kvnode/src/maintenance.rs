@@ -1,5 +1,5 @@
 //! Shell. Background maintenance of the store: expiring records, counting keys, pruning indexes,
-//! scrubbing, reserving versions and reclaiming disk space.
+//! collecting garbage, scrubbing, reserving versions and reclaiming disk space.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout};
 use crate::admin::ReplicaApi;
 use crate::counting::Counting;
 use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS, ReplicaSample};
+use crate::garbage::Collector;
 use crate::metrics::Metrics;
 use crate::scrub;
 
@@ -57,6 +58,13 @@ pub(crate) fn start(
     tokio::spawn(counting.run(drain.token()));
     tokio::spawn(prune_when_stale(store.clone(), counted, drain.token()));
     tokio::spawn(report_renames(store.clone(), requests.clone(), drain.token()));
+    let collector = Collector {
+        store: store.clone(),
+        owned: owned.clone(),
+        requests: requests.clone(),
+        drain: drain.token(),
+    };
+    tokio::spawn(collector.run());
     tokio::spawn(sweep(store.clone(), clock.clone(), requests, drain.token()));
     tokio::spawn(scrub::run(store.clone(), drain.token()));
     tokio::spawn(manage_space(store.clone(), drain.token()));

@@ -6,6 +6,7 @@
 
 mod head;
 mod members;
+mod relocate;
 mod work;
 
 use std::ops::{ControlFlow, Range};
@@ -13,13 +14,14 @@ use std::ops::{ControlFlow, Range};
 use btree::{PageNo, PageSource, Tree};
 use bytes::Bytes;
 use ring::PageRange;
-use store::{Kind, RecordKey};
+use store::{Kind, OWNER_EXPIRY_MS, OWNER_PAGE, RecordKey};
 
 use super::{CommandError, Context, Entry, Keyspace, Value, WRONG_TYPE};
 
 pub use btree::{Builder, Direction, Found};
-pub use head::{Head, OWNER_PAGE};
-pub use members::{member_key, member_of, random_ranks};
+pub use head::Head;
+pub use members::{member_key, member_of, random_ranks, scan_options};
+pub use relocate::{MAX_COPIED_BYTES, flatten, relocate, store_flat};
 pub use work::{MAX_BYTES_READ, MAX_ELEMENTS, MAX_LOOKUPS, Work};
 
 const NOT_SUPPORTED: &str = "ERR lists, sets, sorted sets, streams and hashes over 1 MiB need hash \
@@ -249,10 +251,13 @@ impl Collection {
         } else {
             keyspace.put(&key, Value { kind, bytes: head.encode() }, expiry_ms);
         }
-        let owner_page = (had_pages != has_pages)
-            .then(|| (OWNER_PAGE, has_pages.then(|| key.as_bytes().clone())));
         let range = PageRange::new(key.point(), generation);
-        for (number, page) in head.tree.into_changes().chain(owner_page) {
+        match (had_pages, has_pages) {
+            (false, true) => put_owner_page(keyspace, range, &key),
+            (true, false) => keyspace.remove(&RecordKey::page(range, OWNER_PAGE)),
+            _ => {}
+        }
+        for (number, page) in head.tree.into_changes() {
             let key = RecordKey::page(range, number);
             match page {
                 Some(page) => drop(keyspace.put(&key, page.into(), None)),
@@ -261,6 +266,11 @@ impl Collection {
         }
         Ok(())
     }
+}
+
+fn put_owner_page(keyspace: &mut dyn Keyspace, range: PageRange, owner: &RecordKey) {
+    let page = RecordKey::page(range, OWNER_PAGE);
+    keyspace.put(&page, owner.as_bytes().clone().into(), Some(OWNER_EXPIRY_MS));
 }
 
 /// Converts the inclusive indexes of a command such as LRANGE into ranks. Negative indexes count

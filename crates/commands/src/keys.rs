@@ -4,7 +4,8 @@ use resp::commands::Id;
 use resp::redis::parse_database;
 use resp::{Command, is_keyword};
 
-use super::{CommandError, CommandResult, Context, Entry, Reply, SYNTAX_ERROR, Value};
+use super::collection::{MAX_COPIED_BYTES, flatten, relocate, store_flat};
+use super::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
 
 const SAME_KEY: &str = "ERR source and destination objects are the same";
 
@@ -71,18 +72,16 @@ fn copy_record(
     replace: bool,
     keep_source: bool,
 ) -> Result<CopyOutcome, CommandError> {
-    let Some(Entry { kind, value: bytes, expiry_ms, .. }) = ctx.entry()? else {
-        return Ok(CopyOutcome::SourceMissing);
-    };
+    let Some(entry) = ctx.entry()? else { return Ok(CopyOutcome::SourceMissing) };
     let Some(destination) = ctx.keys.get(1) else { return Err(SYNTAX_ERROR.into()) };
     if !replace && ctx.keyspace.get(destination)?.is_some() {
         return Ok(CopyOutcome::TargetExists);
     }
-    if destination != ctx.key {
-        ctx.keyspace.put(destination, Value { kind, bytes }, expiry_ms);
-        if !keep_source {
-            ctx.keyspace.remove(ctx.key);
-        }
+    if keep_source {
+        let entry = flatten(ctx.keyspace, ctx.key, entry, MAX_COPIED_BYTES)?;
+        store_flat(ctx.keyspace, destination, entry)?;
+    } else {
+        relocate(ctx.keyspace, ctx.key, entry, destination)?;
     }
     Ok(CopyOutcome::Copied)
 }

@@ -1,9 +1,13 @@
 //! Pure. Key introspection: OBJECT and MEMORY USAGE.
 
+use bytes::Bytes;
 use resp::commands::unknown_subcommand_error;
 use store::unix_ms_of;
 
-use super::{CommandResult, Context, Entry, Kind, Reply, SYNTAX_ERROR, hash, parse_integer};
+use super::collection::{Collection, Direction};
+use super::{
+    CommandError, CommandResult, Context, Entry, Kind, Reply, SYNTAX_ERROR, hash, parse_integer,
+};
 
 /// Strings up to this length are `embstr` in Redis.
 const MAX_EMBEDDED_BYTES: usize = 44;
@@ -11,6 +15,8 @@ const MAX_EMBEDDED_BYTES: usize = 44;
 const LISTPACK_LIMITS: (usize, usize) = (128, 64);
 /// Approximate storage overhead of a record, in addition to its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 48;
+/// The number of entries from which the size of a collection is estimated.
+const SIZE_SAMPLES: u64 = 16;
 
 pub(super) fn object(ctx: &mut Context<'_>) -> CommandResult {
     let subcommand = ctx.arg(1).to_ascii_lowercase();
@@ -31,7 +37,7 @@ pub(super) fn object(ctx: &mut Context<'_>) -> CommandResult {
     }
 }
 
-/// The encoding that Redis would report for this value.
+/// The encoding that Redis would report for this value, or for a large collection of its type.
 fn encoding(entry: &Entry) -> &'static str {
     match entry.kind {
         Kind::String if parse_integer(&entry.value).is_some() => "int",
@@ -44,9 +50,8 @@ fn encoding(entry: &Entry) -> &'static str {
         Kind::Hash => {
             let fields = hash::decode(&entry.value).unwrap_or_default();
             let (max_fields, max_field_bytes) = LISTPACK_LIMITS;
-            let is_short = |(field, value): &(bytes::Bytes, bytes::Bytes)| {
-                field.len().max(value.len()) <= max_field_bytes
-            };
+            let is_short =
+                |(field, value): &(Bytes, Bytes)| field.len().max(value.len()) <= max_field_bytes;
             let is_packed = fields.len() <= max_fields && fields.iter().all(is_short);
             if is_packed { "listpack" } else { "hashtable" }
         }
@@ -62,8 +67,20 @@ pub(super) fn memory(ctx: &mut Context<'_>) -> CommandResult {
         5 if ctx.command.arg_is(3, "SAMPLES") => drop(ctx.integer(4)?),
         _ => return Err(SYNTAX_ERROR.into()),
     }
-    let entry = ctx.entry()?;
-    Ok(entry.map_or(Reply::Null, |entry| {
-        Reply::count(RECORD_OVERHEAD_BYTES + ctx.arg(2).len() + entry.value.len())
-    }))
+    let Some(entry) = ctx.entry()? else { return Ok(Reply::Null) };
+    let value_bytes = if entry.kind.is_tree() { tree_bytes(ctx, &entry)? } else { 0 };
+    let value_bytes = value_bytes.max(entry.value.len());
+    Ok(Reply::count(RECORD_OVERHEAD_BYTES + ctx.arg(2).len() + value_bytes))
+}
+
+/// Estimates the size of a tree from entries at regular intervals.
+fn tree_bytes(ctx: &mut Context<'_>, entry: &Entry) -> Result<usize, CommandError> {
+    let tree = Collection::of(ctx.key, entry)?;
+    let mut n_bytes = 0_u64;
+    for sample in 0..SIZE_SAMPLES {
+        let rank = tree.len().saturating_mul(sample) / SIZE_SAMPLES;
+        let size = |key: Bytes, value: Bytes| Ok((2 + key.len() + value.len()) as u64);
+        n_bytes += tree.read(ctx, rank..rank + 1, Direction::Forward, size)?.iter().sum::<u64>();
+    }
+    Ok((n_bytes.saturating_mul(tree.len()) / SIZE_SAMPLES) as usize)
 }

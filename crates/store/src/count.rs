@@ -33,7 +33,7 @@ impl Store {
             }
             match RecordHeader::decode(&record) {
                 Ok(header) if header.is_live(now_ms) => {
-                    count.keys += 1;
+                    count.keys += u64::from(key.as_page().is_none());
                     count.bytes += (key.key().len() + record.len() - header.len()) as u64;
                 }
                 Ok(_) => {}

@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use engine::StoreError;
-use ring::{KeyHash, PageRange, Point, RingRange, database_of};
+use ring::{KeyHash, Point, RingRange, database_of};
 
 /// Maximum length of a client's key: the engine's limit of 65,535 bytes minus the point.
 pub const MAX_KEY_BYTES: usize = resp::commands::MAX_KEY_BYTES;
@@ -49,12 +49,6 @@ impl RecordKey {
         bytes.put_u128(point.0);
         bytes.put_slice(key);
         Self(bytes.freeze())
-    }
-
-    /// Builds the record key for a page of a collection.
-    #[inline]
-    pub fn page(range: PageRange, number: u64) -> Self {
-        Self::with_point(range.point(number), &number.to_be_bytes())
     }
 
     /// Parses the output of [`RecordKey::as_bytes`]. Returns `None` if the length is invalid.

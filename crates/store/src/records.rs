@@ -15,7 +15,7 @@ use engine::{Change, ColumnFamily, Engine, Scan};
 
 use super::record::RecordHeader;
 use super::sweep::index_entry;
-use super::{Op, StoreError};
+use super::{OWNER_EXPIRY_MS, Op, StoreError};
 
 /// Values of at least this size are not rewritten when their header changes. Smaller values are
 /// rewritten, so that reading them takes one lookup. This is part of the store format: it may be
@@ -112,6 +112,10 @@ impl Records {
             if let Some(expiry_ms) = header.and_then(|header| header.expiry_ms) {
                 let (entry, rest) = index_entry(expiry_ms, op.key());
                 changes.push(Change::Put(ColumnFamily::Expiry, entry, rest));
+            } else if op.key().is_owner_page() {
+                // A short queue gains and loses its pages too often to leave this to pruning.
+                let (entry, _) = index_entry(OWNER_EXPIRY_MS, op.key());
+                changes.push(Change::Remove(ColumnFamily::Expiry, entry));
             }
         }
         changes

@@ -13,7 +13,7 @@ use engine::{Change, ColumnFamily};
 use tokio::time::Instant;
 
 use super::record::RecordHeader;
-use super::{RecordKey, Store, StoreError};
+use super::{OWNER_EXPIRY_MS, RecordKey, Store, StoreError};
 
 /// The longest key that the engine accepts.
 const MAX_ENGINE_KEY_BYTES: usize = 65_535;
@@ -116,8 +116,8 @@ impl Sweeper {
     /// Whether most entries are stale, given the number of live records that have an expiry.
     pub fn is_mostly_stale(&self, n_expiring: u64) -> bool {
         let enough = n_expiring.saturating_add(n_expiring.max(MIN_STALE_ENTRIES));
-        let entries =
-            self.store.engine.scan(ColumnFamily::Expiry, Bound::Unbounded, Bound::Unbounded);
+        let reserved = Bound::Excluded(&OWNER_EXPIRY_MS.to_be_bytes()[..]);
+        let entries = self.store.engine.scan(ColumnFamily::Expiry, Bound::Unbounded, reserved);
         entries.map_while(Result::ok).nth(usize::try_from(enough).unwrap_or(usize::MAX)).is_some()
     }
 

@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
-use ring::{Point, RangeSet, RingRange};
+use bytes::Bytes;
+use resp::redis::DATABASES;
+use ring::{PageRange, Point, RangeSet, RingRange};
 use shard_api::router_protocol::Stored;
 use shard_api::{KeyName, LargeKey, MAX_LISTED_KEYS, MIN_LARGE_KEY_BYTES};
-use store::{RecordKey, Slice, Writes};
+use store::{OWNER_PAGE, RecordKey, Slice, Writes};
 
 use super::tally::Tally;
 use super::trend::{Sample, Trend};
@@ -25,12 +27,38 @@ pub(super) struct Contents {
     tally: Tally,
     /// The largest keys, largest first.
     large_keys: Vec<(Point, LargeKey)>,
+    /// The collection whose pages are being scanned, with its key and the bytes so far.
+    collection: Option<(PageRange, RecordKey, u64)>,
 }
 
 impl Contents {
     /// Adds a live key whose name and value have `bytes` together.
     pub(super) fn add(&mut self, key: &RecordKey, database: u8, has_ttl: bool, bytes: u64) {
         self.tally.add_key(database, has_ttl, bytes);
+        self.add_if_large(key, database, bytes);
+    }
+
+    /// Adds a page. Those of one collection are adjacent, and the first names its key.
+    pub(super) fn add_page(&mut self, range: PageRange, number: u64, page: Bytes) {
+        self.tally.add_bytes(page.len() as u64);
+        if number == OWNER_PAGE {
+            self.end_collection();
+            self.collection = RecordKey::from_raw(page).map(|key| (range, key, 0));
+        } else if let Some((.., bytes)) = self.collection.as_mut().filter(|it| it.0 == range) {
+            *bytes += page.len() as u64;
+        }
+    }
+
+    /// Must be called after the last page.
+    pub(super) fn end_collection(&mut self) {
+        if let Some((_, key, bytes)) = self.collection.take()
+            && let Some(database) = key.database().filter(|database| *database < DATABASES)
+        {
+            self.add_if_large(&key, database, bytes);
+        }
+    }
+
+    fn add_if_large(&mut self, key: &RecordKey, database: u8, bytes: u64) {
         if bytes >= MIN_LARGE_KEY_BYTES {
             let rank = self.large_keys.partition_point(|(_, other)| other.bytes >= bytes);
             let name = KeyName::new(database, key.key());

@@ -14,6 +14,10 @@ impl Tally {
         let index = 1 + 2 * usize::from(database);
         self.add_at(index + 1, f64::from(u8::from(has_ttl)));
         self.add_at(index, 1.0);
+        self.add_bytes(n_bytes);
+    }
+
+    pub(super) fn add_bytes(&mut self, n_bytes: u64) {
         self.add_at(0, n_bytes as f64);
     }
 

@@ -48,6 +48,9 @@ impl Executor {
                 keys.iter().for_each(|key| self.expire(key, now_ms));
                 let _ = removed.send(());
             }
+            ControlRequest::Collect { range, after, done } => {
+                let _ = done.send(self.collect(range, after.as_ref()));
+            }
             ControlRequest::ReportRenames { reported } => {
                 let _ = reported.send(self.report_renames());
             }

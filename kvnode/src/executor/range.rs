@@ -5,7 +5,7 @@ use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
 use resp::redis::DATABASES;
 use ring::{HashTags, Point, RingRange};
 use shard_api::router_protocol::{MARKER_DATABASE, RangeRefusal};
-use store::{BatchNo, RecordHeader, StoreError};
+use store::{BatchNo, RecordHeader, RecordKey, StoreError};
 
 use super::check::check_unblocked;
 use super::keys::check_captures;
@@ -15,6 +15,8 @@ use super::{Blocked, CommandOutcome, Executor};
 pub(super) const MAX_CHUNK_RECORDS: usize = 2_048;
 /// A chunk also ends after examining this many bytes of records.
 const MAX_CHUNK_BYTES: usize = 16 << 20;
+/// Seeking past the pages of a collection takes about as long as examining this many records.
+const SEEK_RECORDS: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ChunkResult {
@@ -92,7 +94,7 @@ impl Executor {
         let (mut n_seen, mut n_other_databases, mut last_upper_half) = (0, 0, None);
         let mut n_bytes = 0;
         let mut scan = self.data.writer.scan_from(range, None);
-        for entry in &mut scan {
+        while let Some(entry) = scan.next() {
             let (key, record) = entry?;
             // A SCAN cursor omits a point's lower half, so stop only when the upper half changes.
             let upper_half = key.point().0 >> 64;
@@ -106,6 +108,15 @@ impl Executor {
             n_seen += 1;
             n_bytes += key.key().len() + record.len();
             last_upper_half = Some(upper_half);
+            // A collection's pages share their upper half, so a chunk could not end among them.
+            if let Some((pages, _)) = key.as_page() {
+                done.depends_on = done.depends_on.max(scan.depends_on());
+                drop(scan);
+                scan = self.data.writer.scan_from(range, Some(&RecordKey::page(pages, u64::MAX)));
+                n_other_databases += SEEK_RECORDS;
+                n_seen += SEEK_RECORDS - 1;
+                continue;
+            }
             let header = RecordHeader::decode(&record).map_err(StoreError::from)?;
             if !header.is_live(now_ms) {
                 continue;
@@ -124,7 +135,7 @@ impl Executor {
             }
             done.n_keys += 1;
         }
-        done.depends_on = scan.depends_on();
+        done.depends_on = done.depends_on.max(scan.depends_on());
         drop(scan);
         if !removals.is_empty() {
             let mut transaction = self.transaction(now_ms);

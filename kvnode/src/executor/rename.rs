@@ -5,7 +5,8 @@
 //! records have one reserved expiry time, so a shard that receives a range can find them in the
 //! expiry index.
 
-use commands::{CommandError, Entry, Keyspace as _, Session, Value};
+use commands::collection::{MAX_COPIED_BYTES, flatten, relocate, store_flat};
+use commands::{CommandError, Entry, Keyspace as _, Session};
 use renaming::{CurrentRecord, Effect, Intents, Request, Step, StepReply};
 use resp::Command;
 use resp::commands::check_key_length;
@@ -41,7 +42,8 @@ impl Executor {
         guards.check_served(&record_key, true)?;
         self.check_capacity(request.step.adds_data())?;
 
-        let now_ms = self.now_ms();
+        let (now_ms, max_bytes) =
+            (self.now_ms(), self.limits.max_value_bytes.min(MAX_COPIED_BYTES));
         let mut space = self.transaction(now_ms);
         let before = load_intents(&mut space, &record_key)?;
         let mut intents = before.clone();
@@ -50,14 +52,14 @@ impl Executor {
         // The migration to hash tags changes versions, so use them only once it is complete.
         let is_stable = hash.hash_tags == HashTags::On;
         let version = entry.as_ref().filter(|_| is_stable).map_or(0, |entry| entry.version);
-        let record = entry.filter(|_| request.step == Step::Lock).map(encode);
+        let entry = entry.filter(|_| request.step == Step::Lock);
+        let entry = entry.map(|entry| flatten(&mut space, &key, entry, max_bytes)).transpose()?;
+        let record = entry.map(encode);
         let reply = match intents.apply(&request, CurrentRecord { record, version }, now_ms) {
             Effect::Wait => return Err(self.guards(session).lock_refusal(key.point())),
             Effect::Reply(reply) => reply,
             Effect::Write(record) => {
-                let record = Record::decode(record).map_err(|_| MALFORMED)?;
-                let value = Value { kind: record.kind, bytes: record.value.ok_or(MALFORMED)? };
-                space.put(&key, value, record.expiry_ms);
+                store_flat(&mut space, &key, decode(record).ok_or(MALFORMED)?)?;
                 StepReply::Yes
             }
             Effect::Delete => {
@@ -95,9 +97,8 @@ impl Executor {
         let reply = match space.load(source)? {
             None => StepReply::Missing,
             Some(_) if !is_local => StepReply::No,
-            Some(Entry { kind, value: bytes, expiry_ms, .. }) => {
-                space.remove(source);
-                space.put(target, Value { kind, bytes }, expiry_ms);
+            Some(entry) => {
+                relocate(&mut space, source, entry, target)?;
                 StepReply::Yes
             }
         };
@@ -150,4 +151,9 @@ fn load_intents(space: &mut Transaction<'_>, key: &RecordKey) -> Result<Intents,
 /// Encodes an entry for transfer from the source shard to the target shard.
 fn encode(Entry { kind, value, expiry_ms, version }: Entry) -> bytes::Bytes {
     Record { version, expiry_ms, kind, value: Some(value) }.encode()
+}
+
+fn decode(record: bytes::Bytes) -> Option<Entry> {
+    let Record { version, expiry_ms, kind, value } = Record::decode(record).ok()?;
+    Some(Entry { kind, value: value?, expiry_ms, version })
 }

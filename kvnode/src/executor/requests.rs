@@ -8,14 +8,14 @@ use std::time::Duration;
 use barrier::{PendingCommit, Released, Unconfirmed};
 use commands::CommandError;
 use handoff::{HandoffId, Version};
-use ring::RangeSet;
+use ring::{PageRange, RangeSet};
 use shard_api::router_protocol::{Replication, Stored};
 use shard_api::{LargeKey, Problem, SnapshotId, TagRequest, TagResponse};
-use store::{BatchNo, RecordKey};
+use store::{BatchNo, RecordKey, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
 use super::range_table::Claims;
-use super::{CaptureQueue, RangeTable};
+use super::{CaptureQueue, Collected, RangeTable};
 
 /// The control thread's handle for sending requests to the data thread.
 pub(crate) type ControlSender = mpsc::UnboundedSender<ControlRequest>;
@@ -61,6 +61,12 @@ pub(crate) enum ControlRequest {
     Sample(ReplicaSample),
     /// Removes these records if they are still expired and this shard serves them.
     Expire { keys: Vec<RecordKey>, removed: oneshot::Sender<()> },
+    /// Deletes a batch of the pages that follow `after`, if they are garbage and served.
+    Collect {
+        range: PageRange,
+        after: Option<RecordKey>,
+        done: oneshot::Sender<Result<Collected, StoreError>>,
+    },
     /// Publishes the abandoned renames to routers.
     ReportRenames {
         /// Receives whether a rename has finished since the previous request.

@@ -14,7 +14,9 @@ use handoff::{HandoffId, Version};
 use planted::Bug;
 use ring::RangeSet;
 use shard_api::router_protocol::Lookups;
-use store::{BatchNo, BlockingLimit, HybridClock, Op, Record, RecordKey, StoreError, Writer};
+use store::{
+    BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, Record, RecordKey, StoreError, Writer,
+};
 
 use super::clock_step::ProvisionalTtls;
 use super::missing_keys::MissingKeys;
@@ -182,7 +184,9 @@ impl<'a> Transaction<'a> {
         let value = value.map(|value| value.bytes);
         let record = Record { version, expiry_ms, kind, value }.encode();
         self.stage_or_apply(version, op(key.clone(), record));
-        if let Some(expiry_ms) = expiry_ms.filter(|_| self.sets_relative_ttl) {
+        if let Some(expiry_ms) = expiry_ms.filter(|_| self.sets_relative_ttl)
+            && expiry_ms != OWNER_EXPIRY_MS
+        {
             self.data.provisional_ttls.record(key, expiry_ms, &self.data.clock);
         }
         version
@@ -206,7 +210,9 @@ impl<'a> Transaction<'a> {
         }
         let (batch, key) = (writer.open_batch(), op.key());
         for capture in self.captures.iter().filter(|capture| capture.ranges.contains(key.point())) {
-            if let Some(record) = op.record().filter(|_| !planted::is(Bug::DropWritesDuringCopy)) {
+            let is_dropped = planted::is(Bug::DropWritesDuringCopy)
+                || planted::is(Bug::PagesNotCaptured) && key.as_page().is_some();
+            if let Some(record) = op.record().filter(|_| !is_dropped) {
                 let (key, record) = (key.clone(), record.clone());
                 capture.queue.push(CapturedWrite { batch, version, key, record });
             }

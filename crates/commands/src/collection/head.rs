@@ -1,13 +1,9 @@
 //! Pure. The value that is stored under a collection's key.
 
-use btree::{Corrupt, PageNo, Tree};
+use btree::{Corrupt, Tree};
 use bytes::{Buf as _, BufMut as _, Bytes};
 use ring::PageRange;
 use store::RecordKey;
-
-/// The page that holds the record key of the collection, so that the garbage collector can tell
-/// whether the other pages are still in use. It exists as long as any of them does.
-pub const OWNER_PAGE: PageNo = 0;
 
 /// A collection's head. It is stored as the generation (8 bytes, big-endian), the length of the
 /// metadata (2 bytes), the metadata, and the root of the tree.

@@ -77,7 +77,7 @@ impl Collection {
 }
 
 /// Parses the MATCH and COUNT options that follow the cursor.
-fn scan_options(ctx: &Context<'_>) -> Result<(Option<Glob>, usize), CommandError> {
+pub fn scan_options(ctx: &Context<'_>) -> Result<(Option<Glob>, usize), CommandError> {
     let (mut pattern, mut count) = (None, DEFAULT_SCAN_COUNT);
     let mut args = ctx.command.args().skip(3);
     while let Some(arg) = args.next() {
