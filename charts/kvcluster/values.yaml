@@ -54,6 +54,10 @@ placement: null
 # undone.
 hashTags: null
 
+# Databases whose keys all stay on one shard, such as [2] for a job queue. A database is added or
+# removed only once it is empty. With null, the cluster keeps its colocated databases.
+colocatedDatabases: null
+
 # Always acknowledges a write after its fsync. EverySec does not wait, and fsyncs once per second.
 durability: null
 

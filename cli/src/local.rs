@@ -28,7 +28,7 @@ use std::time::Duration;
 use clap::Args;
 use handoff::ClusterId;
 use rebalance::{FileRingStore, RingStore as _};
-use ring::Placement;
+use ring::{DatabaseSet, Placement};
 use shell::open_files::{self, Purpose};
 use shell::rng::{OsRng, Rng};
 
@@ -102,6 +102,13 @@ pub(crate) struct LocalArgs {
     /// Number of tokens (virtual nodes) per shard in a new cluster [default: 100]
     #[arg(long, value_name = "N", value_parser = virtual_nodes())]
     virtual_nodes: Option<u16>,
+    /// Keep all keys of database N on one shard, so that any command, script or transaction can
+    /// combine them; repeatable; in an existing cluster, the database must be empty [saved]
+    #[arg(long, value_name = "N", value_parser = database())]
+    colocate_db: Vec<u8>,
+    /// Spread the keys of database N over all shards again, once it is empty; repeatable
+    #[arg(long, value_name = "N", value_parser = database())]
+    no_colocate_db: Vec<u8>,
     /// Rate limit for each shard's outgoing data transfers, or 0 for none [default: 0; saved]
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     max_bytes_per_second: Option<u64>,
@@ -138,6 +145,7 @@ Examples:
   ringkv local                                     three shards, data in ./ringkv-data
   ringkv local --shards 5 --data /var/lib/ringkv
   ringkv local --copies 3                          survive the loss of any one replica
+  ringkv local --colocate-db 2                     put database 2 on one shard, for a job queue
   ringkv local --resp-port 7379 --http-port 7500   run next to Redis or another cluster
   ringkv local --durability everysec               faster writes; a power failure can lose 1 s
   ringkv local --password-file password.txt        require AUTH, now and after restarts
@@ -177,6 +185,10 @@ pub(crate) fn copies(text: &str) -> Result<u16, String> {
     }
 }
 
+fn database() -> clap::builder::RangedI64ValueParser<u8> {
+    clap::value_parser!(u8).range(0..i64::from(DatabaseSet::CAPACITY))
+}
+
 fn local_shard_count() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=MAX_SHARDS as i64)
 }
@@ -191,6 +203,11 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     environment::drop_pod_variables(args.users_file.is_some() || args.no_users, &console)?;
     logging::start(LOG_FILTER, &console)?;
 
+    if let Some(both) = args.colocate_db.iter().find(|it| args.no_colocate_db.contains(it)) {
+        return Err(Failure::usage(format!(
+            "use only one of --colocate-db {both} and --no-colocate-db {both}"
+        )));
+    }
     let public_tls = args.tls_dir.as_deref().map(PublicTls::open).transpose()?;
     let data = DataDir::open(&args.data)?;
     let new_id = ClusterId(OsRng.next_u128());

@@ -37,10 +37,10 @@ pub(crate) fn line(reason: &str) -> String {
     if has_prefix { reason.to_owned() } else { format!("waiting: {reason}") }
 }
 
-/// The reasons in the status, followed by the data losses that need a user's decision.
+/// The reasons in the status, followed by the refusals and data losses that need a user's decision.
 pub(crate) fn collect(status: &Status) -> Vec<String> {
     let lost = status.lost.iter().map(lost_text);
-    status.reasons.iter().cloned().chain(lost).collect()
+    status.reasons.iter().chain(&status.colocation_refusals).cloned().chain(lost).collect()
 }
 
 /// Describes a lost volume and the two ways to recover.

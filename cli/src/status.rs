@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use rebalance::{ListedKey, ShardStatus, Status};
+use rebalance::{ColocatedDatabase, ListedKey, ShardStatus, Status};
 
 use crate::cluster_api;
 use crate::cluster_client::{ClusterClient, block_on};
@@ -22,7 +22,7 @@ pub(crate) struct StatusArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Print JSON with the fields epoch, state, reasons, servers, rebalance, last_rebalance, lost,
-    /// hot_keys, large_keys and router
+    /// colocated_databases, hot_keys, large_keys and router
     #[arg(long)]
     json: bool,
 }
@@ -93,6 +93,10 @@ pub(crate) fn text(status: &Status) -> String {
         humanize::plural(keys, "key"),
         if status.rebalance.is_some() { " (estimated during the rebalance)" } else { "" },
     );
+    for ColocatedDatabase { database, shard } in &status.colocated_databases {
+        let shard = shard.as_deref().unwrap_or("an unreachable shard");
+        text.push_str(&format!("database {database} is colocated on {shard}\n"));
+    }
     if let Some(rebalance) = &status.rebalance {
         let tracker = Tracker::new(Duration::ZERO, rebalance);
         text.push_str(&format!("{}: {}\n", tracker.title(), tracker.overall().text()));

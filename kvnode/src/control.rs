@@ -113,6 +113,7 @@ pub(crate) async fn run(
     if let Some(replica) = &replica {
         tokio::spawn(replica.relay_peers(peers.clone()));
     }
+    let store_dir = replica.is_none().then(|| config.data_dir.join(STORE_DIR));
     let rate_limit = replica.map(|replica| replica.rate_limit).unwrap_or_default();
     let (ownership, mailbox) = Ownership::new();
     // Handoffs drain separately, so that an unresponsive peer cannot hold up the shutdown.
@@ -140,6 +141,7 @@ pub(crate) async fn run(
     let environment = Environment {
         ownership: ownership.clone(),
         store: store.clone(),
+        store_dir,
         clock: clock.clone(),
         control: requests.clone(),
         drivers: Arc::<Context>::clone(&context),

@@ -13,7 +13,7 @@ use net::link::LENGTH_BYTES;
 use prometheus_client::registry::Registry;
 use resp::redis::{Reply, ServerInfo};
 use resp::{Command, Protocol};
-use ring::{HashTags, Point, RangeMap, RingRange};
+use ring::{HashTags, Point, RingRange};
 use shard_api::RangeClaim;
 use shell::clock::Clock;
 use store::{BlockingLimit, Durability, HybridClock, RecordKey, Store, StoreConfig};
@@ -106,7 +106,7 @@ fn range_table() -> RangeTable {
         hash_tags: HashTags::On,
         supports_collections: true,
         ranges: (0..N_RANGES).filter_map(range).collect(),
-        given: RangeMap::default(),
+        ..RangeTable::waiting("")
     }
 }
 

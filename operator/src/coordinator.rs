@@ -56,6 +56,9 @@ impl RunningCoordinator {
             parallel_handoffs: usize::try_from(spec.rebalance.parallel_handoffs).unwrap_or(1),
             max_bytes_per_second: rate.and_then(|rate| u64::try_from(rate).ok()),
             restoring: spec.restore.is_some(),
+            colocated: cluster.colocated(),
+            // Each reconcile states this anew.
+            is_rolled_out: false,
             poll_idle: POLL_IDLE,
             token: Some(token.clone()),
             tls,

@@ -260,6 +260,16 @@ impl<'a> View<'a> {
         (self.is_ours(pvc) && is_at_rest && differs).then_some(Step::SetPvcOwner { pvc, is_owned })
     }
 
+    /// Whether every storage pod and router runs the same image, and has been restarted since
+    /// the spec changed, in case the image's tag was reused.
+    pub(crate) fn is_rolled_out(&self) -> bool {
+        let set = self.observed.stateful_set.as_ref();
+        self.observed.images.len() == 1
+            && self.observed.are_routers_current
+            && set.is_some_and(|set| set.update_revision.is_some())
+            && self.outdated_pods().next().is_none()
+    }
+
     fn outdated_pods(&self) -> impl Iterator<Item = (&'a String, &'a ObservedPod)> {
         let set = self.observed.stateful_set.as_ref();
         let revision = set.and_then(|set| set.update_revision.as_deref());

@@ -117,7 +117,7 @@ impl Reconcile<'_> {
         let manifests = objects(&cluster, view.observed, plan.n_pods, &config.own_namespace);
 
         // Act on the ring, the objects, the hosts, and single pods and PVCs.
-        act::update_ring(&coordinator, &cluster, &plan);
+        act::update_ring(&coordinator, &view, &plan);
         let applied = apply(client, watched, &mut self.memory.written, manifests).await;
         let has_commands = hosting.send(view.observed, commands, applied.lacks_access).await;
         self.publish(events::of_scaling(view.observed, &plan, applied.is_stateful_set_written))

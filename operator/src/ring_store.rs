@@ -91,6 +91,8 @@ impl RingStore for ResourceRingStore {
 fn replacement(next: &RingDocument) -> Value {
     let mut patch = json!(next);
     patch["tag_migration"] = json!(next.tag_migration);
+    patch["colocated_databases"] = json!(next.colocated_databases);
+    patch["closed_databases"] = json!(next.closed_databases);
     patch
 }
 
@@ -98,6 +100,16 @@ fn replacement(next: &RingDocument) -> Value {
 mod tests {
     use super::*;
     use crate::tests::{api_with_ring, stable_cluster};
+
+    #[tokio::test]
+    async fn a_database_is_stored_as_reopened_and_as_no_longer_colocated() {
+        let case = stable_cluster(1);
+        let (plain, two) = (case.document.unwrap(), [2].into_iter().collect());
+        let closed = plain.with_databases(two, two).unwrap();
+        let store = ResourceRingStore::new(api_with_ring(json!(closed)), &case.cluster);
+        store.compare_and_swap(Some(&closed), &plain).await.unwrap();
+        assert_eq!(store.load().await.unwrap(), Some(plain));
+    }
 
     #[tokio::test]
     async fn a_migration_to_hash_tags_is_stored_from_start_to_end() {

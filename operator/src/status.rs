@@ -1,5 +1,6 @@
 //! Pure. Derives the status of a KvCluster from the observed state and the plan.
 
+mod colocation;
 mod replication;
 mod volumes;
 
@@ -59,6 +60,7 @@ impl View<'_> {
             (ConditionType::Rebalancing, self.rebalancing()),
         ];
         let spread = spread.map(|state| (ConditionType::Spread, state));
+        let colocated = self.colocated().map(|state| (ConditionType::Colocated, state));
         let status = KvClusterStatus {
             observed_generation: generation,
             cluster_id: Some(self.cluster.id.to_string()),
@@ -72,6 +74,7 @@ impl View<'_> {
             ring: None,
             rebalance: self.ring.rebalance.as_ref().map(rebalance_status),
             servers: self.ring.shards.iter().map(|one| self.shard_summary(one)).collect(),
+            colocated_databases: self.colocated_databases(),
             attempted_moves: Vec::new(),
             backup: before.backup.clone(),
             restore: before.restore.clone(),
@@ -80,6 +83,7 @@ impl View<'_> {
             conditions: conditions
                 .into_iter()
                 .chain(spread)
+                .chain(colocated)
                 .map(|(of, state)| state.condition(of, generation, before, now))
                 .collect(),
         };
@@ -145,6 +149,10 @@ impl View<'_> {
         }
         if let Some(why) = self.blocking_problem() {
             return ConditionState::no(reason::BLOCKED, why);
+        }
+        let colocating = self.colocated().filter(|it| it.reason == reason::COLOCATING);
+        if let Some(it) = colocating.filter(|_| self.ring.rebalance.is_none()) {
+            return ConditionState::yes(it.reason, it.message);
         }
         if self.is_scaling() {
             let message = match &self.ring.rebalance {
@@ -237,6 +245,11 @@ impl View<'_> {
         }
         if let Some(unreachable) = self.unreachable_volumes() {
             return ConditionState::yes(reason::VOLUME_UNREACHABLE, unreachable);
+        }
+        // During a rollout, the refusal may only say that the upgrade is not finished.
+        let refused = self.colocated().filter(|it| it.reason == reason::COLOCATION_REFUSED);
+        if let Some(it) = refused.filter(|_| self.is_rolled_out()) {
+            return ConditionState::yes(it.reason, it.message);
         }
         match spread.filter(|spread| !spread.is_true) {
             Some(it) if it.reason == reason::SHARED_MACHINE => {

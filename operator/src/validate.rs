@@ -9,7 +9,7 @@ use crd::{Backup, JobSettings, KvCluster, KvClusterSpec};
 use handoff::ClusterId;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource as _, ResourceExt};
-use ring::{MAX_MEMBERS, MAX_VIRTUAL_NODES};
+use ring::{DatabaseSet, MAX_MEMBERS, MAX_VIRTUAL_NODES};
 
 use crate::quantity::bytes;
 
@@ -53,6 +53,12 @@ impl ValidCluster {
     /// `spec.replaceAfterSeconds`.
     pub(crate) fn replace_after(&self) -> Duration {
         Duration::from_secs(self.spec.replace_after_seconds.unsigned_abs().into())
+    }
+
+    /// `spec.colocatedDatabases`.
+    pub(crate) fn colocated(&self) -> Option<DatabaseSet> {
+        let numbers = self.spec.colocated_databases.as_ref()?;
+        Some(numbers.iter().filter_map(|number| u8::try_from(*number).ok()).collect())
     }
 
     /// Keeps the current replication factor if `spec.copies` is not set. The field disappears if
@@ -141,6 +147,13 @@ fn check_ranges(spec: &KvClusterSpec) -> Result<(), String> {
     let replication_factor = spec.copies.unwrap_or(1);
     if ![1, 3].contains(&replication_factor) {
         return Err(format!("spec.copies is {replication_factor}; set it to 1 or 3"));
+    }
+    let last_database = i32::from(DatabaseSet::CAPACITY) - 1;
+    let mut databases = spec.colocated_databases.iter().flatten();
+    if let Some(number) = databases.find(|number| !(0..=last_database).contains(number)) {
+        return Err(format!(
+            "spec.colocatedDatabases lists {number}; use numbers between 0 and {last_database}"
+        ));
     }
     for (field, value, min, max) in [
         ("replicas", spec.replicas.into(), replication_factor.into(), max_shards),

@@ -116,6 +116,10 @@ function draw() {
     status ? "Select a shard to see its ranges." : "Unknown.",
     rows.length > MAX_UNSORTED_ROWS && ` Scroll for all ${rows.length}.`,
     isSorted && " Those that are changing or need attention come first.",
+    ...(status?.colocated_databases ?? []).map(
+      ({ database, shard }) =>
+        ` Database ${database} is colocated on ${shard ?? "an unreachable shard"}.`,
+    ),
   );
 }
 

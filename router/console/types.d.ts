@@ -25,6 +25,8 @@ export interface Status {
   servers: Shard[];
   rebalance: Rebalance | null;
   lost: { server: { name: string } }[];
+  /** The shard is null while it is unreachable. */
+  colocated_databases: { database: number; shard: string | null }[];
   hot_keys: (ListedKey & { commands_per_second: number; share: number })[];
   large_keys: (ListedKey & { bytes: number })[];
 }

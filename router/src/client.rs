@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use planted::Bug;
 use resp::redis::{SCRIPT_DATABASE, Session, SlowCommand};
-use ring::HashTags;
+use ring::KeyHash;
 use shard_api::Users;
 use shard_api::router_protocol::MARKER_DATABASE;
 use shell::budget::{MemoryUsage, Share};
@@ -71,8 +71,8 @@ pub(crate) struct ClientState {
     pub(crate) retry: Retry,
     /// The generation of the table that routed the commands in flight.
     pub(crate) generation: u64,
-    /// The hash tag setting used to hash the commands in the pipeline.
-    pub(crate) hash_tags: HashTags,
+    /// The hash function that placed the commands in the pipeline, for database 0.
+    pub(crate) key_hash: KeyHash,
     /// Whether this client may send to a range that is blocked for other clients. Set for a rename
     /// step, which must not queue behind the commands that are waiting for that rename.
     pub(crate) bypasses_blocks: bool,
@@ -106,7 +106,7 @@ impl Client {
             in_flight: InFlight::default(),
             retry: Retry::default(),
             generation: thread.routing_generation(),
-            hash_tags: thread.hash_tags.get(),
+            key_hash: thread.key_hash.get(),
             bypasses_blocks: false,
             memory_share: thread.metrics.clients_memory.share(),
             check_memory_at: MEMORY_CHECK_BYTES,

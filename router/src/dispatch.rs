@@ -75,9 +75,9 @@ impl ClientState {
         self.generation = self.thread.routing_generation();
         if routing_changed {
             self.retry.reset_backoff();
-            let hash_tags = self.thread.hash_tags.get();
-            if std::mem::replace(&mut self.hash_tags, hash_tags) != hash_tags {
-                self.pipeline.rehash(hash_tags);
+            let hash = self.thread.key_hash.get();
+            if std::mem::replace(&mut self.key_hash, hash) != hash {
+                self.pipeline.rehash(hash);
             }
         }
         if !self.retry.is_stalled() {
@@ -204,7 +204,7 @@ impl ClientState {
 
     /// The hash function for the keys of the next command.
     fn key_hash(&self) -> KeyHash {
-        KeyHash { hash_tags: self.hash_tags, database: self.session.database() }
+        KeyHash { database: self.session.database(), ..self.key_hash }
     }
 
     /// Accepts a request that may refer to scripts, and first looks up any that are not cached.

@@ -52,7 +52,7 @@ pub(crate) fn route(
     match spec.kind {
         Kind::Connection | Kind::Server | Kind::Internal => Route::Local(spec),
         Kind::Read | Kind::Write => keyed(command, spec, hash),
-        Kind::Range => match walk_of(command, spec.id, random, max_keys_bytes) {
+        Kind::Range => match walk_of(command, spec.id, || hash.confine(random()), max_keys_bytes) {
             Ok(walk) => Route::Walk(spec.id, Box::new(walk)),
             Err(error) => Route::Refuse(error),
         },
@@ -63,10 +63,10 @@ fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route 
     let mut keys = spec.key_positions(command).filter_map(|position| command.arg(position));
     let one = |point| Route::One { point, writes: spec.kind == Kind::Write, spec };
     let Some(first) = keys.next() else {
-        // A script without keys can run on any shard; hashing the script always picks the same
-        // shard.
+        // A script without keys can run on any shard unless its database is colocated; hashing the
+        // script always picks the same shard.
         return match command.arg(1) {
-            Some(text) if spec.is_script() => one(Point::of(text)),
+            Some(text) if spec.is_script() => one(hash.confine(Point::of(text))),
             _ => Route::Refuse(spec.arity_error()),
         };
     };
@@ -115,7 +115,8 @@ fn walk_of(
 mod tests {
     use super::*;
 
-    const HASH: KeyHash = KeyHash { hash_tags: HashTags::On, database: 0 };
+    const HASH: KeyHash =
+        KeyHash { hash_tags: HashTags::On, colocated: ring::DatabaseSet::EMPTY, database: 0 };
 
     fn check(command: &str) -> String {
         let args: Vec<&str> = command.split(' ').collect();
@@ -130,6 +131,17 @@ mod tests {
             Route::Walk(..) => "walk".to_owned(),
             Route::Refuse(error) => error,
             Route::Unlisted => "unlisted".to_owned(),
+        }
+    }
+
+    #[test]
+    fn commands_in_a_colocated_database_go_to_its_slot() {
+        let hash = KeyHash { colocated: [2].into_iter().collect(), database: 2, ..HASH };
+        for line in ["RENAME a b", "MSETNX {a}1 1 {b}1 2", "EVAL script 2 a b", "EVAL script 0"] {
+            let command = Command::new(&Vec::from_iter(line.split(' ')));
+            let route = route(&command, Role::Admin, hash, || Point(5), 1_000);
+            let Route::One { point, .. } = route else { panic!("{line}: {route:?}") };
+            assert_eq!(Some(point.slot()), hash.database_slot(), "{line}");
         }
     }
 
@@ -176,6 +188,7 @@ mod tests {
             let refused = check(command);
             assert!(refused.starts_with("CROSSSLOT"), "{command}: {refused}");
             assert!(refused.contains("; give the keys one hash tag"), "{command}: {refused}");
+            assert!(refused.contains("--colocate-db N` or spec.colocatedDatabases"), "{refused}");
         }
     }
 }

@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use handoff::{Epoch, Incarnation};
 use renaming::Rename;
-use ring::{HashTags, Point, RangeMap, RangeSet, Ring, RingDocument, RingRange};
+use ring::{
+    DatabaseSet, HashTags, KeyHash, Point, RangeMap, RangeSet, Ring, RingDocument, RingRange,
+};
 use shard_api::router_protocol::Replication;
 use shard_api::{RingMembership, ShardView};
 
@@ -55,6 +57,7 @@ pub(crate) struct Table {
     pub(crate) document: Option<Arc<RingDocument>>,
     pub(crate) ring_epoch: Epoch,
     pub(crate) hash_tags: HashTags,
+    pub(crate) colocated: DatabaseSet,
     /// Whether the cluster is being restored from a backup, and so must not serve clients.
     pub(crate) is_restoring: bool,
     /// The shards, sorted by name.
@@ -123,6 +126,7 @@ impl Table {
             document: Some(Arc::new(document.clone())),
             ring_epoch: document.epoch,
             hash_tags: document.hash_tags(),
+            colocated: document.colocated_databases,
             is_restoring: document.is_restoring(),
             shards,
             admin_addresses: admin_addresses.collect(),
@@ -134,6 +138,11 @@ impl Table {
                 .flat_map(|view| view.abandoned_renames.clone())
                 .collect(),
         }
+    }
+
+    /// The hash function for the keys of database 0.
+    pub(crate) const fn key_hash(&self) -> KeyHash {
+        KeyHash { hash_tags: self.hash_tags, colocated: self.colocated, database: 0 }
     }
 
     pub(crate) fn shard(&self, index: ShardIndex) -> Option<&ShardInfo> {
@@ -173,8 +182,8 @@ impl Table {
 
     /// Whether both tables route every command identically.
     pub(crate) fn has_same_routes(&self, other: &Self) -> bool {
-        (&self.cluster_id, self.hash_tags, &self.shards, &self.owners)
-            == (&other.cluster_id, other.hash_tags, &other.shards, &other.owners)
+        (&self.cluster_id, self.key_hash(), &self.shards, &self.owners)
+            == (&other.cluster_id, other.key_hash(), &other.shards, &other.owners)
     }
 
     /// The points that some shard claims.

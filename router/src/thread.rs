@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use resp::Limits;
 use resp::redis::{Session, limits_before_auth};
-use ring::HashTags;
+use ring::{HashTags, KeyHash};
 use shell::clock::Clock;
 use tokio::time::Instant;
 
@@ -38,8 +38,8 @@ pub(crate) struct Thread {
     pub(crate) busy_poll: BusyPoll,
     pub(crate) stall_clock: StallClock,
     routing_generation: Cell<u64>,
-    /// The hash tag setting of the newest table.
-    pub(crate) hash_tags: Cell<HashTags>,
+    /// The hash function of the newest table, for database 0.
+    pub(crate) key_hash: Cell<KeyHash>,
     /// Whether all shards support databases other than 0, which older releases do not.
     pub(crate) supports_databases: Cell<bool>,
     /// Whether the newest table says that the cluster is being restored.
@@ -68,7 +68,7 @@ impl Thread {
             busy_poll: BusyPoll::default(),
             stall_clock: StallClock::start_at(Instant::now()),
             routing_generation: Cell::new(0),
-            hash_tags: Cell::new(HashTags::On),
+            key_hash: Cell::new(KeyHash { hash_tags: HashTags::On, ..KeyHash::default() }),
             supports_databases: Cell::new(true),
             is_restoring: Cell::new(false),
             next_client: Cell::new(0),

@@ -23,7 +23,7 @@ pub(crate) fn plan(transaction: Transaction, hash: KeyHash) -> Result<Work, Stri
         spec.key_positions(command).filter_map(|position| command.arg(position))
     });
     let mut points = watched.iter().map(|key| &key.key[..]).chain(named).map(|key| hash.point(key));
-    let point = points.next().unwrap_or(Point::MIN);
+    let point = points.next().unwrap_or_else(|| hash.confine(Point::MIN));
     if points.all(|other| hash.are_colocated(point, other)) {
         let writes = specs.iter().any(|spec| spec.kind == Kind::Write);
         let frame = exec(&transaction).into_raw();
@@ -72,6 +72,18 @@ mod tests {
             Ok(Work::Gather(gather)) => format!("{} parts", gather.unsent().len()),
             Ok(_) => "other work".to_owned(),
             Err(error) => error,
+        }
+    }
+
+    #[test]
+    fn every_transaction_in_a_colocated_database_runs_at_its_slot() {
+        let hash =
+            KeyHash { hash_tags: HashTags::On, colocated: [2].into_iter().collect(), database: 2 };
+        for lines in [&["INCR a", "SET {b}c 1 NX"][..], &["EVAL script 0"], &["PING"]] {
+            let commands = lines.iter().map(|it| Command::new(&Vec::from_iter(it.split(' '))));
+            let work = plan(Transaction::new(Vec::new(), commands.collect()), hash);
+            let Ok(Work::One { point, .. }) = work else { panic!("{lines:?} was split") };
+            assert_eq!(Some(point.slot()), hash.database_slot());
         }
     }
 

@@ -120,7 +120,7 @@ impl Worker {
         });
         let upstreams = upstreams.collect();
         self.upstreams.replace(upstreams);
-        self.thread.hash_tags.set(table.hash_tags);
+        self.thread.key_hash.set(table.key_hash());
         self.table.replace(table);
         self.thread.reroute();
         self.retire(old);

@@ -10,6 +10,7 @@ replaceAfterSeconds: 300
 virtualNodes: 64
 placement: Classic
 hashTags: true
+colocatedDatabases: [2]
 durability: EverySec
 storage:
   size: 2Gi

@@ -32,6 +32,9 @@ spec:
   {{- with .Values.hashTags }}
   hashTags: {{ . }}
   {{- end }}
+  {{- if kindIs "slice" .Values.colocatedDatabases }}
+  colocatedDatabases: {{ toJson .Values.colocatedDatabases }}
+  {{- end }}
   {{- with .Values.durability }}
   durability: {{ . }}
   {{- end }}

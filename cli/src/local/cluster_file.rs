@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use handoff::ClusterId;
-use ring::Placement;
+use ring::{DatabaseSet, Placement};
 use serde::{Deserialize, Serialize};
 use shard_api::ReplicaPorts;
 
@@ -35,6 +35,9 @@ pub(super) struct ClusterFile {
     pub(super) placement: Placement,
     pub(super) virtual_nodes: u16,
     pub(super) max_bytes_per_second: Option<u64>,
+    /// The databases to colocate. The ring document records which of them are.
+    #[serde(default, skip_serializing_if = "DatabaseSet::is_empty")]
+    pub(super) colocated_databases: DatabaseSet,
     /// The desired replication factor.
     #[serde(rename = "copies", default = "one", skip_serializing_if = "is_one")]
     pub(super) replication_factor: u16,

@@ -1,6 +1,7 @@
 //! Pure. Merges the options of `ringkv local` with the settings saved in the data directory.
 
 use handoff::ClusterId;
+use ring::DatabaseSet;
 
 use super::LocalArgs;
 use super::cluster_file::{CLUSTER_FORMAT, ClusterFile, initial_names};
@@ -42,6 +43,7 @@ fn new_cluster(args: &LocalArgs, id: ClusterId) -> ClusterFile {
         placement: args.placement.unwrap_or_default(),
         virtual_nodes: args.virtual_nodes.unwrap_or(DEFAULT_VIRTUAL_NODES),
         max_bytes_per_second: args.max_bytes_per_second.filter(|rate| *rate > 0),
+        colocated_databases: colocated(args, DatabaseSet::EMPTY),
         replication_factor: args.copies.unwrap_or(1),
         no_leases: args.leases == Some(false),
         highest_group_id: None,
@@ -83,6 +85,7 @@ fn existing_cluster(args: &LocalArgs, stored: ClusterFile) -> Settings {
             .max_bytes_per_second
             .or(stored.max_bytes_per_second)
             .filter(|rate| *rate > 0),
+        colocated_databases: colocated(args, stored.colocated_databases),
         replication_factor: args.copies.unwrap_or(stored.replication_factor),
         no_leases: args.leases.map_or(stored.no_leases, |leases| !leases),
         limits: args.limits.or(stored.limits),
@@ -91,6 +94,11 @@ fn existing_cluster(args: &LocalArgs, stored: ClusterFile) -> Settings {
     };
     let cluster = cluster.with_password_file(password_file.filter(|_| !args.no_password));
     Settings { cluster, is_new: false, notes }
+}
+
+fn colocated(args: &LocalArgs, stored: DatabaseSet) -> DatabaseSet {
+    let requested = stored.iter().chain(args.colocate_db.iter().copied());
+    requested.filter(|database| !args.no_colocate_db.contains(database)).collect()
 }
 
 #[cfg(test)]
@@ -167,6 +175,15 @@ mod tests {
         assert!(stored.users_file.as_ref().is_some_and(|path| path.is_absolute()));
         assert_eq!(check("--no-password", Some(stored.clone())).cluster, stored);
         assert_eq!(check("--no-users", Some(stored)).cluster, check("", None).cluster);
+    }
+
+    #[test]
+    fn colocated_databases_are_kept_until_they_are_removed() {
+        let json = serde_json::to_vec(&check("--colocate-db 2 --colocate-db 15", None).cluster);
+        let stored = ClusterFile::from_json(&json.expect("JSON")).ok();
+        let cluster = check("--colocate-db 0 --no-colocate-db 15", stored).cluster;
+        assert!(cluster.colocated_databases.iter().eq([0, 2]));
+        assert!(Line::try_parse_from(["local", "--colocate-db", "16"]).is_err());
     }
 
     #[test]

@@ -136,6 +136,7 @@ fn coordinator_config(cluster: &ClusterFile) -> CoordinatorConfig {
     CoordinatorConfig {
         placement: cluster.placement,
         virtual_nodes: cluster.virtual_nodes,
+        colocated: Some(cluster.colocated_databases),
         max_bytes_per_second: cluster.max_bytes_per_second,
         ..CoordinatorConfig::new(cluster.cluster_id, cluster.desired.clone())
     }
@@ -213,7 +214,13 @@ async fn announce(
 
 fn is_serving(status: &Status) -> bool {
     let started = !matches!(status.state, ClusterState::Starting | ClusterState::Bootstrapping);
-    started && !status.shards.is_empty() && status.shards.iter().all(|shard| shard.ready)
+    // Clients that started now could fill a database before it has been colocated. A rebalance
+    // postpones that step, and may take too long to wait for.
+    let is_colocating = status.is_colocation_pending && status.rebalance.is_none();
+    started
+        && !is_colocating
+        && !status.shards.is_empty()
+        && status.shards.iter().all(|shard| shard.ready)
 }
 
 /// Prints the errors that child processes log. Never returns.

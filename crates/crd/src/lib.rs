@@ -22,8 +22,8 @@ pub use cluster::{
 };
 pub use pods::{PodSettings, RouterSettings, ServiceSettings, ServiceType, StoragePodSettings};
 pub use status::{
-    ConditionType, KvClusterStatus, RebalanceStatus, ShardSummary, VolumeReplacement,
-    condition_reasons,
+    ColocatedDatabase, ConditionType, KvClusterStatus, RebalanceStatus, ShardSummary,
+    VolumeReplacement, condition_reasons,
 };
 pub use tls::{
     ACTIVATE_CLIENT_CA, ClientTls, InternalTls, PREPARE_CLIENT_CA, RENEW_CERTIFICATES,

@@ -58,6 +58,15 @@ pub(crate) const DNS_NAMES: Rule = (
      must not end in .ringkv.internal",
 );
 
+pub(crate) const DATABASE_NUMBERS: Rule = (
+    "self.all(database, database >= 0 && database <= 15)",
+    "each entry of colocatedDatabases must be a database number from 0 to 15",
+);
+pub(crate) const DATABASES_UNIQUE: Rule = (
+    "self.all(one, self.exists_one(other, other == one))",
+    "colocatedDatabases lists a database twice: remove one of the entries",
+);
+
 pub(crate) const REPLICATION_FACTOR: Rule =
     ("self in [1, 3]", "copies must be 1 or 3: two replicas lose their quorum if either one fails");
 pub(crate) const REPLICATION_NEEDS_PODS: Rule = (

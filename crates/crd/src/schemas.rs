@@ -115,6 +115,14 @@ pub(crate) fn pull_secrets(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
+pub(crate) fn databases(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "array",
+        "maxItems": ring::DatabaseSet::CAPACITY,
+        "items": { "type": "integer", "format": "int32" },
+    })
+}
+
 pub(crate) fn dns_names(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",

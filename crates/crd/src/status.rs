@@ -57,6 +57,9 @@ pub struct KvClusterStatus {
     /// The last observed state of each shard.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<ShardSummary>,
+    /// The colocated databases, each with the shard that holds its keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub colocated_databases: Vec<ColocatedDatabase>,
     /// PVCs that the operator will delete unless the reason for replacing them goes away.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_replacements: Vec<VolumeReplacement>,
@@ -74,8 +77,9 @@ pub struct KvClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsStatus>,
     /// The conditions Ready, Available, Progressing, Degraded and Rebalancing, plus Spread if
-    /// `copies` is 3, BackedUp with `backup`, Restored with `restore`, Tls with `tls`, and Users
-    /// with `auth.usersSecret`. Reconciling and Stalled are present only while they are true.
+    /// `copies` is 3, BackedUp with `backup`, Restored with `restore`, Tls with `tls`, Users with
+    /// `auth.usersSecret`, and Colocated with `colocatedDatabases`. Reconciling and Stalled are
+    /// present only while they are true.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -90,6 +94,16 @@ impl KvClusterStatus {
         let Some(ring) = &self.ring else { return Ok(None) };
         RingDocument::from_json(ring.to_string().as_bytes()).map(Some)
     }
+}
+
+/// The location of a colocated database.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ColocatedDatabase {
+    /// The database number.
+    pub database: i32,
+    /// The shard that holds all of its keys. Absent while that shard is unreachable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard: Option<String>,
 }
 
 /// Advance notice that a PVC will be deleted and its replicas rebuilt from those on other pods.
@@ -175,6 +189,8 @@ pub enum ConditionType {
     Tls,
     /// The routers were given the current contents of `auth.usersSecret`.
     Users,
+    /// Exactly the databases in `colocatedDatabases` are colocated.
+    Colocated,
     /// The cluster is serving and is in its desired state.
     Ready,
     /// The cluster is not ready, and the operator is working or waiting. Defined by kstatus.
@@ -197,6 +213,7 @@ impl ConditionType {
             Self::Restored => "Restored",
             Self::Tls => "Tls",
             Self::Users => "Users",
+            Self::Colocated => "Colocated",
             Self::Ready => "Ready",
             Self::Reconciling => "Reconciling",
             Self::Stalled => "Stalled",
@@ -292,4 +309,8 @@ pub mod condition_reasons {
     pub const CLIENT_CA_EXPIRING: &str = "ClientCaExpiring";
     /// Users: the Secret is valid, and has been copied for the routers.
     pub const USERS_ACCEPTED: &str = "UsersAccepted";
+    /// Degraded and not Colocated: a database cannot change yet. The message has the remedy.
+    pub const COLOCATION_REFUSED: &str = "ColocationRefused";
+    /// Progressing and not Colocated: databases are being checked for keys, and then changed.
+    pub const COLOCATING: &str = "Colocating";
 }

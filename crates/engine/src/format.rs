@@ -3,18 +3,24 @@
 //! Creating a store writes `CREATING` first, then the engine's files and `FORMAT`, and removes
 //! `CREATING` last. An interrupted creation can thus be distinguished from corruption, and redone.
 
-use std::fs;
 use std::path::Path;
+use std::{fs, io};
 
 use super::ColumnFamily;
 use super::durable_file::{if_exists, replace};
 use super::error::OpenError;
 
-/// The current directory format of an unreplicated shard.
+/// The directory format of an unreplicated shard.
 const FORMAT_VERSION: u32 = 6;
-/// The current directory format of a replica, whose WAL may contain uncommitted entries. The number
+/// The directory format of a replica, whose WAL may contain uncommitted entries. The number
 /// is chosen so that no single bit flip in `FORMAT` turns it into [`FORMAT_VERSION`].
 const REPLICATED_FORMAT: u32 = 8;
+/// The format that replaces [`FORMAT_VERSION`] once the store may hold collections. Until then, the
+/// previous release can still open the store, so an upgrade can be rolled back.
+const COLLECTIONS_FORMAT: u32 = 11;
+/// The format that replaces [`REPLICATED_FORMAT`] at the same time. It too is more than one bit
+/// flip away from its unreplicated counterpart.
+const REPLICATED_COLLECTIONS_FORMAT: u32 = 12;
 /// The format without values of the Redis hash type. This and later formats are upgraded without
 /// rewriting data.
 const FORMAT_WITHOUT_HASHES: u32 = 3;
@@ -40,10 +46,12 @@ pub enum StoreMode {
 }
 
 impl StoreMode {
-    const fn format(self) -> u32 {
-        match self {
-            Self::Unreplicated => FORMAT_VERSION,
-            Self::Replicated => REPLICATED_FORMAT,
+    const fn format(self, has_collections: bool) -> u32 {
+        match (self, has_collections) {
+            (Self::Unreplicated, false) => FORMAT_VERSION,
+            (Self::Replicated, false) => REPLICATED_FORMAT,
+            (Self::Unreplicated, true) => COLLECTIONS_FORMAT,
+            (Self::Replicated, true) => REPLICATED_COLLECTIONS_FORMAT,
         }
     }
 }
@@ -92,10 +100,34 @@ pub fn prepare(dir: &Path, mode: StoreMode) -> Result<Prepared, OpenError> {
 
 /// Marks the directory as a complete store in the current format for the given mode.
 pub fn finish_creation(dir: &Path, mode: StoreMode) -> Result<(), OpenError> {
-    let text = format!("{FORMAT_PREFIX}{}\n", mode.format());
-    replace(&dir.join(FORMAT_FILE), text.as_bytes())
+    let has_collections = |found| matches!(found, Some(COLLECTIONS_FORMAT..));
+    read_format(dir)
+        .and_then(|found| write_format(dir, mode.format(has_collections(found))))
         .and_then(|()| if_exists(fs::remove_file(dir.join(CREATING_FILE))).map(drop))
         .map_err(|source| OpenError::from_io(dir, source))
+}
+
+/// Raises the format of an open store, so that releases without collections refuse it. Does nothing
+/// if it is already raised, or if the store has no directory.
+pub fn require_collections(dir: &Path) -> io::Result<()> {
+    match read_format(dir)? {
+        Some(FORMAT_VERSION) => write_format(dir, COLLECTIONS_FORMAT),
+        Some(REPLICATED_FORMAT) => write_format(dir, REPLICATED_COLLECTIONS_FORMAT),
+        _ => Ok(()),
+    }
+}
+
+fn read_format(dir: &Path) -> io::Result<Option<u32>> {
+    let text = if_exists(fs::read_to_string(dir.join(FORMAT_FILE)))?;
+    Ok(text.as_deref().and_then(parse_format))
+}
+
+fn parse_format(text: &str) -> Option<u32> {
+    text.trim_end().strip_prefix(FORMAT_PREFIX)?.parse().ok()
+}
+
+fn write_format(dir: &Path, format: u32) -> io::Result<()> {
+    replace(&dir.join(FORMAT_FILE), format!("{FORMAT_PREFIX}{format}\n").as_bytes())
 }
 
 /// Returns whether the directory holds a store whose creation has finished.
@@ -107,19 +139,21 @@ fn check_format(dir: &Path, bytes: &[u8], mode: StoreMode) -> Result<Prepared, O
     let path = dir.join(FORMAT_FILE);
     let text = String::from_utf8_lossy(bytes.get(..MAX_FORMAT_BYTES).unwrap_or(bytes));
     let text = text.trim_end();
-    match text.strip_prefix(FORMAT_PREFIX).and_then(|version| version.parse().ok()) {
-        Some(found) if found == mode.format() => {
+    match parse_format(text) {
+        Some(found) if found == mode.format(false) || found == mode.format(true) => {
             Ok(Prepared { column_families: &ColumnFamily::ALL, is_current: true })
         }
-        Some(REPLICATED_FORMAT) => Err(OpenError::Replicated(dir.to_owned())),
-        Some(FORMAT_WITHOUT_HASHES..=FORMAT_VERSION) => {
+        Some(REPLICATED_FORMAT | REPLICATED_COLLECTIONS_FORMAT) => {
+            Err(OpenError::Replicated(dir.to_owned()))
+        }
+        Some(FORMAT_WITHOUT_HASHES..=FORMAT_VERSION | COLLECTIONS_FORMAT) => {
             Ok(Prepared { column_families: &ColumnFamily::ALL, is_current: false })
         }
         Some(FORMAT_WITHOUT_HEADERS) => {
             Ok(Prepared { column_families: &ColumnFamily::FORMAT_2, is_current: false })
         }
-        Some(found) if found > REPLICATED_FORMAT => {
-            Err(OpenError::Newer { path, found, supported: REPLICATED_FORMAT })
+        Some(found) if found > REPLICATED_COLLECTIONS_FORMAT => {
+            Err(OpenError::Newer { path, found, supported: REPLICATED_COLLECTIONS_FORMAT })
         }
         _ if dir.join(ENGINE_DIR).is_dir() => {
             let expected = format!("{FORMAT_PREFIX}{FORMAT_VERSION}");
@@ -128,6 +162,33 @@ fn check_format(dir: &Path, bytes: &[u8], mode: StoreMode) -> Result<Prepared, O
         _ => {
             let found = format!("its {FORMAT_FILE} file contains {text:?}");
             Err(OpenError::Foreign { path: dir.to_owned(), found })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_raised_format_survives_conversions_between_the_modes() {
+        use StoreMode::{Replicated, Unreplicated};
+        for (mode, before, after) in [(Unreplicated, 6, 11), (Replicated, 8, 12)] {
+            let temporary = tempfile::tempdir().unwrap();
+            let dir = temporary.path();
+            fs::create_dir(dir.join(ENGINE_DIR)).unwrap();
+            finish_creation(dir, mode).unwrap();
+            assert_eq!(read_format(dir).unwrap(), Some(before));
+            require_collections(dir).unwrap();
+            assert_eq!(read_format(dir).unwrap(), Some(after));
+            assert!(prepare(dir, mode).unwrap().is_current);
+
+            finish_creation(dir, Unreplicated).unwrap();
+            assert_eq!(read_format(dir).unwrap(), Some(11));
+            assert!(!prepare(dir, Replicated).unwrap().is_current);
+            finish_creation(dir, Replicated).unwrap();
+            assert_eq!(read_format(dir).unwrap(), Some(12));
+            assert!(matches!(prepare(dir, Unreplicated), Err(OpenError::Replicated(_))));
         }
     }
 }

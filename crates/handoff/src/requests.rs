@@ -32,12 +32,21 @@ fn accept_if_repeat(
     if is_same { Ok(Acceptance::Repeat) } else { Err(otherwise) }
 }
 
+/// Whether one document may replace another of the same epoch. A delayed proposal must not change
+/// the members or what a shard may store, because the coordinator would not notice.
+fn are_interchangeable(one: &RingDocument, other: &RingDocument) -> bool {
+    one.members == other.members
+        && one.supports_collections() == other.supports_collections()
+        && one.colocated_databases == other.colocated_databases
+        && one.closed_databases == other.closed_databases
+}
+
 impl Decisions {
     /// Records a ring document.
     ///
     /// # Errors
-    /// Fails if the document is for another cluster, is older than the recorded one, has different
-    /// members at the same epoch, or omits a dead incarnation.
+    /// Fails if the document is for another cluster, is older than the recorded one, conflicts with
+    /// it at the same epoch, or omits a dead incarnation.
     pub fn record_ring(&mut self, document: RingDocument) -> Result<Acceptance, OwnershipError> {
         let own = self.cluster.to_string();
         if document.cluster != own {
@@ -53,7 +62,7 @@ impl Decisions {
                     recorded: recorded.epoch,
                 });
             }
-            if document.epoch == recorded.epoch && document.members != recorded.members {
+            if document.epoch == recorded.epoch && !are_interchangeable(&document, recorded) {
                 return Err(OwnershipError::OtherRing { epoch: recorded.epoch });
             }
             let mut dead = recorded.dead.iter();

@@ -54,6 +54,8 @@ pub(crate) fn document(epoch: u64, members: &[u128]) -> RingDocument {
         leaving: Vec::new(),
         dead: Vec::new(),
         tag_migration: None,
+        colocated_databases: ring::DatabaseSet::EMPTY,
+        closed_databases: ring::DatabaseSet::EMPTY,
     }
 }
 

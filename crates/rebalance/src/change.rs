@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use handoff::{Incarnation, Shard};
 use ring::{
     DEFAULT_FORMAT, DocumentError, FIRST_FORMAT, HashTags, MIGRATING_FORMAT, Move,
-    RESTORING_FORMAT, Ring, RingDocument,
+    RESTORING_FORMAT, Ring, RingDocument, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT,
 };
 use shard_api::{Count, ShardState};
 
@@ -51,8 +51,11 @@ pub(crate) fn desired_document(
     if next.is_restoring() && desired.is_restored {
         return next.restored().map(Some).map_err(to_reasons);
     }
-    if document.hash_tags().moving().is_some() {
-        // Membership changes wait until the current part of the hash tag migration has finished.
+    if next.format == TAGGED_FORMAT && is_upgrade_complete(&next, desired, observed) {
+        return next.upgraded().map(Some).map_err(to_reasons);
+    }
+    if document.hash_tags().moving().is_some() || !document.closed_databases.is_empty() {
+        // Membership changes wait while keys are unavailable, as they would prolong that.
         return Ok((next != *document).then_some(next));
     }
     let joining = desired.members.iter().filter(|name| next.member(name).is_none());
@@ -85,6 +88,17 @@ pub(crate) fn desired_document(
     } else {
         Err(outdated)
     }
+}
+
+/// Whether every process that may come to hold or route a key supports collections.
+fn is_upgrade_complete(
+    document: &RingDocument,
+    desired: &DesiredState,
+    observed: &Observed,
+) -> bool {
+    desired.is_rolled_out
+        && document.listed().all(|member| observed.states.contains_key(&member.name))
+        && observed.states.values().all(|state| state.ring_format >= DEFAULT_FORMAT)
 }
 
 /// Returns the document with exactly these members. Shards that do not exist yet get a placeholder
@@ -176,7 +190,7 @@ pub(crate) fn first_document(
     let mut waiting = Vec::new();
     for name in members {
         match observed.states.get(name) {
-            Some(state) if config.restoring && state.ring_format < RESTORING_FORMAT => {
+            Some(state) if config.restoring && state.ring_format < TAGGED_RESTORING_FORMAT => {
                 waiting.push(format!("{name} runs a version that cannot be restored; upgrade it"));
             }
             Some(state) => found.push((name, state.shard.incarnation.to_string())),
@@ -187,13 +201,27 @@ pub(crate) fn first_document(
         return Err(waiting);
     }
     let members = found.iter().map(|(name, incarnation)| (*name, &**incarnation));
-    let formats = observed.states.values().map(|state| state.ring_format);
-    let desired_format = if config.hash_tags { DEFAULT_FORMAT } else { FIRST_FORMAT };
-    let supported = formats.min().unwrap_or(desired_format).min(desired_format);
-    let format = if config.restoring { RESTORING_FORMAT } else { supported };
+    let readable = observed.states.values().map(|state| state.ring_format).min();
+    let preferred: &[u32] = match (config.restoring, config.hash_tags) {
+        (true, _) => &[RESTORING_FORMAT, TAGGED_RESTORING_FORMAT],
+        (false, true) => &[DEFAULT_FORMAT, TAGGED_FORMAT],
+        (false, false) => &[],
+    };
+    let format = preferred.iter().copied().find(|format| Some(*format) <= readable);
+    let format = format.unwrap_or(FIRST_FORMAT);
     let (cluster, placement) = (config.cluster_id.to_string(), config.placement);
-    RingDocument::bootstrap_with_format(format, &cluster, placement, config.virtual_nodes, members)
-        .map_err(|error| vec![error.to_string()])
+    let mut document = RingDocument::bootstrap_with_format(
+        format,
+        &cluster,
+        placement,
+        config.virtual_nodes,
+        members,
+    )
+    .map_err(|error| vec![error.to_string()])?;
+    if document.supports_collections() {
+        document.colocated_databases = config.colocated.unwrap_or_default();
+    }
+    Ok(document)
 }
 
 /// Returns the latest recorded document that may have been committed. After bootstrap, a document
@@ -235,7 +263,8 @@ pub fn propose(
     let next =
         RingDocument { epoch: recorded_epoch.max(committed_epoch).saturating_add(1), term, ..next };
     let required_shards = shards_that_must_record(committed, &next);
-    let errors = required_shards.iter().filter_map(|one| cannot_record(committed, one, observed));
+    let errors =
+        required_shards.iter().filter_map(|one| cannot_record(committed, &next, one, observed));
     let errors: Vec<String> = errors.collect();
     if errors.is_empty() { Ok((next, required_shards)) } else { Err(errors) }
 }
@@ -253,6 +282,7 @@ fn shards_that_must_record(current: Option<&RingDocument>, next: &RingDocument) 
 /// Returns the reason why this shard cannot record the next ring document, if there is one.
 fn cannot_record(
     committed: Option<&RingDocument>,
+    next: &RingDocument,
     shard: &Shard,
     observed: &Observed,
 ) -> Option<String> {
@@ -265,6 +295,13 @@ fn cannot_record(
             "the ring cannot change because {name} is running on a different volume; restore its \
              original volume, or accept the loss of volume {}",
             shard.incarnation
+        ));
+    }
+    if state.ring_format < next.format {
+        return Some(format!(
+            "the ring cannot change because {name} runs a version that cannot read ring format {}; \
+             upgrade it",
+            next.format
         ));
     }
     rollback_error(committed?, state)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use handoff::ClusterId;
 use net::Tls;
-use ring::Placement;
+use ring::{DatabaseSet, Placement};
 use shard_api::Secret;
 
 /// The default limit on concurrent handoffs in a cluster. Four are enough to saturate a machine
@@ -33,6 +33,12 @@ pub struct CoordinatorConfig {
     /// [`Coordinator::finish_restore`](crate::Coordinator::finish_restore). Such a ring always has
     /// hash tags. Has no effect on a ring that is loaded, or rebuilt from the shards' records.
     pub restoring: bool,
+    /// The databases to colocate, or `None` to keep those of the ring, until
+    /// [`Coordinator::set_colocated`](crate::Coordinator::set_colocated) is called.
+    pub colocated: Option<DatabaseSet>,
+    /// Whether all replicas and routers are known to run the same release as the shards' leaders,
+    /// until [`Coordinator::set_rolled_out`](crate::Coordinator::set_rolled_out) is called.
+    pub is_rolled_out: bool,
     /// The maximum number of concurrent handoffs.
     pub parallel_handoffs: usize,
     /// The rate limit for each source's handoff streams, in bytes per second; `None` for no limit.
@@ -61,6 +67,8 @@ impl CoordinatorConfig {
             virtual_nodes: DEFAULT_VIRTUAL_NODES,
             hash_tags: true,
             restoring: false,
+            colocated: None,
+            is_rolled_out: true,
             parallel_handoffs: DEFAULT_PARALLEL_HANDOFFS,
             max_bytes_per_second: None,
             request_timeout: Duration::from_secs(2),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use handoff::Shard;
+use ring::DatabaseSet;
 use shard_api::{RingMembership, ShardClient};
 use shell::clock::SystemClock;
 use tokio::sync::watch;
@@ -47,6 +48,8 @@ impl Coordinator {
         let desired = DesiredState {
             members,
             leavers: leavers.map(|one| one.name.clone()).collect(),
+            colocated: config.colocated,
+            is_rolled_out: config.is_rolled_out,
             ..DesiredState::default()
         };
         let membership = document.as_ref().map(|document| {
@@ -113,6 +116,19 @@ impl Coordinator {
     /// their tags' slots. Does nothing if hash tags are already enabled.
     pub fn add_hash_tags(&self) {
         self.shared.update_desired(|desired| desired.hash_tags = true);
+    }
+
+    /// Requests that exactly these databases are colocated. Each changes only once it is empty;
+    /// until then, [`Status::colocation_refusals`] explains why it has not. `None` withdraws any
+    /// request.
+    pub fn set_colocated(&self, databases: Option<DatabaseSet>) {
+        self.shared.update_desired(|desired| desired.colocated = databases);
+    }
+
+    /// States whether all replicas and routers run the same release as the shards' leaders. The
+    /// coordinator cannot see their versions, and upgrades the ring's format only while they do.
+    pub fn set_rolled_out(&self, is_rolled_out: bool) {
+        self.shared.update_desired(|desired| desired.is_rolled_out = is_rolled_out);
     }
 
     /// Opens a ring that was created for a restore to clients. Does nothing on any other ring.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use handoff::Shard;
-use ring::MAX_MEMBERS;
+use ring::{DatabaseSet, MAX_MEMBERS};
 
 use crate::status::{ChangeError, MemberChange};
 
@@ -22,6 +22,10 @@ pub struct DesiredState {
     pub hash_tags: bool,
     /// Whether the restore that the ring was created for has finished.
     pub is_restored: bool,
+    /// The databases to colocate. `None` keeps those of the ring.
+    pub colocated: Option<DatabaseSet>,
+    /// Whether all replicas and routers run the same release as the shards' leaders.
+    pub is_rolled_out: bool,
 }
 
 impl DesiredState {
@@ -114,8 +118,8 @@ impl DesiredState {
 
     /// Whether both desired states ask for the same result, ignoring shards that are still leaving.
     pub(crate) fn has_same_goal(&self, other: &Self) -> bool {
-        (&self.members, &self.accepted_losses, self.hash_tags)
-            == (&other.members, &other.accepted_losses, other.hash_tags)
+        (&self.members, &self.accepted_losses, self.hash_tags, self.colocated)
+            == (&other.members, &other.accepted_losses, other.hash_tags, other.colocated)
     }
 
     /// All shards that should exist, including those that are still leaving.

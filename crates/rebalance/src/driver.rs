@@ -14,9 +14,11 @@ use tokio::sync::watch;
 
 use crate::action::{Action, Plan};
 use crate::change::{first_document, has_ring_history, latest_committable};
+use crate::colocation::locate;
 use crate::desired::DesiredState;
 use crate::observe::{Observation, observe};
 use crate::plan::{PlanInput, plan};
+use crate::probe::Refused;
 use crate::progress::Progress;
 use crate::report::StatusInput;
 use crate::request::Requester;
@@ -48,6 +50,7 @@ pub(crate) struct Driver<S> {
     errors: Vec<String>,
     /// The last failed free-space check: the proposed members, the time, and the messages.
     pub(crate) failed_space_check: Option<(Vec<String>, Duration, Vec<String>)>,
+    pub(crate) refused: Refused,
     /// Set when the stored ring document differs from the cached one. Either another coordinator
     /// replaced it, or one of our own writes succeeded but its response was lost.
     pub(crate) has_conflict: bool,
@@ -73,6 +76,7 @@ impl<S: RingStore> Driver<S> {
             last_actions: Vec::new(),
             errors: Vec::new(),
             failed_space_check: None,
+            refused: Refused::default(),
             has_conflict: false,
         }
     }
@@ -139,7 +143,16 @@ impl<S: RingStore> Driver<S> {
                 self.report(Some(&plan), Vec::new());
                 self.migrate_tags(next).await.map(|()| true)
             }
-            None => self.commit_next(&plan).await,
+            None => match self.commit_next(&plan).await {
+                Ok(false) if plan.state == ClusterState::Converged => {
+                    // A probe can take long, so the status must not wait for it.
+                    if self.colocation_status().1 {
+                        self.report(Some(&plan), Vec::new());
+                    }
+                    self.colocate().await
+                }
+                committed => committed,
+            },
         };
         let wait_reasons = match committed {
             Ok(true) => return NextRound::Immediately,
@@ -326,14 +339,19 @@ impl<S: RingStore> Driver<S> {
         let (observation, counts) = (&*self.observation, self.shared.counter.by_shard.borrow());
         let document = self.document.as_ref();
         let input = StatusInput { document, desired: &self.desired, observation, counts: &counts };
+        let (colocation_refusals, is_colocation_pending) = self.colocation_status();
         let state = match plan.map(|plan| plan.state) {
             // A pending change means that the cluster has not converged.
             Some(ClusterState::Converged) if !wait_reasons.is_empty() => ClusterState::Blocked,
+            Some(ClusterState::Converged) if is_colocation_pending => ClusterState::Moving,
             state => state.unwrap_or_default(),
         };
         let mut reasons = wait_reasons;
         reasons.extend(plan.iter().flat_map(|plan| plan.reasons.clone()));
         reasons.extend(self.errors.iter().cloned());
+        if is_colocation_pending {
+            reasons.push("changing which databases are colocated".to_owned());
+        }
         reasons.dedup();
         let status = Status {
             epoch: self.document.as_ref().map_or(0, |document| document.epoch),
@@ -344,6 +362,10 @@ impl<S: RingStore> Driver<S> {
             last_rebalance: self.progress.last().cloned(),
             lost: plan.map(|plan| plan.lost.clone()).unwrap_or_default(),
             hash_tags: document.map_or(0.0, |document| document.hash_tags().share()),
+            colocated_databases: document
+                .map_or_else(Vec::new, |document| locate(document, &observation.observed)),
+            colocation_refusals,
+            is_colocation_pending,
             desired_members: self.desired.members.clone(),
             ..Status::default()
         };

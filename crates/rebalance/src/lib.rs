@@ -6,6 +6,7 @@
 
 mod action;
 mod change;
+mod colocation;
 mod commit;
 mod config;
 mod coordinator;
@@ -16,6 +17,7 @@ mod loss;
 mod observe;
 mod observer;
 mod plan;
+mod probe;
 mod progress;
 mod report;
 mod request;
@@ -38,9 +40,9 @@ pub use observer::{Observer, Survey};
 pub use plan::{PlanInput, plan};
 pub use shared::Directory;
 pub use status::{
-    ChangeError, ClusterState, HandoffProgress, HandoffState, ListedKey, LostVolume, MemberChange,
-    PairProgress, Preview, PreviewMove, PreviewRequest, Rebalance, ReplicationStatus, ShardRole,
-    ShardStatus, Status, SurvivingReplica,
+    ChangeError, ClusterState, ColocatedDatabase, HandoffProgress, HandoffState, ListedKey,
+    LostVolume, MemberChange, PairProgress, Preview, PreviewMove, PreviewRequest, Rebalance,
+    ReplicationStatus, ShardRole, ShardStatus, Status, SurvivingReplica,
 };
 pub use store::{FileRingStore, RingStore, RingStoreError};
 pub use view::Observed;

@@ -125,7 +125,11 @@ impl<'a> Planner<'a> {
                 // The shard recorded a document that was never committed, so supersede it.
                 let epoch = self.plan.commit.as_ref().map_or(0, |next| next.epoch);
                 let epoch = epoch.max(state.ring_epoch.saturating_add(1));
-                self.plan.commit = Some(RingDocument { epoch, ..document.clone() });
+                // It may already have stored collections, so an upgrade is not taken back.
+                let is_upgraded = self.view.shards.iter().any(|one| one.supports_collections);
+                let next = document.upgraded().ok().filter(|_| is_upgraded);
+                let next = next.unwrap_or_else(|| document.clone());
+                self.plan.commit = Some(RingDocument { epoch, ..next });
             }
             if !missing.is_empty() || state.ring_epoch > document.epoch {
                 missing.into_iter().for_each(|change| self.send(&state.shard, change));

@@ -32,6 +32,16 @@ pub struct Status {
     /// cluster was created without hash tags and has not been fully migrated.
     #[serde(default)]
     pub hash_tags: f64,
+    /// The colocated databases, in ascending order.
+    #[serde(default)]
+    pub colocated_databases: Vec<ColocatedDatabase>,
+    /// For each database whose colocation cannot be changed as requested, the reason and the remedy.
+    /// On Kubernetes, these are in the resource's `Colocated` condition instead.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub colocation_refusals: Vec<String>,
+    /// Whether a requested change of colocation has been neither completed nor refused.
+    #[serde(skip)]
+    pub is_colocation_pending: bool,
     /// The cluster's hottest keys, highest rate first. Filled in by the router.
     #[serde(default)]
     pub hot_keys: Vec<ListedKey<HotKey>>,
@@ -66,6 +76,15 @@ impl Status {
         }
         self.mark_unfinished();
     }
+}
+
+/// A colocated database and its location.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ColocatedDatabase {
+    /// The database number.
+    pub database: u8,
+    /// The shard that holds all of its keys; `None` while that shard is unreachable.
+    pub shard: Option<String>,
 }
 
 /// A hot key or a large key, and the shard that reported it.

@@ -38,7 +38,7 @@ impl<S: RingStore> Driver<S> {
     }
 
     /// Returns the current owners, or an empty map while any handoff is in progress.
-    fn owners(&self) -> Owners {
+    pub(crate) fn owners(&self) -> Owners {
         let Some(document) = &self.document else { return Owners::default() };
         let view = View::new(document, &self.observation.observed);
         if !view.open_handoffs.is_empty() {
@@ -72,13 +72,19 @@ impl<S: RingStore> Driver<S> {
         Ok(())
     }
 
-    async fn send_tag_step(&self, shard: &str, step: TagStep) -> Result<TagResponse, String> {
+    pub(crate) async fn send_tag_step(
+        &self,
+        shard: &str,
+        step: TagStep,
+    ) -> Result<TagResponse, String> {
         let address = self.observation.addresses.get(shard).map_or("", |addresses| &addresses.http);
+        let action = match step {
+            TagStep::Probe { .. } => "search for keys",
+            _ => "migrate keys to their hash tag slots",
+        };
         let ring_epoch = self.document.as_ref().map_or(0, |document| document.epoch);
         let response =
             self.shared.client.migrate_tags(address, &TagRequest { ring_epoch, step }).await;
-        response.map_err(|error| {
-            format!("{shard}: cannot migrate keys to their hash tag slots: {error}")
-        })
+        response.map_err(|error| format!("{shard}: cannot {action}: {error}"))
     }
 }

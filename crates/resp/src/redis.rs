@@ -59,7 +59,8 @@ pub fn crossslot(hash_tags: bool) -> String {
 #[must_use]
 pub const fn colocation_advice(hash_tags: bool) -> &'static str {
     if hash_tags {
-        "give the keys one hash tag, as in {user7}:name and {user7}:mail"
+        "give the keys one hash tag, as in {user7}:name and {user7}:mail, or colocate the database \
+         with `ringkv local --colocate-db N` or spec.colocatedDatabases"
     } else {
         "turn on hash tags with `ringkv hash-tags`, or with hashTags in the KvCluster, wait for \
          the migration, then give the keys one hash tag, as in {user7}:name and {user7}:mail"

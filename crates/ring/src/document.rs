@@ -1,5 +1,6 @@
 //! Pure. The ring document: the list of shards, versioned by epoch, that determines the hash ring.
 
+mod error;
 mod format;
 mod member;
 
@@ -8,8 +9,12 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::placement::{CANDIDATES, TokenLayout, token};
-use crate::{HashTags, Point, TagMigration};
-pub use format::{DEFAULT_FORMAT, FIRST_FORMAT, MIGRATING_FORMAT, NEWEST_FORMAT, RESTORING_FORMAT};
+use crate::{DatabaseSet, HashTags, Point, TagMigration};
+pub use error::DocumentError;
+pub use format::{
+    DEFAULT_FORMAT, FIRST_FORMAT, MIGRATING_FORMAT, NEWEST_FORMAT, RESTORING_FORMAT, TAGGED_FORMAT,
+    TAGGED_RESTORING_FORMAT,
+};
 pub use member::{DeadShard, Member};
 
 /// Maximum number of members in a document.
@@ -26,8 +31,7 @@ pub const MAX_DEAD: usize = 100_000;
 /// The desired state of the ring. The shards themselves are authoritative for current ownership.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RingDocument {
-    /// The JSON format version: 1 without hash tags, 2 with them, 3 during the migration to them,
-    /// and 4 until a new cluster has been restored from a backup.
+    /// The JSON format version, from [`FIRST_FORMAT`] to [`NEWEST_FORMAT`].
     pub format: u32,
     /// The cluster ID, as 32 hexadecimal digits.
     pub cluster: String,
@@ -52,6 +56,13 @@ pub struct RingDocument {
     /// Progress of the migration to hash tags. Present only in format 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tag_migration: Option<TagMigration>,
+    /// The databases whose keys all lie in one slot.
+    #[serde(default, skip_serializing_if = "DatabaseSet::is_empty")]
+    pub colocated_databases: DatabaseSet,
+    /// The databases whose keys no shard serves, so that they stay empty while they are added to or
+    /// removed from `colocated_databases`.
+    #[serde(default, skip_serializing_if = "DatabaseSet::is_empty")]
+    pub closed_databases: DatabaseSet,
 }
 
 /// Whether the ring has finished bootstrapping.
@@ -73,57 +84,6 @@ pub enum Placement {
     /// Token i is the best of 8 salted candidates, MD5("{name}-{i}~{salt}").
     #[default]
     Balanced,
-}
-
-/// An invalid ring document, or a change that the document does not allow.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)]
-pub enum DocumentError {
-    #[error("the ring document is not readable: {0}")]
-    Unreadable(String),
-    #[error(
-        "the ring document has format {0}, this version of ringkv reads formats up to \
-         {NEWEST_FORMAT}: start the version that wrote it"
-    )]
-    UnknownFormat(u32),
-    #[error(
-        "the {what} of a ring document must be 32 lower-case hexadecimal digits, not `{value}`"
-    )]
-    InvalidId { what: &'static str, value: String },
-    #[error(
-        "the {what} {value} is out of range: the maximum is {MAX_EPOCH}, and epochs start at 1"
-    )]
-    Number { what: &'static str, value: u64 },
-    #[error("a shard must have 1 to {MAX_VIRTUAL_NODES} virtual nodes, not {0}")]
-    VirtualNodes(u16),
-    #[error("a ring must have 1 to {MAX_MEMBERS} shards, not {0}")]
-    MemberCount(usize),
-    #[error("at most {MAX_MEMBERS} shards can leave at a time, not {0}")]
-    LeaverCount(usize),
-    #[error("a ring document can list at most {MAX_DEAD} dead shards, not {0}")]
-    DeadCount(usize),
-    #[error(
-        "invalid shard name `{0}`: use 1 to {MAX_NAME_BYTES} letters, digits, `-`, `_` and `.`, \
-         starting with a letter or digit"
-    )]
-    InvalidName(String),
-    #[error("shard {0} is already in the ring")]
-    AlreadyMember(String),
-    #[error("shard {0} is not in the ring")]
-    NotAMember(String),
-    #[error("{name} must have {expected} salts, each below {CANDIDATES}; it has {found}")]
-    Salts { name: String, expected: usize, found: usize },
-    #[error(
-        "the volume {incarnation} of {name} has been declared lost and cannot serve again: \
-         start the shard with an empty volume"
-    )]
-    Dead { name: String, incarnation: String },
-    #[error("the last shard cannot leave the ring")]
-    LastMember,
-    #[error("shards cannot be added or removed until the ring has finished bootstrapping")]
-    Bootstrapping,
-    #[error("a ring document of format {format} cannot have the tag migration {found:?}")]
-    TagMigration { format: u32, found: Option<TagMigration> },
 }
 
 impl RingDocument {
@@ -158,6 +118,8 @@ impl RingDocument {
             leaving: Vec::new(),
             dead: Vec::new(),
             tag_migration: None,
+            colocated_databases: DatabaseSet::EMPTY,
+            closed_databases: DatabaseSet::EMPTY,
         };
         document.check_virtual_nodes()?;
         document.add_members(members)?;
@@ -255,7 +217,7 @@ impl RingDocument {
         self.next_with(|next| {
             next.tag_migration = next.tag_migration.and_then(|done| done.next(may_start));
             if next.tag_migration.is_none() {
-                next.format = DEFAULT_FORMAT;
+                next.format = TAGGED_FORMAT;
             }
             Ok(())
         })
@@ -268,15 +230,48 @@ impl RingDocument {
             return Ok(self.clone());
         }
         self.next_with(|next| {
+            next.format = if self.supports_collections() { DEFAULT_FORMAT } else { TAGGED_FORMAT };
+            Ok(())
+        })
+    }
+
+    /// Returns the next document, in which the ring [supports collections]. Returns the document
+    /// unchanged unless its format is [`TAGGED_FORMAT`].
+    ///
+    /// [supports collections]: Self::supports_collections
+    pub fn upgraded(&self) -> Result<Self, DocumentError> {
+        if self.format != TAGGED_FORMAT {
+            return Ok(self.clone());
+        }
+        self.next_with(|next| {
             next.format = DEFAULT_FORMAT;
             Ok(())
         })
     }
 
+    /// Returns the next document, with these colocated and closed databases.
+    pub fn with_databases(
+        &self,
+        colocated: DatabaseSet,
+        closed: DatabaseSet,
+    ) -> Result<Self, DocumentError> {
+        self.next_with(|next| {
+            (next.colocated_databases, next.closed_databases) = (colocated, closed);
+            Ok(())
+        })
+    }
+
+    /// Whether shards may store collections and colocate databases. If so, every shard and router
+    /// runs a release that can, and hash tags are on.
+    #[must_use]
+    pub const fn supports_collections(&self) -> bool {
+        self.format >= DEFAULT_FORMAT
+    }
+
     /// Whether the cluster may hold only part of the backup that it was created from.
     #[must_use]
     pub const fn is_restoring(&self) -> bool {
-        self.format == RESTORING_FORMAT
+        matches!(self.format, RESTORING_FORMAT | TAGGED_RESTORING_FORMAT)
     }
 
     /// Looks up a member by name.
@@ -338,6 +333,10 @@ impl RingDocument {
         // Migration progress must be present in the migration's format, and only there.
         if !found.map_or(!is_migrating, |found| is_migrating && found.is_valid()) {
             return Err(DocumentError::TagMigration { format, found });
+        }
+        let databases = self.colocated_databases | self.closed_databases;
+        if !databases.is_empty() && !self.supports_collections() {
+            return Err(DocumentError::Colocation(format));
         }
         check_id("cluster", &self.cluster)?;
         self.check_virtual_nodes()?;

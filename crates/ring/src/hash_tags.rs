@@ -91,14 +91,18 @@ mod tests {
     fn every_part_moves_once_and_then_all_tags_apply() {
         let key = b"{tag}key";
         let [off, on] = [HashTags::Off, HashTags::On]
-            .map(|hash_tags| KeyHash { hash_tags, database: 3 }.point(key));
+            .map(|hash_tags| KeyHash { hash_tags, database: 3, ..KeyHash::default() }.point(key));
         let (mut migration, mut moved, mut n_steps) = (TagMigration::default(), 0, 0);
         let mut point = off;
         while let Some(next) = migration.next(n_steps % 3 != 1) {
             migration = next;
             n_steps += 1;
             assert!(migration.is_valid());
-            let hash = KeyHash { hash_tags: HashTags::Migrating(migration), database: 3 };
+            let hash = KeyHash {
+                hash_tags: HashTags::Migrating(migration),
+                database: 3,
+                ..KeyHash::default()
+            };
             match hash.destination(key) {
                 Some(to) => {
                     assert_eq!((to, hash.point(key)), (on, off));

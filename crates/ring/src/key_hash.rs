@@ -1,8 +1,9 @@
-//! Pure. Maps a key to its point on the ring: its MD5, or a point in the slot of its hash tag.
+//! Pure. Maps a key to its point on the ring: its MD5, or a point in the slot of its hash tag or
+//! of its colocated database.
 
 use memchr::memchr;
 
-use crate::{HashTags, PAGE_DATABASE, PageRange, Point, RingRange};
+use crate::{DatabaseSet, HashTags, PAGE_DATABASE, PageRange, Point, RingRange};
 
 /// Number of high bits of a point that form its slot. With hash tags, a slot has a single owner.
 const SLOT_BITS: u32 = 24;
@@ -10,14 +11,20 @@ const SLOT_BITS: u32 = 24;
 const SLOT_OFFSET_MASK: u128 = u128::MAX >> SLOT_BITS;
 /// Mask for the bits of a point that encode the database. The other bits identify the key.
 const DATABASE_MASK: u128 = 0b1_1111;
+/// Distance between the slots of consecutive colocated databases. It divides the ring in the golden
+/// ratio, so any number of them are spread evenly. Stored keys depend on this value.
+const COLOCATED_STRIDE: u128 = 0x9e_3779 << (u128::BITS - SLOT_BITS);
 
 /// Maps the keys of one database to points.
 ///
-/// Keys with the same hash tag share a slot, and a key has the same slot in every database.
+/// Keys with the same hash tag share a slot, and a key has the same slot in every database
+/// that is not colocated. All keys of a colocated database share the slot of that database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct KeyHash {
     /// Which tagged keys are placed by their hash tag.
     pub hash_tags: HashTags,
+    /// The colocated databases. Empty unless hash tags are on.
+    pub colocated: DatabaseSet,
     /// The database number, from 0 to 31.
     pub database: u8,
 }
@@ -27,14 +34,37 @@ impl KeyHash {
     #[must_use]
     pub fn point(self, key: &[u8]) -> Point {
         let untagged = self.untagged_point(key);
+        if self.is_colocated() {
+            return self.confine(untagged);
+        }
         let tag = if self.hash_tags.applies_at(untagged) { hash_tag(key) } else { None };
-        tag.map_or(untagged, |tag| in_slot_of(tag, untagged))
+        tag.map_or(untagged, |tag| in_slot_of(Point::of(tag), untagged))
+    }
+
+    /// Whether the database is colocated.
+    #[must_use]
+    pub const fn is_colocated(self) -> bool {
+        self.colocated.contains(self.database)
+    }
+
+    /// The slot that holds all keys of the database, if it is colocated.
+    #[must_use]
+    pub fn database_slot(self) -> Option<RingRange> {
+        self.is_colocated().then(|| colocated_slot(self.database).slot())
+    }
+
+    /// Maps `point` into the slot of the database if it is colocated, and returns it unchanged
+    /// otherwise. A request without keys is routed this way.
+    #[must_use]
+    pub const fn confine(self, point: Point) -> Point {
+        if self.is_colocated() { in_slot_of(colocated_slot(self.database), point) } else { point }
     }
 
     /// Returns the hash tag of `key`, if it has one and is placed by it.
     #[must_use]
     pub fn tag(self, key: &[u8]) -> Option<&[u8]> {
-        hash_tag(key).filter(|_| self.hash_tags.applies_at(self.untagged_point(key)))
+        let applies = !self.is_colocated() && self.hash_tags.applies_at(self.untagged_point(key));
+        hash_tag(key).filter(|_| applies)
     }
 
     /// Returns the point that `key` has if hash tags are ignored.
@@ -48,7 +78,7 @@ impl KeyHash {
         let part = self.hash_tags.moving()?;
         let untagged = self.untagged_point(key);
         let tag = hash_tag(key).filter(|_| part.contains(untagged))?;
-        Some(in_slot_of(tag, untagged))
+        Some(in_slot_of(Point::of(tag), untagged))
     }
 
     /// Whether keys at these points always share a shard, regardless of the ring's membership.
@@ -60,21 +90,32 @@ impl KeyHash {
     }
 }
 
-fn in_slot_of(tag: &[u8], untagged: Point) -> Point {
-    Point(Point::of(tag).slot_start().0 | untagged.0 & SLOT_OFFSET_MASK)
+/// Returns the first point of the slot that holds the keys of `database` while it is colocated.
+#[must_use]
+pub const fn colocated_slot(database: u8) -> Point {
+    Point(COLOCATED_STRIDE.wrapping_mul(database as u128 + 1))
+}
+
+/// Combines the slot of one point with the offset of another.
+const fn in_slot_of(slot: Point, offset: Point) -> Point {
+    Point(slot.slot_start().0 | offset.0 & SLOT_OFFSET_MASK)
 }
 
 /// Returns the database of `key` given its point, or `None` if no [`KeyHash`] maps it there.
 #[must_use]
 pub fn database_of(key: &[u8], point: Point) -> Option<u8> {
     let difference = Point::of(key).0 ^ point.0;
-    let is_in_slot = |tag| Point::of(tag).0 ^ point.0 <= SLOT_OFFSET_MASK;
+    let database = u8::try_from(difference & DATABASE_MASK).ok()?;
+    let is_in_slot = |slot: Point| slot.slot_start() == point.slot_start();
+    let is_placed = || {
+        database < DatabaseSet::CAPACITY && is_in_slot(colocated_slot(database))
+            || hash_tag(key).map(Point::of).is_some_and(is_in_slot)
+    };
     // The point may differ from the key's MD5 in the database bits. It may also differ in the slot
-    // bits, but only if it lies in the slot of the key's hash tag.
+    // bits, but only if it lies in the slot of the database or of the key's hash tag.
     let is_valid = difference <= DATABASE_MASK
-        || difference & SLOT_OFFSET_MASK <= DATABASE_MASK && hash_tag(key).is_some_and(is_in_slot);
-    let database = u8::try_from(difference & DATABASE_MASK).ok().filter(|_| is_valid);
-    database.or_else(|| PageRange::of_page(key, point).map(|_| PAGE_DATABASE))
+        || difference & SLOT_OFFSET_MASK <= DATABASE_MASK && is_placed();
+    is_valid.then_some(database).or_else(|| PageRange::of_page(key, point).map(|_| PAGE_DATABASE))
 }
 
 /// Extracts the hash tag as Redis Cluster does: the bytes between the first `{` and the next `}`.
@@ -103,8 +144,9 @@ impl Point {
 mod tests {
     use super::*;
 
-    const PLAIN: KeyHash = KeyHash { hash_tags: HashTags::Off, database: 0 };
-    const TAGGED: KeyHash = KeyHash { hash_tags: HashTags::On, database: 0 };
+    const PLAIN: KeyHash = KeyHash { hash_tags: HashTags::Off, ..TAGGED };
+    const TAGGED: KeyHash =
+        KeyHash { hash_tags: HashTags::On, colocated: DatabaseSet::EMPTY, database: 0 };
 
     #[test]
     fn hash_tags_follow_the_redis_cluster_rules() {
@@ -139,11 +181,32 @@ mod tests {
     }
 
     #[test]
+    fn a_colocated_database_has_one_slot_whatever_the_tags() {
+        let colocated = DatabaseSet::from_iter([0, 2, 15]);
+        for (database, slot) in [(0, 0x9e_3779), (2, 0xda_a66b), (15, 0xe3_7790)] {
+            let hash = KeyHash { colocated, database, ..TAGGED };
+            for key in [&b""[..], b"plain", b"{a}1", b"{b}1"] {
+                let point = hash.point(key);
+                assert_eq!(point.0 >> (u128::BITS - SLOT_BITS), slot, "stored keys must not move");
+                assert_eq!(hash.database_slot(), Some(point.slot()));
+                assert!(hash.are_colocated(point, hash.confine(Point::MAX)));
+                assert_eq!((database_of(key, point), hash.tag(key)), (Some(database), None));
+                assert_eq!(database_of(b"another", point), None);
+            }
+        }
+        for database in [1, 16, 18] {
+            let hash = KeyHash { database, ..TAGGED };
+            assert_eq!(KeyHash { colocated, ..hash }.point(b"{a}1"), hash.point(b"{a}1"));
+            assert_eq!(KeyHash { colocated, ..hash }.confine(Point::MAX), Point::MAX);
+        }
+    }
+
+    #[test]
     fn the_database_can_be_recovered_from_the_point() {
         for hash_tags in [HashTags::Off, HashTags::On] {
             for key in [&b"plain"[..], b"{a}1"] {
                 for database in [0, 1, 15, 16, 31] {
-                    let hash = KeyHash { hash_tags, database };
+                    let hash = KeyHash { hash_tags, database, ..PLAIN };
                     let point = hash.point(key);
                     assert_eq!(database_of(key, point), Some(database), "{hash:?}");
                     assert!(hash.are_colocated(point, KeyHash { database: 0, ..hash }.point(key)));

@@ -1,6 +1,7 @@
 //! Pure. Consistent hashing on MD5: points, ranges, token placement, owner lookup, the difference
 //! between two assignments, and the ring document from which the hash ring is built.
 
+mod database_set;
 mod diff;
 mod digits;
 mod distribution;
@@ -14,16 +15,17 @@ mod range;
 mod ring;
 mod seal;
 
+pub use database_set::DatabaseSet;
 pub use diff::{Move, diff};
 pub use digits::InvalidDigits;
 pub use distribution::{Distribution, ShardShare};
 pub use document::{
     DEFAULT_FORMAT, DeadShard, DocumentError, FIRST_FORMAT, MAX_DEAD, MAX_EPOCH, MAX_MEMBERS,
     MAX_NAME_BYTES, MAX_VIRTUAL_NODES, MIGRATING_FORMAT, Member, NEWEST_FORMAT, Phase, Placement,
-    RESTORING_FORMAT, RingDocument, is_valid_name,
+    RESTORING_FORMAT, RingDocument, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT, is_valid_name,
 };
 pub use hash_tags::{HashTags, MIGRATION_PARTS, TagMigration};
-pub use key_hash::{KeyHash, database_of};
+pub use key_hash::{KeyHash, colocated_slot, database_of};
 pub use page::{PAGE_DATABASE, PageRange};
 pub use placement::{CANDIDATES, token};
 pub use point::Point;

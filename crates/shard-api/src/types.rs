@@ -41,6 +41,9 @@ pub struct ShardState {
     /// The newest ring document format that the shard can read.
     #[serde(default = "first_ring_format")]
     pub ring_format: u32,
+    /// Whether the persisted ring document lets the shard store collections.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub supports_collections: bool,
     /// Whether the shard may serve: it has recovered, and has itself read a ring document that
     /// admits it.
     pub admitted: bool,
@@ -91,6 +94,7 @@ impl ShardState {
             term: decisions.term(),
             ring_epoch: decisions.ring_epoch(),
             ring_format: NEWEST_FORMAT,
+            supports_collections: decisions.ring().is_some_and(RingDocument::supports_collections),
             admitted,
             admission_error: None,
             read_error: None,

@@ -21,7 +21,9 @@ pub enum MetaKey {
 }
 
 impl MetaKey {
-    const fn key(self) -> &'static [u8] {
+    /// The key in the engine's metadata column family.
+    #[must_use]
+    pub const fn key(self) -> &'static [u8] {
         match self {
             Self::Decisions => b"decisions",
             Self::VersionLimit => b"version limit",

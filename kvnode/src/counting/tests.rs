@@ -82,7 +82,7 @@ impl Fixture {
 
 /// A key with one of the tags 0, 1 and so on.
 fn tagged(database: u8, tag: u8, number: usize) -> RecordKey {
-    let hash = KeyHash { hash_tags: HashTags::On, database };
+    let hash = KeyHash { hash_tags: HashTags::On, database, ..KeyHash::default() };
     RecordKey::of(hash, format!("{{{tag}}}{number}").as_bytes())
 }
 

@@ -17,6 +17,9 @@ use super::rename_index::Renames;
 use super::transaction::Capture;
 use super::{Admission, Blocked, Executor, RangeTable};
 
+const OTHER_DATABASE: &str = "CROSSSLOT a colocated database has a slot of its own, so MOVE and \
+    COPY cannot cross between it and another database; use DUMP and RESTORE instead";
+
 /// The state that can block access to a key. It does not borrow the records, so that a running
 /// script can check additional keys.
 #[derive(Clone, Copy)]
@@ -46,11 +49,7 @@ impl Guards<'_> {
             None => check_point(self.range_table, point),
         };
         let served_range = served_range.map_err(Blocked::Refused)?;
-        // A key is frozen while it migrates to the slot of its hash tag.
-        if self.hash.hash_tags != HashTags::On
-            && self.hash.destination(key.key()).is_some()
-            && !planted::is(Bug::ServeMovingTags)
-        {
+        if self.is_placement_changing(key) {
             let key_range = RingRange::new(point, point).unwrap_or(served_range);
             return Err(Blocked::Refused(RangeRefusal::Frozen(key_range)));
         }
@@ -60,6 +59,17 @@ impl Guards<'_> {
             })?;
         }
         Ok(())
+    }
+
+    /// Whether the key is migrating to the slot of its hash tag, or its database is closed.
+    #[inline]
+    fn is_placement_changing(&self, key: &RecordKey) -> bool {
+        if self.hash.hash_tags != HashTags::On {
+            return self.hash.destination(key.key()).is_some()
+                && !planted::is(Bug::ServeMovingTags);
+        }
+        let closed = self.range_table.closed;
+        !closed.is_empty() && key.database().is_some_and(|database| closed.contains(database))
     }
 
     /// Builds the refusal for a key that is being renamed. It covers the key's whole slot, so that
@@ -91,7 +101,7 @@ pub(super) fn check_captures(
 impl Executor {
     /// The hash function for the keys of the current command.
     pub(super) fn key_hash(&self) -> KeyHash {
-        KeyHash { hash_tags: self.range_table.hash_tags, database: self.database }
+        self.range_table.key_hash(self.database)
     }
 
     pub(super) fn guards<'a>(&'a self, session: &'a Session) -> Guards<'a> {
@@ -138,6 +148,10 @@ pub(super) fn collect_keys(
     if matches!(spec.id, Id::Move | Id::Copy)
         && let Some((index, database)) = commands::destination(spec.id, command)?
     {
+        let has_colocated = hash.is_colocated() || hash.colocated.contains(database);
+        if has_colocated && database != hash.database {
+            return Err(CommandError::limit(OTHER_DATABASE));
+        }
         keys.truncate(1);
         let key = command.arg(index).unwrap_or_default();
         keys.push(RecordKey::of(KeyHash { database, ..hash }, key));

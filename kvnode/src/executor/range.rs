@@ -70,7 +70,15 @@ impl Executor {
         let last =
             served_range.last().min(blocked_range.and_then(Point::previous).unwrap_or(Point::MAX));
         let range = RingRange::new(start, chunk.range.last().min(last)).unwrap_or(served_range);
-        let mut done = self.scan_chunk(range, chunk)?;
+        // A colocated database has no keys outside its slot.
+        let slot = match chunk.kind {
+            ChunkKind::Flush { all_databases: true } => None,
+            _ => self.key_hash().database_slot(),
+        };
+        let mut done = match range.intersection(&slot.unwrap_or(range)) {
+            Some(range) => self.scan_chunk(range, chunk)?,
+            None => ChunkResult::default(),
+        };
         if done.next.is_some() {
             done.is_partial = true;
         } else if chunk.range.last() > last {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::redis::Sampler;
-use ring::{HashTags, Point, RangeMap, RingRange};
+use ring::{DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
 use shard_api::router_protocol::{Lookups, Replication, Stored};
 use shard_api::{Activity, Given, LargeKey, RangeClaim, ShardView};
 
@@ -28,6 +28,10 @@ pub(crate) struct RangeTable {
     pub(crate) hash_tags: HashTags,
     /// Whether lists, sets, sorted sets, streams and large hashes may be stored.
     pub(crate) supports_collections: bool,
+    /// The colocated databases, according to that document.
+    pub(crate) colocated: DatabaseSet,
+    /// The databases whose keys are not served, because their placement is changing.
+    pub(crate) closed: DatabaseSet,
     /// The owned ranges, each with its epoch and whether a handoff has frozen it.
     pub(crate) ranges: RangeMap<RangeClaim>,
     /// The new owners of ranges that were handed off, for the hint in MOVED.
@@ -50,9 +54,16 @@ impl RangeTable {
             ring_epoch: 0,
             hash_tags: HashTags::Off,
             supports_collections: false,
+            colocated: DatabaseSet::EMPTY,
+            closed: DatabaseSet::EMPTY,
             ranges: RangeMap::default(),
             given: RangeMap::default(),
         }
+    }
+
+    /// The hash function for the keys of `database`.
+    pub(crate) const fn key_hash(&self, database: u8) -> KeyHash {
+        KeyHash { hash_tags: self.hash_tags, colocated: self.colocated, database }
     }
 
     /// Returns the largest unowned range around `point` that has a single owner hint, or no hint.

@@ -35,6 +35,10 @@ impl Executor {
         if request.step == Step::Try {
             return self.rename_locally(session, &key, &RecordKey::of(hash, other));
         }
+        if hash.is_colocated() {
+            // The attempt began before the database was colocated. The next one needs no intents.
+            return Ok(CommandOutcome::Reply(StepReply::No.into_reply(), 0));
+        }
         let record_key = RecordKey::of(KeyHash { database: INTENTS_DATABASE, ..hash }, name);
         // Ignore blocked ranges: the commands rejected there may need this step to unlock the key.
         let guards = Guards { blocked_ranges: None, ..self.guards(session) };

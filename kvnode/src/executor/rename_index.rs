@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use renaming::{Intents, Rename};
-use ring::Point;
+use ring::{DatabaseSet, Point};
 use store::RecordKey;
 
 /// The database that stores intents, the records of unfinished renames. No client can select it.
@@ -49,6 +49,13 @@ impl Renames {
         } else {
             self.intents.insert(record_key.clone(), intents);
         }
+    }
+
+    /// The databases that have an unfinished rename.
+    pub(super) fn databases(&self) -> DatabaseSet {
+        // At the end of time, every rename counts as abandoned.
+        let renames = self.intents.values().flat_map(|intents| intents.abandoned(u64::MAX));
+        renames.map(|rename| rename.database).collect()
     }
 
     pub(super) fn into_record_keys(self) -> impl Iterator<Item = RecordKey> {

@@ -16,7 +16,8 @@ const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 const OTHER_SLOT: &str = "ERR a script may only use its KEYS and keys with the hash tag of its \
-    first key; give all keys the same hash tag, such as {user7}:name and {user7}:mail";
+    first key; give all keys the same hash tag, such as {user7}:name and {user7}:mail, or \
+    colocate the database with `ringkv local --colocate-db N` or spec.colocatedDatabases";
 
 /// Runs scripts, creating the interpreter on first use.
 #[derive(Debug, Default)]
@@ -153,7 +154,7 @@ impl Run<'_, '_> {
 
     fn check_slot(&self, point: Point) -> Result<(), CommandError> {
         let is_colocated = |first: &RecordKey| self.guards.hash.are_colocated(first.point(), point);
-        if self.first_key.is_some_and(is_colocated) {
+        if self.guards.hash.is_colocated() || self.first_key.is_some_and(is_colocated) {
             Ok(())
         } else {
             Err(CommandError::limit(OTHER_SLOT))

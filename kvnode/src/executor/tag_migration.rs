@@ -1,9 +1,10 @@
 //! Shell. Runs the steps that migrate keys to the slots of their hash tags. Each step runs between
 //! two commands. Commands on migrating keys are blocked, so their values do not change.
+//! Also probes the databases whose colocation is about to change.
 
 use commands::{CommandError, Keyspace as _, Value};
 use resp::commands::MAX_KEY_BYTES;
-use ring::{KeyHash, Point, RingRange, database_of};
+use ring::{DatabaseSet, KeyHash, Point, RingRange, database_of};
 use shard_api::{TagRequest, TagResponse, TagStep, TaggedRecord};
 use store::{BatchNo, Record, RecordHeader, RecordKey, StoreError};
 
@@ -23,15 +24,46 @@ impl Executor {
         &mut self,
         request: TagRequest,
     ) -> Result<(TagResponse, BatchNo), CommandError> {
-        let migrating_range = self.range_table.hash_tags.moving();
-        let migrating_range =
-            migrating_range.filter(|_| self.range_table.ring_epoch == request.ring_epoch);
-        let migrating_range = migrating_range.ok_or(RING_MISMATCH)?;
-        match request.step {
-            TagStep::Take { from } => Ok((self.take_tagged(migrating_range, from)?, 0)),
-            TagStep::Put(records) => self.put_tagged(records),
-            TagStep::Remove(records) => self.remove_tagged(&records),
+        if self.range_table.ring_epoch != request.ring_epoch {
+            return Err(RING_MISMATCH.into());
         }
+        match (request.step, self.range_table.hash_tags.moving()) {
+            // The deletions that emptied a database must not be lost after its placement changes.
+            (TagStep::Probe { databases, from }, _) => {
+                Ok((self.probe(databases, from)?, self.data.writer.last_batch()))
+            }
+            (_, None) => Err(RING_MISMATCH.into()),
+            (TagStep::Take { from }, Some(range)) => Ok((self.take_tagged(range, from)?, 0)),
+            (TagStep::Put(records), Some(_)) => self.put_tagged(records),
+            (TagStep::Remove(records), Some(_)) => self.remove_tagged(&records),
+        }
+    }
+
+    /// Looks for live keys of `databases` in the next batch of records. An unfinished rename counts
+    /// as a key, because it may yet write one.
+    fn probe(&mut self, databases: DatabaseSet, from: Point) -> Result<TagResponse, StoreError> {
+        let now_ms = self.now_ms();
+        let rest = RingRange::new(from, Point::MAX).into_iter().collect();
+        let rest = self.range_table.ranges.ranges().intersection(&rest);
+        let occupied = databases & self.renames.databases();
+        let mut response = TagResponse { occupied, ..TagResponse::default() };
+        let (mut n_seen, mut n_bytes) = (0, 0);
+        for range in rest.iter() {
+            for entry in self.data.writer.scan_from(range, None) {
+                let (key, content) = entry?;
+                let is_full = n_seen >= MAX_CHUNK_RECORDS || n_bytes >= MAX_STEP_BYTES;
+                if is_full && key.point() > from {
+                    response.next = Some(key.point());
+                    return Ok(response);
+                }
+                (n_seen, n_bytes) = (n_seen + 1, n_bytes + content.len());
+                if RecordHeader::decode(&content)?.is_live(now_ms) {
+                    let found = databases & key.database().into_iter().collect();
+                    response.occupied = response.occupied | found;
+                }
+            }
+        }
+        Ok(response)
     }
 
     fn take_tagged(
@@ -52,7 +84,7 @@ impl Executor {
                 }
                 n_seen += 1;
                 let Some(database) = key.database() else { continue };
-                let hash = KeyHash { hash_tags: self.range_table.hash_tags, database };
+                let hash = self.range_table.key_hash(database);
                 // Skip records that are already at their destination.
                 let point = hash.destination(key.key()).filter(|point| *point != key.point());
                 if let Some(point) = point
@@ -117,6 +149,6 @@ impl Executor {
         let database = database_of(&record.key, record.point);
         let database =
             database.filter(|_| record.key.len() <= MAX_KEY_BYTES).ok_or(NOT_MIGRATING)?;
-        Ok(KeyHash { hash_tags: self.range_table.hash_tags, database })
+        Ok(self.range_table.key_hash(database))
     }
 }

@@ -1,6 +1,7 @@
 mod barrier;
 mod capture;
 mod check;
+mod colocation;
 mod control;
 mod exec;
 mod expiry;

@@ -7,6 +7,7 @@ mod trimming;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use ring::RingDocument;
 use shard_api::{Peers, ShardState};
-use store::{BatchNo, HybridClock, Store};
+use store::{BatchNo, HybridClock, MetaKey, Store};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -34,6 +35,8 @@ const MAX_BATCH: usize = 64;
 pub(crate) struct Environment {
     pub(crate) ownership: Ownership,
     pub(crate) store: Store,
+    /// The store's directory, unless it belongs to a replica, whose Raft loop maintains its format.
+    pub(crate) store_dir: Option<PathBuf>,
     pub(crate) clock: HybridClock,
     pub(crate) control: ControlSender,
     pub(crate) drivers: Arc<dyn Drivers>,
@@ -240,7 +243,15 @@ impl Actor {
             std::process::exit(i32::from(shell::exit::FAILURE));
         }
         let (store, decisions) = (self.env.store.clone(), self.decisions.clone());
-        let written = shell::blocking::run(move || persistence::write(&store, &decisions)).await;
+        let store_dir = self.env.store_dir.clone();
+        let written = shell::blocking::run(move || {
+            persistence::write(&store, &decisions).inspect(|()| {
+                if let Some(dir) = store_dir {
+                    persistence::raise_format(&dir, store.get_meta(MetaKey::Decisions));
+                }
+            })
+        });
+        let written = written.await;
         let error = match written {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),

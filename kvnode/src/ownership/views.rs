@@ -22,12 +22,13 @@ pub(crate) fn range_table(decisions: &Decisions, admission: &Admission) -> Range
         );
     }
     claims.sort_unstable_by_key(|(range, _)| *range);
-    let hash_tags = decisions.ring().map(RingDocument::hash_tags).unwrap_or_default();
     RangeTable {
         admission: admission.clone(),
         ring_epoch: decisions.ring_epoch(),
-        hash_tags,
-        supports_collections: hash_tags == ring::HashTags::On,
+        supports_collections: decisions.ring().is_some_and(RingDocument::supports_collections),
+        hash_tags: decisions.ring().map(RingDocument::hash_tags).unwrap_or_default(),
+        colocated: decisions.ring().map(|ring| ring.colocated_databases).unwrap_or_default(),
+        closed: decisions.ring().map(|ring| ring.closed_databases).unwrap_or_default(),
         ranges: claims.into_iter().collect(),
         given: decisions.given().clone(),
     }

@@ -75,6 +75,7 @@ pub(super) struct RaftLoop {
     shutdown: ShutdownTokens,
     n_ticks: u64,
     reads_hang: bool,
+    is_format_raised: bool,
     /// Set after a power loss, until the replica has caught up with a leader.
     may_have_lost_entries: bool,
 }
@@ -112,6 +113,7 @@ impl RaftLoop {
             shutdown,
             n_ticks: 0,
             reads_hang: false,
+            is_format_raised: false,
             may_have_lost_entries,
         };
         raft_loop.apply(&committed)?;
@@ -262,6 +264,7 @@ impl RaftLoop {
         let lagging = followers.iter().filter(|it| it.in_sync_for.is_none()).map(|it| it.id);
         let disk = self.replica.log();
         disk.compact(&lagging.collect::<Vec<_>>()).map_err(io::Error::other)?;
+        self.is_format_raised = self.is_format_raised || disk.raise_format();
         let (free_bytes, health_issue) = disk.maintain().map_err(io::Error::other)?;
         let health_issue =
             self.shutdown.stop.is_cancelled().then_some(HealthIssue::Stopping).or(health_issue);

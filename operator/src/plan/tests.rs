@@ -396,3 +396,18 @@ fn a_colocated_pod_is_not_restarted_if_its_volume_cannot_follow() {
         .extend([0, 1].map(|number| (pod_name(number), volume_on(HOSTNAME, "m1"))));
     case.check(3, 3, &[]);
 }
+
+#[test]
+fn a_rollout_is_complete_once_no_pod_can_be_running_an_older_release() {
+    let is_rolled_out = |change: fn(&mut crate::observed::ObservedState)| {
+        let mut case = stable_cluster(3);
+        case.observed.images = case.cluster.spec.image.iter().cloned().collect();
+        change(&mut case.observed);
+        case.view(|view| view.is_rolled_out())
+    };
+    assert!(is_rolled_out(|_| ()));
+    assert!(!is_rolled_out(|it| it.images.extend(["ringkv:old".to_owned()])));
+    assert!(!is_rolled_out(|it| it.are_routers_current = false));
+    assert!(!is_rolled_out(|it| it.pods.get_mut("demo-2").unwrap().revision = "old".to_owned()));
+    assert!(!is_rolled_out(|it| it.stateful_set.as_mut().unwrap().update_revision = None));
+}

@@ -12,6 +12,7 @@ use crate::error::ReconcileError;
 use crate::healing::Healer;
 use crate::plan::{Plan, Step};
 use crate::validate::ValidCluster;
+use crate::view::View;
 use crate::{events, steps};
 
 /// The result of executing the steps of a plan.
@@ -23,15 +24,17 @@ pub(super) struct StepsOutcome {
     pub(super) error: Option<ReconcileError>,
 }
 
-/// Sends the desired members of the ring to the coordinator.
-pub(super) fn update_ring(coordinator: &Coordinator, cluster: &ValidCluster, plan: &Plan<'_>) {
+/// Sends the desired state of the ring to the coordinator.
+pub(super) fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Plan<'_>) {
     if let Err(error) = coordinator.set_members(&plan.members) {
         tracing::debug!(%error, "cannot set the members of the ring yet");
     }
     // Routers of another release may not understand a ring that is migrating to hash tags.
-    if cluster.spec.hash_tags && plan.outdated_pods == 0 {
+    if view.cluster.spec.hash_tags && plan.outdated_pods == 0 {
         coordinator.add_hash_tags();
     }
+    coordinator.set_rolled_out(view.is_rolled_out());
+    coordinator.set_colocated(view.cluster.colocated());
 }
 
 impl Reconcile<'_> {

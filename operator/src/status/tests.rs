@@ -366,3 +366,31 @@ fn a_terminating_pvc_is_reported_with_an_applicable_remedy() {
         blocked(&case).contains("data-demo-1, which is blocked by the finalizers example.com/")
     );
 }
+
+#[test]
+fn colocation_is_reported_while_pending_refused_and_done() {
+    let colocated = |status: &KvClusterStatus| {
+        let condition = status.condition(ConditionType::Colocated)?;
+        Some(format!("{} {}", condition.status, condition.reason))
+    };
+    let mut case = stable_cluster(2);
+    case.observed.images = case.cluster.spec.image.iter().cloned().collect();
+    assert_eq!(colocated(&case.assert_status("Running", &[])), None);
+
+    case.cluster.spec.colocated_databases = Some(vec![2]);
+    let status = case.assert_status("Colocating", &["Progressing=True Colocating"]);
+    assert_eq!(colocated(&status).unwrap(), "False Colocating");
+
+    case.ring.colocation_refusals = vec!["not empty".to_owned()];
+    let status = case.assert_status("ColocationRefused", &["Degraded=True ColocationRefused"]);
+    assert_eq!(colocated(&status).unwrap(), "False ColocationRefused");
+    assert_eq!(status.condition(ConditionType::Ready).unwrap().message, "not empty");
+
+    let shard = Some("demo-1".to_owned());
+    case.document.as_mut().unwrap().colocated_databases = case.cluster.colocated().unwrap();
+    case.ring.colocated_databases =
+        vec![rebalance::ColocatedDatabase { database: 2, shard: shard.clone() }];
+    let status = case.assert_status("Running", &[]);
+    assert_eq!(colocated(&status).unwrap(), "True AsSpecified");
+    assert_eq!(status.colocated_databases, [crd::ColocatedDatabase { database: 2, shard }]);
+}

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use resp::Protocol;
-use ring::HashTags;
+use ring::KeyHash;
 
 use super::slot::{PipelineSlot, Timing, Work};
 use crate::output::Output;
@@ -51,8 +51,8 @@ impl Pipeline {
         self.slots.get_mut(position)
     }
 
-    pub(crate) fn rehash(&mut self, hash_tags: HashTags) {
-        self.slots.iter_mut().for_each(|slot| slot.rehash(hash_tags));
+    pub(crate) fn rehash(&mut self, hash: KeyHash) {
+        self.slots.iter_mut().for_each(|slot| slot.rehash(hash));
     }
 
     /// Appends a command of `len` bytes.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use resp::commands::Id;
 use resp::redis::{SCRIPT_DATABASE, Session};
 use resp::{Command, Protocol, Value};
-use ring::{HashTags, KeyHash, Point};
+use ring::{KeyHash, Point};
 use shard_api::router_protocol::{in_database, parse_in, routing_key};
 use tokio::time::Instant;
 
@@ -85,9 +85,9 @@ pub(crate) fn tag_with_database(frame: &mut Bytes, database: u8) {
 }
 
 impl PipelineSlot {
-    /// Recomputes the points of the keys after the hash tag setting has changed.
-    pub(crate) fn rehash(&mut self, hash_tags: HashTags) {
-        let hash = KeyHash { hash_tags, database: self.database };
+    /// Recomputes the points of the keys after the hash function has changed.
+    pub(crate) fn rehash(&mut self, hash: KeyHash) {
+        let hash = KeyHash { database: self.database, ..hash };
         match &mut self.work {
             Work::One { frame, point, .. } => {
                 *point = routing_key(frame).map_or(*point, |key| hash.point(&key));

@@ -164,7 +164,7 @@ async fn locate(State(api): State<Api>, uri: Uri) -> Result<Json<Value>, HttpErr
         let detail = "the ring is not known yet; try again";
         return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "not ready", detail));
     }
-    let hash = KeyHash { hash_tags: table.hash_tags, database };
+    let hash = KeyHash { database, ..table.key_hash() };
     let (point, ring) = (hash.point(&key), api.0.overview.ring(Arc::clone(&table)));
     let shard = table.claimant(point);
     let tag = hash.tag(&key).map(|tag| KeyName::new(database, tag));

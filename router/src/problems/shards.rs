@@ -46,6 +46,9 @@ impl<'a> Shards<'a> {
     fn problems(&self) -> Vec<Problem> {
         let (serving, down): (Vec<_>, Vec<_>) = self.owners().partition(|shard| shard.ready);
         let mut problems: Vec<_> = self.status.lost.iter().map(|lost| self.lost(lost)).collect();
+        problems.extend(self.status.colocation_refusals.iter().map(|refusal| {
+            Problem::new(Warning, "A database is not placed as requested.", sentence(refusal))
+        }));
         let (mut leaderless, mut stopped) = (Vec::new(), Vec::new());
         for shard in &down {
             match &shard.replication {

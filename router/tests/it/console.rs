@@ -159,7 +159,7 @@ fn keys_are_located_without_being_read() {
         ("database=15&key=%7Bu%0A%7D=1", b"{u\n}=1", 15, Some("u\\n")),
         ("key=", b"", 0, None),
     ] {
-        let point = KeyHash { hash_tags: HashTags::On, database }.point(key);
+        let point = KeyHash { hash_tags: HashTags::On, database, ..KeyHash::default() }.point(key);
         let shard = if part(0, 2).contains(point) { "kv-0" } else { "kv-1" };
         let mut found = world.get(&format!("/locate?{query}")).json();
         let position = found["position"].take().as_f64().expect("a position");

@@ -54,6 +54,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("copies", json!(3), json!(1)),
         ("replaceAfterSeconds", json!(60), json!(REPLACE_AFTER.as_secs())),
         ("hashTags", json!(true), json!(false)),
+        ("colocatedDatabases", json!([2]), json!([])),
         ("durability", json!("EverySec"), json!("Always")),
         ("pvcRetentionPolicy.whenScaled", json!("Retain"), json!("Delete")),
         ("pvcRetentionPolicy.whenDeleted", json!("Delete"), json!("Retain")),

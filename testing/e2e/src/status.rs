@@ -21,8 +21,23 @@ pub struct Status {
     pub lost: Vec<LostVolume>,
     /// The fraction of the ring on which hash tags are enabled.
     pub hash_tags: f64,
+    /// The colocated databases. Older releases omit the field.
+    #[serde(default)]
+    pub colocated_databases: Vec<ColocatedDatabase>,
+    /// Why databases are not placed as requested.
+    #[serde(default)]
+    pub colocation_refusals: Vec<String>,
     /// Statistics of the router that served the request.
     pub router: Router,
+}
+
+/// A colocated database.
+#[derive(Clone, Debug, Deserialize)]
+pub struct ColocatedDatabase {
+    /// The database number.
+    pub database: u8,
+    /// The shard that holds its keys, if that is reachable.
+    pub shard: Option<String>,
 }
 
 /// A lost volume.

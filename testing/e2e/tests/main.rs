@@ -5,6 +5,7 @@ mod bad_input;
 mod bench;
 mod cancel;
 mod clients;
+mod colocation;
 mod command_line;
 mod crashes;
 mod data_directories;

@@ -6,6 +6,7 @@ metadata:
 spec:
   replicas: 256
   virtualNodes: 1
+  colocatedDatabases: [0, 15]
   storage:
     size: 64Mi
     class: ""

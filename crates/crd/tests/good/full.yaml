@@ -9,6 +9,7 @@ spec:
   replicas: 5
   virtualNodes: 1000
   placement: Classic
+  colocatedDatabases: [2]
   durability: EverySec
   storage:
     size: 1.5Ti

@@ -69,6 +69,7 @@ impl Tracker {
             last_rebalance: self.progress.last().cloned(),
             lost: plan.lost,
             hash_tags: document.hash_tags().share(),
+            colocated_databases: crate::colocation::locate(document, observed),
             desired_members: desired.members.clone(),
             ..Status::default()
         })

@@ -4,11 +4,13 @@ use crate::MIGRATION_PARTS;
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "00000000000000000000000000000fff";
 /// One frozen document per format version. Every later release must be able to read them.
-const FIXTURES: [(u32, &str); 4] = [
+const FIXTURES: [(u32, &str); 6] = [
     (1, include_str!("../../fixtures/ring-document-1.json")),
     (2, include_str!("../../fixtures/ring-document-2.json")),
     (3, include_str!("../../fixtures/ring-document-3.json")),
     (4, include_str!("../../fixtures/ring-document-4.json")),
+    (5, include_str!("../../fixtures/ring-document-5.json")),
+    (6, include_str!("../../fixtures/ring-document-6.json")),
 ];
 
 fn incarnation(number: usize) -> String {
@@ -36,7 +38,12 @@ fn fixtures_round_trip_unchanged() {
     for (format, fixture) in FIXTURES {
         let document = RingDocument::from_json(fixture.as_bytes()).unwrap();
         let tag_migration = (format == 3).then_some(TagMigration { done: 17, moving: true });
-        let expected = RingDocument { format, tag_migration, ..sample(3) }
+        let mut expected = RingDocument { format, tag_migration, ..sample(3) };
+        if format == 5 {
+            expected.colocated_databases = DatabaseSet::from_iter([2, 15]);
+            expected.closed_databases = DatabaseSet::from_iter([3]);
+        }
+        let expected = expected
             .bootstrapped()
             .with_member_removed("kv-1")
             .unwrap()
@@ -64,12 +71,14 @@ fn hash_tag_migration_proceeds_part_by_part() {
     let old = RingDocument { format: 1, ..new.clone() };
     let mut document = old.with_hash_tags().unwrap();
     let mut n_documents = 1;
-    while document.format != DEFAULT_FORMAT {
+    while document.format != TAGGED_FORMAT {
         assert_eq!((document.hash_tags() == HashTags::On, document.format), (false, 3));
+        assert_eq!(document.upgraded().unwrap(), document);
         document = document.with_tags_migrated(true).unwrap();
         n_documents += 1;
     }
-    assert_eq!(document, RingDocument { epoch: document.epoch, ..new });
+    assert!(!document.supports_collections() && new.supports_collections());
+    assert_eq!(document.upgraded().unwrap(), RingDocument { epoch: document.epoch + 1, ..new });
     assert_eq!(n_documents, u32::from(MIGRATION_PARTS) + 3);
 }
 
@@ -81,13 +90,16 @@ fn finishing_a_restore_changes_only_the_format() {
     assert_eq!(restoring.hash_tags(), HashTags::On);
     assert!(restoring.with_member_added("kv-3", OTHER).unwrap().is_restoring());
     assert!(restoring.with_hash_tags().unwrap().is_restoring());
+    let older = RingDocument { format: TAGGED_RESTORING_FORMAT, ..plain.clone() };
+    assert!(restoring.supports_collections() && !older.supports_collections());
+    assert_eq!(older.restored().unwrap().format, TAGGED_FORMAT);
     assert_eq!(restoring.restored().unwrap(), RingDocument { epoch: plain.epoch + 1, ..plain });
 }
 
 #[test]
 fn a_newer_format_is_reported_as_unknown() {
-    let error = RingDocument::from_json(br#"{"format": 5, "all": "different"}"#).unwrap_err();
-    assert_eq!(error, DocumentError::UnknownFormat(5));
+    let error = RingDocument::from_json(br#"{"format": 7, "all": "different"}"#).unwrap_err();
+    assert_eq!(error, DocumentError::UnknownFormat(7));
     let error = RingDocument::from_json(b"{").unwrap_err();
     assert!(matches!(error, DocumentError::Unreadable(_)));
 }
@@ -95,6 +107,9 @@ fn a_newer_format_is_reported_as_unknown() {
 #[test]
 fn invalid_documents_are_rejected() {
     check_invalid(|document| document.format = 9, "format 9");
+    let two = DatabaseSet::from_iter([2]);
+    check_invalid(|it| (it.format, it.colocated_databases) = (2, two), "cannot have colocated");
+    check_invalid(|it| (it.format, it.closed_databases) = (4, two), "cannot have colocated");
     check_invalid(|document| document.format = 3, "format 3 cannot have");
     let migration = Some(TagMigration::default());
     check_invalid(|document| document.tag_migration = migration, "format 2 cannot have");

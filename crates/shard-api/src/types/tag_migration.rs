@@ -1,9 +1,10 @@
 //! Pure. The requests with which a coordinator migrates keys to the slots of their hash tags. It
 //! reads the keys from their old shards, writes them to their new ones, then deletes the originals.
+//! It also probes for keys before it changes the placement of a database.
 
 use bytes::Bytes;
 use handoff::Epoch;
-use ring::Point;
+use ring::{DatabaseSet, Point};
 use serde::{Deserialize, Serialize};
 
 /// The body of `POST /migrate-tags`: one step for the part of the ring that is being migrated.
@@ -28,6 +29,13 @@ pub enum TagStep {
     Put(Vec<TaggedRecord>),
     /// Delete these records, which have been stored at their new location. Contents are ignored.
     Remove(Vec<TaggedRecord>),
+    /// Examine a batch of records for keys of these databases. Needs no migration in progress.
+    Probe {
+        /// The databases whose colocation is about to change.
+        databases: DatabaseSet,
+        /// The point at which to start scanning.
+        from: Point,
+    },
 }
 
 /// The response to a [`TagRequest`], sent once its changes are durable.
@@ -37,6 +45,9 @@ pub struct TagResponse {
     pub records: Vec<TaggedRecord>,
     /// The point to continue from; `None` if the scan is complete.
     pub next: Option<Point>,
+    /// The probed databases that were found not to be empty.
+    #[serde(default, skip_serializing_if = "DatabaseSet::is_empty")]
+    pub occupied: DatabaseSet,
 }
 
 /// A key with a hash tag, and its stored value.

@@ -108,7 +108,8 @@ fn a_script_waits_until_all_of_its_keys_are_served() {
     let mut fixture = Fixture::new();
     assert_eq!(fixture.call("MSET {t}a 1 {t}b 2"), "OK");
     let mut range_table = serving();
-    let point = KeyHash { hash_tags: HashTags::On, database: 0 }.point(b"{t}b");
+    let point =
+        KeyHash { hash_tags: HashTags::On, database: 0, ..KeyHash::default() }.point(b"{t}b");
     let range = RingRange::new(point, point).expect("one point");
     range_table.ranges.insert(range, RangeClaim { epoch: 1, frozen: true });
     fixture.publish(&range_table);

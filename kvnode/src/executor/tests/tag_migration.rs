@@ -7,7 +7,7 @@ use super::*;
 
 /// Finds a key that migrates with the given part of the ring.
 fn key_in(part: u16) -> String {
-    let hash = KeyHash { hash_tags: migrating(part), database: 0 };
+    let hash = KeyHash { hash_tags: migrating(part), database: 0, ..KeyHash::default() };
     let mut keys = (0..).map(|number| format!("{{{number}}}key"));
     keys.find(|key| hash.destination(key.as_bytes()).is_some()).expect("a key")
 }
@@ -74,7 +74,7 @@ fn invalid_migration_steps_are_rejected() {
     let mut fixture = Fixture::new();
     let (key, other) = (key_in(0), key_in(MIGRATION_PARTS - 1));
     let record = |key: &str, hash_tags| {
-        let point = KeyHash { hash_tags, database: 0 }.point(key.as_bytes());
+        let point = KeyHash { hash_tags, database: 0, ..KeyHash::default() }.point(key.as_bytes());
         let content = Record { version: 1, expiry_ms: None, kind: Default::default(), value: None };
         let (key, content) = (Bytes::copy_from_slice(key.as_bytes()), content.encode());
         TaggedRecord { point, key, content }

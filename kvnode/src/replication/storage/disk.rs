@@ -19,7 +19,7 @@ use engine::{
 };
 use planted::Bug;
 use shell::rng::{OsRng, Rng as _};
-use store::{Durability, OpenError, StoreConfig, StoreError};
+use store::{Durability, MetaKey, OpenError, StoreConfig, StoreError};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::audit::{self, AUDIT_KEY, Digest};
@@ -30,6 +30,7 @@ use super::leader::{Proposal, ReplicatedEngine};
 use super::metadata::{Content, ReplicaMetadata};
 use super::power_loss;
 use crate::config::ReplicaAssignment;
+use crate::ownership::raise_format;
 
 /// Key of the group's Raft configuration in [`ColumnFamily::Meta`].
 const MEMBERS_KEY: &[u8] = b"members";
@@ -237,6 +238,11 @@ impl ReplicaStorage {
         let is_unreadable = self.engine.read_failures().count().get() > 0;
         let health_issue = is_unreadable.then_some(HealthIssue::Unreadable);
         Ok((free_bytes, health_issue.or(is_full.then_some(HealthIssue::DiskFull))))
+    }
+
+    /// Raises the store's format if the applied decisions call for it. Returns whether it is raised.
+    pub(crate) fn raise_format(&self) -> bool {
+        raise_format(&self.dir, self.engine.get(ColumnFamily::Meta, MetaKey::Decisions.key()))
     }
 
     /// Whether a power loss may have destroyed entries that this replica acknowledged.

@@ -1,0 +1,113 @@
+use ring::{DatabaseSet, colocated_slot};
+use shard_api::{TagRequest, TagStep};
+
+use super::*;
+
+fn set(databases: &[u8]) -> DatabaseSet {
+    databases.iter().copied().collect()
+}
+
+fn colocating() -> RangeTable {
+    RangeTable { colocated: set(&[2]), ..serving() }
+}
+
+/// A shard on which database 2 is colocated and selected.
+fn fixture() -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.publish(&colocating());
+    fixture.call("SELECT 2");
+    fixture
+}
+
+impl Fixture {
+    /// Probes the whole ring. Returns the occupied databases and the number of steps.
+    fn probe(&mut self, databases: &[u8]) -> (DatabaseSet, usize) {
+        let (mut occupied, mut n_steps, mut next) = (set(&[]), 0, Some(Point::MIN));
+        while let Some(from) = next {
+            let step = TagStep::Probe { databases: set(databases), from };
+            let request = TagRequest { ring_epoch: 0, step };
+            let done = self.control(|done| ControlRequest::MigrateTags { request, done });
+            let (response, _) = done.unwrap();
+            (occupied, n_steps, next) = (occupied | response.occupied, n_steps + 1, response.next);
+        }
+        (occupied, n_steps)
+    }
+}
+
+#[test]
+fn commands_and_scripts_combine_any_keys() {
+    let mut fixture = fixture();
+    let script = "EVAL return(redis.call('incr','a')+redis.call('incr','{x}b')) 0";
+    assert_eq!(fixture.call("MSETNX a 1 {x}b 2"), "1");
+    assert_eq!(fixture.call(script), "5");
+    assert_eq!(fixture.call("COPY a c DB 2"), "1");
+    fixture.call("SELECT 1");
+    for line in ["MSETNX a 1 {x}b 2", script] {
+        let refused = fixture.call(line);
+        assert!(refused.contains("--colocate-db N` or spec.colocatedDatabases"), "{refused}");
+    }
+}
+
+#[test]
+fn a_script_without_keys_is_redirected_to_the_owner_of_the_slot() {
+    let (mut fixture, mut range_table) = (fixture(), colocating());
+    range_table.ranges.remove(&colocated_slot(2).slot().into());
+    fixture.publish(&range_table);
+    let refused = fixture.call_as_router("RINGKV.IN 2 EVAL return(redis.pcall('incr','a')) 0");
+    assert!(refused.contains(&format!("MOVED {}", colocated_slot(2))), "{refused}");
+}
+
+#[test]
+fn keys_do_not_move_into_or_out_of_a_colocated_database() {
+    let mut fixture = fixture();
+    for (database, other) in [(2, 1), (1, 2)] {
+        fixture.call(&format!("SELECT {database}"));
+        fixture.call(&format!("SET k{database} v"));
+        for line in ["MOVE k{} []", "COPY k{} k{} DB []"] {
+            let line = line.replace("{}", &database.to_string()).replace("[]", &other.to_string());
+            let refused = fixture.call(&line);
+            assert!(refused.contains("CROSSSLOT a colocated database"), "{line}: {refused}");
+        }
+        assert_eq!(fixture.call("EXISTS k1 k2"), "1");
+    }
+}
+
+#[test]
+fn a_closed_database_accepts_no_key_and_does_not_affect_others() {
+    for line in ["RINGKV.IN 3 SET a 1", "RINGKV.IN 3 GET a", "MOVE a 3", "COPY a a DB 3"] {
+        let mut fixture = Fixture::new();
+        fixture.publish(&RangeTable { closed: set(&[3]), ..serving() });
+        fixture.call("SET a 1");
+        let refused = fixture.call_as_router(line);
+        assert!(refused.contains("FROZEN"), "{line}: {refused}");
+        assert_eq!(fixture.call_as_router("INCR a"), "2");
+    }
+}
+
+#[test]
+fn a_probe_finds_the_live_keys_of_the_given_databases_in_bounded_steps() {
+    let mut fixture = fixture();
+    for line in ["SET a 1", "SELECT 3", "SET a 1 PX 5", "SELECT 4", "SET a 1", "SELECT 0"] {
+        fixture.call(line);
+    }
+    for number in 0..crate::executor::range::MAX_CHUNK_RECORDS {
+        fixture.call(&format!("SET {number} 1"));
+    }
+    assert_eq!(fixture.probe(&[1, 2, 3]), (set(&[2, 3]), 2));
+    fixture.time.advance(10);
+    assert_eq!(fixture.probe(&[1, 2, 3]).0, set(&[2]));
+}
+
+#[test]
+fn renames_across_shards_never_outlast_a_change_of_placement() {
+    let open = |database: u8| {
+        let (source, target) = (b"a".to_vec(), b"b".to_vec());
+        let rename = renaming::Rename { id: 1, database, source, target };
+        let command = renaming::Request { rename, step: renaming::Step::Open }.command();
+        Command::parse(&shard_api::router_protocol::in_database(command.raw(), database)).unwrap()
+    };
+    let mut fixture = fixture();
+    fixture.call_command(&open(2));
+    fixture.call_command(&open(3));
+    assert_eq!(fixture.probe(&[2, 3]).0, set(&[3]));
+}
