@@ -112,7 +112,7 @@ fn invalid_documents_are_rejected() {
     check_invalid(|it| (it.format, it.closed_databases) = (4, two), "cannot have colocated");
     check_invalid(|document| document.format = 3, "format 3 cannot have");
     let migration = Some(TagMigration::default());
-    check_invalid(|document| document.tag_migration = migration, "format 2 cannot have");
+    check_invalid(|document| document.tag_migration = migration, "format 5 cannot have");
     let beyond = Some(TagMigration { done: MIGRATION_PARTS, moving: true });
     check_invalid(|document| (document.format, document.tag_migration) = (3, beyond), "done: 256");
     check_invalid(|document| document.cluster = "me".into(), "cluster");
