@@ -22,8 +22,8 @@ pub(super) const MISSING: &[(&str, &str)] = &[
     ("diagnostic commands", "debug latency lolwut monitor pfdebug pfselftest"),
 ];
 
-/// Returns the feature, such as `functions`, that an unsupported Redis 7.0 command belongs to. Returns
-/// `None` for supported commands and for names unknown to Redis. Ignores ASCII case.
+/// Returns the feature, such as `functions`, that an unsupported Redis 7.0 command belongs to.
+/// Returns `None` for supported commands and for names unknown to Redis. Ignores ASCII case.
 pub fn missing_feature(name: &[u8]) -> Option<&'static str> {
     let is_named = |command: &str| command.as_bytes().eq_ignore_ascii_case(name);
     let found = MISSING.iter().find(|(_, commands)| commands.split(' ').any(is_named));

@@ -142,7 +142,7 @@ commands! {
     HRandField "hrandfield" -2 [1 1 1] Read One Read "6.2.0" "Picks fields of a hash at random."
         "key [count [WITHVALUES]]";
     HScan "hscan" -3 [1 1 1] Read One Read "2.8.0"
-        "Lists a hash's matching fields and their values, all in one page."
+        "Lists the fields and values of a hash, one page per call."
         "key cursor [MATCH pattern] [COUNT count]";
     HSet "hset" -4 [1 1 1] Write One Write "2.0.0" "Writes hash fields and counts the new ones."
         "key (field value)...";
