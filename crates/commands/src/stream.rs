@@ -1,9 +1,236 @@
-//! Pure. The stream commands.
+//! Pure. The stream commands. A stream, with its consumer groups, is one collection; [`layout`]
+//! describes its keys.
 
-use resp::commands::Id;
+mod claim;
+mod entries;
+mod group;
+mod id;
+mod info;
+mod lag;
+pub(crate) mod layout;
+mod pending;
+mod read;
+mod trim;
 
-use super::{CommandResult, Context, not_a_command};
+use std::ops::{Range, RangeInclusive};
 
-pub(super) fn run(id: Id, _: &mut Context<'_>) -> CommandResult {
-    Err(not_a_command(id))
+use btree::Corrupt;
+use bytes::Bytes;
+use resp::commands::{Id, arity_error, unknown_subcommand_error};
+use store::{Kind, RecordKey};
+
+use super::collection::{Collection, Direction};
+use super::{CommandError, CommandResult, Context, Reply, not_a_command};
+use id::StreamId;
+use layout::{Key, Metadata, Prefix, decode_fields, id_of};
+
+/// Maximum length of the name of a consumer group or a consumer. Every pending entry repeats both.
+pub(crate) const MAX_NAME_BYTES: usize = 1_024;
+
+const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
+/// The count that stands for no limit.
+const UNLIMITED: u64 = u64::MAX;
+const NO_SUCH_KEY: &str = "ERR no such key";
+
+pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
+    match id {
+        Id::XAck => pending::acknowledge(ctx),
+        Id::XAdd => entries::add(ctx),
+        Id::XAutoClaim => claim::auto_claim(ctx),
+        Id::XClaim => claim::claim(ctx),
+        Id::XDel => entries::delete(ctx),
+        Id::XGroup => group::manage(ctx),
+        Id::XInfo => info::info(ctx),
+        Id::XLen => Ok(integer(Stream::open(ctx, ctx.key)?.len(ctx)?)),
+        Id::XPending => pending::pending(ctx),
+        Id::XRange => entries::range(ctx, Direction::Forward),
+        Id::XRead | Id::XReadGroup => read::read(ctx, id == Id::XReadGroup),
+        Id::XRevRange => entries::range(ctx, Direction::Backward),
+        Id::XSetId => entries::set_id(ctx),
+        Id::XTrim => entries::trim(ctx),
+        other => Err(not_a_command(other)),
+    }
+}
+
+/// A stream that a command is working on. Entries come first in its tree, so the rank of an entry
+/// is also its position in the stream.
+#[derive(Debug)]
+pub(crate) struct Stream {
+    pub(crate) tree: Collection,
+    pub(crate) metadata: Metadata,
+}
+
+impl Stream {
+    fn open(ctx: &mut Context<'_>, key: &RecordKey) -> Result<Self, CommandError> {
+        Self::of(Collection::open(ctx, key, Kind::Stream)?)
+    }
+
+    /// Interprets a collection as a stream, which is empty if its key is missing.
+    pub(crate) fn of(tree: Collection) -> Result<Self, CommandError> {
+        let metadata = tree.exists().then(|| Metadata::decode(tree.metadata())).transpose()?;
+        Ok(Self { tree, metadata: metadata.unwrap_or_default() })
+    }
+
+    /// Writes the changes, if there are any. Creates the stream if it is missing.
+    fn save(mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        self.tree.set_metadata(self.metadata.encode());
+        self.tree.save(ctx)
+    }
+
+    /// The number of entries.
+    pub(crate) fn len(&self, ctx: &mut Context<'_>) -> Result<u64, CommandError> {
+        self.rank(ctx, &Prefix::entries().end())
+    }
+
+    /// The ID of the first entry, or `0-0` if there is none.
+    pub(crate) fn first_id(&self, ctx: &mut Context<'_>) -> Result<StreamId, CommandError> {
+        Ok(match self.item_at(ctx, 0)? {
+            Some((Key::Entry(id), _)) => id,
+            _ => StreamId::MIN,
+        })
+    }
+
+    /// The number of keys that have `prefix`.
+    pub(crate) fn count(
+        &self,
+        ctx: &mut Context<'_>,
+        prefix: &Prefix,
+    ) -> Result<u64, CommandError> {
+        let ranks = self.ranks_under(ctx, prefix)?;
+        Ok(ranks.end - ranks.start)
+    }
+
+    /// Returns the names and the values of the groups, or of the consumers of a group.
+    pub(crate) fn children(
+        &self,
+        ctx: &mut Context<'_>,
+        parent: &Prefix,
+    ) -> Result<Vec<(Bytes, Bytes)>, CommandError> {
+        let (mut children, mut ranks) = (Vec::new(), self.ranks_under(ctx, parent)?);
+        while !ranks.is_empty() {
+            let Some((Key::Group(name) | Key::Consumer(name), value)) =
+                self.item_at(ctx, ranks.start)?
+            else {
+                return Err(Corrupt.into());
+            };
+            ranks.start = self.rank(ctx, &parent.clone().named(&name).end())?;
+            children.push((name, value));
+        }
+        Ok(children)
+    }
+
+    fn rank(&self, ctx: &mut Context<'_>, key: &[u8]) -> Result<u64, CommandError> {
+        Ok(self.tree.find(ctx, key)?.rank)
+    }
+
+    fn item_at(
+        &self,
+        ctx: &mut Context<'_>,
+        rank: u64,
+    ) -> Result<Option<(Key, Bytes)>, CommandError> {
+        let decode = |key: Bytes, value| Ok((Key::decode(&key)?, value));
+        Ok(self.tree.read(ctx, rank..rank.saturating_add(1), Direction::Forward, decode)?.pop())
+    }
+
+    fn ranks_under(
+        &self,
+        ctx: &mut Context<'_>,
+        prefix: &Prefix,
+    ) -> Result<Range<u64>, CommandError> {
+        let start = self.rank(ctx, prefix.key())?;
+        Ok(start..self.rank(ctx, &prefix.end())?.max(start))
+    }
+
+    /// The ranks of the entries or pending entries under `prefix` whose ID is in `ids`.
+    fn ranks_of(
+        &self,
+        ctx: &mut Context<'_>,
+        prefix: &Prefix,
+        ids: &RangeInclusive<StreamId>,
+    ) -> Result<Range<u64>, CommandError> {
+        let start = self.rank(ctx, &prefix.id(*ids.start()))?;
+        // No key is this long, so the lookup does not count a value as read.
+        let after_end = [&prefix.id(*ids.end())[..], &[0]].concat();
+        Ok(start..self.rank(ctx, &after_end)?.max(start))
+    }
+
+    /// Returns the IDs and the values of up to `count` entries or pending entries.
+    fn read(
+        &self,
+        ctx: &mut Context<'_>,
+        prefix: &Prefix,
+        ids: &RangeInclusive<StreamId>,
+        count: u64,
+        direction: Direction,
+    ) -> Result<Vec<(StreamId, Bytes)>, CommandError> {
+        let Range { start, end } = self.ranks_of(ctx, prefix, ids)?;
+        let ranks = match direction {
+            Direction::Forward => start..end.min(start.saturating_add(count)),
+            Direction::Backward => start.max(end.saturating_sub(count))..end,
+        };
+        self.tree.read(ctx, ranks, direction, |key, value| Ok((id_of(&key)?, value)))
+    }
+
+    /// Returns the encoded fields of an entry.
+    fn entry(&self, ctx: &mut Context<'_>, id: StreamId) -> Result<Option<Bytes>, CommandError> {
+        self.tree.get(ctx, &Prefix::entries().id(id))
+    }
+
+    /// Returns the replies for up to `count` entries.
+    fn range(
+        &self,
+        ctx: &mut Context<'_>,
+        ids: &RangeInclusive<StreamId>,
+        count: u64,
+        direction: Direction,
+    ) -> Result<Vec<Reply>, CommandError> {
+        let entries = self.read(ctx, &Prefix::entries(), ids, count, direction)?;
+        entries.iter().map(|(id, fields)| entry_reply(ctx, *id, fields)).collect()
+    }
+}
+
+/// Each field and each value counts as an element, because each takes memory in the reply.
+fn entry_reply(ctx: &mut Context<'_>, id: StreamId, fields: &Bytes) -> CommandResult {
+    let words = decode_fields(fields)?;
+    ctx.work.read(words.len(), 0)?;
+    Ok(Reply::Array(vec![id.reply(), Reply::Array(words.into_iter().map(Reply::Bulk).collect())]))
+}
+
+fn integer(number: u64) -> Reply {
+    Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+}
+
+/// Parses the IDs from argument `first` to the end.
+fn parse_ids(ctx: &Context<'_>, first: usize) -> Result<Vec<StreamId>, CommandError> {
+    ctx.command.args().skip(first).map(StreamId::parse).collect()
+}
+
+/// Returns an argument as Redis quotes it in an error: up to its first NUL, and on one line.
+fn quoted(word: &[u8]) -> String {
+    let shown = word.split(|byte| *byte == 0).next().unwrap_or_default();
+    let shown = shown.get(..MAX_NAME_BYTES).unwrap_or(shown);
+    format!("'{}'", String::from_utf8_lossy(shown).replace(['\r', '\n'], " "))
+}
+
+/// Finds the subcommand in `known`, which lists each name with its possible numbers of words.
+fn subcommand<T: Copy>(
+    ctx: &Context<'_>,
+    container: &str,
+    known: &[(&str, RangeInclusive<usize>, T)],
+) -> Result<T, CommandError> {
+    match known.iter().find(|(name, ..)| ctx.command.arg_is(1, name)) {
+        Some((_, n_words, found)) if n_words.contains(&ctx.command.len()) => Ok(*found),
+        Some((name, ..)) => Err(arity_error(&format!("{container}|{name}")).into()),
+        None if ctx.command.arg_is(1, "help") => {
+            Err(arity_error(&format!("{container}|help")).into())
+        }
+        None => Err(unknown_subcommand_error(container, ctx.arg(1)).into()),
+    }
+}
+
+fn subcommand_syntax_error(ctx: &Context<'_>) -> CommandError {
+    let container = String::from_utf8_lossy(ctx.arg(0)).to_ascii_uppercase();
+    let name = quoted(ctx.arg(1));
+    format!("ERR unknown subcommand or wrong number of arguments for {name}. Try {container} HELP.")
+        .into()
 }

@@ -4,6 +4,8 @@ use std::fmt;
 
 use planted::Bug;
 
+use Tier::{ModelCheck, Simulation, Unit};
+
 /// A group of tests that is run to catch a planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tier {
@@ -40,7 +42,6 @@ impl fmt::Display for Tier {
 /// the model, which shows that each condition is necessary, and to the simulation where a few seeds
 /// suffice.
 pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
-    use Tier::{ModelCheck, Simulation, Unit};
     match bug {
         Bug::SkipEpochCheckOnShard | Bug::RetiredDiskRejoins => &[Unit("handoff")],
         Bug::OverlappingHandoffs => &[Unit("handoff"), ModelCheck("anywhere")],
