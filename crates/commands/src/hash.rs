@@ -1,247 +1,188 @@
-//! Pure. Hash commands. A hash is limited in size, and is read and written as a single value.
+//! Pure. The hash commands. A hash starts as a single value in the format of [`small`], and becomes
+//! a collection of [`member_key`]s and values when a write finds that it has outgrown that format.
+
+mod small;
 
 use std::collections::HashMap;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
-use resp::is_keyword;
+use bytes::Bytes;
 
+use super::collection::{Builder, Collection, Direction, member_key, member_of, scan_options};
+use super::list::{bulks, check_elements, length};
 use super::number::Decimal;
+use super::set::{random_count, random_entries, random_items, remove_named};
 use super::{
-    CommandError, CommandResult, Context, Glob, Kind, Reply, SYNTAX_ERROR, Value, parse_integer,
+    CommandError, CommandResult, Context, Glob, Kind, Reply, Value, WRONG_TYPE, parse_integer,
 };
+use small::{Changed, Changes, MIN_FIELDS_FOR_MAP};
 
-/// Maximum encoded size of a hash, including its length prefixes.
-pub(super) const MAX_BYTES: usize = 1 << 20;
-/// Size of a field's two length prefixes.
-pub(super) const FIELD_BYTES: usize = 8;
-/// Commands with at least this many arguments use a hash map instead of a linear search.
-const MIN_ARGS_FOR_MAP: usize = 32;
-pub(super) const DAMAGED: &str = "ERR the hash is damaged";
+#[cfg(test)]
+pub(super) use small::FIELD_BYTES;
+pub use small::hash_fields;
+pub(super) use small::{DAMAGED, MAX_BYTES, decode, encode};
 
-/// A stored hash in the format of [`encode`], with its expiry. It stays encoded because most
-/// commands need only a few fields.
-#[derive(Default)]
-struct Hash {
-    bytes: Bytes,
-    expiry_ms: Option<u64>,
+/// A hash with more fields becomes a collection, and no longer keeps them in insertion order.
+const MAX_SMALL_FIELDS: usize = 128;
+/// A hash with a larger encoding becomes a collection, so that a write does not copy all of it.
+const MAX_SMALL_BYTES: usize = 8 << 10;
+
+type Field = (Bytes, Bytes);
+
+enum Hash {
+    /// A missing key is a small hash without bytes.
+    Small {
+        bytes: Bytes,
+        expiry_ms: Option<u64>,
+    },
+    Large(Collection),
 }
 
 impl Hash {
     fn read(ctx: &mut Context<'_>) -> Result<Self, CommandError> {
-        let entry = ctx.entry_of(Kind::Hash)?;
-        let hash = entry.map(|entry| Self { bytes: entry.value, expiry_ms: entry.expiry_ms });
-        Ok(hash.unwrap_or_default())
-    }
-
-    fn into_fields(self) -> Result<impl Iterator<Item = (Bytes, Bytes)>, CommandError> {
-        Ok(decode(&self.bytes).ok_or(DAMAGED)?.into_iter())
-    }
-
-    fn get(&self, field: &[u8]) -> Result<Option<Bytes>, CommandError> {
-        let mut fields = Fields(&self.bytes);
-        if let Some((_, value)) = fields.find(|(name, _)| *name == field) {
-            return Ok(Some(self.bytes.slice_ref(value)));
+        match ctx.entry()? {
+            None => Ok(Self::Small { bytes: Bytes::new(), expiry_ms: None }),
+            Some(entry) => match entry.kind {
+                Kind::Hash => Ok(Self::Small { bytes: entry.value, expiry_ms: entry.expiry_ms }),
+                Kind::LargeHash => Collection::of(ctx.key, &entry).map(Self::Large),
+                _ => Err(WRONG_TYPE.into()),
+            },
         }
-        fields.check_end().map(|()| None)
     }
 
-    /// Returns the encoded hash after `changes`, and how many of the changed fields existed before.
-    fn with_changes(&self, changes: &Changes) -> Result<(BytesMut, usize), CommandError> {
-        let mut bytes = BytesMut::with_capacity(self.bytes.len() + changes.n_bytes());
-        let mut existed = vec![false; changes.list.len()];
-        let (mut fields, mut uncopied) = (Fields(&self.bytes), &self.bytes[..]);
-        let mut here = fields.0;
-        while let Some((name, _)) = fields.next() {
-            if let Some(index) = changes.index_of(name) {
-                existed[index] = true;
-                bytes.put_slice(&uncopied[..uncopied.len() - here.len()]);
-                uncopied = fields.0;
-                put_field(&mut bytes, name, changes.list[index].1.as_deref());
+    fn get(&self, ctx: &mut Context<'_>, field: &[u8]) -> Result<Option<Bytes>, CommandError> {
+        match self {
+            Self::Small { bytes, .. } => small::get(bytes, field),
+            Self::Large(tree) => tree.get(ctx, &member_key(&[], field)),
+        }
+    }
+
+    fn fields(&self, ctx: &mut Context<'_>) -> Result<Vec<Field>, CommandError> {
+        match self {
+            Self::Small { bytes, .. } => Ok(decode(bytes).ok_or(DAMAGED)?),
+            Self::Large(tree) => tree.read(ctx, 0..u64::MAX, Direction::Forward, field_of),
+        }
+    }
+
+    /// Sets fields and stores the hash. Returns how many of them are new.
+    fn set<'a>(
+        self,
+        ctx: &mut Context<'_>,
+        fields: impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])>,
+    ) -> Result<usize, CommandError> {
+        check_elements(ctx, 2)?;
+        match self {
+            Self::Small { bytes, expiry_ms } => {
+                let changes = Changes::new(fields.map(|(name, value)| (name, Some(value))));
+                let changed = changes.apply(&bytes)?;
+                let n_added = changed.n_fields.saturating_sub(changed.n_fields_before);
+                store(ctx, changed, expiry_ms).map(|()| n_added)
             }
-            here = fields.0;
-        }
-        fields.check_end()?;
-        bytes.put_slice(uncopied);
-        let new = changes.list.iter().zip(&existed).filter(|(_, existed)| !**existed);
-        new.for_each(|((name, value), _)| put_field(&mut bytes, name, value.as_deref()));
-        Ok((bytes, existed.into_iter().filter(|existed| *existed).count()))
-    }
-
-    /// Stores the changed hash, or deletes the key if no field is left. Returns how many of the
-    /// changed fields existed before.
-    fn apply(self, ctx: &mut Context<'_>, changes: &Changes) -> Result<usize, CommandError> {
-        let (bytes, n_existing) = self.with_changes(changes)?;
-        let limit = MAX_BYTES.min(ctx.max_value_bytes);
-        if n_existing == 0 && bytes.len() == self.bytes.len() {
-            // There was nothing to delete.
-        } else if bytes.is_empty() {
-            ctx.keyspace.remove(ctx.key);
-        } else if bytes.len() > limit {
-            let text = format!(
-                "ERR hash is over the limit of {limit} bytes; split it into several hashes or \
-                 use separate keys"
-            );
-            return Err(CommandError::limit(text));
-        } else {
-            ctx.put(Value { kind: Kind::Hash, bytes: bytes.freeze() }, self.expiry_ms);
-        }
-        Ok(n_existing)
-    }
-}
-
-/// An iterator over the remaining field names and values of an encoded hash.
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn next_text(&mut self) -> Option<&'a [u8]> {
-        let (length, rest) = self.0.split_first_chunk::<4>()?;
-        let (text, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        self.0 = rest;
-        Some(text)
-    }
-
-    /// Fails if undecodable bytes remain after iteration has finished.
-    fn check_end(&self) -> Result<(), CommandError> {
-        if self.0.is_empty() { Ok(()) } else { Err(DAMAGED.into()) }
-    }
-}
-
-impl<'a> Iterator for Fields<'a> {
-    type Item = (&'a [u8], &'a [u8]);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let mut rest = Self(self.0);
-        let field = (rest.next_text()?, rest.next_text()?);
-        *self = rest;
-        Some(field)
-    }
-}
-
-/// New field values, with at most one entry per field. `None` deletes the field.
-struct Changes {
-    list: Vec<(Bytes, Option<Bytes>)>,
-    /// Positions in `list` by field name. Built only for commands with many arguments.
-    indexes: Option<HashMap<Bytes, usize>>,
-}
-
-impl Changes {
-    /// Collects changes in argument order. If a field is repeated, its last value wins.
-    fn new(
-        ctx: &Context<'_>,
-        all: impl IntoIterator<Item = Result<(Bytes, Option<Bytes>), CommandError>>,
-    ) -> Result<Self, CommandError> {
-        let indexes = (ctx.command.len() >= MIN_ARGS_FOR_MAP).then(HashMap::new);
-        let mut changes = Self { list: Vec::new(), indexes };
-        for change in all {
-            let (name, value) = change?;
-            let index = changes.index_of(&name);
-            if let Some((_, earlier)) = index.and_then(|index| changes.list.get_mut(index)) {
-                *earlier = value;
-                continue;
+            Self::Large(mut tree) => {
+                let len_before = tree.len();
+                for (name, value) in fields {
+                    tree.insert(ctx, &member_key(&[], name), value)?;
+                }
+                let n_added = (tree.len() - len_before) as usize;
+                tree.save(ctx).map(|()| n_added)
             }
-            if let Some(indexes) = &mut changes.indexes {
-                indexes.insert(name.clone(), changes.list.len());
-            }
-            changes.list.push((name, value));
-        }
-        Ok(changes)
-    }
-
-    /// A change that sets the field named by argument 2, which follows the key.
-    fn single_field(ctx: &Context<'_>, value: Bytes) -> Result<Self, CommandError> {
-        Self::new(ctx, [Ok((ctx.value(2)?, Some(value)))])
-    }
-
-    fn index_of(&self, field: &[u8]) -> Option<usize> {
-        match &self.indexes {
-            Some(indexes) => indexes.get(field).copied(),
-            None => self.list.iter().position(|(name, _)| name == field),
         }
     }
 
-    fn n_bytes(&self) -> usize {
-        let lengths = self
-            .list
-            .iter()
-            .map(|(name, value)| FIELD_BYTES + name.len() + value.as_ref().map_or(0, Bytes::len));
-        lengths.sum()
+    /// Sets the field that follows the key, and stores the hash.
+    fn set_one(self, ctx: &mut Context<'_>, value: &[u8]) -> Result<(), CommandError> {
+        let name = ctx.arg(2);
+        self.set(ctx, [(name, value)].into_iter()).map(drop)
     }
 }
 
-fn put_field(bytes: &mut BytesMut, name: &[u8], value: Option<&[u8]>) {
-    let Some(value) = value else { return };
-    for text in [name, value] {
-        bytes.put_u32(u32::try_from(text.len()).unwrap_or(u32::MAX));
-        bytes.put_slice(text);
+/// Converts an entry of a large hash.
+#[allow(clippy::needless_pass_by_value, reason = "a callback of `Collection::read`")]
+fn field_of(key: Bytes, value: Bytes) -> Result<Field, CommandError> {
+    Ok((member_of(&[], &key)?, value))
+}
+
+/// Stores a hash that was small before the change, or deletes the key if no field is left.
+fn store(ctx: &mut Context<'_>, hash: Changed, expiry_ms: Option<u64>) -> Result<(), CommandError> {
+    let Changed { bytes, n_fields, .. } = hash;
+    let limit = MAX_BYTES.min(ctx.max_value_bytes);
+    let is_small = n_fields <= MAX_SMALL_FIELDS && bytes.len() <= MAX_SMALL_BYTES.min(limit);
+    if n_fields == 0 {
+        ctx.keyspace.remove(ctx.key);
+    } else if !is_small && ctx.keyspace.supports_collections() {
+        let (_, fields) = hash_fields(&bytes).ok_or(DAMAGED)?;
+        let mut fields: Vec<_> =
+            fields.map(|(name, value)| (member_key(&[], name), value)).collect();
+        fields.sort_unstable();
+        let mut entries = Builder::default();
+        fields.iter().for_each(|(key, value)| entries.push(key, value));
+        let mut tree = Collection::new(ctx.key, Kind::LargeHash, entries);
+        tree.set_expiry(expiry_ms);
+        tree.save(ctx)?;
+    } else if bytes.len() <= limit {
+        ctx.put(Value { kind: Kind::Hash, bytes }, expiry_ms);
+    } else {
+        return Err(CommandError::limit(format!(
+            "ERR hash is over the limit of {limit} bytes; to lift it, finish the upgrade of all \
+             shards and replicas, and turn on hash tags with `ringkv hash-tags` or with hashTags \
+             in the KvCluster"
+        )));
     }
-}
-
-/// Encodes a hash: every field name and value is prefixed with its length (4 bytes, big-endian).
-pub(super) fn encode(fields: &[(Bytes, Bytes)]) -> Bytes {
-    let mut bytes = BytesMut::new();
-    fields.iter().for_each(|(name, value)| put_field(&mut bytes, name, Some(value)));
-    bytes.freeze()
-}
-
-pub(super) fn decode(bytes: &Bytes) -> Option<Vec<(Bytes, Bytes)>> {
-    let mut rest = Fields(bytes);
-    let fields = rest.by_ref().map(|(name, value)| (bytes.slice_ref(name), bytes.slice_ref(value)));
-    let fields = fields.collect();
-    rest.0.is_empty().then_some(fields)
-}
-
-/// The name and the value of a field.
-type Field<'a> = (&'a [u8], &'a [u8]);
-
-/// Returns the number of fields in a stored hash, and an iterator over their names and values.
-/// Returns `None` if the hash is corrupt.
-pub fn hash_fields(stored: &[u8]) -> Option<(usize, impl Iterator<Item = Field<'_>>)> {
-    let mut rest = Fields(stored);
-    let n_fields = rest.by_ref().count();
-    rest.0.is_empty().then_some((n_fields, Fields(stored)))
+    Ok(())
 }
 
 /// Runs HSET, which replies with the number of new fields.
 pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
-    if ctx.command.len() % 2 == 1 {
-        let name = String::from_utf8_lossy(ctx.command.name()).to_ascii_lowercase();
+    let command = ctx.command;
+    if command.len() % 2 == 1 {
+        let name = String::from_utf8_lossy(command.name()).to_ascii_lowercase();
         return Err(resp::commands::arity_error(&name).into());
     }
-    let indexes = (2..ctx.command.len()).step_by(2);
-    let values = indexes.map(|index| Ok((ctx.value(index)?, Some(ctx.value(index + 1)?))));
-    let changes = Changes::new(ctx, values)?;
-    let n_existing = Hash::read(ctx)?.apply(ctx, &changes)?;
-    Ok(Reply::count(changes.list.len() - n_existing))
+    let arg = |index| command.arg(index).unwrap_or_default();
+    let fields = (2..command.len()).step_by(2).map(|index| (arg(index), arg(index + 1)));
+    Hash::read(ctx)?.set(ctx, fields).map(Reply::count)
+}
+
+/// Reads the hash, and the value of the field that follows its key.
+fn read_field(ctx: &mut Context<'_>) -> Result<(Hash, Option<Bytes>), CommandError> {
+    let hash = Hash::read(ctx)?;
+    let value = hash.get(ctx, ctx.arg(2))?;
+    Ok((hash, value))
 }
 
 pub(super) fn set_nx(ctx: &mut Context<'_>) -> CommandResult {
-    let hash = Hash::read(ctx)?;
-    let is_new = hash.get(ctx.arg(2))?.is_none();
-    if is_new {
-        let changes = Changes::single_field(ctx, ctx.value(3)?)?;
-        hash.apply(ctx, &changes)?;
+    let (hash, value) = read_field(ctx)?;
+    if value.is_none() {
+        hash.set_one(ctx, ctx.arg(3))?;
     }
-    Ok(Reply::flag(is_new))
+    Ok(Reply::flag(value.is_none()))
 }
 
 pub(super) fn get(ctx: &mut Context<'_>) -> CommandResult {
-    Ok(Reply::value(Hash::read(ctx)?.get(ctx.arg(2))?))
+    Ok(Reply::value(read_field(ctx)?.1))
+}
+
+pub(super) fn exists(ctx: &mut Context<'_>) -> CommandResult {
+    Ok(Reply::flag(read_field(ctx)?.1.is_some()))
+}
+
+pub(super) fn strlen(ctx: &mut Context<'_>) -> CommandResult {
+    Ok(Reply::count(read_field(ctx)?.1.map_or(0, |value| value.len())))
 }
 
 pub(super) fn get_many(ctx: &mut Context<'_>) -> CommandResult {
     let hash = Hash::read(ctx)?;
-    let mut fields = Fields(&hash.bytes);
-    let by_name: Option<HashMap<_, _>> =
-        (ctx.command.len() >= MIN_ARGS_FOR_MAP).then(|| fields.by_ref().collect());
-    if by_name.is_some() {
-        fields.check_end()?;
-    }
-    let mut n_bytes = 0;
-    let mut values = Vec::new();
+    let by_name: Option<HashMap<_, _>> = match &hash {
+        Hash::Small { bytes, .. } if ctx.command.len() - 2 >= MIN_FIELDS_FOR_MAP => {
+            let (_, fields) = hash_fields(bytes).ok_or(DAMAGED)?;
+            Some(fields.map(|(name, value)| (name, bytes.slice_ref(value))).collect())
+        }
+        _ => None,
+    };
+    let (mut values, mut n_bytes) = (Vec::new(), 0);
     for field in ctx.command.args().skip(2) {
         let value = match &by_name {
-            Some(by_name) => by_name.get(field).map(|value| hash.bytes.slice_ref(value)),
-            None => hash.get(field)?,
+            Some(by_name) => by_name.get(field).cloned(),
+            None => hash.get(ctx, field)?,
         };
         n_bytes += value.as_ref().map_or(0, Bytes::len);
         ctx.check_reply(n_bytes, "fields")?;
@@ -250,52 +191,76 @@ pub(super) fn get_many(ctx: &mut Context<'_>) -> CommandResult {
     Ok(Reply::Array(values))
 }
 
+/// Converts fields into replies. Fails if together they exceed the reply size limit.
+fn pairs(ctx: &Context<'_>, fields: Vec<Field>) -> Result<Vec<(Reply, Reply)>, CommandError> {
+    ctx.check_reply(fields.iter().map(|(name, value)| name.len() + value.len()).sum(), "fields")?;
+    Ok(fields.into_iter().map(|(name, value)| (Reply::Bulk(name), Reply::Bulk(value))).collect())
+}
+
+fn names(ctx: &Context<'_>, fields: Vec<Field>) -> CommandResult {
+    bulks(ctx, fields.into_iter().map(|(name, _)| name).collect()).map(Reply::Array)
+}
+
 pub(super) fn get_all(ctx: &mut Context<'_>) -> CommandResult {
-    let fields = Hash::read(ctx)?.into_fields()?;
-    Ok(Reply::Map(fields.map(|(field, value)| (Reply::Bulk(field), Reply::Bulk(value))).collect()))
+    let fields = Hash::read(ctx)?.fields(ctx)?;
+    pairs(ctx, fields).map(Reply::Map)
 }
 
 pub(super) fn keys(ctx: &mut Context<'_>) -> CommandResult {
-    let fields = Hash::read(ctx)?.into_fields()?;
-    Ok(Reply::Array(fields.map(|(field, _)| Reply::Bulk(field)).collect()))
+    let fields = Hash::read(ctx)?.fields(ctx)?;
+    names(ctx, fields)
 }
 
 pub(super) fn values(ctx: &mut Context<'_>) -> CommandResult {
-    let fields = Hash::read(ctx)?.into_fields()?;
-    Ok(Reply::Array(fields.map(|(_, value)| Reply::Bulk(value)).collect()))
+    let fields = Hash::read(ctx)?.fields(ctx)?;
+    bulks(ctx, fields.into_iter().map(|(_, value)| value).collect()).map(Reply::Array)
 }
 
 pub(super) fn len(ctx: &mut Context<'_>) -> CommandResult {
-    let hash = Hash::read(ctx)?;
-    let mut fields = Fields(&hash.bytes);
-    let n_fields = fields.by_ref().count();
-    fields.check_end()?;
-    Ok(Reply::count(n_fields))
+    Ok(match Hash::read(ctx)? {
+        Hash::Small { bytes, .. } => Reply::count(hash_fields(&bytes).ok_or(DAMAGED)?.0),
+        Hash::Large(tree) => length(&tree),
+    })
 }
 
-pub(super) fn exists(ctx: &mut Context<'_>) -> CommandResult {
-    Ok(Reply::flag(Hash::read(ctx)?.get(ctx.arg(2))?.is_some()))
-}
-
-pub(super) fn strlen(ctx: &mut Context<'_>) -> CommandResult {
-    Ok(Reply::count(Hash::read(ctx)?.get(ctx.arg(2))?.map_or(0, |value| value.len())))
+pub(super) fn random_fields(ctx: &mut Context<'_>) -> CommandResult {
+    let options = random_count(ctx, "WITHVALUES")?;
+    let count = options.map_or(1, |(count, _)| count);
+    let mut fields = match Hash::read(ctx)? {
+        Hash::Small { bytes, .. } => random_items(ctx, decode(&bytes).ok_or(DAMAGED)?, count)?,
+        Hash::Large(tree) => {
+            let entries = random_entries(ctx, &tree, count)?.into_iter();
+            entries.map(|(key, value)| field_of(key, value)).collect::<Result<_, _>>()?
+        }
+    };
+    match options {
+        None => Ok(Reply::value(fields.pop().map(|(name, _)| name))),
+        Some((_, false)) => names(ctx, fields),
+        Some((_, true)) => pairs(ctx, fields).map(Reply::Pairs),
+    }
 }
 
 pub(super) fn delete(ctx: &mut Context<'_>) -> CommandResult {
-    let fields = (2..ctx.command.len()).map(|index| Ok((ctx.value(index)?, None)));
-    let changes = Changes::new(ctx, fields)?;
-    Ok(Reply::count(Hash::read(ctx)?.apply(ctx, &changes)?))
+    let (bytes, expiry_ms) = match Hash::read(ctx)? {
+        Hash::Small { bytes, expiry_ms } => (bytes, expiry_ms),
+        Hash::Large(tree) => return remove_named(ctx, tree),
+    };
+    let changed =
+        Changes::new(ctx.command.args().skip(2).map(|name| (name, None))).apply(&bytes)?;
+    let n_removed = changed.n_fields_before - changed.n_fields;
+    if n_removed > 0 {
+        store(ctx, changed, expiry_ms)?;
+    }
+    Ok(Reply::count(n_removed))
 }
 
 pub(super) fn incr_by(ctx: &mut Context<'_>) -> CommandResult {
     let amount = ctx.integer(3)?;
-    let hash = Hash::read(ctx)?;
-    let value = hash.get(ctx.arg(2))?.map_or(Some(0), |value| parse_integer(&value));
+    let (hash, value) = read_field(ctx)?;
+    let value = value.map_or(Some(0), |value| parse_integer(&value));
     let value = value.ok_or("ERR hash value is not an integer")?;
     let sum = value.checked_add(amount).ok_or("ERR increment or decrement would overflow")?;
-    let changes = Changes::single_field(ctx, sum.to_string().into())?;
-    hash.apply(ctx, &changes)?;
-    Ok(Reply::Integer(sum))
+    hash.set_one(ctx, sum.to_string().as_bytes()).map(|()| Reply::Integer(sum))
 }
 
 pub(super) fn incr_by_float(ctx: &mut Context<'_>) -> CommandResult {
@@ -303,43 +268,31 @@ pub(super) fn incr_by_float(ctx: &mut Context<'_>) -> CommandResult {
     if !amount.is_finite() {
         return Err("ERR value is NaN or Infinity".into());
     }
-    let hash = Hash::read(ctx)?;
-    let value = hash.get(ctx.arg(2))?.map_or(Some(Decimal::ZERO), |value| Decimal::parse(&value));
+    let (hash, value) = read_field(ctx)?;
+    let value = value.map_or(Some(Decimal::ZERO), |value| Decimal::parse(&value));
     let value = value.ok_or("ERR hash value is not a float")?;
     let sum = value.add(amount).ok_or("ERR increment would produce NaN or Infinity")?.to_string();
-    let changes = Changes::single_field(ctx, sum.clone().into())?;
-    hash.apply(ctx, &changes)?;
-    Ok(Reply::text(sum))
+    hash.set_one(ctx, sum.as_bytes()).map(|()| Reply::text(sum))
 }
 
-/// Runs HSCAN. Hashes are small, so a single call returns all matching fields.
+/// Runs HSCAN. For a small hash, a single call returns all matching fields.
 pub(super) fn scan(ctx: &mut Context<'_>) -> CommandResult {
     resp::redis::parse_cursor(ctx.arg(2)).ok_or("ERR invalid cursor")?;
-    let mut pattern = None;
-    let mut items = ctx.command.args().skip(3);
-    while let Some(arg) = items.next() {
-        let value = items.next().ok_or(SYNTAX_ERROR)?;
-        if is_keyword(arg, "MATCH") {
-            pattern = Some(Glob::new(value));
-        } else if is_keyword(arg, "COUNT") {
-            resp::redis::parse_count(value)?;
-        } else {
-            return Err(SYNTAX_ERROR.into());
-        }
-    }
+    let emit = |items: &mut Vec<Reply>, name, value| {
+        items.extend([Reply::Bulk(name), Reply::Bulk(value)]);
+        Ok(())
+    };
+    let bytes = match Hash::read(ctx)? {
+        Hash::Small { bytes, .. } => bytes,
+        Hash::Large(tree) => return tree.scan(ctx, &[], emit),
+    };
+    let pattern: Option<Glob> = if bytes.is_empty() { None } else { scan_options(ctx)?.0 };
     let mut items = Vec::new();
-    for (field, value) in Hash::read(ctx)?.into_fields()? {
-        if pattern
-            .as_ref()
-            .map_or(Ok(true), |it| it.matches(&field))
-            .map_err(CommandError::limit)?
-        {
-            items.extend([Reply::Bulk(field), Reply::Bulk(value)]);
+    for (name, value) in decode(&bytes).ok_or(DAMAGED)? {
+        let matches = pattern.as_ref().map_or(Ok(true), |glob| glob.matches(&name));
+        if matches.map_err(CommandError::limit)? {
+            emit(&mut items, name, value)?;
         }
     }
     Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(items)]))
-}
-
-pub(super) fn random_fields(_: &mut Context<'_>) -> CommandResult {
-    Err(super::not_a_command(resp::commands::Id::HRandField))
 }

@@ -14,8 +14,10 @@ mod bits;
 mod expiry;
 mod hash;
 mod keys;
+mod list;
 mod model;
 mod number;
+mod set;
 mod string;
 mod versioned;
 

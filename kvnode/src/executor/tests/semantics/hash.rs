@@ -1,4 +1,8 @@
+use store::Kind;
+
 use super::{Fixture, show};
+use crate::executor::RangeTable;
+use crate::executor::tests::serving;
 
 scripts! {
     fields_are_set_read_and_deleted r#"
@@ -63,14 +67,36 @@ scripts! {
 }
 
 #[test]
-fn a_hash_is_bounded() {
+fn a_hash_is_bounded_until_the_cluster_supports_collections() {
     let mut fixture = Fixture::at(1_000_000);
     fixture.limits().max_value_bytes = 30;
+    fixture.publish(&RangeTable { supports_collections: false, ..serving() });
     assert_eq!(fixture.call("HSET h a 0123456789"), "1");
-    assert!(
-        fixture.call("HSET h b 0123456789").starts_with("ERR hash is over the limit of 30 bytes")
-    );
+    let error = fixture.call("HSET h b 0123456789");
+    assert!(error.starts_with("ERR hash is over the limit of 30 bytes; to lift it"), "{error}");
     assert_eq!(fixture.call("HLEN h"), "1");
+    fixture.publish(&serving());
+    assert_eq!(fixture.call("HSET h b 0123456789"), "1");
+    assert!(fixture.call(&format!("HSET h c {}", "x".repeat(31))).starts_with("ERR value of 31"));
+}
+
+#[test]
+fn a_long_hash_in_the_old_format_is_converted_by_the_next_write() {
+    let mut fixture = Fixture::at(1_000_000);
+    let kind = |fixture: &mut Fixture| {
+        fixture.sync();
+        fixture.stored("h").expect("a record").kind
+    };
+    fixture.publish(&RangeTable { supports_collections: false, ..serving() });
+    let pairs: String = (0..1_000).map(|n| format!(" f{n} {n}")).collect();
+    assert_eq!(fixture.call(&format!("HSET h{pairs}")), "1000");
+    assert_eq!(fixture.call("EXPIRE h 100"), "1");
+    fixture.publish(&serving());
+    assert_eq!(fixture.call("HGET h f999"), r#""999""#);
+    assert_eq!(kind(&mut fixture), Kind::Hash);
+    assert_eq!(fixture.call("HDEL h f0"), "1");
+    assert_eq!(kind(&mut fixture), Kind::LargeHash);
+    super::check(&mut fixture, "HLEN h -> 999\nHMGET h f0 f1 -> [(nil), \"1\"]\nTTL h -> 100");
 }
 
 #[test]

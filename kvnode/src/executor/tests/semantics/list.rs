@@ -1,0 +1,27 @@
+//! The limits of list commands. The differential test in `testing/e2e` covers their replies.
+
+use super::{Fixture, check};
+use crate::executor::RangeTable;
+use crate::executor::tests::serving;
+
+#[test]
+fn a_command_over_a_limit_changes_nothing() {
+    let mut fixture = Fixture::at(1_000_000);
+    (fixture.limits().max_value_bytes, fixture.limits().max_reply_bytes) = (4, 7);
+    assert_eq!(fixture.call("RPUSH l abcd efgh"), "2");
+    for command in ["LPUSH l a 12345", "LSET l 0 12345", "LINSERT l AFTER abcd 12345"] {
+        assert!(fixture.call(command).starts_with("ERR value of 5 bytes"), "{command}");
+    }
+    for command in ["LRANGE l 0 -1", "RPOP l 2", "LMPOP 1 l LEFT COUNT 2"] {
+        assert!(fixture.call(command).starts_with("ERR reply is over the limit"), "{command}");
+    }
+    check(&mut fixture, "LLEN l -> 2\nLPOP l -> \"abcd\"\nLPOP l -> \"efgh\"\nEXISTS l -> 0");
+}
+
+#[test]
+fn a_list_needs_a_cluster_that_supports_collections() {
+    let mut fixture = Fixture::at(1_000_000);
+    fixture.publish(&RangeTable { supports_collections: false, ..serving() });
+    assert!(fixture.call("LPUSH l a").contains("finish the upgrade"));
+    check(&mut fixture, "EXISTS l -> 0\nLLEN l -> 0\nLPOP l -> (nil)\nLTRIM l 0 1 -> OK");
+}
