@@ -4,7 +4,7 @@
 use std::env;
 
 use anyhow::Context;
-use e2e::differential::{Plan, run};
+use e2e::differential::{Plan, Workload, run};
 use e2e::process::is_installed;
 use e2e::redis_server::{Flavor, RedisServer};
 
@@ -45,21 +45,28 @@ impl Redis {
     }
 }
 
-async fn compare(ours: &str, share: usize) -> anyhow::Result<()> {
+async fn compare(ours: &str, share: usize, workload: Workload) -> anyhow::Result<()> {
     let Some(redis) = Redis::start().await? else { return Ok(()) };
     let commands = usize::try_from(number("RINGKV_FOREIGN_COMMANDS", COMMANDS as u64)?)? / share;
     let (theirs, seed) = (redis.server.address.clone(), redis.seed);
-    let summary = run(&Plan { ours: ours.to_owned(), theirs, commands, seed }).await?;
+    let summary = run(&Plan { ours: ours.to_owned(), theirs, commands, seed, workload }).await?;
     println!("    {}", summary.to_string().replace('\n', "\n    "));
     Ok(())
 }
 
 #[test]
 fn random_commands_through_the_router() -> anyhow::Result<()> {
-    against_router(async |address| compare(address, 1).await)
+    against_router(async |address| compare(address, 1, Workload::General).await)
+}
+
+/// `RINGKV_FOREIGN_TYPE` restricts the commands to one type, such as `list`.
+#[test]
+fn random_commands_on_collections() -> anyhow::Result<()> {
+    let workload = Workload::Collections(env::var("RINGKV_FOREIGN_TYPE").ok());
+    against_router(async |address| compare(address, 1, workload).await)
 }
 
 #[test]
 fn random_commands_to_a_single_shard() -> anyhow::Result<()> {
-    against_shard(async |address| compare(address, 2).await)
+    against_shard(async |address| compare(address, 2, Workload::General).await)
 }

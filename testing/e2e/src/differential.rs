@@ -2,8 +2,13 @@
 //! replies.
 
 mod arguments;
+mod collections;
 mod compare;
 mod generate;
+mod hashes;
+mod lists;
+mod sets;
+mod sort;
 mod stream;
 
 use std::collections::BTreeMap;
@@ -17,7 +22,6 @@ use tokio::time::timeout;
 
 use crate::resp::{Client, REPLY_TIMEOUT, Reply};
 use compare::{Difference, Verdict, compare_raw, compare_replies};
-use generate::Steps;
 use stream::{Request, Step, shrink};
 
 /// Maximum number of replays when shrinking a failing stream.
@@ -36,6 +40,17 @@ pub struct Plan {
     pub commands: usize,
     /// Random seed.
     pub seed: u64,
+    /// Which commands to compare.
+    pub workload: Workload,
+}
+
+/// The commands of a differential run.
+#[derive(Clone, Debug)]
+pub enum Workload {
+    /// Strings, small hashes, expiry, connections and malformed frames.
+    General,
+    /// Collections of all types, or only those of the named type, such as `list`.
+    Collections(Option<String>),
 }
 
 /// Statistics of a differential run.
@@ -90,10 +105,20 @@ impl fmt::Display for Mismatch {
 pub async fn run(plan: &Plan) -> anyhow::Result<Summary> {
     let started = Instant::now();
     let mut pair = Pair::connect(plan).await?;
-    let mut steps = Steps::new(plan.seed);
+    let mut next_step: Box<dyn FnMut() -> Step> = match &plan.workload {
+        Workload::General => {
+            let mut steps = generate::Steps::new(plan.seed);
+            Box::new(move || steps.step())
+        }
+        Workload::Collections(only) => {
+            let steps = collections::Steps::new(plan.seed, only.as_deref());
+            let mut steps = steps.with_context(|| format!("there is no type {only:?}"))?;
+            Box::new(move || steps.step())
+        }
+    };
     let mut sent = Vec::new();
     while pair.summary.commands < plan.commands {
-        let step = steps.step();
+        let step = next_step();
         sent.push(step.clone());
         if let Some(mismatch) = pair.compare(&step).await? {
             let replay = async |steps: &[Step]| replay(plan, steps).await;
@@ -177,11 +202,14 @@ impl<'a> Pair<'a> {
         let frames: Vec<Vec<u8>> = requests.iter().map(Request::encode).collect();
         let ours = self.ours.exchange(&frames);
         let (ours, theirs) = both(ours, self.theirs.exchange(&frames)).await?;
-        for ((request, (_, ours)), (reply, theirs)) in requests.iter().zip(ours).zip(theirs) {
+        let replies = ours.into_iter().zip(theirs);
+        for (request, ((our_reply, ours), (reply, theirs))) in requests.iter().zip(replies) {
             self.summary.errors += usize::from(matches!(reply, Reply::Error(_)));
             let verdict = compare_replies(request, &ours, &theirs);
             if verdict == Verdict::Known(Difference::LongDouble) {
                 self.resync_value(request, &reply).await?;
+            } else if verdict == Verdict::Known(Difference::Random) && request.name() == b"SPOP" {
+                self.resync_set(request, &our_reply, &reply).await?;
             }
             let mismatch = self.count(verdict, request.to_string(), ours, theirs);
             if mismatch.is_some() {
@@ -212,6 +240,29 @@ impl<'a> Pair<'a> {
         };
         let reply = self.ours.call(&[b"SET", key, value, b"KEEPTTL"]).await?.text();
         ensure!(reply == "OK", "SET with KEEPTTL: {reply}");
+        Ok(())
+    }
+
+    /// Puts back the members that ringkv has popped, and removes those that Redis has.
+    async fn resync_set(
+        &mut self,
+        request: &Request,
+        ours: &Reply,
+        theirs: &Reply,
+    ) -> anyhow::Result<()> {
+        let key = request.args.get(1).context("SPOP without a key")?;
+        if self.theirs.call(&[b"EXISTS", key]).await? == Reply::Integer(0) {
+            ensure!(compare::same_groups(ours, theirs, 1), "{request} popped other members");
+            return Ok(());
+        }
+        for (name, popped) in [(b"SADD", ours), (b"SREM", theirs)] {
+            let members = popped.bytes().into_iter();
+            let members = members.chain(popped.items().iter().filter_map(Reply::bytes));
+            let args: Vec<&[u8]> = [&name[..], key].into_iter().chain(members).collect();
+            let n_changed = self.ours.call(&args).await?;
+            let expected = Reply::Integer(i64::try_from(args.len() - 2)?);
+            ensure!(n_changed == expected, "{request} did not remove exactly what it returned");
+        }
         Ok(())
     }
 }

@@ -2,6 +2,8 @@
 
 use std::ops::{Deref, DerefMut};
 
+use super::collections;
+use super::stream::Args;
 use crate::random::Random;
 
 /// Number of ordinary keys.
@@ -53,6 +55,10 @@ const ODD_FLOATS: [&str; 23] = [
     "nan", "NaN", "1e5000", "-1e5000", "1e-400", "", " 1", "1 ", "1.2.3", "abc", "1e",
 ];
 
+/// Arguments that a mutation may substitute or append.
+pub(super) const BAD_WORDS: [&str; 12] =
+    ["", "NX", "XX", "EX", "PX", "GET", "KEEPTTL", "GT", "COUNT", "-1", "syntax", "\u{0}"];
+
 /// A random generator of arguments.
 pub(super) struct ArgGenerator(Random);
 
@@ -96,6 +102,82 @@ impl ArgGenerator {
     /// Picks a key with the shared hash tag, which places all such keys on one shard.
     pub(super) fn tagged_key(&mut self) -> Vec<u8> {
         format!("{{t}}{}", self.below(KEYS)).into_bytes()
+    }
+
+    /// Picks one of a family's few keys, and now and then a key of another type.
+    pub(super) fn key_of(&mut self, prefix: &str) -> Vec<u8> {
+        let prefix = match self.below(60) {
+            0 => return b"{t}string".to_vec(),
+            1 | 2 => self.one_of(&["l", "s", "h", "z", "x"]),
+            _ => prefix,
+        };
+        format!("{{t}}{prefix}{}", self.below(collections::KEYS)).into_bytes()
+    }
+
+    /// Fills the placeholder `keys` with a few keys of a family, `counted_keys` with their number
+    /// followed by them, and any other with one key.
+    pub(super) fn keys_of(&mut self, prefix: &str, placeholder: &str) -> Args {
+        let max = if matches!(placeholder, "keys" | "counted_keys") { 3 } else { 1 };
+        let mut keys = self.repeated(max, |random| random.key_of(prefix));
+        if placeholder == "counted_keys" {
+            keys.insert(0, keys.len().to_string().into_bytes());
+        }
+        keys
+    }
+
+    /// Generates between one and `max` items.
+    pub(super) fn repeated<T>(&mut self, max: u32, mut item: impl FnMut(&mut Self) -> T) -> Vec<T> {
+        (0..=self.below(max)).map(|_| item(self)).collect()
+    }
+
+    /// Picks a choice with a probability that is proportional to its weight.
+    pub(super) fn weighted<'a, T>(&mut self, choices: &'a [(u32, T)]) -> &'a T {
+        let mut left = self.below(choices.iter().map(|(weight, _)| weight).sum());
+        let mut choices = choices.iter();
+        let chosen = choices.find(|(weight, _)| {
+            let is_chosen = left < *weight;
+            left = left.saturating_sub(*weight);
+            is_chosen
+        });
+        &chosen.expect("a weight is positive").1
+    }
+
+    /// Expands a template of words. `A|B,C|` stands for `A`, or `B C`, or nothing, and `$name` for
+    /// what `fill` returns for that name.
+    pub(super) fn expand(
+        &mut self,
+        template: &str,
+        mut fill: impl FnMut(&mut Self, &str) -> Args,
+    ) -> Args {
+        let mut args = Args::new();
+        for word in template.split_whitespace() {
+            let alternatives: Vec<_> = word.split('|').collect();
+            for word in self.one_of(&alternatives).split(',').filter(|word| !word.is_empty()) {
+                match word.strip_prefix('$').filter(|name| !name.is_empty()) {
+                    Some(name) => args.extend(fill(self, name)),
+                    None => args.push(word.into()),
+                }
+            }
+        }
+        args
+    }
+
+    /// Mutates a command, which usually makes it invalid.
+    pub(super) fn mutate(&mut self, args: &mut Args) {
+        let len = u32::try_from(args.len()).unwrap_or(u32::MAX);
+        let index = self.below(len) as usize;
+        match self.below(5) {
+            0 if index > 0 => {
+                args.remove(index);
+            }
+            1 => {
+                let copy = args[index].clone();
+                args.insert(index, copy);
+            }
+            2 if index > 0 => args[index] = self.word_of(&BAD_WORDS),
+            3 if args.len() > 2 && index > 0 => args.swap(1, index),
+            _ => args.push(self.word_of(&BAD_WORDS)),
+        }
     }
 
     /// Generates a value: a number, an empty string, or random bytes.

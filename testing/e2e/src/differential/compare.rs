@@ -1,6 +1,7 @@
 //! Pure. Compares the replies of ringkv and Redis byte for byte, apart from the known differences
 //! listed in [`Difference`].
 
+use super::collections::FAMILIES;
 use super::stream::Request;
 use crate::resp::{Reply, read};
 
@@ -19,6 +20,7 @@ const SAME_ERROR_BYTES: usize = 20;
 pub(super) enum Difference {
     Clock,
     Order,
+    Random,
     LongDouble,
     LongerError,
     NonText,
@@ -33,7 +35,8 @@ impl Difference {
     pub(super) const fn reason(self) -> &'static str {
         match self {
             Self::Clock => "TTL, PTTL, EXPIRETIME, PEXPIRETIME, TIME: the two clocks differ",
-            Self::Order => "KEYS, RANDOMKEY, pages of SCAN: the order of keys is not defined",
+            Self::Order => "KEYS, RANDOMKEY, scans, sets, large hashes: the order is not defined",
+            Self::Random => "SPOP, SRANDMEMBER, HRANDFIELD, ZRANDMEMBER: the picks are random",
             Self::LongDouble => {
                 "INCRBYFLOAT: ringkv adds decimal numbers exactly; Redis adds them with the long \
                  doubles of the platform, whose last digits differ between platforms"
@@ -88,7 +91,7 @@ pub(super) fn compare_replies(request: &Request, ours: &[u8], theirs: &[u8]) -> 
         b"HELLO" => same_but_id(&ours, &theirs),
         b"SCAN" => odd_cursor(request, &ours).or_else(|| page(&ours, &theirs)),
         b"DBSIZE" => fewer(&ours, &theirs),
-        _ => None,
+        _ => FAMILIES.iter().find_map(|(.., family)| (family.compare)(request, &ours, &theirs)),
     };
     difference
         .or_else(|| longer_error(&ours, &theirs))
@@ -163,15 +166,37 @@ fn clock(ours: &Reply, theirs: &Reply, unit_ms: i64) -> Option<Difference> {
     (*ours > 0 && *theirs > 0 && near).then_some(Difference::Clock)
 }
 
-/// Whether both are bulk strings, or arrays with the same structure.
-fn same_shape(ours: &Reply, theirs: &Reply) -> bool {
+/// Whether both are aggregates of one type with the same groups of `width` elements, in any order.
+pub(super) fn same_groups(ours: &Reply, theirs: &Reply, width: usize) -> bool {
+    let groups = |reply: &Reply| {
+        let mut groups: Vec<_> = reply.items().chunks(width).map(|it| format!("{it:?}")).collect();
+        groups.sort_unstable();
+        groups
+    };
+    aggregate_type(ours).is_some_and(|kind| aggregate_type(theirs) == Some(kind))
+        && groups(ours) == groups(theirs)
+}
+
+const fn aggregate_type(reply: &Reply) -> Option<char> {
+    match reply {
+        Reply::Array(_) => Some('*'),
+        Reply::Other(kind, _) => Some(*kind),
+        _ => None,
+    }
+}
+
+/// Whether both are bulk strings, doubles, or aggregates with the same structure.
+pub(super) fn same_shape(ours: &Reply, theirs: &Reply) -> bool {
     match (ours, theirs) {
         (Reply::Bulk(Some(_)), Reply::Bulk(Some(_))) => true,
-        (Reply::Array(ours), Reply::Array(theirs)) => {
-            ours.len() == theirs.len()
-                && ours.iter().zip(theirs).all(|(ours, theirs)| same_shape(ours, theirs))
+        (Reply::Simple(ours), Reply::Simple(theirs)) => {
+            ours.starts_with(',') && theirs.starts_with(',')
         }
-        _ => false,
+        _ => {
+            aggregate_type(ours).is_some_and(|kind| aggregate_type(theirs) == Some(kind))
+                && ours.items().len() == theirs.items().len()
+                && ours.items().iter().zip(theirs.items()).all(|(a, b)| same_shape(a, b))
+        }
     }
 }
 
@@ -231,7 +256,7 @@ fn same_but_id(ours: &Reply, theirs: &Reply) -> Option<Difference> {
 #[cfg(test)]
 mod tests {
     use super::Difference::{
-        Clock, Cursor, Expired, Identity, LongDouble, LongerError, NonText, Order, Strict,
+        Clock, Cursor, Expired, Identity, LongDouble, LongerError, NonText, Order, Random, Strict,
     };
     use super::*;
 
@@ -253,6 +278,14 @@ mod tests {
         check("keys *", two[0], two[1], Some(Order));
         check("MGET a b", two[0], two[1], None);
         check("KEYS *", two[0], "*1\r\n$1\r\nb\r\n", None);
+        check("SMEMBERS a", two[0], two[1], Some(Order));
+        check("SMEMBERS {t}integers", two[0], two[1], None);
+        check("SMEMBERS a", two[0], &two[1].replace('*', "~"), None);
+        check("HGETALL a", two[0], two[1], None);
+        check("LRANGE a 0 -1", two[0], two[1], None);
+        let repeated = two[0].replace('b', "a");
+        check("SRANDMEMBER a -2", &repeated, two[1], Some(Random));
+        check("SRANDMEMBER a 2", &repeated, two[1], None);
         check("RANDOMKEY", "$1\r\na\r\n", "$1\r\nb\r\n", Some(Order));
         check("RANDOMKEY", "$1\r\na\r\n", "$-1\r\n", None);
         check(

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::arguments::ArgGenerator;
+use super::arguments::{ArgGenerator, BAD_WORDS};
 use super::stream::{Args, Request, Step};
 
 /// Maximum pipeline depth.
-const MAX_PIPELINE: u32 = 40;
+pub(super) const MAX_PIPELINE: u32 = 40;
 /// TTL of the keys in an expiry step.
 const EXPIRING_MS: u64 = 15;
 /// How long an expiry step waits for its keys to expire.
@@ -157,10 +157,6 @@ const COMMANDS: &[(u32, &str, &[Part])] = &[
     (1, "FLUSHALL", &[Value]),
 ];
 
-/// Arguments that a mutation may substitute or append.
-const BAD_WORDS: [&str; 12] =
-    ["", "NX", "XX", "EX", "PX", "GET", "KEEPTTL", "GT", "COUNT", "-1", "syntax", "\u{0}"];
-
 /// Commands that probe whether a key has expired.
 const PROBES: [&str; 12] = [
     "GET",
@@ -210,9 +206,7 @@ impl Steps {
         let mut requests = Vec::new();
         for _ in 0..length {
             let request = self.request();
-            // INCRBYFLOAT ends the pipeline. The servers may round differently, and ringkv's value
-            // must then be overwritten before the next command.
-            let is_last = request.name() == b"INCRBYFLOAT";
+            let is_last = ends_pipeline(&request.args);
             requests.push(request);
             if is_last {
                 break;
@@ -227,7 +221,7 @@ impl Steps {
             // A mutation must not move a long value into a key position: ringkv limits key length.
             let is_short = args.iter().all(|word| word.len() <= MAX_MUTATED_ARG_BYTES);
             if is_short && self.random.once_in(8) {
-                self.mutate(&mut args);
+                self.random.mutate(&mut args);
             }
             if !may_be_sent(&args) {
                 continue;
@@ -307,24 +301,6 @@ impl Steps {
                 _ => ("PXAT", self.random.unix_time(1_000)),
             };
             args.extend([self.random.cased(option), number]);
-        }
-    }
-
-    /// Mutates a command, which usually makes it invalid.
-    fn mutate(&mut self, args: &mut Args) {
-        let len = u32::try_from(args.len()).unwrap_or(u32::MAX);
-        let index = self.random.below(len) as usize;
-        match self.random.below(5) {
-            0 if index > 0 => {
-                args.remove(index);
-            }
-            1 => {
-                let copy = args[index].clone();
-                args.insert(index, copy);
-            }
-            2 if index > 0 => args[index] = self.random.word_of(&BAD_WORDS),
-            3 if args.len() > 2 && index > 0 => args.swap(1, index),
-            _ => args.push(self.random.word_of(&BAD_WORDS)),
         }
     }
 
@@ -425,6 +401,13 @@ impl Steps {
         }
         bytes
     }
+}
+
+/// Whether the servers may rightly hold different data after the command, because they round or
+/// pick differently. ringkv's data must then be adjusted before the next command.
+pub(super) fn ends_pipeline(args: &[Vec<u8>]) -> bool {
+    let name = args.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
+    matches!(name.as_slice(), b"INCRBYFLOAT" | b"SPOP")
 }
 
 /// Whether both servers would be in the same state after the command. As documented, ringkv rejects
