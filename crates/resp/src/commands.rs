@@ -162,7 +162,8 @@ impl CommandSpec {
             _ => (None, first..end),
         };
         // A malformed command still has to reach a shard, which words the error as Redis does.
-        let is_malformed = range.is_empty() && first < words && last == 0 && !self.is_script();
+        let is_malformed =
+            range.is_empty() && (1..words).contains(&first) && last == 0 && !self.is_script();
         leading.or(is_malformed.then_some(first)).into_iter().chain(range.step_by(step.max(1)))
     }
 
