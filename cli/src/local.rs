@@ -203,11 +203,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     environment::drop_pod_variables(args.users_file.is_some() || args.no_users, &console)?;
     logging::start(LOG_FILTER, &console)?;
 
-    if let Some(both) = args.colocate_db.iter().find(|it| args.no_colocate_db.contains(it)) {
-        return Err(Failure::usage(format!(
-            "use only one of --colocate-db {both} and --no-colocate-db {both}"
-        )));
-    }
+    check_databases(args)?;
     let public_tls = args.tls_dir.as_deref().map(PublicTls::open).transpose()?;
     let data = DataDir::open(&args.data)?;
     let new_id = ClusterId(OsRng.next_u128());
@@ -268,6 +264,15 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
         console,
     };
     block_on(supervisor::run(data, cluster, options))
+}
+
+fn check_databases(args: &LocalArgs) -> Result<(), Failure> {
+    if let Some(both) = args.colocate_db.iter().find(|it| args.no_colocate_db.contains(it)) {
+        return Err(Failure::usage(format!(
+            "use only one of --colocate-db {both} and --no-colocate-db {both}"
+        )));
+    }
+    Ok(())
 }
 
 fn open_secrets(

@@ -155,10 +155,9 @@ pub(crate) async fn run(
 
     let peer = TcpListener::from_std(peer).context("the handoff port")?;
     let http = TcpListener::from_std(http).context("the HTTP port")?;
-    let (tasks, admission) = (context.tasks.clone(), ownership.clone());
+    let (tasks, registry) = (context.tasks.clone(), Arc::new(registry));
     tasks.spawn(listen(context, peer));
-    tasks.spawn(ownership::run_admission(admission, ring, read_ring, drain.clone()));
-    let registry = Arc::new(registry);
+    tasks.spawn(ownership::run_admission(ownership.clone(), ring, read_ring, drain.clone()));
     let api = Api { ownership: ownership.clone(), store, clock, control: requests, registry };
     let serving = tokio::spawn(admin::serve(http, api, routes, access, drain.clone()));
 

@@ -5,10 +5,22 @@
 //! shard has been probed for keys, and one opens it. Shards act on a document before it is
 //! committed, so they may briefly disagree, but no two of them ever serve different placements.
 
+use std::time::Duration;
+
 use ring::{DatabaseSet, HashTags, RingDocument, colocated_slot};
 
 use crate::status::ColocatedDatabase;
 use crate::view::{Observed, View};
+
+/// The databases that the last probe did not find to be empty.
+#[derive(Debug, Default)]
+pub(crate) struct Refused {
+    pub(crate) databases: DatabaseSet,
+    /// Why the probe failed, if it did.
+    pub(crate) error: Option<String>,
+    /// When to probe them again, on the monotonic clock.
+    pub(crate) retry_at: Duration,
+}
 
 /// The colocation in a committed ring document, and the requested one.
 #[derive(Clone, Copy, Debug)]

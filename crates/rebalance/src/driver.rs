@@ -14,11 +14,10 @@ use tokio::sync::watch;
 
 use crate::action::{Action, Plan};
 use crate::change::{first_document, has_ring_history, latest_committable};
-use crate::colocation::locate;
+use crate::colocation::{Refused, locate};
 use crate::desired::DesiredState;
 use crate::observe::{Observation, observe};
 use crate::plan::{PlanInput, plan};
-use crate::probe::Refused;
 use crate::progress::Progress;
 use crate::report::StatusInput;
 use crate::request::Requester;

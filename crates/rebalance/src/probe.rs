@@ -8,7 +8,7 @@ use ring::{DatabaseSet, Point, RingDocument};
 use shard_api::TagStep;
 use shell::clock::Clock as _;
 
-use crate::colocation::Colocation;
+use crate::colocation::{Colocation, Refused};
 use crate::driver::Driver;
 use crate::store::RingStore;
 
@@ -16,15 +16,6 @@ use crate::store::RingStore;
 const MIN_PROBE_PAUSE: Duration = Duration::from_secs(1);
 /// The pause is also this many times as long as the probe, which may have read most of the data.
 const PROBE_PAUSE_FACTOR: u32 = 10;
-
-/// The databases that the last probe did not find to be empty.
-#[derive(Debug, Default)]
-pub(crate) struct Refused {
-    databases: DatabaseSet,
-    /// Why the probe failed, if it did.
-    error: Option<String>,
-    retry_at: Duration,
-}
 
 impl<S: RingStore> Driver<S> {
     fn colocation(&self) -> Option<Colocation<'_>> {

@@ -35,7 +35,7 @@ pub struct Status {
     /// The colocated databases, in ascending order.
     #[serde(default)]
     pub colocated_databases: Vec<ColocatedDatabase>,
-    /// For each database whose colocation cannot be changed as requested, the reason and the remedy.
+    /// For each database that cannot be placed as requested, the reason and the remedy.
     /// On Kubernetes, these are in the resource's `Colocated` condition instead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub colocation_refusals: Vec<String>,

@@ -90,7 +90,7 @@ impl History {
     /// enabling them may have been moving the key.
     pub(crate) fn is_lost(&self, key: &str) -> bool {
         let points = [HashTags::Off, HashTags::On]
-            .map(|hash_tags| KeyHash { hash_tags, database: 0, ..KeyHash::default() }.point(key.as_bytes()));
+            .map(|hash_tags| KeyHash { hash_tags, ..KeyHash::default() }.point(key.as_bytes()));
         points.into_iter().any(|point| self.lost.contains(point))
     }
 

@@ -5,7 +5,7 @@ use super::DocumentError;
 
 /// The oldest format version, used by rings without hash tags.
 pub const FIRST_FORMAT: u32 = 1;
-/// The format version of a ring with hash tags, some of whose processes may not support collections.
+/// The format version of a ring that has hash tags, but does not support collections yet.
 pub const TAGGED_FORMAT: u32 = 2;
 /// The format version used while keys migrate to the slots of their hash tags.
 pub const MIGRATING_FORMAT: u32 = 3;
