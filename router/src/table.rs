@@ -126,7 +126,7 @@ impl Table {
             document: Some(Arc::new(document.clone())),
             ring_epoch: document.epoch,
             hash_tags: document.hash_tags(),
-            colocated: document.colocated_databases,
+            colocated: newest_colocation(document, views),
             is_restoring: document.is_restoring(),
             shards,
             admin_addresses: admin_addresses.collect(),
@@ -195,6 +195,14 @@ impl Table {
     pub(crate) fn is_complete(&self) -> bool {
         self.claimed().complement().is_empty()
     }
+}
+
+/// Returns the colocated databases of the newest ring document that the router or any shard has. A
+/// router that cannot read the document must still not split a transaction in such a database.
+fn newest_colocation(document: &RingDocument, views: &BTreeMap<String, ShardView>) -> DatabaseSet {
+    let newer = views.values().filter(|view| view.ring_epoch > document.epoch);
+    let newest = newer.max_by_key(|view| view.ring_epoch);
+    newest.map_or(document.colocated_databases, |view| view.colocated)
 }
 
 /// Assigns the unclaimed ranges to their owners according to the ring document.

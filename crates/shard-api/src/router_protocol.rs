@@ -19,7 +19,7 @@ use renaming::Rename;
 use resp::commands::{Id, lookup};
 use resp::redis::{Reply, Transaction, WatchedKey, parse_count, parse_integer};
 use resp::{Command, Value};
-use ring::{Point, RangeMap, RingRange};
+use ring::{DatabaseSet, Point, RangeMap, RingRange};
 use serde::{Deserialize, Serialize};
 
 use crate::statistics::{Activity, LargeKey};
@@ -337,6 +337,9 @@ pub struct ShardView {
     /// Whether the shard supports databases other than 0. Older releases do not.
     #[serde(rename = "takes_databases", default)]
     pub supports_databases: bool,
+    /// The colocated databases in the recorded ring document.
+    #[serde(default, skip_serializing_if = "DatabaseSet::is_empty")]
+    pub colocated: DatabaseSet,
     /// The amount of data in the ranges that the shard owns.
     #[serde(default)]
     pub stored: Stored,

@@ -90,6 +90,7 @@ impl RangeTable {
     pub(crate) fn view(&self, shard: &Shard, view: u64, stats: &Stats) -> ShardView {
         ShardView {
             supports_databases: true,
+            colocated: self.colocated,
             stored: stats.stored.clone(),
             lookups: stats.lookups,
             activity: stats.activity.clone(),

@@ -43,6 +43,7 @@ pub(crate) fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
             admitted: true,
             ranges,
             supports_databases: true,
+            colocated: ring::DatabaseSet::EMPTY,
             stored: Stored::default(),
             lookups: Lookups::default(),
             activity: shard_api::Activity::default(),
@@ -184,5 +185,18 @@ proptest! {
                 None => prop_assert!(found.starts_with("expected")),
             }
         }
+    }
+}
+
+#[test]
+fn a_shard_with_a_newer_ring_document_decides_which_databases_are_colocated() {
+    let (mut membership, (name, view)) = (membership(), view(0, &[]));
+    let [own, reported] = [2, 3].map(|database| DatabaseSet::from_iter([database]));
+    membership.document.colocated_databases = own;
+    let epoch = membership.document.epoch;
+    for (ring_epoch, expected) in [(epoch - 1, own), (epoch, own), (epoch + 1, reported)] {
+        let view = ShardView { ring_epoch, colocated: reported, ..view.clone() };
+        let table = Table::build(&membership, &[(name.clone(), view)].into());
+        assert_eq!(table.key_hash().colocated, expected);
     }
 }

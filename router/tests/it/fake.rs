@@ -301,6 +301,7 @@ impl Connection<'_> {
             admitted: true,
             ranges: state.ranges.clone(),
             supports_databases: true,
+            colocated: ring::DatabaseSet::EMPTY,
             stored: state.stored.clone(),
             lookups: Lookups::default(),
             activity: state.activity.clone(),

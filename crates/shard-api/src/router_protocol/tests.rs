@@ -113,6 +113,7 @@ fn the_view_has_a_stable_wire_format() {
         admitted: true,
         ranges,
         supports_databases: true,
+        colocated: ring::DatabaseSet::EMPTY,
         stored: Stored::default(),
         lookups: Lookups::default(),
         activity: Activity::default(),
