@@ -15,7 +15,7 @@ use tokio::task::JoinError;
 use crate::config::{Addresses, Config};
 use crate::control::{self, ControlParts, OpenedVolume};
 use crate::disk_metrics::DiskMetrics;
-use crate::executor::{Executor, ExecutorLimits};
+use crate::executor::{Executor, ExecutorLimits, Succession};
 use crate::metrics::Metrics;
 use crate::run_error::RunError;
 use crate::server::{DataServer, DataServerExit};
@@ -124,6 +124,10 @@ pub(crate) fn assemble(
     let writer = writer.ok_or_else(|| RunError::ended("store", &"its writer is already in use"))?;
     let (clock, identity) = (opened.clock.clone(), opened.identity.clone());
     let executor = Executor::new(writer, clock, identity, limits, Arc::clone(&metrics));
+    let executor = executor.with_succession(Succession {
+        term: opened.replica.as_ref().map(|replica| replica.state.borrow().term),
+        started_empty: opened.decisions.owned().is_empty(),
+    });
     let owned = executor.watch_owned();
     let (requests, receiver) = mpsc::unbounded_channel();
     let (drain, token) = drain::channel();

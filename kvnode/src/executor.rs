@@ -1,7 +1,9 @@
 //! Shell. Executes all of a shard's commands, one at a time, on the data thread. A command's checks
 //! therefore still hold when it writes, and ownership only changes between commands.
 
+mod attempt;
 mod barrier;
+mod broker;
 mod capture;
 mod check;
 mod clock_step;
@@ -10,10 +12,12 @@ mod exec;
 mod garbage;
 mod handshake;
 mod info;
+mod internal;
 mod keys;
 mod limits;
 mod missing_keys;
 mod outcome;
+mod pubsub;
 mod range;
 mod range_table;
 mod rename;
@@ -24,6 +28,7 @@ mod tag_migration;
 mod time_limit;
 mod traffic;
 mod transaction;
+mod waiters;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -35,11 +40,12 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{ScriptCache, ServerInfo, SlowLog, Unlisted, execute_server_command};
 use ring::RangeSet;
-use shard_api::router_protocol::{RangeRefusal, next_reply, parse_in, parse_range, parse_watch};
+use shard_api::router_protocol::{RangeRefusal, parse_in};
 use shell::clock::since_boot;
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::watch;
 
+pub(crate) use broker::Succession;
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
 pub(crate) use garbage::{Collected, is_garbage};
 pub(crate) use limits::{ExecutorLimits, MAX_TRANSACTION_TIME};
@@ -52,12 +58,13 @@ pub(crate) use requests::{
 };
 
 use commands::collection::Work;
-use commands::{Chunk, CommandError, Context, Keyspace, Session};
+use commands::{CommandError, Context, Keyspace, Session};
 use resp::redis::Reply;
 use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
 
 use crate::Access;
 use crate::metrics::Metrics;
+use broker::Broker;
 use clock_step::ProvisionalTtls;
 use keys::{Guards, collect_keys};
 use missing_keys::MissingKeys;
@@ -67,6 +74,7 @@ use rename_index::Renames;
 use script::ScriptRunner;
 use traffic::Traffic;
 use transaction::{Capture, ShardData, Transaction};
+use waiters::Waiters;
 
 /// Capacity of the key buffer that is retained between commands.
 const MAX_RETAINED_KEYS: usize = 1_024;
@@ -130,6 +138,8 @@ impl Executor {
                 provisional_ttls: ProvisionalTtls::default(),
                 missing: MissingKeys::new(),
                 stats,
+                broker: Broker::default(),
+                waiters: Waiters::default(),
                 supports_collections: false,
                 random_state: OsRng.next_u64(),
             },
@@ -215,6 +225,7 @@ impl Executor {
                 immediate_reply(execute_server_command(spec.id, command, &info))
             }
             Kind::Range => Ok(CommandOutcome::RunInChunks(spec.id)),
+            Kind::PubSub => self.run_pubsub(session, command, spec),
             Kind::Internal => self.run_internal(session, command, spec.id),
         };
         outcome.unwrap_or_else(|blocked| self.resolve_blocked(session, blocked))
@@ -260,11 +271,15 @@ impl Executor {
         } else {
             run_one(command, spec, keys, &mut space, limits).map_err(Blocked::Failed)
         };
+        let batch = space.depends_on();
+        if spec.is_script() {
+            self.finish_publishing(outcome.is_ok().then_some(batch));
+        }
         match outcome {
-            Ok(reply) => Ok(CommandOutcome::Reply(reply, space.depends_on())),
+            Ok(reply) => Ok(CommandOutcome::Reply(reply, batch)),
             // An error can reveal uncommitted data, so it waits for the commit like any reply.
             Err(Blocked::Failed(error)) => {
-                Ok(CommandOutcome::Reply(Reply::Error(error.into_text()), space.depends_on()))
+                Ok(CommandOutcome::Reply(Reply::Error(error.into_text()), batch))
             }
             Err(blocked) => Err(blocked),
         }
@@ -355,33 +370,9 @@ impl Executor {
         error_reply(refusal.text_for_router())
     }
 
-    fn run_internal(
-        &mut self,
-        session: &mut Session,
-        command: &Command,
-        id: Id,
-    ) -> Result<CommandOutcome, Blocked> {
-        match id {
-            Id::RingkvExec => self.exec(session, command),
-            Id::RingkvHello => immediate_reply(self.hello(session, command)),
-            Id::RingkvRename => self.rename(session, command),
-            Id::RingkvResume => {
-                session.resume(parse_range(command)?);
-                Ok(CommandOutcome::Reply(Reply::Ok, 0))
-            }
-            Id::RingkvWatch => Ok(CommandOutcome::WatchView(
-                parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?,
-            )),
-            _ => {
-                let done = self.try_chunk(session, &Chunk::parse(id, command)?)?;
-                let batch = done.depends_on;
-                Ok(CommandOutcome::Reply(done.into_reply(id), batch))
-            }
-        }
-    }
-
     /// Closes the open batch, unless empty, and submits it for commit; see [`Writer::seal`].
     pub(crate) fn seal(&mut self, blocking_limit: BlockingLimit) -> Option<BatchNo> {
+        self.wake_waiters();
         self.data.writer.seal(blocking_limit)
     }
 
@@ -429,17 +420,6 @@ impl Executor {
     /// Samples keys as sparsely as after an interval with this many key accesses.
     pub(crate) fn expect_accesses(&mut self, n_accesses: usize) {
         self.traffic.expect_accesses(n_accesses);
-    }
-}
-
-impl ChunkResult {
-    fn into_reply(self, id: Id) -> Reply {
-        let next = next_reply(self.next);
-        let result = match id {
-            Id::RingkvScan => Reply::Array(self.keys.into_iter().map(Reply::Bulk).collect()),
-            _ => Reply::Integer(i64::try_from(self.n_keys).unwrap_or(i64::MAX)),
-        };
-        Reply::Array(vec![next, result])
     }
 }
 

@@ -26,6 +26,7 @@ pub(crate) struct Metrics {
     pub(crate) total_connections: Counter,
     pub(crate) refused_connections: Counter,
     pub(crate) disconnected: Counter,
+    pub(crate) published: Counter,
     pub(crate) batches: Counter,
     pub(crate) commit_seconds: Histogram,
     pub(crate) hottest_key_share: Gauge<f64, AtomicU64>,
@@ -73,6 +74,7 @@ impl Metrics {
                 "connections_disconnected",
                 "Client connections closed because of unread replies",
             ),
+            published: register(registry, "published_messages", "Pub/sub messages published"),
             batches: register(registry, "batches", "Batches of writes sealed"),
             commit_seconds: register_with_unit(
                 registry,

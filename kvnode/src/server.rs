@@ -2,6 +2,8 @@
 
 mod connection;
 mod data_thread;
+mod feed;
+mod held;
 mod lone_writer;
 mod output;
 mod socket;

@@ -8,18 +8,21 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use planted::Bug;
-use resp::redis::{SCRIPT_DATABASE, Session, SlowCommand};
+use resp::redis::{Reply, SCRIPT_DATABASE, Session, SlowCommand};
 use ring::KeyHash;
 use shard_api::Users;
 use shard_api::router_protocol::MARKER_DATABASE;
+use shard_api::router_protocol::attempt::WaiterId;
 use shell::budget::{MemoryUsage, Share};
 use tokio::time::Instant;
 
+use crate::blocking::Hint;
 use crate::thread::Thread;
 use crate::wait_reason::WaitReason;
 
@@ -43,6 +46,8 @@ const MEMORY_CHECK_BYTES: usize = 1024 * 1024;
 /// Output size at which a flush also wakes the client's task, which may have paused because of that
 /// output.
 const WAKE_OUTPUT_BYTES: usize = 64 * 1024;
+/// A subscriber is disconnected if a message arrives while it has more unread bytes than this.
+const MAX_SUBSCRIBER_BYTES: usize = 32 << 20;
 
 /// The result of sending a command, or one part of it, to a shard.
 #[derive(Debug)]
@@ -76,11 +81,20 @@ pub(crate) struct ClientState {
     /// Whether this client may send to a range that is blocked for other clients. Set for a rename
     /// step, which must not queue behind the commands that are waiting for that rename.
     pub(crate) bypasses_blocks: bool,
+    /// Set from the first attempt of a blocking command until its reply.
+    pub(crate) waiter: Option<Waiter>,
     /// This client's share of the memory budget for all clients.
     memory_share: Share,
     /// Size of the unwritten replies, in bytes, that triggers the next
     /// [`ClientState::check_memory`].
     check_memory_at: usize,
+}
+
+/// Where a blocked client is registered.
+pub(crate) struct Waiter {
+    pub(crate) id: WaiterId,
+    /// The shard of the latest attempt, unless that attempt ended the wait.
+    pub(crate) shard: Option<Arc<str>>,
 }
 
 /// The client was disconnected because it used too much memory.
@@ -108,6 +122,7 @@ impl Client {
             generation: thread.routing_generation(),
             key_hash: thread.key_hash.get(),
             bypasses_blocks: false,
+            waiter: None,
             memory_share: thread.metrics.clients_memory.share(),
             check_memory_at: MEMORY_CHECK_BYTES,
         };
@@ -134,6 +149,42 @@ impl Client {
             self.wake();
         }
         !core.connection.output.is_empty() && !self.is_flush_queued.replace(true)
+    }
+
+    /// Queues a published message, or disconnects the client if it reads too slowly.
+    pub(crate) fn deliver(&self, message: &Bytes) {
+        let core = &mut *self.core.borrow_mut();
+        if !core.connection.is_open() {
+            return;
+        }
+        if core.reply_bytes() > MAX_SUBSCRIBER_BYTES {
+            let client = core.session.client_address();
+            tracing::warn!(client, "disconnected a subscriber that reads its messages too slowly");
+            core.thread.counters.clients_disconnected.add(1);
+            core.close();
+        } else {
+            let protocol = core.session.protocol();
+            core.pipeline.push_message(protocol, message, &mut core.connection.output);
+        }
+        self.wake();
+    }
+
+    /// Closes the connection. Returns false if it was closed already.
+    pub(crate) fn disconnect(&self) -> bool {
+        let mut core = self.core.borrow_mut();
+        let was_closed = core.connection.is_closed();
+        core.close();
+        self.wake();
+        !was_closed
+    }
+
+    /// Tells a blocked client to try again.
+    pub(crate) fn hint(&self, hint: Hint) {
+        // A blocking command is sent only after all earlier ones have their replies.
+        if let Some(blocked) = self.core.borrow_mut().pipeline.blocked(0) {
+            blocked.hint(hint);
+            self.wake();
+        }
     }
 
     /// Applies a changed users file. If the client's user was removed, the connection closes after
@@ -202,10 +253,16 @@ impl ClientState {
                     }
                 }
                 if let Some(reply) = reply {
+                    if let Some(waiter) = &mut self.waiter {
+                        waiter.shard = None;
+                    }
                     self.complete(position, reply);
                 } else {
                     self.continue_after_lookup(position);
                 }
+            }
+            RequestOutcome::Retry(reason) if let Work::Blocked(blocked) = &mut slot.work => {
+                blocked.on_failure(reason);
             }
             RequestOutcome::Retry(reason) => {
                 let now = self.thread.now();
@@ -231,6 +288,14 @@ impl ClientState {
             self.thread.counters.latencies.record(command, micros);
         }
         self.pipeline.complete(position, reply, &mut self.connection.output);
+    }
+
+    /// Like [`Self::complete`], but encodes the reply in the command's protocol.
+    pub(crate) fn complete_with(&mut self, position: usize, reply: &Reply) {
+        let Some(slot) = self.pipeline.slot(position) else { return };
+        let mut out = BytesMut::new();
+        reply.encode(&mut out, slot.protocol);
+        self.complete(position, out.freeze());
     }
 
     /// Queues an immediate reply behind the replies to all earlier commands.
@@ -291,9 +356,10 @@ impl ClientState {
 
     /// Whether to read from the socket. A backlog of unread replies pauses execution, but the
     /// router still reads ahead, because many clients send a whole pipeline before reading any
-    /// reply.
+    /// reply. It also reads ahead during a blocking command, to notice a disconnection.
     pub(crate) fn may_read(&self) -> bool {
-        let may_read_ahead = || self.has_unread_backlog() && !self.is_read_ahead_full();
+        let may_read_ahead =
+            || (self.has_unread_backlog() || self.waiter.is_some()) && !self.is_read_ahead_full();
         self.connection.is_open() && (!self.is_paused() || may_read_ahead())
     }
 

@@ -108,6 +108,8 @@ async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
     }
     let stream = client.core.borrow_mut().connection.take_stream();
     client.core.borrow_mut().close();
+    client.core.borrow_mut().unsubscribe_all(worker);
+    client.core.borrow_mut().stop_waiting(worker);
     if let Some((stream, final_bytes)) = stream {
         close(stream, final_bytes).await;
     }

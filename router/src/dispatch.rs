@@ -1,20 +1,20 @@
 //! Shell. Dispatches a client's commands in order: executes them locally or sends them to shards.
 //! A client is *stalled* while it has a command that must be sent or finish before any new one.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use bytes::BytesMut;
 use renaming::Request;
-use resp::commands::{CommandSpec, Id, Kind, Role, Spread};
+use resp::commands::{CommandSpec, Id, Kind, Role, Spread, lookup};
 use resp::redis::{
-    CommandResult, DATABASES, Reply, SCRIPT_DATABASE, Unlisted, execute_acl, execute_server_command,
+    Blocking, CommandResult, DATABASES, Reply, SCRIPT_DATABASE, Unlisted, execute_acl,
+    execute_server_command,
 };
 use resp::{Command, Decoded, encode};
 use ring::{KeyHash, Point};
 use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 
+use crate::blocking::BlockedCommand;
 use crate::client::{Client, ClientState, PipelineSlot, Timing, Work, tag_with_database};
 use crate::error_replies::RESTORING;
 use crate::merge::Gather;
@@ -22,10 +22,12 @@ use crate::route::{Route, route};
 use crate::scripts::ScriptRequest;
 use crate::thread::Thread;
 use crate::transaction::plan;
-use crate::upstream::{Destination, Upstream};
-use crate::wait_reason::WaitReason;
 use crate::walk::Walk;
-use crate::worker::{ResolvedOwner, Worker};
+use crate::worker::Worker;
+
+mod blocking;
+mod pubsub;
+mod send;
 
 const ONE_DATABASE: &str = "ERR only database 0 is available until every shard has been upgraded";
 
@@ -83,7 +85,8 @@ impl ClientState {
         if !self.retry.is_stalled() {
             return true;
         }
-        let is_due = self.retry.retry_at().is_none_or(|at| at <= ctx.now);
+        // A blocking command keeps its own schedule, and also reacts to other events.
+        let is_due = self.retry.retry_at().is_none_or(|at| at <= ctx.now) || self.waiter.is_some();
         if !is_due && !routing_changed {
             return false;
         }
@@ -96,6 +99,7 @@ impl ClientState {
                 Attempt::Blocked => return false,
             }
         }
+        self.stop_waiting(ctx.worker);
         self.retry.resume();
         true
     }
@@ -109,6 +113,9 @@ impl ClientState {
         let once_sent = if is_exclusive { Attempt::Blocked } else { Attempt::Sent };
         if !slot.has_unsent_parts() {
             return once_sent;
+        }
+        if let Work::Blocked(_) = slot.work {
+            return self.attempt_blocking(position, ctx);
         }
         // Checking here also covers a command that arrived before the first routing table. The
         // restore itself writes through `POST /pipeline`.
@@ -135,10 +142,24 @@ impl ClientState {
             }
             return Attempt::Advanced;
         }
-        if self.in_flight.count() > 0 && (is_exclusive || slot.has_conflict(&self.in_flight)) {
+        let is_subscription = matches!(slot.work, Work::Subscription(..));
+        let may_publish = matches!(slot.work, Work::One { multi_key: true, .. });
+        if self.in_flight.count() > 0
+            && (is_exclusive
+                || slot.has_conflict(&self.in_flight)
+                || may_publish && self.pipeline.delays_publishing(position))
+        {
             return Attempt::Blocked;
         }
-        let Err(reason) = self.send(position, ctx) else { return once_sent };
+        let sent = if is_subscription {
+            self.change_subscriptions(position, ctx)
+        } else {
+            self.send(position, ctx).map(|()| once_sent)
+        };
+        let reason = match sent {
+            Ok(attempt) => return attempt,
+            Err(reason) => reason,
+        };
         if let Some(slot) = self.pipeline.slot(position) {
             slot.record_wait(reason, ctx.now);
         }
@@ -150,6 +171,13 @@ impl ClientState {
         self.thread.counters.commands.add(1);
         if self.session.is_restricted() {
             if let Some(transaction) = self.session.end_transaction(&command) {
+                let is_pubsub =
+                    |it: &Command| lookup(it.name()).is_some_and(|it| it.kind == Kind::PubSub);
+                if let Err(reply) = self.check_messaging(ctx.worker)
+                    && transaction.commands.iter().any(is_pubsub)
+                {
+                    return self.reply_with(&reply, false);
+                }
                 self.accept_script_request(Id::Exec, ScriptRequest::Transaction(transaction), ctx);
                 self.connection.awaits_exec = self.in_flight.count() > 0;
                 return;
@@ -169,6 +197,9 @@ impl ClientState {
             {
                 return self.push_reply(|out| encode::error(out, ONE_DATABASE));
             }
+            Route::Local(spec) if spec.kind == Kind::PubSub => {
+                return self.accept_pubsub(spec, command, ctx);
+            }
             Route::Local(spec) if spec.id != Id::Script => {
                 return self.execute_locally(spec, &command, ctx.worker);
             }
@@ -176,6 +207,16 @@ impl ClientState {
             Route::Unlisted => return self.handle_unlisted(&command),
             Route::One { point, writes, spec } if !spec.is_script() => {
                 let multi_key = spec.spread == Spread::Together || spec.id == Id::Move;
+                // Over HTTP, a blocking command is a single attempt, as inside MULTI.
+                if multi_key
+                    && let Some(Blocking { timeout, .. }) = Blocking::of(spec.id, &command)
+                    && self.connection.is_stream()
+                {
+                    let blocked = BlockedCommand::new(spec, &command, point, timeout, ctx.now);
+                    // Its latency is not recorded, because it is mostly waiting.
+                    let work = Work::Blocked(Box::new(blocked));
+                    return self.enqueue(None, hash.database, len, work, ctx);
+                }
                 let frame = command.into_raw();
                 (spec.id, Work::One { frame, point, writes, multi_key, sent: false })
             }
@@ -267,11 +308,7 @@ impl ClientState {
                 }
                 (slot.database, slot.work) = (database, work);
             }
-            Err(reply) => {
-                let mut out = BytesMut::new();
-                reply.encode(&mut out, slot.protocol);
-                self.complete(position, out.freeze());
-            }
+            Err(reply) => self.complete_with(position, &reply),
         }
         true
     }
@@ -300,7 +337,13 @@ impl ClientState {
     }
 
     fn execute_locally(&mut self, spec: &'static CommandSpec, command: &Command, worker: &Worker) {
+        if spec.id == Id::Reset {
+            self.unsubscribe_all(worker);
+        }
         let outcome = match spec.kind {
+            Kind::Connection if spec.id == Id::Client && command.arg_is(1, "UNBLOCK") => {
+                self.thread.metrics.blocked_clients.unblock(command)
+            }
             Kind::Server if spec.id == Id::SlowLog => {
                 self.thread.metrics.slow_log.lock().execute(command)
             }
@@ -340,66 +383,6 @@ impl ClientState {
         }
         outcome
     }
-
-    /// Sends as many unsent parts of the command at this position as possible.
-    fn send(&mut self, position: usize, ctx: &DispatchContext) -> Result<(), WaitReason> {
-        let &DispatchContext { client, worker, now } = ctx;
-        let trust_table = self.retry.trusts_table();
-        let sequence = self.pipeline.sequence_of(position);
-        let Some(slot) = self.pipeline.slot(position) else { return Ok(()) };
-        let for_reads = self.in_flight.choose_read_connections(slot.writes());
-        let to = |part| Destination { client: Rc::clone(client), sequence, part };
-        let PipelineSlot { work, wait, database, .. } = slot;
-        if let Some(wait) = wait {
-            wait.last_sent_at = now;
-        }
-        match work {
-            Work::Done(_) => Ok(()),
-            Work::One { frame, point, writes, sent, .. } => {
-                let upstream =
-                    worker.owner(*point, trust_table)?.upstream.connection_for(for_reads);
-                upstream.check(*point, self.bypasses_blocks)?;
-                upstream.send(frame, to(0), *writes, now);
-                *sent = true;
-                self.in_flight.add();
-                Ok(())
-            }
-            Work::Rename(command) => {
-                if let Some(command) = command.take() {
-                    (worker.spawn_rename)(*command, *database, to(0), Rc::clone(worker));
-                    self.in_flight.add();
-                }
-                Ok(())
-            }
-            Work::Gather(gather) | Work::Lookup { gather, .. } => {
-                let (groups, result) = group_by_shard(gather, worker, trust_table, for_reads);
-                for (upstream, keys) in groups.into_values() {
-                    if keys.len() > 1 {
-                        let points = keys.iter().map(|key| gather.point(*key));
-                        points.for_each(|at| self.in_flight.add_key(at, gather.writes()));
-                    }
-                    let mut frame = gather.frame(&keys);
-                    tag_with_database(&mut frame, *database);
-                    upstream.send(&frame, to(gather.record_sent(keys)), gather.writes(), now);
-                    self.in_flight.add();
-                }
-                result
-            }
-            Work::Walk(walk) => {
-                while let Some(start) = walk.next_start() {
-                    let ResolvedOwner { upstream, range, .. } = worker.owner(start, trust_table)?;
-                    let upstream = upstream.connection_for(for_reads);
-                    upstream.check_range(&range)?;
-                    if let Some((part, mut frame)) = walk.take_chunk(range.last()) {
-                        tag_with_database(&mut frame, *database);
-                        upstream.send(&frame, to(part), walk.writes(), now);
-                        self.in_flight.add();
-                    }
-                }
-                Ok(())
-            }
-        }
-    }
 }
 
 enum Attempt {
@@ -409,38 +392,4 @@ enum Attempt {
     Advanced,
     /// The command, or the commands behind it, cannot be sent yet.
     Blocked,
-}
-
-type Groups = BTreeMap<u32, (Rc<Upstream>, Vec<u32>)>;
-
-/// Takes the unsent keys and groups them by shard. Keys that must wait stay in `gather`, and the
-/// first reason is returned.
-fn group_by_shard(
-    gather: &mut Gather,
-    worker: &Worker,
-    trust_table: bool,
-    for_reads: bool,
-) -> (Groups, Result<(), WaitReason>) {
-    let (mut groups, mut waiting, mut result) = (Groups::new(), Vec::new(), Ok(()));
-    for key in gather.take_unsent() {
-        let point = gather.point(key);
-        let found = worker.owner(point, trust_table).and_then(
-            |ResolvedOwner { shard, upstream, .. }| {
-                let upstream = upstream.connection_for(for_reads);
-                upstream.check(point, false)?;
-                groups.entry(shard).or_insert_with(|| (upstream, Vec::new())).1.push(key);
-                Ok(())
-            },
-        );
-        if found.is_err() {
-            waiting.push(key);
-            result = result.and(found);
-        }
-    }
-    if result.is_err() && gather.is_transaction() {
-        // A shard applies its part of a transaction atomically, so it needs the whole part at once.
-        waiting.extend(std::mem::take(&mut groups).into_values().flat_map(|(_, keys)| keys));
-    }
-    gather.put_back(waiting);
-    (groups, result)
 }

@@ -4,6 +4,8 @@
 mod accounts;
 mod admission;
 mod app;
+mod blocked_clients;
+mod blocking;
 mod busy_poll;
 mod client;
 mod client_task;
@@ -22,6 +24,7 @@ mod http;
 mod kubernetes;
 mod membership;
 mod merge;
+mod messaging;
 mod metrics;
 mod output;
 mod problems;

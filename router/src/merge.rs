@@ -6,6 +6,7 @@ use resp::commands::{CommandSpec, Keys, Kind, Spread};
 use resp::redis::{Reply, Session, Transaction, WatchedKey};
 use resp::{Command, Protocol, Value};
 use ring::{KeyHash, Point};
+use shard_api::router_protocol::feed::point_of;
 use shard_api::router_protocol::{exec, first_key};
 
 use crate::error_replies::{UNEXPECTED_REPLY, error_with_note, merge_error};
@@ -36,6 +37,9 @@ pub(crate) struct Gather {
     points: Vec<Point>,
     /// The keys that remain to be sent, in order.
     unsent: Vec<KeyIndex>,
+    /// The commands of a transaction that publish. They are sent once all others have succeeded.
+    deferred: Vec<KeyIndex>,
+    publishes: bool,
     /// The keys of each part that was sent.
     parts: Vec<Vec<KeyIndex>>,
     in_flight: usize,
@@ -68,10 +72,17 @@ impl Gather {
         hash: KeyHash,
     ) -> Self {
         let (mut parts, mut joins, mut points) = (Vec::new(), Vec::new(), Vec::new());
+        let mut deferred = Vec::new();
         for (spec, command) in commands {
             let positions: Vec<usize> = spec.key_positions(command).collect();
             joins.push((spec.spread, positions.len().max(1)));
             let key = |position: &usize| command.arg(*position).unwrap_or_default();
+            if spec.kind == Kind::PubSub {
+                deferred.extend(KeyIndex::try_from(parts.len()).ok().filter(|_| spec.publishes()));
+                points.push(point_of(spec.id, command));
+                parts.push(command.clone());
+                continue;
+            }
             if positions.len() < 2 {
                 // A command without a key goes to the same shard as the preceding key.
                 let last = points.last().copied().unwrap_or(Point::MIN);
@@ -86,8 +97,10 @@ impl Gather {
                 parts.push(Command::new(&args));
             }
         }
-        let writes = commands.iter().any(|(spec, _)| spec.kind == Kind::Write);
-        Self::of(Original::Transaction(parts, joins), writes, points)
+        let writes = commands.iter().any(|(spec, _)| spec.has_effects());
+        let mut gather = Self::of(Original::Transaction(parts, joins), writes, points);
+        gather.unsent.retain(|key| deferred.binary_search(key).is_err());
+        Self { publishes: !deferred.is_empty(), deferred, ..gather }
     }
 
     fn of(original: Original, writes: bool, points: Vec<Point>) -> Self {
@@ -103,6 +116,8 @@ impl Gather {
             elements: vec![Value::Null; if has_elements { points.len() } else { 0 }],
             unsent: (0..).zip(&points).map(|(key, _)| key).collect(),
             points,
+            deferred: Vec::new(),
+            publishes: false,
             parts: Vec::new(),
             in_flight: 0,
             n_applied_keys: 0,
@@ -133,9 +148,10 @@ impl Gather {
         matches!(self.original, Original::Transaction(..))
     }
 
-    /// Whether the client's later commands depend on the reply, as they do for WATCH.
+    /// Whether the command runs alone. Later commands depend on the reply to WATCH, and messages
+    /// follow all earlier writes.
     pub(crate) fn is_exclusive(&self) -> bool {
-        matches!(&self.original, Original::Command(spec, _) if spec.spread == Spread::Versions)
+        self.publishes || self.spread() == Spread::Versions
     }
 
     /// The keys that remain to be sent, in order.
@@ -220,6 +236,9 @@ impl Gather {
             _ => return merge_error(&mut self.error, UNEXPECTED_REPLY),
         }
         self.n_applied_keys += keys.len();
+        if self.is_done() && self.error.is_none() {
+            self.unsent = std::mem::take(&mut self.deferred);
+        }
     }
 
     /// Whether every key has a result.

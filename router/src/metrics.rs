@@ -19,6 +19,7 @@ use shell::budget::Budget;
 use shell::rng::{OsRng, Rng as _};
 
 use self::latency::{ByCommand, CommandLatencies, Distribution};
+use crate::blocked_clients::BlockedClients;
 use crate::history::History;
 use crate::statistics::Statistics;
 use crate::table::Table;
@@ -40,6 +41,11 @@ impl LocalCounter {
         self.add_u64(count as u64);
     }
 
+    /// Uses the counter as a gauge.
+    pub(crate) fn set(&self, value: usize) {
+        self.0.store(value as u64, Relaxed);
+    }
+
     fn add_u64(&self, amount: u64) {
         self.0.store(self.get() + amount, Relaxed);
     }
@@ -59,6 +65,11 @@ pub(crate) struct Counters {
     pub(crate) clients_refused: LocalCounter,
     /// Clients disconnected for not reading their replies.
     pub(crate) clients_disconnected: LocalCounter,
+    /// Subscribers disconnected because they may have missed a message.
+    pub(crate) subscribers_disconnected: LocalCounter,
+    pub(crate) messages_delivered: LocalCounter,
+    /// The number of topics that have subscribers, indexed by their kind.
+    pub(crate) topics: [LocalCounter; 3],
     /// Bytes read from RESP clients.
     pub(crate) input_bytes: LocalCounter,
     /// Bytes written to RESP clients.
@@ -82,7 +93,7 @@ impl Counters {
 
 type CounterSelector = fn(&Counters) -> &LocalCounter;
 
-const COUNTERS: [(&str, &str, CounterSelector); 5] = [
+const COUNTERS: [(&str, &str, CounterSelector); 7] = [
     ("commands", "Commands received from clients", |of| &of.commands),
     ("outcomes_unknown", "Writes whose outcome is unknown", |of| &of.outcomes_unknown),
     ("clients_accepted", "RESP clients accepted", |of| &of.clients_accepted),
@@ -90,6 +101,10 @@ const COUNTERS: [(&str, &str, CounterSelector); 5] = [
     ("clients_disconnected", "RESP clients disconnected for not reading their replies", |of| {
         &of.clients_disconnected
     }),
+    ("subscribers_disconnected", "Subscribers disconnected after a possible gap", |of| {
+        &of.subscribers_disconnected
+    }),
+    ("delivered_messages", "Pub/sub messages passed to subscribers", |of| &of.messages_delivered),
 ];
 const REFUSAL_COUNTERS: [(&str, CounterSelector); 3] =
     [("frozen", |of| &of.frozen), ("moved", |of| &of.moved), ("loading", |of| &of.loading)];
@@ -118,6 +133,7 @@ pub(crate) struct Metrics {
     pub(crate) clients: AtomicU64,
     /// Number of those that are served in plaintext.
     pub(crate) plaintext_clients: AtomicU64,
+    pub(crate) blocked_clients: BlockedClients,
     /// The memory budget shared by all clients.
     pub(crate) clients_memory: Arc<Budget>,
     /// Locked only to record a write that had to wait, or to read the histogram.
@@ -138,6 +154,7 @@ impl Metrics {
             threads: (0..threads).map(|_| Arc::default()).collect(),
             clients: AtomicU64::new(0),
             plaintext_clients: AtomicU64::new(0),
+            blocked_clients: BlockedClients::default(),
             clients_memory,
             pauses: Mutex::new(Histogram::new_with_bounds(1, MAX_PAUSE_MICROS, 3)?),
             pause_buckets: Buckets::new(PAUSE_BUCKETS),
@@ -208,6 +225,7 @@ impl Metrics {
         for (name, help, value) in [
             ("clients", "Connected RESP clients", self.clients.load(Relaxed)),
             ("plaintext_clients", "RESP clients that use plaintext although TLS is on", plaintext),
+            ("blocked_clients", "Clients in a blocking command", self.blocked_clients.count()),
             ("ring_epoch", "Epoch of the ring document", table.ring_epoch),
             ("servers", "Shards in the routing table", table.shards.len() as u64),
             ("table_complete", "Whether every range has an owner", table.is_complete().into()),

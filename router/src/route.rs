@@ -50,7 +50,7 @@ pub(crate) fn route(
         return Route::Refuse(error);
     }
     match spec.kind {
-        Kind::Connection | Kind::Server | Kind::Internal => Route::Local(spec),
+        Kind::Connection | Kind::Server | Kind::PubSub | Kind::Internal => Route::Local(spec),
         Kind::Read | Kind::Write => keyed(command, spec, hash),
         Kind::Range => match walk_of(command, spec.id, || hash.confine(random()), max_keys_bytes) {
             Ok(walk) => Route::Walk(spec.id, Box::new(walk)),

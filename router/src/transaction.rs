@@ -25,7 +25,7 @@ pub(crate) fn plan(transaction: Transaction, hash: KeyHash) -> Result<Work, Stri
     let mut points = watched.iter().map(|key| &key.key[..]).chain(named).map(|key| hash.point(key));
     let point = points.next().unwrap_or_else(|| hash.confine(Point::MIN));
     if points.all(|other| hash.are_colocated(point, other)) {
-        let writes = specs.iter().any(|spec| spec.kind == Kind::Write);
+        let writes = specs.iter().any(|spec| spec.has_effects());
         let frame = exec(&transaction).into_raw();
         return Ok(Work::One { frame, point, writes, multi_key: true, sent: false });
     }

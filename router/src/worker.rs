@@ -8,13 +8,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use renaming::Rename;
 use resp::Command;
-use resp::redis::{Sampler, ServerInfo};
+use resp::redis::{Sampler, ServerInfo, TopicKind};
 use ring::{Point, RingRange};
 use shard_api::Users;
 use tokio::sync::Notify;
 
 use crate::client::Client;
 use crate::error_replies::tls_cause;
+use crate::messaging::Messaging;
 use crate::statistics;
 use crate::table::{Owner, ShardIndex, ShardInfo, Table};
 use crate::thread::Thread;
@@ -37,6 +38,7 @@ pub(crate) type SpawnRename = fn(Command, u8, Destination, Rc<Worker>);
 pub(crate) struct Worker {
     pub(crate) thread: Rc<Thread>,
     pub(crate) spawn_rename: SpawnRename,
+    pub(crate) messaging: Rc<Messaging>,
     table: RefCell<Arc<Table>>,
     upstreams: RefCell<Vec<Rc<Upstream>>>,
     /// Connections to shards that have moved or left, kept until their pending requests finish.
@@ -50,8 +52,10 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub(crate) fn new(thread: Thread, spawn_rename: SpawnRename) -> Rc<Self> {
+        let thread = Rc::new(thread);
         Rc::new(Self {
-            thread: Rc::new(thread),
+            messaging: Messaging::new(Rc::clone(&thread)),
+            thread,
             spawn_rename,
             table: RefCell::default(),
             upstreams: RefCell::default(),
@@ -93,6 +97,10 @@ impl Worker {
         Some(format!("{}{}", upstream.shard(), tls_cause(upstream.tls_failure().as_deref())))
     }
 
+    pub(crate) fn knows_shards(&self) -> bool {
+        !self.table.borrow().shards.is_empty()
+    }
+
     pub(crate) fn abandoned_renames(&self) -> Vec<Rename> {
         self.table.borrow().abandoned_renames.clone()
     }
@@ -101,6 +109,7 @@ impl Worker {
     pub(crate) fn install(&self, table: Arc<Table>) {
         self.thread.supports_databases.set(!table.one_database);
         self.thread.is_restoring.set(table.is_restoring);
+        self.messaging.install(&table);
         if self.table.borrow().has_same_routes(&table) {
             self.table.replace(table);
             return;
@@ -130,6 +139,7 @@ impl Worker {
 
     /// Closes each shard connection once it has no pending requests.
     pub(crate) fn close_upstreams(&self) {
+        self.messaging.stop();
         self.retire(self.upstreams.take());
     }
 
@@ -170,6 +180,7 @@ impl Worker {
         upstreams.extend(self.retired.borrow().iter().cloned());
         let now = self.thread.now();
         upstreams.iter().for_each(|upstream| upstream.check_timeouts(now));
+        self.messaging.tick(now);
         let Thread { metrics, clock, .. } = &*self.thread;
         let commands = metrics.sum(|of| &of.commands);
         let bytes = statistics::sum(&metrics.statistics(), |shard| shard.stored.bytes);
@@ -229,6 +240,8 @@ impl Worker {
             port: config.resp_address.port(),
             uptime_seconds: clock.monotonic().as_secs(),
             connected_clients: metrics.clients.load(Relaxed),
+            blocked_clients: metrics.blocked_clients.count(),
+            topics: TopicKind::ALL.map(|kind| metrics.sum(|of| &of.topics[kind as usize])),
             max_clients: config.clients_max as u64,
             total_connections: metrics.sum(|of| &of.clients_accepted),
             total_commands: metrics.sum(|of| &of.commands),

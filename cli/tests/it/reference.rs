@@ -47,6 +47,7 @@ pub(crate) fn commands() -> String {
         (Kind::Read, "Commands that read keys"),
         (Kind::Write, "Commands that write keys"),
         (Kind::Range, "Commands on the whole keyspace"),
+        (Kind::PubSub, "Pub/sub commands"),
         (Kind::Connection, "Connection and transaction commands"),
         (Kind::Server, "Server commands"),
     ] {

@@ -67,6 +67,8 @@ pub enum Kind {
     Write,
     /// Operates on the whole keyspace, one range at a time.
     Range,
+    /// Subscribes, publishes or inspects subscriptions. Channels are not keys.
+    PubSub,
     /// Internal to routers and shards. Routers do not accept these commands from clients.
     Internal,
 }
@@ -127,6 +129,16 @@ impl CommandSpec {
     /// Whether the command runs a script.
     pub const fn is_script(&self) -> bool {
         matches!(self.id, Id::Eval | Id::EvalRo | Id::EvalSha | Id::EvalShaRo)
+    }
+
+    /// Whether the command may write or publish, so that it must not run twice.
+    pub const fn has_effects(&self) -> bool {
+        matches!(self.kind, Kind::Write) || self.publishes()
+    }
+
+    /// Whether the command publishes a message.
+    pub const fn publishes(&self) -> bool {
+        matches!(self.id, Id::Publish | Id::SPublish)
     }
 
     /// Whether the command accesses only the key at position 1. MOVE does not count, because it

@@ -2,11 +2,13 @@
 //! server commands such as INFO, CONFIG and COMMAND, and the parsing of patterns and cursors.
 
 mod arguments;
+mod blocking;
 mod connection;
 mod cursor;
 mod glob;
 mod info;
 mod login;
+mod pubsub;
 mod reply;
 mod scan;
 mod script_cache;
@@ -23,10 +25,14 @@ mod tests;
 use std::borrow::Cow;
 
 pub use crate::number::parse_integer;
+pub use blocking::{Awaited, Blocking, latest_id_arguments};
 pub use connection::{DATABASES, NO_PASSWORD, Session, limits_before_auth, parse_database};
 pub use cursor::{cursor_at, parse_cursor};
 pub use glob::Glob;
 pub use login::{DEFAULT_USER, PasswordCheck, User};
+pub use pubsub::{
+    Message, SubscriberIndex, Subscribers, SubscriptionChange, Subscriptions, Topic, TopicKind,
+};
 pub use reply::Reply;
 pub use scan::{ScanOptions, parse_count};
 pub use script_cache::{SCRIPT_DATABASE, ScriptCache, script_sha, store_script_command};

@@ -4,10 +4,14 @@
 //! serve a key's range, it replies with a [`RangeRefusal`] instead of holding the command, and
 //! keeps refusing that range on this connection until the router sends [`resume`]. Commands that
 //! span the keyspace traverse the ring in chunks ([`chunk`]). On a dedicated connection, the router
-//! long-polls with [`watch`] for the ranges that the shard claims ([`ShardView`]).
+//! long-polls with [`watch`] for the ranges that the shard claims ([`ShardView`]). Published
+//! messages arrive on a [`feed`], as do the wake-ups after an [`attempt`] at a blocking command.
 //!
 //! To add a message, add an internal command to the table in `resp::commands`, define its arguments
 //! and reply here, and implement it in `kvnode::executor`.
+
+pub mod attempt;
+pub mod feed;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -189,6 +193,10 @@ pub fn parse_range(command: &Command) -> Result<RingRange, &'static str> {
     let point = |index| command.arg(index).and_then(parse_point);
     let range = point(1).zip(point(2)).and_then(|(start, last)| RingRange::new(start, last));
     range.ok_or("ERR a range must be two points of 32 hexadecimal digits, in ascending order")
+}
+
+fn parse_number(text: &[u8]) -> Option<u64> {
+    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 fn parse_point(text: &[u8]) -> Option<Point> {

@@ -9,7 +9,7 @@ use resp::redis::{PasswordCheck, Reply, Transaction, WatchedKey, may_be_queued};
 use shard_api::router_protocol::parse_exec;
 use store::RecordKey;
 
-use super::{Blocked, CommandOutcome, Executor, ExecutorLimits, collect_keys, run_one};
+use super::{Blocked, CommandOutcome, Executor, ExecutorLimits, collect_keys, pubsub, run_one};
 
 const MALFORMED: &str = "ERR RINGKV.EXEC takes keys and versions, then commands on keys";
 
@@ -69,7 +69,7 @@ impl Executor {
             queued.push((command, spec, keys));
         }
         self.check_capacity(grows)?;
-        for (.., keys) in queued.iter().filter(|(_, spec, _)| spec.kind != Kind::Connection) {
+        for (.., keys) in queued.iter().filter(|(_, spec, _)| spec.keys.first > 0) {
             self.traffic.record(self.database, keys);
         }
         self.run_queued(session, &versions, &queued)
@@ -95,6 +95,8 @@ impl Executor {
             space.counts_hits = spec.kind == Kind::Read;
             let outcome = if spec.is_script() {
                 scripts.run(command, spec, keys, &mut space, guards, remaining)
+            } else if spec.kind == Kind::PubSub {
+                pubsub::stage(spec.id, command, space.broker(), guards.range_table, limits)
             } else if keys.is_empty() {
                 let check = |_: &[u8], _: &[u8]| PasswordCheck::Unavailable;
                 session.execute(spec.id, command, space.now_ms(), check).map_err(Into::into)
@@ -114,15 +116,15 @@ impl Executor {
             space.check_limits()?;
             Ok(reply)
         });
-        let reply = match replies.collect() {
-            Ok(replies) => {
-                space.commit();
-                Reply::Array(replies)
-            }
+        let replies = replies.collect::<Result<_, _>>().inspect(|_| space.commit());
+        let batch = space.depends_on();
+        self.finish_publishing(replies.is_ok().then_some(batch));
+        let reply = match replies {
+            Ok(replies) => Reply::Array(replies),
             Err(Blocked::Failed(error)) => Reply::Error(exec_abort_text(&error.into_text()).into()),
             Err(blocked) => return Err(blocked),
         };
-        Ok(CommandOutcome::Reply(reply, space.depends_on()))
+        Ok(CommandOutcome::Reply(reply, batch))
     }
 }
 

@@ -31,6 +31,8 @@ pub(crate) enum CommandOutcome {
     RunInChunks(Id),
     /// Reply once the view number differs from this one, or after a timeout.
     WatchView(u64),
+    /// Turn the connection into the feed with this ID.
+    OpenFeed(u64),
 }
 
 /// What a held command waits for.

@@ -3,14 +3,14 @@
 use commands::{CommandError, Keyspace as _};
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup, missing_feature};
-use resp::redis::{NOT_AN_INTEGER, Reply, parse_integer};
+use resp::redis::{NOT_AN_INTEGER, Reply, Subscriptions, parse_integer};
 use ring::Point;
 use scripting::{Host, Interpreter, Script};
 use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
 
 use super::keys::Guards;
-use super::{Blocked, DISK_FULL, ExecutorLimits, Transaction, collect_keys, run_one};
+use super::{Blocked, DISK_FULL, ExecutorLimits, Transaction, collect_keys, pubsub, run_one};
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
@@ -120,8 +120,14 @@ impl Run<'_, '_> {
             _ => check_allowed(spec)?,
         }
         let is_write = spec.kind == Kind::Write;
-        if self.read_only && is_write {
+        if self.read_only && spec.has_effects() {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
+        }
+        if spec.kind == Kind::PubSub {
+            let (broker, range_table) = (self.space.broker(), self.guards.range_table);
+            let reply = pubsub::stage(spec.id, command, broker, range_table, self.limits);
+            self.space.check_limits()?;
+            return reply;
         }
         if is_write && commands::may_grow_data(spec.id) && self.space.is_disk_full() {
             return Err(CommandError::limit(DISK_FULL).into());
@@ -173,15 +179,16 @@ fn unknown(command: &Command) -> CommandError {
     }
 }
 
-/// Scripts may only call key commands. The error is catchable if Redis rejects the call too.
+/// Scripts may only use keys and channels. The error is catchable if Redis rejects the call too.
 fn check_allowed(spec: &CommandSpec) -> Result<(), CommandError> {
     let is_refused_by_redis = spec.is_script()
+        || Subscriptions::are_changed_by(spec.id)
         || spec.kind == Kind::Connection && spec.id != Id::Select
         || matches!(spec.id, Id::Watch | Id::Script | Id::Config | Id::Acl | Id::Module);
     let is_versioned = matches!(spec.id, Id::RingkvGet | Id::RingkvPut | Id::RingkvRemove);
     match spec.kind {
         _ if is_refused_by_redis => Err(NOT_ALLOWED.into()),
-        Kind::Read | Kind::Write if !is_versioned => Ok(()),
+        Kind::Read | Kind::Write | Kind::PubSub if !is_versioned => Ok(()),
         _ => Err(CommandError::limit(NOT_ALLOWED)),
     }
 }

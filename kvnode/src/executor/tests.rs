@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::handoff::{ClusterId, HandoffId, Incarnation, Shard};
+use commands::Chunk;
 use engine::{FaultyEngine, Lease};
 use prometheus_client::registry::Registry;
 use resp::Command;

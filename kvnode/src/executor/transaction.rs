@@ -18,10 +18,12 @@ use store::{
     BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, Record, RecordKey, StoreError, Writer,
 };
 
+use super::broker::Broker;
 use super::clock_step::ProvisionalTtls;
 use super::missing_keys::MissingKeys;
 use super::range_table::Stats;
 use super::time_limit::TimeLimit;
+use super::waiters::Waiters;
 use super::{CaptureQueue, CapturedWrite};
 
 /// The time limit is checked each time about this many bytes have been loaded.
@@ -44,6 +46,8 @@ pub(super) struct ShardData {
     pub(super) provisional_ttls: ProvisionalTtls,
     pub(super) missing: MissingKeys,
     pub(super) stats: Stats,
+    pub(super) broker: Broker,
+    pub(super) waiters: Waiters,
     /// Follows the range table.
     pub(super) supports_collections: bool,
     /// The state of the generator behind commands such as SPOP.
@@ -129,6 +133,11 @@ impl<'a> Transaction<'a> {
         self.depends_on
     }
 
+    /// Stages the messages that the transaction publishes.
+    pub(super) const fn broker(&mut self) -> &mut Broker {
+        &mut self.data.broker
+    }
+
     /// Whether writes that grow the data must be rejected.
     pub(super) fn is_disk_full(&self) -> bool {
         self.data.writer.store().is_disk_full()
@@ -202,7 +211,7 @@ impl<'a> Transaction<'a> {
         staged.writes.insert(op.key().clone(), (version, op));
     }
 
-    /// Passes a write to the writer and to the handoffs that capture it.
+    /// Passes a write to the writer, the handoffs that capture it and the clients that wait for it.
     fn apply(&mut self, version: Version, op: Op) {
         let writer = &mut self.data.writer;
         if planted::is(Bug::NonAtomicWrites) {
@@ -217,6 +226,7 @@ impl<'a> Transaction<'a> {
                 capture.queue.push(CapturedWrite { batch, version, key, record });
             }
         }
+        self.data.waiters.on_write(key);
         writer.write(op);
         self.depends_on = batch;
     }

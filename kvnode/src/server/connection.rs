@@ -22,11 +22,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::data_thread::DataThread;
+use super::feed;
+use super::held::{Held, is_cancelled_by_drain, wait_held};
 use super::output::Output;
 use super::socket::{write, write_or_read};
 use super::walk::walk;
 use crate::encryption::TLS_REQUIRED;
-use crate::executor::{CommandOutcome, Hold, PublishedView};
+use crate::executor::{CommandOutcome, PublishedView};
 
 /// Minimum buffer space reserved for a read.
 const MIN_READ_BYTES: usize = 16 << 10;
@@ -68,12 +70,8 @@ pub(super) struct Connection {
     /// No more commands are read, because the client has finished or violated the protocol.
     is_closing: bool,
     is_draining: bool,
-}
-
-struct Held {
-    command: Command,
-    hold: Hold,
-    deadline: Instant,
+    /// Set by RINGKV.FEED, after which the input is meant for the feed with this ID.
+    feed: Option<u64>,
 }
 
 enum Turn {
@@ -105,6 +103,7 @@ impl Connection {
             held: None,
             is_closing: false,
             is_draining: false,
+            feed: None,
             thread,
             stream,
             drain,
@@ -120,15 +119,13 @@ impl Connection {
         let mut draining = pin!(token.signaled());
         let mut input_deadline = Instant::now();
         loop {
-            if !self.is_draining && self.drain.is_draining() {
-                self.start_drain();
-                input_deadline = Instant::now() + self.thread.config.last_commands_wait();
-            } else if self.is_draining && !self.thread.drain.is_draining() {
-                // Constant input starves the timer below, and only a shutdown has its own timeout.
-                self.is_closing |= Instant::now() >= input_deadline;
-            }
+            self.follow_drain(&mut input_deadline);
             let turn = self.run_commands().await;
             self.write_ready().await?;
+            if let Some(id) = self.feed {
+                let serving = feed::serve(&self.thread, id, (self.stream, self.input), self.drain);
+                return Box::pin(serving).await.map(|()| None);
+            }
             let is_room_again = matches!(turn, Turn::Full) && self.has_output_room();
             if matches!(turn, Turn::Yield) || is_room_again {
                 tokio::task::yield_now().await;
@@ -183,6 +180,18 @@ impl Connection {
                     self.is_closing = true;
                 }
             }
+        }
+    }
+
+    /// Notices the start of a drain, and stops reading at `input_deadline`, which it sets.
+    #[inline]
+    fn follow_drain(&mut self, input_deadline: &mut Instant) {
+        if !self.is_draining && self.drain.is_draining() {
+            self.start_drain();
+            *input_deadline = Instant::now() + self.thread.config.last_commands_wait();
+        } else if self.is_draining && !self.thread.drain.is_draining() {
+            // Constant input starves the timer in `run`, and only a shutdown has its own timeout.
+            self.is_closing |= Instant::now() >= *input_deadline;
         }
     }
 
@@ -320,7 +329,7 @@ impl Connection {
     async fn run_commands(&mut self) -> Turn {
         let started = Instant::now();
         for index in 1..=MAX_COMMANDS_PER_TURN {
-            if self.held.is_some() {
+            if self.held.is_some() || self.feed.is_some() {
                 return Turn::Done;
             }
             if !self.has_output_room() {
@@ -417,6 +426,7 @@ impl Connection {
                 self.push_reply(&reply, batch);
             }
             CommandOutcome::WatchView(number) => self.reply_with_view(number).await,
+            CommandOutcome::OpenFeed(id) => self.feed = Some(id),
         }
     }
 
@@ -460,12 +470,6 @@ impl Connection {
     }
 }
 
-/// Whether a drain rejects a command that is held for this reason. A wait for a quorum may finish,
-/// because it is brief, and routine if leases are off.
-const fn is_cancelled_by_drain(hold: &Hold) -> bool {
-    !matches!(hold, Hold::Lease(..))
-}
-
 fn reserve_input<'a>(decoder: &CommandDecoder, input: &'a mut BytesMut) -> &'a mut BytesMut {
     let missing = decoder.missing_bytes(input).min(MAX_READ_BYTES);
     input.reserve(missing.max(MIN_READ_BYTES));
@@ -483,11 +487,5 @@ async fn sleep_until_or_forever(instant: Option<Instant>) {
     match instant {
         Some(instant) => sleep_until(instant).await,
         None => std::future::pending().await,
-    }
-}
-
-async fn wait_held(thread: &DataThread, held: Option<&Held>, changed: &mut watch::Receiver<()>) {
-    if let Some(Held { hold, deadline, .. }) = held {
-        thread.wait_for_retry(hold, changed, *deadline).await;
     }
 }

@@ -84,7 +84,7 @@ impl Connection {
         }
     }
 
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.lifecycle == Lifecycle::Open
     }
 
@@ -166,6 +166,11 @@ impl Connection {
 
     pub(super) fn ahead_bytes(&self) -> usize {
         self.read_ahead.len()
+    }
+
+    /// Whether the commands come from a RESP connection.
+    pub(crate) fn is_stream(&self) -> bool {
+        matches!(self.sink, Sink::Stream(_))
     }
 
     /// Whether the commands come from `POST /pipeline`.

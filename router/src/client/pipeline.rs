@@ -7,6 +7,7 @@ use resp::Protocol;
 use ring::KeyHash;
 
 use super::slot::{PipelineSlot, Timing, Work};
+use crate::blocking::BlockedCommand;
 use crate::output::Output;
 
 /// The commands whose replies have not reached the output buffer. A command's *sequence* number
@@ -18,6 +19,8 @@ pub(crate) struct Pipeline {
     first_sequence: u64,
     command_bytes: usize,
     reply_bytes: usize,
+    /// The sequence number of the last slot that published messages must not overtake.
+    messages_behind: Option<u64>,
 }
 
 impl Pipeline {
@@ -49,6 +52,43 @@ impl Pipeline {
 
     pub(crate) fn slot(&mut self, position: usize) -> Option<&mut PipelineSlot> {
         self.slots.get_mut(position)
+    }
+
+    /// The command at this position, if it is a blocking one.
+    pub(crate) fn blocked(&mut self, position: usize) -> Option<&mut BlockedCommand> {
+        if let Work::Blocked(blocked) = &mut self.slot(position)?.work {
+            Some(blocked)
+        } else {
+            None
+        }
+    }
+
+    /// Whether the command at this position may publish, and must first wait for the requests in
+    /// flight. It need not wait behind a publishing command for the same slot of the ring, which
+    /// the shard executes first.
+    pub(crate) fn delays_publishing(&self, position: usize) -> bool {
+        let publishes_at = |position: usize| self.slots.get(position)?.publishing_point();
+        let Some(point) = publishes_at(position) else { return false };
+        position.checked_sub(1).and_then(publishes_at).is_none_or(|at| at.slot() != point.slot())
+    }
+
+    /// Keeps messages from overtaking the reply at this position.
+    pub(crate) fn hold_messages_behind(&mut self, position: usize) {
+        self.messages_behind = Some(self.sequence_of(position));
+    }
+
+    /// Moves a published message to `output`, or queues it behind the reply that it must follow.
+    pub(super) fn push_message(
+        &mut self,
+        protocol: Protocol,
+        message: &Bytes,
+        output: &mut Output,
+    ) {
+        if self.messages_behind.is_none_or(|sequence| sequence < self.first_sequence) {
+            return output.push(message);
+        }
+        self.hold_messages_behind(self.len());
+        self.push_reply(protocol, message.clone());
     }
 
     pub(crate) fn rehash(&mut self, hash: KeyHash) {

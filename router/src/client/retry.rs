@@ -53,6 +53,11 @@ impl Retry {
         self.refused(now);
     }
 
+    /// Sets when a blocking command takes its next step. `None` means once nothing is in flight.
+    pub(crate) fn pause_until(&mut self, at: Option<Instant>) {
+        self.retry_at = at;
+    }
+
     pub(crate) fn reset_backoff(&mut self) {
         self.attempts = 0;
     }

@@ -7,10 +7,11 @@ use resp::commands::Id;
 use resp::redis::{SCRIPT_DATABASE, Session};
 use resp::{Command, Protocol, Value};
 use ring::{KeyHash, Point};
-use shard_api::router_protocol::{in_database, parse_in, routing_key};
+use shard_api::router_protocol::{first_key, in_database, parse_in, routing_key};
 use tokio::time::Instant;
 
 use super::in_flight::InFlight;
+use crate::blocking::BlockedCommand;
 use crate::error_replies::error_reply;
 use crate::merge::{Gather, encoded};
 use crate::scripts::ScriptRequest;
@@ -70,6 +71,10 @@ pub(crate) enum Work {
     Walk(Box<Walk>),
     /// A RENAME that may cross shards. Holds `None` once the rename has started.
     Rename(Option<Box<Command>>),
+    /// A command such as BLPOP, which may take many attempts.
+    Blocked(Box<BlockedCommand>),
+    /// A command such as SUBSCRIBE. Holds `None` while the shards are being told.
+    Subscription(Id, Option<Box<Command>>),
     /// Fetches or stores scripts in the cluster before running the command that refers to them.
     Lookup {
         gather: Box<Gather>,
@@ -97,8 +102,19 @@ impl PipelineSlot {
                 gather.rehash(KeyHash { database: SCRIPT_DATABASE, ..hash });
             }
             Work::Walk(walk) => walk.rehash(),
-            Work::Done(_) | Work::Rename(_) => {}
+            Work::Blocked(blocked) => {
+                let key = first_key(&blocked.command);
+                blocked.point = key.map_or(blocked.point, |key| hash.point(&key));
+            }
+            Work::Done(_) | Work::Rename(_) | Work::Subscription(..) => {}
         }
+    }
+
+    /// The point of a request for one shard that may publish. Since only running a script would
+    /// tell, this looks for the word in the request.
+    pub(super) fn publishing_point(&self) -> Option<Point> {
+        let Work::One { frame, point, multi_key: true, .. } = &self.work else { return None };
+        frame.windows(7).any(|word| word.eq_ignore_ascii_case(b"publish")).then_some(*point)
     }
 
     /// Reconstructs the client's command for the slow log, if it is still available.
@@ -112,7 +128,8 @@ impl PipelineSlot {
             }
             Work::Gather(gather) => Some(gather.command()),
             Work::Walk(walk) => Some(Command::new(&[walk.name()])),
-            Work::Done(_) | Work::Rename(_) | Work::Lookup { .. } => None,
+            Work::Blocked(blocked) => Some(blocked.command.clone()),
+            Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Lookup { .. } => None,
         }
     }
 
@@ -128,7 +145,8 @@ impl PipelineSlot {
             Work::One { sent, .. } => !sent,
             Work::Gather(gather) | Work::Lookup { gather, .. } => !gather.unsent().is_empty(),
             Work::Walk(walk) => walk.next_start().is_some(),
-            Work::Rename(command) => command.is_some(),
+            Work::Rename(command) | Work::Subscription(_, command) => command.is_some(),
+            Work::Blocked(_) => true,
         }
     }
 
@@ -136,6 +154,7 @@ impl PipelineSlot {
     pub(crate) fn has_conflict(&self, in_flight: &InFlight) -> bool {
         match &self.work {
             Work::Done(_) | Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => false,
+            Work::Blocked(_) | Work::Subscription(..) => false,
             Work::One { multi_key: true, .. } => in_flight.has_keys(),
             Work::One { point, writes, .. } => in_flight.conflicts(*point, *writes),
             Work::Gather(gather) => {
@@ -152,12 +171,14 @@ impl PipelineSlot {
             Work::Done(_) | Work::One { .. } => false,
             Work::Gather(gather) => gather.is_exclusive(),
             Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => true,
+            Work::Blocked(_) | Work::Subscription(..) => true,
         }
     }
 
     pub(crate) fn writes(&self) -> bool {
         match &self.work {
-            Work::Done(_) => false,
+            Work::Done(_) | Work::Subscription(..) => false,
+            Work::Blocked(_) => true,
             Work::One { writes, .. } => *writes,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.writes(),
             Work::Walk(walk) => walk.writes(),
@@ -199,7 +220,10 @@ impl PipelineSlot {
         session: &mut Session,
     ) -> Option<Bytes> {
         match &mut self.work {
-            Work::Done(_) | Work::Rename(_) => return Some(reply),
+            Work::Done(_) | Work::Rename(_) | Work::Subscription(..) => return Some(reply),
+            Work::Blocked(blocked) => {
+                return blocked.on_reply(reply).map(|reply| for_protocol(reply, self.protocol));
+            }
             Work::One { .. } => return Some(for_protocol(reply, self.protocol)),
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.on_reply(part, &reply),
             Work::Walk(walk) => walk.on_reply(part, &reply),
@@ -211,7 +235,7 @@ impl PipelineSlot {
     /// failed and this was its last outstanding part.
     pub(crate) fn requeue(&mut self, part: u32, session: &mut Session) -> Option<Bytes> {
         match &mut self.work {
-            Work::Done(_) | Work::Rename(_) => {}
+            Work::Done(_) | Work::Rename(_) | Work::Blocked(_) | Work::Subscription(..) => {}
             Work::One { sent, .. } => *sent = false,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.requeue(part),
             Work::Walk(walk) => walk.requeue(part),
@@ -222,9 +246,9 @@ impl PipelineSlot {
     /// Fails the unsent parts. Returns the final reply if the command is now done.
     pub(crate) fn fail(&mut self, error: String, session: &mut Session) -> Option<Bytes> {
         match &mut self.work {
-            Work::Done(_) | Work::One { .. } | Work::Rename(_) => return Some(error_reply(&error)),
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.fail_unsent(error.into()),
             Work::Walk(walk) => walk.fail(error.into()),
+            _ => return Some(error_reply(&error)),
         }
         self.finish_if_done(session)
     }

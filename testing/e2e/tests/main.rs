@@ -3,6 +3,7 @@
 mod backup;
 mod bad_input;
 mod bench;
+mod blocking;
 mod cancel;
 mod clients;
 mod colocation;
@@ -17,6 +18,7 @@ mod import;
 mod key_counts;
 mod paused_router;
 mod pressure;
+mod pubsub;
 mod renames;
 mod replication;
 mod rescale;

@@ -3,11 +3,6 @@
 /// Each feature, and the names of its commands separated by spaces.
 pub(super) const MISSING: &[(&str, &str)] = &[
     (
-        "pub/sub",
-        "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe \
-         unsubscribe",
-    ),
-    (
         "geospatial indexes",
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
          georadiusbymember_ro geosearch geosearchstore",

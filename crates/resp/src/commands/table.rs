@@ -224,8 +224,16 @@ commands! {
         "[message]";
     PSetEx "psetex" 4 [1 1 1] Write One Write "2.6.0" "Writes a string with a TTL in milliseconds."
         "key milliseconds value";
+    PSubscribe "psubscribe" -2 [0 0 0] PubSub One Read "2.0.0"
+        "Subscribes to the channels that match the patterns." "pattern...";
     PTtl "pttl" 2 [1 1 1] Read One Read "2.6.0" "Shows a key's remaining TTL in milliseconds."
         "key";
+    Publish "publish" 3 [0 0 0] PubSub One Write "2.0.0"
+        "Sends a message to a channel's subscribers on all routers." "channel message";
+    PubSub "pubsub" -2 [0 0 0] PubSub One Read "2.8.0"
+        "Lists channels and counts subscribers on all routers." "subcommand [argument]...";
+    PUnsubscribe "punsubscribe" -1 [0 0 0] PubSub One Read "2.0.0"
+        "Unsubscribes from the given patterns, or from all." "[pattern]...";
     Quit "quit" -1 [0 0 0] Connection One Read "1.0.0" "Replies OK and disconnects." "";
     RandomKey "randomkey" 1 [0 0 0] Range One Read "1.0.0" "Picks an arbitrary existing key." "";
     ReadOnly "readonly" 1 [0 0 0] Connection One Read "3.0.0"
@@ -239,10 +247,14 @@ commands! {
         "Puts the connection back into its initial state." "";
     Restore "restore" -4 [1 1 1] Write One Write "2.6.0" "Imports a payload from DUMP under a key."
         "key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ count]";
+    RingkvAttempt "ringkv.attempt" -5 [0 0 0] Internal One Admin "7.0.0"
+        "Tries a blocking command once, and registers a waiter." "feed waiter mode argument...";
     RingkvCount "ringkv.count" 4 [0 0 0] Internal One Admin "7.0.0"
         "Counts one chunk of a range's keys." "";
     RingkvExec "ringkv.exec" -2 [0 0 0] Internal One Admin "7.0.0"
         "Runs a list of commands atomically." "";
+    RingkvFeed "ringkv.feed" 2 [0 0 0] Internal One Admin "7.0.0"
+        "Turns the connection into a feed of messages and wake-ups." "feed";
     RingkvFlush "ringkv.flush" -4 [0 0 0] Internal One Admin "7.0.0"
         "Deletes one chunk of a range's keys." "";
     RingkvGet "ringkv.get" 2 [1 1 1] Read One Read "7.0.0"
@@ -323,17 +335,25 @@ commands! {
         "key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA]";
     SPop "spop" -2 [1 1 1] Write One Write "1.0.0" "Takes random members out of a set."
         "key [count]";
+    SPublish "spublish" 3 [0 0 0] PubSub One Write "7.0.0"
+        "Like PUBLISH, but spreads its channels over the shards." "shardchannel message";
     SRandMember "srandmember" -2 [1 1 1] Read One Read "1.0.0" "Picks members of a set at random."
         "key [count]";
     SRem "srem" -3 [1 1 1] Write One Write "1.0.0" "Deletes members from a set." "key member...";
     SScan "sscan" -3 [1 1 1] Read One Read "2.8.0" "Lists the members of a set, one page per call."
         "key cursor [MATCH pattern] [COUNT count]";
+    SSubscribe "ssubscribe" -2 [0 0 0] PubSub One Read "7.0.0"
+        "Subscribes to channels of SPUBLISH." "shardchannel...";
     StrLen "strlen" 2 [1 1 1] Read One Read "2.2.0" "Gives a string's size in bytes." "key";
+    Subscribe "subscribe" -2 [0 0 0] PubSub One Read "2.0.0" "Subscribes to channels."
+        "channel...";
     SubStr "substr" 4 [1 1 1] Read One Read "1.0.0" "Same as GETRANGE." "key start end";
     SUnion "sunion" -2 [1 -1 1] Read Together Read "1.0.0"
         "Lists the members that are in any of the sets." "key...";
     SUnionStore "sunionstore" -3 [1 -1 1] Write Together Write "1.0.0"
         "Like SUNION, but writes the result to a key." "destination key...";
+    SUnsubscribe "sunsubscribe" -1 [0 0 0] PubSub One Read "7.0.0"
+        "Unsubscribes from the given channels of SPUBLISH, or from all." "[shardchannel]...";
     Time "time" 1 [0 0 0] Server One Read "2.6.0"
         "Reads the clock, as Unix seconds and microseconds." "";
     Touch "touch" -2 [1 -1 1] Read Sum Read "3.2.1" "Same as EXISTS: ringkv tracks no access times."
@@ -342,6 +362,8 @@ commands! {
     Type "type" 2 [1 1 1] Read One Read "1.0.0" "Names the type of a key's value, or none."
         "key";
     Unlink "unlink" -2 [1 -1 1] Write Sum Write "4.0.0" "Same as DEL." "key...";
+    Unsubscribe "unsubscribe" -1 [0 0 0] PubSub One Read "2.0.0"
+        "Unsubscribes from the given channels, or from all." "[channel]...";
     Unwatch "unwatch" 1 [0 0 0] Connection One Read "2.2.0"
         "Cancels every WATCH of this connection." "";
     Wait "wait" 3 [0 0 0] Server One Read "3.0.0"

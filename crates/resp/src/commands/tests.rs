@@ -69,7 +69,7 @@ fn only_read_and_write_commands_have_keys() {
 fn only_scripts_are_open_to_readers_although_they_may_write() {
     for spec in COMMANDS.iter().filter(|spec| spec.role == Role::Read) {
         assert!(spec.kind != Kind::Internal, "{}", spec.name);
-        assert!(spec.kind != Kind::Write || spec.is_script(), "{}", spec.name);
+        assert!(!spec.has_effects() || spec.is_script(), "{}", spec.name);
     }
 }
 

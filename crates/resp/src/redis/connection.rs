@@ -7,6 +7,7 @@ use crate::{Command, Limits, Protocol, is_keyword};
 use bytes::Bytes;
 
 use super::login::{DEFAULT_USER, Login, PasswordCheck, User};
+use super::pubsub::{Subscriptions, TopicKind, reply_in_subscriber_mode};
 use super::transaction::State;
 use super::{
     CommandResult, NOT_AN_INTEGER, REDIS_VERSION, Reply, SYNTAX_ERROR, Transaction, WatchedKey,
@@ -41,6 +42,8 @@ SETNAME <name>
     Assign the name <name> to the current connection.
 SETINFO <LIB-NAME|LIB-VER> <value>
     Set the name or version of the client library.
+UNBLOCK <id> [TIMEOUT|ERROR]
+    End the blocking command of a client of this router.
 HELP
     Print this help.";
 
@@ -58,6 +61,8 @@ pub fn limits_before_auth(limits: Limits) -> Limits {
 pub struct Session {
     login: Login,
     transaction: Transaction,
+    /// The channels and patterns that the client has subscribed to.
+    pub subscriptions: Subscriptions,
     id: u64,
     client_address: String,
     local_address: String,
@@ -78,6 +83,7 @@ impl Session {
         Self {
             login: Login::Open,
             transaction: Transaction::default(),
+            subscriptions: Subscriptions::default(),
             id,
             client_address,
             local_address,
@@ -114,17 +120,29 @@ impl Session {
         matches!(id, Id::Auth | Id::Hello | Id::Quit | Id::Reset)
     }
 
-    /// Whether the client is unauthenticated or inside MULTI. If so, its commands must go through
-    /// [`Self::intercept`] first.
+    /// Whether the client is unauthenticated, inside MULTI or in subscriber mode. If so, its
+    /// commands must go through [`Self::intercept`] first.
     #[inline]
     pub const fn is_restricted(&self) -> bool {
-        self.is_locked() || !matches!(self.transaction.state, State::None)
+        self.is_locked() || self.is_in_multi() || self.is_in_subscriber_mode()
+    }
+
+    const fn is_in_multi(&self) -> bool {
+        !matches!(self.transaction.state, State::None)
+    }
+
+    /// In RESP2, a subscriber could not tell the replies of most commands from messages.
+    const fn is_in_subscriber_mode(&self) -> bool {
+        self.subscriptions.n_bytes() > 0 && matches!(self.protocol, Protocol::Resp2)
     }
 
     /// Rejects or queues a command while the session is restricted, and returns the reply. Returns
     /// `None` if the command should be handled normally.
     pub fn intercept(&mut self, command: &Command) -> Option<Reply> {
         let spec = lookup(command.name());
+        if self.is_in_subscriber_mode() {
+            return reply_in_subscriber_mode(spec?, command);
+        }
         if !self.is_locked() {
             return self.transaction.queue(spec, command, self.role());
         }
@@ -151,9 +169,9 @@ impl Session {
         self.transaction.abort();
     }
 
-    /// The size of the watched keys and queued commands, in bytes.
+    /// The size of the watched keys, queued commands and subscriptions, in bytes.
     pub const fn queued_bytes(&self) -> usize {
-        self.transaction.n_bytes()
+        self.transaction.n_bytes() + self.subscriptions.n_bytes()
     }
 
     /// Marks the client as authenticated by some means other than a password.
@@ -404,11 +422,13 @@ impl Session {
     fn describe(&self, now_ms: u64) -> String {
         let age = now_ms.saturating_sub(self.connected_ms) / 1000;
         let text = String::from_utf8_lossy;
-        let queued = self.is_restricted().then_some(self.transaction.commands.len());
+        let [sub, psub, ssub] = TopicKind::ALL.map(|kind| self.subscriptions.count(kind));
+        let flags = if sub + psub + ssub > 0 { 'P' } else { 'N' };
+        let queued = self.is_in_multi().then_some(self.transaction.commands.len());
         let queued = queued.map_or(-1, |queued| i64::try_from(queued).unwrap_or(i64::MAX));
         format!(
-            "id={} addr={} laddr={} fd=-1 name={} age={age} idle=0 flags=N db={} sub=0 psub=0 \
-             ssub=0 multi={queued} user={} resp={} lib-name={} lib-ver={}\n",
+            "id={} addr={} laddr={} fd=-1 name={} age={age} idle=0 flags={flags} db={} sub={sub} \
+             psub={psub} ssub={ssub} multi={queued} user={} resp={} lib-name={} lib-ver={}\n",
             self.id,
             self.client_address,
             self.local_address,

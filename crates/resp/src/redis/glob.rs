@@ -1,4 +1,4 @@
-//! Pure. Redis glob patterns for KEYS and SCAN: `*`, `?`, `[a-c]`, `[^x]` and `\` escapes.
+//! Pure. Redis glob patterns for keys and channels: `*`, `?`, `[a-c]`, `[^x]` and `\` escapes.
 
 use std::cell::Cell;
 
@@ -61,6 +61,11 @@ impl Glob {
             };
         }
     }
+}
+
+/// Whether `pattern` matches all of `text`. The caller must limit the lengths of both.
+pub(super) fn matches(pattern: &Bytes, text: &[u8]) -> bool {
+    Glob { pattern: pattern.clone(), steps_left: Cell::new(usize::MAX) }.matches(text) == Ok(true)
 }
 
 /// If the first element of `pattern` matches `byte`, returns the rest of the pattern.

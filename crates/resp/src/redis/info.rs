@@ -10,11 +10,9 @@ use super::{DATABASES, REDIS_VERSION, Reply};
 /// Section, name and value.
 type Line = (&'static str, &'static str, String);
 
-/// Fields that never change, mostly because ringkv does not evict, block, fork or publish.
+/// Fields that never change, mostly because ringkv does not evict or fork.
 const CONSTANTS: &[(&str, &str, &str)] = &[
-    ("Clients", "blocked_clients", "0"),
     ("Clients", "tracking_clients", "0"),
-    ("Clients", "clients_in_timeout_table", "0"),
     ("Memory", "maxmemory", "0"),
     ("Memory", "maxmemory_human", "0B"),
     ("Memory", "maxmemory_policy", "noeviction"),
@@ -31,9 +29,6 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     // A failed write terminates the process.
     ("Persistence", "aof_last_write_status", "ok"),
     ("Stats", "evicted_keys", "0"),
-    ("Stats", "pubsub_channels", "0"),
-    ("Stats", "pubsub_patterns", "0"),
-    ("Stats", "pubsubshard_channels", "0"),
     ("Stats", "latest_fork_usec", "0"),
     ("Stats", "total_forks", "0"),
     // As in ROLE: there is no Redis replication stream.
@@ -83,6 +78,7 @@ pub(super) fn info(command: &Command, server_info: &ServerInfo) -> Reply {
 
 fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {
     let peak_bytes = server_info.sampler.peak_stored_bytes.max(server_info.stored_bytes);
+    let [channels, patterns, shard_channels] = server_info.topics;
     let mut lines = vec![
         ("Server", "redis_version", REDIS_VERSION.to_owned()),
         ("Server", "redis_mode", "standalone".to_owned()),
@@ -95,6 +91,7 @@ fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {
         ("Server", "uptime_in_days", (server_info.uptime_seconds / 86_400).to_string()),
         ("Clients", "connected_clients", server_info.connected_clients.to_string()),
         ("Clients", "maxclients", server_info.max_clients.to_string()),
+        ("Clients", "blocked_clients", server_info.blocked_clients.to_string()),
         ("Memory", "used_memory", server_info.stored_bytes.to_string()),
         ("Memory", "used_memory_human", human_size(server_info.stored_bytes)),
         ("Memory", "used_memory_peak", peak_bytes.to_string()),
@@ -109,6 +106,9 @@ fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {
         ("Stats", "expired_keys", server_info.expired_keys.to_string()),
         ("Stats", "keyspace_hits", server_info.keyspace_hits.to_string()),
         ("Stats", "keyspace_misses", server_info.keyspace_misses.to_string()),
+        ("Stats", "pubsub_channels", channels.to_string()),
+        ("Stats", "pubsub_patterns", patterns.to_string()),
+        ("Stats", "pubsubshard_channels", shard_channels.to_string()),
         ("Replication", "role", "master".to_owned()),
         ("Replication", "connected_slaves", server_info.followers.to_string()),
     ];

@@ -178,6 +178,7 @@ fn describe(spec: &CommandSpec) -> Reply {
         Kind::Write => &["write", "denyoom", "fast"],
         Kind::Range => &["readonly"],
         Kind::Connection | Kind::Server => &["loading", "stale", "fast"],
+        Kind::PubSub => &["pubsub", "loading", "stale"],
         Kind::Internal => &["admin"],
     };
     let empty = || Reply::Array(Vec::new());
@@ -198,6 +199,7 @@ fn describe(spec: &CommandSpec) -> Reply {
 fn document(spec: &CommandSpec) -> (Reply, Reply) {
     let group = match spec.kind {
         Kind::Connection => "connection",
+        Kind::PubSub => "pubsub",
         Kind::Server | Kind::Internal => "server",
         Kind::Read | Kind::Write | Kind::Range => "generic",
     };

@@ -22,6 +22,10 @@ pub struct ServerInfo {
     pub uptime_seconds: u64,
     /// The number of connected clients.
     pub connected_clients: u64,
+    /// The number of clients that wait in a blocking command.
+    pub blocked_clients: u64,
+    /// The number of topics that have subscribers, indexed by [`super::TopicKind`].
+    pub topics: [u64; 3],
     /// The maximum number of concurrent clients.
     pub max_clients: u64,
     /// Connections accepted since startup.

@@ -1,5 +1,6 @@
 mod cursor;
 mod glob;
+mod pubsub;
 mod server;
 mod session;
 

@@ -160,8 +160,10 @@ const fn is_never_queued(id: Id) -> bool {
     matches!(id, Id::Multi | Id::Exec | Id::Discard | Id::Quit | Id::Reset)
 }
 
-/// Whether a command is allowed in a transaction: it accesses keys, or needs no state to reply.
+/// Whether a command is allowed in a transaction: it accesses keys or channels, or needs no state.
 pub fn may_be_queued(spec: &CommandSpec) -> bool {
     let is_keyed = matches!(spec.kind, Kind::Read | Kind::Write) && spec.id != Id::Watch;
-    is_keyed || matches!(spec.id, Id::Ping | Id::Echo | Id::Unwatch)
+    is_keyed
+        || spec.publishes()
+        || matches!(spec.id, Id::PubSub | Id::Ping | Id::Echo | Id::Unwatch)
 }

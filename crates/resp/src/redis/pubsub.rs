@@ -1,0 +1,314 @@
+//! Pure. Pub/sub: messages, a client's subscriptions, and the index that finds a message's
+//! subscribers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Bytes, BytesMut};
+
+use super::{Reply, glob};
+use crate::commands::{CommandSpec, Id};
+use crate::{Command, Protocol, encode};
+
+/// Maximum length of a channel's name, in bytes.
+pub(super) const MAX_CHANNEL_BYTES: usize = 4_096;
+/// Maximum length of a pattern, in bytes. The two limits bound the cost of a match.
+pub(super) const MAX_PATTERN_BYTES: usize = 1_024;
+/// Maximum memory for the subscriptions of one client, in bytes.
+pub(super) const MAX_SUBSCRIPTION_BYTES: usize = 32 << 20;
+/// The memory that a subscription is charged in addition to its name.
+const SUBSCRIPTION_OVERHEAD_BYTES: usize = 128;
+
+/// The three independent namespaces that clients can subscribe in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicKind {
+    /// The channels of SUBSCRIBE and PUBLISH.
+    Channel,
+    /// The patterns of PSUBSCRIBE, which match the channels of PUBLISH.
+    Pattern,
+    /// The channels of SSUBSCRIBE and SPUBLISH.
+    ShardChannel,
+}
+
+impl TopicKind {
+    /// All kinds, in the order of their discriminants.
+    pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::ShardChannel];
+
+    /// Checks a name against the length limit of this kind.
+    ///
+    /// # Errors
+    /// Returns the text of the error reply if the name is too long.
+    pub fn check_length(self, name: &[u8]) -> Result<(), String> {
+        let (what, limit) = match self {
+            Self::Pattern => ("pattern", MAX_PATTERN_BYTES),
+            Self::Channel | Self::ShardChannel => ("channel", MAX_CHANNEL_BYTES),
+        };
+        if name.len() <= limit {
+            return Ok(());
+        }
+        Err(format!("ERR {what} is over the limit of {limit} bytes; use a shorter one"))
+    }
+}
+
+/// One value for each [`TopicKind`].
+#[derive(Clone, Debug, Default)]
+struct ByKind<T>([T; TopicKind::ALL.len()]);
+
+#[expect(clippy::indexing_slicing, reason = "there is an element for every discriminant")]
+impl<T> ByKind<T> {
+    const fn get(&self, kind: TopicKind) -> &T {
+        &self.0[kind as usize]
+    }
+
+    const fn get_mut(&mut self, kind: TopicKind) -> &mut T {
+        &mut self.0[kind as usize]
+    }
+}
+
+/// A channel or a pattern.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Topic {
+    /// The namespace.
+    pub kind: TopicKind,
+    /// The channel's name, or the pattern.
+    pub name: Bytes,
+}
+
+/// A published message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Message {
+    /// Whether it was published with SPUBLISH.
+    pub is_sharded: bool,
+    /// The channel's name.
+    pub channel: Bytes,
+    /// The content.
+    pub payload: Bytes,
+}
+
+impl Message {
+    /// Encodes the message for a subscriber of its channel, or of `pattern`.
+    pub fn encode(&self, pattern: Option<&Bytes>, protocol: Protocol) -> Bytes {
+        let name: &[u8] = match pattern {
+            Some(_) => b"pmessage",
+            None if self.is_sharded => b"smessage",
+            None => b"message",
+        };
+        let mut out = BytesMut::with_capacity(self.channel.len() + self.payload.len() + 64);
+        encode::aggregate_header(&mut out, protocol, b'>', 3 + usize::from(pattern.is_some()));
+        encode::bulk(&mut out, name);
+        for part in pattern.into_iter().chain([&self.channel, &self.payload]) {
+            encode::bulk(&mut out, part);
+        }
+        out.freeze()
+    }
+}
+
+/// The topics that one client has subscribed to.
+#[derive(Clone, Debug, Default)]
+pub struct Subscriptions {
+    names: ByKind<BTreeSet<Bytes>>,
+    n_bytes: usize,
+}
+
+/// The effect of a command that subscribes or unsubscribes.
+#[derive(Debug)]
+pub struct SubscriptionChange {
+    /// Whether the topics were added, as opposed to removed.
+    pub subscribes: bool,
+    /// The topics whose state has changed.
+    pub topics: Vec<Topic>,
+    /// The encoded confirmations, one for each name in the command.
+    pub reply: Bytes,
+}
+
+impl Subscriptions {
+    /// Whether the command subscribes or unsubscribes.
+    pub const fn are_changed_by(id: Id) -> bool {
+        action(id).is_some()
+    }
+
+    /// The memory that the subscriptions use, in bytes. It is 0 only if there are none.
+    #[inline]
+    pub const fn n_bytes(&self) -> usize {
+        self.n_bytes
+    }
+
+    /// The number of subscriptions of this kind.
+    pub fn count(&self, kind: TopicKind) -> usize {
+        self.names.get(kind).len()
+    }
+
+    /// Executes a command that subscribes or unsubscribes.
+    ///
+    /// # Errors
+    /// Returns the text of the error reply if a limit is exceeded. Nothing has changed then.
+    pub fn execute(
+        &mut self,
+        id: Id,
+        command: &Command,
+        protocol: Protocol,
+    ) -> Result<SubscriptionChange, String> {
+        let (kind, subscribes) = action(id).ok_or("ERR not a subscription command")?;
+        let mut names: Vec<Bytes> = command.args().skip(1).map(Bytes::copy_from_slice).collect();
+        if subscribes {
+            self.check_limits(kind, &names)?;
+        } else if names.is_empty() {
+            names.extend(self.names.get(kind).iter().cloned());
+        }
+        let (mut reply, mut topics) = (BytesMut::new(), Vec::new());
+        let verb = command.name().to_ascii_lowercase();
+        let mut confirm = |name: Option<&Bytes>, count: usize| {
+            encode::aggregate_header(&mut reply, protocol, b'>', 3);
+            encode::bulk(&mut reply, &verb);
+            Reply::value(name.cloned()).encode(&mut reply, protocol);
+            Reply::count(count).encode(&mut reply, protocol);
+        };
+        if names.is_empty() {
+            confirm(None, self.reported_count(kind));
+        }
+        for name in names {
+            let has_changed = self.set(kind, &name, subscribes);
+            confirm(Some(&name), self.reported_count(kind));
+            topics.extend(has_changed.then_some(Topic { kind, name }));
+        }
+        Ok(SubscriptionChange { subscribes, topics, reply: reply.freeze() })
+    }
+
+    /// Removes all subscriptions, and returns their topics.
+    pub fn take_all(&mut self) -> Vec<Topic> {
+        let kinds = TopicKind::ALL.into_iter().zip(std::mem::take(self).names.0);
+        kinds.flat_map(|(kind, of)| of.into_iter().map(move |name| Topic { kind, name })).collect()
+    }
+
+    fn check_limits(&self, kind: TopicKind, names: &[Bytes]) -> Result<(), String> {
+        names.iter().try_for_each(|name| kind.check_length(name))?;
+        let new = names.iter().filter(|name| !self.names.get(kind).contains(*name));
+        if self.n_bytes + new.map(charge).sum::<usize>() <= MAX_SUBSCRIPTION_BYTES {
+            return Ok(());
+        }
+        Err(format!(
+            "ERR a client's subscriptions are limited to {MAX_SUBSCRIPTION_BYTES} bytes; use \
+             patterns or several connections"
+        ))
+    }
+
+    /// Returns whether anything has changed.
+    fn set(&mut self, kind: TopicKind, name: &Bytes, is_subscribed: bool) -> bool {
+        let names = self.names.get_mut(kind);
+        if is_subscribed && names.insert(name.clone()) {
+            self.n_bytes += charge(name);
+        } else if !is_subscribed && names.remove(name) {
+            self.n_bytes -= charge(name);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// The count in a confirmation. Redis counts shard channels separately.
+    fn reported_count(&self, kind: TopicKind) -> usize {
+        match kind {
+            TopicKind::ShardChannel => self.count(kind),
+            _ => self.count(TopicKind::Channel) + self.count(TopicKind::Pattern),
+        }
+    }
+}
+
+fn charge(name: &Bytes) -> usize {
+    name.len() + SUBSCRIPTION_OVERHEAD_BYTES
+}
+
+/// The namespace that a command changes, and whether it subscribes.
+const fn action(id: Id) -> Option<(TopicKind, bool)> {
+    Some(match id {
+        Id::Subscribe => (TopicKind::Channel, true),
+        Id::Unsubscribe => (TopicKind::Channel, false),
+        Id::PSubscribe => (TopicKind::Pattern, true),
+        Id::PUnsubscribe => (TopicKind::Pattern, false),
+        Id::SSubscribe => (TopicKind::ShardChannel, true),
+        Id::SUnsubscribe => (TopicKind::ShardChannel, false),
+        _ => return None,
+    })
+}
+
+/// The reply to a RESP2 subscriber's command, or `None` if the command is handled as usual.
+pub(super) fn reply_in_subscriber_mode(spec: &CommandSpec, command: &Command) -> Option<Reply> {
+    match spec.id {
+        Id::Ping if command.len() <= 2 => {
+            let text = command.arg_bytes(1).unwrap_or_default();
+            Some(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(text)]))
+        }
+        Id::Ping | Id::Quit | Id::Reset => None,
+        id if Subscriptions::are_changed_by(id) || !spec.accepts_arg_count(command.len()) => None,
+        _ => {
+            let allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET";
+            let name = spec.name;
+            let text =
+                format!("ERR Can't execute '{name}': only {allowed} are allowed in this context");
+            Some(Reply::Error(text.into()))
+        }
+    }
+}
+
+/// The subscribers of one topic, by ID.
+pub type Subscribers<T> = BTreeMap<u64, T>;
+
+/// The subscribers of every topic. They are clients in a router, and routers in a shard.
+#[derive(Debug)]
+pub struct SubscriberIndex<T>(ByKind<BTreeMap<Bytes, Subscribers<T>>>);
+
+impl<T> Default for SubscriberIndex<T> {
+    fn default() -> Self {
+        Self(ByKind::default())
+    }
+}
+
+impl<T> SubscriberIndex<T> {
+    /// Adds or replaces a subscriber, or removes it if `value` is `None`. Returns the number of the
+    /// topic's subscribers.
+    pub fn set(&mut self, topic: &Topic, id: u64, value: Option<T>) -> usize {
+        let topics = self.0.get_mut(topic.kind);
+        let subscribers = topics.entry(topic.name.clone()).or_default();
+        match value {
+            Some(value) => subscribers.insert(id, value),
+            None => subscribers.remove(&id),
+        };
+        let count = subscribers.len();
+        if count == 0 {
+            topics.remove(&topic.name);
+        }
+        count
+    }
+
+    /// Removes a subscriber from all topics.
+    pub fn remove_all(&mut self, id: u64) {
+        for topics in &mut self.0.0 {
+            topics.retain(|_, subscribers| {
+                subscribers.remove(&id);
+                !subscribers.is_empty()
+            });
+        }
+    }
+
+    /// Whether there are no subscribers.
+    pub fn is_empty(&self) -> bool {
+        self.0.0.iter().all(BTreeMap::is_empty)
+    }
+
+    /// The topics of this kind that have subscribers, by name.
+    pub const fn topics(&self, kind: TopicKind) -> &BTreeMap<Bytes, Subscribers<T>> {
+        self.0.get(kind)
+    }
+
+    /// The subscribers of the message's channel, then those of each matching pattern.
+    pub fn matching<'a>(
+        &'a self,
+        message: &'a Message,
+    ) -> impl Iterator<Item = (Option<&'a Bytes>, &'a Subscribers<T>)> {
+        let kind = if message.is_sharded { TopicKind::ShardChannel } else { TopicKind::Channel };
+        let exact = self.topics(kind).get(&message.channel).map(|found| (None, found));
+        let patterns = (!message.is_sharded).then(|| self.topics(TopicKind::Pattern));
+        let patterns = patterns.into_iter().flatten();
+        let patterns = patterns.filter(|(pattern, _)| glob::matches(pattern, &message.channel));
+        exact.into_iter().chain(patterns.map(|(pattern, found)| (Some(pattern), found)))
+    }
+}

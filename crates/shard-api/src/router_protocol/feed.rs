@@ -1,0 +1,161 @@
+//! Pure. A *feed* is a connection on which a shard sends published messages and wake-ups to one
+//! worker of a router. The worker opens it with [`open`]. From then on, the worker sends
+//! [`Request`]s and the shard sends [`Event`]s, each as an array of bulk strings.
+
+use bytes::Bytes;
+use resp::commands::Id;
+use resp::redis::{Message, Topic, TopicKind};
+use resp::{Command, Value};
+use ring::Point;
+
+/// The error for pub/sub and blocking while some process is too old for them.
+pub const NOT_UPGRADED: &str = "ERR pub/sub and blocking commands are available once every shard \
+    and router has been upgraded; finish the upgrade";
+
+/// The point whose owner executes a pub/sub command. It is the same for every PUBLISH, which gives
+/// those messages one order. SPUBLISH spreads its channels over the ring instead.
+pub fn point_of(id: Id, command: &Command) -> Point {
+    command.arg(1).filter(|_| id == Id::SPublish).map_or(Point::MIN, Point::of)
+}
+
+/// Builds `RINGKV.FEED <id>`, which has no reply. The ID is random and identifies the worker.
+pub fn open(id: u64) -> Command {
+    Command::new(&["RINGKV.FEED", &id.to_string()])
+}
+
+/// Parses the ID in an [`open`] command.
+pub fn parse_open(command: &Command) -> Option<u64> {
+    super::parse_number(command.arg(1)?)
+}
+
+/// What came before a shard's process. If the process and the router agree on that, nothing else
+/// can have published for the shard in between.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Predecessor {
+    /// The shard owned no range, and so could not publish.
+    Empty,
+    /// The shard's leader in this Raft term, which is at least 1.
+    Leader(u64),
+}
+
+impl Predecessor {
+    const fn number(self) -> u64 {
+        match self {
+            Self::Empty => 0,
+            Self::Leader(term) => term,
+        }
+    }
+
+    const fn from_number(number: u64) -> Self {
+        if number == 0 { Self::Empty } else { Self::Leader(number) }
+    }
+}
+
+/// What a worker sends on a feed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// The worker now has this many subscribers of the topic.
+    Count(Topic, u64),
+    /// Starts the messages. With a predecessor, also asks for all that the process has published.
+    Start(Option<Predecessor>),
+    /// Asks for [`Event::Synced`] with this number.
+    Sync(u64),
+    /// The waiter with this number no longer waits.
+    Cancel(u64),
+}
+
+impl Request {
+    /// Encodes the request.
+    pub fn encode(&self) -> Bytes {
+        match self {
+            Self::Count(Topic { kind, name }, count) => {
+                frame("COUNT", &[*kind as u64, *count], &[name])
+            }
+            Self::Start(after) => frame("START", after.map(Predecessor::number).as_slice(), &[]),
+            Self::Sync(number) => frame("SYNC", &[*number], &[]),
+            Self::Cancel(waiter) => frame("CANCEL", &[*waiter], &[]),
+        }
+    }
+
+    /// Parses a request. Returns `None` if it is malformed.
+    pub fn parse(command: &Command) -> Option<Self> {
+        let number = |index| super::parse_number(command.arg(index)?);
+        Some(match (command.name(), command.len()) {
+            (b"COUNT", 4) => {
+                let kind = *TopicKind::ALL.get(usize::try_from(number(1)?).ok()?)?;
+                let name = command.arg(3).filter(|name| kind.check_length(name).is_ok())?;
+                Self::Count(Topic { kind, name: Bytes::copy_from_slice(name) }, number(2)?)
+            }
+            (b"START", 1) => Self::Start(None),
+            (b"START", 2) => Self::Start(Some(Predecessor::from_number(number(1)?))),
+            (b"SYNC", 2) => Self::Sync(number(1)?),
+            (b"CANCEL", 2) => Self::Cancel(number(1)?),
+            _ => return None,
+        })
+    }
+}
+
+/// What a shard sends on a feed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// The reply to [`Request::Start`].
+    Started {
+        /// Whether every message since the requested predecessor follows.
+        is_continuous: bool,
+    },
+    /// A message that has a subscriber on the worker.
+    Message(Message),
+    /// All earlier requests are in effect, and all earlier messages have been sent.
+    Synced {
+        /// The number in the [`Request::Sync`].
+        number: u64,
+        /// Whether the shard owns a range. If not, it cannot publish.
+        owns_ranges: bool,
+    },
+    /// The waiter with this number should try again.
+    Wake(u64),
+    /// The process has sent its last message. Its successor must have this predecessor.
+    Ended(Predecessor),
+}
+
+impl Event {
+    /// Encodes the event.
+    pub fn encode(&self) -> Bytes {
+        match self {
+            Self::Started { is_continuous } => frame("STARTED", &[(*is_continuous).into()], &[]),
+            Self::Message(Message { is_sharded, channel, payload }) => {
+                frame("MESSAGE", &[(*is_sharded).into()], &[channel, payload])
+            }
+            Self::Synced { number, owns_ranges } => {
+                frame("SYNCED", &[*number, (*owns_ranges).into()], &[])
+            }
+            Self::Wake(waiter) => frame("WAKE", &[*waiter], &[]),
+            Self::Ended(predecessor) => frame("ENDED", &[predecessor.number()], &[]),
+        }
+    }
+
+    /// Parses an event. Returns `None` if it is malformed.
+    pub fn parse(frame: &Bytes) -> Option<Self> {
+        let value = Value::parse(frame).ok()?;
+        let arg = |index: usize| value.as_slice()?.get(index)?.as_bytes();
+        let number = |index| super::parse_number(arg(index)?);
+        Some(match arg(0)?.as_ref() {
+            b"STARTED" => Self::Started { is_continuous: number(1)? == 1 },
+            b"MESSAGE" => Self::Message(Message {
+                is_sharded: number(1)? == 1,
+                channel: arg(2)?.clone(),
+                payload: arg(3)?.clone(),
+            }),
+            b"SYNCED" => Self::Synced { number: number(1)?, owns_ranges: number(2)? == 1 },
+            b"WAKE" => Self::Wake(number(1)?),
+            b"ENDED" => Self::Ended(Predecessor::from_number(number(1)?)),
+            _ => return None,
+        })
+    }
+}
+
+fn frame(name: &str, numbers: &[u64], texts: &[&Bytes]) -> Bytes {
+    let numbers: Vec<String> = numbers.iter().map(u64::to_string).collect();
+    let words = [name].into_iter().chain(numbers.iter().map(String::as_str)).map(str::as_bytes);
+    Command::new(&words.chain(texts.iter().map(|text| &text[..])).collect::<Vec<_>>()).into_raw()
+}

@@ -1,0 +1,262 @@
+//! Pure. Passes published messages to the feeds of the routers that have subscribers for them.
+//!
+//! A process can publish before a router has connected to it, for example just after an election.
+//! It therefore keeps its first messages in a backlog, and replays them to routers that are late.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use commands::CommandError;
+use resp::Command;
+use resp::commands::{Id, arity_error, unknown_subcommand_error};
+use resp::redis::{Glob, Message, Reply, SubscriberIndex, Subscribers, Topic, TopicKind};
+use shard_api::router_protocol::feed::{Event, Predecessor};
+use store::BatchNo;
+use tokio::sync::mpsc;
+
+/// The backlog is dropped once it is larger than this.
+const MAX_BACKLOG_BYTES: usize = 32 << 20;
+/// The backlog is dropped this long after its first message.
+const MAX_BACKLOG_AGE: Duration = Duration::from_secs(30);
+
+const PUBSUB_HELP: [&str; 7] = [
+    "PUBSUB <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "CHANNELS [<pattern>]: List the channels that have subscribers.",
+    "NUMSUB [<channel> ...]: Count the subscribers of each channel.",
+    "NUMPAT: Count the patterns that have subscribers.",
+    "SHARDCHANNELS [<pattern>]: List the shard channels that have subscribers.",
+    "SHARDNUMSUB [<channel> ...]: Count the subscribers of each shard channel.",
+    "HELP: Print this help.",
+];
+
+/// Encoded events, each with the batch that must be released before it is sent. The connection
+/// empties the channel whenever it runs, and limits its own buffer.
+pub(crate) type FeedEvents = mpsc::UnboundedReceiver<(BatchNo, Bytes)>;
+
+/// The place of a process in the sequence of those that have run its shard.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Succession {
+    /// The Raft term in which the process leads. `None` if the shard is unreplicated.
+    pub(crate) term: Option<u64>,
+    /// Whether the shard owned no range when the process started.
+    pub(crate) started_empty: bool,
+}
+
+impl Succession {
+    fn follows(self, predecessor: Predecessor) -> bool {
+        match predecessor {
+            Predecessor::Empty => self.started_empty,
+            Predecessor::Leader(term) => self.term.is_some() && self.term == term.checked_add(1),
+        }
+    }
+}
+
+struct Feed {
+    events: mpsc::UnboundedSender<(BatchNo, Bytes)>,
+    is_started: bool,
+}
+
+/// Every message that the process has published.
+#[derive(Default)]
+struct Backlog {
+    messages: Vec<(BatchNo, Message)>,
+    n_bytes: usize,
+    first_at: Option<Duration>,
+}
+
+/// The feeds of one shard, and their subscriptions.
+pub(super) struct Broker {
+    pub(super) succession: Succession,
+    feeds: BTreeMap<u64, Feed>,
+    /// For each topic, the number of subscribers behind each feed.
+    index: SubscriberIndex<u64>,
+    backlog: Option<Backlog>,
+    /// The messages of the running script or transaction, and their size.
+    staged: (Vec<Message>, usize),
+    /// Whether the routers have been promised that no message follows.
+    has_ended: bool,
+}
+
+impl Default for Broker {
+    fn default() -> Self {
+        Self {
+            succession: Succession::default(),
+            feeds: BTreeMap::new(),
+            index: SubscriberIndex::default(),
+            backlog: Some(Backlog::default()),
+            staged: Default::default(),
+            has_ended: false,
+        }
+    }
+}
+
+impl Broker {
+    pub(super) const fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Opens a feed. Returns `None` while an earlier connection still has the ID.
+    pub(super) fn open(&mut self, id: u64) -> Option<FeedEvents> {
+        if self.feeds.contains_key(&id) {
+            return None;
+        }
+        let (events, receiver) = mpsc::unbounded_channel();
+        self.feeds.insert(id, Feed { events, is_started: false });
+        Some(receiver)
+    }
+
+    pub(super) fn close(&mut self, id: u64) {
+        self.feeds.remove(&id);
+        self.index.remove_all(id);
+    }
+
+    pub(super) fn set_count(&mut self, id: u64, topic: &Topic, count: u64) {
+        self.index.set(topic, id, (count > 0).then_some(count));
+    }
+
+    /// Starts a feed's messages, and replays the backlog if that leaves no gap after `predecessor`.
+    pub(super) fn start(&mut self, id: u64, predecessor: Option<Predecessor>) {
+        self.feeds.entry(id).and_modify(|feed| feed.is_started = true);
+        let follows = predecessor.is_some_and(|it| self.succession.follows(it));
+        let backlog = self.backlog.as_ref().filter(|_| follows);
+        self.send(id, 0, &Event::Started { is_continuous: backlog.is_some() });
+        for (batch, message) in backlog.iter().flat_map(|backlog| &backlog.messages) {
+            if self.index.matching(message).any(|(_, feeds)| feeds.contains_key(&id)) {
+                self.send(id, *batch, &Event::Message(message.clone()));
+            }
+        }
+    }
+
+    /// Stops publishing, and tells the feed what the next process must follow. An unreplicated
+    /// shard that owns ranges has nothing to say, because its restarts are not numbered.
+    pub(super) fn end(&mut self, id: u64, owns_ranges: bool) {
+        self.has_ended = true;
+        let leader = self.succession.term.map(Predecessor::Leader);
+        if let Some(predecessor) = if owns_ranges { leader } else { Some(Predecessor::Empty) } {
+            self.send(id, 0, &Event::Ended(predecessor));
+        }
+    }
+
+    /// Sends an event once `batch` is released, unless the feed has not started.
+    pub(super) fn send(&self, id: u64, batch: BatchNo, event: &Event) {
+        self.send_frame(id, batch, event.encode());
+    }
+
+    fn send_frame(&self, id: u64, batch: BatchNo, frame: Bytes) {
+        if let Some(feed) = self.feeds.get(&id).filter(|feed| feed.is_started) {
+            // The receiver is dropped only together with the feed.
+            let _ = feed.events.send((batch, frame));
+        }
+    }
+
+    /// Executes PUBLISH, SPUBLISH or PUBSUB. Messages are staged, up to `max_bytes` in total, until
+    /// [`Self::commit`] or [`Self::discard`].
+    pub(super) fn execute(
+        &mut self,
+        id: Id,
+        command: &Command,
+        max_bytes: usize,
+    ) -> Result<Reply, CommandError> {
+        if id == Id::PubSub {
+            return self.inspect(command);
+        }
+        let [channel, payload] = [1, 2].map(|index| command.arg_bytes(index).unwrap_or_default());
+        TopicKind::Channel.check_length(&channel).map_err(CommandError::limit)?;
+        let message = Message { is_sharded: id == Id::SPublish, channel, payload };
+        self.staged.1 += size(&message);
+        if self.staged.1 > max_bytes {
+            let text = format!("ERR at most {max_bytes} bytes can be published at once; send less");
+            return Err(CommandError::limit(text));
+        }
+        let receivers = self.index.matching(&message).map(|(_, feeds)| total(feeds));
+        let receivers = receivers.fold(0, usize::saturating_add);
+        self.staged.0.push(message);
+        Ok(Reply::count(receivers))
+    }
+
+    pub(super) fn discard(&mut self) {
+        self.staged = Default::default();
+    }
+
+    /// Sends the staged messages once `batch` is released, and returns their number.
+    pub(super) fn commit(&mut self, batch: BatchNo, now: impl Fn() -> Duration) -> usize {
+        let (messages, _) = std::mem::take(&mut self.staged);
+        for message in &messages {
+            let feeds = self.index.matching(message).flat_map(|(_, feeds)| feeds.keys().copied());
+            let feeds: BTreeSet<u64> = feeds.collect();
+            if !feeds.is_empty() {
+                let frame = Event::Message(message.clone()).encode();
+                feeds.into_iter().for_each(|id| self.send_frame(id, batch, frame.clone()));
+            }
+            if let Some(backlog) = &mut self.backlog {
+                backlog.push(batch, message, now());
+                self.expire_backlog(now());
+            }
+        }
+        messages.len()
+    }
+
+    pub(super) fn expire_backlog(&mut self, now: Duration) {
+        self.backlog.take_if(|backlog| {
+            backlog.n_bytes > MAX_BACKLOG_BYTES
+                || backlog.first_at.is_some_and(|first_at| first_at + MAX_BACKLOG_AGE <= now)
+        });
+    }
+
+    /// Executes PUBSUB.
+    fn inspect(&self, command: &Command) -> Result<Reply, CommandError> {
+        let word = command.arg(1).unwrap_or_default();
+        let subcommand = String::from_utf8_lossy(word).to_ascii_lowercase();
+        let is_sharded = subcommand.starts_with("shard");
+        let kind = if is_sharded { TopicKind::ShardChannel } else { TopicKind::Channel };
+        let channels = self.index.topics(kind);
+        match (subcommand.as_str(), command.len()) {
+            ("channels" | "shardchannels", 2 | 3) => {
+                let (glob, mut found) = (Glob::new(command.arg(2).unwrap_or(b"*")), Vec::new());
+                for channel in channels.keys() {
+                    found.extend(glob.matches(channel)?.then(|| Reply::Bulk(channel.clone())));
+                }
+                Ok(Reply::Array(found))
+            }
+            ("numsub" | "shardnumsub", _) => {
+                let names = (2..command.len()).filter_map(|index| command.arg_bytes(index));
+                let counts = names.flat_map(|name| {
+                    let count = channels.get(&name).map_or(0, total);
+                    [Reply::Bulk(name), Reply::count(count)]
+                });
+                Ok(Reply::Array(counts.collect()))
+            }
+            ("numpat", 2) => Ok(Reply::count(self.index.topics(TopicKind::Pattern).len())),
+            ("help", 2) => Ok(Reply::Array(PUBSUB_HELP.map(Reply::Simple).to_vec())),
+            ("channels" | "shardchannels" | "numpat" | "help", _) => {
+                Err(arity_error(&format!("pubsub|{subcommand}")).into())
+            }
+            _ => Err(unknown_subcommand_error("pubsub", word).into()),
+        }
+    }
+}
+
+impl Backlog {
+    fn push(&mut self, batch: BatchNo, message: &Message, now: Duration) {
+        self.first_at.get_or_insert(now);
+        self.n_bytes += size(message);
+        // Copy, because a slice would keep a whole read buffer alive.
+        let [channel, payload] =
+            [&message.channel, &message.payload].map(|part| Bytes::copy_from_slice(part));
+        self.messages.push((batch, Message { channel, payload, ..*message }));
+    }
+}
+
+fn size(message: &Message) -> usize {
+    size_of::<Message>() + message.channel.len() + message.payload.len()
+}
+
+/// The number of clients behind all feeds.
+fn total(feeds: &Subscribers<u64>) -> usize {
+    let sum = feeds.values().fold(0_u64, |sum, count| sum.saturating_add(*count));
+    usize::try_from(sum).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests;

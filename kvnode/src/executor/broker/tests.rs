@@ -1,0 +1,78 @@
+use super::*;
+
+fn publish(broker: &mut Broker, payload: &[u8], now: Duration) -> Reply {
+    let command = Command::new(&[b"PUBLISH", &b"news"[..], payload]);
+    let reply = broker.execute(Id::Publish, &command, usize::MAX).unwrap();
+    broker.commit(0, || now);
+    reply
+}
+
+/// Opens and starts a feed that has two subscribers of the channel and one of a pattern.
+fn attach(broker: &mut Broker, id: u64, predecessor: Option<Predecessor>) -> FeedEvents {
+    let events = broker.open(id).unwrap();
+    broker.set_count(id, &Topic { kind: TopicKind::Channel, name: "news".into() }, 2);
+    broker.set_count(id, &Topic { kind: TopicKind::Pattern, name: "n*".into() }, 1);
+    broker.start(id, predecessor);
+    events
+}
+
+fn received(events: &mut FeedEvents) -> Vec<Event> {
+    std::iter::from_fn(|| Event::parse(&events.try_recv().ok()?.1)).collect()
+}
+
+fn message(payload: &'static str) -> Event {
+    Event::Message(Message { is_sharded: false, channel: "news".into(), payload: payload.into() })
+}
+
+fn leader(term: u64) -> Broker {
+    Broker {
+        succession: Succession { term: Some(term), started_empty: false },
+        ..Broker::default()
+    }
+}
+
+#[test]
+fn a_feed_gets_each_message_once_and_counts_for_all_its_subscribers() {
+    let mut broker = Broker::default();
+    let mut events = attach(&mut broker, 1, None);
+    assert!(broker.open(1).is_none());
+    assert_eq!(publish(&mut broker, b"a", Duration::ZERO), Reply::Integer(3));
+    assert_eq!(received(&mut events), [Event::Started { is_continuous: false }, message("a")]);
+    broker.close(1);
+    assert_eq!(publish(&mut broker, b"b", Duration::ZERO), Reply::Integer(0));
+}
+
+#[test]
+fn only_the_direct_successor_replays_its_backlog() {
+    let mut broker = leader(8);
+    publish(&mut broker, b"early", Duration::ZERO);
+    let mut events = attach(&mut broker, 1, Some(Predecessor::Leader(7)));
+    broker.end(1, true);
+    let (started, ended) = (Event::Started { is_continuous: true }, Predecessor::Leader(8));
+    assert_eq!(received(&mut events), [started, message("early"), Event::Ended(ended)]);
+    for (id, predecessor) in (2..).zip([Predecessor::Leader(6), ended, Predecessor::Empty]) {
+        let mut events = attach(&mut broker, id, Some(predecessor));
+        assert_eq!(received(&mut events), [Event::Started { is_continuous: false }]);
+    }
+}
+
+#[test]
+fn a_backlog_that_is_too_large_or_too_old_is_reported_as_a_gap() {
+    for (n_bytes, age) in [(MAX_BACKLOG_BYTES, Duration::ZERO), (1, MAX_BACKLOG_AGE)] {
+        let mut broker = leader(8);
+        publish(&mut broker, b"first", Duration::ZERO);
+        publish(&mut broker, &vec![0; n_bytes], age);
+        let mut events = attach(&mut broker, 1, Some(Predecessor::Leader(7)));
+        assert_eq!(received(&mut events), [Event::Started { is_continuous: false }]);
+    }
+}
+
+#[test]
+fn staged_messages_are_limited_and_can_be_discarded() {
+    let (mut broker, command) = (Broker::default(), Command::new(&["PUBLISH", "news", "x"]));
+    let limit = size_of::<Message>() + 5;
+    assert!(broker.execute(Id::Publish, &command, limit).is_ok());
+    assert!(matches!(broker.execute(Id::Publish, &command, limit), Err(CommandError::Limit(_))));
+    broker.discard();
+    assert_eq!(broker.commit(0, || Duration::ZERO), 0);
+}

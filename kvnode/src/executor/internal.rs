@@ -1,0 +1,52 @@
+//! Shell. Dispatches the internal commands that routers send.
+
+use commands::{Chunk, Session};
+use resp::Command;
+use resp::commands::Id;
+use resp::redis::Reply;
+use shard_api::router_protocol::{feed, next_reply, parse_range, parse_watch};
+
+use super::{Blocked, ChunkResult, CommandOutcome, Executor, immediate_reply};
+
+impl Executor {
+    pub(super) fn run_internal(
+        &mut self,
+        session: &mut Session,
+        command: &Command,
+        id: Id,
+    ) -> Result<CommandOutcome, Blocked> {
+        match id {
+            Id::RingkvAttempt => self.attempt(session, command),
+            Id::RingkvFeed => {
+                let id = feed::parse_open(command).filter(|_| session.is_router);
+                Ok(CommandOutcome::OpenFeed(id.ok_or("ERR only a router can open a feed")?))
+            }
+            Id::RingkvExec => self.exec(session, command),
+            Id::RingkvHello => immediate_reply(self.hello(session, command)),
+            Id::RingkvRename => self.rename(session, command),
+            Id::RingkvResume => {
+                session.resume(parse_range(command)?);
+                Ok(CommandOutcome::Reply(Reply::Ok, 0))
+            }
+            Id::RingkvWatch => Ok(CommandOutcome::WatchView(
+                parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?,
+            )),
+            _ => {
+                let done = self.try_chunk(session, &Chunk::parse(id, command)?)?;
+                let batch = done.depends_on;
+                Ok(CommandOutcome::Reply(done.into_reply(id), batch))
+            }
+        }
+    }
+}
+
+impl ChunkResult {
+    fn into_reply(self, id: Id) -> Reply {
+        let next = next_reply(self.next);
+        let result = match id {
+            Id::RingkvScan => Reply::Array(self.keys.into_iter().map(Reply::Bulk).collect()),
+            _ => Reply::Integer(i64::try_from(self.n_keys).unwrap_or(i64::MAX)),
+        };
+        Reply::Array(vec![next, result])
+    }
+}

@@ -1,0 +1,112 @@
+//! Shell. Executes pub/sub commands, and the requests that arrive on feeds.
+
+use commands::{CommandError, Session};
+use resp::Command;
+use resp::commands::{CommandSpec, Id};
+use resp::redis::{Reply, Subscriptions};
+use ring::RingRange;
+use shard_api::router_protocol::RangeRefusal;
+use shard_api::router_protocol::attempt::WaiterId;
+use shard_api::router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
+use shell::clock::since_boot;
+use store::BatchNo;
+
+use super::broker::{Broker, FeedEvents, Succession};
+use super::check::check_unblocked;
+use super::{Admission, Blocked, CommandOutcome, Executor, ExecutorLimits, RangeTable};
+
+const ONLY_ROUTERS: &str = "ERR a shard has no subscribers of its own; connect to the router";
+
+impl Executor {
+    /// Sets what the broker tells routers about this process.
+    pub(crate) fn with_succession(mut self, succession: Succession) -> Self {
+        self.data.broker.succession = succession;
+        self
+    }
+
+    /// Runs a pub/sub command outside a script or transaction.
+    pub(super) fn run_pubsub(
+        &mut self,
+        session: &Session,
+        command: &Command,
+        spec: &CommandSpec,
+    ) -> Result<CommandOutcome, Blocked> {
+        if Subscriptions::are_changed_by(spec.id) {
+            return Err(ONLY_ROUTERS.into());
+        }
+        self.check_admission(session)?;
+        let point = point_of(spec.id, command);
+        check_unblocked(&self.range_table, session.blocked_ranges(), point)
+            .map_err(Blocked::Refused)?;
+        let reply = stage(spec.id, command, &mut self.data.broker, &self.range_table, self.limits);
+        self.finish_publishing(reply.is_ok().then_some(0));
+        Ok(CommandOutcome::Reply(reply?, 0))
+    }
+
+    /// Sends the staged messages once `batch` is released, or drops them if it is `None`.
+    pub(super) fn finish_publishing(&mut self, batch: Option<BatchNo>) {
+        let Some(batch) = batch else { return self.data.broker.discard() };
+        let n_messages = self.data.broker.commit(batch, since_boot);
+        self.metrics.published.inc_by(n_messages as u64);
+    }
+
+    /// Opens a feed. Returns `None` while an earlier connection still has the ID.
+    pub(crate) fn open_feed(&mut self, id: u64) -> Option<FeedEvents> {
+        self.data.broker.open(id)
+    }
+
+    pub(crate) fn close_feed(&mut self, id: u64) {
+        self.data.broker.close(id);
+    }
+
+    /// Sends a feed's last event, because the process is shutting down.
+    pub(crate) fn end_feed(&mut self, id: u64) {
+        let owns_ranges = self.may_own_ranges();
+        self.data.broker.end(id, owns_ranges);
+    }
+
+    /// A shard that is starting may own ranges that its table does not show yet.
+    fn may_own_ranges(&self) -> bool {
+        !self.range_table.ranges.is_empty() || self.range_table.admission != Admission::Admitted
+    }
+
+    pub(crate) fn handle_feed_request(&mut self, feed: u64, request: Request) {
+        let owns_ranges = self.may_own_ranges();
+        let (broker, waiters) = (&mut self.data.broker, &mut self.data.waiters);
+        match request {
+            Request::Count(topic, count) => broker.set_count(feed, &topic, count),
+            Request::Start(predecessor) => broker.start(feed, predecessor),
+            Request::Sync(number) => {
+                broker.send(feed, 0, &Event::Synced { number, owns_ranges });
+                // Routers sync every second, so this doubles as the timer.
+                broker.expire_backlog(since_boot());
+                waiters.expire(since_boot());
+            }
+            Request::Cancel(number) => waiters.remove(WaiterId { feed, number }),
+        }
+        self.wake_waiters();
+    }
+}
+
+/// Executes PUBLISH, SPUBLISH or PUBSUB, whose message [`Executor::finish_publishing`] sends.
+pub(super) fn stage(
+    id: Id,
+    command: &Command,
+    broker: &mut Broker,
+    range_table: &RangeTable,
+    limits: ExecutorLimits,
+) -> Result<Reply, Blocked> {
+    if !range_table.supports_collections {
+        return Err(CommandError::limit(NOT_UPGRADED).into());
+    }
+    // In both cases, routers no longer expect messages from this process.
+    if broker.has_ended() {
+        let reason = "the shard is shutting down".to_owned();
+        return Err(Blocked::Refused(RangeRefusal::Loading(reason)));
+    }
+    if range_table.ranges.is_empty() {
+        let moved = RangeRefusal::Moved { range: RingRange::FULL, epoch: 0, owner: None };
+        return Err(Blocked::Refused(moved));
+    }
+    Ok(broker.execute(id, command, limits.max_atomic_bytes)?)
+}

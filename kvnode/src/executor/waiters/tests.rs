@@ -1,0 +1,67 @@
+use super::*;
+
+fn key(name: &str) -> RecordKey {
+    RecordKey::new(name.as_bytes())
+}
+
+const fn id(number: u64) -> WaiterId {
+    WaiterId { feed: 1, number }
+}
+
+impl Waiters {
+    fn add(&mut self, number: u64, keys: &str, awaited: Awaited) {
+        self.register(id(number), keys.split(' ').map(key).collect(), awaited, Duration::ZERO);
+    }
+
+    fn woken(&mut self) -> Vec<u64> {
+        self.take_wakeups(|_| true).iter().map(|id| id.number).collect()
+    }
+
+    fn write(&mut self, name: &str) -> Vec<u64> {
+        self.on_write(&key(name));
+        self.woken()
+    }
+}
+
+#[test]
+fn each_write_wakes_the_oldest_waiter_which_keeps_its_place() {
+    let mut waiters = Waiters::default();
+    [9, 3, 5].into_iter().for_each(|number| waiters.add(number, "q", Awaited::ListElement));
+    assert_eq!((waiters.write("q"), waiters.write("q")), (vec![9], vec![3]));
+    waiters.add(9, "q", Awaited::ListElement);
+    assert_eq!((waiters.write("q"), waiters.write("other")), (vec![9], vec![]));
+    waiters.on_write(&key("q"));
+    assert_eq!(waiters.take_wakeups(|_| false), [], "a removal wakes nobody");
+}
+
+#[test]
+fn a_stream_wakes_all_readers_and_one_consumer_of_each_group() {
+    let mut waiters = Waiters::default();
+    for (number, group) in (1..).zip(["", "", "a", "a", "b"]) {
+        let awaited =
+            if group.is_empty() { Awaited::StreamEntry } else { Awaited::GroupEntry(group.into()) };
+        waiters.add(number, "s", awaited);
+    }
+    assert_eq!(waiters.write("s"), [1, 2, 3, 5]);
+}
+
+#[test]
+fn an_unused_wake_up_passes_to_the_next_waiter() {
+    let mut waiters = Waiters::default();
+    waiters.add(1, "a b a", Awaited::ListElement);
+    waiters.add(2, "b", Awaited::ListElement);
+    assert_eq!((waiters.write("b"), waiters.write("a")), (vec![1], vec![]));
+    waiters.remove(id(1));
+    assert_eq!(waiters.woken(), [2]);
+}
+
+#[test]
+fn waiters_expire_unless_their_router_polls() {
+    let mut waiters = Waiters::default();
+    waiters.add(1, "q", Awaited::ListElement);
+    waiters.register(id(2), vec![key("q")], Awaited::ListElement, POLL_INTERVAL);
+    waiters.expire(MAX_SILENCE);
+    assert_eq!(waiters.write("q"), [2]);
+    waiters.expire(MAX_SILENCE + POLL_INTERVAL);
+    assert!(waiters.all.is_empty() && waiters.queues.is_empty());
+}

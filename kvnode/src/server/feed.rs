@@ -1,0 +1,114 @@
+//! Shell. Serves a feed: the connection on which a router's worker receives messages and wake-ups.
+
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use net::{Stream, close};
+use resp::{CommandDecoder, Decoded, Limits};
+use shard_api::router_protocol::feed::Request;
+use shell::drain::DrainToken;
+use store::BatchNo;
+use tokio::time::{Instant, sleep_until};
+
+use super::data_thread::DataThread;
+use super::output::Output;
+use super::socket::write_or_read;
+
+/// A feed is closed if more than this many bytes are waiting for its router to read them.
+const MAX_FEED_BYTES: usize = 128 << 20;
+/// A feed is closed if its router, which syncs every second, is silent for this long.
+const MAX_SILENCE: Duration = Duration::from_secs(30);
+/// Buffer space reserved for each read.
+const READ_BYTES: usize = 16 << 10;
+
+/// An open feed, which is removed from the broker on drop.
+struct Feed<'a> {
+    thread: &'a DataThread,
+    id: u64,
+    decoder: CommandDecoder,
+    output: Output,
+}
+
+/// Serves the feed until the router closes it or `drain` is signaled. `input` holds the bytes that
+/// followed RINGKV.FEED.
+pub(super) async fn serve(
+    thread: &DataThread,
+    id: u64,
+    (mut stream, mut input): (Stream, BytesMut),
+    drain: DrainToken,
+) -> io::Result<()> {
+    let events = thread.executor.borrow_mut().open_feed(id);
+    let mut events = events.ok_or_else(|| io::Error::other("the feed is already open"))?;
+    let (decoder, output) = (CommandDecoder::new(Limits::default()), Output::default());
+    let mut feed = Feed { thread, id, decoder, output };
+    let (mut released, mut is_ending) = (thread.released.clone(), false);
+    let mut silence = pin!(sleep_until(Instant::now() + MAX_SILENCE));
+    loop {
+        feed.handle_requests(&mut input)?;
+        while let Ok(event) = events.try_recv() {
+            feed.push(&event)?;
+        }
+        if is_ending && feed.output.is_empty() {
+            break;
+        }
+        let (batch, is_gated) = (*released.borrow_and_update(), feed.output.is_gated());
+        input.reserve(READ_BYTES);
+        let output = &mut feed.output;
+        tokio::select! {
+            biased;
+            () = drain.signaled(), if !is_ending => {
+                is_ending = true;
+                // Otherwise the connection ends because it lacks TLS, and publishing goes on.
+                if thread.drain.is_draining() {
+                    thread.executor.borrow_mut().end_feed(id);
+                }
+            }
+            changed = released.changed(), if is_gated => changed.map_err(io::Error::other)?,
+            n_read = write_or_read(&mut stream, &mut input, !is_ending, output, batch) => {
+                match n_read? {
+                    Some(0) => return Ok(()),
+                    Some(_) => silence.as_mut().reset(Instant::now() + MAX_SILENCE),
+                    None => {}
+                }
+            }
+            Some(event) = events.recv(), if !is_ending => feed.push(&event)?,
+            () = &mut silence => return Err(io::ErrorKind::TimedOut.into()),
+        }
+    }
+    drop(feed);
+    close(stream, b"").await;
+    Ok(())
+}
+
+impl Feed<'_> {
+    fn handle_requests(&mut self, input: &mut BytesMut) -> io::Result<()> {
+        while let Some(decoded) = self.decoder.decode(input).map_err(io::Error::other)? {
+            let request = match decoded {
+                Decoded::Command(command) => Request::parse(&command),
+                Decoded::Rejected(_) => None,
+            };
+            let request = request.ok_or_else(|| io::Error::other("malformed request on a feed"))?;
+            self.thread.executor.borrow_mut().handle_feed_request(self.id, request);
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, (batch, frame): &(BatchNo, Bytes)) -> io::Result<()> {
+        if self.output.len() > MAX_FEED_BYTES {
+            tracing::warn!("disconnecting a router that reads published messages too slowly");
+            self.thread.metrics.disconnected.inc();
+            return Err(io::Error::other("the feed is over its limit"));
+        }
+        let released = *self.thread.released.borrow();
+        self.output.push(*batch, released, |out| out.extend_from_slice(frame));
+        Ok(())
+    }
+}
+
+impl Drop for Feed<'_> {
+    fn drop(&mut self) {
+        self.thread.executor.borrow_mut().close_feed(self.id);
+    }
+}

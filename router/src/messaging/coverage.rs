@@ -1,0 +1,117 @@
+//! Pure. Tracks whether a worker has received every message of one shard.
+
+use shard_api::router_protocol::feed::Predecessor;
+use tokio::time::Instant;
+
+/// Whether subscribers can rely on what they have received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub(super) enum Delivery {
+    Complete,
+    /// They may have missed a message, and must be disconnected.
+    InDoubt,
+}
+
+impl Delivery {
+    const fn in_doubt_if(condition: bool) -> Self {
+        if condition { Self::InDoubt } else { Self::Complete }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// The feed is expected to start, and SUBSCRIBE waits for that. If there are subscribers, the
+    /// shard's process must follow `predecessor` and replay its messages.
+    Awaited { until: Instant, predecessor: Option<Predecessor> },
+    /// The feed has started, and the shard has answered this sync.
+    Started { synced: u64 },
+    /// SUBSCRIBE no longer waits for the shard.
+    Abandoned,
+}
+
+/// The state of one feed.
+#[derive(Debug)]
+pub(super) struct Coverage {
+    state: State,
+    /// False if the shard last said that it owns no range.
+    may_publish: bool,
+}
+
+impl Coverage {
+    /// A shard that appears while there are subscribers is new, so its predecessor is empty.
+    pub(super) fn new(has_subscribers: bool, until: Instant) -> Self {
+        let predecessor = has_subscribers.then_some(Predecessor::Empty);
+        Self { state: State::Awaited { until, predecessor }, may_publish: true }
+    }
+
+    /// What to ask for when the feed starts.
+    pub(super) const fn predecessor(&self) -> Option<Predecessor> {
+        if let State::Awaited { predecessor, .. } = self.state { predecessor } else { None }
+    }
+
+    pub(super) const fn is_started(&self) -> bool {
+        matches!(self.state, State::Started { .. })
+    }
+
+    /// Whether a change of subscriptions, which was followed by this sync, must wait for the shard.
+    pub(super) const fn delays(&self, sync: u64, subscribes: bool) -> bool {
+        match self.state {
+            State::Awaited { .. } => subscribes,
+            State::Started { synced } => synced < sync,
+            State::Abandoned => false,
+        }
+    }
+
+    pub(super) fn on_started(&mut self, is_continuous: bool) -> Delivery {
+        self.may_publish = true;
+        match std::mem::replace(&mut self.state, State::Started { synced: 0 }) {
+            State::Awaited { predecessor, .. } => {
+                Delivery::in_doubt_if(predecessor.is_some() && !is_continuous)
+            }
+            State::Started { .. } | State::Abandoned => Delivery::InDoubt,
+        }
+    }
+
+    pub(super) fn on_synced(&mut self, number: u64, owns_ranges: bool) {
+        if let State::Started { synced } = &mut self.state {
+            (*synced, self.may_publish) = (number, owns_ranges);
+        }
+    }
+
+    /// Records that the shard's process has sent its last message.
+    pub(super) fn on_ended(&mut self, predecessor: Predecessor, until: Instant) {
+        if self.is_started() {
+            self.state = State::Awaited { until, predecessor: Some(predecessor) };
+            self.may_publish = predecessor != Predecessor::Empty;
+        }
+    }
+
+    /// Records that the connection has closed.
+    pub(super) fn on_closed(&mut self, until: Instant) -> Delivery {
+        if !self.is_started() {
+            return Delivery::Complete;
+        }
+        let awaited = State::Awaited { until, predecessor: None };
+        self.state = if self.may_publish { awaited } else { State::Abandoned };
+        Delivery::in_doubt_if(self.may_publish)
+    }
+
+    /// Abandons a feed that has not started in time.
+    pub(super) fn on_tick(&mut self, now: Instant) -> Delivery {
+        if !matches!(self.state, State::Awaited { until, .. } if until <= now) {
+            return Delivery::Complete;
+        }
+        let delivery = self.if_dropped();
+        self.state = State::Abandoned;
+        delivery
+    }
+
+    /// The consequence of receiving nothing more from the shard.
+    pub(super) const fn if_dropped(&self) -> Delivery {
+        let has_subscribers = !matches!(self.state, State::Awaited { predecessor: None, .. });
+        Delivery::in_doubt_if(self.may_publish && has_subscribers)
+    }
+}
+
+#[cfg(test)]
+mod tests;
