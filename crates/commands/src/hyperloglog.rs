@@ -1,9 +1,87 @@
-//! Pure. The hyperloglog commands.
+//! Pure. PFADD, PFCOUNT and PFMERGE. A HyperLogLog is a string in the format of Redis, so it can be
+//! copied between the two with GET and SET, and gives the same counts in both.
+
+mod format;
+mod sketch;
 
 use resp::commands::Id;
+use store::{Kind, RecordKey};
 
-use super::{CommandResult, Context, not_a_command};
+use crate::{CommandError, CommandResult, Context, Reply, WRONG_TYPE};
+use format::{Encoding, Stored};
+use sketch::Sketch;
 
-pub(super) fn run(id: Id, _: &mut Context<'_>) -> CommandResult {
-    Err(not_a_command(id))
+/// The cost of merging one HyperLogLog, as a number of elements of a collection.
+const MERGE_COST: usize = 100;
+
+pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
+    match id {
+        Id::PfAdd => add(ctx),
+        Id::PfCount => count(ctx),
+        Id::PfMerge => merge(ctx),
+        other => Err(format!("ERR {other:?} is not a HyperLogLog command").into()),
+    }
+}
+
+fn load(ctx: &mut Context<'_>, key: &RecordKey) -> Result<Option<Stored>, CommandError> {
+    match ctx.keyspace.get(key)? {
+        Some(entry) if entry.kind == Kind::String => Ok(Some(Stored::parse(&entry.value)?)),
+        Some(_) => Err(WRONG_TYPE.into()),
+        None => Ok(None),
+    }
+}
+
+/// Writes the command's first key, and keeps its TTL.
+fn save(ctx: &mut Context<'_>, sketch: &Sketch, encoding: Encoding) -> Result<(), CommandError> {
+    let value = format::encode(sketch, encoding);
+    ctx.check_length(value.len())?;
+    let expiry_ms = ctx.entry()?.and_then(|entry| entry.expiry_ms);
+    ctx.put(value, expiry_ms);
+    Ok(())
+}
+
+/// Returns the union of all of the command's keys. It is dense if any of them is.
+fn union(ctx: &mut Context<'_>) -> Result<(Sketch, Encoding), CommandError> {
+    let (mut sketch, mut encoding) = (Sketch::default(), Encoding::Sparse);
+    for key in ctx.keys {
+        if let Some(stored) = load(ctx, key)? {
+            ctx.work.read(MERGE_COST, 0)?;
+            stored.merge_into(&mut sketch)?;
+            encoding = encoding.max(stored.encoding);
+        }
+    }
+    Ok((sketch, encoding))
+}
+
+fn add(ctx: &mut Context<'_>) -> CommandResult {
+    let (stored, mut sketch) = (load(ctx, ctx.key)?, Sketch::default());
+    if let Some(stored) = &stored {
+        stored.merge_into(&mut sketch)?;
+    }
+    let mut is_changed = stored.is_none();
+    for element in ctx.command.args().skip(2) {
+        is_changed |= sketch.add(element);
+    }
+    if is_changed {
+        save(ctx, &sketch, stored.map_or(Encoding::Sparse, |stored| stored.encoding))?;
+    }
+    Ok(Reply::flag(is_changed))
+}
+
+/// Unlike in Redis, this does not store the count in the value, so that it remains a read.
+fn count(ctx: &mut Context<'_>) -> CommandResult {
+    let cached = match ctx.keys {
+        [key] => load(ctx, key)?.and_then(|stored| stored.cached_count),
+        _ => None,
+    };
+    Ok(Reply::Integer(match cached {
+        Some(count) => count,
+        None => union(ctx)?.0.estimate(),
+    }))
+}
+
+fn merge(ctx: &mut Context<'_>) -> CommandResult {
+    let (sketch, encoding) = union(ctx)?;
+    save(ctx, &sketch, encoding)?;
+    Ok(Reply::Ok)
 }

@@ -1,9 +1,197 @@
-//! Pure. The sorted set commands.
+//! Pure. The sorted set commands. This file has those that read members by name or at random.
 
+mod combine;
+mod interval;
+pub(crate) mod layout;
+mod range;
+mod score;
+mod update;
+
+use std::ops::Range;
+
+use btree::Corrupt;
 use resp::commands::Id;
+use store::{Kind, RecordKey};
 
-use super::{CommandResult, Context, not_a_command};
+use crate::collection::Direction::{Backward, Forward};
+use crate::collection::{Collection, Direction, random_ranks};
+use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
+use combine::{Operation, Output};
+use interval::By;
+use layout::{BY_NAME, Member, decode_score, n_members, name_key, score_key};
 
-pub(super) fn run(id: Id, _: &mut Context<'_>) -> CommandResult {
-    Err(not_a_command(id))
+pub(crate) use score::{format_score, parse_score};
+
+pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
+    match id {
+        Id::ZAdd | Id::ZIncrBy => update::add(ctx, id == Id::ZIncrBy),
+        Id::ZRem => update::remove(ctx),
+        Id::ZRemRangeByRank => update::remove_range(ctx, By::Rank),
+        Id::ZRemRangeByScore => update::remove_range(ctx, By::Score),
+        Id::ZRemRangeByLex => update::remove_range(ctx, By::Name),
+        Id::ZPopMin => update::pop(ctx, Forward),
+        Id::ZPopMax => update::pop(ctx, Backward),
+        Id::BZPopMin => update::blocking_pop(ctx, Forward),
+        Id::BZPopMax => update::blocking_pop(ctx, Backward),
+        Id::ZMPop | Id::BZMPop => update::multi_pop(ctx, id == Id::BZMPop),
+        Id::ZCard => Ok(integer(n_members(&open(ctx)?))),
+        Id::ZScore => score_reply(&open(ctx)?, ctx, 2),
+        Id::ZMScore => scores(ctx),
+        Id::ZRank => rank(ctx, Forward),
+        Id::ZRevRank => rank(ctx, Backward),
+        Id::ZRandMember => random_members(ctx),
+        Id::ZScan => scan(ctx),
+        Id::ZCount => range::count(ctx, By::Score),
+        Id::ZLexCount => range::count(ctx, By::Name),
+        Id::ZRange => range::range(ctx, None),
+        Id::ZRevRange => range::range(ctx, Some((By::Rank, Backward))),
+        Id::ZRangeByScore => range::range(ctx, Some((By::Score, Forward))),
+        Id::ZRevRangeByScore => range::range(ctx, Some((By::Score, Backward))),
+        Id::ZRangeByLex => range::range(ctx, Some((By::Name, Forward))),
+        Id::ZRevRangeByLex => range::range(ctx, Some((By::Name, Backward))),
+        Id::ZRangeStore => range::range_store(ctx),
+        Id::ZUnion => combine::run(ctx, Operation::Union, Output::Reply),
+        Id::ZUnionStore => combine::run(ctx, Operation::Union, Output::Store),
+        Id::ZInter => combine::run(ctx, Operation::Intersection, Output::Reply),
+        Id::ZInterStore => combine::run(ctx, Operation::Intersection, Output::Store),
+        Id::ZInterCard => combine::run(ctx, Operation::Intersection, Output::Count),
+        Id::ZDiff => combine::run(ctx, Operation::Difference, Output::Reply),
+        Id::ZDiffStore => combine::run(ctx, Operation::Difference, Output::Store),
+        other => Err(format!("ERR {other:?} is not a sorted set command").into()),
+    }
+}
+
+/// Opens the command's first key.
+fn open(ctx: &mut Context<'_>) -> Result<Collection, CommandError> {
+    Collection::open(ctx, ctx.key, Kind::SortedSet)
+}
+
+fn score_of(
+    set: &Collection,
+    ctx: &mut Context<'_>,
+    name: &[u8],
+) -> Result<Option<f64>, CommandError> {
+    Ok(set.get(ctx, &name_key(name))?.as_deref().map(decode_score).transpose()?)
+}
+
+/// Collects the result of `convert` for each member in `ranks`.
+pub(crate) fn read<T>(
+    set: &Collection,
+    ctx: &mut Context<'_>,
+    ranks: Range<u64>,
+    direction: Direction,
+    convert: impl Fn(Member) -> T,
+) -> Result<Vec<T>, CommandError> {
+    set.read(ctx, ranks, direction, |key, _| Ok(convert(Member::from_score_key(&key)?)))
+}
+
+fn member_at(set: &Collection, ctx: &mut Context<'_>, rank: u64) -> Result<Member, CommandError> {
+    Ok(read(set, ctx, rank..rank + 1, Forward, |member| member)?.pop().ok_or(Corrupt)?)
+}
+
+/// Creates a sorted set without a TTL, which replaces `key` when it is saved.
+fn create(
+    ctx: &mut Context<'_>,
+    key: &RecordKey,
+    members: Vec<Member>,
+) -> Result<Collection, CommandError> {
+    // Each member is sorted into, and written to, both indexes.
+    let n_bytes: usize = members.iter().map(|member| member.name.len()).sum();
+    ctx.work.read(0, n_bytes)?;
+    ctx.work.read(2 * members.len(), n_bytes)?;
+    Ok(Collection::new(key, Kind::SortedSet, layout::build(members)?))
+}
+
+/// Replaces the command's first key with `members`, and replies with their number.
+fn store(ctx: &mut Context<'_>, members: Vec<Member>) -> CommandResult {
+    let reply = Reply::count(members.len());
+    // Deleting a missing key would abort the transactions that watch it.
+    if !members.is_empty() || ctx.entry()?.is_some() {
+        create(ctx, ctx.key, members)?.save(ctx)?;
+    }
+    Ok(reply)
+}
+
+fn integer(number: u64) -> Reply {
+    Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+}
+
+fn double(score: f64) -> Reply {
+    Reply::Double(format_score(score))
+}
+
+fn name_only(member: Member) -> Reply {
+    Reply::Bulk(member.name)
+}
+
+fn with_score(member: Member) -> (Reply, Reply) {
+    (Reply::Bulk(member.name), double(member.score))
+}
+
+fn members_reply(members: Vec<Member>, with_scores: bool) -> Reply {
+    if with_scores {
+        Reply::Pairs(members.into_iter().map(with_score).collect())
+    } else {
+        Reply::Array(members.into_iter().map(name_only).collect())
+    }
+}
+
+/// The score of the member that the argument at `index` names.
+fn score_reply(set: &Collection, ctx: &mut Context<'_>, index: usize) -> CommandResult {
+    Ok(score_of(set, ctx, ctx.arg(index))?.map_or(Reply::Null, double))
+}
+
+fn scores(ctx: &mut Context<'_>) -> CommandResult {
+    let set = open(ctx)?;
+    let scores = (2..ctx.command.len()).map(|index| score_reply(&set, ctx, index));
+    Ok(Reply::Array(scores.collect::<Result<_, _>>()?))
+}
+
+fn rank(ctx: &mut Context<'_>, direction: Direction) -> CommandResult {
+    let (set, name) = (open(ctx)?, ctx.arg(2));
+    let Some(score) = score_of(&set, ctx, name)? else { return Ok(Reply::Null) };
+    let rank = set.find(ctx, &score_key(score, name))?.rank;
+    Ok(integer(match direction {
+        Forward => rank,
+        Backward => n_members(&set).saturating_sub(rank + 1),
+    }))
+}
+
+fn random_members(ctx: &mut Context<'_>) -> CommandResult {
+    if ctx.command.len() == 2 {
+        let set = open(ctx)?;
+        let Some(rank) = random_ranks(ctx, n_members(&set), 1)?.pop() else {
+            return Ok(Reply::Null);
+        };
+        return member_at(&set, ctx, rank).map(name_only);
+    }
+    let (count, with_scores) = (ctx.integer(2)?, ctx.command.len() > 3);
+    if count == i64::MIN {
+        let max = i64::MAX;
+        return Err(
+            format!("ERR value is out of range, value must between -{max} and {max}").into()
+        );
+    }
+    if with_scores && (ctx.command.len() > 4 || !ctx.command.arg_is(3, "WITHSCORES")) {
+        return Err(SYNTAX_ERROR.into());
+    }
+    if with_scores && count.abs() > i64::MAX / 2 {
+        return Err("ERR value is out of range".into());
+    }
+    let set = open(ctx)?;
+    let len = n_members(&set);
+    let members = if u64::try_from(count).is_ok_and(|count| count >= len) {
+        read(&set, ctx, 0..len, Backward, |member| member)?
+    } else {
+        let ranks = random_ranks(ctx, len, count)?;
+        ranks.into_iter().map(|rank| member_at(&set, ctx, rank)).collect::<Result<_, _>>()?
+    };
+    Ok(members_reply(members, with_scores))
+}
+
+fn scan(ctx: &mut Context<'_>) -> CommandResult {
+    open(ctx)?.scan(ctx, BY_NAME, |items, name, score| {
+        items.extend([name, format_score(decode_score(&score)?)].map(Reply::Bulk));
+        Ok(())
+    })
 }

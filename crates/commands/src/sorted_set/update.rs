@@ -1,0 +1,254 @@
+//! Pure. The commands that add, remove and pop members.
+
+use std::ops::Range;
+
+use resp::redis::{parse_integer, parse_timeout_seconds};
+use store::{Kind, RecordKey};
+
+use super::interval::{By, Interval, slice};
+use super::layout::{Member, decode_score, encode_score, n_members, name_key, score_key};
+use super::{create, double, integer, open, parse_score, read, score_of, with_score};
+use crate::collection::{Collection, Direction};
+use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
+
+/// The options of ZADD.
+#[derive(Debug, Default)]
+struct Options {
+    only_absent: bool,
+    only_present: bool,
+    only_greater: bool,
+    only_less: bool,
+    count_updated: bool,
+    increment: bool,
+}
+
+/// What ZADD did with one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    Added,
+    Updated,
+    Unchanged,
+}
+
+impl Options {
+    /// Also returns the index of the first score.
+    fn parse(ctx: &Context<'_>, increment: bool) -> Result<(Self, usize), CommandError> {
+        let (mut options, mut index) = (Self { increment, ..Self::default() }, 2);
+        loop {
+            let is = |option| ctx.command.arg_is(index, option);
+            *match () {
+                () if is("NX") => &mut options.only_absent,
+                () if is("XX") => &mut options.only_present,
+                () if is("GT") => &mut options.only_greater,
+                () if is("LT") => &mut options.only_less,
+                () if is("CH") => &mut options.count_updated,
+                () if is("INCR") => &mut options.increment,
+                () => break,
+            } = true;
+            index += 1;
+        }
+        let n_left = ctx.command.len() - index;
+        let exclusive = [options.only_absent, options.only_greater, options.only_less];
+        if n_left == 0 || !n_left.is_multiple_of(2) {
+            Err(SYNTAX_ERROR.into())
+        } else if options.only_absent && options.only_present {
+            Err("ERR XX and NX options at the same time are not compatible".into())
+        } else if exclusive.into_iter().filter(|is_set| *is_set).count() > 1 {
+            Err("ERR GT, LT, and/or NX options at the same time are not compatible".into())
+        } else if options.increment && n_left > 2 {
+            Err("ERR INCR option supports a single increment-element pair".into())
+        } else {
+            Ok((options, index))
+        }
+    }
+
+    /// Returns the score to give `member`, or `None` if a condition does not hold.
+    fn new_score(
+        &self,
+        set: &Collection,
+        ctx: &mut Context<'_>,
+        member: &Member,
+    ) -> Result<Option<f64>, CommandError> {
+        let Self { only_absent, only_present, only_greater, only_less, increment, .. } = *self;
+        if !(only_absent || only_present || only_greater || only_less || increment) {
+            return Ok(Some(member.score));
+        }
+        let Some(old) = score_of(set, ctx, &member.name)? else {
+            return Ok((!only_present).then_some(member.score));
+        };
+        let new = if increment { old + member.score } else { member.score };
+        if new.is_nan() && !only_absent {
+            return Err("ERR resulting score is not a number (NaN)".into());
+        }
+        let is_refused = only_absent || only_greater && new <= old || only_less && new >= old;
+        Ok((!is_refused).then_some(new))
+    }
+}
+
+pub(super) fn add(ctx: &mut Context<'_>, increment: bool) -> CommandResult {
+    let (options, first) = Options::parse(ctx, increment)?;
+    let members = (first..ctx.command.len()).step_by(2).map(|index| {
+        let score = parse_score(ctx.arg(index)).ok_or("ERR value is not a valid float")?;
+        Ok(Member { name: ctx.value(index + 1)?, score })
+    });
+    let members = members.collect::<Result<Vec<_>, CommandError>>()?;
+    let mut set = open(ctx)?;
+    let (mut n_added, mut n_changed, mut last_score) = (0, 0, None);
+    for member in &members {
+        last_score = options.new_score(&set, ctx, member)?;
+        if let Some(score) = last_score {
+            let outcome = set_score(&mut set, ctx, &member.name, score)?;
+            n_added += u64::from(outcome == Outcome::Added);
+            n_changed += u64::from(outcome != Outcome::Unchanged);
+        }
+    }
+    if n_changed > 0 {
+        set.save(ctx)?;
+    }
+    if options.increment {
+        return Ok(last_score.map_or(Reply::Null, double));
+    }
+    Ok(integer(if options.count_updated { n_changed } else { n_added }))
+}
+
+fn set_score(
+    set: &mut Collection,
+    ctx: &mut Context<'_>,
+    name: &[u8],
+    score: f64,
+) -> Result<Outcome, CommandError> {
+    let encoded = encode_score(score);
+    let outcome = match set.insert(ctx, &name_key(name), &encoded)? {
+        None => Outcome::Added,
+        Some(old) if *old == encoded => return Ok(Outcome::Unchanged),
+        Some(old) => {
+            set.remove(ctx, &score_key(decode_score(&old)?, name))?;
+            Outcome::Updated
+        }
+    };
+    set.insert(ctx, &score_key(score, name), &[])?;
+    Ok(outcome)
+}
+
+pub(super) fn remove(ctx: &mut Context<'_>) -> CommandResult {
+    let (mut set, mut n_removed) = (open(ctx)?, 0);
+    for name in ctx.command.args().skip(2) {
+        if let Some(score) = set.remove(ctx, &name_key(name))? {
+            set.remove(ctx, &score_key(decode_score(&score)?, name))?;
+            n_removed += 1;
+        }
+    }
+    set.save(ctx)?;
+    Ok(integer(n_removed))
+}
+
+pub(super) fn remove_range(ctx: &mut Context<'_>, by: By) -> CommandResult {
+    let interval = Interval::parse(ctx, 2, by, Direction::Forward)?;
+    let set = open(ctx)?;
+    let (ranks, len) = (interval.ranks(&set, ctx)?, n_members(&set));
+    let n_removed = ranks.end - ranks.start;
+    if n_removed > len / 2 {
+        // Copying the rest is cheaper, and leaves the old pages to the garbage collector.
+        let mut rest = read(&set, ctx, 0..ranks.start, Direction::Forward, |member| member)?;
+        rest.extend(read(&set, ctx, ranks.end..len, Direction::Forward, |member| member)?);
+        let mut set = create(ctx, ctx.key, rest)?;
+        set.set_expiry(ctx.entry()?.and_then(|entry| entry.expiry_ms));
+        set.save(ctx)?;
+    } else {
+        take(set, ctx, ranks, Direction::Forward)?;
+    }
+    Ok(integer(n_removed))
+}
+
+/// Removes and returns the members in `ranks`, and saves the set.
+fn take(
+    mut set: Collection,
+    ctx: &mut Context<'_>,
+    ranks: Range<u64>,
+    direction: Direction,
+) -> Result<Vec<Member>, CommandError> {
+    let members = read(&set, ctx, ranks.clone(), direction, |member| member)?;
+    set.remove_range(ctx, ranks)?;
+    for member in &members {
+        set.remove(ctx, &name_key(&member.name))?;
+    }
+    set.save(ctx)?;
+    Ok(members)
+}
+
+/// Pops up to `count` members: the lowest if `direction` is forward, and otherwise the highest.
+fn pop_from(
+    ctx: &mut Context<'_>,
+    key: &RecordKey,
+    direction: Direction,
+    count: u64,
+) -> Result<Vec<(Reply, Reply)>, CommandError> {
+    let set = Collection::open(ctx, key, Kind::SortedSet)?;
+    let ranks = slice(0..n_members(&set), direction, 0, count);
+    Ok(take(set, ctx, ranks, direction)?.into_iter().map(with_score).collect())
+}
+
+/// Parses an integer that must be at least `min`.
+pub(super) fn at_least(min: u64, text: &[u8], error: &'static str) -> Result<u64, &'static str> {
+    let number = parse_integer(text).and_then(|number| u64::try_from(number).ok());
+    number.filter(|number| *number >= min).ok_or(error)
+}
+
+pub(super) fn pop(ctx: &mut Context<'_>, direction: Direction) -> CommandResult {
+    match ctx.command.len() {
+        2 => {
+            let popped = pop_from(ctx, ctx.key, direction, 1)?;
+            Ok(Reply::Array(popped.into_iter().flat_map(<[Reply; 2]>::from).collect()))
+        }
+        3 => {
+            let count = at_least(0, ctx.arg(2), "ERR value is out of range, must be positive")?;
+            pop_from(ctx, ctx.key, direction, count).map(Reply::Pairs)
+        }
+        _ => Err(SYNTAX_ERROR.into()),
+    }
+}
+
+/// Makes one attempt at BZPOPMIN or BZPOPMAX.
+pub(super) fn blocking_pop(ctx: &mut Context<'_>, direction: Direction) -> CommandResult {
+    parse_timeout_seconds(ctx.arg(ctx.command.len() - 1))?;
+    for (index, key) in (1..).zip(ctx.keys) {
+        if let Some((name, score)) = pop_from(ctx, key, direction, 1)?.pop() {
+            return Ok(Reply::Array(vec![Reply::value(ctx.command.arg_bytes(index)), name, score]));
+        }
+    }
+    Ok(Reply::NullArray)
+}
+
+/// Runs ZMPOP, or makes one attempt at BZMPOP.
+pub(super) fn multi_pop(ctx: &mut Context<'_>, is_blocking: bool) -> CommandResult {
+    let first_key = 2 + usize::from(is_blocking);
+    let n_keys = at_least(1, ctx.arg(first_key - 1), "ERR numkeys should be greater than 0")?;
+    let end = first_key.saturating_add(usize::try_from(n_keys).unwrap_or(usize::MAX));
+    let direction = match () {
+        () if end >= ctx.command.len() => return Err(SYNTAX_ERROR.into()),
+        () if ctx.command.arg_is(end, "MIN") => Direction::Forward,
+        () if ctx.command.arg_is(end, "MAX") => Direction::Backward,
+        () => return Err(SYNTAX_ERROR.into()),
+    };
+    let (count, n_words) = match ctx.command.arg(end + 2) {
+        Some(count) if ctx.command.arg_is(end + 1, "COUNT") => {
+            (at_least(1, count, "ERR count should be greater than 0")?, end + 3)
+        }
+        _ => (1, end + 1),
+    };
+    if ctx.command.len() != n_words {
+        return Err(SYNTAX_ERROR.into());
+    }
+    if is_blocking {
+        parse_timeout_seconds(ctx.arg(1))?;
+    }
+    for (index, key) in (first_key..).zip(ctx.keys) {
+        let popped = pop_from(ctx, key, direction, count)?;
+        if !popped.is_empty() {
+            let pairs = popped.into_iter().map(|(name, score)| Reply::Array(vec![name, score]));
+            let key = Reply::value(ctx.command.arg_bytes(index));
+            return Ok(Reply::Array(vec![key, Reply::Array(pairs.collect())]));
+        }
+    }
+    Ok(Reply::NullArray)
+}
