@@ -166,7 +166,7 @@ fn options(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Options, Fa
     };
     if let Some(bytes) = args.max_value_bytes {
         options.limits.string_bytes = bytes as usize;
-        options.limits.hash_bytes = options.limits.hash_bytes.min(bytes as usize);
+        options.limits.part_bytes = options.limits.part_bytes.min(bytes as usize);
     }
     Ok(options)
 }

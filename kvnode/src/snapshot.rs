@@ -17,7 +17,7 @@ use std::time::Duration;
 use barrier::Unconfirmed;
 use handoff::Shard;
 use parking_lot::Mutex;
-use ring::{Point, RangeSet, RingRange};
+use ring::{RangeSet, RingRange};
 use shard_api::{Confirmation, HoldRequest, PageQuery, Problem, SnapshotId, SnapshotPage};
 use shell::clock::since_boot;
 use store::{Store, StoreError};
@@ -30,7 +30,7 @@ use crate::transfer::PauseDeadline;
 use catalog::Catalog;
 pub(crate) use metrics::SnapshotMetrics;
 use pacer::Pacer;
-use page::{Page, read_page};
+use page::{PageError, read_page};
 pub(crate) use routes::routes;
 
 /// Maximum wait for a quorum to confirm this replica's leadership.
@@ -171,13 +171,15 @@ impl Snapshots {
         let read = shell::blocking::run(move || {
             let _permit = permit;
             let ranges: Vec<RingRange> = ranges.into();
-            let (from, to) = (query.from.unwrap_or(Point::MIN), query.to);
-            shared.pacer.measure(|| read_page(&snapshot.data, &ranges, from, to, snapshot.now_ms))
+            shared.pacer.measure(|| read_page(&snapshot.data, &ranges, query, snapshot.now_ms))
         });
         let page = read.await.map_err(|error| Problem::new(500, "failed", error.to_string()))?;
-        let Page { fragment, n_keys, next } = page.map_err(problem_of)?;
-        self.shared.metrics.read_bytes.inc_by(fragment.len() as u64);
-        Ok(SnapshotPage { fragment, n_keys, next })
+        let page = page.map_err(|error| match error {
+            PageError::Store(error) => problem_of(error),
+            PageError::ReaderTooOld => Problem::reader_too_old(),
+        })?;
+        self.shared.metrics.read_bytes.inc_by(page.fragment.len() as u64);
+        Ok(page)
     }
 
     /// Whether this replica was the leader at some time during the call.

@@ -2,8 +2,9 @@
 
 use std::io;
 
+use bulk::Position;
 use bytes::Bytes;
-use rdb::{Entry, Item, Limits, Reader, Writer};
+use rdb::{Item, Limits, Reader, Writer};
 use ring::Point;
 
 use crate::crypto::{Cipher, Hex256, NONCE_BYTES, TAG_BYTES};
@@ -18,15 +19,15 @@ const RDB_OVERHEAD_BYTES: usize = 256;
 /// A backup holds whatever the cluster accepted, whose limits may be above the defaults.
 pub(crate) const LIMITS: Limits = {
     let any = MAX_CHUNK_BYTES as usize;
-    Limits { key_bytes: any, string_bytes: any, hash_bytes: any }
+    Limits { key_bytes: any, string_bytes: any, part_bytes: any }
 };
 
 /// Consecutive pages of one shard, which become one chunk.
 pub(crate) struct Pages {
     pub(crate) fragments: Vec<Bytes>,
     pub(crate) keys: u64,
-    /// The last point that the pages cover.
-    pub(crate) last: Point,
+    /// Where the next page starts, if there is one.
+    pub(crate) next: Option<Position>,
 }
 
 impl Pages {
@@ -56,7 +57,11 @@ pub(crate) fn encode(
         cipher.encrypt(name, &mut file)?;
     }
     let (bytes, sha256) = (file.len() as u64, Hex256::sha256(&file));
-    Ok((file.into(), Chunk { last: pages.last, keys: pages.keys, rdb_bytes, bytes, sha256 }))
+    let (last, continues) = match pages.next {
+        Some(Position { point, offset: 1.. }) => (point, true),
+        next => (next.and_then(|next| next.point.previous()).unwrap_or(Point::MAX), false),
+    };
+    Ok((file.into(), Chunk { last, continues, keys: pages.keys, rdb_bytes, bytes, sha256 }))
 }
 
 /// Appends the compressed RDB file to `file`, and returns its size before compression.
@@ -90,13 +95,13 @@ impl<W: io::Write> io::Write for Counted<W> {
 }
 
 /// Checks a stored file completely against its entry in the manifest, and returns the RDB file.
-/// Calls `visit` for each key.
+/// Calls `visit` for each item.
 pub(crate) fn decode(
     name: &str,
     chunk: &Chunk,
     mut file: Vec<u8>,
     cipher: Option<&Cipher>,
-    mut visit: impl FnMut(&Entry),
+    mut visit: impl FnMut(&Item),
 ) -> Result<Bytes, Defect> {
     check_size(chunk, file.len() as u64)?;
     if Hex256::sha256(&file) != chunk.sha256 {
@@ -110,14 +115,14 @@ pub(crate) fn decode(
     let rdb = Bytes::from(rdb.map_err(Defect::corrupt)?);
     let mut keys = 0;
     for item in Reader::from_bytes(rdb.clone(), LIMITS) {
-        match item.map_err(Defect::corrupt)? {
-            Item::Entry(entry) => {
-                keys += 1;
-                visit(&entry);
-            }
-            Item::Script(_) => {}
+        let item = item.map_err(Defect::corrupt)?;
+        keys += match &item {
+            Item::Entry(_) => 1,
+            Item::Part(part) => part.is_last.into(),
+            Item::Script(_) => 0,
             Item::Skipped(skipped) => return Err(Defect::corrupt(skipped.reason)),
-        }
+        };
+        visit(&item);
     }
     if keys != chunk.keys {
         return Err(Defect::Corrupt(format!("it has {keys} keys instead of {}", chunk.keys)));
@@ -140,7 +145,7 @@ mod tests {
     fn a_chunk_must_match_the_count_and_the_size_in_the_manifest() {
         let mut fragment = rdb::Fragment::new();
         fragment.put_string(0, b"key", None, &[7; 100_000]);
-        let pages = Pages { fragments: vec![fragment.into_bytes()], keys: 1, last: Point::MAX };
+        let pages = Pages { fragments: vec![fragment.into_bytes()], keys: 1, next: None };
         let (file, chunk) = encode("name", pages, None, [0; NONCE_BYTES]).unwrap();
         assert!(chunk.bytes < 1_000, "{chunk:?}");
         let decode = |chunk| decode("name", &chunk, file.to_vec(), None, |_| {});

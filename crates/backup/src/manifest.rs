@@ -12,7 +12,10 @@ use crate::crypto::{Cipher, Hex256, Key};
 use crate::error::{Defect, Error};
 use crate::layout::{BackupPath, chunk_name, is_cluster_id};
 
-pub(crate) const FORMAT: u64 = 1;
+/// The format of a backup that has only strings and small hashes, which every release restores.
+pub(crate) const BASIC_FORMAT: u64 = 1;
+/// Adds the other types, and collections in parts.
+pub(crate) const FORMAT: u64 = 2;
 /// Enough for 2.5 TiB of keys and values.
 pub(crate) const MAX_CHUNKS: usize = 350_000;
 pub(crate) const MAX_MANIFEST_BYTES: u64 = 64 << 20;
@@ -49,6 +52,9 @@ pub(crate) struct Shard {
 pub(crate) struct Chunk {
     /// The chunk has the shard's records after those of the previous chunk, up to this point.
     pub(crate) last: Point,
+    /// Whether the key at that point has further parts in the next chunk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) continues: bool,
     pub(crate) keys: u64,
     /// The size of the RDB file.
     pub(crate) rdb_bytes: u64,
@@ -97,7 +103,7 @@ impl Manifest {
         }
         // The format comes first, because a later one may have another kind of checksum.
         match serde_json::from_slice(file).map_err(Defect::corrupt)? {
-            Header { format: FORMAT } => {}
+            Header { format: BASIC_FORMAT..=FORMAT } => {}
             Header { format: 0 } => return Err(Defect::corrupt("it has no valid format number")),
             Header { format } => return Err(Defect::NewerFormat(format)),
         }
@@ -156,8 +162,12 @@ impl Manifest {
 
     fn check_chunks(&self) -> Result<(), &'static str> {
         for Shard { chunks, .. } in &self.shards {
-            let is_ordered = chunks.is_sorted_by(|one, next| one.last < next.last);
-            if !is_ordered || chunks.last().is_none_or(|chunk| chunk.last != Point::MAX) {
+            // A chunk that continues sorts before the one that completes its point.
+            let end = |chunk: &Chunk| (chunk.last, !chunk.continues);
+            let is_ordered = chunks.is_sorted_by(|one, next| {
+                end(one) < end(next) || one.continues && one.last == next.last
+            });
+            if !is_ordered || chunks.last().map(end) != Some((Point::MAX, true)) {
                 return Err("the chunks of a shard do not cover its ranges");
             }
             if chunks
@@ -170,14 +180,23 @@ impl Manifest {
         Ok(())
     }
 
-    /// All chunks with their file names. Shards take turns, so that a restore into a similar ring
-    /// keeps all of them busy.
+    /// All chunks with their file names.
     pub(crate) fn chunks(&self) -> impl Iterator<Item = (String, Chunk)> {
+        self.sequences().flatten()
+    }
+
+    /// Like [`Self::chunks`], but grouped so that no key spans two sequences. Shards take turns, so
+    /// that a restore into a similar ring keeps all of them busy.
+    pub(crate) fn sequences(&self) -> impl Iterator<Item = impl Iterator<Item = (String, Chunk)>> {
         let rounds = self.shards.iter().map(|shard| shard.chunks.len()).max().unwrap_or(0);
-        (0..rounds).flat_map(move |number| {
-            self.shards.iter().filter_map(move |shard| {
-                let chunk = shard.chunks.get(number)?;
-                Some((chunk_name(&shard.name, number), *chunk))
+        (0..rounds).flat_map(move |first| {
+            self.shards.iter().filter_map(move |Shard { name, chunks, .. }| {
+                let (before, rest) = chunks.split_at_checked(first)?;
+                if before.last().is_some_and(|chunk| chunk.continues) {
+                    return None;
+                }
+                let sequence = rest.split_inclusive(|chunk| !chunk.continues).next()?;
+                Some((first..).zip(sequence).map(|(number, it)| (chunk_name(name, number), *it)))
             })
         })
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bulk::{Digest, Progress};
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
+use rdb::Item;
 
 use crate::budget::{self, Budget, MAX_CHUNKS_IN_FLIGHT};
 use crate::catalog::{self, Selector};
@@ -56,7 +57,8 @@ impl<'a> Backup<'a> {
     }
 
     /// Reads several chunks at a time, checks each completely, and then passes its RDB file to
-    /// `consume`. Given an empty digest, it also passes the digest of the chunk's keys.
+    /// `consume`. Given an empty digest, it also passes the digest of the chunk's keys. Chunks that
+    /// share a key are consumed one after the other.
     pub(crate) async fn for_each_chunk(
         &self,
         phase: &'static str,
@@ -67,24 +69,30 @@ impl<'a> Backup<'a> {
         let total = self.manifest.chunks().map(|(_, chunk)| chunk.rdb_bytes).sum();
         progress.set_phase(phase, Some(total));
         let (budget, consume) = (&Budget::new(), &consume);
-        let chunks = stream::iter(self.manifest.chunks().map(Ok));
+        let sequences = stream::iter(self.manifest.sequences().map(Ok));
         let read_all =
-            chunks.try_for_each_concurrent(MAX_CHUNKS_IN_FLIGHT, |(name, chunk)| async move {
-                let mut reservation = budget.reserve(chunk.bytes + chunk.rdb_bytes).await?;
-                let path = self.manifest.path.file(&name);
-                let file = self.storage.get(&path, chunk.bytes).await?;
-                let (cipher, mut digest) = (self.cipher.clone(), empty_digest.cloned());
-                let decoded = shell::blocking::run(move || {
-                    let add = |entry: &_| digest.iter_mut().for_each(|digest| digest.add(entry));
-                    chunk::decode(&name, &chunk, file, cipher.as_deref(), add)
-                        .map(|rdb| (rdb, digest))
-                });
-                let (rdb, digest) =
-                    decoded.await?.map_err(|defect| self.storage.unusable(&path, defect))?;
-                budget::shrink(&mut reservation, rdb.len());
-                consume(rdb, digest).await?;
-                progress.advance(chunk.rdb_bytes);
-                progress.add(chunk.keys, chunk.rdb_bytes);
+            sequences.try_for_each_concurrent(MAX_CHUNKS_IN_FLIGHT, |chunks| async move {
+                for (name, chunk) in chunks {
+                    let mut reservation = budget.reserve(chunk.bytes + chunk.rdb_bytes).await?;
+                    let path = self.manifest.path.file(&name);
+                    let file = self.storage.get(&path, chunk.bytes).await?;
+                    let (cipher, mut digest) = (self.cipher.clone(), empty_digest.cloned());
+                    let decoded = shell::blocking::run(move || {
+                        let add = |item: &_| match (item, &mut digest) {
+                            (Item::Entry(entry), Some(digest)) => digest.add(entry),
+                            (Item::Part(part), Some(digest)) => digest.add_part(part),
+                            _ => {}
+                        };
+                        chunk::decode(&name, &chunk, file, cipher.as_deref(), add)
+                            .map(|rdb| (rdb, digest))
+                    });
+                    let (rdb, digest) =
+                        decoded.await?.map_err(|defect| self.storage.unusable(&path, defect))?;
+                    budget::shrink(&mut reservation, rdb.len());
+                    consume(rdb, digest).await?;
+                    progress.advance(chunk.rdb_bytes);
+                    progress.add(chunk.keys, chunk.rdb_bytes);
+                }
                 Ok(())
             });
         read_all.await

@@ -9,6 +9,7 @@ use bulk::{Cluster, Digest, MarkerState, Progress, Write, Written};
 use bytes::Bytes;
 use rdb::{Entry, Item, Reader};
 use resp::redis::Glob;
+use shell::rng::{OsRng, Rng as _};
 
 use self::target::{Step, Target, marker};
 use crate::budget::Budget;
@@ -75,6 +76,7 @@ pub async fn restore(
         progress,
         requests: Budget::new(),
         written: Cell::default(),
+        nonce: OsRng.next_u64(),
     };
     if options.overwrite || !options.only.is_empty() { run.merge().await } else { run.fill().await }
 }
@@ -87,6 +89,8 @@ struct Run<'a> {
     /// The memory for requests, which are copies of parts of the chunks.
     requests: Budget,
     written: Cell<Written>,
+    /// Separates the parts of this run from those that other runs have staged.
+    nonce: u64,
 }
 
 impl Run<'_> {
@@ -205,6 +209,10 @@ impl Run<'_> {
                 Item::Entry(entry) if !is_selected(&patterns, &entry.key)? => None,
                 Item::Entry(entry) if replaces(&entry) => Some(Write::Replace(entry)),
                 Item::Entry(entry) => Some(Write::Insert(entry)),
+                Item::Part(part) if !is_selected(&patterns, &part.entry.key)? => None,
+                Item::Part(part) => {
+                    Some(Write::Part { replaces: replaces(&part.entry), nonce: self.nonce, part })
+                }
                 Item::Script(source) => patterns.is_empty().then_some(Write::Script(source)),
                 Item::Skipped(skipped) => return Err(Error::Internal(skipped.to_string())),
             });

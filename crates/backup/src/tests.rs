@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bulk::{Page, Progress};
+use bulk::{Page, Position, Progress};
 use bytes::Bytes;
 use rdb::{Entry, Fragment, Item, Reader, Value};
 use ring::{Point, RingRange};
@@ -44,11 +44,11 @@ async fn copy<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, value: &[u8
         pause_us: 0,
         shards: vec![shard("kv-0", 0, 99), shard("kv-1", 100, u128::MAX)],
     };
-    let read_page = async |shard: &str, from: Point| {
+    let read_page = async |shard: &str, Position { point: from, .. }| {
         let mut fragment = Fragment::new();
         fragment.put_string(0, format!("{shard}:{}", from.0).as_bytes(), None, value);
-        let next = from.next().filter(|next| next.0 < PAGES_PER_SHARD);
-        Ok(Page { fragment: fragment.into_bytes(), n_keys: 1, next })
+        let next = from.next().filter(|next| next.0 < PAGES_PER_SHARD).map(Position::from);
+        Ok(Page { fragment: fragment.into_bytes(), n_keys: 1, next, has_collections: false })
     };
     let draft = Draft::new(storage, &snapshot, key).unwrap();
     draft.copy(read_page, &Progress::new()).await.unwrap()
@@ -96,6 +96,7 @@ async fn pages_are_divided_into_chunks_that_only_the_owner_can_read() {
     assert!(verify_latest(&storage, None).await.unwrap_err().contains("no complete backup"));
     complete(&backup, false).await.unwrap();
 
+    assert_eq!(backup.manifest.format, 1, "earlier releases can restore strings and hashes");
     for shard in &backup.manifest.shards {
         let chunks: Vec<_> = shard.chunks.iter().map(|chunk| (chunk.last, chunk.keys)).collect();
         assert_eq!(chunks, [(Point(1), 2), (Point::MAX, 1)]);

@@ -1,9 +1,10 @@
 //! Pure. Encodes writes as a bounded pipeline of idempotent commands, and interprets its replies.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::ops::AddAssign;
 
 use bytes::{Bytes, BytesMut};
-use rdb::Entry;
+use rdb::{Entry, Part, Value};
 use resp::Value as Reply;
 use resp::encode;
 use resp::redis::{DATABASES, SCRIPT_DATABASE, script_sha, store_script_command};
@@ -14,10 +15,16 @@ use crate::Error;
 const MAX_BATCH_BYTES: usize = 1 << 20;
 /// The maximum number of writes in a batch: as many keys as a router keeps in flight for a client.
 const MAX_BATCH_WRITES: usize = 4_096;
+/// The maximum number of elements of collections in a batch. A shard may run all of a batch before
+/// it serves another client.
+const MAX_BATCH_ELEMENTS: usize = 8 * rdb::MAX_PART_ELEMENTS;
 /// The maximum number of keys in one RINGKV.INSERT. A shard serves nobody else while it runs one.
 const MAX_GROUP_KEYS: usize = 64;
 /// Longer values are not grouped, because the cost of a command no longer matters for them.
 const MAX_GROUPED_VALUE_BYTES: usize = 4 << 10;
+/// A part is sent in this many arguments at most, and none but the last has fewer bytes than this.
+/// A cluster's limit on values applies to each argument, and may be below the size of the part.
+const MAX_PIECES: usize = 1 << 10;
 
 /// A change to a cluster. Applying it twice has the same effect as applying it once.
 #[derive(Clone, Debug)]
@@ -26,6 +33,16 @@ pub enum Write {
     Insert(Entry),
     /// Writes the entry, or deletes its key if the entry has expired.
     Replace(Entry),
+    /// Stages a part of a collection. With its last part, the key is written in one step, like
+    /// [`Self::Insert`] or [`Self::Replace`]. The parts of a key must be written in order.
+    Part {
+        /// The part. Only the expiry of the last one is stored.
+        part: Part,
+        /// A random number that all parts of a key share, and no other copy of that key has.
+        nonce: u64,
+        /// Whether an existing key is replaced.
+        replaces: bool,
+    },
     /// Deletes a key if it exists.
     Delete {
         /// The key's database.
@@ -58,33 +75,40 @@ impl AddAssign for Written {
 }
 
 impl Write {
-    fn database(&self) -> u32 {
+    const fn entry(&self) -> Option<&Entry> {
         match self {
-            Self::Insert(entry) | Self::Replace(entry) => entry.database,
-            Self::Delete { database, .. } => *database,
-            Self::Script(_) => SCRIPT_DATABASE.into(),
+            Self::Insert(entry) | Self::Replace(entry) => Some(entry),
+            Self::Part { part, .. } => Some(&part.entry),
+            Self::Delete { .. } | Self::Script(_) => None,
         }
     }
 
-    /// The size of the key and the value, including the length prefixes of a hash.
-    fn n_bytes(&self) -> usize {
+    fn database(&self) -> u32 {
         match self {
-            Self::Insert(Entry { key, value, .. }) | Self::Replace(Entry { key, value, .. }) => {
-                key.len()
-                    + match value {
-                        rdb::Value::String(value) => value.len(),
-                        rdb::Value::Hash(fields) => {
-                            fields.iter().map(|(name, value)| name.len() + value.len() + 8).sum()
-                        }
-                    }
-            }
-            Self::Delete { key, .. } | Self::Script(key) => key.len(),
+            Self::Delete { database, .. } => *database,
+            _ => self.entry().map_or(SCRIPT_DATABASE.into(), |entry| entry.database),
         }
+    }
+
+    /// The key, or the source of a script.
+    const fn key(&self) -> &Bytes {
+        match self {
+            Self::Insert(entry) | Self::Replace(entry) => &entry.key,
+            Self::Part { part, .. } => &part.entry.key,
+            Self::Delete { key, .. } | Self::Script(key) => key,
+        }
+    }
+
+    /// The size of the key and the value, and the number of elements.
+    fn size(&self) -> (usize, usize) {
+        let size = self.entry().map(|entry| (entry.value.n_bytes(), entry.value.n_elements()));
+        let (n_bytes, n_elements) = size.unwrap_or_default();
+        (self.key().len() + n_bytes, n_elements)
     }
 
     /// Returns the entry and its value if this write can be part of a RINGKV.INSERT.
     fn as_groupable(&self, now_ms: u64) -> Option<(&Entry, &Bytes)> {
-        let Self::Insert(entry @ Entry { value: rdb::Value::String(value), .. }) = self else {
+        let Self::Insert(entry @ Entry { value: Value::String(value), .. }) = self else {
             return None;
         };
         let is_groupable = value.len() <= MAX_GROUPED_VALUE_BYTES && !is_expired(entry, now_ms);
@@ -94,10 +118,8 @@ impl Write {
     /// The error for this write.
     pub(crate) fn refused(&self, reason: &str) -> Error {
         let key = match self {
-            Self::Insert(Entry { key, .. })
-            | Self::Replace(Entry { key, .. })
-            | Self::Delete { key, .. } => key.clone(),
             Self::Script(text) => script_sha(text).into(),
+            _ => self.key().clone(),
         };
         let reason = reason.strip_prefix("ERR ").unwrap_or(reason).to_owned();
         Error::WriteRefused { database: self.database(), key, reason }
@@ -117,12 +139,16 @@ fn is_expired(entry: &Entry, now_ms: u64) -> bool {
     entry.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms)
 }
 
-/// One step of a batch. Every step but [`Step::Skip`] is one command.
+/// One step of a batch. Every step but [`Step::Skip`] and [`Step::SkipPart`] is one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Select,
     /// An insert of an expired entry.
     Skip,
+    /// A part of an expired entry, other than the last.
+    SkipPart,
+    /// A part of an entry, other than the last.
+    Stage,
     /// A RINGKV.INSERT of this many keys.
     Group(usize),
     Insert,
@@ -156,9 +182,11 @@ impl Batch {
     /// Encodes as many of the writes as fit, and at least one. With `may_group`, consecutive
     /// inserts of short strings share a command.
     pub(crate) fn new(writes: &[Write], now_ms: u64, may_group: bool) -> Self {
-        let (mut n_writes, mut n_bytes) = (0, 0);
-        for size in writes.iter().take(MAX_BATCH_WRITES).map(Write::n_bytes) {
-            if n_writes > 0 && n_bytes + size > MAX_BATCH_BYTES {
+        let (mut n_writes, mut n_bytes, mut n_elements) = (0, 0, 0);
+        for (size, length) in writes.iter().take(MAX_BATCH_WRITES).map(Write::size) {
+            n_elements += length;
+            if n_writes > 0 && (n_bytes + size > MAX_BATCH_BYTES || n_elements > MAX_BATCH_ELEMENTS)
+            {
                 break;
             }
             (n_writes, n_bytes) = (n_writes + 1, n_bytes + size);
@@ -195,7 +223,8 @@ impl Batch {
     pub(crate) fn outcome(&self, replies: &[Reply]) -> Result<Outcome, Error> {
         let (mut outcome, mut replies) = (Outcome::default(), replies.iter());
         for step in &self.steps {
-            let reply = if *step == Step::Skip { Some(&Reply::Null) } else { replies.next() };
+            let is_skipped = matches!(step, Step::Skip | Step::SkipPart);
+            let reply = if is_skipped { Some(&Reply::Null) } else { replies.next() };
             let written = &mut outcome.written;
             match (*step, reply.ok_or_else(|| Error::invalid("a reply is missing"))?) {
                 (Step::Insert, Reply::Bulk(None)) => written.skipped_existing += 1,
@@ -213,7 +242,8 @@ impl Batch {
                 (Step::Insert | Step::Overwrite, Reply::Simple(_))
                 | (Step::Overwrite, Reply::Integer(_)) => written.written += 1,
                 (Step::Skip, _) | (Step::Expire, Reply::Integer(_)) => written.expired += 1,
-                (Step::Select | Step::Script, Reply::Simple(_)) => {}
+                (Step::Select | Step::Script | Step::Stage, Reply::Simple(_))
+                | (Step::SkipPart, _) => {}
                 _ => return Err(Error::invalid("a write got an unexpected reply")),
             }
             outcome.n_done += match step {
@@ -245,44 +275,66 @@ fn encode_group<'a>(
 }
 
 fn encode_write(out: &mut BytesMut, write: &Write, now_ms: u64) -> Step {
-    match write {
-        Write::Insert(entry) if is_expired(entry, now_ms) => Step::Skip,
-        Write::Replace(entry) if is_expired(entry, now_ms) => {
-            encode::command(out, &[&b"DEL"[..], &entry.key]);
-            Step::Expire
-        }
-        Write::Insert(entry) => {
-            encode_entry(out, entry, false);
-            Step::Insert
-        }
-        Write::Replace(entry) => {
-            encode_entry(out, entry, true);
-            Step::Overwrite
-        }
+    let (entry, replaces, place) = match write {
+        Write::Insert(entry) => (entry, false, None),
+        Write::Replace(entry) => (entry, true, None),
+        Write::Part { part, nonce, replaces } => (&part.entry, *replaces, Some((part, *nonce))),
         Write::Delete { key, .. } => {
             encode::command(out, &[&b"DEL"[..], key]);
-            Step::Overwrite
+            return Step::Overwrite;
         }
         Write::Script(text) => {
             out.extend_from_slice(store_script_command(text).raw());
-            Step::Script
+            return Step::Script;
+        }
+    };
+    let is_last = place.is_none_or(|(part, _)| part.is_last);
+    match (is_expired(entry, now_ms), is_last, replaces) {
+        (true, false, _) => Step::SkipPart,
+        (true, true, false) => Step::Skip,
+        (true, true, true) => {
+            encode::command(out, &[&b"DEL"[..], &entry.key]);
+            Step::Expire
+        }
+        (false, ..) => {
+            encode_entry(out, entry, replaces, place);
+            match (is_last, replaces) {
+                (false, _) => Step::Stage,
+                (true, false) => Step::Insert,
+                (true, true) => Step::Overwrite,
+            }
         }
     }
 }
 
-fn encode_entry(out: &mut BytesMut, entry: &Entry, replaces: bool) {
+/// Encodes a whole entry, or that of a part with its nonce.
+fn encode_entry(out: &mut BytesMut, entry: &Entry, replaces: bool, place: Option<(&Part, u64)>) {
     let expiry = entry.expiry_ms.map(|expiry_ms| expiry_ms.to_string());
     let expiry = expiry.as_ref().map(String::as_bytes);
-    let payload;
-    let mut args: Vec<&[u8]> = Vec::with_capacity(6);
-    if let rdb::Value::String(value) = &entry.value {
+    let (payload, numbers);
+    let mut args: Vec<&[u8]> = Vec::with_capacity(8);
+    // Every cluster accepts a hash of one record in this way.
+    let is_small_hash = place.is_none() && matches!(entry.value, Value::Hash(_));
+    if let Value::String(value) = &entry.value {
         args.extend([&b"SET"[..], &entry.key, value]);
         args.extend((!replaces).then_some(&b"NX"[..]));
         args.extend(expiry.into_iter().flat_map(|expiry| [&b"PXAT"[..], expiry]));
-    } else {
-        payload = rdb::payload::encode(&entry.value);
+    } else if is_small_hash && let Ok(hash) = rdb::payload::encode(&entry.value) {
+        payload = hash;
         args.extend([&b"RESTORE"[..], &entry.key, expiry.unwrap_or(b"0"), &payload, b"ABSTTL"]);
         args.extend(replaces.then_some(&b"REPLACE"[..]));
+    } else {
+        let (offset, is_last, nonce) =
+            place.map_or((0, true, 0), |(part, nonce)| (part.offset, part.is_last, nonce));
+        let hasher = BuildHasherDefault::<DefaultHasher>::new();
+        let id = hasher.hash_one((nonce, entry.database, &entry.key));
+        (payload, numbers) = (rdb::part::encode(&entry.value), [id, offset].map(|n| n.to_string()));
+        args.extend([&b"RINGKV.LOAD"[..], &entry.key]);
+        args.extend(numbers.iter().map(String::as_bytes));
+        args.extend(replaces.then_some(&b"REPLACE"[..]));
+        args.extend(is_last.then_some([b"LAST", expiry.unwrap_or(b"0")]).into_iter().flatten());
+        args.push(b"DATA");
+        args.extend(payload.chunks(payload.len().div_ceil(MAX_PIECES).max(MAX_PIECES)));
     }
     encode::command(out, &args);
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::ops::AddAssign;
 
-use rdb::{Entry, Value};
+use rdb::{Entry, Part, Value};
 
 /// The significant bits of a bucket's distance from the start. A bucket spans at most 1/32 of its
 /// distance, and a digest has fewer than 2,000 buckets.
@@ -49,13 +49,22 @@ impl Digest {
 
     /// Adds an entry.
     pub fn add(&mut self, entry: &Entry) {
+        self.add_elements(entry, 0, true);
+    }
+
+    /// Adds a part. All parts of a key add up to the same as the whole entry, however it is cut.
+    pub fn add_part(&mut self, part: &Part) {
+        self.add_elements(&part.entry, part.offset, part.is_last);
+    }
+
+    fn add_elements(&mut self, entry: &Entry, offset: u64, is_last: bool) {
         let sum = match entry.expiry_ms {
             None => &mut self.persistent,
             Some(expiry_ms) => {
                 self.expiring.entry(bucket(expiry_ms.saturating_sub(self.start_ms))).or_default()
             }
         };
-        *sum += Checksum { keys: 1, hash: hash_entry(entry) };
+        *sum += Checksum { keys: is_last.into(), hash: hash_elements(entry, offset) };
     }
 
     /// Adds all entries of another digest.
@@ -81,15 +90,27 @@ fn bucket(distance_ms: u64) -> u64 {
     distance_ms >> shift << shift
 }
 
-fn hash_entry(entry: &Entry) -> u64 {
-    let (kind, value) = match &entry.value {
-        Value::String(value) => (0_u8, fingerprint(value)),
-        Value::Hash(fields) => {
-            let hashes = fields.iter().map(|(name, value)| hash(&(name, fingerprint(value))));
-            (1, hashes.fold(0, u64::wrapping_add))
+/// Sums the hashes of the elements, each together with its key. Only a list has an order.
+fn hash_elements(entry: &Entry, offset: u64) -> u64 {
+    let key = (&entry.key, entry.database, entry.expiry_ms, std::mem::discriminant(&entry.value));
+    match &entry.value {
+        Value::String(value) => hash(&(key, fingerprint(value))),
+        Value::Hash(fields) => sum(key, fields.iter().map(|(name, it)| (name, fingerprint(it)))),
+        Value::List(elements) => {
+            let place = |index: usize| offset.wrapping_add(index as u64);
+            sum(key, elements.iter().enumerate().map(|(index, it)| (place(index), fingerprint(it))))
         }
-    };
-    hash(&(&entry.key, entry.database, entry.expiry_ms, kind, value))
+        Value::Set(members) => sum(key, members.iter()),
+        Value::SortedSet(members) => {
+            sum(key, members.iter().map(|(it, score)| (it, score.to_bits())))
+        }
+        Value::Stream(items) => sum(key, items.iter()),
+    }
+}
+
+fn sum(key: impl Hash, elements: impl Iterator<Item = impl Hash>) -> u64 {
+    let key = hash(&key);
+    elements.map(|element| hash(&(key, element))).fold(0, u64::wrapping_add)
 }
 
 /// The length and the CRC-32. Values make up most of the data, and this is several times faster
@@ -119,6 +140,17 @@ mod tests {
         Entry { value: Value::Hash(pairs.collect()), ..string("a", "") }
     }
 
+    fn list(elements: &[&'static str]) -> Entry {
+        Entry {
+            value: Value::List(elements.iter().map(|it| (*it).into()).collect()),
+            ..fields(&[])
+        }
+    }
+
+    fn scored(score: f64) -> Entry {
+        Entry { value: Value::SortedSet(vec![("x".into(), score)]), ..fields(&[]) }
+    }
+
     fn expiring(expiry_ms: u64) -> Entry {
         Entry { expiry_ms: Some(expiry_ms), ..string("a", "1") }
     }
@@ -140,6 +172,14 @@ mod tests {
     }
 
     #[test]
+    fn parts_add_up_to_their_key() {
+        let mut parts = digest(&[]);
+        parts.add_part(&Part { entry: list(&["z"]), offset: 2, is_last: true });
+        parts.add_part(&Part { entry: list(&["x", "y"]), offset: 0, is_last: false });
+        assert_eq!(parts.checksum(START_MS), digest(&[list(&["x", "y", "z"])]).checksum(START_MS));
+    }
+
+    #[test]
     fn every_difference_changes_the_checksum() {
         let sets = [
             vec![],
@@ -153,6 +193,12 @@ mod tests {
             vec![string("a", "2"), string("b", "1")],
             vec![fields(&[("x", "1"), ("y", "2")])],
             vec![fields(&[("x", "2"), ("y", "1")])],
+            vec![list(&["x"])],
+            vec![list(&["x", "y"])],
+            vec![list(&["y", "x"])],
+            vec![Entry { value: Value::Set(vec!["x".into()]), ..fields(&[]) }],
+            vec![scored(1.0)],
+            vec![scored(2.0)],
         ];
         let hashes = sets.iter().map(|set| digest(set).checksum(START_MS).hash);
         assert_eq!(hashes.collect::<std::collections::BTreeSet<_>>().len(), sets.len());

@@ -4,10 +4,13 @@ use std::fs::File;
 use std::io::Seek as _;
 use std::time::Duration;
 
-use futures_util::TryStreamExt as _;
+use futures_util::{TryStreamExt as _, stream};
+use rdb::{Fragment, Item, Writer};
 use shard_api::DEFAULT_PAUSE_MS;
+use tokio::sync::Mutex;
 
-use crate::{Cluster, Error, Progress, Snapshot};
+use crate::snapshot::MAX_CONCURRENT_PAGES;
+use crate::{Cluster, Error, Page, Progress, Snapshot};
 
 /// How often an export starts over because its snapshot is gone.
 const MAX_RESTARTS: usize = 3;
@@ -47,12 +50,46 @@ async fn write_file(
     progress: &Progress,
 ) -> Result<Exported, Error> {
     file.set_len(0).and_then(|()| file.rewind()).map_err(Error::Output)?;
-    let mut writer = rdb::Writer::new(file).map_err(Error::Output)?;
-    let (mut keys, mut pages) = (0, snapshot.pages("exporting", progress));
-    while let Some(page) = pages.try_next().await? {
-        writer.write_fragment(&page.fragment).map_err(Error::Output)?;
-        keys += page.n_keys;
-    }
+    let output = Mutex::new((Writer::new(file).map_err(Error::Output)?, 0));
+    let sections = stream::iter(snapshot.sections("exporting", progress).into_iter().map(Ok));
+    let written = sections.try_for_each_concurrent(MAX_CONCURRENT_PAGES, async |mut pages| {
+        while let Some(mut page) = pages.try_next().await? {
+            // A key is contiguous in the file, so the other sections wait until it is complete.
+            let (writer, keys) = &mut *output.lock().await;
+            loop {
+                write_page(writer, &page)?;
+                *keys += page.n_keys;
+                if page.next.is_none_or(|next| next.offset == 0) {
+                    break;
+                }
+                page =
+                    pages.try_next().await?.ok_or_else(|| Error::invalid("a page is missing"))?;
+            }
+        }
+        Ok::<_, Error>(())
+    });
+    written.await?;
+    let (writer, keys) = output.into_inner();
     writer.finish().map_err(Error::Output)?;
     Ok(Exported { keys, bytes: file.stream_position().map_err(Error::Output)? })
+}
+
+/// Appends a page, and joins its parts into the keys that Redis loads.
+fn write_page(writer: &mut Writer<&File>, page: &Page) -> Result<(), Error> {
+    if !page.has_collections {
+        return writer.write_fragment(&page.fragment).map_err(Error::Output);
+    }
+    let mut whole = Fragment::new();
+    for item in page.items() {
+        match item? {
+            Item::Entry(entry) => whole.put_entry(&entry).map_err(Error::invalid)?,
+            Item::Script(source) => whole.put_script(&source),
+            Item::Part(part) => {
+                let written = writer.write_fragment(&std::mem::take(&mut whole).into_bytes());
+                written.and_then(|()| writer.write_part(&part)).map_err(Error::Output)?;
+            }
+            Item::Skipped(skipped) => return Err(Error::invalid(skipped.reason)),
+        }
+    }
+    writer.write_fragment(&whole.into_bytes()).map_err(Error::Output)
 }

@@ -23,4 +23,4 @@ pub use error::{Error, escape_key, tls_remedy};
 pub use export::{Exported, export};
 pub use marker::{Marker, MarkerState, Operation};
 pub use progress::{Progress, Reading};
-pub use snapshot::{Page, Snapshot, wait_for_snapshots_to_end};
+pub use snapshot::{Page, Position, Snapshot, wait_for_snapshots_to_end};

@@ -1,15 +1,17 @@
 //! Shell. Takes a snapshot of the whole cluster, keeps it alive, and reads its pages.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::{Method, Response};
 use rdb::{Item, Limits, Reader};
 use ring::Point;
 use shard_api::{
-    ClusterSnapshot, KEYS_HEADER, NEXT_HEADER, PageQuery, SNAPSHOT_KEEP_ALIVE_INTERVAL,
-    SnapshotRequest,
+    ClusterSnapshot, KEYS_HEADER, NEXT_HEADER, OFFSET_HEADER, PageQuery, Problem,
+    SNAPSHOT_KEEP_ALIVE_INTERVAL, SnapshotRequest,
 };
 use tokio::sync::{RwLock, oneshot};
 use tokio::task::JoinHandle;
@@ -25,7 +27,7 @@ const MAX_BARRIER_BACKOFF: Duration = Duration::from_secs(4);
 /// How long to wait for the cluster to end a snapshot. Failing that, it ends once it is idle.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of pages that [`Snapshot::pages`] reads at a time.
-const MAX_CONCURRENT_PAGES: usize = 4;
+pub(crate) const MAX_CONCURRENT_PAGES: usize = 4;
 /// Each shard is read in two halves, so that even a single shard reads while its client works.
 const HALVES: [(Point, Option<Point>); 2] =
     [(Point::MIN, Some(Point(1 << 127))), (Point(1 << 127), None)];
@@ -49,6 +51,24 @@ pub struct Snapshot {
     /// Dropping the sender tells the task to end the snapshot.
     in_use: oneshot::Sender<()>,
     task: JoinHandle<()>,
+    /// Whether a shard has reported a collection, which shows that all accept [`PageQuery::offset`].
+    has_collections: AtomicBool,
+}
+
+/// Where a page starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Position {
+    /// The point of its first key.
+    pub point: Point,
+    /// The number of elements at that point that earlier pages had. If it is not zero, the page
+    /// continues a collection.
+    pub offset: u64,
+}
+
+impl From<Point> for Position {
+    fn from(point: Point) -> Self {
+        Self { point, offset: 0 }
+    }
 }
 
 /// About 1 MiB of one shard's keys and scripts.
@@ -56,10 +76,12 @@ pub struct Snapshot {
 pub struct Page {
     /// The contents, as an [`rdb::Fragment`].
     pub fragment: Bytes,
-    /// The number of keys. Scripts are not counted.
+    /// The number of keys. Scripts are not counted, and of the parts of a key only the last is.
     pub n_keys: u64,
     /// Where the next page starts, or `None` after the last one.
-    pub next: Option<Point>,
+    pub next: Option<Position>,
+    /// Whether the page may have parts, or values other than strings and hashes.
+    pub has_collections: bool,
 }
 
 impl Page {
@@ -71,14 +93,16 @@ impl Page {
             .map(|item| item.map_err(Error::invalid))
     }
 
-    fn parse(response: Response<Bytes>, from: Point) -> Option<Self> {
+    fn parse(response: Response<Bytes>, from: Position, has_collections: bool) -> Option<Self> {
         let header = |name| response.headers().get(name).map(|value| value.to_str().ok());
         let n_keys = header(KEYS_HEADER)??.parse().ok()?;
+        let offset = header(OFFSET_HEADER).map_or(Some(0), |text| text?.parse().ok())?;
         let next = match header(NEXT_HEADER) {
-            Some(text) => Some(text?.parse::<Point>().ok().filter(|next| *next > from)?),
+            Some(text) => Some(Position { point: text?.parse().ok()?, offset }),
             None => None,
         };
-        Some(Self { fragment: response.into_body(), n_keys, next })
+        let page = Self { fragment: response.into_body(), n_keys, next, has_collections };
+        next.is_none_or(|next| next > from).then_some(page)
     }
 }
 
@@ -120,7 +144,10 @@ impl Cluster {
             let request = SnapshotRequest { max_pause_ms };
             let task = tokio::spawn(run_snapshot(self.clone(), request, created, dropped));
             match info.await.unwrap_or_else(|error| Err(Failed::Lost(error.to_string()))) {
-                Ok(info) => return Ok(Snapshot { cluster: self.clone(), info, in_use, task }),
+                Ok(info) => {
+                    let (cluster, has_collections) = (self.clone(), AtomicBool::new(false));
+                    return Ok(Snapshot { cluster, info, in_use, task, has_collections });
+                }
                 Err(failed) => retry.wait(failed).await?,
             }
         }
@@ -170,15 +197,44 @@ impl Snapshot {
     ///
     /// # Errors
     /// After [`Error::SnapshotGone`], the caller may start over with a new snapshot.
-    pub async fn page(&self, shard: &str, from: Point, to: Option<Point>) -> Result<Page, Error> {
-        let query = PageQuery { from: Some(from), to };
+    pub async fn page(
+        &self,
+        shard: &str,
+        from: Position,
+        to: Option<Point>,
+    ) -> Result<Page, Error> {
+        let query = PageQuery { from: Some(from.point), to, offset: Some(from.offset) };
+        if self.has_collections.load(Relaxed) {
+            return self.request_page(shard, from, query).await;
+        }
+        match self.request_page(shard, from, PageQuery { offset: None, ..query }).await {
+            Err(Error::Refused(problem)) if problem.title == Problem::reader_too_old().title => {
+                self.has_collections.store(true, Relaxed);
+                self.request_page(shard, from, query).await
+            }
+            result => result,
+        }
+    }
+
+    async fn request_page(
+        &self,
+        shard: &str,
+        from: Position,
+        query: PageQuery,
+    ) -> Result<Page, Error> {
         let path = format!("/snapshots/{}/{shard}?{query}", self.info.id);
         let mut retry = self.cluster.retry();
         loop {
             match self.cluster.send(Method::GET, &path, Bytes::new()).await {
                 Ok(response) => {
-                    let page = Page::parse(response, from);
+                    let page = Page::parse(response, from, query.offset.is_some());
                     return page.ok_or_else(|| Error::invalid("a page has invalid headers"));
+                }
+                // An older router does not know the parameter.
+                Err(Failed::Fatal(Error::Refused(Problem { status: 400, .. })))
+                    if query.offset.is_some() =>
+                {
+                    return Err(Error::Refused(Problem::reader_too_old()));
                 }
                 Err(failed) => retry.wait(failed).await?,
             }
@@ -192,26 +248,36 @@ impl Snapshot {
         phase: &'static str,
         progress: &'a Progress,
     ) -> impl Stream<Item = Result<Page, Error>> + Send + Unpin + 'a {
+        stream::iter(self.sections(phase, progress)).flatten_unordered(MAX_CONCURRENT_PAGES).boxed()
+    }
+
+    /// Divides the snapshot into sequences of consecutive pages. No key spans two of them.
+    pub(crate) fn sections<'a>(
+        &'a self,
+        phase: &'static str,
+        progress: &'a Progress,
+    ) -> Vec<BoxStream<'a, Result<Page, Error>>> {
         progress.set_phase(phase, Some(UNITS_PER_SHARD * self.info.shards.len() as u64));
         // A shard's ranges are spread evenly over the ring, so a position measures its progress.
         let position =
             |point: Option<Point>| point.map_or(UNITS_PER_SHARD, |at| (at.0 >> 96) as u64);
-        let mut parts = Vec::new();
+        let mut sections = Vec::new();
         for (start, to) in HALVES {
             for shard in &self.info.shards {
-                let pages = stream::try_unfold(Some(start), move |from| async move {
-                    let Some(from) = from else { return Ok(None) };
-                    let page = self.page(&shard.name, from, to).await?;
-                    progress
-                        .advance(position(page.next.or(to)).saturating_sub(position(Some(from))));
-                    progress.add(page.n_keys, page.fragment.len() as u64);
-                    let next = page.next;
-                    Ok(Some((page, next)))
-                });
-                parts.push(pages.boxed());
+                let pages =
+                    stream::try_unfold(Some(Position::from(start)), move |from| async move {
+                        let Some(from) = from else { return Ok(None) };
+                        let page = self.page(&shard.name, from, to).await?;
+                        let end = position(page.next.map(|next| next.point).or(to));
+                        progress.advance(end.saturating_sub(position(Some(from.point))));
+                        progress.add(page.n_keys, page.fragment.len() as u64);
+                        let next = page.next;
+                        Ok(Some((page, next)))
+                    });
+                sections.push(pages.boxed());
             }
         }
-        stream::iter(parts).flatten_unordered(MAX_CONCURRENT_PAGES).boxed()
+        sections
     }
 
     /// Computes the digest of all keys. See [`Digest::new`] for `start_ms`.
@@ -221,6 +287,7 @@ impl Snapshot {
             for item in page.items() {
                 match item? {
                     Item::Entry(entry) => digest.add(&entry),
+                    Item::Part(part) => digest.add_part(&part),
                     Item::Script(_) => {}
                     Item::Skipped(skipped) => return Err(Error::invalid(skipped.reason)),
                 }

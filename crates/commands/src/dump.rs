@@ -1,9 +1,17 @@
 //! Pure. DUMP and RESTORE, using Redis' serialization format.
 
-use bytes::Bytes;
+mod load;
+mod read;
+mod write;
+
 use rdb::ErrorKind;
+use rdb::payload::MAX_ELEMENTS;
 use resp::is_keyword;
 
+pub(super) use self::load::load;
+pub use self::read::Elements;
+use self::write::{Draft, kind_of};
+use super::collection::{Builder, Collection};
 use super::{
     CommandError, CommandResult, Context, Entry, Kind, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, Value,
     hash, parse_integer,
@@ -11,15 +19,35 @@ use super::{
 
 const BAD_CHECKSUM: &str = "ERR DUMP payload version or checksum are wrong";
 const BAD_DATA: &str = "ERR Bad data format";
+const BUSY_KEY: &str = "BUSYKEY Target key name already exists.";
 
 pub(super) fn dump(ctx: &mut Context<'_>) -> CommandResult {
     let Some(Entry { kind, value, .. }) = ctx.entry()? else { return Ok(Reply::Null) };
     let value = match kind {
         Kind::String => rdb::Value::String(value),
         Kind::Hash => rdb::Value::Hash(hash::decode(&value).ok_or(hash::DAMAGED)?),
-        _ => return Err(CommandError::limit("ERR DUMP supports only strings and small hashes")),
+        _ => {
+            let elements = Elements::new(ctx.key, kind, &value)?;
+            read_all(ctx, &elements)?
+        }
     };
-    Ok(Reply::Bulk(rdb::payload::encode(&value)))
+    Ok(Reply::Bulk(rdb::payload::encode(&value).map_err(|_| btree::Corrupt)?))
+}
+
+/// Reads a collection if it is small enough for RESTORE.
+fn read_all(ctx: &mut Context<'_>, elements: &Elements) -> Result<rdb::Value, CommandError> {
+    let (count, max_bytes) = (elements.count(), ctx.max_value_bytes);
+    if count <= MAX_ELEMENTS as u64 {
+        let value = elements.read(0..count, max_bytes, |key| ctx.keyspace.page(key))?;
+        ctx.work.read(value.n_elements(), value.n_bytes())?;
+        if value.n_elements() as u64 == count && value.n_bytes() <= max_bytes {
+            return Ok(value);
+        }
+    }
+    Err(CommandError::limit(format!(
+        "ERR DUMP is limited to collections of {MAX_ELEMENTS} elements and {max_bytes} bytes; use \
+         `ringkv export` or `ringkv backup` for a larger one"
+    )))
 }
 
 pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
@@ -42,37 +70,49 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
         }
     }
     if !replace && ctx.entry()?.is_some() {
-        return Err("BUSYKEY Target key name already exists.".into());
+        return Err(BUSY_KEY.into());
     }
     let ttl = u64::try_from(ctx.integer(2)?);
     let ttl = ttl.map_err(|_| "ERR Invalid TTL value, must be >= 0")?;
     let payload = ctx.command.arg_bytes(3).unwrap_or_default();
-    let value = decode(&payload, ctx.max_value_bytes)?;
+    let value = rdb::payload::decode(&payload, &limits(ctx)).map_err(|it| rejected(it.kind))?;
     let from_ms = if is_absolute || ttl == 0 { 0 } else { ctx.keyspace.ttl_base_ms() };
-    ctx.put_unless_expired(value, (ttl > 0).then(|| from_ms.saturating_add(ttl)));
+    let expiry_ms = (ttl > 0).then(|| from_ms.saturating_add(ttl));
+    let is_small = value.n_bytes() <= hash::MAX_BYTES;
+    match value {
+        rdb::Value::String(bytes) => ctx.put_unless_expired(bytes, expiry_ms),
+        rdb::Value::Hash(fields) if is_small => {
+            let value = Value { kind: Kind::Hash, bytes: hash::encode(&fields) };
+            ctx.put_unless_expired(value, expiry_ms);
+        }
+        value => {
+            let key = ctx.key;
+            let mut draft =
+                Draft::new(Collection::new(key, kind_of(&value)?, Builder::default()), 0);
+            draft.extend(ctx, key, value)?;
+            load::store(ctx, key, draft.collection, expiry_ms)?;
+        }
+    }
     Ok(Reply::Ok)
 }
 
-/// Decodes a payload into a value of at most `max_bytes`.
-fn decode(payload: &Bytes, max_bytes: usize) -> Result<Value, CommandError> {
-    let hash_bytes = max_bytes.min(hash::MAX_BYTES);
-    let limits = rdb::Limits { string_bytes: max_bytes, hash_bytes, ..rdb::Limits::default() };
-    // Redis may well accept such a payload, so the failure counts as a ringkv limit.
-    let unsupported = |reason: String| {
-        CommandError::limit(format!(
-            "{BAD_DATA}: {reason}; restore only strings and hashes within ringkv's limits"
-        ))
+fn limits(ctx: &Context<'_>) -> rdb::Limits {
+    rdb::Limits { string_bytes: ctx.max_value_bytes, ..rdb::Limits::default() }
+}
+
+/// The error for a payload that cannot be decoded.
+fn rejected(kind: ErrorKind) -> CommandError {
+    let reason = match kind {
+        ErrorKind::Checksum => return BAD_CHECKSUM.into(),
+        ErrorKind::Unsupported(reason) => reason.to_string(),
+        ErrorKind::UnknownType(number) => format!("unknown type {number}"),
+        _ => return BAD_DATA.into(),
     };
-    match rdb::payload::decode(payload, &limits).map_err(|error| error.kind) {
-        Ok(rdb::Value::String(bytes)) => Ok(bytes.into()),
-        Ok(rdb::Value::Hash(fields)) => {
-            Ok(Value { kind: Kind::Hash, bytes: hash::encode(&fields) })
-        }
-        Err(ErrorKind::Checksum) => Err(BAD_CHECKSUM.into()),
-        Err(ErrorKind::Unsupported(reason)) => Err(unsupported(reason.to_string())),
-        Err(ErrorKind::UnknownType(number)) => Err(unsupported(format!("unknown type {number}"))),
-        Err(_) => Err(BAD_DATA.into()),
-    }
+    // Redis may well accept such a payload, so the failure counts as a ringkv limit.
+    CommandError::limit(format!(
+        "{BAD_DATA}: {reason}; `ringkv import` copies collections of any size, and its --check \
+         lists what does not fit"
+    ))
 }
 
 #[cfg(test)]
@@ -84,9 +124,9 @@ mod tests {
         let expected = rdb::Limits {
             key_bytes: resp::commands::MAX_KEY_BYTES,
             string_bytes: resp::Limits::default().max_bulk_bytes,
-            hash_bytes: hash::MAX_BYTES,
+            part_bytes: hash::MAX_BYTES,
         };
         assert_eq!(rdb::Limits::default(), expected);
-        assert_eq!(rdb::Limits::FIELD_BYTES, hash::FIELD_BYTES);
+        assert_eq!(rdb::Value::Hash(vec![Default::default()]).n_bytes(), hash::FIELD_BYTES);
     }
 }

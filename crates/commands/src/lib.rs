@@ -38,6 +38,7 @@ use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
 
 pub use chunk::{Chunk, ChunkKind};
 pub use connection::Session;
+pub use dump::Elements;
 pub use hash::hash_fields;
 pub use keys::destination;
 
@@ -346,6 +347,7 @@ pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, CommandError> {
         Id::Watch => versioned::versions(ctx),
         Id::RingkvGet => versioned::get(ctx),
         Id::RingkvInsert => string::insert(ctx),
+        Id::RingkvLoad => dump::load(ctx),
         Id::RingkvPut => versioned::put(ctx),
         Id::RingkvRemove => versioned::remove(ctx),
         other => run_on_collection(other, ctx),

@@ -2,7 +2,7 @@
 
 use bulk::{Cluster, Write};
 use bytes::Bytes;
-use rdb::{Entry, Limits, Value};
+use rdb::{Entry, Limits, StreamItem, Value};
 use resp::{Command, Value as Reply};
 
 use crate::error::Error;
@@ -58,12 +58,25 @@ fn is_same(entry: &Entry, replies: &[Reply], limits: &Limits) -> bool {
         (a, b) => a == b,
     };
     let found = rdb::payload::decode(payload, limits);
-    is_same_expiry && found.is_ok_and(|found| sorted(found) == sorted(entry.value.clone()))
+    is_same_expiry && found.is_ok_and(|found| normalized(found) == normalized(entry.value.clone()))
 }
 
-fn sorted(mut value: Value) -> Value {
-    if let Value::Hash(fields) = &mut value {
-        fields.sort_unstable();
+/// Sorts what has no order, and clears the times in a stream, which are copied as idle times.
+fn normalized(mut value: Value) -> Value {
+    match &mut value {
+        Value::String(_) | Value::List(_) | Value::SortedSet(_) => {}
+        Value::Hash(fields) => fields.sort_unstable(),
+        Value::Set(members) => members.sort_unstable(),
+        Value::Stream(items) => {
+            for item in &mut *items {
+                if let StreamItem::Pending { delivered_ms: time, .. }
+                | StreamItem::Consumer { seen_ms: time, .. } = item
+                {
+                    *time = 0;
+                }
+            }
+            items.sort_unstable();
+        }
     }
     value
 }
@@ -89,7 +102,7 @@ mod tests {
         let entry =
             Entry { database: 0, key: "k".into(), expiry_ms: Some(9), value: hash(["a", "b"]) };
         let matches = |value: Value, expiry_ms: i64| {
-            let dump = Reply::Bulk(Some(rdb::payload::encode(&value)));
+            let dump = Reply::Bulk(rdb::payload::encode(&value).ok());
             is_same(&entry, &[dump, Reply::Integer(expiry_ms)], &Limits::default())
         };
         let latest = 9 + MAX_EXPIRY_DIFFERENCE_MS as i64;

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use bulk::{Cluster, MarkerState, Progress, Write, Written};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use rdb::{Item, Limits, Reader, Value};
-use tokio::sync::mpsc;
+use rdb::{Item, Limits, Part, Reader};
+use shell::rng::{OsRng, Rng as _};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::claim::Claim;
 use crate::error::Error;
@@ -62,8 +63,12 @@ pub async fn import_file(
         claim.start().await?;
         let (sender, mut receiver) = mpsc::channel(1);
         let read = input.pass("importing", list.unwrap_or_else(SkipList::strict), Some(sender));
+        let (claim, mut latest) = (&claim, None);
         let write = stream::poll_fn(move |cx| receiver.poll_recv(cx))
-            .map(async |batch: Vec<Write>| claim.write(&batch).await)
+            .map(|batch: Vec<Write>| {
+                let (done, is_done) = oneshot::channel();
+                write_in_order(claim, batch, latest.replace(is_done), done)
+            })
             .buffer_unordered(MAX_BATCHES_IN_FLIGHT)
             .try_fold(Written::default(), async |mut sum, written| {
                 sum += written;
@@ -78,6 +83,21 @@ pub async fn import_file(
         is_finished.then_some(summary).ok_or(Error::Superseded)
     };
     claim.hold(Box::pin(work)).await
+}
+
+/// Writes a batch, and then drops `_done`. If it continues a collection, it first waits for the
+/// `previous` batch, which has the part before.
+async fn write_in_order(
+    claim: &Claim<'_>,
+    batch: Vec<Write>,
+    previous: Option<oneshot::Receiver<()>>,
+    _done: oneshot::Sender<()>,
+) -> Result<Written, Error> {
+    let continues = matches!(batch.first(), Some(Write::Part { part, .. }) if part.offset > 0);
+    if let Some(previous) = previous.filter(|_| continues) {
+        let _ = previous.await;
+    }
+    claim.write(&batch).await
 }
 
 /// An open file. Both passes use one descriptor, in case a server renames a new dump over the path.
@@ -139,8 +159,11 @@ impl Input {
         let mut metered = Metered { input: self, crc: crc32fast::Hasher::new() };
         let mut reader = Reader::new(&mut metered, self.limits);
         let (mut batch, mut batch_bytes, mut position, mut keys) = (Vec::new(), 0, 0, 0);
+        let nonce = OsRng.next_u64();
         let send = |batch: Vec<Write>| {
-            self.progress.add(batch.len() as u64, 0);
+            let is_whole =
+                |write: &&Write| !matches!(write, Write::Part { part, .. } if !part.is_last);
+            self.progress.add(batch.iter().filter(is_whole).count() as u64, 0);
             // The receiver is gone only if writing has failed, and that error is the one reported.
             batches.map_or(Ok(()), |it| it.blocking_send(batch).map_err(|_| Error::Superseded))
         };
@@ -150,10 +173,16 @@ impl Input {
             match item.map_err(|error| file_error(&self.path, error))? {
                 Item::Entry(entry) if has_database(entry.database) => {
                     keys += 1;
-                    batch_bytes += size_of_value(&entry.value) as u64;
+                    batch_bytes += entry.value.n_bytes() as u64;
                     batch.push(Write::Insert(entry));
                 }
-                Item::Entry(entry) => {
+                Item::Part(part) if has_database(part.entry.database) => {
+                    keys += u64::from(part.is_last);
+                    batch_bytes += part.entry.value.n_bytes() as u64;
+                    batch.push(Write::Part { part, nonce, replaces: false });
+                }
+                Item::Part(Part { is_last: false, .. }) => {}
+                Item::Entry(entry) | Item::Part(Part { entry, .. }) => {
                     keys += 1;
                     let (database, reason) = (Some(entry.database), NO_SUCH_DATABASE.to_owned());
                     list.report(Unsupported { database, key: entry.key, reason })?;
@@ -176,14 +205,6 @@ impl Input {
         io::copy(&mut metered, &mut io::sink()).map_err(failed)?;
         let (length, crc) = (self.length, metered.crc.finalize());
         Ok(Pass { identity: format!("a file of {length} bytes with CRC-32 {crc:08x}"), keys, list })
-    }
-}
-
-/// The size after decompression.
-fn size_of_value(value: &Value) -> usize {
-    match value {
-        Value::String(string) => string.len(),
-        Value::Hash(fields) => fields.iter().map(|(name, value)| name.len() + value.len()).sum(),
     }
 }
 

@@ -1,8 +1,10 @@
 //! Shell. The fuzz target for everything that a source server sends.
 
+use rdb::{Entry, Limits, Value};
 use tokio::io::AsyncReadExt;
 
 use crate::keyspec::KeySpecs;
+use crate::pager::Pager;
 use crate::status::{self, Info};
 use crate::wire::{Reader, Reply};
 
@@ -23,6 +25,15 @@ pub fn replies(input: &[u8]) {
     let runtime = runtime.expect("a runtime without I/O can be built");
     let replies = runtime.block_on(read_all(input, 0));
     assert_eq!(runtime.block_on(read_all(input, usize::from(*split))), replies);
+
+    let (hash, sorted_set) = (Value::Hash(Vec::new()), Value::SortedSet(Vec::new()));
+    for value in [hash, sorted_set, Value::Stream(Vec::new())] {
+        let entry = Entry { database: 0, key: "k".into(), expiry_ms: None, value };
+        let mut pager = Pager::new(entry, 1, &Limits { part_bytes: 64, ..Limits::default() });
+        for (reply, _) in &replies {
+            let _ = (pager.command(), pager.on_reply(reply, 0), pager.take_item());
+        }
+    }
 
     let specs = replies.first().and_then(|(table, _)| KeySpecs::parse(table));
     for (reply, _) in &replies {

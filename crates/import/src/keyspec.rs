@@ -138,6 +138,7 @@ mod tests {
             row("set", "write", [1, 1, 1], vec![]),
             row("mset", "write", [1, -1, 2], vec![]),
             row("rename", "write", [1, 2, 1], vec![]),
+            row("lmove", "write", [1, 2, 1], vec![]),
             row("sort", "write movablekeys", [1, 1, 1], vec![]),
             row("eval", "movablekeys", [0, 0, 0], vec![]),
             row("flushall", "write", [0, 0, 0], vec![]),
@@ -155,6 +156,7 @@ mod tests {
         assert_eq!(effects("SET a huge PXAT 1"), changed("a"));
         assert_eq!(effects("mset a 1 b huge"), changed("a b"));
         assert_eq!(effects("RENAME a b"), changed("a b"));
+        assert_eq!(effects("LMOVE a b LEFT RIGHT"), changed("a b"));
         assert_eq!(effects("SORT a STORE b"), changed("a STORE b"));
         assert_eq!(effects("XGROUP CREATE a"), changed("CREATE a"));
         assert_eq!(effects("UNLINK a b"), [Deleted("a".into()), Deleted("b".into())]);

@@ -18,6 +18,7 @@ mod heartbeat;
 mod keyspec;
 mod live;
 mod options;
+mod pager;
 mod read;
 mod scans;
 mod server;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rdb::Entry;
+use shell::rng::{OsRng, Rng as _};
 use tokio::time::{Instant, sleep};
 
 use crate::changes::{Changes, DirtyKey, Rescans};
@@ -19,7 +20,7 @@ use crate::claim::Claim;
 use crate::compare;
 use crate::cutover::{Cutover, Observation, Step};
 use crate::error::Error;
-use crate::read::{self, Found};
+use crate::read::{self, Fetched, Found};
 use crate::scans::{Scan, Scans};
 use crate::source::{BATCH_KEYS, Source};
 use crate::status::Server;
@@ -29,6 +30,8 @@ use crate::unsupported::SkipList;
 
 /// How long the source may be unavailable. This covers a failover, or a restart with a large file.
 const MAX_OUTAGE: Duration = Duration::from_secs(300);
+/// The number of parts of a large collection that are written together.
+const MAX_PARTS_PER_WRITE: usize = 8;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a round that has caught up. Changes to a hot key coalesce meanwhile.
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
@@ -225,21 +228,39 @@ impl<'a> Importer<'a> {
     ) -> Result<(), Error> {
         let (cluster, limits) = (self.claim.cluster, self.source.settings.limits);
         for group in read::probe(&mut self.source, database, keys).await? {
-            let all = read::fetch(&mut self.source, database, &group).await?;
-            // TTLs count from the cluster's clock, so that skew between the two sides is harmless.
-            let now_ms = cluster.now_ms().await?;
             let bytes =
                 group.iter().map(|(_, probe)| probe.bytes() as u64).fold(0, u64::saturating_add);
-            self.progress.add(group.len() as u64, bytes);
+            let all =
+                read::fetch(&mut self.source, database, group, cluster.now_ms().await?).await?;
+            // TTLs count from the cluster's clock, so that skew between the two sides is harmless.
+            let now_ms = cluster.now_ms().await?;
+            self.progress.add(all.len() as u64, bytes);
             let mut writes = Vec::new();
-            for ((key, _), found) in group.into_iter().zip(all) {
-                if let Found::Unsupported(reason) = &found {
-                    let (key, reason) = (key.clone(), reason.clone());
-                    self.skip_list.report(Unsupported { database: Some(database), key, reason })?;
+            for Fetched { key, mut found, ttl_ms } in all {
+                let expiry_ms = ttl_ms.map(|it| now_ms.saturating_add(it).min(i64::MAX as u64));
+                // Comparing a large collection would cost as much as the copy that the scan of the
+                // source has just made.
+                if !is_comparing {
+                    found = self.copy_parts(database, found, expiry_ms).await?;
                 }
-                if has_database(database) && key.len() <= limits.key_bytes {
-                    writes.push(write_for(database, key, found, now_ms));
+                // A key that does not fit is deleted, because an earlier value may have fitted.
+                let mut write = Write::Delete { database, key: key.clone() };
+                let is_valid_key = has_database(database) && key.len() <= limits.key_bytes;
+                match found {
+                    Found::Part(..) => continue,
+                    Found::Value(value) => {
+                        write = Write::Replace(Entry { database, key, expiry_ms, value });
+                    }
+                    Found::Unsupported(reason) => {
+                        self.skip_list.report(Unsupported {
+                            database: Some(database),
+                            key,
+                            reason,
+                        })?;
+                    }
+                    Found::Missing => {}
                 }
+                writes.extend(is_valid_key.then_some(write));
             }
             if is_comparing {
                 compare::retain_different(cluster, database, &limits, &mut writes).await?;
@@ -250,6 +271,30 @@ impl<'a> Importer<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Copies a large collection, given its first part, and returns what was read last. That is the
+    /// last part, unless the collection has turned out to be gone or not to fit.
+    async fn copy_parts(
+        &mut self,
+        database: u32,
+        mut found: Found,
+        expiry_ms: Option<u64>,
+    ) -> Result<Found, Error> {
+        let (mut nonce, mut writes) = (None, Vec::new());
+        while let Found::Part(mut part, rest) = found {
+            part.entry.expiry_ms = expiry_ms;
+            let nonce = *nonce.get_or_insert_with(|| OsRng.next_u64());
+            writes.push(Write::Part { part: part.clone(), nonce, replaces: true });
+            if part.is_last || writes.len() == MAX_PARTS_PER_WRITE {
+                self.write(database, &std::mem::take(&mut writes)).await?;
+            }
+            if part.is_last {
+                return Ok(Found::Part(part, rest));
+            }
+            found = rest.next(&mut self.source).await?;
+        }
+        Ok(found)
     }
 
     async fn write(&mut self, database: u32, writes: &[Write]) -> Result<(), Error> {
@@ -313,16 +358,5 @@ impl<'a> Importer<'a> {
             if is_quiet || self.scans.current().is_some() { "" } else { "; the source has writes" };
         let lag = self.is_following.then(|| format!("lag: {keys} keys, {bytes} bytes{writes}"));
         self.progress.set_note(lag.unwrap_or_default());
-    }
-}
-
-/// A key that does not fit is deleted, because the cluster may have an earlier value that did.
-fn write_for(database: u32, key: Bytes, found: Found, now_ms: u64) -> Write {
-    match found {
-        Found::Missing | Found::Unsupported(_) => Write::Delete { database, key },
-        Found::Value { value, ttl_ms } => {
-            let expiry_ms = ttl_ms.map(|ttl_ms| now_ms.saturating_add(ttl_ms).min(i64::MAX as u64));
-            Write::Replace(Entry { database, key, expiry_ms, value })
-        }
     }
 }

@@ -4,34 +4,40 @@
 //! reply. The reads of a key are not atomic. They need not be: a key that changes between them is
 //! in the replication stream, and is read again.
 
-use std::collections::HashSet;
-
 use bytes::Bytes;
-use rdb::{Limits, SkipReason, Value};
+use rdb::{Entry, Item, Limits, Part, SkipReason, Value};
+use tokio::time::Instant;
 
 use crate::connection::command;
 use crate::error::Error;
+use crate::pager::{Failure, MAX_PAGE_ELEMENTS, Pager};
 use crate::source::Source;
 use crate::summary::{NO_SUCH_DATABASE, has_database};
 use crate::wire::Reply;
 
 /// The size of the values that are read together. A larger value is read alone.
 const MAX_GROUP_BYTES: usize = 4 << 20;
-/// The most hash fields that one command reads or samples.
-const MAX_FIELDS: usize = 1_000;
-/// The assumed size of a hash if the source does not allow MEMORY USAGE.
-const UNKNOWN_HASH_BYTES: usize = 64 << 10;
+/// The assumed size of a collection if the source does not allow MEMORY USAGE.
+const UNKNOWN_COLLECTION_BYTES: usize = 64 << 10;
 
 /// What the source has under a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Found {
     Missing,
     /// Why it does not fit.
     Unsupported(String),
-    Value {
-        value: Value,
-        ttl_ms: Option<u64>,
-    },
+    Value(Value),
+    /// A part of a large collection. Unless it is the last, [`Parts::next`] reads another.
+    Part(Part, Box<Parts>),
+}
+
+/// The rest of a collection.
+#[derive(Debug)]
+pub(crate) struct Parts {
+    database: u32,
+    pager: Pager,
+    /// The target's time in Unix milliseconds, and when that was.
+    clock: (u64, Instant),
 }
 
 impl From<SkipReason> for Found {
@@ -41,32 +47,38 @@ impl From<SkipReason> for Found {
 }
 
 /// What is known about a key before its value is read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Probe {
     /// There is no value to read.
     Done(Found),
     /// A string of this length, which is within the limit.
     String(usize),
-    /// A hash that takes about this much of the source's memory.
-    Hash(usize),
+    /// A collection of the type of this empty one. It takes about this much of the source's memory.
+    Collection(Value, usize),
 }
 
 impl Probe {
     pub(crate) const fn bytes(&self) -> usize {
-        if let Self::String(bytes) | Self::Hash(bytes) = self { *bytes } else { 0 }
+        if let Self::String(bytes) | Self::Collection(_, bytes) = self { *bytes } else { 0 }
     }
 
     fn of_type(name: &[u8], database: u32, key: &[u8], limits: &Limits) -> Self {
-        Self::Done(match name {
-            b"none" => Found::Missing,
-            _ if !has_database(database) => Found::Unsupported(NO_SUCH_DATABASE.to_owned()),
+        let collection = |empty| Self::Collection(empty, UNKNOWN_COLLECTION_BYTES);
+        let unsupported = |reason| Self::Done(Found::Unsupported(reason));
+        match name {
+            b"none" => Self::Done(Found::Missing),
+            _ if !has_database(database) => unsupported(NO_SUCH_DATABASE.to_owned()),
             _ if key.len() > limits.key_bytes => {
-                SkipReason::KeyTooLarge { limit: limits.key_bytes }.into()
+                Self::Done(SkipReason::KeyTooLarge { limit: limits.key_bytes }.into())
             }
-            b"string" => return Self::String(0),
-            b"hash" => return Self::Hash(UNKNOWN_HASH_BYTES),
-            _ => Found::Unsupported(format!("the type {} is not supported", name.escape_ascii())),
-        })
+            b"string" => Self::String(0),
+            b"hash" => collection(Value::Hash(Vec::new())),
+            b"list" => collection(Value::List(Vec::new())),
+            b"set" => collection(Value::Set(Vec::new())),
+            b"zset" => collection(Value::SortedSet(Vec::new())),
+            b"stream" => collection(Value::Stream(Vec::new())),
+            _ => unsupported(format!("the type {} is not supported", name.escape_ascii())),
+        }
     }
 }
 
@@ -86,8 +98,8 @@ pub(crate) async fn probe(
     let measure = |(key, probe): (&'_ Bytes, &Probe)| match probe {
         Probe::Done(_) => None,
         Probe::String(_) => Some(command!["STRLEN", key.clone()]),
-        Probe::Hash(_) => {
-            Some(command!["MEMORY", "USAGE", key.clone(), "SAMPLES", MAX_FIELDS.to_string()])
+        Probe::Collection(..) => {
+            Some(command!["MEMORY", "USAGE", key.clone(), "SAMPLES", MAX_PAGE_ELEMENTS.to_string()])
         }
     };
     let commands: Vec<_> =
@@ -97,8 +109,10 @@ pub(crate) async fn probe(
     for (probe, reply) in measured.zip(replies) {
         let size = |size| usize::try_from(size).unwrap_or(usize::MAX);
         *probe = match (&*probe, reply) {
-            (Probe::Hash(_), Reply::Integer(bytes)) => Probe::Hash(size(bytes)),
-            (Probe::Hash(_), _) => continue,
+            (Probe::Collection(empty, _), Reply::Integer(bytes)) => {
+                Probe::Collection(empty.clone(), size(bytes))
+            }
+            (Probe::Collection(..), _) => continue,
             (_, Reply::Integer(bytes)) if size(bytes) > limits.string_bytes => {
                 Probe::Done(SkipReason::StringTooLarge { limit: limits.string_bytes }.into())
             }
@@ -124,88 +138,111 @@ fn into_groups(probes: impl IntoIterator<Item = (Bytes, Probe)>) -> Vec<Vec<(Byt
     groups
 }
 
-/// Reads the values and TTLs of a group of keys.
+/// A key with what the source has under it.
+pub(crate) struct Fetched {
+    pub(crate) key: Bytes,
+    pub(crate) found: Found,
+    pub(crate) ttl_ms: Option<u64>,
+}
+
+/// Reads the values and TTLs of a group of keys. Of a large collection, it reads the first part.
+/// `now_ms` is the target's time, from which the idle times in streams count back.
 pub(crate) async fn fetch(
     source: &mut Source,
     database: u32,
-    group: &[(Bytes, Probe)],
-) -> Result<Vec<Found>, Error> {
-    let limits = source.settings.limits;
-    let mut commands = Vec::new();
-    for (key, probe) in group {
+    group: Vec<(Bytes, Probe)>,
+    now_ms: u64,
+) -> Result<Vec<Fetched>, Error> {
+    let (limits, clock) = (source.settings.limits, (now_ms, Instant::now()));
+    let (mut commands, mut pagers) = (Vec::new(), Vec::new());
+    for (key, probe) in &group {
+        let mut pager = None;
         let read = match probe {
-            Probe::Done(_) => continue,
+            Probe::Done(_) => None,
             // Unlike GET, this stays bounded if the string has grown since it was measured.
             Probe::String(_) => {
-                command!["GETRANGE", key.clone(), "0", limits.string_bytes.to_string()]
+                Some(command!["GETRANGE", key.clone(), "0", limits.string_bytes.to_string()])
             }
-            Probe::Hash(bytes) => {
-                let count = if *bytes > MAX_GROUP_BYTES { 1 } else { MAX_FIELDS };
-                command!["HSCAN", key.clone(), "0", "COUNT", count.to_string()]
+            Probe::Collection(empty, bytes) => {
+                let entry =
+                    Entry { database, key: key.clone(), expiry_ms: None, value: empty.clone() };
+                let count = if *bytes > MAX_GROUP_BYTES { 1 } else { MAX_PAGE_ELEMENTS };
+                pager.insert(Pager::new(entry, count, &limits)).command()
             }
         };
+        pagers.push(pager);
         // PTTL comes second, so that it reveals a key that has expired before it was read.
-        commands.extend([(key, read), (key, command!["PTTL", key.clone()])]);
+        commands.extend(
+            read.into_iter().flat_map(|it| [(key, it), (key, command!["PTTL", key.clone()])]),
+        );
     }
     let mut replies = source.on_keys(database, &commands).await?.into_iter();
     let mut all = Vec::new();
-    for (key, probe) in group {
+    for ((key, probe), pager) in group.into_iter().zip(pagers) {
         if let Probe::Done(found) = probe {
-            all.push(found.clone());
+            all.push(Fetched { key, found, ttl_ms: None });
             continue;
         }
         let [reply, ttl] = [(); 2].map(|()| replies.next().unwrap_or(Reply::Null));
         let Reply::Integer(ttl) = ttl else { return Err(Error::unexpected("PTTL", &ttl)) };
-        let ttl_ms = u64::try_from(ttl).ok();
-        all.push(match (probe, reply) {
+        let found = match (pager, reply) {
             _ if ttl == -2 => Found::Missing,
-            (Probe::Hash(_), page) => read_hash(source, database, key, page, ttl_ms).await?,
+            (Some(pager), page) => {
+                Box::new(Parts { database, pager, clock }).read(source, Some(page)).await?
+            }
             (_, Reply::Text(string)) if string.len() <= limits.string_bytes => {
-                Found::Value { value: Value::String(string), ttl_ms }
+                Found::Value(Value::String(string))
             }
             (_, Reply::Text(_) | Reply::Oversized) => {
                 SkipReason::StringTooLarge { limit: limits.string_bytes }.into()
             }
             (_, other) => replaced("GETRANGE", &other)?,
-        });
+        };
+        all.push(Fetched { key, found, ttl_ms: u64::try_from(ttl).ok() });
     }
-    reject_field_ttls(source, database, group, &mut all).await?;
+    let found = all.iter_mut().map(|Fetched { key, found, .. }| (&*key, found)).collect();
+    reject_field_ttls(source, database, found).await?;
     Ok(all)
 }
 
-/// Continues an HSCAN from its first `page`, until the hash is complete or over the limit.
-async fn read_hash(
-    source: &mut Source,
-    database: u32,
-    key: &Bytes,
-    mut page: Reply,
-    ttl_ms: Option<u64>,
-) -> Result<Found, Error> {
-    let limit = source.settings.limits.hash_bytes;
-    let too_large = || Ok(SkipReason::HashTooLarge { limit }.into());
-    let (mut fields, mut names, mut bytes) = (Vec::new(), HashSet::new(), 0);
-    loop {
-        let [Reply::Text(cursor), Reply::Array(words)] = page.items() else {
-            return if page == Reply::Oversized { too_large() } else { replaced("HSCAN", &page) };
-        };
-        for pair in words.chunks(2) {
-            let [Reply::Text(name), Reply::Text(value)] = pair else { return too_large() };
-            // HSCAN can return a field twice.
-            if names.insert(name.clone()) {
-                bytes += name.len() + value.len() + Limits::FIELD_BYTES;
-                fields.push((name.clone(), value.clone()));
+impl Parts {
+    /// Reads the next part, or finds that the collection is gone or does not fit.
+    pub(crate) async fn next(self: Box<Self>, source: &mut Source) -> Result<Found, Error> {
+        let (database, key) = (self.database, self.pager.key().clone());
+        let mut found = self.read(source, None).await?;
+        reject_field_ttls(source, database, vec![(&key, &mut found)]).await?;
+        Ok(found)
+    }
+
+    /// Reads pages until there is a part or a whole value. The first `page` may have been read.
+    async fn read(
+        mut self: Box<Self>,
+        source: &mut Source,
+        mut page: Option<Reply>,
+    ) -> Result<Found, Error> {
+        let (key, limit) = (self.pager.key().clone(), source.settings.limits.string_bytes);
+        loop {
+            if let Some(page) = page {
+                let now_ms = self.clock.0 + self.clock.1.elapsed().as_millis() as u64;
+                match self.pager.on_reply(&page, now_ms) {
+                    Ok(()) => {}
+                    Err(Failure::Gone) => return Ok(Found::Missing),
+                    Err(Failure::ElementTooLarge) => {
+                        return Ok(SkipReason::ElementTooLarge { limit }.into());
+                    }
+                    Err(Failure::UnexpectedReply) => {
+                        return Err(Error::unexpected("a read of a collection", &page));
+                    }
+                }
             }
+            match self.pager.take_item() {
+                Some(Item::Entry(entry)) => return Ok(Found::Value(entry.value)),
+                Some(Item::Part(part)) => return Ok(Found::Part(part, self)),
+                _ => {}
+            }
+            let Some(command) = self.pager.command() else { return Ok(Found::Missing) };
+            page = source.on_keys(self.database, &[(&key, command)]).await?.pop();
         }
-        match (bytes > limit, cursor == "0", fields.is_empty()) {
-            (true, ..) => return too_large(),
-            (_, true, true) => return Ok(Found::Missing),
-            (_, true, false) => return Ok(Found::Value { value: Value::Hash(fields), ttl_ms }),
-            _ => {}
-        }
-        // Pages grow only as fast as the fields turn out to be small.
-        let count = fields.len().clamp(1, MAX_FIELDS).to_string();
-        let next = (key, command!["HSCAN", key.clone(), cursor.clone(), "COUNT", count]);
-        page = source.on_keys(database, &[next]).await?.pop().unwrap_or(Reply::Null);
     }
 }
 
@@ -213,27 +250,30 @@ async fn read_hash(
 async fn reject_field_ttls(
     source: &mut Source,
     database: u32,
-    group: &[(Bytes, Probe)],
-    all: &mut [Found],
+    mut all: Vec<(&Bytes, &mut Found)>,
 ) -> Result<(), Error> {
     let (mut indexes, mut commands) = (Vec::new(), Vec::new());
-    for (index, ((key, _), found)) in group.iter().zip(&*all).enumerate() {
-        let Found::Value { value: Value::Hash(fields), .. } = found else { continue };
-        for fields in fields.chunks(MAX_FIELDS).filter(|_| source.may_have_field_ttls) {
-            let mut command = command!["HPTTL", key.clone(), "FIELDS", fields.len().to_string()];
+    for (index, (key, found)) in all.iter().enumerate() {
+        let (Found::Value(Value::Hash(fields))
+        | Found::Part(Part { entry: Entry { value: Value::Hash(fields), .. }, .. }, _)) = &**found
+        else {
+            continue;
+        };
+        for fields in fields.chunks(MAX_PAGE_ELEMENTS).filter(|_| source.may_have_field_ttls) {
+            let mut command = command!["HPTTL", (*key).clone(), "FIELDS", fields.len().to_string()];
             command.extend(fields.iter().map(|(name, _)| name.clone()));
             indexes.push(index);
-            commands.push((key, command));
+            commands.push((*key, command));
         }
     }
     for (index, reply) in indexes.into_iter().zip(source.on_keys(database, &commands).await?) {
         match reply {
             Reply::Array(ttls) if ttls.iter().any(|ttl| matches!(ttl, Reply::Integer(0..))) => {
-                all[index] = SkipReason::FieldExpiry.into();
+                *all[index].1 = SkipReason::FieldExpiry.into();
             }
             Reply::Array(_) => {}
             _ if reply.is_error("ERR unknown command") => source.may_have_field_ttls = false,
-            _ => all[index] = replaced("HPTTL", &reply)?,
+            _ => *all[index].1 = replaced("HPTTL", &reply)?,
         }
     }
     Ok(())

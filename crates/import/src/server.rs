@@ -2,13 +2,14 @@
 
 use bulk::{Cluster, Progress};
 use bytes::Bytes;
+use rdb::Part;
 
 use crate::claim::Claim;
 use crate::connection::Settings;
 use crate::error::Error;
 use crate::live::Importer;
 use crate::options::Options;
-use crate::read::{self, Found, Probe};
+use crate::read::{self, Fetched, Found, Probe};
 use crate::source::Source;
 use crate::summary::{Checked, Summary, Unsupported};
 use crate::unsupported::SkipList;
@@ -54,8 +55,10 @@ async fn check_keys(
     for mut group in read::probe(source, database, keys).await? {
         // The length of a string already shows that it fits.
         group.retain(|(_, probe)| !matches!(probe, Probe::String(_)));
-        let all = read::fetch(source, database, &group).await?;
-        for ((key, _), found) in group.into_iter().zip(all) {
+        for Fetched { key, mut found, .. } in read::fetch(source, database, group, 0).await? {
+            while let Found::Part(Part { is_last: false, .. }, parts) = found {
+                found = parts.next(source).await?;
+            }
             if let Found::Unsupported(reason) = found {
                 list.report(Unsupported { database: Some(database), key, reason })?;
             }

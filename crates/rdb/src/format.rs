@@ -2,6 +2,9 @@
 
 use crc_fast::CrcAlgorithm;
 
+use crate::packed::Packing;
+use crate::value::Value;
+
 /// The version of Redis 8.8.
 pub(crate) const MAX_REDIS_VERSION: u16 = 14;
 /// The version of Valkey 9.0 and 9.1. Earlier releases write Redis' header.
@@ -11,7 +14,12 @@ pub(crate) const VALKEY_VERSION: u16 = 80;
 pub(crate) const CRC: CrcAlgorithm = CrcAlgorithm::Crc64Redis;
 
 pub(crate) const STRING: u8 = 0;
+pub(crate) const LIST: u8 = 1;
+pub(crate) const SET: u8 = 2;
 pub(crate) const HASH: u8 = 4;
+pub(crate) const SORTED_SET: u8 = 5;
+/// The encoding of Redis 7.0. The earlier one lacks the counters behind a group's lag.
+pub(crate) const STREAM: u8 = 19;
 
 /// `KEY_METADATA` in Redis, but an unfinished slot import in Valkey.
 pub(crate) const KEY_METADATA: u8 = 243;
@@ -29,6 +37,8 @@ pub(crate) const END: u8 = 255;
 
 /// The name of the aux field that holds a script.
 pub(crate) const SCRIPT_FIELD: &[u8] = b"lua";
+/// The name of the aux field that holds a part of a collection. Redis ignores it.
+pub(crate) const PART_FIELD: &[u8] = b"ringkv-part";
 
 /// Whose numbering applies. Redis and Valkey agree only on the types up to 21.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,77 +51,104 @@ pub(crate) enum Dialect {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Encoding {
     String,
-    /// A hash as a count, followed by each field and value.
-    HashTable(FieldTtl),
-    /// A hash as one string that holds a ziplist.
-    HashZiplist,
-    /// A hash as one string that holds a listpack, possibly with a TTL after each value.
-    HashListpack {
-        has_ttls: bool,
-    },
-    /// A type that ringkv does not store, with its name.
-    Other(&'static str, Layout),
+    Collection(Shape, Container),
+    /// The types that ringkv does not store.
+    Array,
+    Module,
 }
 
-/// Where a hash table keeps the TTL of each field.
+/// What an element of a collection consists of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shape {
+    List,
+    Set,
+    /// A member and a score. A packed score is always text.
+    SortedSet {
+        has_text_scores: bool,
+    },
+    Hash(FieldTtl),
+    /// A stream in the given revision of the encoding, from 1 to 5.
+    Stream {
+        revision: u8,
+    },
+    /// The items of a stream in a [part](crate::part).
+    StreamItems,
+}
+
+/// Where a hash keeps the TTL of each field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FieldTtl {
     Absent,
-    /// Redis: a length before the field, 0 for no TTL.
-    Before,
-    /// Valkey: 8 bytes after the value, -1 for no TTL.
-    After,
+    /// Before the field in a table, and after the value in a listpack. 0 for no TTL.
+    Redis,
+    /// In 8 bytes after the value. -1 for no TTL.
+    Valkey,
 }
 
-/// The structure of a value that is only skipped.
+/// What holds the elements of a collection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Layout {
+pub(crate) enum Container {
+    /// A count, and that many elements, or nodes of a stream.
+    Table,
     /// One string.
-    Packed,
-    /// A count, and that many strings.
-    Strings,
-    /// A count, and that many members with a score in text.
-    TextScores,
-    /// A count, and that many members with a binary score.
-    BinaryScores,
-    /// A count, and that many strings, each after its container type.
+    Packed(Packing),
+    /// A count, and that many ziplists.
+    Ziplists,
+    /// A count, and that many listpacks or single elements, each after its container type.
     Quicklist,
-    /// A stream in the given revision of the encoding, from 1 to 5.
-    Stream(u8),
-    Array,
-    Module,
+}
+
+impl Shape {
+    /// A collection of this type without elements.
+    pub(crate) const fn empty(self) -> Value {
+        match self {
+            Self::List => Value::List(Vec::new()),
+            Self::Set => Value::Set(Vec::new()),
+            Self::SortedSet { .. } => Value::SortedSet(Vec::new()),
+            Self::Hash(_) => Value::Hash(Vec::new()),
+            Self::Stream { .. } | Self::StreamItems => Value::Stream(Vec::new()),
+        }
+    }
 }
 
 impl Encoding {
     /// Returns the encoding of a type number, or `None` if it is unknown.
     pub(crate) fn of(number: u8, dialect: Dialect) -> Option<Self> {
-        Some(match number {
-            STRING => Self::String,
-            1 | 14 => Self::Other("list", Layout::Strings),
-            2 => Self::Other("set", Layout::Strings),
-            3 => Self::Other("zset", Layout::TextScores),
-            HASH => Self::HashTable(FieldTtl::Absent),
-            5 => Self::Other("zset", Layout::BinaryScores),
-            7 => Self::Other("module", Layout::Module),
-            // The encoding of small hashes before Redis 2.6.
-            9 => Self::Other("zipmap", Layout::Packed),
-            10 => Self::Other("list", Layout::Packed),
-            11 | 20 => Self::Other("set", Layout::Packed),
-            12 | 17 => Self::Other("zset", Layout::Packed),
-            13 => Self::HashZiplist,
-            15 => Self::Other("stream", Layout::Stream(1)),
-            16 => Self::HashListpack { has_ttls: false },
-            18 => Self::Other("list", Layout::Quicklist),
-            19 => Self::Other("stream", Layout::Stream(2)),
-            21 => Self::Other("stream", Layout::Stream(3)),
-            22 if dialect == Dialect::Valkey => Self::HashTable(FieldTtl::After),
+        use Container::{Packed, Table};
+        use Packing::{Intset, Listpack, Ziplist, Zipmap};
+        let sorted_set = |has_text_scores| Shape::SortedSet { has_text_scores };
+        let stream = |revision| (Shape::Stream { revision }, Table);
+        let hash = Shape::Hash(FieldTtl::Absent);
+        let (shape, container) = match number {
+            STRING => return Some(Self::String),
+            LIST => (Shape::List, Table),
+            SET => (Shape::Set, Table),
+            3 => (sorted_set(true), Table),
+            HASH => (hash, Table),
+            SORTED_SET => (sorted_set(false), Table),
+            7 => return Some(Self::Module),
+            9 => (hash, Packed(Zipmap)),
+            10 => (Shape::List, Packed(Ziplist)),
+            11 => (Shape::Set, Packed(Intset)),
+            12 => (sorted_set(true), Packed(Ziplist)),
+            13 => (hash, Packed(Ziplist)),
+            14 => (Shape::List, Container::Ziplists),
+            15 => stream(1),
+            16 => (hash, Packed(Listpack)),
+            17 => (sorted_set(true), Packed(Listpack)),
+            18 => (Shape::List, Container::Quicklist),
+            STREAM => stream(2),
+            20 => (Shape::Set, Packed(Listpack)),
+            21 => stream(3),
+            22 if dialect == Dialect::Valkey => (Shape::Hash(FieldTtl::Valkey), Table),
             _ if dialect == Dialect::Valkey => return None,
-            24 => Self::HashTable(FieldTtl::Before),
-            25 => Self::HashListpack { has_ttls: true },
-            26 => Self::Other("stream", Layout::Stream(4)),
-            27 => Self::Other("stream", Layout::Stream(5)),
-            28 => Self::Other("array", Layout::Array),
+            24 => (Shape::Hash(FieldTtl::Redis), Table),
+            25 => (Shape::Hash(FieldTtl::Redis), Packed(Listpack)),
+            26 => stream(4),
+            27 => stream(5),
+            28 => return Some(Self::Array),
             _ => return None,
-        })
+        };
+        Some(Self::Collection(shape, container))
     }
 }

@@ -125,7 +125,7 @@ impl<S: Read> Input<S> {
 
     /// Reads `n_bytes`. The allocation grows with the data that arrives, so a false length is
     /// harmless.
-    fn bytes(&mut self, n_bytes: u64) -> Result<Bytes, Error> {
+    pub(crate) fn bytes(&mut self, n_bytes: u64) -> Result<Bytes, Error> {
         let length = saturate(n_bytes);
         if length <= self.available().len() {
             self.consumed += length;

@@ -4,6 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 
+use crate::value::Value;
+
 /// A key with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -17,21 +19,25 @@ pub struct Entry {
     pub value: Value,
 }
 
-/// A value of a type that ringkv stores.
+/// Consecutive elements of a large collection. The parts of a key come in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Value {
-    /// A string.
-    String(Bytes),
-    /// The fields of a hash and their values. A decoded hash has at least one field, and no field
-    /// twice.
-    Hash(Vec<(Bytes, Bytes)>),
+pub struct Part {
+    /// The key, with these elements as its value.
+    pub entry: Entry,
+    /// The number of elements in the earlier parts.
+    pub offset: u64,
+    /// Whether this part completes the collection.
+    pub is_last: bool,
 }
 
 /// One element of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// A key that ringkv can store.
+    /// A whole key. A collection has at least one element, and no field or member twice.
     Entry(Entry),
+    /// A part of a key. If a later element cannot be stored, [`Self::Skipped`] takes the place of
+    /// the last part.
+    Part(Part),
     /// The source of a Lua script, from a `lua` aux field.
     Script(Bytes),
     /// Something that ringkv cannot store.
@@ -66,7 +72,7 @@ impl fmt::Display for Skipped {
 /// Why ringkv cannot store something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum SkipReason {
-    /// The key has the named type, such as `list`.
+    /// The key has the named type, such as `module`.
     #[error("the type {0} is not supported")]
     OtherType(&'static str),
     /// The key exceeds [`Limits::key_bytes`].
@@ -81,9 +87,18 @@ pub enum SkipReason {
         /// The limit, in bytes.
         limit: usize,
     },
-    /// The value exceeds [`Limits::hash_bytes`].
-    #[error("the hash is over the limit of {limit} bytes")]
-    HashTooLarge {
+    /// An element of a collection exceeds [`Limits::string_bytes`].
+    #[error("an element is over the limit of {limit} bytes")]
+    ElementTooLarge {
+        /// The limit, in bytes.
+        limit: usize,
+    },
+    /// The collection in a payload is too large to be stored in one step.
+    #[error(
+        "the collection is over the limit of {} elements or {limit} bytes",
+        crate::payload::MAX_ELEMENTS
+    )]
+    CollectionTooLarge {
         /// The limit, in bytes.
         limit: usize,
     },
@@ -112,20 +127,14 @@ pub enum SkipReason {
 pub struct Limits {
     /// Maximum size of a key. Default: 65,519.
     pub key_bytes: usize,
-    /// Maximum size of a string or a script. Default: 16 MiB.
+    /// Maximum size of a string, a script, or an element of a collection. Default: 16 MiB.
     pub string_bytes: usize,
-    /// Maximum size of a hash: its fields and values, plus [`Self::FIELD_BYTES`] per field.
-    /// Default: 1 MiB.
-    pub hash_bytes: usize,
-}
-
-impl Limits {
-    /// The overhead of each field in a stored hash.
-    pub const FIELD_BYTES: usize = 8;
+    /// A collection above this [size](Value::n_bytes) is read in parts. Default: 1 MiB.
+    pub part_bytes: usize,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { key_bytes: 65_519, string_bytes: 16 << 20, hash_bytes: 1 << 20 }
+        Self { key_bytes: 65_519, string_bytes: 16 << 20, part_bytes: 1 << 20 }
     }
 }

@@ -1,24 +1,32 @@
 //! Pure. Reads and writes Redis' RDB files and DUMP payloads.
 //!
-//! A [`Reader`] streams the strings and hashes of a file from Redis or Valkey in bounded memory,
-//! and reports everything else as [`Skipped`]. A [`Writer`] assembles a file from [`Fragment`]s.
-//! The [`payload`] module handles the single values of DUMP and RESTORE.
+//! A [`Reader`] streams the keys of a file from Redis or Valkey in bounded memory: a large
+//! collection comes in [`Part`]s, and what ringkv cannot store is reported as [`Skipped`]. A
+//! [`Writer`] assembles a file from [`Fragment`]s and parts. The [`payload`] module handles the
+//! single values of DUMP and RESTORE.
 
+mod decode;
+mod encode;
 mod error;
 mod format;
 mod input;
 mod item;
 mod lzf;
 mod packed;
+pub mod part;
 pub mod payload;
 mod reader;
 mod skip;
+mod split;
+mod stream;
 mod value;
 mod writer;
 
 pub use error::{Error, ErrorKind};
-pub use item::{Entry, Item, Limits, SkipReason, Skipped, Value};
+pub use item::{Entry, Item, Limits, Part, SkipReason, Skipped};
 pub use reader::Reader;
+pub use split::{MAX_PART_ELEMENTS, Splitter};
+pub use value::{StreamId, StreamItem, Value};
 pub use writer::{Fragment, Writer};
 
 #[cfg(test)]

@@ -1,44 +1,69 @@
-//! Pure. Decodes ziplists and listpacks, the compact encodings of small collections.
+//! Pure. The compact encodings of small collections.
 //!
-//! Both start with their size in bytes, and end with a terminator. Each element is a string or an
-//! integer. It also records a size for reading backwards: its predecessor's in a ziplist, and its
-//! own in a listpack.
+//! Ziplists and listpacks start with their size in bytes, and end with a terminator. Each element is
+//! a string or an integer. It also records a size for reading backwards: its predecessor's in a
+//! ziplist, and its own in a listpack.
 
-use bytes::{Buf as _, Bytes};
+use bytes::{Buf as _, BufMut as _, Bytes};
 
 const TERMINATOR: u8 = 0xff;
 /// The element count of a list that has too many elements for the header.
 const UNKNOWN_COUNT: u16 = u16::MAX;
+const LISTPACK_HEADER_BYTES: usize = 6;
 
-/// A cursor over a ziplist or listpack. Its methods return `None` if the list is malformed.
+/// A way to put several elements into one string.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Packing {
+    Ziplist,
+    Listpack,
+    /// A width in bytes, a count, and that many integers.
+    Intset,
+    /// The encoding of small hashes before Redis 2.6.
+    Zipmap,
+}
+
+/// How the next element is decoded.
+#[derive(Clone, Copy)]
+enum Next {
+    Ziplist,
+    Listpack,
+    Integer { n_bytes: usize },
+    ZipmapField,
+    ZipmapValue,
+}
+
+/// A cursor over packed elements. Its methods return `None` if they are malformed.
+#[derive(Clone)]
 pub(crate) struct Packed {
     /// The remaining elements, without the terminator.
     rest: Bytes,
     /// The number of remaining elements, if the header has it.
-    count: Option<u16>,
-    decode: fn(&mut Bytes) -> Option<Bytes>,
+    count: Option<u32>,
+    next: Next,
 }
 
 impl Packed {
-    pub(crate) fn ziplist(bytes: Bytes) -> Option<Self> {
-        // The offset of the last element lies between the size and the count.
-        Self::new(bytes, 4, ziplist_element)
-    }
-
-    pub(crate) fn listpack(bytes: Bytes) -> Option<Self> {
-        Self::new(bytes, 0, listpack_element)
-    }
-
-    fn new(mut rest: Bytes, gap: usize, decode: fn(&mut Bytes) -> Option<Bytes>) -> Option<Self> {
+    pub(crate) fn new(mut rest: Bytes, packing: Packing) -> Option<Self> {
         let size = rest.len();
-        if rest.last() != Some(&TERMINATOR) {
-            return None;
+        if !matches!(packing, Packing::Intset) {
+            rest = rest.slice(..rest.strip_suffix(&[TERMINATOR])?.len());
         }
-        rest.truncate(size - 1);
-        let declared_size = rest.try_get_u32_le().ok()?;
-        take(&mut rest, gap)?;
-        let count = Some(rest.try_get_u16_le().ok()?).filter(|count| *count != UNKNOWN_COUNT);
-        (declared_size as usize == size).then_some(Self { rest, count, decode })
+        // The offset of a ziplist's last element lies between the size and the count.
+        let mut header = |gap| {
+            (rest.try_get_u32_le().ok()? as usize == size).then(|| take(&mut rest, gap))??;
+            let count = rest.try_get_u16_le().ok()?;
+            Some((count != UNKNOWN_COUNT).then_some(count.into()))
+        };
+        let (count, next) = match packing {
+            Packing::Ziplist => (header(4)?, Next::Ziplist),
+            Packing::Listpack => (header(0)?, Next::Listpack),
+            Packing::Intset => {
+                let width = rest.try_get_u32_le().ok().filter(|it| matches!(it, 2 | 4 | 8))?;
+                (Some(rest.try_get_u32_le().ok()?), Next::Integer { n_bytes: width as usize })
+            }
+            Packing::Zipmap => take(&mut rest, 1).map(|_count| (None, Next::ZipmapField))?,
+        };
+        Some(Self { rest, count, next })
     }
 
     /// Whether all elements have been read, according to both the data and the header.
@@ -51,7 +76,94 @@ impl Packed {
         if let Some(count) = &mut self.count {
             *count = count.checked_sub(1)?;
         }
-        (self.decode)(&mut self.rest)
+        let rest = &mut self.rest;
+        match self.next {
+            Next::Ziplist => ziplist_element(rest),
+            Next::Listpack => listpack_element(rest),
+            Next::Integer { n_bytes } => integer(rest, n_bytes),
+            Next::ZipmapField => {
+                self.next = Next::ZipmapValue;
+                let length = zipmap_length(rest)?;
+                take(rest, length)
+            }
+            Next::ZipmapValue => {
+                self.next = Next::ZipmapField;
+                let (length, n_unused) = (zipmap_length(rest)?, rest.try_get_u8().ok()?);
+                let value = take(rest, length)?;
+                take(rest, n_unused.into()).map(|_| value)
+            }
+        }
+    }
+
+    /// Returns the next element, which must be an integer.
+    pub(crate) fn integer(&mut self) -> Option<i64> {
+        str::from_utf8(&self.element()?).ok()?.parse().ok()
+    }
+}
+
+/// A listpack that is being written.
+pub(crate) struct Listpack {
+    bytes: Vec<u8>,
+    count: u16,
+}
+
+impl Listpack {
+    pub(crate) fn new() -> Self {
+        Self { bytes: vec![0; LISTPACK_HEADER_BYTES], count: 0 }
+    }
+
+    pub(crate) fn integer(&mut self, number: i64) {
+        let start = self.bytes.len();
+        match number {
+            0..0x80 => self.bytes.put_u8(number as u8),
+            -0x1000..0x1000 => self.bytes.put_u16(0xc000 | number as u16 & 0x1fff),
+            _ => {
+                self.bytes.put_u8(0xf4);
+                self.bytes.put_i64_le(number);
+            }
+        }
+        self.end_element(start);
+    }
+
+    pub(crate) fn string(&mut self, string: &[u8]) {
+        let start = self.bytes.len();
+        match string.len() {
+            length @ ..0x40 => self.bytes.put_u8(0x80 | length as u8),
+            length @ 0x40..0x1000 => self.bytes.put_u16(0xe000 | length as u16),
+            length => {
+                self.bytes.put_u8(0xf0);
+                self.bytes.put_u32_le(length as u32);
+            }
+        }
+        self.bytes.extend_from_slice(string);
+        self.end_element(start);
+    }
+
+    /// Appends the element's size in as many bytes as Redis 7.0 expects.
+    fn end_element(&mut self, start: usize) {
+        let size = self.bytes.len() - start;
+        let last = if size < 0x80 { 0 } else { (size + 1).ilog2() / 7 };
+        for index in (0..=last).rev() {
+            let more = if index == last { 0 } else { 0x80 };
+            self.bytes.put_u8((size >> (7 * index)) as u8 & 0x7f | more);
+        }
+        self.count = self.count.saturating_add(1);
+    }
+
+    pub(crate) fn finish(mut self) -> Vec<u8> {
+        self.bytes.put_u8(TERMINATOR);
+        let (size, mut header) = (self.bytes.len() as u32, &mut self.bytes[..]);
+        header.put_u32_le(size);
+        header.put_u16_le(self.count);
+        self.bytes
+    }
+}
+
+fn zipmap_length(rest: &mut Bytes) -> Option<usize> {
+    match rest.try_get_u8().ok()? {
+        TERMINATOR => None,
+        0xfe => Some(rest.try_get_u32_le().ok()? as usize),
+        length => Some(length.into()),
     }
 }
 

@@ -6,11 +6,14 @@ use std::iter::FusedIterator;
 
 use bytes::Bytes;
 
+use crate::decode::Decoder;
 use crate::error::{Error, ErrorKind};
 use crate::format::{self, Dialect, Encoding, MAX_REDIS_VERSION, VALKEY_VERSION};
 use crate::input::Input;
-use crate::item::{Entry, Item, Limits, SkipReason, Skipped, Value};
-use crate::{skip, value};
+use crate::item::{Entry, Item, Limits, SkipReason, Skipped};
+use crate::split::Splitter;
+use crate::value::Value;
+use crate::{part, skip};
 
 const HEADER_BYTES: usize = 9;
 /// Files of earlier versions end without a checksum.
@@ -32,6 +35,14 @@ pub struct Reader<S> {
     state: State,
     dialect: Dialect,
     database: u32,
+    collection: Option<Collection>,
+}
+
+/// A collection that is being read.
+struct Collection {
+    key: Bytes,
+    decoder: Decoder,
+    splitter: Splitter,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -68,7 +79,7 @@ impl<S: Read> Reader<S> {
     }
 
     fn start(input: Input<S>, limits: Limits, state: State) -> Self {
-        Self { input, limits, state, dialect: Dialect::Redis, database: 0 }
+        Self { input, limits, state, dialect: Dialect::Redis, database: 0, collection: None }
     }
 
     /// The number of bytes that have been decoded.
@@ -86,6 +97,9 @@ impl<S: Read> Reader<S> {
         }
         let mut attributes = Attributes::default();
         loop {
+            if let Some(item) = self.continue_collection()? {
+                return Ok(Some(item));
+            }
             let may_end = self.state == State::Fragment && attributes == Attributes::default();
             if may_end && !self.input.has_more()? {
                 return Ok(None);
@@ -152,20 +166,57 @@ impl<S: Read> Reader<S> {
             let reason = attributes.has_metadata.then_some(SkipReason::KeyMetadata);
             (self.input.string_body(header)?, reason)
         };
-        if let Some(reason) = reason {
-            let nothing = Limits { key_bytes: 0, string_bytes: 0, hash_bytes: 0 };
-            let _ = value::read(&mut self.input, encoding, &nothing)?;
-            return Ok(Some(self.skipped(&key, reason)));
-        }
-        Ok(match value::read(&mut self.input, encoding, &self.limits)? {
-            // A hash without fields does not exist. Redis ignores it too.
-            Ok(Value::Hash(fields)) if fields.is_empty() => None,
-            Ok(value) => {
-                let (database, expiry_ms) = (self.database, attributes.expiry_ms);
-                Some(Item::Entry(Entry { database, key, expiry_ms, value }))
+        let (database, expiry_ms) = (self.database, attributes.expiry_ms);
+        let entry = |value| Entry { database, key: key.clone(), expiry_ms, value };
+        let (input, limit) = (&mut self.input, self.limits.string_bytes);
+        let other_reason = match encoding {
+            Encoding::String => match input.string(if reason.is_none() { limit } else { 0 })? {
+                Some(string) if reason.is_none() => {
+                    let value = Value::String(string);
+                    return Ok(Some(Item::Entry(Entry { database, key, expiry_ms, value })));
+                }
+                _ => SkipReason::StringTooLarge { limit },
+            },
+            Encoding::Collection(shape, container) => {
+                let mut decoder = Decoder::start(input, shape, container, limit)?;
+                decoder.strings.skipped = reason;
+                let splitter = Splitter::new(entry(shape.empty()), self.limits.part_bytes);
+                self.collection = Some(Collection { key, decoder, splitter });
+                return Ok(None);
             }
-            Err(reason) => Some(self.skipped(&key, reason)),
-        })
+            Encoding::Array => skip::array(input).map(|()| SkipReason::OtherType("array"))?,
+            Encoding::Module => {
+                skip::module_value(input).map(|()| SkipReason::OtherType("module"))?
+            }
+        };
+        Ok(Some(self.skipped(&key, reason.unwrap_or(other_reason))))
+    }
+
+    /// Returns the next item of the current collection, if there is one. A collection without
+    /// elements does not exist. Redis ignores it too.
+    fn continue_collection(&mut self) -> Result<Option<Item>, Error> {
+        let Some(mut collection) = self.collection.take() else { return Ok(None) };
+        let Collection { key, decoder, splitter } = &mut collection;
+        let mut has_more = true;
+        while has_more && decoder.strings.skipped.is_none() {
+            if let Some(part) = splitter.take_part() {
+                self.collection = Some(collection);
+                return Ok(Some(Item::Part(part)));
+            }
+            has_more = decoder.next(&mut self.input, splitter.value_mut())?;
+        }
+        if let Some(reason) = decoder.strings.skipped {
+            if has_more {
+                decoder.discard(&mut self.input)?;
+            }
+            return Ok(Some(self.skipped(key, reason)));
+        }
+        match collection.splitter.finish() {
+            Some(Item::Entry(entry)) if entry.value.has_duplicates() => {
+                Err(self.input.corrupt("duplicate element"))
+            }
+            item => Ok(item),
+        }
     }
 
     fn aux_field(&mut self) -> Result<Option<Item>, Error> {
@@ -177,6 +228,12 @@ impl<S: Read> Reader<S> {
                     Some(script) => Item::Script(script),
                     None => self.skipped(b"", SkipReason::ScriptTooLarge { limit }),
                 }));
+            }
+            format::PART_FIELD => {
+                let bytes = self.input.string(part::max_bytes(&self.limits))?;
+                let bytes = bytes.ok_or_else(|| self.input.corrupt("oversized part"))?;
+                let part = part::decode_with_key(bytes, &self.limits);
+                return part.map(|it| Some(Item::Part(it))).map_err(|it| self.input.error(it.kind));
             }
             // The base of an AOF lacks the writes since its last rewrite.
             b"aof-base" | b"aof-preamble" => {

@@ -2,6 +2,7 @@
 
 mod errors;
 mod limits;
+mod parts;
 mod properties;
 mod servers;
 
@@ -10,7 +11,7 @@ use std::io;
 use bytes::Bytes;
 
 use crate::format::CRC;
-use crate::{Entry, Error, Item, Limits, Reader, SkipReason, Skipped, Value};
+use crate::{Entry, Error, Item, Limits, Reader, SkipReason, Skipped, StreamId, StreamItem, Value};
 
 /// Reads a file both from memory and as a stream, which must agree.
 fn read_with(file: &[u8], limits: Limits) -> Result<Vec<Item>, Error> {
@@ -54,6 +55,14 @@ fn string(value: impl AsRef<[u8]>) -> Value {
 
 fn hash<T: AsRef<[u8]>>(fields: impl IntoIterator<Item = (T, T)>) -> Value {
     Value::Hash(fields.into_iter().map(|(name, value)| (bytes(name), bytes(value))).collect())
+}
+
+fn strings<T: AsRef<[u8]>>(elements: impl IntoIterator<Item = T>) -> Vec<Bytes> {
+    elements.into_iter().map(bytes).collect()
+}
+
+fn sorted_set<const N: usize>(members: [(&str, f64); N]) -> Value {
+    Value::SortedSet(members.map(|(member, score)| (bytes(member), score)).into())
 }
 
 fn entry(key: impl AsRef<[u8]>, value: Value) -> Entry {

@@ -1,140 +1,198 @@
-//! Pure. Decodes a value in any encoding, or skips it and says why.
+//! Pure. The values of keys. A collection is a sequence of elements, which can be cut anywhere.
 
-use std::io::Read;
+use std::fmt;
+use std::str::FromStr;
 
 use bytes::Bytes;
 
-use crate::error::Error;
-use crate::format::{Encoding, FieldTtl};
-use crate::input::Input;
-use crate::item::{Limits, SkipReason, Value};
-use crate::packed::Packed;
-use crate::skip;
+/// What each element and each field of a stream entry counts towards the size of its collection, in
+/// addition to its strings. A small stored hash has the same overhead.
+pub(crate) const ELEMENT_BYTES: usize = 8;
+/// What a stream item counts for its ID and other numbers.
+const STREAM_ITEM_BYTES: usize = 48;
 
-const MALFORMED_HASH: &str = "invalid ziplist or listpack";
-/// The header and terminator of a ziplist, which are longer than those of a listpack.
-const MAX_PACKED_OVERHEAD_BYTES: usize = 11;
-
-/// A value, or the reason why it was skipped.
-pub(crate) type Decoded = Result<Value, SkipReason>;
-
-/// Consumes one value. A hash may come back empty.
-pub(crate) fn read<S: Read>(
-    input: &mut Input<S>,
-    encoding: Encoding,
-    limits: &Limits,
-) -> Result<Decoded, Error> {
-    let mut hash = Hash::new(limits.hash_bytes);
-    match encoding {
-        Encoding::String => {
-            let limit = limits.string_bytes;
-            let string = input.string(limit)?;
-            return Ok(string.map(Value::String).ok_or(SkipReason::StringTooLarge { limit }));
-        }
-        Encoding::Other(name, layout) => {
-            return skip::value(input, layout).map(|()| Err(SkipReason::OtherType(name)));
-        }
-        Encoding::HashTable(ttl) => hash.read_table(input, ttl)?,
-        Encoding::HashZiplist => hash.read_packed(input, Packed::ziplist, false)?,
-        Encoding::HashListpack { has_ttls } => {
-            hash.read_packed(input, Packed::listpack, has_ttls)?;
-        }
-    }
-    if let Some(reason) = hash.skipped {
-        return Ok(Err(reason));
-    }
-    let mut names: Vec<&[u8]> = hash.fields.iter().map(|(name, _)| &name[..]).collect();
-    names.sort_unstable();
-    if !names.is_sorted_by(|left, right| left < right) {
-        return Err(input.corrupt("duplicate hash field"));
-    }
-    Ok(Ok(Value::Hash(hash.fields)))
+/// A value of a type that ringkv stores, or some consecutive elements of one.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Value {
+    /// A string.
+    String(Bytes),
+    /// The fields of a hash and their values.
+    Hash(Vec<(Bytes, Bytes)>),
+    /// The elements of a list, from left to right.
+    List(Vec<Bytes>),
+    /// The members of a set.
+    Set(Vec<Bytes>),
+    /// The members of a sorted set and their scores, which are never NaN.
+    SortedSet(Vec<(Bytes, f64)>),
+    /// The entries and consumer groups of a stream.
+    Stream(Vec<StreamItem>),
 }
 
-/// A hash that is being read.
-struct Hash {
-    fields: Vec<(Bytes, Bytes)>,
-    limit: usize,
-    /// How much of `limit` is left. Zero once the hash is skipped, so that no more is buffered.
-    room: usize,
-    skipped: Option<SkipReason>,
+impl Eq for Value {}
+
+/// One element of a stream.
+///
+/// An RDB file has the entries in ID order, then the metadata, and then each group. A group is
+/// followed by its pending entries and then by its consumers, each with the entries that it owns.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum StreamItem {
+    /// An entry.
+    Entry {
+        /// Its ID.
+        id: StreamId,
+        /// Its fields and their values.
+        fields: Vec<(Bytes, Bytes)>,
+    },
+    /// What XSETID sets.
+    Metadata {
+        /// The highest ID that was ever added.
+        last_id: StreamId,
+        /// The highest ID that XDEL has deleted.
+        max_deleted_id: StreamId,
+        /// The number of entries that were ever added.
+        entries_added: u64,
+    },
+    /// A consumer group.
+    Group {
+        /// Its name.
+        name: Bytes,
+        /// The last entry that was delivered to it.
+        last_id: StreamId,
+        /// The number of entries up to that one, if it is known.
+        entries_read: Option<u64>,
+    },
+    /// An entry that was delivered but not acknowledged. A later [`Self::Owner`] has its consumer.
+    Pending {
+        /// The group's name.
+        group: Bytes,
+        /// The entry's ID.
+        id: StreamId,
+        /// The time of the last delivery, in Unix milliseconds.
+        delivered_ms: u64,
+        /// The number of deliveries.
+        deliveries: u64,
+    },
+    /// A consumer.
+    Consumer {
+        /// The group's name.
+        group: Bytes,
+        /// The consumer's name.
+        name: Bytes,
+        /// The time of its last command, in Unix milliseconds.
+        seen_ms: u64,
+    },
+    /// The consumer that owns a pending entry.
+    Owner {
+        /// The group's name.
+        group: Bytes,
+        /// The consumer's name.
+        consumer: Bytes,
+        /// The entry's ID.
+        id: StreamId,
+    },
 }
 
-impl Hash {
-    fn new(limit: usize) -> Self {
-        Self { fields: Vec::new(), limit, room: limit, skipped: None }
+/// The ID of a stream entry: the time in the high 64 bits, and the sequence number in the low ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct StreamId(pub u128);
+
+impl StreamId {
+    /// Combines a time in Unix milliseconds and a sequence number.
+    pub const fn new(ms: u64, sequence: u64) -> Self {
+        Self((ms as u128) << 64 | sequence as u128)
     }
 
-    fn skip(&mut self, reason: SkipReason) {
-        self.skipped.get_or_insert(reason);
-        self.room = 0;
+    /// The time and the sequence number.
+    pub const fn halves(self) -> [u64; 2] {
+        [(self.0 >> 64) as u64, self.0 as u64]
     }
+}
 
-    fn skip_as_too_large(&mut self) {
-        self.skip(SkipReason::HashTooLarge { limit: self.limit });
+impl fmt::Display for StreamId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [ms, sequence] = self.halves();
+        write!(f, "{ms}-{sequence}")
     }
+}
 
-    fn push(&mut self, name: Bytes, value: Bytes) {
-        match self.room.checked_sub(Limits::FIELD_BYTES + name.len() + value.len()) {
-            Some(room) => {
-                self.room = room;
-                self.fields.push((name, value));
-            }
-            None => self.skip_as_too_large(),
+impl FromStr for StreamId {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (ms, sequence) = text.split_once('-').unwrap_or((text, ""));
+        Ok(Self::new(ms.parse()?, sequence.parse()?))
+    }
+}
+
+impl Value {
+    /// The number of elements. A string is one element.
+    pub fn n_elements(&self) -> usize {
+        match self {
+            Self::String(_) => 1,
+            Self::Hash(fields) => fields.len(),
+            Self::List(elements) | Self::Set(elements) => elements.len(),
+            Self::SortedSet(members) => members.len(),
+            Self::Stream(items) => items.len(),
         }
     }
 
-    fn read_table<S: Read>(&mut self, input: &mut Input<S>, ttl: FieldTtl) -> Result<(), Error> {
-        if ttl == FieldTtl::Before {
-            skip_earliest_expiry(input)?;
-        }
-        for _ in 0..input.length()? {
-            if ttl == FieldTtl::Before && input.length()? != 0 {
-                self.skip(SkipReason::FieldExpiry);
-            }
-            match (input.string(self.room)?, input.string(self.room)?) {
-                (Some(name), Some(value)) => self.push(name, value),
-                _ => self.skip_as_too_large(),
-            }
-            if ttl == FieldTtl::After && i64::from_le_bytes(input.array()?) != -1 {
-                self.skip(SkipReason::FieldExpiry);
-            }
-        }
-        Ok(())
+    /// The size of all strings, plus a few bytes for each element of a collection.
+    pub fn n_bytes(&self) -> usize {
+        (0..self.n_elements()).filter_map(|index| self.element_bytes(index)).sum()
     }
 
-    fn read_packed<S: Read>(
-        &mut self,
-        input: &mut Input<S>,
-        open: fn(Bytes) -> Option<Packed>,
-        has_ttls: bool,
-    ) -> Result<(), Error> {
-        if has_ttls {
-            skip_earliest_expiry(input)?;
+    /// What an element counts towards [`Self::n_bytes`], or `None` if there is no such element.
+    pub fn element_bytes(&self, index: usize) -> Option<usize> {
+        Some(match self {
+            Self::String(string) => (index == 0).then_some(string.len())?,
+            Self::Hash(fields) => field_bytes(fields.get(index)?),
+            Self::List(elements) | Self::Set(elements) => {
+                ELEMENT_BYTES + elements.get(index)?.len()
+            }
+            Self::SortedSet(members) => 2 * ELEMENT_BYTES + members.get(index)?.0.len(),
+            Self::Stream(items) => STREAM_ITEM_BYTES + items.get(index)?.string_bytes(),
+        })
+    }
+
+    /// Removes and returns the elements from `index` on, which must be at most their number. A
+    /// string stays as it is.
+    pub fn split_off(&mut self, index: usize) -> Self {
+        match self {
+            Self::String(_) => Self::String(Bytes::new()),
+            Self::Hash(fields) => Self::Hash(fields.split_off(index)),
+            Self::List(elements) => Self::List(elements.split_off(index)),
+            Self::Set(members) => Self::Set(members.split_off(index)),
+            Self::SortedSet(members) => Self::SortedSet(members.split_off(index)),
+            Self::Stream(items) => Self::Stream(items.split_off(index)),
         }
-        // A packed field takes less than twice what it counts towards the limit.
-        let max_bytes = self.limit.saturating_mul(2).saturating_add(MAX_PACKED_OVERHEAD_BYTES);
-        let Some(bytes) = input.string(max_bytes)? else {
-            self.skip_as_too_large();
-            return Ok(());
+    }
+
+    /// Whether a field of a hash, or a member of a set or sorted set, occurs twice.
+    pub(crate) fn has_duplicates(&self) -> bool {
+        let mut names: Vec<&[u8]> = match self {
+            Self::String(_) | Self::List(_) | Self::Stream(_) => return false,
+            Self::Hash(fields) => fields.iter().map(|(name, _)| &name[..]).collect(),
+            Self::Set(members) => members.iter().map(|member| &member[..]).collect(),
+            Self::SortedSet(members) => members.iter().map(|(member, _)| &member[..]).collect(),
         };
-        let unpacked = open(bytes).and_then(|packed| self.unpack(packed, has_ttls));
-        unpacked.ok_or_else(|| input.corrupt(MALFORMED_HASH))
-    }
-
-    fn unpack(&mut self, mut packed: Packed, has_ttls: bool) -> Option<()> {
-        while !packed.is_finished() && self.skipped.is_none() {
-            let (name, value) = (packed.element()?, packed.element()?);
-            if has_ttls && packed.element()? != "0" {
-                self.skip(SkipReason::FieldExpiry);
-            }
-            self.push(name, value);
-        }
-        Some(())
+        names.sort_unstable();
+        !names.is_sorted_by(|left, right| left < right)
     }
 }
 
-/// Redis starts a hash with field TTLs with the earliest of them.
-fn skip_earliest_expiry<S: Read>(input: &mut Input<S>) -> Result<(), Error> {
-    input.skip(8)
+impl StreamItem {
+    fn string_bytes(&self) -> usize {
+        match self {
+            Self::Entry { fields, .. } => fields.iter().map(field_bytes).sum(),
+            Self::Metadata { .. } => 0,
+            Self::Group { name: group, .. } | Self::Pending { group, .. } => group.len(),
+            Self::Consumer { group, name, .. } | Self::Owner { group, consumer: name, .. } => {
+                group.len() + name.len()
+            }
+        }
+    }
+}
+
+pub(crate) fn field_bytes((name, value): &(Bytes, Bytes)) -> usize {
+    ELEMENT_BYTES + name.len() + value.len()
 }

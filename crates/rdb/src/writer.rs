@@ -1,13 +1,18 @@
-//! Pure. Writes RDB files of version 9, which Redis 5 and later and all versions of Valkey load.
-//! Strings are stored as they are, and hashes as tables.
+//! Pure. Writes RDB files of version 9, which Redis 5 and later and all versions of Valkey load. A
+//! file with a stream needs Redis 7.0 or later.
 
-use std::io::{self, Write};
+use std::io::{self, Seek, SeekFrom, Write};
 
 use bytes::{BufMut as _, Bytes};
 use crc_fast::Digest;
 
+use crate::encode::{self, put_length, put_string, type_number};
+use crate::error::ErrorKind;
 use crate::format::{self, CRC};
-use crate::item::{Entry, Value};
+use crate::item::{Entry, Part};
+use crate::part;
+use crate::stream::{Count, StreamEncoder};
+use crate::value::Value;
 
 const HEADER: &[u8] = b"REDIS0009";
 
@@ -46,20 +51,33 @@ impl Fragment {
         fields: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
     ) {
         self.put_key(database, key, expiry_ms, format::HASH);
-        put_fields(&mut self.bytes, n_fields, fields);
+        put_length(&mut self.bytes, n_fields as u64);
+        let mut n_written = 0;
+        for (name, value) in fields {
+            put_string(&mut self.bytes, name);
+            put_string(&mut self.bytes, value);
+            n_written += 1;
+        }
+        debug_assert_eq!(n_written, n_fields, "the number of hash fields");
     }
 
     /// Appends a key of any type.
-    pub fn put_entry(&mut self, entry: &Entry) {
+    ///
+    /// # Errors
+    /// The value is a stream whose items are not in the order of a file. Discard the fragment then.
+    pub fn put_entry(&mut self, entry: &Entry) -> Result<(), ErrorKind> {
         self.put_key(entry.database, &entry.key, entry.expiry_ms, type_number(&entry.value));
-        put_value(&mut self.bytes, &entry.value);
+        encode::put_value(&mut self.bytes, &entry.value)
+    }
+
+    /// Appends a part of a collection as an aux field, which only ringkv reads.
+    pub fn put_part(&mut self, part: &Part) {
+        self.put_aux(format::PART_FIELD, &part::encode_with_key(part));
     }
 
     /// Appends the source of a Lua script. Redis 7 and later ignore it when they load the file.
     pub fn put_script(&mut self, source: &[u8]) {
-        self.bytes.put_u8(format::AUX);
-        put_string(&mut self.bytes, format::SCRIPT_FIELD);
-        put_string(&mut self.bytes, source);
+        self.put_aux(format::SCRIPT_FIELD, source);
     }
 
     /// The size in bytes.
@@ -77,10 +95,16 @@ impl Fragment {
         self.bytes.into()
     }
 
+    fn put_aux(&mut self, name: &[u8], value: &[u8]) {
+        self.bytes.put_u8(format::AUX);
+        put_string(&mut self.bytes, name);
+        put_string(&mut self.bytes, value);
+    }
+
     fn put_key(&mut self, database: u32, key: &[u8], expiry_ms: Option<u64>, type_number: u8) {
         if self.database.replace(database) != Some(database) {
             self.bytes.put_u8(format::SELECT_DATABASE);
-            put_length(&mut self.bytes, database as usize);
+            put_length(&mut self.bytes, database.into());
         }
         if let Some(expiry_ms) = expiry_ms {
             self.bytes.put_u8(format::EXPIRY_MS);
@@ -91,24 +115,46 @@ impl Fragment {
     }
 }
 
-/// Writes a file from fragments. All methods fail only if the underlying writer does, after which
-/// the file must be discarded.
+/// Writes a file from fragments and parts. After any error, the file must be discarded.
 pub struct Writer<W> {
     output: W,
+    position: u64,
     digest: Digest,
+    /// The counts that were filled in after the digest had seen zeros in their place.
+    filled_in: Vec<Count>,
+    collection: Option<Collection>,
+}
+
+/// A collection whose last part is yet to come.
+struct Collection {
+    /// The database, key and type number.
+    identity: (u32, Bytes, u8),
+    n_elements: u64,
+    encoder: Encoder,
+}
+
+enum Encoder {
+    Table(Count),
+    Stream(StreamEncoder),
 }
 
 impl<W: Write> Writer<W> {
     /// Writes the header.
     pub fn new(output: W) -> io::Result<Self> {
-        let mut writer = Self { output, digest: Digest::new(CRC) };
+        let (digest, filled_in) = (Digest::new(CRC), Vec::new());
+        let mut writer = Self { output, position: 0, digest, filled_in, collection: None };
         writer.write_fragment(HEADER)?;
         Ok(writer)
     }
 
-    /// Appends the bytes of a [`Fragment`], without validating them.
+    /// Appends the bytes of a [`Fragment`], without validating them. Fails between the parts of a
+    /// collection.
     pub fn write_fragment(&mut self, fragment: &[u8]) -> io::Result<()> {
+        if self.collection.is_some() && !fragment.is_empty() {
+            return Err(invalid("a collection is incomplete"));
+        }
         self.digest.update(fragment);
+        self.position += fragment.len() as u64;
         self.output.write_all(fragment)
     }
 
@@ -120,61 +166,67 @@ impl<W: Write> Writer<W> {
     /// Writes the end marker and the checksum, and returns the underlying writer, unflushed.
     pub fn finish(mut self) -> io::Result<W> {
         self.write_fragment(&[format::END])?;
-        self.output.write_all(&self.digest.finalize().to_le_bytes())?;
+        // This CRC is linear: replacing zeros adds the CRC of the new bytes, followed by as many
+        // zeros as there are bytes after them.
+        let corrections = self.filled_in.iter().map(|count| {
+            let bytes = count.value.to_be_bytes();
+            let n_after = self.position - count.position - bytes.len() as u64;
+            crc_fast::checksum_combine(CRC, crc_fast::checksum(CRC, &bytes), 0, n_after)
+        });
+        let checksum = corrections.fold(self.digest.finalize(), |sum, it| sum ^ it);
+        self.output.write_all(&checksum.to_le_bytes())?;
         Ok(self.output)
     }
 }
 
-pub(crate) fn type_number(value: &Value) -> u8 {
-    match value {
-        Value::String(_) => format::STRING,
-        Value::Hash(_) => format::HASH,
-    }
-}
-
-pub(crate) fn put_value(bytes: &mut Vec<u8>, value: &Value) {
-    match value {
-        Value::String(string) => put_string(bytes, string),
-        Value::Hash(fields) => {
-            let pairs = fields.iter().map(|(name, value)| (&name[..], &value[..]));
-            put_fields(bytes, fields.len(), pairs);
+impl<W: Write + Seek> Writer<W> {
+    /// Joins the parts of a collection into one ordinary key. Fails unless they come in order, and
+    /// with nothing between them.
+    pub fn write_part(&mut self, Part { entry, offset, is_last }: &Part) -> io::Result<()> {
+        let (mut fragment, base, value) = (Fragment::new(), self.position, &entry.value);
+        let identity = (entry.database, entry.key.clone(), type_number(value));
+        let mut collection = self.collection.take().unwrap_or_else(|| {
+            fragment.put_key(entry.database, &entry.key, entry.expiry_ms, identity.2);
+            let encoder = match value {
+                Value::Stream(_) => {
+                    Encoder::Stream(StreamEncoder::start(&mut fragment.bytes, base))
+                }
+                _ => Encoder::Table(Count::reserve(&mut fragment.bytes, base)),
+            };
+            Collection { identity: identity.clone(), n_elements: 0, encoder }
+        });
+        if collection.identity != identity || collection.n_elements != *offset {
+            return Err(invalid("the parts of a collection are out of order"));
         }
+        collection.n_elements += value.n_elements() as u64;
+        let out = &mut fragment.bytes;
+        let mut counts = match (&mut collection.encoder, value) {
+            (Encoder::Stream(encoder), Value::Stream(items)) => {
+                encoder.put(out, base, items).map_err(invalid)?;
+                is_last.then(|| encoder.finish(out)).transpose().map_err(invalid)?;
+                std::mem::take(&mut encoder.closed)
+            }
+            (Encoder::Stream(_), _) | (_, Value::String(_)) => return Err(invalid("invalid part")),
+            (Encoder::Table(count), _) => {
+                encode::put_elements(out, value);
+                Vec::from_iter(is_last.then_some(Count { value: collection.n_elements, ..*count }))
+            }
+        };
+        counts.retain(|count| !count.fill_in(out, base));
+        self.write_fragment(out)?;
+        self.collection = (!is_last).then_some(collection);
+        counts.into_iter().try_for_each(|count| self.fill_in(count))
+    }
+
+    fn fill_in(&mut self, count: Count) -> io::Result<()> {
+        let end = self.output.stream_position()?;
+        self.output.seek(SeekFrom::Start(end - (self.position - count.position)))?;
+        self.output.write_all(&count.value.to_be_bytes())?;
+        self.filled_in.push(count);
+        self.output.seek(SeekFrom::Start(end)).map(drop)
     }
 }
 
-fn put_fields<'a>(
-    bytes: &mut Vec<u8>,
-    n_fields: usize,
-    fields: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
-) {
-    put_length(bytes, n_fields);
-    let mut n_written = 0;
-    for (name, value) in fields {
-        put_string(bytes, name);
-        put_string(bytes, value);
-        n_written += 1;
-    }
-    debug_assert_eq!(n_written, n_fields, "the number of hash fields");
-}
-
-fn put_string(bytes: &mut Vec<u8>, string: &[u8]) {
-    put_length(bytes, string.len());
-    bytes.extend_from_slice(string);
-}
-
-/// Uses the shortest encoding, which keeps a payload close to the size of the stored value. A
-/// stored hash has 4-byte lengths, and only a string of at least 16 KiB needs a longer one here.
-fn put_length(bytes: &mut Vec<u8>, length: usize) {
-    match length as u64 {
-        length @ ..0x40 => bytes.push(length as u8),
-        length @ 0x40..0x4000 => bytes.put_u16(0x4000 | length as u16),
-        length @ 0x4000..=0xffff_ffff => {
-            bytes.push(0x80);
-            bytes.put_u32(length as u32);
-        }
-        length => {
-            bytes.push(0x81);
-            bytes.put_u64(length);
-        }
-    }
+fn invalid(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, cause)
 }

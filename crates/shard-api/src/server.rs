@@ -9,7 +9,7 @@ use net::TcpListener;
 use net::http::Security;
 use shell::drain::DrainToken;
 
-use crate::{KEYS_HEADER, NEXT_HEADER, Problem, SnapshotPage, check_origin};
+use crate::{KEYS_HEADER, NEXT_HEADER, OFFSET_HEADER, Problem, SnapshotPage, check_origin};
 
 /// Runs [`net::http::serve`] behind [`check_origin`] until the drain starts.
 pub async fn serve(listener: TcpListener, routes: Router, security: Security, drain: DrainToken) {
@@ -51,6 +51,8 @@ impl IntoResponse for Problem {
 impl IntoResponse for SnapshotPage {
     fn into_response(self) -> Response {
         let next = self.next.map(|point| [(NEXT_HEADER, point.to_string())]);
-        ([(KEYS_HEADER, self.n_keys.to_string())], next, self.fragment).into_response()
+        let offset =
+            (self.next_offset > 0).then(|| [(OFFSET_HEADER, self.next_offset.to_string())]);
+        ([(KEYS_HEADER, self.n_keys.to_string())], next, offset, self.fragment).into_response()
     }
 }

@@ -30,6 +30,14 @@ impl Snapshot {
         self.0.check()
     }
 
+    /// Returns the record of a key, even if it is expired or a tombstone.
+    pub fn get(&self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
+        let only = Bound::Included(&key.as_bytes()[..]);
+        let [mut records, mut headers] = [ColumnFamily::Records, ColumnFamily::Headers]
+            .map(|cf| self.0.scan(cf, only, only).peekable());
+        Ok(next_entry(&mut records, &mut headers)?.and_then(|(_, record)| record))
+    }
+
     /// Iterates over the records of `range` in point order, including expired ones and tombstones.
     /// Removed keys that have not been compacted away appear without a record, so that the caller
     /// can bound its work. The caller must stop at the first error.

@@ -4,12 +4,14 @@
 //! has committed, so snapshots of one instant have the value under one or both names.
 
 use bytes::Bytes;
-use rdb::Fragment;
+use commands::{CommandError, Elements};
+use rdb::{Entry, Fragment, MAX_PART_ELEMENTS, Part};
 use resp::redis::{DATABASES, SCRIPT_DATABASE};
-use ring::{Point, RingRange};
+use ring::{PAGE_DATABASE, PageRange, Point, RingRange};
+use shard_api::{PageQuery, SnapshotPage};
 use store::{Kind, Record, RecordKey, Snapshot, StoreError};
 
-/// A page ends at the first new point after it has reached this size.
+/// A page ends at the first new point or part after it has reached this size.
 const MAX_PAGE_BYTES: usize = 1 << 20;
 /// Limits the work for a page when most records are deleted or expired.
 const MAX_SCANNED_BYTES: usize = 16 << 20;
@@ -17,80 +19,175 @@ const MAX_SCANNED_BYTES: usize = 16 << 20;
 const KEY_OVERHEAD_BYTES: usize = 128;
 /// Extra capacity, so that a small last record does not make the buffer grow.
 const SPARE_BYTES: usize = 16 << 10;
+/// After this many pages of collections in a row, the scan seeks past the current collection.
+const MAX_PASSED_PAGES: usize = 32;
 
-/// Consecutive live records of a snapshot. It may be empty even if more pages follow.
-#[derive(Debug)]
-pub(crate) struct Page {
-    /// The records and scripts, encoded as a [`Fragment`].
-    pub(crate) fragment: Bytes,
-    /// The number of records, not counting scripts.
-    pub(crate) n_keys: u64,
-    /// Where the next page starts, or `None` if this is the last one.
-    pub(crate) next: Option<Point>,
+/// Why a page cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PageError {
+    /// The snapshot has been revoked, or a record is corrupt or unreadable.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The page has a tree, but the query has no offset.
+    #[error("the reader does not know collections")]
+    ReaderTooOld,
 }
 
-/// Reads the first page of the records in `ranges` that are live at `now_ms`, from the point `from`
-/// up to but excluding `to`. The ranges must be sorted and disjoint. Blocks on disk reads.
-///
-/// Fails if the snapshot has been revoked, or if any record is corrupt or unreadable.
+/// Reads the first page of the records in `ranges` that `query` selects and that are live at
+/// `now_ms`. The ranges must be sorted and disjoint. Blocks on disk reads.
 pub(crate) fn read_page(
     snapshot: &Snapshot,
     ranges: &[RingRange],
-    from: Point,
-    to: Option<Point>,
+    query: PageQuery,
     now_ms: u64,
-) -> Result<Page, StoreError> {
+) -> Result<SnapshotPage, PageError> {
     snapshot.check()?;
-    let last = to.map_or(Some(Point::MAX), Point::previous);
+    let from = query.from.unwrap_or(Point::MIN);
+    let last = query.to.map_or(Some(Point::MAX), Point::previous);
     let wanted = last.and_then(|last| RingRange::new(from, last));
     let ranges = ranges.iter().filter_map(|range| range.intersection(&wanted?));
-    let mut fragment = Fragment::with_capacity(MAX_PAGE_BYTES + SPARE_BYTES);
-    let (mut n_keys, mut scanned_bytes, mut previous) = (0, 0, None);
-    for entry in ranges.flat_map(|range| snapshot.scan(range)) {
+    let fragment = Fragment::with_capacity(MAX_PAGE_BYTES + SPARE_BYTES);
+    let mut page = Page { snapshot, fragment, n_keys: 0, scanned_bytes: 0, offset: 0 };
+    let mut previous = None;
+    for entry in ranges.flat_map(|range| scan(snapshot, range)) {
         let (key, record) = entry?;
         let point = Some(key.point());
-        let is_full = fragment.len() >= MAX_PAGE_BYTES || scanned_bytes >= MAX_SCANNED_BYTES;
-        if is_full && point != previous {
-            return Ok(Page { fragment: fragment.into_bytes(), n_keys, next: point });
+        if point != previous {
+            (previous, page.offset) = (point, 0);
+            if page.is_full() {
+                return Ok(page.finish(point));
+            }
         }
-        previous = point;
-        scanned_bytes += KEY_OVERHEAD_BYTES + key.key().len();
+        page.scanned_bytes += KEY_OVERHEAD_BYTES + key.key().len();
         let Some(Record { value: Some(value), expiry_ms, kind, .. }) = record else { continue };
-        scanned_bytes += value.len();
+        page.scanned_bytes += value.len();
         if expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms) {
             continue;
         }
-        match key.database().ok_or_else(|| corrupt(&key, "the key does not match its point"))? {
-            database @ ..DATABASES => {
-                put_record(&mut fragment, database.into(), &key, expiry_ms, kind, &value)?;
-                n_keys += 1;
+        let database =
+            key.database().ok_or_else(|| corrupt(&key, "the key does not match its point"))?;
+        // Several keys share a point only if their hashes collide. Their elements count together.
+        let n_skipped = query.offset.filter(|_| point == Some(from)).unwrap_or(0);
+        let record = Live { key, database: database.into(), expiry_ms, kind, value };
+        match database {
+            ..DATABASES if kind.is_tree() => {
+                query.offset.ok_or(PageError::ReaderTooOld)?;
+                if !page.put_tree(&record, n_skipped)? {
+                    return Ok(page.finish(point));
+                }
+                continue;
             }
-            SCRIPT_DATABASE => fragment.put_script(&value),
+            _ if page.offset < n_skipped => {}
+            ..DATABASES => page.put_record(&record)?,
+            SCRIPT_DATABASE => page.fragment.put_script(&record.value),
             // The other databases hold this cluster's own state, such as the intents of renames.
             _ => {}
         }
+        page.offset += 1;
     }
-    Ok(Page { fragment: fragment.into_bytes(), n_keys, next: None })
+    page.offset = 0;
+    Ok(page.finish(None))
 }
 
-fn put_record(
-    fragment: &mut Fragment,
+/// Scans a range, but leaves out most pages of large collections. They are read through their head.
+fn scan(
+    snapshot: &Snapshot,
+    range: RingRange,
+) -> impl Iterator<Item = Result<(RecordKey, Option<Record>), StoreError>> {
+    let (mut records, mut n_pages) = (Some(snapshot.scan(range)), 0);
+    std::iter::from_fn(move || {
+        let entry = records.as_mut()?.next()?;
+        let key = entry.as_ref().ok().map(|(key, _)| key);
+        let pages = key.and_then(|key| {
+            let (pages, _) = PageRange::of_page(key.key(), key.point())?;
+            (key.database() == Some(PAGE_DATABASE)).then_some(pages)
+        });
+        n_pages = if pages.is_some() { n_pages + 1 } else { 0 };
+        if let Some(pages) = pages.filter(|_| n_pages == MAX_PASSED_PAGES) {
+            let rest = pages.points().last().next().and_then(|it| RingRange::new(it, range.last()));
+            (records, n_pages) = (rest.map(|rest| snapshot.scan(rest)), 0);
+        }
+        Some(entry)
+    })
+}
+
+/// A record that has a value and has not expired.
+struct Live {
+    key: RecordKey,
     database: u32,
-    key: &RecordKey,
     expiry_ms: Option<u64>,
     kind: Kind,
-    value: &[u8],
-) -> Result<(), StoreError> {
-    match kind {
-        Kind::String => fragment.put_string(database, key.key(), expiry_ms, value),
-        Kind::Hash => {
+    value: Bytes,
+}
+
+/// A page that is being filled.
+struct Page<'a> {
+    snapshot: &'a Snapshot,
+    fragment: Fragment,
+    n_keys: u64,
+    scanned_bytes: usize,
+    /// The number of elements at the current point that are in this page or an earlier one.
+    offset: u64,
+}
+
+impl Page<'_> {
+    fn is_full(&self) -> bool {
+        self.fragment.len() >= MAX_PAGE_BYTES || self.scanned_bytes >= MAX_SCANNED_BYTES
+    }
+
+    fn finish(self, next: Option<Point>) -> SnapshotPage {
+        let Self { fragment, n_keys, offset: next_offset, .. } = self;
+        SnapshotPage { fragment: fragment.into_bytes(), n_keys, next, next_offset }
+    }
+
+    fn put_record(&mut self, record: &Live) -> Result<(), StoreError> {
+        let Live { ref key, database, expiry_ms, kind, ref value } = *record;
+        if kind == Kind::Hash {
             let (n_fields, fields) =
                 commands::hash_fields(value).ok_or_else(|| corrupt(key, "the hash is invalid"))?;
-            fragment.put_hash(database, key.key(), expiry_ms, n_fields, fields);
+            self.fragment.put_hash(database, key.key(), expiry_ms, n_fields, fields);
+        } else {
+            self.fragment.put_string(database, key.key(), expiry_ms, value);
         }
-        _ => return Err(corrupt(key, "snapshots support only strings and small hashes")),
+        self.n_keys += 1;
+        Ok(())
     }
-    Ok(())
+
+    /// Appends the parts of a collection that follow the first `n_skipped` elements of its point,
+    /// until the page is full. Returns whether the collection is complete.
+    fn put_tree(&mut self, record: &Live, n_skipped: u64) -> Result<bool, StoreError> {
+        let Live { ref key, database, expiry_ms, kind, ref value } = *record;
+        let damaged = |error| match error {
+            CommandError::Store(StoreError::Corrupt(detail)) => corrupt(key, &detail),
+            CommandError::Store(error) => error,
+            other => corrupt(key, &other.to_string()),
+        };
+        let elements = Elements::new(key, kind, value).map_err(damaged)?;
+        let (count, name) = (elements.count(), Bytes::copy_from_slice(key.key()));
+        let mut offset = n_skipped.saturating_sub(self.offset).min(count);
+        while offset < count {
+            let indexes = offset..offset.saturating_add(MAX_PART_ELEMENTS as u64);
+            let read = |page: &_| Ok(self.snapshot.get(page)?.and_then(|record| record.value));
+            let value = elements.read(indexes, MAX_PAGE_BYTES, read).map_err(damaged)?;
+            let end = offset + value.n_elements() as u64;
+            // A hash outside of parts is restored as one record, which this one may not fit into.
+            let is_small = kind != Kind::LargeHash && value.n_bytes() <= MAX_PAGE_BYTES;
+            let (entry, is_last) =
+                (Entry { database, key: name.clone(), expiry_ms, value }, end == count);
+            if offset == 0 && is_last && is_small {
+                self.fragment.put_entry(&entry).map_err(|it| corrupt(key, &it.to_string()))?;
+            } else {
+                self.fragment.put_part(&Part { entry, offset, is_last });
+            }
+            self.n_keys += u64::from(is_last);
+            offset = end;
+            if self.is_full() {
+                break;
+            }
+        }
+        self.offset += offset;
+        Ok(offset == count)
+    }
 }
 
 fn corrupt(key: &RecordKey, detail: &str) -> StoreError {

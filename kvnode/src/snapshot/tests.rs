@@ -53,7 +53,7 @@ fn read(cluster: &Cluster, id: SnapshotId, mut query: PageQuery) -> BTreeMap<Str
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let mut records = BTreeMap::new();
     loop {
-        let SnapshotPage { fragment, n_keys, next } = page(cluster, id, query).unwrap();
+        let SnapshotPage { fragment, n_keys, next, .. } = page(cluster, id, query).unwrap();
         let n_before = records.len();
         for item in rdb::Reader::from_fragment(fragment, rdb::Limits::default()) {
             let rdb::Item::Entry(entry) = item.unwrap() else { panic!("not an entry") };

@@ -1,6 +1,8 @@
 //! Shell. Reads, writes and compares the entire contents of ringkv, Redis or Valkey, using only
 //! ordinary commands.
 
+pub mod collections;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
@@ -35,6 +37,8 @@ pub enum Value {
     String(Vec<u8>),
     /// A hash, by field.
     Hash(BTreeMap<Vec<u8>, Vec<u8>>),
+    /// A value of another type, as the replies that describe it. [`write`] cannot create it.
+    Described(Vec<Reply>),
 }
 
 impl Record {
@@ -101,6 +105,7 @@ pub async fn write(client: &mut Client, contents: &Contents) -> anyhow::Result<(
                 words.extend(fields.iter().flat_map(|(field, value)| [&field[..], &value[..]]));
                 commands.extend([frame(&[b"DEL", key]), frame(&words)]);
             }
+            Value::Described(_) => bail!("only strings and hashes can be written"),
         }
         if let Some(expiry_ms) = record.expiry_ms {
             commands.push(frame(&[b"PEXPIREAT", key, expiry_ms.to_string().as_bytes()]));
@@ -116,7 +121,7 @@ pub async fn write(client: &mut Client, contents: &Contents) -> anyhow::Result<(
 /// Reads all databases, which must not change meanwhile. Leaves database 0 selected.
 ///
 /// # Errors
-/// Fails if a command fails, or a key is neither a string nor a hash.
+/// Fails if a command fails.
 pub async fn read(client: &mut Client) -> anyhow::Result<Contents> {
     let mut contents = Contents::new();
     for database in (0..DATABASES).rev() {
@@ -128,26 +133,29 @@ pub async fn read(client: &mut Client) -> anyhow::Result<Contents> {
         let commands = keys.iter().flat_map(|key| reads.map(|name| frame(&[name, key])));
         let replies = client.exchange(&commands.collect::<Vec<_>>()).await?;
         for (key, replies) in keys.into_iter().zip(replies.chunks(reads.len())) {
-            let record = record(&replies[0].0, &replies[1].0, &replies[2].0);
-            let record = record.with_context(|| shortened(&key.escape_ascii().to_string()))?;
-            contents.insert((database, key.to_vec()), record);
+            let value = match string_or_hash(&replies[0].0, &replies[1].0) {
+                Some(value) => Ok(value),
+                None => collections::describe(client, key).await.map(Value::Described),
+            };
+            let value = value.with_context(|| shortened(&key.escape_ascii().to_string()))?;
+            let Reply::Integer(expiry_ms) = replies[2].0 else { bail!("{:?}", replies[2].0) };
+            let expiry_ms = (expiry_ms >= 0).then_some(expiry_ms);
+            contents.insert((database, key.to_vec()), Record { value, expiry_ms });
         }
     }
     Ok(contents)
 }
 
-fn record(string: &Reply, hash: &Reply, expiry: &Reply) -> anyhow::Result<Record> {
+fn string_or_hash(string: &Reply, hash: &Reply) -> Option<Value> {
     let bytes = |reply: &Reply| reply.bytes().unwrap_or_default().to_vec();
-    let value = match (string, hash) {
-        (Reply::Bulk(Some(value)), _) => Value::String(value.clone()),
+    match (string, hash) {
+        (Reply::Bulk(Some(value)), _) => Some(Value::String(value.clone())),
         (_, Reply::Array(words)) if !words.is_empty() => {
             let pairs = words.chunks_exact(2);
-            Value::Hash(pairs.map(|pair| (bytes(&pair[0]), bytes(&pair[1]))).collect())
+            Some(Value::Hash(pairs.map(|pair| (bytes(&pair[0]), bytes(&pair[1]))).collect()))
         }
-        _ => bail!("neither a string nor a hash: {string:?}, {hash:?}"),
-    };
-    let Reply::Integer(expiry_ms) = *expiry else { bail!("PEXPIRETIME: {expiry:?}") };
-    Ok(Record { value, expiry_ms: (expiry_ms >= 0).then_some(expiry_ms) })
+        _ => None,
+    }
 }
 
 /// Compares two sets of contents.

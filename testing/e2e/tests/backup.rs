@@ -1,5 +1,6 @@
 //! Backup, restore and export, run as a user runs them.
 
+mod collections;
 mod damage;
 mod drill;
 mod instant;

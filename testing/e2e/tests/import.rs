@@ -1,5 +1,6 @@
 //! `ringkv import` against real servers: files, running servers, and a Redis Cluster.
 
+mod collections;
 mod files;
 mod redis_cluster;
 mod servers;

@@ -5,7 +5,7 @@ use crc::{CRC_64_REDIS, Crc};
 use rdb::{Fragment, Item, Limits, Reader, Value};
 
 /// Small enough for short inputs to exceed.
-const LIMITS: Limits = Limits { key_bytes: 16, string_bytes: 200, hash_bytes: 200 };
+const LIMITS: Limits = Limits { key_bytes: 16, string_bytes: 200, part_bytes: 100 };
 static CRC: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
 
 /// Streaming agrees with reading from memory, and every key is within the limits and survives a
@@ -17,12 +17,18 @@ pub(crate) fn file(input: &[u8]) {
     assert_eq!(streamed.collect::<Vec<_>>(), items);
 
     let mut fragment = Fragment::new();
-    items.retain(|item| matches!(item, Ok(Item::Entry(_))));
-    for item in &items {
-        if let Ok(Item::Entry(entry)) = item {
-            assert!(entry.key.len() <= LIMITS.key_bytes);
-            check_size(&entry.value);
-            fragment.put_entry(entry);
+    items.retain(|item| matches!(item, Ok(Item::Entry(_) | Item::Part(_))));
+    for item in items.iter().flatten() {
+        match item {
+            Item::Entry(entry) => {
+                assert!(entry.key.len() <= LIMITS.key_bytes);
+                let is_string = matches!(entry.value, Value::String(_));
+                let limit = if is_string { LIMITS.string_bytes } else { LIMITS.part_bytes };
+                assert!(entry.value.n_bytes() <= limit);
+                fragment.put_entry(entry).expect("a decoded stream is in order");
+            }
+            Item::Part(part) => fragment.put_part(part),
+            Item::Script(_) | Item::Skipped(_) => {}
         }
     }
     let again = Reader::from_fragment(fragment.into_bytes(), LIMITS);
@@ -30,22 +36,15 @@ pub(crate) fn file(input: &[u8]) {
 }
 
 /// With a valid checksum appended, a payload that decodes is within the limits and survives a round
-/// trip.
+/// trip. So does the same input as a part of RINGKV.LOAD.
 pub(crate) fn payload(content: &[u8]) {
     let payload = [content, &CRC.checksum(content).to_le_bytes()].concat();
     if let Ok(value) = rdb::payload::decode(&payload.into(), &LIMITS) {
-        check_size(&value);
-        assert_eq!(rdb::payload::decode(&rdb::payload::encode(&value), &LIMITS).ok(), Some(value));
+        assert!(value.n_bytes() <= LIMITS.string_bytes);
+        let encoded = rdb::payload::encode(&value).expect("a decoded stream is in order");
+        assert_eq!(rdb::payload::decode(&encoded, &LIMITS).ok(), Some(value));
     }
-}
-
-fn check_size(value: &Value) {
-    match value {
-        Value::String(string) => assert!(string.len() <= LIMITS.string_bytes),
-        Value::Hash(fields) => {
-            let sizes = fields.iter().map(|(name, value)| name.len() + value.len());
-            let size = sizes.sum::<usize>() + fields.len() * Limits::FIELD_BYTES;
-            assert!((1..=LIMITS.hash_bytes).contains(&size));
-        }
+    if let Ok(value) = rdb::part::decode(&Bytes::copy_from_slice(content), &LIMITS) {
+        assert_eq!(rdb::part::decode(&rdb::part::encode(&value), &LIMITS).ok(), Some(value));
     }
 }

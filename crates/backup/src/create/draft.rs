@@ -4,11 +4,11 @@
 //! then waits for the memory budget, so slow storage slows the readers down. Memory use is thus
 //! one chunk for each reader plus the budget, whatever the number of shards.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bulk::{Page, Progress};
+use bulk::{Page, Position, Progress};
 use futures_util::future::{try_join, try_join_all};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ring::Point;
@@ -21,7 +21,7 @@ use crate::chunk::{self, Pages};
 use crate::crypto::{Cipher, Hex256, Key};
 use crate::error::Error;
 use crate::layout::{BackupId, BackupPath, chunk_name};
-use crate::manifest::{Chunk, Encryption, FORMAT, MAX_CHUNKS, Manifest, Shard};
+use crate::manifest::{BASIC_FORMAT, Chunk, Encryption, FORMAT, MAX_CHUNKS, Manifest, Shard};
 use crate::read::Backup;
 use crate::storage::Storage;
 
@@ -40,7 +40,7 @@ struct Cursor<'a> {
     shard: &'a str,
     shard_index: usize,
     number: usize,
-    from: Point,
+    from: Position,
 }
 
 impl<'a> Draft<'a> {
@@ -59,7 +59,7 @@ impl<'a> Draft<'a> {
             chunks: Vec::new(),
         });
         let manifest = Manifest {
-            format: FORMAT,
+            format: BASIC_FORMAT,
             path: BackupPath { id, cluster_id: snapshot.cluster_id.clone() },
             cluster_name: snapshot.cluster_name.clone(),
             encryption: key.map(|key| Encryption { key_fingerprint: key.fingerprint(), salt }),
@@ -74,33 +74,42 @@ impl<'a> Draft<'a> {
         &self.0.manifest.path
     }
 
-    /// Stores all chunks, but not the manifest. `read_page` reads a shard from a point.
+    /// Stores all chunks, but not the manifest. `read_page` reads a shard from a position.
     pub(crate) async fn copy(
         mut self,
-        read_page: impl AsyncFn(&str, Point) -> Result<Page, bulk::Error>,
+        read_page: impl AsyncFn(&str, Position) -> Result<Page, bulk::Error>,
         progress: &Progress,
     ) -> Result<Backup<'a>, Error> {
+        let has_collections = Cell::new(false);
+        let read_page = async |shard: &str, from| {
+            let page = read_page(shard, from).await?;
+            has_collections.set(has_collections.get() || page.has_collections);
+            Ok(page)
+        };
         let mut stored = self.store_all(&read_page, progress).await?;
-        stored.sort_unstable_by_key(|(_, chunk)| chunk.last);
-        for (shard_index, chunk) in stored {
+        if has_collections.get() {
+            self.0.manifest.format = FORMAT;
+        }
+        stored.sort_unstable_by_key(|(place, _)| *place);
+        for ((shard_index, _), chunk) in stored {
             self.0.manifest.shards[shard_index].chunks.push(chunk);
         }
         Ok(self.0)
     }
 
-    /// Returns the chunks in any order, each with the index of its shard.
+    /// Returns the chunks in any order, each with the index of its shard and its number.
     async fn store_all(
         &self,
-        read_page: &impl AsyncFn(&str, Point) -> Result<Page, bulk::Error>,
+        read_page: &impl AsyncFn(&str, Position) -> Result<Page, bulk::Error>,
         progress: &Progress,
-    ) -> Result<Vec<(usize, Chunk)>, Error> {
+    ) -> Result<Vec<((usize, usize), Chunk)>, Error> {
         let shards = &self.0.manifest.shards;
         progress.set_phase("backing up", Some(UNITS_PER_SHARD * shards.len() as u64));
         let starts = shards.iter().enumerate().map(|(shard_index, shard)| Cursor {
             shard: &shard.name,
             shard_index,
             number: 0,
-            from: Point::MIN,
+            from: Point::MIN.into(),
         });
         let (cursors, budget) = (&RefCell::new(starts.collect::<VecDeque<_>>()), &Budget::new());
         let (sender, mut receiver) = mpsc::unbounded_channel();
@@ -109,11 +118,8 @@ impl<'a> Draft<'a> {
         let readers = std::iter::repeat_n(sender, MAX_READERS).map(|sender| async move {
             while let Some(cursor) = next_cursor() {
                 let pages = read_pages(read_page, cursor, progress).await?;
-                let next = pages.last.next().map(|from| Cursor {
-                    number: cursor.number + 1,
-                    from,
-                    ..cursor
-                });
+                let next =
+                    pages.next.map(|from| Cursor { number: cursor.number + 1, from, ..cursor });
                 cursors.borrow_mut().extend(next);
                 // Incompressible data is in memory twice while it is compressed.
                 let reservation = budget.reserve(2 * pages.bytes() as u64).await?;
@@ -138,34 +144,33 @@ impl<'a> Draft<'a> {
         cursor: Cursor<'_>,
         pages: Pages,
         mut reservation: Reservation<'_>,
-    ) -> Result<(usize, Chunk), Error> {
+    ) -> Result<((usize, usize), Chunk), Error> {
         let (name, cipher) = (chunk_name(cursor.shard, cursor.number), self.0.cipher.clone());
         let path = self.path().file(&name);
         let encode = move || chunk::encode(&name, pages, cipher.as_deref(), random());
         let (file, chunk) = shell::blocking::run(encode).await??;
         budget::shrink(&mut reservation, file.len());
         self.0.storage.put(&path, file).await?;
-        Ok((cursor.shard_index, chunk))
+        Ok(((cursor.shard_index, cursor.number), chunk))
     }
 }
 
 async fn read_pages(
-    read_page: &impl AsyncFn(&str, Point) -> Result<Page, bulk::Error>,
+    read_page: &impl AsyncFn(&str, Position) -> Result<Page, bulk::Error>,
     cursor: Cursor<'_>,
     progress: &Progress,
 ) -> Result<Pages, Error> {
-    let position = |point: Option<Point>| point.map_or(UNITS_PER_SHARD, |at| (at.0 >> 96) as u64);
-    let mut pages = Pages { fragments: Vec::new(), keys: 0, last: Point::MAX };
-    let (mut next, mut bytes) = (Some(cursor.from), 0);
-    while let Some(from) = next.filter(|_| bytes < MIN_CHUNK_BYTES) {
+    let units = |at: Option<Position>| at.map_or(UNITS_PER_SHARD, |at| (at.point.0 >> 96) as u64);
+    let mut pages = Pages { fragments: Vec::new(), keys: 0, next: Some(cursor.from) };
+    let mut bytes = 0;
+    while let Some(from) = pages.next.filter(|_| bytes < MIN_CHUNK_BYTES) {
         let page = read_page(cursor.shard, from).await?;
-        progress.advance(position(page.next).saturating_sub(position(next)));
+        progress.advance(units(page.next).saturating_sub(units(pages.next)));
         progress.add(page.n_keys, page.fragment.len() as u64);
-        (next, bytes) = (page.next, bytes + page.fragment.len());
+        (pages.next, bytes) = (page.next, bytes + page.fragment.len());
         pages.keys = pages.keys.saturating_add(page.n_keys);
         pages.fragments.push(page.fragment);
     }
-    pages.last = next.and_then(Point::previous).unwrap_or(Point::MAX);
     Ok(pages)
 }
 

@@ -10,8 +10,14 @@ fn key(byte: u8) -> Key {
 }
 
 fn manifest(key: Option<&Key>) -> Manifest {
-    let chunk =
-        |last| Chunk { last, keys: 80_000, rdb_bytes: 8 << 20, bytes: 4 << 20, sha256: SALT };
+    let chunk = |last| Chunk {
+        last,
+        continues: false,
+        keys: 80_000,
+        rdb_bytes: 8 << 20,
+        bytes: 4 << 20,
+        sha256: SALT,
+    };
     let shard = |name: &str, start, last| Shard {
         name: name.to_owned(),
         ranges: vec![RingRange::new(Point(start), Point(last)).unwrap()],
@@ -68,12 +74,12 @@ fn only_the_right_key_authenticates_a_manifest() {
 
 #[test]
 fn a_newer_format_is_named_whatever_else_it_contains() {
-    assert_eq!(Manifest::decode(br#"{"format":2,"shards":7}"#), Err(Defect::NewerFormat(2)));
+    assert_eq!(Manifest::decode(br#"{"format":3,"shards":7}"#), Err(Defect::NewerFormat(3)));
 }
 
 #[test]
 fn an_inconsistent_manifest_is_refused_despite_its_checksum() {
-    let changes: [fn(&mut Manifest); 9] = [
+    let changes: [fn(&mut Manifest); 10] = [
         |manifest| manifest.path.cluster_id = "..".to_owned(),
         |manifest| manifest.shards[0].name = "../kv-0".to_owned(),
         |manifest| manifest.shards[0].name = "kv-1".to_owned(),
@@ -81,6 +87,7 @@ fn an_inconsistent_manifest_is_refused_despite_its_checksum() {
         |manifest| manifest.shards[0].ranges = vec![RingRange::FULL],
         |manifest| manifest.shards[0].chunks.truncate(1),
         |manifest| manifest.shards[0].chunks[0].last = Point::MAX,
+        |manifest| manifest.shards[0].chunks[1].continues = true,
         |manifest| manifest.shards[0].chunks[0].bytes = MAX_CHUNK_BYTES + 1,
         |manifest| manifest.shards[0].chunks[0].rdb_bytes = MAX_CHUNK_BYTES + 1,
     ];
@@ -90,6 +97,18 @@ fn an_inconsistent_manifest_is_refused_despite_its_checksum() {
         let decoded = Manifest::decode(&manifest.encode(None).unwrap());
         assert!(matches!(decoded, Err(Defect::Corrupt(_))), "change {number}: {decoded:?}");
     }
+}
+
+#[test]
+fn chunks_that_share_a_key_form_one_sequence() {
+    let mut manifest = manifest(None);
+    let continued = Chunk { continues: true, ..manifest.shards[0].chunks[0] };
+    manifest.shards[0].chunks.splice(..0, [continued; 2]);
+    assert_eq!(manifest.check_chunks(), Ok(()));
+    let names = manifest.sequences().map(|chunks| Vec::from_iter(chunks.map(|(name, _)| name)));
+    let expected = [("kv-0", 0..3), ("kv-1", 0..1), ("kv-1", 1..2), ("kv-0", 3..4)]
+        .map(|(shard, numbers)| Vec::from_iter(numbers.map(|number| chunk_name(shard, number))));
+    assert_eq!(Vec::from_iter(names), expected);
 }
 
 #[test]

@@ -83,6 +83,41 @@ fn batches_and_groups_are_bounded() {
     assert_eq!(steps(2, MAX_BATCH_BYTES + 1), [Step::Insert]);
 }
 
+fn parts(expiry_ms: Option<u64>, n_elements: usize) -> [Write; 2] {
+    let value = Value::List(vec!["x".into(); n_elements]);
+    [(0, false), (n_elements as u64, true)].map(|(offset, is_last)| {
+        let entry = Entry { value: value.clone(), ..entry(0, "k", expiry_ms) };
+        Write::Part { part: Part { entry, offset, is_last }, nonce: 7, replaces: false }
+    })
+}
+
+#[test]
+fn a_key_in_parts_is_counted_once_and_expires_only_as_a_whole() {
+    let batch = Batch::new(&parts(Some(NOW_MS + 1), 1), NOW_MS, true);
+    let lines = commands(&batch);
+    let id = lines.first().and_then(|line| line.split(' ').nth(2)).unwrap();
+    let line = |rest| format!("RINGKV.LOAD k {id} {rest} DATA \x01\x01\x01x");
+    assert_eq!(lines, ["0", "1 LAST 1001"].map(line));
+    let outcome = batch.outcome(&[OK, OK]).unwrap();
+    assert_eq!(
+        (outcome.n_done, outcome.written),
+        (2, Written { written: 1, ..Written::default() })
+    );
+
+    let outcome = Batch::new(&parts(Some(NOW_MS), 1), NOW_MS, true).outcome(&[]).unwrap();
+    assert_eq!(
+        (outcome.n_done, outcome.written),
+        (2, Written { expired: 1, ..Written::default() })
+    );
+}
+
+#[test]
+fn the_elements_in_a_batch_are_bounded() {
+    let steps = |n_elements| Batch::new(&parts(None, n_elements), 0, true).steps;
+    assert_eq!(steps(MAX_BATCH_ELEMENTS / 2), [Step::Stage, Step::Insert]);
+    assert_eq!(steps(MAX_BATCH_ELEMENTS / 2 + 1), [Step::Stage]);
+}
+
 #[test]
 fn keys_cannot_be_written_to_the_reserved_databases() {
     assert!(Write::Replace(entry(15, "k", None)).check_database().is_ok());

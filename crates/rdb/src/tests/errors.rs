@@ -39,7 +39,19 @@ fn corrupt_records_are_errors() {
         (&b"\x1d\x01k"[..], "unknown RDB type 29"),
         (b"\0\x82", "at byte 11: the RDB data is corrupt (invalid length)"),
         (b"\xfe\x81\0\0\0\x01\0\0\0\0", "invalid database number"),
-        (b"\x04\x01k\x02\x011\x01v\xc0\x01\x01w", "duplicate hash field"),
+        (b"\x04\x01k\x02\x011\x01v\xc0\x01\x01w", "duplicate element"),
+        (b"\x02\x01k\x02\x011\xc0\x01", "duplicate element"),
+        (b"\x03\x01k\x01\x01a\xfd", "invalid score"),
+        (b"\x05\x01k\x01\x01a\0\0\0\0\0\0\xf8\x7f", "invalid score"),
+        (b"\x12\x01k\x01\x03", "invalid quicklist node"),
+        // Intsets: a width of 3, and a wrong count.
+        (b"\x0b\x01k\x0b\x03\0\0\0\x01\0\0\0abc", "invalid ziplist or listpack"),
+        (b"\x0b\x01k\x0a\x02\0\0\0\x02\0\0\0ab", "invalid ziplist or listpack"),
+        // Streams: a short master ID, a wrong length, and pending entries that owners do not match.
+        (b"\x0f\x01k\x01\x01a", "invalid stream node"),
+        (b"\x0f\x01k\0\x01\x01\x01\0", "does not match its entries"),
+        (b"\x0f\x01k\0\0\0\0\x01\x01g\0\0\x01sixteen byte id.8 bytes.\x01\0", "has no consumer"),
+        (b"\x0f\x01k\0\0\0\0\x01\x01g\0\0\0\x01\x01c8 bytes.\x01", "is not pending"),
         (b"\x07\x01k\x01\x06", "invalid module data"),
         (b"\x1c\x01k\x01\0\0\x04", "invalid array element"),
         // LZF: too much or too little output for its input, a reference to before the start, and
@@ -95,5 +107,5 @@ fn bad_payloads_are_errors() {
     assert!(matches!(of(b"\x04\0"), ErrorKind::Corrupt(_)));
     assert!(matches!(of(b"\x1d"), ErrorKind::UnknownType(29)));
     assert!(matches!(of(b"\xf3"), ErrorKind::Unsupported(SkipReason::KeyMetadata)));
-    assert!(matches!(of(b"\x02\x01\x01a"), ErrorKind::Unsupported(SkipReason::OtherType("set"))));
+    assert!(matches!(of(b"\x07"), ErrorKind::Unsupported(SkipReason::OtherType("module"))));
 }

@@ -1,10 +1,21 @@
 //! Oversized keys and values are skipped, and declared lengths allocate nothing.
 
 use super::*;
-use crate::{ErrorKind, Fragment};
+use crate::{ErrorKind, Fragment, payload};
 
 const UNLIMITED: Limits =
-    Limits { key_bytes: usize::MAX, string_bytes: usize::MAX, hash_bytes: usize::MAX };
+    Limits { key_bytes: usize::MAX, string_bytes: usize::MAX, part_bytes: usize::MAX };
+
+fn longest_element(value: &Value) -> usize {
+    let lengths: Vec<usize> = match value {
+        Value::String(string) => vec![string.len()],
+        Value::Hash(fields) => fields.iter().map(|(name, it)| name.len().max(it.len())).collect(),
+        Value::List(elements) | Value::Set(elements) => elements.iter().map(Bytes::len).collect(),
+        Value::SortedSet(members) => members.iter().map(|(member, _)| member.len()).collect(),
+        Value::Stream(_) => vec!["consumer".len()],
+    };
+    lengths.into_iter().max().unwrap()
+}
 
 /// Covers every encoding, since the limits apply to the decoded size.
 #[test]
@@ -13,14 +24,9 @@ fn each_limit_is_exact_and_spares_the_other_keys() {
         let all = read(file).unwrap();
         for (index, item) in all.iter().enumerate() {
             let Item::Entry(Entry { database, key, value, .. }) = item else { continue };
-            let size = match value {
-                Value::String(string) => string.len(),
-                Value::Hash(fields) => {
-                    fields.iter().map(|(name, value)| 8 + name.len() + value.len()).sum()
-                }
-            };
+            let size = longest_element(value);
             let with_limit = |limit| {
-                let limits = Limits { string_bytes: limit, hash_bytes: limit, ..UNLIMITED };
+                let limits = Limits { string_bytes: limit, ..UNLIMITED };
                 let items = read_with(file, limits).unwrap();
                 assert_eq!(items.len(), all.len());
                 items[index].clone()
@@ -29,7 +35,7 @@ fn each_limit_is_exact_and_spares_the_other_keys() {
             let Some(limit) = size.checked_sub(1) else { continue };
             let reason = match value {
                 Value::String(_) => SkipReason::StringTooLarge { limit },
-                Value::Hash(_) => SkipReason::HashTooLarge { limit },
+                _ => SkipReason::ElementTooLarge { limit },
             };
             let expected = Skipped { database: *database, key: key.clone(), reason };
             assert_eq!(with_limit(limit), Item::Skipped(expected));
@@ -40,8 +46,8 @@ fn each_limit_is_exact_and_spares_the_other_keys() {
 #[test]
 fn an_oversized_key_is_reported_by_its_start() {
     let mut fragment = Fragment::new();
-    fragment.put_entry(&entry([b'k'; 65_520], hash([("f", "v")])));
-    fragment.put_entry(&entry([b'k'; 65_519], string("v")));
+    fragment.put_entry(&entry([b'k'; 65_520], hash([("f", "v")]))).unwrap();
+    fragment.put_entry(&entry([b'k'; 65_519], string("v"))).unwrap();
     let reason = SkipReason::KeyTooLarge { limit: 65_519 };
     let expected = [skipped([b'k'; 128], reason), stored([b'k'; 65_519], string("v"))];
     assert_eq!(read(&write(&[fragment.into_bytes()]).unwrap()).unwrap(), expected);
@@ -56,6 +62,18 @@ fn an_oversized_script_is_reported() {
     let limits = Limits { string_bytes: 7, ..UNLIMITED };
     let items = read_with(&file(b"\xfa\x03lua\x08return 1"), limits).unwrap();
     assert_eq!(items, [skipped("", SkipReason::ScriptTooLarge { limit: 7 })]);
+}
+
+#[test]
+fn the_collection_in_a_payload_is_bounded() {
+    let decode = |n_elements, string_bytes| {
+        let payload = payload::encode(&Value::List(vec![Bytes::new(); n_elements])).unwrap();
+        let decoded = payload::decode(&payload, &Limits { string_bytes, ..UNLIMITED });
+        decoded.map(|value| value.n_elements()).map_err(|error| error.kind.to_string())
+    };
+    assert_eq!(decode(payload::MAX_ELEMENTS, 1 << 20), Ok(payload::MAX_ELEMENTS));
+    assert!(decode(payload::MAX_ELEMENTS + 1, usize::MAX).unwrap_err().contains("131072 elements"));
+    assert!(decode(2, 15).unwrap_err().contains("15 bytes"));
 }
 
 /// Allocating any of these lengths would abort the test.
@@ -89,9 +107,9 @@ fn values_in_memory_are_not_copied() {
 
 #[test]
 fn skipped_keys_are_escaped() {
-    let reason = SkipReason::OtherType("list");
+    let reason = SkipReason::OtherType("array");
     assert_eq!(
         Skipped { database: 2, key: bytes(b"a\n\"\xff"), reason }.to_string(),
-        r#"key "a\n\"\xff" in database 2: the type list is not supported"#
+        r#"key "a\n\"\xff" in database 2: the type array is not supported"#
     );
 }

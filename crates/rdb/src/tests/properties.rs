@@ -1,6 +1,6 @@
 //! Seeded property tests: what is written is read back, and damage is detected.
 
-use proptest::collection::{btree_map, vec};
+use proptest::collection::{btree_map, btree_set, vec};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
@@ -17,11 +17,52 @@ fn strings() -> impl Strategy<Value = Bytes> {
     ]
 }
 
-fn values() -> impl Strategy<Value = Value> {
+pub(super) fn collections() -> impl Strategy<Value = Value> {
+    let scores = select(&[0.0, -1.5, 1e300, f64::INFINITY, f64::NEG_INFINITY][..]);
     prop_oneof![
-        strings().prop_map(Value::String),
-        btree_map(strings(), strings(), 1..5).prop_map(hash)
+        btree_map(strings(), strings(), 1..5).prop_map(hash),
+        vec(strings(), 1..5).prop_map(Value::List),
+        btree_set(strings(), 1..5).prop_map(|it| Value::Set(it.into_iter().collect())),
+        btree_map(strings(), scores, 1..5)
+            .prop_map(|it| Value::SortedSet(it.into_iter().collect())),
+        streams(),
     ]
+}
+
+fn streams() -> impl Strategy<Value = Value> {
+    let ids = || {
+        let halves = || prop_oneof![1..9_u64, 1..9_000_u64, any::<u64>()];
+        (halves(), halves()).prop_map(|(ms, sequence)| StreamId::new(ms, sequence))
+    };
+    let fields = vec((select(&["a", "b"][..]).prop_map(bytes), strings()), 1..3);
+    let consumers = btree_map(strings(), vec(ids(), 0..3), 0..3);
+    let groups = btree_map(strings(), (ids(), proptest::option::of(0..9_u64), consumers), 0..3);
+    (btree_map(ids(), fields, 0..6), ids(), groups).prop_map(|(entries, max_deleted_id, groups)| {
+        let last_id = entries.keys().copied().next_back().unwrap_or_default();
+        let entries = entries.into_iter().map(|(id, fields)| StreamItem::Entry { id, fields });
+        let mut items: Vec<_> = entries.collect();
+        items.push(StreamItem::Metadata { last_id, max_deleted_id, entries_added: 70 });
+        for (name, (last_id, entries_read, consumers)) in groups {
+            let group = || name.clone();
+            items.push(StreamItem::Group { name: group(), last_id, entries_read });
+            items.extend(consumers.values().flatten().map(|&id| StreamItem::Pending {
+                group: group(),
+                id,
+                delivered_ms: 1 << 40,
+                deliveries: 2,
+            }));
+            for (name, ids) in consumers {
+                items.push(StreamItem::Consumer { group: group(), name: name.clone(), seen_ms: 7 });
+                let owner = |id| StreamItem::Owner { group: group(), consumer: name.clone(), id };
+                items.extend(ids.into_iter().map(owner));
+            }
+        }
+        Value::Stream(items)
+    })
+}
+
+fn values() -> impl Strategy<Value = Value> {
+    prop_oneof![strings().prop_map(Value::String), collections()]
 }
 
 fn items() -> impl Strategy<Value = Item> {
@@ -35,11 +76,12 @@ fn items() -> impl Strategy<Value = Item> {
     ]
 }
 
-fn fragment(items: &[Item]) -> Bytes {
+pub(super) fn fragment(items: &[Item]) -> Bytes {
     let mut fragment = Fragment::new();
     for item in items {
         match item {
-            Item::Entry(entry) => fragment.put_entry(entry),
+            Item::Entry(entry) => fragment.put_entry(entry).unwrap(),
+            Item::Part(part) => fragment.put_part(part),
             Item::Script(source) => fragment.put_script(source),
             Item::Skipped(_) => panic!("not generated"),
         }
@@ -57,7 +99,7 @@ proptest! {
 
     #[test]
     fn concatenated_fragments_round_trip(groups in vec(vec(items(), 0..5), 0..4)) {
-        let limits = Limits { key_bytes: usize::MAX, ..Limits::default() };
+        let limits = Limits { key_bytes: usize::MAX, part_bytes: usize::MAX, ..Limits::default() };
         let fragments: Vec<Bytes> = groups.iter().map(|items| fragment(items)).collect();
         let file = write(&fragments).unwrap();
         let mut reader = Reader::new(&file[..], limits);
@@ -69,7 +111,7 @@ proptest! {
 
     #[test]
     fn payloads_round_trip_and_detect_a_flipped_bit(value in values(), bit: Index) {
-        let encoded = payload::encode(&value);
+        let encoded = payload::encode(&value)?;
         prop_assert_eq!(payload::decode(&encoded, &Limits::default())?, value);
         let damaged = flip(&encoded, bit).into();
         prop_assert!(payload::decode(&damaged, &Limits::default()).is_err());

@@ -38,22 +38,33 @@ fn expected_items(has_field_ttls: bool, last_database: u32) -> Vec<Item> {
         let reason = SkipReason::FieldExpiry;
         items.push(if has_field_ttls { skipped(key, reason) } else { stored(key, value) });
     }
-    for key in "list set-integers set-small set-table zset-small zset-table stream".split(' ') {
-        items.push(skipped(key, SkipReason::OtherType(key.split('-').next().unwrap())));
-    }
+    items.extend([
+        stored("list", Value::List(strings(["a", "1", &x(100)]))),
+        stored("set-integers", Value::Set(strings(["1", "2"]))),
+        stored("set-small", Value::Set(strings(["a", "b"]))),
+        stored("set-table", Value::Set(strings(["b", &x(100)]))),
+        stored("zset-small", sorted_set([("a", 1.0)])),
+        stored("zset-table", sorted_set([("a", 1.5), ("b", f64::INFINITY), ("c", -f64::INFINITY)])),
+    ]);
     items
 }
 
-/// Sorts keys and fields, whose order depends on the server.
+/// Sorts keys and elements, whose order depends on the server, and leaves out the stream.
 fn sorted(mut items: Vec<Item>) -> Vec<Item> {
+    items.retain(|item| !matches!(item, Item::Entry(entry) if entry.key == "stream"));
     for item in &mut items {
-        if let Item::Entry(Entry { value: Value::Hash(fields), .. }) = item {
-            fields.sort();
+        let Item::Entry(entry) = item else { continue };
+        match &mut entry.value {
+            Value::Hash(fields) => fields.sort(),
+            Value::Set(members) => members.sort(),
+            Value::SortedSet(members) => members.sort_by(|one, other| one.0.cmp(&other.0)),
+            _ => {}
         }
     }
     items.sort_by_key(|item| match item {
         Item::Entry(Entry { key, .. }) | Item::Skipped(Skipped { key, .. }) => key.clone(),
         Item::Script(source) => source.clone(),
+        Item::Part(part) => panic!("{part:?}"),
     });
     items
 }
@@ -79,17 +90,63 @@ fn reads_every_type_and_encoding() {
 }
 
 #[test]
+fn reads_every_revision_of_streams() {
+    let describe = |file| {
+        let items = read(file).unwrap().into_iter().find_map(|item| match item {
+            Item::Entry(Entry { value: Value::Stream(items), .. }) => Some(items),
+            _ => None,
+        });
+        let words = items.unwrap().into_iter().filter_map(|item| match item {
+            // Redis 8.8 has a third entry, whose ID is the time.
+            StreamItem::Entry { id, .. } if id > StreamId::new(2, 1) => None,
+            StreamItem::Entry { id, fields } => Some(format!("{id}{fields:?}")),
+            StreamItem::Metadata { entries_added, .. } => Some(format!("added={entries_added}")),
+            StreamItem::Group { last_id, entries_read, .. } => {
+                Some(format!("group={last_id},{entries_read:?}"))
+            }
+            StreamItem::Pending { id, .. } => Some(format!("pending={id}")),
+            StreamItem::Consumer { name, .. } => Some(format!("{name:?}")),
+            StreamItem::Owner { id, .. } => Some(format!("owns={id}")),
+        });
+        words.collect::<Vec<_>>().join(" ")
+    };
+    let (both, released) = ("owns=1-1 owns=2-1", r#"owns=2-1 b"" owns=1-1"#);
+    for (file, added, read, owned) in [
+        (REDIS_6, 2, None, both),
+        (REDIS_7, 2, Some(2), both),
+        (VALKEY, 2, Some(2), both),
+        (REDIS_8, 3, Some(2), released),
+    ] {
+        let entries = r#"1-1[(b"a", b"1")] 2-1[(b"a", b"2")]"#;
+        let group = format!(r#"group=2-1,{read:?} pending=1-1 pending=2-1 b"consumer" {owned}"#);
+        assert_eq!(describe(file), format!("{entries} added={added} {group}"));
+    }
+}
+
+#[test]
 fn reads_records_that_the_fixtures_lack() {
     let one_field = || vec![stored("k", hash([("f", "v")]))];
     let expiring = |expiry_ms| vec![Item::Entry(Entry { expiry_ms, ..entry("k", string("v")) })];
-    let other = |name| vec![skipped("k", SkipReason::OtherType(name))];
-    let cases: [(&[u8], _); 12] = [
+    let list = |elements: [&str; 2]| vec![stored("k", Value::List(strings(elements)))];
+    let cases: [(&[u8], _); 16] = [
         (b"\xfd\x02\0\0\0\0\x01k\x01v", expiring(Some(2000))),
         (b"\xfc\xff\xff\xff\xff\xff\xff\xff\xff\0\x01k\x01v", expiring(None)),
         (b"\xfc\xfe\xff\xff\xff\xff\xff\xff\xff\0\x01k\x01v", expiring(Some(0))),
         (b"\0\x01k\x81\0\0\0\0\0\0\0\x01v", expiring(None)),
-        (b"\x01\x01k\x02\x01a\xc0\x01", other("list")),
-        (b"\x03\x01k\x02\x01a\x031.5\x01b\xfe", other("zset")),
+        (b"\x01\x01k\x02\x01a\xc0\x01", list(["a", "1"])),
+        (b"\x0a\x01k\x10\x10\0\0\0\x0d\0\0\0\x02\0\0\x01a\x03\xf2\xff", list(["a", "1"])),
+        // A quicklist with a plain node and a listpack.
+        (b"\x12\x01k\x02\x01\x01a\x02\x09\x09\0\0\0\x01\0\x01\x01\xff", list(["a", "1"])),
+        // A zipmap with two unused bytes.
+        (b"\x09\x01k\x09\x01\x01f\x01\x02v..\xff", one_field()),
+        (
+            b"\x0b\x01k\x0c\x04\0\0\0\x01\0\0\0\0\0\xff\xff",
+            vec![stored("k", Value::Set(strings(["-65536"])))],
+        ),
+        (
+            b"\x03\x01k\x02\x01a\x031.5\x01b\xfe",
+            vec![stored("k", sorted_set([("a", 1.5), ("b", f64::INFINITY)]))],
+        ),
         (b"\x04\x01k\0", vec![]),
         (b"\x18\x01k\0\0\0\0\0\0\0\0\x01\0\x01f\x01v", one_field()),
         // A listpack whose header lacks the count.
@@ -139,7 +196,10 @@ fn payloads_use_the_shortest_lengths() {
         (16_384, b"\0\x80\0\0\x40\0"),
     ] {
         let value = vec![7; length];
-        assert_eq!(payload::encode(&string(&value)), with_checksum(&[prefix, &value, b"\x0a\0"]));
+        assert_eq!(
+            payload::encode(&string(&value)).unwrap(),
+            with_checksum(&[prefix, &value, b"\x0a\0"])
+        );
     }
 }
 

@@ -266,6 +266,9 @@ commands! {
     RingkvInsert "ringkv.insert" -4 [1 -1 3] Write Sum Write "7.0.0"
         "Writes the strings whose keys are absent, and counts them. An expiry of 0 means none."
         "(key value unix-time-milliseconds)...";
+    RingkvLoad "ringkv.load" -6 [1 1 1] Write One Write "7.0.0"
+        "Stages a part of a collection, and writes the key with the last part."
+        "key load-id offset [REPLACE] [LAST unix-time-milliseconds] DATA piece...";
     RingkvPut "ringkv.put" -3 [1 1 1] Write One Write "7.0.0"
         "Writes a string, optionally only if its version matches or it is absent."
         "key value [IFNONE|IFMATCH version] [PX milliseconds] [OLD]";

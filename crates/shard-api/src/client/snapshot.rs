@@ -8,8 +8,8 @@ use ring::RangeSet;
 
 use super::{ClientError, ShardClient, encode, protocol_error, refusal};
 use crate::types::{
-    Accepted, Confirmation, HoldRequest, KEYS_HEADER, MAX_PAGE_BYTES, NEXT_HEADER, PageQuery,
-    SnapshotId, SnapshotPage,
+    Accepted, Confirmation, HoldRequest, KEYS_HEADER, MAX_PAGE_BYTES, NEXT_HEADER, OFFSET_HEADER,
+    PageQuery, SnapshotId, SnapshotPage,
 };
 
 /// The minimum timeout for a page, which may have to wait while the shard serves its clients.
@@ -82,8 +82,11 @@ impl ShardClient {
         let header = |name| head.headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let n_keys = header(KEYS_HEADER).and_then(|text| text.parse().ok());
         let next = header(NEXT_HEADER).map(str::parse).transpose().ok();
-        let page = n_keys.zip(next).map(|(n_keys, next)| SnapshotPage { fragment, n_keys, next });
-        page.ok_or_else(|| protocol_error(address, &"a page has invalid headers"))
+        let offset = header(OFFSET_HEADER).map_or(Some(0), |text| text.parse().ok());
+        let (Some(n_keys), Some(next), Some(next_offset)) = (n_keys, next, offset) else {
+            return Err(protocol_error(address, &"a page has invalid headers"));
+        };
+        Ok(SnapshotPage { fragment, n_keys, next, next_offset })
     }
 }
 

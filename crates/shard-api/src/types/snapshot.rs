@@ -13,6 +13,9 @@ use super::Problem;
 /// The header of a page that gives the point at which the next page starts. The last page has none.
 pub const NEXT_HEADER: &str = "ringkv-next";
 
+/// The header of a page that ends within a collection. It gives the next [`PageQuery::offset`].
+pub const OFFSET_HEADER: &str = "ringkv-offset";
+
 /// The header of a page that gives the number of its keys. Scripts are not counted.
 pub const KEYS_HEADER: &str = "ringkv-keys";
 
@@ -104,13 +107,18 @@ pub struct PageQuery {
     pub from: Option<Point>,
     /// The point before which to stop. The default is to read to the end of the ring.
     pub to: Option<Point>,
+    /// The number of elements at the first point that earlier pages had. Without it, the reader is
+    /// taken to know only strings and small hashes, and gets [`Problem::reader_too_old`] for any
+    /// other value. Releases without collections reject it, so send it only after that error.
+    pub offset: Option<u64>,
 }
 
 /// Formats the query string, without the question mark.
 impl std::fmt::Display for PageQuery {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "from={}", self.from.unwrap_or(Point::MIN))?;
-        self.to.map_or(Ok(()), |to| write!(f, "&to={to}"))
+        self.to.map_or(Ok(()), |to| write!(f, "&to={to}"))?;
+        self.offset.map_or(Ok(()), |offset| write!(f, "&offset={offset}"))
     }
 }
 
@@ -119,10 +127,12 @@ impl std::fmt::Display for PageQuery {
 pub struct SnapshotPage {
     /// The records, as a fragment of an RDB file. It may be empty even if more pages follow.
     pub fragment: Bytes,
-    /// The number of keys, without scripts.
+    /// The number of keys, without scripts. A key in parts counts on the page of its last part.
     pub n_keys: u64,
     /// The point at which the next page starts, or `None` on the last page.
     pub next: Option<Point>,
+    /// The number of elements at that point that the next page must skip.
+    pub next_offset: u64,
 }
 
 /// The body of a shard's `POST /snapshots/{id}/prepare` and `POST /snapshots/{id}/hold`.
@@ -144,6 +154,13 @@ pub struct Confirmation {
 }
 
 impl Problem {
+    /// Creates the error for a collection on a page without [`PageQuery::offset`], with status 409.
+    pub fn reader_too_old() -> Self {
+        let detail = "the cluster has lists, sets, sorted sets, streams or large hashes; upgrade \
+                      the ringkv command and all routers to the release of the shards";
+        Self::new(409, "reader too old", detail)
+    }
+
     /// Creates the error for a snapshot that no longer exists, with status 410.
     pub fn snapshot_gone(reason: impl std::fmt::Display) -> Self {
         Self::new(410, "snapshot gone", format!("{reason}; start over with a new snapshot"))

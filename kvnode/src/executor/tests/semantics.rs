@@ -11,6 +11,7 @@ macro_rules! scripts {
 }
 
 mod bits;
+mod dump;
 mod expiry;
 mod hash;
 mod keys;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use commands::collection::{Builder, Head};
 use engine::MemoryEngine;
 use rdb::{Entry, Item, Limits, Reader, Value};
 use ring::KeyHash;
@@ -27,8 +28,8 @@ fn snapshot_of(ops: &[Op]) -> Snapshot {
     store.snapshot().unwrap()
 }
 
-fn first_page(snapshot: &Snapshot) -> Result<Page, StoreError> {
-    read_page(snapshot, &[RingRange::FULL], Point(0), None, NOW_MS)
+fn first_page(snapshot: &Snapshot) -> Result<SnapshotPage, PageError> {
+    read_page(snapshot, &[RingRange::FULL], PageQuery::default(), NOW_MS)
 }
 
 fn all_pages(
@@ -36,17 +37,21 @@ fn all_pages(
     ranges: &[RingRange],
     from: Point,
     to: Option<Point>,
-) -> Vec<Page> {
-    let read = |from| read_page(snapshot, ranges, from, to, NOW_MS).unwrap();
-    std::iter::successors(Some(read(from)), |page| page.next.map(read)).collect()
+) -> Vec<SnapshotPage> {
+    let read = |from, offset| {
+        let query = PageQuery { from: Some(from), to, offset: Some(offset) };
+        read_page(snapshot, ranges, query, NOW_MS).unwrap()
+    };
+    let next = |page: &SnapshotPage| page.next.map(|next| read(next, page.next_offset));
+    std::iter::successors(Some(read(from, 0)), next).collect()
 }
 
-fn items(page: &Page) -> Vec<Item> {
+fn items(page: &SnapshotPage) -> Vec<Item> {
     Reader::from_fragment(page.fragment.clone(), Limits::default()).map(Result::unwrap).collect()
 }
 
 /// Returns the keys of pages that contain only entries of database 0.
-fn keys(pages: &[Page]) -> Vec<RecordKey> {
+fn keys(pages: &[SnapshotPage]) -> Vec<RecordKey> {
     let keys = pages.iter().flat_map(items).map(|item| match item {
         Item::Entry(entry) => RecordKey::new(&entry.key),
         other => panic!("{other:?}"),
@@ -105,6 +110,47 @@ fn pages_cover_the_requested_part_of_the_ranges_exactly_once() {
     }
 }
 
+/// The head and the pages of a list.
+fn list(key: &RecordKey, elements: &[Bytes]) -> Vec<Op> {
+    let mut builder = Builder::default();
+    elements.iter().for_each(|element| builder.push(b"", element));
+    let mut head = Head { generation: 1, metadata: Bytes::new(), tree: builder.finish() };
+    head.tree.split_root().unwrap();
+    let (range, first) =
+        (head.pages(key).unwrap(), put(key.clone(), Kind::List, &head.encode(), None));
+    let page = |(number, page): (_, Option<Bytes>)| {
+        Some(put(RecordKey::page(range, number), Kind::String, &page?, None))
+    };
+    head.tree.into_changes().filter_map(page).chain([first]).collect()
+}
+
+#[test]
+fn a_large_list_spans_pages_and_is_refused_to_an_old_reader() {
+    let elements = Vec::from_iter((0..5_000).map(|n| Bytes::from(format!("{n:0500}"))));
+    let (others, mut ops) = (sorted_keys(20), list(&key(0, "list"), &elements));
+    ops.extend(others.iter().map(|key| put(key.clone(), Kind::String, b"v", None)));
+    let snapshot = snapshot_of(&ops);
+    let pages = all_pages(&snapshot, &[RingRange::FULL], Point(0), None);
+    let (mut joined, mut n_whole) = (Vec::new(), 0);
+    for item in pages.iter().flat_map(items) {
+        match item {
+            Item::Part(Part { entry: Entry { value: Value::List(part), .. }, offset, is_last }) => {
+                assert_eq!(offset, joined.len() as u64);
+                joined.extend(part);
+                assert_eq!(is_last, joined.len() == elements.len());
+            }
+            _ => n_whole += 1,
+        }
+    }
+    assert!(joined == elements && pages[0].next_offset > 0);
+    assert_eq!((n_whole, pages.iter().map(|page| page.n_keys).sum()), (20, 21_u64));
+    assert!(matches!(first_page(&snapshot), Err(PageError::ReaderTooOld)));
+
+    let query = PageQuery { offset: Some(0), ..PageQuery::default() };
+    let error = read_page(&snapshot_of(&ops[1..]), &[RingRange::FULL], query, NOW_MS).unwrap_err();
+    assert!(error.to_string().contains("list"), "a missing page names its key: {error}");
+}
+
 #[test]
 fn a_page_does_not_split_a_point() {
     // Expired, because live keys share a point only if their MD5 digests collide.
@@ -130,7 +176,7 @@ fn the_work_for_a_page_is_bounded_after_a_mass_deletion() {
     assert_eq!(keys(&pages), [key(0, "live")]);
 
     drop(store);
-    assert!(matches!(first_page(&snapshot), Err(StoreError::SnapshotRevoked(_))));
+    assert!(matches!(first_page(&snapshot), Err(PageError::Store(StoreError::SnapshotRevoked(_)))));
 }
 
 #[test]
@@ -141,6 +187,9 @@ fn a_corrupt_record_fails_the_page() {
         put(RecordKey::with_point(Point(1), b"bad"), Kind::String, b"v", None),
     ] {
         let error = first_page(&snapshot_of(&[op])).unwrap_err();
-        assert!(matches!(&error, StoreError::Corrupt(text) if text.contains("bad")), "{error}");
+        assert!(
+            matches!(&error, PageError::Store(StoreError::Corrupt(text)) if text.contains("bad")),
+            "{error}"
+        );
     }
 }

@@ -137,7 +137,7 @@ fn redis_and_valkey_load_an_export_and_the_chunks_of_a_backup() -> anyhow::Resul
 }
 
 /// Returns the contents of a server that was started on an RDB file, unless it is not installed.
-async fn load(flavor: Flavor, file: &Path) -> anyhow::Result<Option<Contents>> {
+pub(super) async fn load(flavor: Flavor, file: &Path) -> anyhow::Result<Option<Contents>> {
     let directory = tempfile::tempdir()?;
     fs::copy(file, directory.path().join("dump.rdb"))?;
     let arguments = ["--dir", &directory.path().to_string_lossy()];

@@ -14,11 +14,11 @@ use serde_json::Value;
 
 use super::{await_reply, import_of, require_contents, require_failure, run, sample, target};
 
-fn import(file: &Path) -> Ringkv {
+pub(super) fn import(file: &Path) -> Ringkv {
     Ringkv::new(["import"]).arg(file)
 }
 
-async fn save(server: &RedisServer) -> Result<PathBuf> {
+pub(super) async fn save(server: &RedisServer) -> Result<PathBuf> {
     server.client().await?.require("SAVE", "OK").await?;
     Ok(server.directory().join("dump.rdb"))
 }
@@ -111,15 +111,15 @@ fn a_killed_import_can_be_repeated() -> Result<()> {
 /// under which these are reported.
 async fn add_unsupported(server: &RedisServer, flavor: Flavor) -> Result<BTreeSet<String>> {
     let mut client = server.client().await?;
-    let commands = "RPUSH list a; SADD set a; ZADD zset 1 a; XADD stream * a 1; \
-                    SETRANGE long 1000 x; SELECT 20; SET high 1; SELECT 0";
-    run(&mut client, commands).await?;
-    client.call(&[b"RPUSH", b"\0\xff", b"a"]).await?;
-    client.call(&[b"HSET", b"wide", b"a", &[b'x'; 1_000]]).await?;
+    run(&mut client, "SETRANGE long 1000 x; SELECT 20; SET high 1; SELECT 0").await?;
+    let long = [b'x'; 1_001];
+    // The parts before the long element must not become a key.
+    client.call(&[b"RPUSH", b"\0\xff", &long[1..], &long[1..], &long[1..], &long]).await?;
+    client.call(&[b"HSET", b"wide", b"a", &long]).await?;
+    client.call(&[b"XADD", b"stream", b"*", b"a", &long]).await?;
     let library = b"#!lua name=library\nredis.register_function('f', function() end)";
     client.call(&[b"FUNCTION", b"LOAD", library]).await?;
-    let mut names =
-        vec!["list", "set", "zset", "stream", "long", "high", "00ff", "wide", "library"];
+    let mut names = vec!["stream", "long", "high", "00ff", "wide", "library"];
     if flavor == Flavor::Valkey {
         run(&mut client, "HSET volatile a 1 b 2; HEXPIRE volatile 1000 FIELDS 1 b").await?;
         names.push("volatile");

@@ -13,7 +13,7 @@ use net::http::HttpClient;
 use rdb::{Entry, Item, Limits, Reader};
 use resp::Value;
 use ring::Point;
-use shard_api::{ClusterSnapshot, DEFAULT_PAUSE_MS, NEXT_HEADER, PageQuery, SnapshotRequest};
+use shard_api::{ClusterSnapshot, DEFAULT_PAUSE_MS, NEXT_HEADER, OFFSET_HEADER, PageQuery, SnapshotRequest};
 use shell::simulation::next_u64;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -133,17 +133,20 @@ impl Backup {
     async fn read(&self, taken: &ClusterSnapshot) -> anyhow::Result<Option<Vec<Entry>>> {
         let mut entries = Vec::new();
         for shard in &taken.shards {
-            let mut from = Some(Point::MIN);
+            let (mut from, mut offset) = (Some(Point::MIN), 0);
             while from.is_some() {
-                let path = format!("/{}/{}?{}", taken.id, shard.name, PageQuery { from, to: None });
+                let query = PageQuery { from, to: None, offset: Some(offset) };
+                let path = format!("/{}/{}?{query}", taken.id, shard.name);
                 let page = self.send(Method::GET, below(ROUTERS), &path, Bytes::new()).await?;
                 let Some(page) = page else { return Ok(None) };
                 let next = page.headers().get(NEXT_HEADER);
                 from = next.map(|next| anyhow::Ok(next.to_str()?.parse()?)).transpose()?;
+                let skipped = page.headers().get(OFFSET_HEADER);
+                offset = skipped.map_or(Ok(0), |it| anyhow::Ok(it.to_str()?.parse()?))?;
                 for item in Reader::from_fragment(page.into_body(), Limits::default()) {
                     match item? {
                         Item::Entry(entry) => entries.push(entry),
-                        Item::Script(_) => {}
+                        Item::Part(_) | Item::Script(_) => {}
                         Item::Skipped(skipped) => bail!("a page cannot be read: {skipped}"),
                     }
                 }

@@ -91,14 +91,12 @@ fn restore_accepts_foreign_hashes_and_names_what_it_rejects() {
         \xfe\xff\t\0\xcdzF \xc3\xecH\xf6";
     let listpack = b"\x10\x15\x15\0\0\0\x04\0\x81f\x02\x81v\x02\xc1,\x02\xf2\x90\xee\xfe\x04\xff\
         \x0e\0\xe1Av&\xcco7\xf1";
-    let list = b"\x12\x01\x02\n\n\0\0\0\x01\0\x81a\x02\xff\x0e\0{\xe25\x8a\xc7\xed\xcd\xe4";
     let field_ttl = b"\x16\x02\x01f\x01v\xff\xff\xff\xff\xff\xff\xff\xff\x01g\x01w`w?\xfd\xb9\x01\
         \0\0P\0\xd6\xf9\xc3u\x87\xa2\x7f\"";
     let mut fixture = Fixture::at(1_000);
     for (payload, reply) in [
         (&ziplist[..], "OK"),
         (listpack, "OK"),
-        (list, "ERR Bad data format: the type list is not supported"),
         (field_ttl, "ERR Bad data format: hash fields with a TTL are not supported"),
         (&listpack[1..], "ERR DUMP payload version or checksum are wrong"),
     ] {

@@ -1,0 +1,188 @@
+//! Pure. Adds the elements of a payload or a part to a tree.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use rdb::{StreamItem, Value};
+use store::{Kind, RecordKey};
+
+use super::BAD_DATA;
+use crate::collection::{Builder, Collection, member_key};
+use crate::sorted_set::layout::{decode_score, encode_score, name_key, score_key};
+use crate::stream::layout::{self, Delivery, Metadata, Prefix, Progress, StreamId};
+use crate::{CommandError, Context};
+
+/// A collection that is being filled.
+pub(super) struct Draft {
+    pub(super) collection: Collection,
+    /// The number of pending entries of a stream whose consumer has not been named yet.
+    pub(super) n_unowned: u64,
+    /// The entries of the tree to set, or to remove if `None`. In key order, they fill an empty
+    /// tree in one pass, and change each page of another tree in one go.
+    changes: BTreeMap<Vec<u8>, Option<Bytes>>,
+}
+
+/// The kind of tree that stores `value`. Fails for a string.
+pub(super) fn kind_of(value: &Value) -> Result<Kind, CommandError> {
+    Ok(match value {
+        Value::String(_) => return Err(BAD_DATA.into()),
+        Value::Hash(_) => Kind::LargeHash,
+        Value::List(_) => Kind::List,
+        Value::Set(_) => Kind::Set,
+        Value::SortedSet(_) => Kind::SortedSet,
+        Value::Stream(_) => Kind::Stream,
+    })
+}
+
+impl Draft {
+    pub(super) const fn new(collection: Collection, n_unowned: u64) -> Self {
+        Self { collection, n_unowned, changes: BTreeMap::new() }
+    }
+
+    /// Adds elements to the collection, which must be of their kind and belong to `key`. A repeated
+    /// field or member replaces the earlier one.
+    pub(super) fn extend(
+        &mut self,
+        ctx: &mut Context<'_>,
+        key: &RecordKey,
+        value: Value,
+    ) -> Result<(), CommandError> {
+        let (kind, mut metadata) = (kind_of(&value)?, Bytes::new());
+        match value {
+            Value::String(_) => {}
+            Value::List(elements) => {
+                return self.collection.insert_at(ctx, self.collection.len(), elements);
+            }
+            Value::Set(members) => members.iter().for_each(|it| self.set(member_key(&[], it), "")),
+            Value::Hash(fields) => {
+                fields
+                    .into_iter()
+                    .for_each(|(name, value)| self.set(member_key(&[], &name), value));
+            }
+            Value::SortedSet(members) => {
+                members.iter().try_for_each(|(name, score)| self.add_member(ctx, name, *score))?;
+            }
+            Value::Stream(items) => {
+                let mut state = match self.collection.exists() {
+                    true => Metadata::decode(self.collection.metadata())?,
+                    false => Metadata::default(),
+                };
+                items.into_iter().try_for_each(|item| self.add_item(ctx, &mut state, item))?;
+                metadata = state.encode();
+            }
+        }
+        let changes = std::mem::take(&mut self.changes);
+        if self.collection.exists() {
+            for (key, value) in changes {
+                match value {
+                    Some(value) => self.collection.insert(ctx, &key, &value)?,
+                    None => self.collection.remove(ctx, &key)?,
+                };
+            }
+        } else {
+            let mut tree = Builder::default();
+            let entries = changes.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
+            entries.for_each(|(key, value)| tree.push(key, value));
+            self.collection = Collection::new(key, kind, tree);
+        }
+        self.collection.set_metadata(metadata);
+        Ok(())
+    }
+
+    fn get(&self, ctx: &mut Context<'_>, key: &[u8]) -> Result<Option<Bytes>, CommandError> {
+        match self.changes.get(key) {
+            Some(changed) => Ok(changed.clone()),
+            None if self.collection.exists() => self.collection.get(ctx, key),
+            None => Ok(None),
+        }
+    }
+
+    fn set(&mut self, key: impl Into<Vec<u8>>, value: impl Into<Bytes>) {
+        self.changes.insert(key.into(), Some(value.into()));
+    }
+
+    fn add_member(
+        &mut self,
+        ctx: &mut Context<'_>,
+        name: &[u8],
+        score: f64,
+    ) -> Result<(), CommandError> {
+        let key = name_key(name);
+        if let Some(previous) = self.get(ctx, &key)? {
+            self.changes.insert(score_key(decode_score(&previous)?, name), None);
+        }
+        self.set(key, encode_score(score).to_vec());
+        self.set(score_key(score, name), "");
+        Ok(())
+    }
+
+    fn add_item(
+        &mut self,
+        ctx: &mut Context<'_>,
+        metadata: &mut Metadata,
+        item: StreamItem,
+    ) -> Result<(), CommandError> {
+        let convert = |id: rdb::StreamId| StreamId::from_bits(id.0);
+        match item {
+            StreamItem::Entry { id, fields } => {
+                metadata.last_id = metadata.last_id.max(convert(id));
+                let words = fields.iter().flat_map(|(name, value)| [name, value]);
+                self.set(Prefix::entries().id(convert(id)), layout::encode_fields(words));
+            }
+            StreamItem::Metadata { last_id, max_deleted_id, entries_added } => {
+                metadata.last_id = metadata.last_id.max(convert(last_id));
+                (metadata.max_deleted_id, metadata.n_added) =
+                    (convert(max_deleted_id), entries_added);
+            }
+            StreamItem::Group { name, last_id, entries_read } => {
+                let progress = Progress { last_id: convert(last_id), n_read: entries_read };
+                self.set(Prefix::groups().named(&name).key(), progress.encode());
+            }
+            StreamItem::Pending { group, id, delivered_ms: time_ms, deliveries: count } => {
+                let key = self.group(ctx, &group)?.pending().id(convert(id));
+                if self.get(ctx, &key)?.is_some() {
+                    return Err(BAD_DATA.into());
+                }
+                self.n_unowned += 1;
+                self.set(key, Delivery { time_ms, count, consumer: Bytes::new() }.encode());
+            }
+            StreamItem::Consumer { group, name, seen_ms } => {
+                let consumer = self.group(ctx, &group)?.consumers().named(&name);
+                self.set(consumer.key(), layout::encode_time(seen_ms).to_vec());
+            }
+            StreamItem::Owner { group, consumer, id } => {
+                self.set_owner(ctx, &Prefix::groups().named(&group), consumer, convert(id))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the prefix of a group, and fails if there is no such group.
+    fn group(&self, ctx: &mut Context<'_>, name: &[u8]) -> Result<Prefix, CommandError> {
+        let group = Prefix::groups().named(name);
+        self.get(ctx, group.key())?.map(|_| group).ok_or(BAD_DATA.into())
+    }
+
+    /// Gives a pending entry that has no owner yet to a consumer, which is created if necessary.
+    fn set_owner(
+        &mut self,
+        ctx: &mut Context<'_>,
+        group: &Prefix,
+        name: Bytes,
+        id: StreamId,
+    ) -> Result<(), CommandError> {
+        let (key, consumer) = (group.pending().id(id), group.consumers().named(&name));
+        let delivery = Delivery::decode(&self.get(ctx, &key)?.ok_or(BAD_DATA)?)?;
+        let previous = group.consumers().named(&delivery.consumer).pending().id(id);
+        if self.get(ctx, &previous)?.is_some() {
+            return Err(BAD_DATA.into());
+        }
+        if self.get(ctx, consumer.key())?.is_none() {
+            self.set(consumer.key(), layout::encode_time(delivery.time_ms).to_vec());
+        }
+        self.n_unowned = self.n_unowned.saturating_sub(1);
+        self.set(consumer.pending().id(id), "");
+        self.set(key, Delivery { consumer: name, ..delivery }.encode());
+        Ok(())
+    }
+}

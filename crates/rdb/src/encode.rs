@@ -1,0 +1,88 @@
+//! Pure. Encodes values. Strings are stored as they are, and collections other than streams as a
+//! count and their elements, which every version of Redis loads.
+
+use bytes::BufMut as _;
+
+use crate::error::ErrorKind;
+use crate::format;
+use crate::stream::StreamEncoder;
+use crate::value::Value;
+
+pub(crate) fn type_number(value: &Value) -> u8 {
+    match value {
+        Value::String(_) => format::STRING,
+        Value::Hash(_) => format::HASH,
+        Value::List(_) => format::LIST,
+        Value::Set(_) => format::SET,
+        Value::SortedSet(_) => format::SORTED_SET,
+        Value::Stream(_) => format::STREAM,
+    }
+}
+
+/// Appends a whole value. Fails if it is a stream whose items are not in the order of a file.
+pub(crate) fn put_value(out: &mut Vec<u8>, value: &Value) -> Result<(), ErrorKind> {
+    let Value::Stream(items) = value else {
+        put_counted(out, value);
+        return Ok(());
+    };
+    let mut encoder = StreamEncoder::start(out, 0);
+    encoder.put(out, 0, items)?;
+    encoder.finish(out)?;
+    for count in encoder.closed {
+        count.fill_in(out, 0);
+    }
+    Ok(())
+}
+
+/// Appends the number of elements of a collection, and the elements.
+pub(crate) fn put_counted(out: &mut Vec<u8>, value: &Value) {
+    if !matches!(value, Value::String(_)) {
+        put_length(out, value.n_elements() as u64);
+    }
+    put_elements(out, value);
+}
+
+/// Appends elements. Those of a stream have the encoding of [`crate::part`], not that of a file.
+pub(crate) fn put_elements(out: &mut Vec<u8>, value: &Value) {
+    match value {
+        Value::String(string) => put_string(out, string),
+        Value::List(elements) | Value::Set(elements) => {
+            elements.iter().for_each(|element| put_string(out, element));
+        }
+        Value::Hash(fields) => {
+            for (name, value) in fields {
+                put_string(out, name);
+                put_string(out, value);
+            }
+        }
+        Value::SortedSet(members) => {
+            for (member, score) in members {
+                put_string(out, member);
+                out.put_f64_le(*score);
+            }
+        }
+        Value::Stream(items) => items.iter().for_each(|item| crate::part::put_item(out, item)),
+    }
+}
+
+pub(crate) fn put_string(out: &mut Vec<u8>, string: &[u8]) {
+    put_length(out, string.len() as u64);
+    out.extend_from_slice(string);
+}
+
+/// Uses the shortest encoding, which keeps a payload close to the size of the stored value. A
+/// stored hash has 4-byte lengths, and only a string of at least 16 KiB needs a longer one here.
+pub(crate) fn put_length(out: &mut Vec<u8>, length: u64) {
+    match length {
+        ..0x40 => out.push(length as u8),
+        0x40..0x4000 => out.put_u16(0x4000 | length as u16),
+        0x4000..=0xffff_ffff => {
+            out.push(0x80);
+            out.put_u32(length as u32);
+        }
+        _ => {
+            out.push(0x81);
+            out.put_u64(length);
+        }
+    }
+}
