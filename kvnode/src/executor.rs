@@ -39,7 +39,7 @@ use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{ScriptCache, ServerInfo, SlowLog, Unlisted, execute_server_command};
-use ring::RangeSet;
+use ring::{DatabaseSet, RangeSet};
 use shard_api::router_protocol::{RangeRefusal, parse_in};
 use shell::clock::since_boot;
 use shell::rng::{OsRng, Rng as _};
@@ -141,6 +141,7 @@ impl Executor {
                 broker: Broker::default(),
                 waiters: Waiters::default(),
                 supports_collections: false,
+                colocated: DatabaseSet::EMPTY,
                 random_state: OsRng.next_u64(),
             },
             identity,

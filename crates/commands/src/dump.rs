@@ -75,7 +75,7 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
     let ttl = u64::try_from(ctx.integer(2)?);
     let ttl = ttl.map_err(|_| "ERR Invalid TTL value, must be >= 0")?;
     let payload = ctx.command.arg_bytes(3).unwrap_or_default();
-    let value = rdb::payload::decode(&payload, &limits(ctx)).map_err(|it| rejected(it.kind))?;
+    let value = rdb::payload::decode(&payload, &limits(ctx)).map_err(|it| rejected(&it.kind))?;
     let from_ms = if is_absolute || ttl == 0 { 0 } else { ctx.keyspace.ttl_base_ms() };
     let expiry_ms = (ttl > 0).then(|| from_ms.saturating_add(ttl));
     let is_small = value.n_bytes() <= hash::MAX_BYTES;
@@ -101,7 +101,7 @@ fn limits(ctx: &Context<'_>) -> rdb::Limits {
 }
 
 /// The error for a payload that cannot be decoded.
-fn rejected(kind: ErrorKind) -> CommandError {
+fn rejected(kind: &ErrorKind) -> CommandError {
     let reason = match kind {
         ErrorKind::Checksum => return BAD_CHECKSUM.into(),
         ErrorKind::Unsupported(reason) => reason.to_string(),

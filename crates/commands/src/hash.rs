@@ -6,13 +6,15 @@ mod small;
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use store::RecordKey;
 
 use super::collection::{Builder, Collection, Direction, member_key, member_of, scan_options};
 use super::list::{bulks, check_elements, length};
 use super::number::Decimal;
 use super::set::{random_count, random_entries, random_items, remove_named};
 use super::{
-    CommandError, CommandResult, Context, Glob, Kind, Reply, Value, WRONG_TYPE, parse_integer,
+    CommandError, CommandResult, Context, Entry, Glob, Kind, Reply, Value, WRONG_TYPE,
+    parse_integer,
 };
 use small::{Changed, Changes, MIN_FIELDS_FOR_MAP};
 
@@ -41,12 +43,17 @@ impl Hash {
     fn read(ctx: &mut Context<'_>) -> Result<Self, CommandError> {
         match ctx.entry()? {
             None => Ok(Self::Small { bytes: Bytes::new(), expiry_ms: None }),
-            Some(entry) => match entry.kind {
-                Kind::Hash => Ok(Self::Small { bytes: entry.value, expiry_ms: entry.expiry_ms }),
-                Kind::LargeHash => Collection::of(ctx.key, &entry).map(Self::Large),
-                _ => Err(WRONG_TYPE.into()),
-            },
+            Some(entry) => Ok(Self::of(ctx.key, entry)?.ok_or(WRONG_TYPE)?),
         }
+    }
+
+    /// Returns `None` if the record is of another type.
+    fn of(key: &RecordKey, entry: Entry) -> Result<Option<Self>, CommandError> {
+        Ok(match entry.kind {
+            Kind::Hash => Some(Self::Small { bytes: entry.value, expiry_ms: entry.expiry_ms }),
+            Kind::LargeHash => Some(Self::Large(Collection::of(key, &entry)?)),
+            _ => None,
+        })
     }
 
     fn get(&self, ctx: &mut Context<'_>, field: &[u8]) -> Result<Option<Bytes>, CommandError> {
@@ -59,7 +66,9 @@ impl Hash {
     fn fields(&self, ctx: &mut Context<'_>) -> Result<Vec<Field>, CommandError> {
         match self {
             Self::Small { bytes, .. } => Ok(decode(bytes).ok_or(DAMAGED)?),
-            Self::Large(tree) => tree.read(ctx, 0..u64::MAX, Direction::Forward, field_of),
+            Self::Large(tree) => {
+                tree.read(ctx, 0..u64::MAX, Direction::Forward, |key, value| field_of(&key, value))
+            }
         }
     }
 
@@ -97,8 +106,18 @@ impl Hash {
 
 /// Converts an entry of a large hash.
 #[allow(clippy::needless_pass_by_value, reason = "a callback of `Collection::read`")]
-fn field_of(key: Bytes, value: Bytes) -> Result<Field, CommandError> {
-    Ok((member_of(&[], &key)?, value))
+/// Reads a field of any record. Only a hash has fields.
+pub(super) fn field_in(
+    ctx: &mut Context<'_>,
+    key: &RecordKey,
+    entry: Entry,
+    field: &[u8],
+) -> Result<Option<Bytes>, CommandError> {
+    Hash::of(key, entry)?.map_or(Ok(None), |hash| hash.get(ctx, field))
+}
+
+fn field_of(key: &Bytes, value: Bytes) -> Result<Field, CommandError> {
+    Ok((member_of(&[], key)?, value))
 }
 
 /// Stores a hash that was small before the change, or deletes the key if no field is left.
@@ -230,7 +249,7 @@ pub(super) fn random_fields(ctx: &mut Context<'_>) -> CommandResult {
         Hash::Small { bytes, .. } => random_items(ctx, decode(&bytes).ok_or(DAMAGED)?, count)?,
         Hash::Large(tree) => {
             let entries = random_entries(ctx, &tree, count)?.into_iter();
-            entries.map(|(key, value)| field_of(key, value)).collect::<Result<_, _>>()?
+            entries.map(|(key, value)| field_of(&key, value)).collect::<Result<_, _>>()?
         }
     };
     match options {

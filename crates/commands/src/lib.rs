@@ -32,6 +32,7 @@ use handoff::Version;
 use resp::Command;
 use resp::commands::Id;
 use resp::redis::{Glob, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
+use ring::DatabaseSet;
 use store::{Kind, RecordKey, StoreError};
 
 use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
@@ -63,6 +64,8 @@ pub trait Keyspace {
     fn new_generation(&mut self) -> u64;
     /// Whether every replica of the cluster can store trees, and every slot has a single owner.
     fn supports_collections(&self) -> bool;
+    /// The databases whose keys all share one slot.
+    fn colocated_databases(&self) -> DatabaseSet;
     /// Returns 64 random bits.
     fn random(&mut self) -> u64;
     /// The current time for expiry, in Unix milliseconds. Constant during a command.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use commands::{CommandError, Entry, Keyspace, Value};
 use handoff::{HandoffId, Version};
 use planted::Bug;
-use ring::RangeSet;
+use ring::{DatabaseSet, RangeSet};
 use shard_api::router_protocol::Lookups;
 use store::{
     BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, Record, RecordKey, StoreError, Writer,
@@ -50,6 +50,8 @@ pub(super) struct ShardData {
     pub(super) waiters: Waiters,
     /// Follows the range table.
     pub(super) supports_collections: bool,
+    /// Follows the range table.
+    pub(super) colocated: DatabaseSet,
     /// The state of the generator behind commands such as SPOP.
     pub(super) random_state: u64,
 }
@@ -253,6 +255,10 @@ impl Keyspace for Transaction<'_> {
 
     fn supports_collections(&self) -> bool {
         self.data.supports_collections
+    }
+
+    fn colocated_databases(&self) -> DatabaseSet {
+        self.data.colocated
     }
 
     /// SplitMix64. The operating system's generator would cost a system call for each element.

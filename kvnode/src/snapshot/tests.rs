@@ -125,7 +125,7 @@ fn a_snapshot_survives_a_handoff_but_neither_survives_nor_delays_a_shutdown() {
     let mut cluster = Cluster::of(&["a", "b"], Durability::EverySec);
     let mut records = fill(&cluster, 40, "v");
     let (id, Confirmation { ranges, .. }) = take(&cluster);
-    records.retain(|key, _| ranges.contains(Point::of(key.as_bytes())));
+    records.retain(|key, _| ranges.contains(ring::Point::of(key.as_bytes())));
     cluster.start_handoff("a", "b", &ranges);
     cluster.wait_for_handoffs();
     cluster.wait_until_clean(40);

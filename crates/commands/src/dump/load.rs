@@ -56,7 +56,7 @@ impl Progress {
 /// `RINGKV.LOAD key id offset [REPLACE] [LAST expiry] DATA piece...`
 pub(crate) fn load(ctx: &mut Context<'_>) -> CommandResult {
     let Request { id, offset, replaces, last, data } = parse(ctx)?;
-    let value = rdb::part::decode(&data, &limits(ctx)).map_err(|error| rejected(error.kind))?;
+    let value = rdb::part::decode(&data, &limits(ctx)).map_err(|error| rejected(&error.kind))?;
     let (kind, n_elements) = (kind_of(&value)?, value.n_elements() as u64);
     if n_elements == 0 {
         return Err(BAD_DATA.into());

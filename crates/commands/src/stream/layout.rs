@@ -118,6 +118,11 @@ impl Key {
     }
 }
 
+/// Returns the name of the group to which a key belongs.
+pub(crate) fn group_of(key: &[u8]) -> Result<Bytes, Corrupt> {
+    Ok(split_name(key.strip_prefix(&[GROUPS]).ok_or(Corrupt)?)?.0)
+}
+
 fn split_name(mut bytes: &[u8]) -> Result<(Bytes, &[u8]), Corrupt> {
     let mut name = Vec::new();
     loop {

@@ -58,6 +58,21 @@ fn a_script_without_keys_is_redirected_to_the_owner_of_the_slot() {
 }
 
 #[test]
+fn sort_reads_other_keys_only_in_a_colocated_database() {
+    let mut fixture = fixture();
+    for command in ["RPUSH ids 1 2 3", "MSET w1 30 w2 10", "HSET user1 name a", "SET user2 b"] {
+        fixture.call(command);
+    }
+    let sort = "SORT ids BY w* GET # GET user*->name";
+    assert_eq!(fixture.call(sort), r#"["3", (nil), "2", (nil), "1", "a"]"#);
+    assert_eq!(fixture.call("SORT ids DESC LIMIT 0 2 GET user* STORE out"), "2");
+    assert_eq!(fixture.call("LRANGE out 0 -1"), r#"["", "b"]"#);
+    fixture.call("SELECT 1");
+    assert!(fixture.call(sort).starts_with("CROSSSLOT the BY and GET patterns"));
+    assert_eq!(fixture.call("SORT ids BY nosort GET #"), "[]");
+}
+
+#[test]
 fn keys_do_not_move_into_or_out_of_a_colocated_database() {
     let mut fixture = fixture();
     for (database, other) in [(2, 1), (1, 2)] {
