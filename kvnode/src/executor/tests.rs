@@ -6,6 +6,7 @@ mod control;
 mod exec;
 mod expiry;
 mod handoff;
+mod pages;
 mod range;
 mod rename;
 mod replies;

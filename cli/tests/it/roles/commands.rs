@@ -35,6 +35,33 @@ const WRITE: &str = "\
     renamenx {k}s {k}n; restore {k}n 0 PAYLOAD; ringkv.insert {k}n x 0; ringkv.put {k}s x; \
     ringkv.remove {k}s; set {k}s x; setbit {k}s 0 1; setex {k}s 999 x; setnx {k}n x; \
     setrange {k}s 0 x; unlink {k}s";
+/// Here, `{k}l` is a list, `{k}m` a set, `{k}z` a sorted set, `{k}p` a HyperLogLog, and `{k}x` a
+/// stream whose group `g` has one pending and one undelivered entry.
+const READ_COLLECTIONS: &str = "\
+    hrandfield {k}h; lindex {k}l 0; llen {k}l; lpos {k}l 1; lrange {k}l 0 1; pfcount {k}p; \
+    scard {k}m; sdiff {k}m; sinter {k}m; sintercard 1 {k}m; sismember {k}m 1; smembers {k}m; \
+    smismember {k}m 1; sort_ro {k}l; srandmember {k}m; sscan {k}m 0; sunion {k}m; \
+    xinfo stream {k}x; xlen {k}x; xpending {k}x g; xrange {k}x - +; xread STREAMS {k}x 0; \
+    xrevrange {k}x + -; zcard {k}z; zcount {k}z 0 1; zdiff 1 {k}z; zinter 1 {k}z; \
+    zintercard 1 {k}z; zlexcount {k}z - +; zmscore {k}z a; zrandmember {k}z; zrange {k}z 0 1; \
+    zrangebylex {k}z - +; zrangebyscore {k}z 0 1; zrank {k}z a; zrevrange {k}z 0 1; \
+    zrevrangebylex {k}z + -; zrevrangebyscore {k}z 1 0; zrevrank {k}z a; zscan {k}z 0; \
+    zscore {k}z a; zunion 1 {k}z; psubscribe x; pubsub numpat; punsubscribe; ssubscribe x; \
+    subscribe x; sunsubscribe; unsubscribe";
+const WRITE_COLLECTIONS: &str = "\
+    blmove {k}l {k}n LEFT LEFT 0; blmpop 0 1 {k}l LEFT; blpop {k}l 0; brpop {k}l 0; \
+    brpoplpush {k}l {k}n 0; bzmpop 0 1 {k}z MIN; bzpopmax {k}z 0; bzpopmin {k}z 0; \
+    linsert {k}l AFTER 1 2; lmove {k}l {k}n LEFT LEFT; lmpop 1 {k}l LEFT; lpop {k}l; lpush {k}l 2; \
+    lpushx {k}l 2; lrem {k}l 0 1; lset {k}l 0 2; ltrim {k}l 1 0; pfadd {k}n a; pfmerge {k}n {k}p; \
+    rpop {k}l; rpoplpush {k}l {k}n; rpush {k}l 2; rpushx {k}l 2; sadd {k}m 2; \
+    sdiffstore {k}n {k}m; sinterstore {k}n {k}m; smove {k}m {k}n 1; sort {k}l STORE {k}n; \
+    spop {k}m; srem {k}m 1; sunionstore {k}n {k}m; xack {k}x g 1; xadd {k}x 3 f v; \
+    xautoclaim {k}x g d 0 0; xclaim {k}x g d 0 1; xdel {k}x 1; xgroup DESTROY {k}x g; \
+    xreadgroup GROUP g c STREAMS {k}x >; xsetid {k}x 9; xtrim {k}x MAXLEN 0; zadd {k}z 2 b; \
+    zdiffstore {k}n 1 {k}z; zincrby {k}z 1 a; zinterstore {k}n 1 {k}z; zmpop 1 {k}z MIN; \
+    zpopmax {k}z; zpopmin {k}z; zrangestore {k}n {k}z 0 1; zrem {k}z a; zremrangebylex {k}z - +; \
+    zremrangebyrank {k}z 0 1; zremrangebyscore {k}z 0 1; zunionstore {k}n 1 {k}z; \
+    ringkv.load {k}n 1 0 LAST 0 DATA \x01\x01\x01a; publish x y; spublish x y";
 const ADMIN: &str = "\
     acl setuser x; client kill x; config resetstat; config set save x; flushall; flushdb; \
     module load x; script flush; script kill; slowlog get; slowlog len; slowlog reset";
@@ -49,6 +76,7 @@ const SCRIPT: &str = "return redis.call(unpack(ARGV))";
 /// Each command line, with the role that it needs and its row in the table.
 fn cases() -> impl Iterator<Item = (&'static str, Role, &'static CommandSpec)> {
     let lines = [READ, WRITE, ADMIN].into_iter().zip(Role::ALL);
+    let lines = lines.chain([READ_COLLECTIONS, WRITE_COLLECTIONS].into_iter().zip(Role::ALL));
     let lines = lines.flat_map(|(lines, role)| lines.split("; ").map(move |line| (line, role)));
     lines.map(|(line, role)| {
         let name = line.split(' ').next().expect("a name");
@@ -62,7 +90,7 @@ struct Fixture {
     admin: Client,
     /// The DUMP of a string, which replaces the word PAYLOAD.
     payload: Vec<u8>,
-    initial: [String; 4],
+    initial: Vec<String>,
 }
 
 impl Fixture {
@@ -83,12 +111,23 @@ impl Fixture {
             ("SET {k}s 1", "+OK"),
             ("SET {k}t 1 EXAT 9999999999", "+OK"),
             ("HSET {k}h f 1", ":1"),
+            ("RPUSH {k}l 1", ":1"),
+            ("SADD {k}m 1", ":1"),
+            ("ZADD {k}z 1 a", ":1"),
+            ("PFADD {k}p a", ":1"),
+            ("XADD {k}x 1 f v", "$3"),
+            ("XADD {k}x 2 f v", "$3"),
+            ("XGROUP CREATE {k}x g 0", "+OK"),
+            ("XREADGROUP GROUP g c COUNT 1 STREAMS {k}x >", "*1"),
         ]);
     }
 
-    fn keys(&mut self) -> [String; 4] {
-        ["MGET {k}s {k}t {k}n", "HGETALL {k}h", "EXPIRETIME {k}s", "EXPIRETIME {k}t"]
-            .map(|line| self.admin.call(line))
+    fn keys(&mut self) -> Vec<String> {
+        let reads = "\
+            MGET {k}s {k}t; TYPE {k}n; HGETALL {k}h; EXPIRETIME {k}s; EXPIRETIME {k}t; \
+            LRANGE {k}l 0 -1; SMEMBERS {k}m; ZRANGE {k}z 0 -1 WITHSCORES; XINFO STREAM {k}x; \
+            XPENDING {k}x g";
+        reads.split("; ").map(|line| self.admin.call(line)).collect()
     }
 
     /// Whether the keys have changed. If so, restores them.
@@ -131,13 +170,13 @@ fn every_command_and_open_subcommand_has_an_expected_role() {
 fn each_role_runs_exactly_its_commands() {
     let mut fixture = Fixture::start();
     for role in Role::ALL {
-        for (line, needed, _) in cases() {
+        for (line, needed, spec) in cases() {
             let reply = fixture.cluster.client(role).send(&fixture.arguments(&[], line));
             let (is_allowed, context) = (role >= needed, format!("{role}: {line}: {reply}"));
             assert_eq!(is_refused(&reply, needed), !is_allowed, "{context}");
             let fails = FAILING.split("; ").any(|failing| failing == line);
             assert_eq!(reply.starts_with('-'), fails || !is_allowed, "{context}");
-            let writes = needed == Role::Write || line.starts_with("flush");
+            let writes = needed == Role::Write && !spec.publishes() || line.starts_with("flush");
             assert_eq!(fixture.take_change(), is_allowed && writes, "{context}");
         }
         let mut client = fixture.cluster.client(role);
@@ -154,14 +193,14 @@ fn a_forbidden_command_aborts_its_transaction() {
         let mut client = fixture.cluster.client(role);
         let is_relevant =
             |(_, needed, spec): &(_, Role, &CommandSpec)| role < *needed || may_be_queued(spec);
-        for (line, needed, _) in cases().filter(is_relevant) {
+        for (line, needed, spec) in cases().filter(is_relevant) {
             client.check(&[("MULTI", "+OK")]);
             let queued = client.send(&fixture.arguments(&[], line));
             let executed = client.call("EXEC");
             let context = format!("{role}: {line}: {queued}, {executed}");
             assert_eq!(is_refused(&queued, needed), role < needed, "{context}");
             assert_eq!(executed.starts_with("-EXECABORT"), role < needed, "{context}");
-            let writes = role == Role::Write && needed == Role::Write;
+            let writes = role == Role::Write && needed == Role::Write && !spec.publishes();
             assert_eq!(fixture.take_change(), writes, "{context}");
         }
     }
@@ -173,14 +212,15 @@ fn a_script_cannot_call_what_its_caller_may_not() {
     for role in [Role::Read, Role::Write] {
         let mut client = fixture.cluster.client(role);
         // The script would be aborted for a key outside its hash tag, whatever the role.
-        let cases = cases().map(|(line, needed, _)| (line.replace("other", "{k}o"), needed));
-        for (line, needed) in cases {
+        let cases =
+            cases().map(|(line, needed, spec)| (line.replace("other", "{k}o"), needed, spec));
+        for (line, needed, spec) in cases {
             let reply = client.send(&fixture.arguments(&["EVAL", SCRIPT, "1", "{k}s"], &line));
             let context = format!("{role}: {line}: {reply}");
             assert!(role >= needed || reply.starts_with("-ERR "), "{context}");
             let has_changed = fixture.take_change();
             let writes = role == Role::Write && needed == Role::Write && !reply.starts_with('-');
-            assert_eq!(has_changed, writes, "{context}");
+            assert_eq!(has_changed, writes && !spec.publishes(), "{context}");
             assert!(line != "set {k}s x" || has_changed == (role == Role::Write), "{context}");
         }
     }
