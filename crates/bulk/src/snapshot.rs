@@ -51,7 +51,7 @@ pub struct Snapshot {
     /// Dropping the sender tells the task to end the snapshot.
     in_use: oneshot::Sender<()>,
     task: JoinHandle<()>,
-    /// Whether a shard has reported a collection, which shows that all accept [`PageQuery::offset`].
+    /// Whether a shard has reported a collection. Then all shards accept [`PageQuery::offset`].
     has_collections: AtomicBool,
 }
 

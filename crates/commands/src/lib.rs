@@ -350,7 +350,6 @@ pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, CommandError> {
         Id::Watch => versioned::versions(ctx),
         Id::RingkvGet => versioned::get(ctx),
         Id::RingkvInsert => string::insert(ctx),
-        Id::RingkvLoad => dump::load(ctx),
         Id::RingkvPut => versioned::put(ctx),
         Id::RingkvRemove => versioned::remove(ctx),
         other => run_on_collection(other, ctx),
@@ -381,6 +380,7 @@ fn run_on_collection(id: Id, ctx: &mut Context<'_>) -> CommandResult {
         Id::PfAdd | Id::PfCount | Id::PfMerge => hyperloglog::run(id, ctx),
         Id::Sort | Id::SortRo => sort::run(id, ctx),
         Id::HRandField => hash::random_fields(ctx),
+        Id::RingkvLoad => dump::load(ctx),
         other => Err(not_a_command(other)),
     }
 }

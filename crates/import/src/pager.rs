@@ -294,7 +294,7 @@ fn number(reply: &Reply) -> Option<u64> {
     if let Reply::Integer(number) = reply { u64::try_from(*number).ok() } else { None }
 }
 
-/// The Unix time at which something was last active. A clock that was set back makes `idle` negative.
+/// The Unix time of the last activity. A clock that was set back makes `idle` negative.
 fn time(idle: &Reply, now_ms: u64) -> Option<u64> {
     matches!(idle, Reply::Integer(_)).then(|| now_ms.saturating_sub(number(idle).unwrap_or(0)))
 }

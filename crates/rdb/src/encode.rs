@@ -5,7 +5,8 @@ use bytes::BufMut as _;
 
 use crate::error::ErrorKind;
 use crate::format;
-use crate::stream::StreamEncoder;
+use crate::output::{put_length, put_string};
+use crate::stream::{StreamEncoder, put_item};
 use crate::value::Value;
 
 pub(crate) fn type_number(value: &Value) -> u8 {
@@ -42,7 +43,7 @@ pub(crate) fn put_counted(out: &mut Vec<u8>, value: &Value) {
     put_elements(out, value);
 }
 
-/// Appends elements. Those of a stream have the encoding of [`crate::part`], not that of a file.
+/// Appends elements. Those of a stream have the encoding of a part, not that of a file.
 pub(crate) fn put_elements(out: &mut Vec<u8>, value: &Value) {
     match value {
         Value::String(string) => put_string(out, string),
@@ -61,28 +62,6 @@ pub(crate) fn put_elements(out: &mut Vec<u8>, value: &Value) {
                 out.put_f64_le(*score);
             }
         }
-        Value::Stream(items) => items.iter().for_each(|item| crate::part::put_item(out, item)),
-    }
-}
-
-pub(crate) fn put_string(out: &mut Vec<u8>, string: &[u8]) {
-    put_length(out, string.len() as u64);
-    out.extend_from_slice(string);
-}
-
-/// Uses the shortest encoding, which keeps a payload close to the size of the stored value. A
-/// stored hash has 4-byte lengths, and only a string of at least 16 KiB needs a longer one here.
-pub(crate) fn put_length(out: &mut Vec<u8>, length: u64) {
-    match length {
-        ..0x40 => out.push(length as u8),
-        0x40..0x4000 => out.put_u16(0x4000 | length as u16),
-        0x4000..=0xffff_ffff => {
-            out.push(0x80);
-            out.put_u32(length as u32);
-        }
-        _ => {
-            out.push(0x81);
-            out.put_u64(length);
-        }
+        Value::Stream(items) => items.iter().for_each(|item| put_item(out, item)),
     }
 }

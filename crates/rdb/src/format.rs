@@ -5,6 +5,9 @@ use crc_fast::CrcAlgorithm;
 use crate::packed::Packing;
 use crate::value::Value;
 
+/// More than the numbers and the length prefixes of a part.
+pub(crate) const MAX_PART_FRAMING_BYTES: usize = 1 << 20;
+
 /// The version of Redis 8.8.
 pub(crate) const MAX_REDIS_VERSION: u16 = 14;
 /// The version of Valkey 9.0 and 9.1. Earlier releases write Redis' header.
@@ -71,7 +74,7 @@ pub(crate) enum Shape {
     Stream {
         revision: u8,
     },
-    /// The items of a stream in a [part](crate::part).
+    /// The items of a stream in a part.
     StreamItems,
 }
 

@@ -6,6 +6,10 @@ use bytes::Bytes;
 
 use crate::value::Value;
 
+/// The maximum number of elements in a payload. A shard serves nobody else while it handles one.
+/// Any hash of 1 MiB is within this limit.
+pub const MAX_ELEMENTS: usize = 1 << 17;
+
 /// A key with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -94,10 +98,7 @@ pub enum SkipReason {
         limit: usize,
     },
     /// The collection in a payload is too large to be stored in one step.
-    #[error(
-        "the collection is over the limit of {} elements or {limit} bytes",
-        crate::payload::MAX_ELEMENTS
-    )]
+    #[error("the collection is over the limit of {} elements or {limit} bytes", MAX_ELEMENTS)]
     CollectionTooLarge {
         /// The limit, in bytes.
         limit: usize,

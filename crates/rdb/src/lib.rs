@@ -12,6 +12,7 @@ mod format;
 mod input;
 mod item;
 mod lzf;
+mod output;
 mod packed;
 pub mod part;
 pub mod payload;
@@ -19,6 +20,7 @@ mod reader;
 mod skip;
 mod split;
 mod stream;
+mod strings;
 mod value;
 mod writer;
 

@@ -1,7 +1,7 @@
 //! Pure. The compact encodings of small collections.
 //!
-//! Ziplists and listpacks start with their size in bytes, and end with a terminator. Each element is
-//! a string or an integer. It also records a size for reading backwards: its predecessor's in a
+//! Ziplists and listpacks start with their size in bytes, and end with a terminator. Each element
+//! is a string or an integer. It also records a size for reading backwards: its predecessor's in a
 //! ziplist, and its own in a listpack.
 
 use bytes::{Buf as _, BufMut as _, Bytes};

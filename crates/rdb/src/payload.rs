@@ -13,9 +13,7 @@ use crate::input::Input;
 use crate::item::{Limits, SkipReason};
 use crate::value::Value;
 
-/// The maximum number of elements in a payload. A shard serves nobody else while it handles one.
-/// Any hash of 1 MiB is within this limit.
-pub const MAX_ELEMENTS: usize = 1 << 17;
+pub use crate::item::MAX_ELEMENTS;
 
 /// The RDB version of Redis 7.0.
 const VERSION: u16 = 10;

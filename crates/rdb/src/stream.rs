@@ -7,9 +7,11 @@
 
 mod decode;
 mod encode;
+mod item;
 
 pub(crate) use decode::StreamDecoder;
 pub(crate) use encode::{Count, StreamEncoder};
+pub(crate) use item::{put_item, read_item};
 
 /// The flags of an entry.
 const DELETED: i64 = 1;

@@ -6,10 +6,11 @@ use std::io::{self, Seek, SeekFrom, Write};
 use bytes::{BufMut as _, Bytes};
 use crc_fast::Digest;
 
-use crate::encode::{self, put_length, put_string, type_number};
+use crate::encode::{self, type_number};
 use crate::error::ErrorKind;
 use crate::format::{self, CRC};
 use crate::item::{Entry, Part};
+use crate::output::{put_length, put_string};
 use crate::part;
 use crate::stream::{Count, StreamEncoder};
 use crate::value::Value;

@@ -5,11 +5,11 @@ use std::io::Read;
 use bytes::Bytes;
 
 use super::{DELETED, SAME_FIELDS, UNKNOWN};
-use crate::decode::{MALFORMED, Strings};
 use crate::error::Error;
 use crate::input::Input;
 use crate::packed::{Packed, Packing};
 use crate::skip;
+use crate::strings::{MALFORMED, Strings};
 use crate::value::{ELEMENT_BYTES, StreamId, StreamItem, field_bytes};
 
 /// What comes next in the input. The numbers count what is left of a section.

@@ -6,8 +6,8 @@
 use bytes::{BufMut as _, Bytes};
 
 use super::{SAME_FIELDS, UNKNOWN};
-use crate::encode::{put_length, put_string};
 use crate::error::ErrorKind;
+use crate::output::{put_length, put_string};
 use crate::packed::Listpack;
 use crate::value::{StreamId, StreamItem, field_bytes};
 

@@ -20,8 +20,7 @@ async fn start_colocating(shards: u16, database: u8) -> anyhow::Result<LocalClus
 }
 
 #[test]
-fn collections_survive_a_restore_with_other_colocated_databases_and_an_export() -> anyhow::Result<()>
-{
+fn collections_survive_a_restore_with_other_colocation_and_an_export() -> anyhow::Result<()> {
     scenario(async {
         let directory = tempfile::tempdir()?;
         let (location, file) = (directory.path().join("to"), directory.path().join("dump.rdb"));
