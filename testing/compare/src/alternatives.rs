@@ -3,6 +3,7 @@
 
 mod backup;
 mod cell;
+mod collections;
 mod disk;
 mod encryption;
 mod etcd;
@@ -53,7 +54,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// measured in turn. Missed goals are listed at the end, but do not fail the command.
 ///
 /// Requires the Debian packages nutcracker, redis-server, redis-tools and util-linux; `copies` also
-/// requires etcd-server.
+/// requires etcd-server. `tls` and `collections` install their servers with micromamba.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask peers", no_binary_name = true)]
 struct Options {
@@ -93,6 +94,9 @@ enum Comparison {
     /// The cost of TLS: the share of plaintext throughput that ringkv with 3 shards keeps, against
     /// the share that a single Valkey server keeps
     Tls(encryption::TlsBenchmark),
+    /// Lists, sets, sorted sets and hashes of 100 and of --keys elements: one shard of ringkv
+    /// against Kvrocks, and how soon each wakes a blocked client
+    Collections(collections::CollectionsBenchmark),
 }
 
 /// Settings shared by all comparisons.
@@ -141,6 +145,9 @@ pub(crate) struct Report {
 pub fn run(args: &[String]) -> anyhow::Result<()> {
     let options = Options::parse_from(args);
     packages::ensure_installed(&PROGRAMS, !options.no_install)?;
+    if matches!(&options.comparison, Comparison::Collections(_)) {
+        collections::kvrocks_environment().install(!options.no_install)?;
+    }
     if matches!(&options.comparison, Comparison::Copies(copies) if copies.has_etcd()) {
         packages::ensure_installed(&[("etcd", "etcd-server")], !options.no_install)?;
     }
@@ -170,6 +177,7 @@ pub fn run(args: &[String]) -> anyhow::Result<()> {
         Comparison::Moving(moving) => moving.run(&setup, &mut report),
         Comparison::Backup(_) => backup::run(&setup, &mut report),
         Comparison::Tls(tls) => tls.run(&setup, &mut report),
+        Comparison::Collections(collections) => collections.run(&setup, &mut report),
     };
     report.print();
     result?;

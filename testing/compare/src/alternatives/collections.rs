@@ -1,0 +1,152 @@
+//! Shell. The collections benchmark: one shard of ringkv against Kvrocks, which also keeps lists,
+//! sets, sorted sets and hashes on disk.
+
+mod client;
+mod workload;
+
+use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::{Args, ValueEnum};
+use stages::conda::Environment;
+
+use super::programs::{Server, ready};
+use super::{Report, Setup};
+use crate::goals::{Figure, Goal};
+use crate::local_cluster::LocalCluster;
+use crate::processes::{Process, free_ports};
+use crate::rounds::Rounds;
+use crate::table::number;
+use workload::{Commands, Type, Workload};
+
+const KVROCKS_PACKAGE: &str = "kvrocks=2.14.0";
+/// The number of elements in the small collections. `--keys` sets that of the large ones.
+const SMALL_SIZE: u64 = 100;
+const MIN_RATIO: f64 = 1.2;
+const MAX_WAKE_UP_MS: f64 = 2.0;
+
+#[derive(Debug, Args)]
+pub(crate) struct CollectionsBenchmark {
+    /// The workloads to measure [default: all]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    workload: Vec<Workload>,
+    /// Number of connections
+    #[arg(long, value_name = "N", default_value = "50")]
+    connections: NonZeroU32,
+    /// The pipeline depths to measure
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,16")]
+    pipeline: Vec<NonZeroUsize>,
+    /// Number of times that each side is measured
+    #[arg(long, value_name = "N", default_value = "3")]
+    rounds: NonZeroU32,
+    /// Duration of one measurement
+    #[arg(long, value_name = "MS", default_value = "1000")]
+    milliseconds: NonZeroU64,
+    /// Size of ringkv's read cache and of Kvrocks' block cache
+    #[arg(long, value_name = "MIB", default_value_t = 512)]
+    cache_mib: u32,
+    /// Number of times that a blocked client is woken, or 0 to skip that measurement
+    #[arg(long, value_name = "N", default_value_t = 1_000)]
+    wake_ups: usize,
+}
+
+/// A running server.
+struct Side {
+    name: &'static str,
+    port: u16,
+}
+
+/// The conda-forge environment that contains Kvrocks.
+pub(super) fn kvrocks_environment() -> Environment {
+    Environment::new("kvrocks", &[KVROCKS_PACKAGE])
+}
+
+impl CollectionsBenchmark {
+    /// Measures wake-ups while both servers are empty, and then every workload at both sizes.
+    pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
+        let cache_bytes = u64::from(self.cache_mib) << 20;
+        let flags = format!("--durability everysec --cache-bytes {cache_bytes}");
+        println!("ringkv local --shards 1 {flags}");
+        let ringkv = LocalCluster::start(setup.program, setup.directory, "ringkv", 1, &flags)?;
+        let kvrocks = self.start_kvrocks(setup.directory)?;
+        let sides = [("ringkv", ringkv.port), ("Kvrocks", kvrocks.port)];
+        let sides = sides.map(|(name, port)| Side { name, port });
+        if self.wake_ups > 0 {
+            for (side, goal) in
+                sides.iter().zip([Goal::AtMost(MAX_WAKE_UP_MS), Goal::Informational])
+            {
+                let [median, p99] =
+                    client::wake_up_ms(side.port, self.wake_ups).context(side.name)?;
+                let label =
+                    |statistic| format!("wake-up from BLPOP, {}, {statistic}, ms", side.name);
+                report.figures.push(Figure::new(label("median"), median, Goal::Informational));
+                report.figures.push(Figure::new(label("p99"), p99, goal));
+            }
+        }
+        for size in [SMALL_SIZE].into_iter().chain((setup.keys != SMALL_SIZE).then_some(setup.keys))
+        {
+            for data_type in Type::ALL {
+                self.measure_type(&sides, data_type, size, report)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Kvrocks cannot sync its log once a second, so it is left never to sync it.
+    fn start_kvrocks(&self, directory: &Path) -> anyhow::Result<Server> {
+        let ([port], workers) = (free_ports()?, std::thread::available_parallelism()?);
+        let settings = format!(
+            "--workers {workers} --rocksdb.block_cache_size {} --rocksdb.write_options.sync no",
+            self.cache_mib
+        );
+        println!("{KVROCKS_PACKAGE} {settings}");
+        let args = format!("--bind 127.0.0.1 --port {port} --dir data --log-dir stdout {settings}");
+        let program = kvrocks_environment().program("kvrocks");
+        ready(Process::start("kvrocks", directory, program, args.split(' '))?, port)
+    }
+
+    /// Creates a collection on both sides, and measures the selected workloads that use it.
+    fn measure_type(
+        &self,
+        sides: &[Side],
+        data_type: Type,
+        size: u64,
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        let mut workloads = Workload::value_variants().to_vec();
+        workloads.retain(|workload| {
+            workload.data_type() == data_type
+                && (self.workload.is_empty() || self.workload.contains(workload))
+        });
+        if workloads.is_empty() {
+            return Ok(());
+        }
+        for side in sides {
+            client::fill(side.port, data_type, size).context(side.name)?;
+        }
+        let (duration, mut seed) = (Duration::from_millis(self.milliseconds.get()), 0);
+        for workload in workloads {
+            for pipeline in &self.pipeline {
+                let cell = format!("{}, {size} elements, pipeline {pipeline}", workload.name());
+                let rounds = Rounds::measure(self.rounds, sides, |side| {
+                    seed += 1;
+                    let sequences = (0..self.connections.get())
+                        .map(|connection| Commands::new(workload, size, connection, seed));
+                    client::throughput(side.port, sequences, pipeline.get(), duration)
+                        .and_then(|rate| {
+                            client::check_size(side.port, data_type, size).map(|()| rate)
+                        })
+                        .with_context(|| format!("{cell}, {}", side.name))
+                })?;
+                let [ours, theirs] = [0, 1].map(|side| number(rounds.median(side, |rate| *rate)));
+                let ratio = rounds.ratio(1, |rate| *rate);
+                println!("{cell}: ringkv {ours}/s, Kvrocks {theirs}/s, ratio {ratio}");
+                let label = format!("{cell}, ringkv ÷ Kvrocks");
+                report.figures.push(Figure::new(label, ratio.median, Goal::AtLeast(MIN_RATIO)));
+            }
+        }
+        Ok(())
+    }
+}
