@@ -41,6 +41,7 @@ impl fmt::Display for Tier {
 /// model checker's own code, returns the fastest tier for each. The barrier's bugs are left to
 /// the model, which shows that each condition is necessary, and to the simulation where a few seeds
 /// suffice.
+#[rustfmt::skip]
 pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
     match bug {
         Bug::SkipEpochCheckOnShard | Bug::RetiredDiskRejoins => &[Unit("handoff")],
@@ -53,19 +54,12 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         Bug::DelNotTransferred => &[Unit("kvnode::executor"), ModelCheck("stream")],
         Bug::DeltaNewestByArrival => &[Unit("store::tests::headers"), ModelCheck("overtaken")],
         Bug::TargetServesOnFirstBatch | Bug::TtlLostInTransfer => &[Unit("kvnode::transfer")],
-        Bug::DropWritesDuringCopy
-        | Bug::ExecIgnoresWatch
-        | Bug::ExecChecksFirstCommand
-        | Bug::ScriptChecksFirstKey
-        | Bug::ServeMovingTags
-        | Bug::NonAtomicWrites
+        Bug::DropWritesDuringCopy | Bug::ExecIgnoresWatch | Bug::ExecChecksFirstCommand
+        | Bug::ScriptChecksFirstKey | Bug::ServeMovingTags | Bug::NonAtomicWrites
         | Bug::ServeWithoutLease => &[Unit("kvnode::executor")],
         Bug::ScriptOutOfMemoryCommits => &[Unit("scripting")],
-        Bug::AckBeforeCommit
-        | Bug::CommitTailAtStart
-        | Bug::SnapshotSkipsMemtable
-        | Bug::ClockLimitNotInLog
-        | Bug::UncommittedInTables
+        Bug::AckBeforeCommit | Bug::CommitTailAtStart | Bug::SnapshotSkipsMemtable
+        | Bug::ClockLimitNotInLog | Bug::UncommittedInTables
         | Bug::WipedReplicaKeepsId => &[Unit("kvnode::replication::storage")],
         Bug::RouterKeepsOldRing => &[Unit("router")],
         Bug::LimitKeepsWrites | Bug::WatchMissesRecreation => &[Unit("kvnode::executor")],
@@ -74,20 +68,11 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
             &[Unit("kvnode::executor"), ModelCheck("rename-twice")]
         }
         Bug::CommitForgottenEarly => &[ModelCheck("rename-twice")],
-        Bug::ReadWithoutLease
-        | Bug::LeaseFromResponse
-        | Bug::VoteAfterStart
-        | Bug::LeaseDuringTransfer
-        | Bug::VoteForgotten
-        | Bug::PromoteBeforeCatchUp
-        | Bug::DeposedLeaderFinishes
-        | Bug::HangingLeaderStays
-        | Bug::LaggingSuccessor
-        | Bug::NoVoteHoldoff
-        | Bug::CommitBeforeEntries
-        | Bug::HeartbeatCommitsBlindly
-        | Bug::RemovedLeaderStays
-        | Bug::TwoChangesBehind
+        Bug::ReadWithoutLease | Bug::LeaseFromResponse | Bug::VoteAfterStart
+        | Bug::LeaseDuringTransfer | Bug::VoteForgotten | Bug::PromoteBeforeCatchUp
+        | Bug::DeposedLeaderFinishes | Bug::HangingLeaderStays | Bug::LaggingSuccessor
+        | Bug::NoVoteHoldoff | Bug::CommitBeforeEntries | Bug::HeartbeatCommitsBlindly
+        | Bug::RemovedLeaderStays | Bug::TwoChangesBehind
         | Bug::ConfirmBeforeSync => &[Unit("consensus")],
         Bug::SnapshotBeforeCommit | Bug::EarlyRelease | Bug::LapsedHoldConfirmed => {
             &[ModelCheck("barrier-faults"), Simulation]
@@ -102,9 +87,7 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
             &[ModelCheck("stream")]
         }
         Bug::ResumeByPoint | Bug::ConfirmNewestSeen => &[ModelCheck("breaks")],
-        Bug::EndBeforeHold
-        | Bug::ApplyAfterDecision
-        | Bug::ReplyByOwnership
+        Bug::EndBeforeHold | Bug::ApplyAfterDecision | Bug::ReplyByOwnership
         | Bug::TakeBackFrozen => &[ModelCheck("freeze")],
         Bug::RepeatedReceiveDeletes => &[ModelCheck("there-and-back")],
         Bug::RefuseWithoutRecord => &[ModelCheck("anywhere")],

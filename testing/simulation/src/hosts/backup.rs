@@ -13,7 +13,9 @@ use net::http::HttpClient;
 use rdb::{Entry, Item, Limits, Reader};
 use resp::Value;
 use ring::Point;
-use shard_api::{ClusterSnapshot, DEFAULT_PAUSE_MS, NEXT_HEADER, OFFSET_HEADER, PageQuery, SnapshotRequest};
+use shard_api::{
+    ClusterSnapshot, DEFAULT_PAUSE_MS, NEXT_HEADER, OFFSET_HEADER, PageQuery, SnapshotRequest,
+};
 use shell::simulation::next_u64;
 use tokio::sync::watch;
 use tokio::time::sleep;
