@@ -11,7 +11,7 @@ use std::thread;
 
 use anyhow::{Context, ensure};
 use clap::Parser;
-use stages::{Options, Report, packages, release, root};
+use stages::{Options, Report, conda, packages, release, root};
 
 use crate::filters;
 
@@ -19,7 +19,7 @@ use crate::filters;
 const SHORT_COMMANDS: u64 = 10_000;
 const REDIS_SERVER: (&str, &str) = ("redis-server", "redis-server");
 /// Required programs and files, each with the Debian package that provides it.
-const PROGRAMS: [(&str, &str); 11] = [
+const PROGRAMS: [(&str, &str); 12] = [
     REDIS_SERVER,
     ("tclsh", "tcl"),
     ("/usr/share/doc/python3-venv/copyright", "python3-venv"),
@@ -31,6 +31,7 @@ const PROGRAMS: [(&str, &str); 11] = [
     ("/usr/share/doc/ruby-activesupport/copyright", "ruby-activesupport"),
     ("/usr/share/doc/ruby-rack-attack/copyright", "ruby-rack-attack"),
     ("/usr/share/doc/ruby-redis/copyright", "ruby-redis"),
+    ("sidekiq", "ruby-sidekiq"),
 ];
 /// The setup scripts in `foreign/`: the name of each, what it installs, and the environment
 /// variable that passes the installation directory to the tests.
@@ -68,9 +69,25 @@ pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
 /// Runs these tests as part of the test suite, using the existing build. A short run only compares
 /// the results of random commands and scripts with redis-server's.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    lint(report, options)?;
     let short =
         Arguments { commands: Some(SHORT_COMMANDS), seed: Some(1), words: vec!["random_".into()] };
     tests(report, options, &if options.full { Arguments::default() } else { short })
+}
+
+/// Lints the applications' Python, Go and Ruby. Biome checks their JavaScript with the console's.
+fn lint(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let linters = conda::Environment::new("linters", &["ruff=0.16.9", "go-nocgo=1.26.3"]);
+    let installed = report.call("install Ruff, Go and RuboCop", || {
+        linters.install(!options.no_install)?;
+        packages::ensure_installed(&[("rubocop", "rubocop")], !options.no_install)
+    });
+    if let Err(why) = installed {
+        return options.skip("the lints of the applications", &why);
+    }
+    let mut script = Command::new("sh");
+    script.arg(root().join("xtask/src/foreign/lint_applications.sh")).arg(linters.programs());
+    report.run("lints of the applications", script.current_dir(applications()))
 }
 
 fn tests(report: &mut Report, options: Options, arguments: &Arguments) -> anyhow::Result<()> {

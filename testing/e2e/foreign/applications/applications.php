@@ -7,6 +7,7 @@ use Illuminate\Cache\RedisStore;
 use Illuminate\Cache\Repository;
 use Illuminate\Redis\RedisManager;
 use Symfony\Component\Cache\Adapter\RedisAdapter;
+use Symfony\Component\Cache\Adapter\RedisTagAwareAdapter;
 
 require_once 'Illuminate/Cache/autoload.php';
 require_once 'Illuminate/Redis/autoload.php';
@@ -79,6 +80,23 @@ $limiter = new RateLimiter($cache);
 $enter = fn ($user) => $limiter->attempt($user, 2, fn () => 'in', 60);
 same(['in', 'in', false, 'in'], array_map($enter, ['a', 'a', 'a', 'b']));
 
+// Enough entries that the tag's set is split into pages.
+for ($number = 0; $number < 1000; $number++) {
+    $cache->tags(['people', 'authors'])->put("author.$number", "name $number", 60);
+}
+$cache->tags(['people', 'artists'])->forever('artist', 'name');
+$tagged = fn () => [
+    $cache->tags(['people', 'authors'])->get('author.7'),
+    $cache->tags(['people', 'artists'])->get('artist'),
+];
+same(['name 7', 'name'], $tagged());
+$cache->tags('authors')->flush();
+same([null, 'name'], $tagged());
+$cache->tags('people')->flush();
+same([null, null], $tagged());
+// New tag IDs alone would hide the entries, so check that they were deleted.
+same([], $redis->connection('cache')->keys('*:author.*'));
+
 same(true, $cache->flush());
 same([null, '1'], [$cache->get('page'), $redis->get('of another database')]);
 
@@ -97,3 +115,12 @@ foreach ([$cache, $other] as $each) {
 same([7], $cache->getItem('user.7')->get());
 same(true, $cache->clear());
 same([false, true], [$cache->hasItem('user.7'), $other->hasItem('user.7')]);
+
+// Its script deletes keys that it has not declared.
+$client = RedisAdapter::createConnection(getenv('RINGKV_COLOCATED_URL'));
+$cache = new RedisTagAwareAdapter($client, 'tagged');
+foreach (['a' => 'red', 'b' => 'red', 'c' => 'blue'] as $key => $tag) {
+    same(true, $cache->save($cache->getItem($key)->set(1)->tag($tag)));
+}
+same(true, $cache->invalidateTags(['red']));
+same([false, false, true], array_map($cache->hasItem(...), ['a', 'b', 'c']));
