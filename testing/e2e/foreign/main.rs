@@ -29,8 +29,17 @@ fn directory_or_skip(variable: &str) -> anyhow::Result<Option<PathBuf>> {
 
 /// Runs a test against the router of a three-shard cluster.
 fn against_router(test: impl AsyncFnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    against_colocated(&[], test)
+}
+
+/// Like [`against_router`], with some databases colocated.
+fn against_colocated(
+    databases: &[u8],
+    test: impl AsyncFnOnce(&str) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let extra_args = databases.iter().map(|database| format!("--colocate-db={database}")).collect();
     scenario(async {
-        let mut cluster = LocalCluster::start(Options::shards(3)).await?;
+        let mut cluster = LocalCluster::start(Options { extra_args, ..Options::shards(3) }).await?;
         test(&cluster.resp).await?;
         cluster.stop().await
     })

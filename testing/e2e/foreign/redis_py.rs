@@ -7,12 +7,15 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use crate::expected::{Results, check};
-use crate::{against_router, directory_or_skip};
+use crate::{against_colocated, directory_or_skip};
 
 /// The test files that need only a standalone Redis server.
-const FILES: [&str; 5] = [
+const FILES: [&str; 8] = [
     "tests/test_commands.py",
     "tests/test_pipeline.py",
+    "tests/test_pubsub.py",
+    "tests/test_scripting.py",
+    "tests/test_lock.py",
     "tests/test_encoding.py",
     "tests/test_connection_pool.py",
     "tests/test_command_parser.py",
@@ -30,7 +33,8 @@ const DIRECTORY: &str = "RINGKV_REDIS_PY";
 #[test]
 fn redis_py_through_the_router() -> anyhow::Result<()> {
     let Some(directory) = directory_or_skip(DIRECTORY)? else { return Ok(()) };
-    against_router(async |address| suite(&directory, address))
+    // The tests use keys without hash tags in one command.
+    against_colocated(&[0], async |address| suite(&directory, address))
 }
 
 fn suite(directory: &Path, address: &str) -> anyhow::Result<()> {

@@ -7,10 +7,10 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use crate::expected::{Results, check};
-use crate::{against_router, against_shard, directory_or_skip};
+use crate::{against_colocated, against_router, against_shard, directory_or_skip};
 
-/// The test units that cover features ringkv implements.
-const UNITS: [&str; 15] = [
+/// The units that run on a sharded database.
+const UNITS: [&str; 16] = [
     "unit/type/string",
     "unit/type/incr",
     "unit/type/hash",
@@ -21,24 +21,39 @@ const UNITS: [&str; 15] = [
     "unit/expire",
     "unit/keyspace",
     "unit/scan",
+    "unit/dump",
     "unit/protocol",
     "unit/quit",
     "unit/other",
     "unit/introspection",
     "unit/introspection-2",
 ];
+/// The units that run on a colocated database, because they use several keys without a hash tag.
+const COLOCATED_UNITS: [&str; 10] = [
+    "unit/type/list",
+    "unit/type/list-3",
+    "unit/type/set",
+    "unit/type/zset",
+    "unit/type/stream",
+    "unit/type/stream-cgroups",
+    "unit/hyperloglog",
+    "unit/sort",
+    "unit/pubsub",
+    "unit/pubsubshard",
+];
+/// The database that the suite selects.
+const DATABASE: u8 = 9;
 /// Patches (file, old text, new text) for problems that would fail a whole unit: a failed test
 /// leaves its transaction open for the next; script tests run first with FUNCTION, which ringkv
-/// lacks; one script reaches ringkv's time limit; and ringkv has no hash encodings to configure.
-const CHANGES: [(&str, &str, &str); 6] = [
+/// lacks; one script reaches ringkv's time limit; and external servers skip sharded pub/sub.
+const CHANGES: [(&str, &str, &str); 5] = [
     ("multi.tcl", "\n    test {", "\n    catch {r discard}\n    test {"),
     ("introspection-2.tcl", "\n    test {", "\n    catch {r discard}\n    test {"),
     ("scripting.tcl", "foreach is_eval {0 1}", "foreach is_eval {1}"),
     ("scripting.tcl", "for i=1, 100000 do", "for i=1, 10000 do"),
-    ("type/hash.tcl", "r config set hash-max", "# r config set hash-max"),
-    ("type/hash.tcl", "config_set hash-max", "# config_set hash-max"),
+    ("pubsubshard.tcl", "external:skip\"}} {\n    test \"SPUBLISH", "\"}} {\n    test \"SPUBLISH"),
 ];
-const TAGS: &str = "-needs:debug -needs:repl -slow";
+const TAGS: &str = "-needs:debug -needs:pfdebug -needs:repl -slow";
 /// Timeout of each unit.
 const UNIT_SECONDS: &str = "300";
 /// The exit status of `timeout` when it had to stop the suite.
@@ -50,22 +65,31 @@ const SOURCES: &str = "RINGKV_REDIS_SOURCES";
 #[test]
 fn redis_tcl_through_the_router() -> anyhow::Result<()> {
     let Some(sources) = directory_or_skip(SOURCES)? else { return Ok(()) };
-    against_router(async |address| suite(&sources, address, &[]))
+    against_router(async |address| suite(&sources, address, &UNITS))
+}
+
+#[test]
+fn redis_tcl_on_a_colocated_database() -> anyhow::Result<()> {
+    let Some(sources) = directory_or_skip(SOURCES)? else { return Ok(()) };
+    against_colocated(&[DATABASE], async |address| suite(&sources, address, &COLOCATED_UNITS))
 }
 
 #[test]
 fn redis_tcl_to_a_single_shard() -> anyhow::Result<()> {
     let Some(sources) = directory_or_skip(SOURCES)? else { return Ok(()) };
-    // A single shard owns all keys, so it accepts transactions that a router refuses. The list of
-    // expected failures describes a router, so `unit/multi` is skipped.
-    against_shard(async |address| suite(&sources, address, &["unit/multi"]))
+    // A single shard owns all keys, so it accepts transactions that a router refuses, and it has no
+    // subscribers. The list of expected failures describes a router, so two units are skipped.
+    let units = Vec::from_iter(
+        UNITS.into_iter().filter(|unit| !matches!(*unit, "unit/multi" | "unit/other")),
+    );
+    against_shard(async |address| suite(&sources, address, &units))
 }
 
-fn suite(sources: &Path, address: &str, excluded: &[&str]) -> anyhow::Result<()> {
+fn suite(sources: &Path, address: &str, units: &[&str]) -> anyhow::Result<()> {
     let directory = copy(sources)?;
     let (host, port) = address.rsplit_once(':').context("no port")?;
     let mut results = Results::new();
-    for unit in UNITS.into_iter().filter(|unit| !excluded.contains(unit)) {
+    for unit in units {
         let output = Command::new("timeout")
             .args([UNIT_SECONDS, "tclsh", "tests/test_helper.tcl", "--host", host, "--port", port])
             .args(["--ignore-encoding", "--ignore-digest", "--durable"])
@@ -82,8 +106,12 @@ fn suite(sources: &Path, address: &str, excluded: &[&str]) -> anyhow::Result<()>
         ensure!(has_finished, "{unit} did not finish:\n{text}{errors}");
     }
     let list = include_str!("redis_tcl_failures.txt");
-    let ran = |line: &&str| !excluded.iter().any(|unit| line.starts_with(&format!("{unit}: ")));
-    let list: String = list.lines().filter(ran).flat_map(|line| [line, "\n"]).collect();
+    // The tests of other units become comments, so that the line numbers stay the same.
+    let list = list.lines().map(|line| match line.split_once(": ") {
+        Some((unit, _)) if unit.starts_with("unit/") && !units.contains(&unit) => "#",
+        _ => line,
+    });
+    let list = list.collect::<Vec<_>>().join("\n");
     check("testing/e2e/foreign/redis_tcl_failures.txt", &list, &results)
 }
 

@@ -4,12 +4,17 @@
 mod arguments;
 mod collections;
 mod compare;
+mod difference;
+mod family;
 mod generate;
 mod hashes;
+mod hyperloglogs;
 mod lists;
 mod sets;
 mod sort;
-mod stream;
+mod sorted_sets;
+mod step;
+mod streams;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,8 +26,9 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::resp::{Client, REPLY_TIMEOUT, Reply};
-use compare::{Difference, Verdict, compare_raw, compare_replies};
-use stream::{Request, Step, shrink};
+use compare::{Verdict, compare_raw, compare_replies};
+use difference::{Difference, same_groups};
+use step::{Request, Step, shrink};
 
 /// Maximum number of replays when shrinking a failing stream.
 const MAX_SHRINK_TRIES: usize = 1_500;
@@ -121,6 +127,7 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Summary> {
         let step = next_step();
         sent.push(step.clone());
         if let Some(mismatch) = pair.compare(&step).await? {
+            println!("    shrinking the commands that led to:\n{mismatch}");
             let replay = async |steps: &[Step]| replay(plan, steps).await;
             let (shrunk, mismatch) = shrink(sent, mismatch, MAX_SHRINK_TRIES, replay).await;
             let stream: String = shrunk.iter().map(ToString::to_string).collect();
@@ -252,7 +259,7 @@ impl<'a> Pair<'a> {
     ) -> anyhow::Result<()> {
         let key = request.args.get(1).context("SPOP without a key")?;
         if self.theirs.call(&[b"EXISTS", key]).await? == Reply::Integer(0) {
-            ensure!(compare::same_groups(ours, theirs, 1), "{request} popped other members");
+            ensure!(same_groups(ours, theirs, 1), "{request} popped other members");
             return Ok(());
         }
         for (name, popped) in [(b"SADD", ours), (b"SREM", theirs)] {

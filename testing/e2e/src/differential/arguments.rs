@@ -2,12 +2,13 @@
 
 use std::ops::{Deref, DerefMut};
 
-use super::collections;
-use super::stream::Args;
+use super::step::Args;
 use crate::random::Random;
 
 /// Number of ordinary keys.
 const KEYS: u32 = 24;
+/// Number of keys of each collection type.
+pub(super) const FAMILY_KEYS: u32 = 3;
 const LONG_VALUE_BYTES: u32 = 8 * 1024;
 const HUGE_VALUE_BYTES: u32 = 1024 * 1024;
 /// Limit on the offsets of intentionally valid writes.
@@ -111,7 +112,7 @@ impl ArgGenerator {
             1 | 2 => self.one_of(&["l", "s", "h", "z", "x"]),
             _ => prefix,
         };
-        format!("{{t}}{prefix}{}", self.below(collections::KEYS)).into_bytes()
+        format!("{{t}}{prefix}{}", self.below(FAMILY_KEYS)).into_bytes()
     }
 
     /// Fills the placeholder `keys` with a few keys of a family, `counted_keys` with their number
@@ -160,6 +161,11 @@ impl ArgGenerator {
             }
         }
         args
+    }
+
+    /// Expands a template without placeholders.
+    pub(super) fn choose(&mut self, template: &str) -> Args {
+        self.expand(template, |_, _| Args::new())
     }
 
     /// Mutates a command, which usually makes it invalid.

@@ -2,63 +2,16 @@
 //! listed in [`Difference`].
 
 use super::collections::FAMILIES;
-use super::stream::Request;
+use super::difference::{Difference, clock, same_shape};
+use super::step::Request;
 use crate::resp::{Reply, read};
 
-/// Tolerance for time-dependent replies. It covers the delay between the two servers executing the
-/// same command on a busy machine.
-const MAX_CLOCK_SKEW_MS: i64 = 10_000;
 /// Relative error of a sum that Redis computes with the platform's long double.
 const LONG_DOUBLE_ERROR: f64 = 1e-15;
 
 const PROTOCOL_ERROR: &[u8] = b"-ERR Protocol error: ";
 /// Minimum common prefix of two errors that echo the client's input.
 const SAME_ERROR_BYTES: usize = 20;
-
-/// An intentional difference from Redis, explained by [`Difference::reason`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Difference {
-    Clock,
-    Order,
-    Random,
-    LongDouble,
-    LongerError,
-    NonText,
-    Cursor,
-    Expired,
-    Strict,
-    Identity,
-}
-
-impl Difference {
-    /// Names the affected commands and explains the difference.
-    pub(super) const fn reason(self) -> &'static str {
-        match self {
-            Self::Clock => "TTL, PTTL, EXPIRETIME, PEXPIRETIME, TIME: the two clocks differ",
-            Self::Order => "KEYS, RANDOMKEY, scans, sets, large hashes: the order is not defined",
-            Self::Random => "SPOP, SRANDMEMBER, HRANDFIELD, ZRANDMEMBER: the picks are random",
-            Self::LongDouble => {
-                "INCRBYFLOAT: ringkv adds decimal numbers exactly; Redis adds them with the long \
-                 doubles of the platform, whose last digits differ between platforms"
-            }
-            Self::LongerError => "over-long strings: ringkv appends a remedy to the error",
-            Self::NonText => {
-                "errors that echo the input: ringkv substitutes non-text bytes; Redis \
-                 echoes them unchanged, up to the first NUL"
-            }
-            Self::Cursor => {
-                "SCAN: ringkv accepts only digits as a cursor; Redis also accepts empty and \
-                 negative cursors"
-            }
-            Self::Expired => "DBSIZE: Redis counts expired keys until it removes them",
-            Self::Strict => {
-                "frames: ringkv requires CRLF after a length or an argument; Redis skips any two \
-                 bytes there"
-            }
-            Self::Identity => "HELLO: each server assigns its own connection IDs",
-        }
-    }
-}
 
 /// The result of comparing two replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,8 +33,8 @@ pub(super) fn compare_replies(request: &Request, ours: &[u8], theirs: &[u8]) -> 
         return Verdict::Different;
     };
     let difference = match request.name().as_slice() {
-        b"TTL" | b"EXPIRETIME" => clock(&ours, &theirs, 1_000),
-        b"PTTL" | b"PEXPIRETIME" => clock(&ours, &theirs, 1),
+        b"TTL" | b"EXPIRETIME" => clock(&ours, &theirs, 1_000, 1),
+        b"PTTL" | b"PEXPIRETIME" => clock(&ours, &theirs, 1, 1),
         b"TIME" => same_shape(&ours, &theirs).then_some(Difference::Clock),
         b"KEYS" => sorted(&ours)
             .filter(|keys| Some(keys) == sorted(&theirs).as_ref())
@@ -95,6 +48,7 @@ pub(super) fn compare_replies(request: &Request, ours: &[u8], theirs: &[u8]) -> 
     };
     difference
         .or_else(|| longer_error(&ours, &theirs))
+        .or_else(|| cross_slot(request, &ours, &theirs))
         .or_else(|| non_text(request, &ours, &theirs))
         .map_or(Verdict::Different, Verdict::Known)
 }
@@ -159,47 +113,6 @@ fn fewer(ours: &Reply, theirs: &Reply) -> Option<Difference> {
     (ours < theirs).then_some(Difference::Expired)
 }
 
-fn clock(ours: &Reply, theirs: &Reply, unit_ms: i64) -> Option<Difference> {
-    let (Reply::Integer(ours), Reply::Integer(theirs)) = (ours, theirs) else { return None };
-    let skew = ours.abs_diff(*theirs);
-    let near = skew <= u64::try_from(MAX_CLOCK_SKEW_MS / unit_ms).unwrap_or(0);
-    (*ours > 0 && *theirs > 0 && near).then_some(Difference::Clock)
-}
-
-/// Whether both are aggregates of one type with the same groups of `width` elements, in any order.
-pub(super) fn same_groups(ours: &Reply, theirs: &Reply, width: usize) -> bool {
-    let groups = |reply: &Reply| {
-        let mut groups: Vec<_> = reply.items().chunks(width).map(|it| format!("{it:?}")).collect();
-        groups.sort_unstable();
-        groups
-    };
-    aggregate_type(ours).is_some_and(|kind| aggregate_type(theirs) == Some(kind))
-        && groups(ours) == groups(theirs)
-}
-
-const fn aggregate_type(reply: &Reply) -> Option<char> {
-    match reply {
-        Reply::Array(_) => Some('*'),
-        Reply::Other(kind, _) => Some(*kind),
-        _ => None,
-    }
-}
-
-/// Whether both are bulk strings, doubles, or aggregates with the same structure.
-pub(super) fn same_shape(ours: &Reply, theirs: &Reply) -> bool {
-    match (ours, theirs) {
-        (Reply::Bulk(Some(_)), Reply::Bulk(Some(_))) => true,
-        (Reply::Simple(ours), Reply::Simple(theirs)) => {
-            ours.starts_with(',') && theirs.starts_with(',')
-        }
-        _ => {
-            aggregate_type(ours).is_some_and(|kind| aggregate_type(theirs) == Some(kind))
-                && ours.items().len() == theirs.items().len()
-                && ours.items().iter().zip(theirs.items()).all(|(a, b)| same_shape(a, b))
-        }
-    }
-}
-
 fn sorted(reply: &Reply) -> Option<Vec<&[u8]>> {
     let Reply::Array(items) = reply else { return None };
     let mut keys: Vec<&[u8]> = items.iter().filter_map(Reply::bytes).collect();
@@ -219,6 +132,12 @@ fn longer_error(ours: &Reply, theirs: &Reply) -> Option<Difference> {
     let (Reply::Error(ours), Reply::Error(theirs)) = (ours, theirs) else { return None };
     let is_known = theirs.starts_with("ERR string exceeds maximum allowed size");
     (is_known && ours.starts_with(theirs)).then_some(Difference::LongerError)
+}
+
+fn cross_slot(request: &Request, ours: &Reply, theirs: &Reply) -> Option<Difference> {
+    let (Reply::Error(ours), Reply::Error(_)) = (ours, theirs) else { return None };
+    let counts_keys = request.args.get(1).is_some_and(|count| count.iter().all(u8::is_ascii_digit));
+    (counts_keys && ours.starts_with("CROSSSLOT")).then_some(Difference::CrossSlot)
 }
 
 /// Accepts two errors that start alike if the request has non-printable bytes. The servers echo
@@ -287,6 +206,11 @@ mod tests {
         check("SRANDMEMBER a -2", &repeated, two[1], Some(Random));
         check("SRANDMEMBER a 2", &repeated, two[1], None);
         check("RANDOMKEY", "$1\r\na\r\n", "$1\r\nb\r\n", Some(Order));
+        let pending =
+            |idle, count| format!("*1\r\n*4\r\n$3\r\n1-1\r\n+c\r\n:{idle}\r\n:{count}\r\n");
+        check("XPENDING a g - + 1", &pending(0, 1), &pending(9, 1), Some(Difference::StreamInfo));
+        check("XPENDING a g - + 1", &pending(0, 1), &pending(99_000, 1), None);
+        check("XPENDING a g - + 1", &pending(0, 1), &pending(0, 2), None);
         check("RANDOMKEY", "$1\r\na\r\n", "$-1\r\n", None);
         check(
             "INCRBYFLOAT a 1",

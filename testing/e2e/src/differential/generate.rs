@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::arguments::{ArgGenerator, BAD_WORDS};
-use super::stream::{Args, Request, Step};
+use super::step::{Args, Request, Step};
 
 /// Maximum pipeline depth.
 pub(super) const MAX_PIPELINE: u32 = 40;

@@ -2,10 +2,10 @@
 //! random.
 
 use super::arguments::ArgGenerator;
-use super::collections::{Family, Phase, Template, from_templates};
-use super::compare::{Difference, same_groups};
+use super::difference::{Difference, same_groups};
+use super::family::{Family, Phase, Template, from_templates};
 use super::sets::{name, same_picks, same_scan};
-use super::stream::{Args, Request};
+use super::step::{Args, Request};
 use crate::resp::Reply;
 
 pub(super) const FAMILY: Family = Family { generate, compare };

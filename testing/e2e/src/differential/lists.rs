@@ -1,8 +1,8 @@
 //! Pure. Generates list commands.
 
 use super::arguments::ArgGenerator;
-use super::collections::{Family, Phase, Template, from_templates};
-use super::stream::Args;
+use super::family::{Family, Phase, Template, from_templates};
+use super::step::Args;
 
 pub(super) const FAMILY: Family = Family { generate, compare: |_, _, _| None };
 
@@ -49,7 +49,7 @@ fn generate(random: &mut ArgGenerator, phase: Phase) -> Vec<Args> {
         }
         "index" => vec![random.index()],
         "end" if random.once_in(20) => vec![b"UP".to_vec()],
-        "end" => random.expand("LEFT|RIGHT", |_, _| Vec::new()),
+        "end" => random.choose("LEFT|RIGHT"),
         "keys_and_end" => vec![random.key_of("l"), b"LEFT".to_vec()],
         "timeout" => vec![random.word_of(&["0", "1", "0.5", "1e1", "0", "-1", "x", ""])],
         _ => random.keys_of("l", name),

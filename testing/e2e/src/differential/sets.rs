@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::arguments::ArgGenerator;
-use super::collections::{Family, Phase, Template, from_templates};
-use super::compare::{Difference, same_groups, same_shape};
-use super::stream::{Args, Request};
+use super::difference::{Difference, same_groups, same_shape};
+use super::family::{Family, Phase, Template, from_templates};
+use super::step::{Args, Request};
 use crate::resp::Reply;
 
 pub(super) const FAMILY: Family = Family { generate, compare };
