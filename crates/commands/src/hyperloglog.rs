@@ -7,7 +7,7 @@ mod sketch;
 use resp::commands::Id;
 use store::{Kind, RecordKey};
 
-use crate::{CommandError, CommandResult, Context, Reply, WRONG_TYPE};
+use crate::{CommandError, CommandResult, Context, Reply, WRONG_TYPE, not_a_command};
 use format::{Encoding, Stored};
 use sketch::Sketch;
 
@@ -19,7 +19,7 @@ pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
         Id::PfAdd => add(ctx),
         Id::PfCount => count(ctx),
         Id::PfMerge => merge(ctx),
-        other => Err(format!("ERR {other:?} is not a HyperLogLog command").into()),
+        other => Err(not_a_command(other)),
     }
 }
 

@@ -15,7 +15,8 @@ use store::{Kind, RecordKey};
 
 use crate::collection::Direction::{Backward, Forward};
 use crate::collection::{Collection, Direction, random_ranks};
-use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
+use crate::set::random_count;
+use crate::{CommandError, CommandResult, Context, Reply, not_a_command};
 use combine::{Operation, Output};
 use interval::By;
 use layout::{BY_NAME, Member, decode_score, n_members, name_key, score_key};
@@ -57,7 +58,7 @@ pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
         Id::ZInterCard => combine::run(ctx, Operation::Intersection, Output::Count),
         Id::ZDiff => combine::run(ctx, Operation::Difference, Output::Reply),
         Id::ZDiffStore => combine::run(ctx, Operation::Difference, Output::Store),
-        other => Err(format!("ERR {other:?} is not a sorted set command").into()),
+        other => Err(not_a_command(other)),
     }
 }
 
@@ -158,28 +159,13 @@ fn rank(ctx: &mut Context<'_>, direction: Direction) -> CommandResult {
 }
 
 fn random_members(ctx: &mut Context<'_>) -> CommandResult {
-    if ctx.command.len() == 2 {
-        let set = open(ctx)?;
-        let Some(rank) = random_ranks(ctx, n_members(&set), 1)?.pop() else {
-            return Ok(Reply::Null);
-        };
-        return member_at(&set, ctx, rank).map(name_only);
-    }
-    let (count, with_scores) = (ctx.integer(2)?, ctx.command.len() > 3);
-    if count == i64::MIN {
-        let max = i64::MAX;
-        return Err(
-            format!("ERR value is out of range, value must between -{max} and {max}").into()
-        );
-    }
-    if with_scores && (ctx.command.len() > 4 || !ctx.command.arg_is(3, "WITHSCORES")) {
-        return Err(SYNTAX_ERROR.into());
-    }
-    if with_scores && count.abs() > i64::MAX / 2 {
-        return Err("ERR value is out of range".into());
-    }
+    let options = random_count(ctx, "WITHSCORES")?;
     let set = open(ctx)?;
     let len = n_members(&set);
+    let Some((count, with_scores)) = options else {
+        let Some(rank) = random_ranks(ctx, len, 1)?.pop() else { return Ok(Reply::Null) };
+        return member_at(&set, ctx, rank).map(name_only);
+    };
     let members = if u64::try_from(count).is_ok_and(|count| count >= len) {
         read(&set, ctx, 0..len, Backward, |member| member)?
     } else {

@@ -150,6 +150,17 @@ mod tests {
     }
 
     #[test]
+    fn a_sparse_value_may_reach_its_size_limit() {
+        for (n_runs, encoding) in [(0, Encoding::Sparse), (1, Encoding::Dense)] {
+            // Each register is a run of one byte, and the zeros after them take two.
+            let (mut sketch, n_runs) =
+                (Sketch::default(), n_runs + MAX_SPARSE_BYTES - HEADER_BYTES - 2);
+            (0..n_runs).for_each(|index| sketch.registers[index] = 1 + index as u8 % 2);
+            assert_eq!(decode(encode(&sketch, Encoding::Sparse)), Ok((encoding, sketch)));
+        }
+    }
+
+    #[test]
     fn runs_must_cover_exactly_all_registers() {
         let sparse = |runs: &[u8]| decode([&header(Encoding::Sparse), runs].concat()).err();
         assert_eq!(sparse(b"\x7f\xfe\x80"), None);

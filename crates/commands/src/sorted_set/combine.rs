@@ -11,9 +11,9 @@ use resp::is_keyword;
 use store::{Kind, RecordKey};
 
 use super::layout::{self, BY_NAME, Member, decode_score, n_members};
-use super::update::at_least;
 use super::{members_reply, parse_score, store};
 use crate::collection::{Collection, Direction, member_of};
+use crate::list::at_least;
 use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR, WRONG_TYPE};
 
 /// An input is merged if it has at most this many members for each one that would be looked up.

@@ -2,13 +2,15 @@
 
 use std::ops::Range;
 
-use resp::redis::{parse_integer, parse_timeout_seconds};
+use resp::is_keyword;
+use resp::redis::parse_timeout_seconds;
 use store::{Kind, RecordKey};
 
 use super::interval::{By, Interval, slice};
 use super::layout::{Member, decode_score, encode_score, n_members, name_key, score_key};
 use super::{create, double, integer, open, parse_score, read, score_of, with_score};
 use crate::collection::{Collection, Direction};
+use crate::list::{MultiPop, NOT_POSITIVE, at_least};
 use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
 
 /// The options of ZADD.
@@ -188,12 +190,6 @@ fn pop_from(
     Ok(take(set, ctx, ranks, direction)?.into_iter().map(with_score).collect())
 }
 
-/// Parses an integer that must be at least `min`.
-pub(super) fn at_least(min: u64, text: &[u8], error: &'static str) -> Result<u64, &'static str> {
-    let number = parse_integer(text).and_then(|number| u64::try_from(number).ok());
-    number.filter(|number| *number >= min).ok_or(error)
-}
-
 pub(super) fn pop(ctx: &mut Context<'_>, direction: Direction) -> CommandResult {
     match ctx.command.len() {
         2 => {
@@ -201,7 +197,7 @@ pub(super) fn pop(ctx: &mut Context<'_>, direction: Direction) -> CommandResult 
             Ok(Reply::Array(popped.into_iter().flat_map(<[Reply; 2]>::from).collect()))
         }
         3 => {
-            let count = at_least(0, ctx.arg(2), "ERR value is out of range, must be positive")?;
+            let count = at_least(0, ctx.arg(2), NOT_POSITIVE)?;
             pop_from(ctx, ctx.key, direction, count).map(Reply::Pairs)
         }
         _ => Err(SYNTAX_ERROR.into()),
@@ -221,24 +217,13 @@ pub(super) fn blocking_pop(ctx: &mut Context<'_>, direction: Direction) -> Comma
 
 /// Runs ZMPOP, or makes one attempt at BZMPOP.
 pub(super) fn multi_pop(ctx: &mut Context<'_>, is_blocking: bool) -> CommandResult {
-    let first_key = 2 + usize::from(is_blocking);
-    let n_keys = at_least(1, ctx.arg(first_key - 1), "ERR numkeys should be greater than 0")?;
-    let end = first_key.saturating_add(usize::try_from(n_keys).unwrap_or(usize::MAX));
-    let direction = match () {
-        () if end >= ctx.command.len() => return Err(SYNTAX_ERROR.into()),
-        () if ctx.command.arg_is(end, "MIN") => Direction::Forward,
-        () if ctx.command.arg_is(end, "MAX") => Direction::Backward,
-        () => return Err(SYNTAX_ERROR.into()),
+    let parse_end = |word: &[u8]| match word {
+        _ if is_keyword(word, "MIN") => Ok(Direction::Forward),
+        _ if is_keyword(word, "MAX") => Ok(Direction::Backward),
+        _ => Err(SYNTAX_ERROR.into()),
     };
-    let (count, n_words) = match ctx.command.arg(end + 2) {
-        Some(count) if ctx.command.arg_is(end + 1, "COUNT") => {
-            (at_least(1, count, "ERR count should be greater than 0")?, end + 3)
-        }
-        _ => (1, end + 1),
-    };
-    if ctx.command.len() != n_words {
-        return Err(SYNTAX_ERROR.into());
-    }
+    let MultiPop { first_key, end: direction, count } =
+        MultiPop::parse(ctx, 1 + usize::from(is_blocking), parse_end)?;
     if is_blocking {
         parse_timeout_seconds(ctx.arg(1))?;
     }

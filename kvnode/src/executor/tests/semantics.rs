@@ -14,11 +14,14 @@ mod bits;
 mod dump;
 mod expiry;
 mod hash;
+mod hyperloglog;
 mod keys;
 mod list;
 mod model;
 mod number;
 mod set;
+mod sorted_set;
+mod stream;
 mod string;
 mod versioned;
 

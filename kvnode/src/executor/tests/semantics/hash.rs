@@ -100,6 +100,20 @@ fn a_long_hash_in_the_old_format_is_converted_by_the_next_write() {
 }
 
 #[test]
+fn a_hash_becomes_a_collection_beyond_128_fields_or_8_kib() {
+    let mut fixture = Fixture::at(1_000_000);
+    let mut kind_after = |key: &str, pairs: String| {
+        fixture.reply(&format!("HSET {key}{pairs}"));
+        fixture.sync();
+        fixture.stored(key).expect("a record").kind
+    };
+    assert_eq!(kind_after("many", (0..128).map(|n| format!(" f{n} v")).collect()), Kind::Hash);
+    assert_eq!(kind_after("many", " one more".into()), Kind::LargeHash);
+    assert_eq!(kind_after("long", format!(" f {}", "v".repeat(8_170))), Kind::Hash);
+    assert_eq!(kind_after("long", format!(" f {}", "v".repeat(8_192))), Kind::LargeHash);
+}
+
+#[test]
 fn commands_with_many_fields() {
     let mut fixture = Fixture::at(1_000_000);
     let pairs: String = (0..100).map(|n| format!(" f{} {n}", n % 40)).collect();

@@ -1,7 +1,7 @@
 //! The limits and the writes of set commands. The differential test in `testing/e2e` covers their
 //! replies.
 
-use super::Fixture;
+use super::{Fixture, Reply, show};
 
 #[test]
 fn a_command_over_a_limit_changes_nothing() {
@@ -27,4 +27,32 @@ fn a_command_without_effect_writes_nothing() {
     }
     fixture.sync();
     assert!(before.is_some() && fixture.stored("s") == before);
+}
+
+#[test]
+fn only_a_small_set_of_integers_is_sorted() {
+    let mut fixture = Fixture::at(1_000_000);
+    let sorted = |n: usize| format!("{:?}", Vec::from_iter((0..n).map(|n| n.to_string())));
+    let members = |fixture: &mut Fixture| match fixture.reply("SMEMBERS s") {
+        Reply::Set(members) => show(&Reply::Array(members)),
+        other => panic!("{other:?}"),
+    };
+    let integers: String = (0..512).map(|n| format!(" {n}")).collect();
+    assert_eq!(fixture.call(&format!("SADD s{integers}")), "512");
+    assert_eq!(members(&mut fixture), sorted(512));
+    assert_eq!(fixture.call("SADD s 512"), "1");
+    assert_ne!(members(&mut fixture), sorted(513));
+}
+
+#[test]
+fn one_call_of_a_scan_is_limited() {
+    let mut fixture = Fixture::at(1_000_000);
+    let mut scan_after_adding = |members: std::ops::Range<usize>, width: usize, count: &str| {
+        let members: String = members.map(|n| format!(" {n:0width$}")).collect();
+        fixture.reply(&format!("SADD s{width}{members}"));
+        // The cursor and every member are quoted.
+        fixture.call(&format!("SSCAN s{width} 0{count}")).matches('"').count() / 2 - 1
+    };
+    assert_eq!(scan_after_adding(0..256, 1, ""), 256);
+    assert_eq!(scan_after_adding(256..257, 1, ""), 10);
 }

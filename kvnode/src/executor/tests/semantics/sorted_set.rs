@@ -1,0 +1,62 @@
+//! The limits and the writes of sorted set commands. The differential test in `testing/e2e` covers
+//! their replies.
+
+use super::{Fixture, check};
+
+fn fill(fixture: &mut Fixture, key: &str, n_members: usize) {
+    let pairs: String = (0..n_members).map(|n| format!(" {n} m{n}")).collect();
+    assert_eq!(fixture.call(&format!("ZADD {key}{pairs}")), n_members.to_string());
+}
+
+#[test]
+fn a_command_over_a_limit_changes_nothing() {
+    let mut fixture = Fixture::at(1_000_000);
+    fixture.limits().max_value_bytes = 4;
+    assert_eq!(fixture.call("ZADD z 1 abcd"), "1");
+    assert!(fixture.call("ZADD z 2 b 3 12345").starts_with("ERR value of 5 bytes"));
+    assert!(fixture.call("ZRANDMEMBER z -9999999999").starts_with("ERR one command may read"));
+    assert_eq!(fixture.call("ZCARD z"), "1");
+}
+
+#[test]
+fn a_command_without_effect_writes_nothing() {
+    let mut fixture = Fixture::at(1_000_000);
+    fill(&mut fixture, "z", 2);
+    fixture.sync();
+    let before = fixture.stored("z");
+    for command in ["ZADD z 1 m1", "ZADD z GT 0 m1", "ZREM z x", "ZREMRANGEBYSCORE z 5 9"] {
+        assert_eq!(fixture.call(command), "0", "{command}");
+    }
+    fixture.sync();
+    assert!(before.is_some() && fixture.stored("z") == before);
+}
+
+#[test]
+fn removing_most_members_keeps_the_ttl() {
+    let mut fixture = Fixture::at(1_000_000);
+    fill(&mut fixture, "z", 500);
+    let script = r#"
+        EXPIRE z 100 -> 1
+        ZREMRANGEBYRANK z 1 -2 -> 498
+        ZRANGE z 0 -1 -> ["m0", "m499"]
+        TTL z -> 100
+        ZREMRANGEBYRANK z 0 -1 -> 2
+        EXISTS z -> 0
+    "#;
+    check(&mut fixture, script);
+}
+
+/// The sizes lie on both sides of the ratio from which members are looked up instead of merged, and
+/// of the size of ZINTERCARD's first batch.
+#[test]
+fn an_intersection_is_the_same_at_any_ratio_of_sizes() {
+    let mut fixture = Fixture::at(1_000_000);
+    fill(&mut fixture, "{t}large", 325);
+    for n_members in [1, 64, 65, 66, 325] {
+        fill(&mut fixture, &format!("{{t}}{n_members}"), n_members);
+        for (limit, count) in [(0, n_members), (65, n_members.min(65))] {
+            let command = format!("ZINTERCARD 2 {{t}}large {{t}}{n_members} LIMIT {limit}");
+            assert_eq!(fixture.call(&command), count.to_string(), "{command}");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The limits of stream commands, and what depends on the clock. The differential test in
+//! `testing/e2e` covers their other replies.
+
+use super::{Fixture, check};
+
+/// Creates the stream `s` with the IDs from `0-1`.
+fn stream_of(n_entries: usize) -> Fixture {
+    let mut fixture = Fixture::at(1_000_000);
+    for sequence in 1..=n_entries {
+        assert_eq!(fixture.call("XADD s 0-* f v"), format!("\"0-{sequence}\""));
+    }
+    fixture
+}
+
+scripts! {
+    ids_and_idle_times_follow_the_clock r#"
+        XGROUP CREATE s g $ MKSTREAM -> OK
+        XADD s * f v -> "1000000-0"
+        XADD s * f v -> "1000000-1"
+        XCLAIM s g a 0 1000000-0 FORCE JUSTID -> ["1000000-0"]
+        +99
+        XADD s * f v -> "1000099-0"
+        XCLAIM s g b 100 1000000-0 JUSTID -> []
+        +1
+        XPENDING s g IDLE 100 - + 9 -> [["1000000-0", "a", 100, 1]]
+        XCLAIM s g b 100 1000000-0 JUSTID -> ["1000000-0"]
+        XPENDING s g - + 9 -> [["1000000-0", "b", 0, 1]]
+    "#
+}
+
+#[test]
+fn entries_names_and_ids_are_limited() {
+    let mut fixture = stream_of(1);
+    fixture.limits().max_value_bytes = 8;
+    assert!(fixture.call("XADD s * abc defg").starts_with("ERR value of 9 bytes"));
+    let name = "n".repeat(1_024);
+    assert_eq!(fixture.call(&format!("XGROUP CREATE s {name} 0")), "OK");
+    assert_eq!(fixture.call(&format!("XGROUP CREATECONSUMER s {name} {name}")), "1");
+    for command in [
+        format!("XGROUP CREATE s {name}n 0"),
+        format!("XGROUP CREATECONSUMER s {name} {name}n"),
+        format!("XREADGROUP GROUP {name} {name}n STREAMS s >"),
+        format!("XCLAIM s {name} {name}n 0 0-1 FORCE"),
+    ] {
+        assert!(fixture.call(&command).contains("may have at most 1024 bytes"));
+    }
+    assert_eq!(fixture.call(&format!("XPENDING s {name} - + 9")), "[]");
+    assert!(fixture.call(&format!("XDEL s {:0>128}", "0-1")).starts_with("ERR Invalid stream ID"));
+    assert_eq!(fixture.call(&format!("XDEL s {:0>127}", "0-1")), "1");
+}
+
+#[test]
+fn approximate_trimming_removes_whole_blocks_up_to_a_limit() {
+    let script = "
+        XTRIM s MAXLEN ~ 10451 -> 0
+        XTRIM s MAXLEN ~ 10450 -> 100
+        XTRIM s MINID ~ 0-300 -> 100
+        XTRIM s MAXLEN ~ 0 LIMIT 199 -> 100
+        XTRIM s MAXLEN ~ 0 -> 10000
+        XTRIM s MAXLEN ~ 0 LIMIT 0 -> 250
+        XLEN s -> 0
+    ";
+    check(&mut stream_of(10_550), script);
+}
+
+#[test]
+fn searches_among_pending_entries_are_limited() {
+    let mut fixture = stream_of(300);
+    assert_eq!(fixture.call("XGROUP CREATE s g 0"), "OK");
+    fixture.reply("XREADGROUP GROUP g a STREAMS s >");
+    assert!(fixture.call("XAUTOCLAIM s g a 0 - JUSTID").starts_with(r#"["0-101", ["0-1", "#));
+    // Only an entry beyond XPENDING's first batch is idle.
+    let script = r#"
+        XCLAIM s g a 0 0-299 IDLE 50 JUSTID -> ["0-299"]
+        XPENDING s g IDLE 50 - + 9 -> [["0-299", "a", 50, 1]]
+        XAUTOCLAIM s g b 50 - COUNT 2 -> ["0-21", [], []]
+        XAUTOCLAIM s g b 50 - COUNT 576460752303423488 -> ERR COUNT must be > 0
+        XAUTOCLAIM s g b 50 - COUNT 576460752303423487 JUSTID -> ["0-0", ["0-299"], []]
+    "#;
+    check(&mut fixture, script);
+}
