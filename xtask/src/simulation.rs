@@ -21,6 +21,8 @@ const SEED_CPU_LIMIT: &str = "--cpu=120";
 const SEED_TIMEOUT_SECONDS: &str = "1800";
 /// A campaign stops after this many failures.
 const MAX_FAILURES: usize = 5;
+/// One seed in this many runs the workload `queues`, and the others `strings`.
+const QUEUES_EVERY: u64 = 4;
 /// The campaign that CI runs.
 const SHORT: Campaign = Campaign { from: 1, seeds: 16, twice: 2 };
 
@@ -96,7 +98,15 @@ fn run_campaign(campaign: Campaign) -> anyhow::Result<()> {
         totals.sums.snapshots > 0,
         "no snapshot was checked; run a seed with --trace to see why"
     );
+    ensure!(
+        totals.sums.pages > 0 || campaign.seeds < SHORT.seeds,
+        "no page of a collection was checked; run a seed with --workload queues --trace to see why"
+    );
     Ok(())
+}
+
+const fn workload_of(seed: u64) -> &'static str {
+    if seed % QUEUES_EVERY == 2 { "queues" } else { "strings" }
 }
 
 fn run_worker(campaign: Campaign, program: &Path, next: &AtomicU64, totals: &Mutex<Totals>) {
@@ -128,6 +138,7 @@ struct SeedReport {
     scales: u64,
     faults: u64,
     snapshots: u64,
+    pages: u64,
     simulated_ms: u64,
     trace: String,
     violation: Option<String>,
@@ -137,7 +148,7 @@ fn run_seed(program: &Path, seed: u64) -> Result<SeedReport, String> {
     let output = Command::new("timeout")
         .args(["--signal=KILL", SEED_TIMEOUT_SECONDS, "prlimit", SEED_CPU_LIMIT])
         .arg(program)
-        .args(["--seed", &seed.to_string()])
+        .args(["--seed", &seed.to_string(), "--workload", workload_of(seed)])
         .stdin(Stdio::null())
         .output()
         .map_err(|error| error.to_string())?;
@@ -184,12 +195,14 @@ impl Totals {
         self.sums.scales += outcome.scales;
         self.sums.faults += outcome.faults;
         self.sums.snapshots += outcome.snapshots;
+        self.sums.pages += outcome.pages;
         self.sums.simulated_ms += outcome.simulated_ms;
     }
 
     fn fail(&mut self, seed: u64, why: &str) {
-        let replay = format!("testing/simulation/target/debug/ringkv-sim --seed {seed} --trace");
-        let failure = format!("seed {seed}: {why}\n    {replay}");
+        let flags = format!("--seed {seed} --workload {} --trace", workload_of(seed));
+        let failure =
+            format!("seed {seed}: {why}\n    testing/simulation/target/debug/ringkv-sim {flags}");
         println!("{failure}");
         self.failures.push(failure);
     }

@@ -168,6 +168,10 @@ bugs! {
     CollectUnservedPages = "collect-unserved-pages",
     /// The pages of a deleted collection are never collected.
     KeepGarbagePages = "keep-garbage-pages",
+    /// The poll on behalf of a blocked client removes the element that it finds.
+    PeekPops = "peek-pops",
+    /// A router keeps its subscribers although they may have missed a message.
+    GapKeepsSubscribers = "gap-keeps-subscribers",
 
     // The remaining bugs exist only in the shards of `testing/model`.
     /// Ownership decisions are persisted before the data that they depend on.

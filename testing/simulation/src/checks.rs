@@ -9,14 +9,17 @@ use kvnode::simulated::{decisions, records};
 use rebalance::ClusterState;
 use ring::{HashTags, RangeSet, Ring};
 
+use crate::pages;
 use crate::shared::Shared;
 
-/// Checks OneOwner: no two running shards serve the same range at this instant.
+/// Checks OneOwner: no two running shards serve the same range at this instant. Also checks the
+/// pages in each range that a shard has started to serve.
 pub(crate) fn one_owner(shared: &Shared) -> anyhow::Result<()> {
     let mut is_changed = false;
     for (name, probe) in shared.probes.borrow_mut().iter_mut() {
         if let Some(serving) = probe.serving() {
-            shared.serving.borrow_mut().insert(name.clone(), serving);
+            let before = shared.serving.borrow_mut().insert(name.clone(), serving.clone());
+            count_garbage(shared, name, &serving.subtract(&before.unwrap_or_default()))?;
             is_changed = true;
         }
     }
@@ -33,6 +36,23 @@ pub(crate) fn one_owner(shared: &Shared) -> anyhow::Result<()> {
         seen.push((name, ranges));
     }
     Ok(())
+}
+
+/// Checks that no collection lacks a page, and that no page is left behind.
+pub(crate) fn no_garbage(shared: &Shared) -> anyhow::Result<()> {
+    for name in shared.disks.borrow().keys() {
+        let n_pages = count_garbage(shared, name, &RangeSet::full())?;
+        ensure!(n_pages == 0, "NoGarbage: {name} keeps {n_pages} pages of former collections");
+    }
+    Ok(())
+}
+
+/// Checks the collections in some ranges of a shard, and returns the number of other pages there.
+fn count_garbage(shared: &Shared, name: &str, ranges: &RangeSet) -> anyhow::Result<usize> {
+    let Some(disk) = shared.disks.borrow().get(name).cloned() else { return Ok(0) };
+    let census = pages::check(&disk, ranges).map_err(|error| anyhow!("{error:#} on {name}"))?;
+    shared.n_pages.set(shared.n_pages.get() + census.n_reachable);
+    Ok(census.n_garbage)
 }
 
 /// Checks LastOut for a shard that is about to be removed.
@@ -63,6 +83,7 @@ pub(crate) fn converged(shared: &Shared) -> anyhow::Result<()> {
         status.reasons
     );
     ensure!(document.hash_tags() == HashTags::On, "{:?}", document.hash_tags());
+    ensure!(document.supports_collections(), "the ring has format {}", document.format);
     let disks = shared.disks.borrow().clone();
     let left: Vec<&String> = disks.keys().filter(|name| !desired.contains(name)).collect();
     ensure!(left.is_empty(), "{left:?} have not been removed");

@@ -4,8 +4,10 @@ pub(crate) mod backup;
 pub(crate) mod client;
 pub(crate) mod coordinator;
 pub(crate) mod directory;
+pub(crate) mod queues;
 pub(crate) mod router;
 pub(crate) mod shard;
+mod subscriber;
 
 /// The RESP port of shards and routers.
 pub(crate) const RESP_PORT: u16 = 6379;

@@ -5,6 +5,8 @@ mod checks;
 mod clock;
 mod history;
 mod hosts;
+mod ledger;
+mod pages;
 mod plan;
 mod shared;
 mod snapshot;
@@ -16,6 +18,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use rand::SeedableRng as _;
 
+use plan::Workload;
+
 /// Runs one seed and prints a one-line JSON report. Fails if it finds a violation.
 #[derive(Parser)]
 #[command(after_help = "Example: ringkv-sim --seed 42 --trace\nMany seeds: cargo xtask simulate")]
@@ -23,13 +27,16 @@ struct Arguments {
     /// The seed that determines the run.
     #[arg(long)]
     seed: u64,
+    /// What the clients do.
+    #[arg(long, value_enum, default_value_t)]
+    workload: Workload,
     /// Print every event. Set RUST_LOG to also print the programs' logs.
     #[arg(long)]
     trace: bool,
 }
 
 fn main() -> ExitCode {
-    let Arguments { seed, trace } = Arguments::parse();
+    let Arguments { seed, workload, trace } = Arguments::parse();
     // Make the libraries' clocks and randomness, such as hash table order, deterministic too.
     mad_turmoil::rand::set_rng(rand::rngs::StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
@@ -41,7 +48,7 @@ fn main() -> ExitCode {
             .with_writer(std::io::stdout)
             .init();
     }
-    let (report, outcome) = world::run(seed, trace);
+    let (report, outcome) = world::run(seed, workload, trace);
     println!("{}", serde_json::to_string(&report).unwrap_or_default());
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

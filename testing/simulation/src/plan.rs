@@ -7,6 +7,8 @@ pub(crate) const MAX_SHARDS: usize = 6;
 pub(crate) const ROUTERS: usize = 2;
 /// Number of coordinators. One of them is the leader at a time.
 pub(crate) const COORDINATORS: usize = 2;
+/// Number of queues that all clients of the queue workload share.
+pub(crate) const QUEUES: usize = 4;
 /// Maximum offset of a shard's wall clock, in either direction.
 pub(crate) const MAX_CLOCK_OFFSET_MS: u32 = 8_000;
 /// Possible tick lengths. The cost of a run depends more on its ticks than on its events.
@@ -15,6 +17,16 @@ const TICKS_MS: [u64; 3] = [1, 2, 4];
 const FAULTS_MS: (u32, u32) = (8_000, 20_000);
 /// Minimum number of scaling events per run.
 const MIN_SCALES: u32 = 3;
+
+/// What the clients do. A seed has the same faults under either workload.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Workload {
+    /// Read and write strings.
+    #[default]
+    Strings,
+    /// Push to and pop from lists, and publish and receive messages.
+    Queues,
+}
 
 /// The configuration and event schedule of one run.
 #[derive(Clone, Debug)]

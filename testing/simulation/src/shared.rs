@@ -17,7 +17,8 @@ use shard_api::ShardAddresses;
 use tokio::sync::watch;
 
 use crate::history::History;
-use crate::plan::{Host, Plan};
+use crate::ledger::Ledger;
+use crate::plan::{Host, Plan, QUEUES, Workload};
 use crate::trace::Trace;
 
 /// The ID of the simulated cluster.
@@ -54,8 +55,12 @@ pub(crate) enum Request {
 /// The state shared by the simulated hosts and the driver of the run.
 pub(crate) struct Shared {
     pub(crate) plan: Plan,
+    pub(crate) workload: Workload,
     pub(crate) trace: Trace,
     pub(crate) history: RefCell<History>,
+    pub(crate) ledgers: RefCell<[Ledger; QUEUES]>,
+    /// The IDs of the messages whose publication was acknowledged.
+    pub(crate) published: RefCell<BTreeSet<u64>>,
     /// The names of the desired shards.
     pub(crate) desired: watch::Sender<Vec<String>>,
     /// The addresses of the existing shards.
@@ -76,18 +81,23 @@ pub(crate) struct Shared {
     pub(crate) n_finished: Cell<usize>,
     /// Number of snapshots that were read in full and checked.
     pub(crate) n_snapshots: Cell<u64>,
+    /// Number of pages that were read as part of a collection.
+    pub(crate) n_pages: Cell<usize>,
     pub(crate) addresses: RefCell<BTreeMap<String, IpAddr>>,
     root: PathBuf,
     n_directories: Cell<u64>,
 }
 
 impl Shared {
-    pub(crate) fn new(plan: Plan, trace: Trace, root: &Path) -> Rc<Self> {
+    pub(crate) fn new(plan: Plan, workload: Workload, trace: Trace, root: &Path) -> Rc<Self> {
         let initial = (0..plan.shards).map(|number| format!("kv-{number}")).collect();
         Rc::new(Self {
             plan,
+            workload,
             trace,
             history: RefCell::default(),
+            ledgers: RefCell::default(),
+            published: RefCell::default(),
             desired: watch::Sender::new(initial),
             directory: watch::Sender::new(BTreeMap::new()),
             document: watch::Sender::new((0, None)),
@@ -101,6 +111,7 @@ impl Shared {
             n_idle: Cell::new(0),
             n_finished: Cell::new(0),
             n_snapshots: Cell::new(0),
+            n_pages: Cell::new(0),
             addresses: RefCell::default(),
             root: root.to_owned(),
             n_directories: Cell::new(0),

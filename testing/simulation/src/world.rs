@@ -11,7 +11,9 @@ use turmoil::Sim;
 
 use crate::checks;
 use crate::hosts::{self, HTTP_PORT, PEER_PORT, RESP_PORT};
-use crate::plan::{COORDINATORS, Event, Host, MAX_CLOCK_OFFSET_MS, MAX_SHARDS, Plan, ROUTERS};
+use crate::plan::{
+    COORDINATORS, Event, Host, MAX_CLOCK_OFFSET_MS, MAX_SHARDS, Plan, ROUTERS, Workload,
+};
 use crate::shared::{Phase, Request, Shared};
 use crate::trace::Trace;
 
@@ -19,6 +21,9 @@ use crate::trace::Trace;
 const CONVERGENCE_TIMEOUT_MS: u64 = 120_000;
 /// Interval between convergence checks.
 const POLL_INTERVAL_MS: u64 = 50;
+/// Time allowed for the garbage collector after the final reads, and the interval between checks.
+const GARBAGE_TIMEOUT_MS: u64 = 120_000;
+const GARBAGE_POLL_INTERVAL_MS: u64 = 500;
 /// Time allowed for the final reads.
 const FINAL_READS_TIMEOUT_MS: u64 = 300_000;
 
@@ -32,6 +37,8 @@ pub(crate) struct Report {
     pub(crate) faults: u64,
     /// Number of snapshots that were read in full and checked.
     pub(crate) snapshots: u64,
+    /// Number of pages that were read as part of a collection.
+    pub(crate) pages: usize,
     /// Simulated duration of the run, including the final reads.
     pub(crate) simulated_ms: u64,
     /// Time from the end of the faults until the cluster converged.
@@ -43,26 +50,34 @@ pub(crate) struct Report {
 }
 
 /// Runs one seed. Returns its report, and an error if it found a violation.
-pub(crate) fn run(seed: u64, is_shown: bool) -> (Report, anyhow::Result<()>) {
+pub(crate) fn run(seed: u64, workload: Workload, is_shown: bool) -> (Report, anyhow::Result<()>) {
     let mut report = Report { seed, ..Report::default() };
-    let outcome = attempt(seed, is_shown, &mut report);
+    let outcome = attempt(seed, workload, is_shown, &mut report);
     report.violation = outcome.as_ref().err().map(|error| format!("{error:#}"));
     (report, outcome)
 }
 
-fn attempt(seed: u64, is_shown: bool, report: &mut Report) -> anyhow::Result<()> {
-    let plan = Plan::of(seed);
+fn attempt(
+    seed: u64,
+    workload: Workload,
+    is_shown: bool,
+    report: &mut Report,
+) -> anyhow::Result<()> {
+    let mut plan = Plan::of(seed);
+    // Collections need hash tags, and their migration often lasts until the end of the run.
+    plan.hash_tags_at_ms.take_if(|_| workload == Workload::Queues);
     simulation::seed(seed);
     simulation::set_max_disk_delay(Duration::from_micros(plan.disk_max_us));
     // Use tmpfs: the file system is not simulated, so its speed should not matter.
     let root = tempfile::Builder::new().prefix("ringkv-sim").tempdir_in("/dev/shm")?;
-    let shared = Shared::new(plan, Trace::new(is_shown), root.path());
+    let shared = Shared::new(plan, workload, Trace::new(is_shown), root.path());
     let mut world = World::new(Rc::clone(&shared), seed)?;
     let outcome = world.run_plan(report);
     let history = shared.history.borrow();
     report.operations = history.n_operations;
     report.errors = history.n_errors;
     report.snapshots = shared.n_snapshots.get();
+    report.pages = shared.n_pages.get();
     report.simulated_ms = world.now_ms();
     report.trace = format!("{:016x}", shared.trace.hash());
     let document = shared.document.borrow().1.clone();
@@ -117,6 +132,9 @@ impl World<'_> {
                     Host::Router(_) => Box::pin(hosts::router::run(shared, name)),
                     Host::Coordinator(number) => Box::pin(hosts::coordinator::run(shared, number)),
                     Host::Directory => Box::pin(hosts::directory::run(shared)),
+                    Host::Client(number) if shared.workload == Workload::Queues => {
+                        Box::pin(hosts::queues::run(shared, number))
+                    }
                     Host::Client(number) => Box::pin(hosts::client::run(shared, number)),
                     Host::Backup => Box::pin(hosts::backup::run(shared)),
                 }
@@ -130,9 +148,7 @@ impl World<'_> {
         let events = self.shared.plan.events.clone();
         let faults_end_ms = self.shared.plan.faults_end_ms;
         for (at_ms, event) in events.into_iter().filter(|(at, _)| *at <= faults_end_ms) {
-            while self.now_ms() < at_ms {
-                self.step()?;
-            }
+            self.run_until(at_ms)?;
             report.scales += u64::from(matches!(event, Event::Scale(_)));
             report.faults += u64::from(!matches!(event, Event::Scale(_)));
             self.inject(event)?;
@@ -163,7 +179,26 @@ impl World<'_> {
                 bail!("the clients did not finish the final reads");
             }
         }
-        checks::converged(&self.shared).context("EventuallyDone, after the last reads")
+        checks::converged(&self.shared).context("EventuallyDone, after the last reads")?;
+        self.wait_for_garbage_collection()
+    }
+
+    fn wait_for_garbage_collection(&mut self) -> anyhow::Result<()> {
+        let until_ms = self.now_ms() + GARBAGE_TIMEOUT_MS;
+        loop {
+            let outcome = checks::no_garbage(&self.shared);
+            if outcome.is_ok() || self.now_ms() > until_ms {
+                return outcome;
+            }
+            self.run_until(self.now_ms() + GARBAGE_POLL_INTERVAL_MS)?;
+        }
+    }
+
+    fn run_until(&mut self, at_ms: u64) -> anyhow::Result<()> {
+        while self.now_ms() < at_ms {
+            self.step()?;
+        }
+        Ok(())
     }
 
     fn now_ms(&self) -> u64 {

@@ -56,7 +56,7 @@ pub(crate) fn build(tier: Tier) -> anyhow::Result<Vec<PathBuf>> {
         run_cargo(&mut model(Options::default()))?;
         return Ok(vec![release::program(directory)]);
     }
-    if tier == Tier::Simulation {
+    if let Tier::Simulation(_) = tier {
         simulation::build(Options::default())?;
         return Ok(vec![simulation::program()]);
     }
@@ -91,7 +91,7 @@ fn test_program(message: &str, directory: &str) -> Option<PathBuf> {
 pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<TierResult> {
     let started = Instant::now();
     let arguments = match tier {
-        Tier::Simulation => (1..=MAX_SEEDS).map(|seed| format!("--seed={seed}")).collect(),
+        Tier::Simulation(_) => (1..=MAX_SEEDS).map(|seed| format!("--seed={seed}")).collect(),
         _ => vec![tier.directory_and_filter().1.to_owned()],
     };
     let runs = programs.iter().flat_map(|program| std::iter::repeat(program).zip(&arguments));
@@ -100,6 +100,9 @@ pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<
         let into = || output.try_clone().map(Stdio::from);
         let mut command = Command::new(program);
         command.arg(argument);
+        if let Tier::Simulation(workload) = tier {
+            command.args(["--workload", workload]);
+        }
         // Keep the failures that a planted bug causes out of the regression files and snapshots.
         command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true").env("INSTA_UPDATE", "no");
         command.current_dir(root()).env(VARIABLE, bug.name()).env("RUST_BACKTRACE", "0");

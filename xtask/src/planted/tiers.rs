@@ -13,8 +13,8 @@ pub(crate) enum Tier {
     Unit(&'static str),
     /// A scenario of `testing/model`, searched exhaustively or up to the first violation.
     ModelCheck(&'static str),
-    /// Seeds of `testing/simulation`, up to the first violation.
-    Simulation,
+    /// Seeds of `testing/simulation` with this workload, up to the first violation.
+    Simulation(&'static str),
 }
 
 impl Tier {
@@ -23,17 +23,17 @@ impl Tier {
         match self {
             Self::Unit(path) => path.split_once("::").unwrap_or((path, "")),
             Self::ModelCheck(scenario) => ("model", scenario),
-            Self::Simulation => ("simulation", ""),
+            Self::Simulation(workload) => ("simulation", workload),
         }
     }
 }
 
 impl fmt::Display for Tier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Unit(name) | Self::ModelCheck(name) => name,
-            Self::Simulation => "simulation",
-        })
+        match self {
+            Self::Unit(name) | Self::ModelCheck(name) => f.write_str(name),
+            Self::Simulation(workload) => write!(f, "simulation of {workload}"),
+        }
     }
 }
 
@@ -75,13 +75,14 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         | Bug::RemovedLeaderStays | Bug::TwoChangesBehind
         | Bug::ConfirmBeforeSync => &[Unit("consensus")],
         Bug::SnapshotBeforeCommit | Bug::EarlyRelease | Bug::LapsedHoldConfirmed => {
-            &[ModelCheck("barrier-faults"), Simulation]
+            &[ModelCheck("barrier-faults"), Simulation("strings")]
         }
         Bug::HoldNeverLapses => &[ModelCheck("barrier-faults")],
         Bug::ChangedClaimsConfirmed | Bug::GapAccepted => &[ModelCheck("barrier-handoff")],
         Bug::DeposedLeaderConfirms => &[ModelCheck("barrier-failover")],
         Bug::OverlapAccepted => &[ModelCheck("barrier-regrant")],
-        Bug::PagesNotCaptured | Bug::CollectUnservedPages | Bug::KeepGarbagePages => &[Simulation],
+        Bug::PagesNotCaptured | Bug::CollectUnservedPages | Bug::KeepGarbagePages | Bug::PeekPops
+        | Bug::GapKeepsSubscribers => &[Simulation("queues")],
         Bug::OperatorDeletesPvcByName | Bug::ScaleSetBeforeDrainReport => &[Unit("operator")],
         Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync | Bug::StreamUnsynced => {
             &[ModelCheck("stream")]

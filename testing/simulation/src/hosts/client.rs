@@ -384,17 +384,19 @@ impl Connection {
     }
 
     pub(super) async fn call(&mut self, words: &[&str]) -> anyhow::Result<Value> {
-        let call = async {
-            self.stream.write_all(Command::new(words).raw()).await?;
-            loop {
-                if let Some(reply) = self.decoder.decode(&mut self.input)? {
-                    return anyhow::Ok(Value::parse(&reply)?);
-                }
-                if self.stream.read_buf(&mut self.input).await? == 0 {
-                    return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-                }
+        timeout(REPLY_TIMEOUT, self.stream.write_all(Command::new(words).raw())).await??;
+        self.receive().await
+    }
+
+    /// Reads the next reply or message.
+    pub(super) async fn receive(&mut self) -> anyhow::Result<Value> {
+        loop {
+            if let Some(reply) = self.decoder.decode(&mut self.input)? {
+                return Ok(Value::parse(&reply)?);
             }
-        };
-        timeout(REPLY_TIMEOUT, call).await?
+            if timeout(REPLY_TIMEOUT, self.stream.read_buf(&mut self.input)).await?? == 0 {
+                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+            }
+        }
     }
 }

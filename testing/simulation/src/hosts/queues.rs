@@ -1,0 +1,285 @@
+//! Shell. A simulated client of the queue workload. On separate connections, it pushes to shared
+//! queues, pops from them, fills and discards lists of its own, publishes and subscribes.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use judge::client_error::ErrorKind;
+use resp::Value;
+use shell::simulation::next_u64;
+use tokio::time::sleep;
+
+use super::RESP_PORT;
+use super::client::Connection;
+use super::subscriber::{self, CHANNEL};
+use crate::plan::{QUEUES, ROUTERS};
+use crate::shared::{Phase, Shared};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(30);
+/// Maximum think time between operations.
+const MAX_THINK_US: u64 = 60_000;
+/// Maximum number of elements in one push. Two such pushes fill several pages.
+const MAX_BATCH: u64 = 16;
+/// Number of lists of its own that a client works on at a time.
+const OWN_LISTS: usize = 6;
+
+/// Runs the workload and the final reads. Fails if it finds a violation.
+pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
+    let session = || Session { shared: &shared, number, connection: None };
+    let work = async {
+        tokio::try_join!(
+            session().produce(),
+            session().consume(),
+            session().use_own_lists(),
+            session().publish()
+        )?;
+        shared.n_idle.set(shared.n_idle.get() + 1);
+        if number == 0 { session().check_queues().await } else { Ok(()) }
+    };
+    tokio::try_join!(work, subscriber::run(&shared, number))
+        .map_err(|error| format!("{error:#}"))?;
+    shared.n_finished.set(shared.n_finished.get() + 1);
+    std::future::pending().await
+}
+
+enum Outcome {
+    Done(Value),
+    Refused,
+    Unknown,
+}
+
+/// A list that only one client uses, and what it must contain.
+struct OwnList {
+    key: String,
+    ids: Vec<u64>,
+}
+
+/// A connection that is reopened after a failure.
+struct Session<'a> {
+    shared: &'a Shared,
+    number: usize,
+    connection: Option<Connection>,
+}
+
+impl Session<'_> {
+    /// Waits for a think time. Returns whether the workload continues.
+    async fn think(&self) -> bool {
+        sleep(Duration::from_micros(next_u64() % MAX_THINK_US)).await;
+        self.shared.phase.get() == Phase::Workload
+    }
+
+    async fn produce(mut self) -> anyhow::Result<()> {
+        while self.think().await {
+            // Producers are slower than consumers.
+            sleep(Duration::from_micros(next_u64() % (2 * MAX_THINK_US))).await;
+            // The first queue grows to many pages. The others are often empty, so pops block.
+            let queue = below(QUEUES);
+            let ids = self.new_ids(if queue == 0 { 1 + next_u64() % MAX_BATCH } else { 1 });
+            let outcome = self.call(&["RPUSH", &queue_keys(queue)[0]], &ids).await?;
+            let ledger = &mut self.shared.ledgers.borrow_mut()[queue];
+            ledger.sent.extend(ids.iter().filter(|_| !matches!(outcome, Outcome::Refused)));
+            ledger.acknowledged.extend(ids.iter().filter(|_| matches!(outcome, Outcome::Done(_))));
+        }
+        Ok(())
+    }
+
+    async fn consume(mut self) -> anyhow::Result<()> {
+        while self.think().await {
+            let queue = below(QUEUES);
+            let [waiting, active] = &queue_keys(queue);
+            let timeout = ["0.05", "0.3", "1.5"][below(3)];
+            let (words, n_popped) = match below(5) {
+                0 if queue == 0 => (vec!["LPOP", waiting, "12"], 12),
+                0 => (vec!["RPOP", waiting], 1),
+                1 => (vec!["BLMOVE", waiting, active, "LEFT", "RIGHT", timeout], 0),
+                _ => (vec!["BLPOP", active, waiting, timeout], 1),
+            };
+            let outcome = self.call(&words, &[]).await?;
+            let ledger = &mut self.shared.ledgers.borrow_mut()[queue];
+            match outcome {
+                Outcome::Done(reply) if n_popped > 0 => ledger.received.extend(ids_of(&reply)?),
+                Outcome::Unknown => ledger.n_uncertain += n_popped,
+                Outcome::Done(_) | Outcome::Refused => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn publish(mut self) -> anyhow::Result<()> {
+        const PUBLISH: &str = "return redis.call('PUBLISH', ARGV[1], ARGV[2])";
+        while self.think().await {
+            let id = self.shared.history.borrow_mut().new_value();
+            let (key, message) = (self.new_list().key, id.to_string());
+            let words = match below(3) {
+                0 => vec!["PUBLISH", CHANNEL, &message],
+                1 => vec!["SPUBLISH", CHANNEL, &message],
+                _ => vec!["EVAL", PUBLISH, "1", &key, CHANNEL, &message],
+            };
+            if let Outcome::Done(_) = self.call(&words, &[]).await? {
+                self.shared.published.borrow_mut().insert(id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads what is left in the queues once all clients are idle, and checks their ledgers.
+    async fn check_queues(mut self) -> anyhow::Result<()> {
+        const READ_BOTH: &str = "return {redis.call('LRANGE', KEYS[1], 0, -1), \
+            redis.call('LRANGE', KEYS[2], 0, -1)}";
+        while self.shared.n_idle.get() < self.shared.plan.clients {
+            sleep(RETRY_INTERVAL).await;
+        }
+        for queue in 0..QUEUES {
+            let [waiting, active] = &queue_keys(queue);
+            let left = self.read(&["EVAL", READ_BOTH, "2", waiting, active]).await?;
+            let ledger = &mut self.shared.ledgers.borrow_mut()[queue];
+            ledger.received.extend(left);
+            if !self.is_lost(waiting) {
+                ledger.check().with_context(|| format!("PoppedOnce: {waiting}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn use_own_lists(mut self) -> anyhow::Result<()> {
+        let mut lists: [OwnList; OWN_LISTS] = std::array::from_fn(|_| self.new_list());
+        while self.think().await {
+            self.change(&mut lists[below(OWN_LISTS)]).await?;
+        }
+        for list in &lists {
+            self.verify(list).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies a random command. A list whose content is no longer known is replaced by a new one.
+    async fn change(&mut self, list: &mut OwnList) -> anyhow::Result<()> {
+        let (key, mut ids) = (list.key.clone(), list.ids.clone());
+        let (outcome, next) = match if ids.is_empty() { 7 } else { below(16) } {
+            0 => return self.verify(list).await,
+            1 => (self.call(&["DEL", &key], &[]).await?, OwnList { key, ids: Vec::new() }),
+            2 => (self.call(&["SET", &key, "x"], &[]).await?, self.new_list()),
+            3 => (self.call(&["PEXPIRE", &key, "300"], &[]).await?, self.new_list()),
+            choice @ (4 | 5) => {
+                // Within a slot, the pages stay where they are. Between slots, they are copied.
+                let target = if choice == 4 { format!("{key}+") } else { self.new_list().key };
+                (self.call(&["RENAME", &key, &target], &[]).await?, OwnList { key: target, ids })
+            }
+            6 => {
+                let start = below(ids.len());
+                let outcome = self.call(&["LTRIM", &key, &start.to_string(), "-1"], &[]).await?;
+                (outcome, OwnList { key, ids: ids.split_off(start) })
+            }
+            _ => {
+                let new = self.new_ids(1 + next_u64() % MAX_BATCH);
+                ids.extend(&new);
+                (self.call(&["RPUSH", &key], &new).await?, OwnList { key, ids })
+            }
+        };
+        match outcome {
+            Outcome::Done(_) if !self.is_lost(&list.key) => *list = next,
+            Outcome::Done(_) | Outcome::Unknown => *list = self.new_list(),
+            Outcome::Refused => {}
+        }
+        Ok(())
+    }
+
+    async fn verify(&mut self, OwnList { key, ids }: &OwnList) -> anyhow::Result<()> {
+        let found = self.read(&["LRANGE", key, "0", "-1"]).await?;
+        ensure!(found == *ids || self.is_lost(key), "NoLostAck: {key} has {found:?}, not {ids:?}");
+        Ok(())
+    }
+
+    /// Repeats a read until it succeeds, and returns its elements.
+    async fn read(&mut self, words: &[&str]) -> anyhow::Result<Vec<u64>> {
+        loop {
+            if let Outcome::Done(reply) = self.call(words, &[]).await? {
+                return ids_of(&reply);
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Sends `words` followed by elements. Fails on an error that no fault explains.
+    async fn call(&mut self, words: &[&str], ids: &[u64]) -> anyhow::Result<Outcome> {
+        if self.connection.is_none() {
+            let address = format!("router-{}:{RESP_PORT}", below(ROUTERS));
+            self.connection = Connection::open(&address).await.ok();
+        }
+        let Some(connection) = &mut self.connection else { return Ok(Outcome::Refused) };
+        let elements: Vec<String> = ids.iter().copied().map(element).collect();
+        let all: Vec<&str> = words.iter().copied().chain(elements.iter().map(|it| &**it)).collect();
+        let (outcome, shown) = match connection.call(&all).await {
+            Ok(Value::Error(error)) => {
+                let error = String::from_utf8_lossy(&error).into_owned();
+                match ErrorKind::from_reply(&error) {
+                    kind if kind.is_refusal() => (Outcome::Refused, error),
+                    ErrorKind::OutcomeUnknown => (Outcome::Unknown, error),
+                    _ if error == "ERR no such key" && self.is_lost(words[1]) => {
+                        (Outcome::Unknown, error)
+                    }
+                    _ => bail!("{words:?}: {error}"),
+                }
+            }
+            Ok(reply) => {
+                let shown = format!("{:?} {:?}", reply.as_integer(), ids_of(&reply)?);
+                (Outcome::Done(reply), shown)
+            }
+            Err(error) => {
+                self.connection = None;
+                (Outcome::Unknown, error.to_string())
+            }
+        };
+        self.shared.log(&format!("client-{} {} {ids:?}: {shown}", self.number, words.join(" ")));
+        let mut history = self.shared.history.borrow_mut();
+        history.n_operations += 1;
+        history.n_errors += u64::from(!matches!(outcome, Outcome::Done(_)));
+        Ok(outcome)
+    }
+
+    fn new_ids(&self, count: u64) -> Vec<u64> {
+        (0..count).map(|_| self.shared.history.borrow_mut().new_value()).collect()
+    }
+
+    fn new_list(&self) -> OwnList {
+        let tag = self.shared.history.borrow_mut().new_value();
+        OwnList { key: format!("list-{{{tag}}}"), ids: Vec::new() }
+    }
+
+    fn is_lost(&self, key: &str) -> bool {
+        self.shared.history.borrow().is_lost(key)
+    }
+}
+
+/// The two lists of a queue. Consumers move some elements from the first to the second.
+fn queue_keys(queue: usize) -> [String; 2] {
+    ["waiting", "active"].map(|name| format!("{name}-{{queue-{queue}}}"))
+}
+
+/// The element with this ID. A few are longer than a page.
+fn element(id: u64) -> String {
+    let n_bytes = if id.is_multiple_of(50) { 1_500 } else { id as usize % 7 * 30 };
+    format!("{id}:{}", "x".repeat(n_bytes))
+}
+
+/// Returns the IDs of the elements in a reply. Fails if one is damaged.
+fn ids_of(reply: &Value) -> anyhow::Result<Vec<u64>> {
+    match reply {
+        Value::Array(Some(values)) => {
+            Ok(values.iter().map(ids_of).collect::<anyhow::Result<Vec<_>>>()?.concat())
+        }
+        // BLPOP also returns its key, which ends with the hash tag.
+        Value::Bulk(Some(bytes)) if !bytes.ends_with(b"}") => {
+            let text = String::from_utf8_lossy(bytes);
+            let id = text.split_once(':').and_then(|(id, _)| id.parse().ok());
+            let id = id.filter(|id| element(*id) == text);
+            Ok(vec![id.with_context(|| format!("the element {text:?} is damaged"))?])
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+fn below(limit: usize) -> usize {
+    next_u64() as usize % limit
+}

@@ -1,0 +1,70 @@
+//! Shell. Checks the pages of the collections on a simulated disk.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use btree::{Corrupt, Direction, PageNo, PageSource};
+use bytes::Bytes;
+use commands::collection::Head;
+use ring::{PageRange, RangeSet};
+use store::{Durability, OWNER_PAGE, Record, RecordKey, Store, StoreConfig};
+
+use crate::shared::Disk;
+
+/// The result of [`check`].
+pub(crate) struct Census {
+    /// Number of pages that a key refers to.
+    pub(crate) n_reachable: usize,
+    /// Number of pages that no key refers to, or whose key has a TTL.
+    pub(crate) n_garbage: usize,
+}
+
+/// The pages that no tree has read yet, and the collection that is being read.
+struct Unread<'a>(&'a mut BTreeMap<RecordKey, Bytes>, PageRange);
+
+impl PageSource for Unread<'_> {
+    type Error = Corrupt;
+
+    fn page(&mut self, number: PageNo) -> Result<Option<Bytes>, Corrupt> {
+        Ok(self.0.remove(&RecordKey::page(self.1, number)))
+    }
+}
+
+/// Checks NoMissingPage: every collection in `ranges` has all its pages, and shares none.
+pub(crate) fn check(disk: &Disk, ranges: &RangeSet) -> anyhow::Result<Census> {
+    let engine = Arc::clone(&disk.engine);
+    let store = Store::without_thread(engine, StoreConfig::small(Durability::Always));
+    let (mut pages, mut heads) = (BTreeMap::new(), Vec::new());
+    for entry in ranges.iter().flat_map(|range| store.scan(range, None)) {
+        let (key, record) = entry?;
+        let Record { kind, expiry_ms, value: Some(value), .. } = Record::decode(record)? else {
+            continue;
+        };
+        if key.as_page().is_some() {
+            pages.insert(key, value);
+        } else if kind.is_tree() && expiry_ms.is_none() {
+            heads.push((key, Head::decode(&value)?));
+        }
+    }
+    let n_pages = pages.len();
+    for (key, head) in heads {
+        let Some(range) = head.pages(&key) else { continue };
+        read_whole(&key, &head, &mut Unread(&mut pages, range))
+            .with_context(|| format!("NoMissingPage: {}", key.key().escape_ascii()))?;
+    }
+    Ok(Census { n_reachable: n_pages - pages.len(), n_garbage: pages.len() })
+}
+
+fn read_whole(key: &RecordKey, head: &Head, pages: &mut Unread<'_>) -> anyhow::Result<()> {
+    let owner = pages.page(OWNER_PAGE)?;
+    ensure!(owner.as_ref() == Some(key.as_bytes()), "its owner page is {owner:?}");
+    let mut n_entries = 0;
+    head.tree.visit(pages, 0..u64::MAX, Direction::Forward, |_, _| {
+        n_entries += 1;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    ensure!(n_entries == head.tree.len(), "it has {n_entries} of {} entries", head.tree.len());
+    Ok(())
+}
