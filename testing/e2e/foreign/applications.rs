@@ -3,10 +3,8 @@
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use e2e::cluster::{LocalCluster, Options};
-use e2e::scenario;
 
-use crate::directory_or_skip;
+use crate::{against_colocated, directory_or_skip};
 
 mod many_jobs;
 
@@ -85,10 +83,7 @@ fn run(variable: &str, command: &str) -> anyhow::Result<()> {
     let Some(directory) = directory_or_skip(variable)? else { return Ok(()) };
     let mut words = command.split(' ');
     let program = directory.join(words.next().unwrap_or_default());
-    let extra_args = vec![format!("--colocate-db={COLOCATED}")];
-    scenario(async {
-        let mut cluster = LocalCluster::start(Options { extra_args, ..Options::shards(3) }).await?;
-        let address = &cluster.resp;
+    against_colocated(&[COLOCATED], async |address| {
         let output = Command::new(&program)
             .args(words)
             .env("RINGKV_URL", format!("redis://{address}"))
@@ -98,6 +93,6 @@ fn run(variable: &str, command: &str) -> anyhow::Result<()> {
             .with_context(|| program.display().to_string())?;
         let text = [output.stdout, output.stderr].concat();
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&text));
-        cluster.stop().await
+        Ok(())
     })
 }

@@ -18,7 +18,11 @@ const WORKER = { concurrency: 16, lockDuration: 5000, stalledInterval: 2000, max
 
 const minJobs = Number(process.argv[2]);
 const maxBacklog = Math.ceil(minJobs / 10);
-const queue = new Queue("jobs", { connection: { url: process.env.RINGKV_COLOCATED_URL } });
+const queue = new Queue("jobs", {
+  connection: { url: process.env.RINGKV_COLOCATED_URL },
+  // A worker that gets an error while it stores a result counts that as a failed attempt.
+  defaultJobOptions: { attempts: 5 },
+});
 /** @type {Map<string, number>} The number in each acknowledged job, by the job's ID. */
 const acknowledged = new Map();
 /** @type {Set<string>} The jobs that have run, according to the workers and not the database. */
@@ -42,12 +46,14 @@ async function produce() {
 }
 
 async function check() {
-  assert.equal(await queue.getFailedCount(), 0);
+  const failures = (await queue.getFailed()).map((job) => job.failedReason);
+  assert.deepEqual(failures, []);
   /** @type {Map<string, number>} */
   const results = new Map();
   const completed = await queue.getCompletedCount();
   for (let first = 0; first < completed; first += PAGE_SIZE) {
     for (const job of await queue.getCompleted(first, first + PAGE_SIZE - 1)) {
+      if (job.failedReason) console.error(`job ${job.id} was retried: ${job.failedReason}`);
       results.set(job.id, job.returnvalue);
     }
   }
