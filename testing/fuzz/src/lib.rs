@@ -4,7 +4,10 @@
 mod administration;
 mod certificates;
 mod codec;
+mod collections;
 mod documents;
+mod feeds;
+mod keyspace;
 mod rdb_input;
 mod renames;
 mod replication;
@@ -15,17 +18,21 @@ mod users;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 24] = [
+pub const TARGETS: [Target; 29] = [
     ("administration", administration::requests),
     ("backup_manifest", backup::fuzz_manifest),
     ("certificate_file", certificates::file),
+    ("collection_head", keyspace::head),
+    ("collection_pages", collections::pages),
     ("command_decode", codec::command_decode),
     ("command_split", codec::command_split),
     ("copies_frame", kvnode::fuzzing::replication_frame),
     ("copies_message", replication::message),
     ("decisions_file", kvnode::fuzzing::decisions),
     ("dump", rdb_input::payload),
+    ("feed_frames", feeds::frames),
     ("handoff_frames", kvnode::fuzzing::frames),
+    ("hyperloglog", keyspace::hyperloglog),
     ("import_source", import::fuzzing::replies),
     ("kvcluster", operator::fuzzing::cluster),
     ("rdb_file", rdb_input::file),
@@ -33,6 +40,7 @@ pub const TARGETS: [Target; 24] = [
     ("refusal", router::fuzzing::refusal),
     ("rename", renames::round_trip),
     ("reply_decode", codec::reply_decode),
+    ("restore", keyspace::restore),
     ("ring_document", documents::ring),
     ("router_http", router::fuzzing::http),
     ("router_table", router::fuzzing::table),

@@ -38,8 +38,7 @@ pub(crate) fn file(input: &[u8]) {
 /// With a valid checksum appended, a payload that decodes is within the limits and survives a round
 /// trip. So does the same input as a part of RINGKV.LOAD.
 pub(crate) fn payload(content: &[u8]) {
-    let payload = [content, &CRC.checksum(content).to_le_bytes()].concat();
-    if let Ok(value) = rdb::payload::decode(&payload.into(), &LIMITS) {
+    if let Ok(value) = rdb::payload::decode(&with_checksum(content).into(), &LIMITS) {
         assert!(value.n_bytes() <= LIMITS.string_bytes);
         let encoded = rdb::payload::encode(&value).expect("a decoded stream is in order");
         assert_eq!(rdb::payload::decode(&encoded, &LIMITS).ok(), Some(value));
@@ -47,4 +46,8 @@ pub(crate) fn payload(content: &[u8]) {
     if let Ok(value) = rdb::part::decode(&Bytes::copy_from_slice(content), &LIMITS) {
         assert_eq!(rdb::part::decode(&rdb::part::encode(&value), &LIMITS).ok(), Some(value));
     }
+}
+
+pub(crate) fn with_checksum(content: &[u8]) -> Vec<u8> {
+    [content, &CRC.checksum(content).to_le_bytes()].concat()
 }

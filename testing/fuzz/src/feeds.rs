@@ -1,0 +1,29 @@
+//! Pure. Fuzzes the frames of feeds, and of attempts at blocking commands.
+
+use bytes::Bytes;
+use resp::Command;
+use shard_api::router_protocol::attempt::{self, Unfinished};
+use shard_api::router_protocol::feed::{Event, Request};
+
+/// Parses the input as each kind of frame. Whatever parses must survive a round trip.
+pub(crate) fn frames(bytes: &[u8]) {
+    if let Some(event) = Event::parse(&Bytes::copy_from_slice(bytes)) {
+        assert_eq!(Event::parse(&event.encode()), Some(event));
+    }
+    if Unfinished::parse(bytes).is_some() {
+        assert!(bytes.starts_with(b"+"), "a reply for the client must not be taken for a status");
+    }
+    let Some(command) = Command::parse(bytes) else { return };
+    if let Some(request) = Request::parse(&command) {
+        let again = Command::parse(&request.encode());
+        assert_eq!(again.as_ref().and_then(Request::parse), Some(request));
+    }
+    if let Some((waiter, mode, inner)) = attempt::parse(&command) {
+        // The parsed command shares the frame of the whole attempt.
+        let inner = Command::new(&inner.args().collect::<Vec<_>>());
+        let again = Command::parse(&attempt::frame(waiter, mode, &inner));
+        let again = again.as_ref().and_then(attempt::parse).expect("a frame can be parsed");
+        assert_eq!((again.0, again.1), (waiter, mode));
+        assert!(again.2.args().eq(inner.args()));
+    }
+}
