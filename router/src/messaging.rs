@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use planted::Bug;
 use resp::Protocol;
 use resp::redis::{Message, SubscriberIndex, SubscriptionChange, Topic, TopicKind};
 use shard_api::router_protocol::attempt::WaiterId;
@@ -285,7 +286,7 @@ impl Messaging {
 
     /// Disconnects all subscribers if they may have missed a message from `shard`.
     fn enforce(&self, delivery: Delivery, shard: &str) {
-        if delivery == Delivery::Complete {
+        if delivery == Delivery::Complete || planted::is(Bug::GapKeepsSubscribers) {
             return;
         }
         let subscribers = self.subscribers.borrow();

@@ -1,6 +1,7 @@
 //! Shell. Executes one attempt at a blocking command, and wakes the waiters of written keys.
 
 use commands::{CommandError, Session};
+use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{Awaited, Blocking, Reply, latest_id_arguments};
@@ -51,7 +52,8 @@ impl Executor {
         };
         // An XREADGROUP that finds nothing still updates its consumer. If every retry did, the
         // consumers of a group would keep waking each other.
-        if mode == Mode::First || mode == Mode::Retry && matches!(found, Some(Ok(_))) {
+        let may_pop = mode == Mode::Retry || planted::is(Bug::PeekPops);
+        if mode == Mode::First || may_pop && matches!(found, Some(Ok(_))) {
             space.commit();
         }
         let is_waiting = found.is_none();
