@@ -63,6 +63,8 @@ struct Backlog {
     messages: Vec<(BatchNo, Message)>,
     n_bytes: usize,
     first_at: Option<Duration>,
+    /// The closed feeds that may have received some of the messages. A replay would repeat those.
+    former_feeds: BTreeSet<u64>,
 }
 
 /// The feeds of one shard, and their subscriptions.
@@ -107,7 +109,11 @@ impl Broker {
     }
 
     pub(super) fn close(&mut self, id: u64) {
-        self.feeds.remove(&id);
+        if self.feeds.remove(&id).is_some_and(|feed| feed.is_started)
+            && let Some(backlog) = self.backlog.as_mut().filter(|it| !it.messages.is_empty())
+        {
+            backlog.former_feeds.insert(id);
+        }
         self.index.remove_all(id);
     }
 
@@ -119,7 +125,7 @@ impl Broker {
     pub(super) fn start(&mut self, id: u64, predecessor: Option<Predecessor>) {
         self.feeds.entry(id).and_modify(|feed| feed.is_started = true);
         let follows = predecessor.is_some_and(|it| self.succession.follows(it));
-        let backlog = self.backlog.as_ref().filter(|_| follows);
+        let backlog = self.backlog.as_ref().filter(|it| follows && !it.former_feeds.contains(&id));
         self.send(id, 0, &Event::Started { is_continuous: backlog.is_some() });
         for (batch, message) in backlog.iter().flat_map(|backlog| &backlog.messages) {
             if self.index.matching(message).any(|(_, feeds)| feeds.contains_key(&id)) {

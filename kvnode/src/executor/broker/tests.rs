@@ -76,3 +76,14 @@ fn staged_messages_are_limited_and_can_be_discarded() {
     broker.discard();
     assert_eq!(broker.commit(0, || Duration::ZERO), 0);
 }
+
+#[test]
+fn a_feed_that_returns_is_told_of_a_gap_instead_of_getting_the_backlog_again() {
+    let mut broker = leader(8);
+    let mut events = attach(&mut broker, 1, Some(Predecessor::Leader(7)));
+    publish(&mut broker, b"once", Duration::ZERO);
+    assert_eq!(received(&mut events), [Event::Started { is_continuous: true }, message("once")]);
+    broker.close(1);
+    let mut events = attach(&mut broker, 1, Some(Predecessor::Leader(7)));
+    assert_eq!(received(&mut events), [Event::Started { is_continuous: false }]);
+}
