@@ -263,6 +263,21 @@ spec:
                   rule: >-
                     has(self.credentialsSecret) || has(self.serviceAccountName) ||
                     !self.location.matches('^(s3|gs|az)://')
+              colocatedDatabases:
+                description: |-
+                  Numbers of the databases whose keys all stay on one shard, so that any command, script or
+                  transaction can combine them. A database is added or removed only once it is empty; see the
+                  Colocated condition. If unset, the cluster keeps its colocated databases.
+                items:
+                  format: int32
+                  type: integer
+                maxItems: 16
+                type: array
+                x-kubernetes-validations:
+                - message: each entry of colocatedDatabases must be a database number from 0 to 15
+                  rule: self.all(database, database >= 0 && database <= 15)
+                - message: "colocatedDatabases lists a database twice: remove one of the entries"
+                  rule: self.all(one, self.exists_one(other, other == one))
               copies:
                 description: |-
                   Replication factor: the number of replicas of each shard, 1 or 3. With 3, the cluster
@@ -3142,11 +3157,29 @@ spec:
                 description: "The ID that ties volumes to this cluster: 32 hexadecimal digits. It never changes."
                 nullable: true
                 type: string
+              colocatedDatabases:
+                description: The colocated databases, each with the shard that holds its keys.
+                items:
+                  description: The location of a colocated database.
+                  properties:
+                    database:
+                      description: The database number.
+                      format: int32
+                      type: integer
+                    shard:
+                      description: The shard that holds all of its keys. Absent while that shard is unreachable.
+                      nullable: true
+                      type: string
+                  required:
+                  - database
+                  type: object
+                type: array
               conditions:
                 description: |-
                   The conditions Ready, Available, Progressing, Degraded and Rebalancing, plus Spread if
-                  `copies` is 3, BackedUp with `backup`, Restored with `restore`, Tls with `tls`, and Users
-                  with `auth.usersSecret`. Reconciling and Stalled are present only while they are true.
+                  `copies` is 3, BackedUp with `backup`, Restored with `restore`, Tls with `tls`, Users with
+                  `auth.usersSecret`, and Colocated with `colocatedDatabases`. Reconciling and Stalled are
+                  present only while they are true.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
