@@ -19,6 +19,8 @@ use crate::executor::{Collected, ControlRequest, ControlSender, is_garbage};
 const STEP_COLLECTIONS: usize = 128;
 /// Ratio of the pause after a step that found no garbage to its duration.
 const PAUSE_FACTOR: u32 = 100;
+/// Limits that pause, so that one step on a stalled disk does not suspend the collection for long.
+const MAX_STEP_PAUSE: Duration = Duration::from_secs(10);
 /// Pause between two passes over all collections.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
 /// Pause after a full batch of deletions, so that clients are served in between.
@@ -66,7 +68,7 @@ impl Collector {
                 is_clean = false;
                 self.collect(range).await?;
             }
-            self.pause(pause).await?;
+            self.pause(pause.min(MAX_STEP_PAUSE)).await?;
             after = last;
             if after.is_none() {
                 return Some(is_clean);

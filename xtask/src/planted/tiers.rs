@@ -81,8 +81,9 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         Bug::ChangedClaimsConfirmed | Bug::GapAccepted => &[ModelCheck("barrier-handoff")],
         Bug::DeposedLeaderConfirms => &[ModelCheck("barrier-failover")],
         Bug::OverlapAccepted => &[ModelCheck("barrier-regrant")],
-        Bug::PagesNotCaptured | Bug::CollectUnservedPages | Bug::KeepGarbagePages | Bug::PeekPops
+        Bug::PagesNotCaptured | Bug::KeepGarbagePages | Bug::PeekPops
         | Bug::GapKeepsSubscribers => &[Simulation("queues")],
+        Bug::CollectUnservedPages => &[Unit("kvnode")],
         Bug::OperatorDeletesPvcByName | Bug::ScaleSetBeforeDrainReport => &[Unit("operator")],
         Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync | Bug::StreamUnsynced => {
             &[ModelCheck("stream")]
