@@ -386,9 +386,9 @@ commands! {
          [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]";
     XDel "xdel" -3 [1 1 1] Write One Write "5.0.0" "Deletes entries from a stream." "key id...";
     XGroup "xgroup" -2 [2 2 1] Write One Write "5.0.0" "Manages the consumer groups of a stream."
-        "subcommand key group [argument]...";
+        "subcommand [key] [group] [argument]...";
     XInfo "xinfo" -2 [2 2 1] Read One Read "5.0.0"
-        "Describes a stream, its groups or their consumers." "subcommand key [argument]...";
+        "Describes a stream, its groups or their consumers." "subcommand [key] [argument]...";
     XLen "xlen" 2 [1 1 1] Read One Read "5.0.0" "Counts the entries of a stream." "key";
     XPending "xpending" -3 [1 1 1] Read One Read "5.0.0"
         "Shows the entries that a group has received but not acknowledged."

@@ -131,7 +131,7 @@ fn every_limit_aborts_a_whole_transaction_or_script() {
         (|limits| limits.max_atomic_bytes = 5_000, "COPY {t}k {t}l", "may write at most 5000"),
         (|limits| limits.max_reply_bytes = 4_000, "GET {t}k", "limit|too "),
         (|limits| limits.max_value_bytes = 5_000, "APPEND {t}k x", "exceeds maximum"),
-        (|limits| limits.max_value_bytes = 8, "HSET {t}h field value", "over the limit of 8 bytes"),
+        (|limits| limits.max_value_bytes = 4, "HSET {t}h field value", "over the limit of 4 bytes"),
         (|limits| limits.max_value_bytes = 1, "SET {t}l long", "over the limit of 1 bytes"),
         (|_| (), "LCS {t}k {t}k", "the strings are too long"),
         (|_| (), "GET t", "damaged"),

@@ -70,6 +70,9 @@ fn dump_and_restore_round_trip() {
     for (key, command, value) in
         [("string", "GET copy", "\"v\""), ("hash", "HVALS copy", "[\"v\", \"w\"]")]
     {
+        fixture.limits().max_value_bytes = stored - 1;
+        assert!(fixture.call(&format!("DUMP {key}")).contains("DUMP is limited"), "{key}");
+        fixture.limits().max_value_bytes = stored;
         let Reply::Bulk(payload) = fixture.reply(&format!("DUMP {key}")) else { panic!("no dump") };
         let restore = |rest: &[&str]| {
             let args = [&b"RESTORE"[..], b"copy", b"5000", &payload].into_iter();
@@ -115,14 +118,12 @@ fn dump_overhead_is_bounded() {
     fixture.call(&format!("HSET many{fields}"));
     for n in 0..63 {
         fixture.call(&format!("HSET long {n:02} {}", "x".repeat(0x4000)));
+        fixture.sync();
     }
     for (key, stored) in [("many", 500 * (8 + 4)), ("long", 63 * (8 + 2 + 0x4000))] {
         let Reply::Bulk(payload) = fixture.reply(&format!("DUMP {key}")) else { panic!("no dump") };
         assert!(payload.len() <= stored + resp::MAX_PAYLOAD_OVERHEAD_BYTES, "{key}");
         let restore = Command::new(&[&b"RESTORE"[..], b"copy", b"0", &payload, b"REPLACE"]);
-        fixture.limits().max_value_bytes = stored - 1;
-        assert_ne!(fixture.call_command(&restore), "OK", "{key}");
-        fixture.limits().max_value_bytes = stored;
         assert_eq!(fixture.call_command(&restore), "OK", "{key}");
     }
 }
