@@ -21,7 +21,7 @@ impl Tree {
         value: &[u8],
     ) -> Result<Option<Bytes>, P::Error> {
         let mut path = Vec::new();
-        let previous = self.seek_key(pages, key, |step| path.push(step))?.value;
+        let previous = self.seek_key(pages, key, |step| path.push(step))?;
         if previous.as_deref() != Some(value) {
             self.splice(pages, path, encoded(key, value), previous.is_none().into())?;
         }
@@ -35,7 +35,7 @@ impl Tree {
         key: &[u8],
     ) -> Result<Option<Bytes>, P::Error> {
         let mut path = Vec::new();
-        let previous = self.seek_key(pages, key, |step| path.push(step))?.value;
+        let previous = self.seek_key(pages, key, |step| path.push(step))?;
         if previous.is_some() {
             self.splice(pages, path, Vec::new(), -1)?;
         }

@@ -76,7 +76,7 @@ impl Node {
     }
 
     /// Returns the entry that starts at `offset`, or `None` at the end of the node.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn entry_at(&self, offset: usize) -> Result<Option<Entry<'_>>, Corrupt> {
         let Some(mut rest @ [_, ..]) = self.0.get(offset..) else { return Ok(None) };
         let (key, value) = (take_bytes(&mut rest)?, take_bytes(&mut rest)?);
@@ -191,14 +191,25 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-#[inline]
+#[inline(always)]
 fn take_bytes<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Corrupt> {
     let length = usize::try_from(take_varint(rest)?).map_err(|_| Corrupt)?;
     rest.split_off(..length).ok_or(Corrupt)
 }
 
-#[inline]
+/// Nearly all lengths fit into one byte, and a search decodes two of them for each entry.
+#[inline(always)]
 pub(crate) fn take_varint(rest: &mut &[u8]) -> Result<u64, Corrupt> {
+    match **rest {
+        [byte @ ..0x80, ref tail @ ..] => {
+            *rest = tail;
+            Ok(byte.into())
+        }
+        _ => take_long_varint(rest),
+    }
+}
+
+fn take_long_varint(rest: &mut &[u8]) -> Result<u64, Corrupt> {
     let (mut number, mut shift) = (0, 0);
     loop {
         let byte = *rest.split_off_first().ok_or(Corrupt)?;

@@ -32,25 +32,47 @@ impl Step {
 }
 
 impl Tree {
-    /// Looks up a key.
+    /// Returns the rank of a key, and its value if it is present.
     pub fn find<P: PageSource>(&self, pages: &mut P, key: &[u8]) -> Result<Found, P::Error> {
+        let mut rank = 0_u64;
+        let count = |node: &Node, entry: &Entry<'_>| {
+            rank = rank.saturating_add(node.weight(entry)?);
+            Ok(())
+        };
+        let value = self.descend(pages, key, count, drop)?;
+        Ok(Found { rank, value })
+    }
+
+    /// Returns the value of a key. This is cheaper than [`Self::find`].
+    pub fn get<P: PageSource>(&self, pages: &mut P, key: &[u8]) -> Result<Option<Bytes>, P::Error> {
         self.seek_key(pages, key, drop)
     }
 
-    /// Looks up a key, and passes each step from the root to the leaf to `record`.
+    /// Returns the value of a key, and passes each step from the root to the leaf to `record`.
     pub(crate) fn seek_key<P: PageSource>(
         &self,
         pages: &mut P,
         key: &[u8],
+        record: impl FnMut(Step),
+    ) -> Result<Option<Bytes>, P::Error> {
+        self.descend(pages, key, |_, _| Ok(()), record)
+    }
+
+    /// Like [`Self::seek_key`], and calls `skip` for each entry to the left of the path.
+    fn descend<P: PageSource>(
+        &self,
+        pages: &mut P,
+        key: &[u8],
+        mut skip: impl FnMut(&Node, &Entry<'_>) -> Result<(), Corrupt>,
         mut record: impl FnMut(Step),
-    ) -> Result<Found, P::Error> {
-        let (mut node, mut rank) = (self.root.clone(), 0_u64);
+    ) -> Result<Option<Bytes>, P::Error> {
+        let mut node = self.root.clone();
         while node.level() > 0 {
             let mut chosen = node.entry_at(FIRST_ENTRY)?.ok_or(Corrupt)?;
             while let Some(next) = node.entry_at(chosen.span.end)?
                 && compare(next.key, key).is_le()
             {
-                rank = rank.saturating_add(chosen.link()?.count);
+                skip(&node, &chosen)?;
                 chosen = next;
             }
             let (child, span) = (self.child(pages, &node, chosen.link()?.page)?, chosen.span);
@@ -66,10 +88,10 @@ impl Tree {
                 }
                 Ordering::Greater => break,
             }
-            rank = rank.saturating_add(1);
+            skip(&node, &entry)?;
         }
         record(Step { node, span });
-        Ok(Found { rank, value })
+        Ok(value)
     }
 
     /// Returns the path to the entry at `rank`. If the subtree that starts with that entry has at
@@ -153,9 +175,14 @@ impl Tree {
 
 /// Compares like `Ord`. Keys usually differ within a few bytes, which is too few to pay for a call
 /// of `memcmp`.
-#[inline]
-fn compare(one: &[u8], other: &[u8]) -> Ordering {
+#[inline(always)]
+fn compare(mut one: &[u8], mut other: &[u8]) -> Ordering {
     const INLINE_BYTES: usize = 8;
-    let mut orders = one.iter().zip(other).take(INLINE_BYTES).map(|(a, b)| a.cmp(b));
-    orders.find(|order| order.is_ne()).unwrap_or_else(|| one.cmp(other))
+    for _ in 0..INLINE_BYTES {
+        match (one.split_off_first(), other.split_off_first()) {
+            (Some(a), Some(b)) if a == b => {}
+            (a, b) => return a.cmp(&b),
+        }
+    }
+    one.cmp(other)
 }

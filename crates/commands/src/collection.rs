@@ -119,7 +119,10 @@ impl Collection {
 
     /// Returns the value of a key.
     pub fn get(&self, ctx: &mut Context<'_>, key: &[u8]) -> Result<Option<Bytes>, CommandError> {
-        Ok(self.find(ctx, key)?.value)
+        ctx.work.look_up(1)?;
+        let value = self.head.tree.get(&mut self.pages(ctx.keyspace), key)?;
+        ctx.work.read(0, value.as_ref().map_or(0, Bytes::len))?;
+        Ok(value)
     }
 
     /// Calls `visit` with the key and the value of each entry in `ranks`, until it breaks. Ranks

@@ -33,27 +33,38 @@ type Value = Option<Box<[u8]>>;
 #[derive(Debug, Default)]
 pub(super) struct UndoLog(Mutex<[BTreeMap<Key, Option<Value>>; ColumnFamily::ALL.len()]>);
 
-/// A key with an inline copy of its first eight bytes. Record keys start with a hash, so most
-/// comparisons are decided without following the pointer.
+/// A key with an inline copy of its [`prefix`], which decides most comparisons without following
+/// the pointer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
-    prefix: u64,
+    prefix: [u64; 2],
     pub(super) bytes: Box<[u8]>,
 }
 
 impl Key {
     pub(super) fn new(bytes: &[u8]) -> Self {
-        let mut first = [0; 8];
-        for (first, byte) in first.iter_mut().zip(bytes) {
-            *first = *byte;
-        }
-        Self { prefix: u64::from_be_bytes(first), bytes: bytes.into() }
+        Self { prefix: prefix(bytes), bytes: bytes.into() }
     }
 
     /// Returns the key's word index and bit mask in [`Contents::filter`].
     const fn filter_position(&self) -> (usize, u64) {
-        ((self.prefix / 64) as usize % FILTER_WORDS, 1 << (self.prefix % 64))
+        // The pages of a collection differ only in the second word.
+        let hash = (self.prefix[0] ^ self.prefix[1]).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 44;
+        ((hash / 64) as usize % FILTER_WORDS, 1 << (hash % 64))
     }
+}
+
+/// Returns the first 16 bytes of a key, padded with zeros, as words that sort like the key. For a
+/// record key they are its point, which is all but unique.
+#[inline]
+pub(super) fn prefix(key: &[u8]) -> [u64; 2] {
+    let first = key.first_chunk().copied().unwrap_or_else(|| {
+        let mut padded = [0; 16];
+        padded[..key.len()].copy_from_slice(key);
+        padded
+    });
+    let number = u128::from_be_bytes(first);
+    [(number >> 64) as u64, number as u64]
 }
 
 #[derive(Debug)]
