@@ -70,9 +70,6 @@ fn dump_and_restore_round_trip() {
     for (key, command, value) in
         [("string", "GET copy", "\"v\""), ("hash", "HVALS copy", "[\"v\", \"w\"]")]
     {
-        fixture.limits().max_value_bytes = stored - 1;
-        assert!(fixture.call(&format!("DUMP {key}")).contains("DUMP is limited"), "{key}");
-        fixture.limits().max_value_bytes = stored;
         let Reply::Bulk(payload) = fixture.reply(&format!("DUMP {key}")) else { panic!("no dump") };
         let restore = |rest: &[&str]| {
             let args = [&b"RESTORE"[..], b"copy", b"5000", &payload].into_iter();
@@ -121,6 +118,9 @@ fn dump_overhead_is_bounded() {
         fixture.sync();
     }
     for (key, stored) in [("many", 500 * (8 + 4)), ("long", 63 * (8 + 2 + 0x4000))] {
+        fixture.limits().max_value_bytes = stored - 1;
+        assert!(fixture.call(&format!("DUMP {key}")).contains("DUMP is limited"), "{key}");
+        fixture.limits().max_value_bytes = stored;
         let Reply::Bulk(payload) = fixture.reply(&format!("DUMP {key}")) else { panic!("no dump") };
         assert!(payload.len() <= stored + resp::MAX_PAYLOAD_OVERHEAD_BYTES, "{key}");
         let restore = Command::new(&[&b"RESTORE"[..], b"copy", b"0", &payload, b"REPLACE"]);
