@@ -8,7 +8,7 @@ use ring::RingRange;
 use store::{Durability, Kind, Op, Record, RecordKey, StoreConfig, StoreError, Sweeper};
 
 use crate::config::Config;
-use crate::control::OpenedVolume;
+use crate::control::{OpenedVolume, STORE_DIR};
 use crate::unreplicated;
 
 /// Number of times the store is opened. The last run's records stay in the WAL, the rest in tables.
@@ -17,22 +17,29 @@ const KEYS_PER_RUN: u32 = 400;
 const EXPIRY_MS: Option<u64> = Some(1 << 46);
 /// Number of each run's keys that the next run overwrites.
 const N_OVERWRITTEN: u32 = 100;
+/// The sizes of consecutive values. Once the format allows it, the second is compressed, and the
+/// third becomes a blob.
+const VALUE_BYTES: [usize; 10] = [300, 600, 5_000, 300, 300, 300, 300, 300, 300, 300];
 
 /// The result of one read: the value in `Debug` format, or the error message.
 pub type ReadResult = Result<String, String>;
 
-/// Creates a data directory with records in tables and in the WAL. Some records have an expiry that
-/// was set after the value was written.
+/// Creates a data directory with records in tables, in blobs and in the WAL. Some records have an
+/// expiry that was set after the value was written.
 ///
 /// # Errors
 /// Returns a message if the directory cannot be opened or written.
 pub fn create(dir: &Path) -> Result<(), String> {
     for run in 0..N_RUNS {
         let OpenedVolume { store, clock, .. } = open(dir)?;
+        if run > 0 {
+            engine::format::require_collections(&dir.join(STORE_DIR)).map_err(text)?;
+        }
         let first = run * (KEYS_PER_RUN - N_OVERWRITTEN);
         for number in first..first + KEYS_PER_RUN {
             let record = |expiry_ms| {
-                let value = Some(format!("{run} {number:0300}").into());
+                let width = VALUE_BYTES[number as usize % VALUE_BYTES.len()];
+                let value = Some(format!("{run} {number:0width$}").into());
                 Record { version: clock.next_version(), expiry_ms, kind: Kind::String, value }
                     .encode()
             };

@@ -7,13 +7,12 @@ use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use lsm_tree::AbstractTree as _;
 use lsm_tree::checksum::ChecksummedWriter;
 use lsm_tree::file::TABLES_FOLDER;
+use lsm_tree::{AbstractTree as _, AnyTree};
 
 use super::ColumnFamily;
-use super::table_list::Tree;
-use super::tree_files::{CURRENT_FILE, TreeFiles, require_column_families};
+use super::tree_files::{BLOBS_DIR, CURRENT_FILE, TreeFiles, require_column_families};
 use crate::StoreError;
 use crate::durable_file::sync_dir;
 
@@ -40,15 +39,14 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// The caller must ensure that no flush or compaction is running.
-    pub(crate) fn of<'a>(
-        trees: impl Iterator<Item = (ColumnFamily, &'a Tree)>,
-    ) -> io::Result<Self> {
+    /// Takes each tree with the name of its directory. The caller must ensure that no flush or
+    /// compaction is running.
+    pub(crate) fn of<'a>(trees: impl Iterator<Item = (String, &'a AnyTree)>) -> io::Result<Self> {
         let (mut manifests, mut tables) = (Vec::new(), Vec::new());
-        for (cf, tree) in trees {
-            let (dir, list) = (cf.dir(), tree.lsm.current_version());
+        for (dir, tree) in trees {
+            let list = tree.current_version();
             for name in [CURRENT_FILE.to_owned(), format!("v{}", list.id())] {
-                let bytes = fs::read(tree.path().join(&name))?.into();
+                let bytes = fs::read(tree.tree_config().path.join(&name))?.into();
                 manifests.push(CheckpointChunk { path: format!("{dir}/{name}"), bytes });
             }
             let path = |table: &lsm_tree::Table| format!("{dir}/{TABLES_FOLDER}/{}", table.id());
@@ -102,8 +100,8 @@ pub struct CheckpointStaging {
 impl CheckpointStaging {
     /// Prepares to receive a checkpoint in this directory.
     pub fn new(dir: PathBuf) -> io::Result<Self> {
-        for cf in ColumnFamily::ALL {
-            fs::create_dir_all(dir.join(cf.dir()).join(TABLES_FOLDER))?;
+        for tree in tree_dirs() {
+            fs::create_dir_all(dir.join(tree).join(TABLES_FOLDER))?;
         }
         Ok(Self { dir, writing: None })
     }
@@ -128,7 +126,7 @@ impl CheckpointStaging {
     pub fn finish(&mut self) -> io::Result<()> {
         self.writing.take().map_or(Ok(()), |(_, file)| file.sync_all())?;
         require_column_families(&self.dir, &ColumnFamily::ALL).map_err(io::Error::other)?;
-        for tree in ColumnFamily::ALL.map(|cf| self.dir.join(cf.dir())) {
+        for tree in tree_dirs().map(|tree| self.dir.join(tree)) {
             TreeFiles::check(&tree).map_err(io::Error::other)?;
             sync_dir(&tree.join(TABLES_FOLDER))?;
             sync_dir(&tree)?;
@@ -149,6 +147,10 @@ impl Drop for CheckpointStaging {
     }
 }
 
+fn tree_dirs() -> impl Iterator<Item = String> {
+    ColumnFamily::ALL.map(ColumnFamily::dir).into_iter().chain([BLOBS_DIR.to_owned()])
+}
+
 /// Validates a path received from another process.
 fn is_tree_file(path: &str) -> bool {
     let Some((tree, name)) = path.split_once('/') else { return false };
@@ -156,7 +158,7 @@ fn is_tree_file(path: &str) -> bool {
         Some((folder, number)) => (folder == TABLES_FOLDER).then_some(number),
         None => name.strip_prefix('v'),
     };
-    ColumnFamily::ALL.iter().any(|cf| cf.dir() == tree)
+    tree_dirs().any(|dir| dir == tree)
         && (name == CURRENT_FILE || number.is_some_and(|number| number.parse::<u64>().is_ok()))
 }
 

@@ -16,7 +16,7 @@ pub enum Durability {
 pub struct StoreConfig {
     /// When a write is acknowledged.
     pub durability: Durability,
-    /// Combined limit of the row cache and the block cache, which get half each and fill on demand.
+    /// Combined limit of the cached rows, indexes and blocks, which are loaded on demand.
     pub cache_bytes: u64,
     /// Size at which a memtable is flushed. Up to about five memtables exist under heavy load.
     pub memtable_bytes: u64,

@@ -2,25 +2,28 @@
 //!
 //! A commit is appended to the newest WAL file and then applied to that file's memtable. When the
 //! memtable is full, a new memtable and WAL file replace it. A background thread flushes the full
-//! memtable to SSTs and deletes its WAL file; a second thread compacts SSTs. Commits stall only if
-//! these threads fall far behind.
+//! memtable to SSTs and deletes its WAL file; a second thread compacts SSTs. Commits are paced if
+//! these threads fall behind, and stall only if that is not enough.
 //!
 //! Locks are taken in this order: WAL, last sync, background work, memtables.
 
 mod collector;
 mod compaction;
+mod flusher;
+mod pace;
 mod replica;
 mod snapshot;
 mod space;
+mod sweeper;
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
@@ -35,8 +38,8 @@ use super::read_failures::ReadFailures;
 use super::recovery::{Recovered, recover};
 use super::reserve::Reserve;
 use super::tables::Tables;
-use super::wal::{Wal, list_wal_numbers, not_retryable, wal_path};
-use super::{Change, ColumnFamily, Engine, Scan, Snapshot};
+use super::wal::Wal;
+use super::{Change, ColumnFamily, Engine, ReadMode, Scan, Snapshot};
 use crate::durable_file::sync_dir;
 use crate::{OnFailure, OpenError, StoreConfig, StoreError};
 pub use replica::RecoveredLog;
@@ -65,17 +68,20 @@ pub(super) struct Shared {
     /// Serializes the deletion of WAL files.
     wal_removal: Mutex<()>,
     memtables: RwLock<Memtables>,
-    tables: Tables,
+    pub(super) tables: Tables,
     snapshots: Snapshots,
     reserve: Reserve,
     background: Mutex<BackgroundState>,
     /// Wakes background threads and stalled commits after a state change.
     changed: Condvar,
+    /// How long writes must at least take to fill a memtable, in microseconds.
+    min_fill_us: AtomicU64,
     read_failures: ReadFailures,
 }
 
 struct Memtables {
     active: Arc<Memtable>,
+    active_since: Instant,
     /// Immutable memtables waiting to be flushed, newest first.
     immutable: VecDeque<Arc<Memtable>>,
 }
@@ -92,6 +98,8 @@ struct BackgroundState {
     flushed_at: Option<Instant>,
     /// When commits last filled a memtable.
     filled_at: Option<Instant>,
+    /// How long the last flush took.
+    flush_time: Duration,
     /// A read error prevents even compaction within level 0.
     is_l0_stuck: bool,
 }
@@ -141,6 +149,7 @@ impl DiskEngine {
         let wal = wal.map_err(io_error)?;
         let memtables = Memtables {
             active: Arc::new(Memtable::new(recovered.next_wal_number)),
+            active_since: Instant::now(),
             immutable: recovered.memtables.into_iter().rev().map(Arc::new).collect(),
         };
         let shared = Arc::new(Shared {
@@ -160,6 +169,7 @@ impl DiskEngine {
                 ..BackgroundState::default()
             }),
             changed: Condvar::new(),
+            min_fill_us: AtomicU64::new(0),
             read_failures: ReadFailures::default(),
         });
         Ok(Self { shared, threads: Vec::new(), _lock: lock })
@@ -198,13 +208,18 @@ impl Drop for DiskEngine {
 }
 
 impl Engine for DiskEngine {
-    fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+    fn read(
+        &self,
+        cf: ColumnFamily,
+        key: &[u8],
+        mode: ReadMode,
+    ) -> Result<Option<Bytes>, StoreError> {
         let (shared, memtable_key) = (&self.shared, Key::new(key));
         let memtables = shared.memtables.read();
         let newest = memtables.newest_first().find_map(|memtable| memtable.get(cf, &memtable_key));
         drop(memtables);
         newest
-            .map_or_else(|| shared.tables.get(cf, key), Ok)
+            .map_or_else(|| shared.tables.read(cf, key, mode), Ok)
             .inspect_err(|error| shared.read_failures.record(error))
     }
 
@@ -230,6 +245,7 @@ impl Engine for DiskEngine {
 
     fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
         let shared = &self.shared;
+        shared.keep_pace();
         let mut wal = shared.wal.lock();
         let memtable = shared.memtable_with_room(&mut wal, MAX_IMMUTABLE)?;
         shared.reserve.write(|| wal.append(changes, sync))?;
@@ -252,8 +268,7 @@ impl Engine for DiskEngine {
     }
 
     fn can_commit_now(&self) -> bool {
-        let memtables = self.shared.memtables.read();
-        memtables.immutable.len() < MAX_IMMUTABLE || !self.shared.is_full(&memtables.active)
+        self.shared.has_room() && self.shared.commit_delay().is_none()
     }
 
     fn headroom_bytes(&self) -> u64 {
@@ -291,6 +306,12 @@ impl Shared {
         let wal_bytes = memtable.wal_bytes.load(Ordering::Relaxed);
         memtable.n_bytes() >= self.config.memtable_bytes
             || wal_bytes >= self.config.wal_bytes / (MAX_IMMUTABLE as u64 + 1)
+    }
+
+    /// Whether a commit can start without a stall.
+    fn has_room(&self) -> bool {
+        let memtables = self.memtables.read();
+        memtables.immutable.len() < MAX_IMMUTABLE || !self.is_full(&memtables.active)
     }
 
     fn is_flush_behind(&self) -> bool {
@@ -332,6 +353,7 @@ impl Shared {
         memtables.active.seal(wal.applied);
         let full = std::mem::replace(&mut memtables.active, Arc::clone(&next));
         memtables.immutable.push_front(full);
+        memtables.active_since = Instant::now();
         drop(memtables);
         self.notify(|_| ());
         Ok(next)
@@ -342,9 +364,12 @@ impl Shared {
         Ok(self.last_sync.lock().record(wal.synced_position())?)
     }
 
-    /// Updates the background state and wakes all waiters.
+    /// Updates the background state and the pace of writes, and wakes all waiters.
     fn notify(&self, change: impl FnOnce(&mut BackgroundState)) {
-        change(&mut self.background.lock());
+        let mut work = self.background.lock();
+        change(&mut work);
+        self.update_pace(&work);
+        drop(work);
         self.changed.notify_all();
     }
 
@@ -357,66 +382,6 @@ impl Shared {
         let text = format!("a background write failed: {error}{free}");
         self.notify(|work| work.stop_reason = Some(text.clone()));
         StoreError::Stopped(text)
-    }
-
-    fn run_flusher(&self) -> Result<(), StoreError> {
-        while let Some(oldest) = self.next_to_flush() {
-            // Without this sync, a power loss could leave the SSTs ahead of the WAL. Open the file
-            // directly, because a commit that waits for this thread may hold the WAL lock.
-            File::options()
-                .write(true)
-                .open(wal_path(&self.dir, oldest.wal_number))?
-                .sync_data()?;
-            let written = self.tables.flush_memtable(&oldest, self.is_flush_behind());
-            if self.recover_from_no_space(written)?.is_none() {
-                continue;
-            }
-            let removed = self.remove_wals(oldest.wal_number + 1)?;
-            // Free the memtable on this thread and outside the lock, where it delays no request.
-            let mut memtables = self.memtables.write();
-            let written = memtables.immutable.pop_back();
-            drop(memtables);
-            self.notify(|work| work.needs_compaction = true);
-            drop((oldest, written));
-            // Free the blocks on this thread. Otherwise that cost falls on the last thread to close
-            // the file, which may be a committer.
-            for wal in removed {
-                wal.set_len(0)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Unlinks the WAL files before number `end`, except retained ones, and returns open handles.
-    fn remove_wals(&self, end: u64) -> io::Result<Vec<File>> {
-        let _removing = self.wal_removal.lock();
-        let end = self.first_retained_wal.load(Ordering::Relaxed).min(end);
-        let mut removed = Vec::new();
-        for number in list_wal_numbers(&self.dir)?.into_iter().take_while(|number| *number < end) {
-            let path = wal_path(&self.dir, number);
-            removed.push(File::options().write(true).open(&path)?);
-            std::fs::remove_file(path)?;
-        }
-        if !removed.is_empty() {
-            // If a crash restored an old file without the later ones, stale values would win.
-            sync_dir(&self.dir).map_err(not_retryable)?;
-        }
-        Ok(removed)
-    }
-
-    /// Waits until a memtable can be flushed. Returns `None` once the engine has stopped.
-    fn next_to_flush(&self) -> Option<Arc<Memtable>> {
-        let mut work = self.background.lock();
-        loop {
-            if work.stop_reason.is_some() {
-                return None;
-            }
-            let oldest = self.memtables.read().immutable.back().cloned();
-            if oldest.is_some() && self.tables.n_l0_runs() < work.max_l0_runs() {
-                return oldest;
-            }
-            self.changed.wait(&mut work);
-        }
     }
 }
 

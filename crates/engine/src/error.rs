@@ -131,6 +131,9 @@ pub enum StoreError {
     /// The limit on open snapshots has been reached.
     #[error("too many snapshots are open; try again when one has ended")]
     TooManySnapshots,
+    /// A [non-blocking](crate::ReadMode::NonBlocking) read would have had to wait for the disk.
+    #[error("the data is not in memory")]
+    WouldBlock,
 }
 
 impl StoreError {
@@ -142,7 +145,8 @@ impl StoreError {
             Self::Corrupt(_)
             | Self::Unreadable { .. }
             | Self::SnapshotRevoked(_)
-            | Self::TooManySnapshots => false,
+            | Self::TooManySnapshots
+            | Self::WouldBlock => false,
         }
     }
 

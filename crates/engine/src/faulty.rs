@@ -1,5 +1,6 @@
 //! Shell. Fault injection for the layers above the engine.
 
+use std::collections::HashSet;
 use std::ops::{Bound, Deref};
 use std::sync::{Arc, OnceLock};
 
@@ -7,7 +8,8 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
-    Change, ColumnFamily, Engine, Lease, MemoryEngine, OnCommit, Scan, Snapshot, StoreError,
+    Change, ColumnFamily, Engine, Lease, MemoryEngine, OnCommit, ReadMode, Scan, Snapshot,
+    StoreError,
 };
 
 /// An in-memory engine that fails, hangs or runs out of space on request.
@@ -22,7 +24,7 @@ pub struct FaultyEngine {
     pending: Mutex<Option<(Vec<Change>, bool, OnCommit)>>,
     /// Called after a commit has become visible and before it returns.
     pub after_commit: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    /// Called once, after the next [`Engine::get`] has read its value and before it returns.
+    /// Called once, after the next [`Engine::read`] has read its value and before it returns.
     pub after_get: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 }
 
@@ -43,6 +45,14 @@ pub struct Faults {
     holds_commits: bool,
     /// [`Engine::begin_commit`] leaves each commit pending until [`FaultyEngine::complete_commit`].
     pub defers_commits: bool,
+    /// If set, a non-blocking read of any other key fails. Any other read adds its key.
+    pub cached_keys: Option<HashSet<Vec<u8>>>,
+    /// Each prefetch waits for [`FaultyEngine::resume`].
+    pub holds_prefetches: bool,
+    /// The number of prefetches that have started.
+    pub n_prefetches: usize,
+    /// The number of hints, which have no other effect.
+    pub n_hints: usize,
     /// The number of fsyncs so far.
     pub n_syncs: u64,
     /// Background failures that the store has reported.
@@ -74,10 +84,10 @@ impl FaultyEngine {
         (faults.holds_commits, faults.holds_syncs) = (true, true);
     }
 
-    /// Resumes the commits and syncs that are held.
+    /// Resumes the commits, syncs and prefetches that are held.
     pub fn resume(&self) {
         let mut faults = self.faults();
-        (faults.holds_commits, faults.holds_syncs) = (false, false);
+        (faults.holds_commits, faults.holds_syncs, faults.holds_prefetches) = (false, false, false);
         drop(faults);
         self.resume.notify_all();
     }
@@ -107,7 +117,27 @@ impl FaultyEngine {
 }
 
 impl Engine for FaultyEngine {
-    fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+    fn read(
+        &self,
+        cf: ColumnFamily,
+        key: &[u8],
+        mode: ReadMode,
+    ) -> Result<Option<Bytes>, StoreError> {
+        if mode == ReadMode::Hint {
+            self.faults().n_hints += 1;
+            return Err(StoreError::WouldBlock);
+        }
+        if mode == ReadMode::Prefetch {
+            let mut faults = self.faults();
+            faults.n_prefetches += 1;
+            self.resume.wait_while(&mut faults, |faults| faults.holds_prefetches);
+        }
+        if let Some(cached) = &mut self.faults().cached_keys {
+            if mode == ReadMode::NonBlocking && !cached.contains(key) {
+                return Err(StoreError::WouldBlock);
+            }
+            cached.insert(key.to_vec());
+        }
         let (value, after_get) = (self.engine.get(cf, key), self.after_get.lock().take());
         after_get.into_iter().for_each(|call| call());
         value

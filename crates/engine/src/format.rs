@@ -15,8 +15,8 @@ const FORMAT_VERSION: u32 = 6;
 /// The directory format of a replica, whose WAL may contain uncommitted entries. The number
 /// is chosen so that no single bit flip in `FORMAT` turns it into [`FORMAT_VERSION`].
 const REPLICATED_FORMAT: u32 = 8;
-/// The format that replaces [`FORMAT_VERSION`] once the store may hold collections. Until then, the
-/// previous release can still open the store, so an upgrade can be rolled back.
+/// The format that replaces [`FORMAT_VERSION`] once the store may hold collections and packed
+/// values. Until then, the previous release can still open it, so an upgrade can be rolled back.
 const COLLECTIONS_FORMAT: u32 = 11;
 /// The format that replaces [`REPLICATED_FORMAT`] at the same time. It too is more than one bit
 /// flip away from its unreplicated counterpart.
@@ -100,9 +100,8 @@ pub fn prepare(dir: &Path, mode: StoreMode) -> Result<Prepared, OpenError> {
 
 /// Marks the directory as a complete store in the current format for the given mode.
 pub fn finish_creation(dir: &Path, mode: StoreMode) -> Result<(), OpenError> {
-    let has_collections = |found| matches!(found, Some(COLLECTIONS_FORMAT..));
-    read_format(dir)
-        .and_then(|found| write_format(dir, mode.format(has_collections(found))))
+    is_raised(dir)
+        .and_then(|is_raised| write_format(dir, mode.format(is_raised)))
         .and_then(|()| if_exists(fs::remove_file(dir.join(CREATING_FILE))).map(drop))
         .map_err(|source| OpenError::from_io(dir, source))
 }
@@ -115,6 +114,11 @@ pub fn require_collections(dir: &Path) -> io::Result<()> {
         Some(REPLICATED_FORMAT) => write_format(dir, REPLICATED_COLLECTIONS_FORMAT),
         _ => Ok(()),
     }
+}
+
+/// Whether [`require_collections`] has raised the format of the store in `dir`.
+pub(crate) fn is_raised(dir: &Path) -> io::Result<bool> {
+    Ok(matches!(read_format(dir)?, Some(COLLECTIONS_FORMAT..)))
 }
 
 fn read_format(dir: &Path) -> io::Result<Option<u32>> {

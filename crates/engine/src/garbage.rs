@@ -30,14 +30,31 @@ impl Garbage {
         since_full_memtable: Option<Duration>,
     ) -> bool {
         let Self { dead_bytes, total_bytes } = self;
-        let busy_for = config.garbage_interval * BUSY_INTERVALS;
-        let min_dead_bytes = if since_full_memtable.is_some_and(|since| since < busy_for) {
+        let min_dead_bytes = if is_busy(config, since_full_memtable) {
             (total_bytes / 3 * 2).max(4 * config.memtable_bytes)
         } else {
             (total_bytes / 5).max(config.memtable_bytes / 4)
         };
         dead_bytes >= min_dead_bytes
     }
+}
+
+/// Returns the percentage of dead bytes at which an SST of blobs is rewritten. The thresholds are
+/// those of [`Garbage::is_worth_collecting`], except on a full volume.
+pub(super) fn dead_blob_percent(
+    config: &StoreConfig,
+    since_full_memtable: Option<Duration>,
+    is_disk_full: bool,
+) -> u64 {
+    match (is_disk_full, is_busy(config, since_full_memtable)) {
+        (true, _) => 3,
+        (false, false) => 20,
+        (false, true) => 67,
+    }
+}
+
+fn is_busy(config: &StoreConfig, since_full_memtable: Option<Duration>) -> bool {
+    since_full_memtable.is_some_and(|since| since < config.garbage_interval * BUSY_INTERVALS)
 }
 
 #[cfg(test)]

@@ -20,11 +20,16 @@ mod lsm_error;
 mod memory;
 mod memtable;
 mod merge;
+mod pacing;
+mod packing;
+mod page_cache;
+mod read_cache;
 mod read_failures;
 mod recovery;
 mod reserve;
 mod row_cache;
 mod table_list;
+mod table_reader;
 mod tables;
 mod tree_files;
 mod wal;
@@ -101,6 +106,20 @@ impl Change {
     }
 }
 
+/// How a read treats data that is not in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadMode {
+    /// Waits for the disk.
+    Blocking,
+    /// Fails with [`StoreError::WouldBlock`].
+    NonBlocking,
+    /// Starts the next read that is needed, and fails with [`StoreError::WouldBlock`].
+    Hint,
+    /// Waits until the data is in memory, for a read that will follow on another thread. For a
+    /// large value, it then fails with [`StoreError::WouldBlock`] instead of copying it.
+    Prefetch,
+}
+
 /// An iterator over entries in key order. It is not a snapshot: it may observe later commits.
 pub type Scan = Box<dyn Iterator<Item = Result<(Bytes, Bytes), StoreError>> + Send>;
 
@@ -127,7 +146,17 @@ pub type OnCommit = Box<dyn FnOnce() + Send>;
 /// an unreplicated engine with no space limits or read failures.
 pub trait Engine: Send + Sync {
     /// Returns the value of a key.
-    fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
+    fn read(
+        &self,
+        cf: ColumnFamily,
+        key: &[u8],
+        mode: ReadMode,
+    ) -> Result<Option<Bytes>, StoreError>;
+
+    /// Like [`Engine::read`], and waits for the disk.
+    fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.read(cf, key, ReadMode::Blocking)
+    }
 
     /// Iterates over a key range. `from` must not be greater than `to`.
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan;
@@ -155,7 +184,7 @@ pub trait Engine: Send + Sync {
     /// Makes all earlier commits durable, without blocking new ones.
     fn sync(&self) -> Result<(), StoreError>;
 
-    /// Whether [`Engine::begin_commit`] can run without a write stall.
+    /// Whether [`Engine::begin_commit`] can run without being delayed or stalled.
     fn can_commit_now(&self) -> bool {
         true
     }

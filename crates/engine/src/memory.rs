@@ -6,7 +6,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Change, ColumnFamily, Engine, Scan, Snapshot, SnapshotScan};
+use super::{Change, ColumnFamily, Engine, ReadMode, Scan, Snapshot, SnapshotScan};
 use crate::StoreError;
 
 type Tables = [BTreeMap<Bytes, Bytes>; ColumnFamily::ALL.len()];
@@ -43,7 +43,7 @@ impl MemoryEngine {
 }
 
 impl Engine for MemoryEngine {
-    fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+    fn read(&self, cf: ColumnFamily, key: &[u8], _: ReadMode) -> Result<Option<Bytes>, StoreError> {
         Ok(self.0.lock().visible[cf as usize].get(key).cloned())
     }
 

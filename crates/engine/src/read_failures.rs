@@ -30,8 +30,11 @@ impl Default for ReadFailures {
 }
 
 impl ReadFailures {
-    /// Records a failed read.
+    /// Records a failed read. One that merely would have blocked has not failed.
     pub fn record(&self, error: &StoreError) {
+        if matches!(error, StoreError::WouldBlock) {
+            return;
+        }
         let n_failures = self.count.inc() + 1;
         let (last, limiter) = &mut *self.last.lock();
         *last = Some(error.to_string());

@@ -1,4 +1,4 @@
-//! Shell. The row cache, which holds values read from SSTs together with the ID of their SST.
+//! Shell. The row cache, which holds values read from SSTs together with their origin.
 //!
 //! Records are sorted by hash, so the neighbours of a hot key are cold and would take up most of a
 //! block cache. SSTs are immutable, so rows need no invalidation: a read ignores a cached row if a
@@ -17,7 +17,8 @@ use super::ColumnFamily;
 
 /// Approximate memory overhead of a row: its slots in the cache and two allocations.
 const ROW_BYTES: u64 = 200;
-/// Longer values are not cached: they fill most of their block, and would evict many rows.
+/// Longer values are left to the page cache, which is nearly as fast for them and gives its memory
+/// back under pressure.
 const MAX_VALUE_BYTES: usize = 16 << 10;
 /// Typical row size, which determines how many evicted keys the cache tracks.
 const TYPICAL_ROW_BYTES: u64 = 1_024;
@@ -44,6 +45,15 @@ impl<'a> Lookup<'a> {
     }
 }
 
+/// Where a row was read from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Origin {
+    pub(super) table: TableId,
+    /// The manifest number of the last list of SSTs in which no newer one had the key. While that
+    /// list is current, a read need not check their filters again.
+    pub(super) list: u64,
+}
+
 pub(super) struct RowCache {
     rows: Cache<CacheKey, Row, ByBytes, RandomState>,
     /// Number of new keys offered while the cache was full.
@@ -55,7 +65,7 @@ type CacheKey = (u8, u64);
 
 #[derive(Clone)]
 struct Row {
-    source: TableId,
+    origin: Origin,
     n_key_bytes: usize,
     /// The key, then the value.
     bytes: Bytes,
@@ -84,24 +94,47 @@ impl RowCache {
         Self { rows, n_candidates: AtomicU64::new(0) }
     }
 
-    /// Returns the cached value and the ID of the SST that it was read from.
-    pub(super) fn get(&self, lookup: Lookup<'_>) -> Option<(TableId, Bytes)> {
-        let Row { source, n_key_bytes, mut bytes } = self.rows.get(&lookup.cache_key())?;
+    pub(super) fn resize(&self, max_bytes: u64) {
+        self.rows.set_capacity(max_bytes);
+    }
+
+    pub(super) fn get(&self, lookup: Lookup<'_>) -> Option<(Origin, Bytes)> {
+        let Row { origin, n_key_bytes, mut bytes } = self.rows.get(&lookup.cache_key())?;
         (bytes.get(..n_key_bytes) == Some(lookup.key)).then(|| {
             bytes.advance(n_key_bytes);
-            (source, bytes)
+            (origin, bytes)
         })
     }
 
-    /// Offers a value to the cache. Returns a copy, because a slice would pin its entire block.
-    pub(super) fn offer(&self, lookup: Lookup<'_>, source: TableId, value: &[u8]) -> Bytes {
-        let n_key_bytes = lookup.key.len();
-        if value.len() > MAX_VALUE_BYTES || !self.admits(lookup, n_key_bytes + value.len()) {
-            return Bytes::copy_from_slice(value);
+    /// Records that the row from `origin.table` is also the newest in `origin.list`.
+    pub(super) fn confirm(&self, lookup: Lookup<'_>, origin: Origin) {
+        let row = self.rows.peek(&lookup.cache_key()).filter(|row| {
+            row.origin.table == origin.table && row.bytes.get(..row.n_key_bytes) == Some(lookup.key)
+        });
+        if let Some(row) = row {
+            // This fails if the row has been evicted in the meantime.
+            let _ = self.rows.replace(lookup.cache_key(), Row { origin, ..row }, true);
         }
-        let bytes = Bytes::from([lookup.key, value].concat());
+    }
+
+    /// Offers a value to the cache, and returns it. If `is_costly` to read again, it is admitted
+    /// even when the cache is full.
+    pub(super) fn offer(
+        &self,
+        lookup: Lookup<'_>,
+        origin: Origin,
+        value: Bytes,
+        is_costly: bool,
+    ) -> Bytes {
+        let n_key_bytes = lookup.key.len();
+        if value.len() > MAX_VALUE_BYTES
+            || !is_costly && !self.admits(lookup, n_key_bytes + value.len())
+        {
+            return value;
+        }
+        let bytes = Bytes::from([lookup.key, &value].concat());
         let value = bytes.slice(n_key_bytes..);
-        self.rows.insert(lookup.cache_key(), Row { source, n_key_bytes, bytes });
+        self.rows.insert(lookup.cache_key(), Row { origin, n_key_bytes, bytes });
         value
     }
 
@@ -118,6 +151,8 @@ mod tests {
 
     const MAX_BYTES: u64 = 64 << 10;
 
+    const ORIGIN: Origin = Origin { table: 7, list: 1 };
+
     fn record(key: &[u8]) -> Lookup<'_> {
         Lookup::new(ColumnFamily::Records, key)
     }
@@ -125,8 +160,8 @@ mod tests {
     #[test]
     fn a_row_matches_only_its_own_key_and_column_family() {
         let (cache, key) = (RowCache::new(MAX_BYTES), record(b"key"));
-        assert_eq!(cache.offer(key, 7, b"value"), "value");
-        assert_eq!(cache.get(key), Some((7, "value".into())));
+        assert_eq!(cache.offer(key, ORIGIN, "value".into(), false), "value");
+        assert_eq!(cache.get(key), Some((ORIGIN, "value".into())));
         assert_eq!(cache.get(Lookup::new(ColumnFamily::Headers, b"key")), None);
         for same_hash in ["ke", "kez", "keyv"] {
             assert_eq!(cache.get(Lookup { key: same_hash.as_bytes(), ..key }), None, "{same_hash}");
@@ -136,8 +171,8 @@ mod tests {
     #[test]
     fn long_values_are_not_cached() {
         for (n_bytes, is_kept) in [(MAX_VALUE_BYTES, true), (MAX_VALUE_BYTES + 1, false)] {
-            let cache = RowCache::new(MAX_BYTES);
-            assert_eq!(cache.offer(record(b"key"), 7, &vec![1; n_bytes]).len(), n_bytes);
+            let (cache, value) = (RowCache::new(MAX_BYTES), vec![1; n_bytes].into());
+            assert_eq!(cache.offer(record(b"key"), ORIGIN, value, true).len(), n_bytes);
             assert_eq!(cache.get(record(b"key")).is_some(), is_kept);
         }
     }
@@ -145,10 +180,10 @@ mod tests {
     #[test]
     fn a_full_cache_stays_bounded_admits_few_new_keys_and_updates_existing_ones() {
         let cache = RowCache::new(MAX_BYTES);
-        let keeps = |key: u64, source| {
-            let key = key.to_be_bytes();
-            cache.offer(record(&key), source, &[1; 100]);
-            cache.get(record(&key)).is_some_and(|(found, _)| found == source)
+        let keeps = |key: u64, table| {
+            let (key, origin) = (key.to_be_bytes(), Origin { table, ..ORIGIN });
+            cache.offer(record(&key), origin, vec![1; 100].into(), false);
+            cache.get(record(&key)).is_some_and(|(found, _)| found == origin)
         };
         let n_fitting = MAX_BYTES / (ROW_BYTES + 108);
         assert!((0..n_fitting).all(|key| keeps(key, 1)));

@@ -1,22 +1,28 @@
 //! Shell. Snapshots of a tree's SST list, which keep reads from blocking on flushes and
 //! compactions. lsm-tree locks its own list until the new manifest is durable, which takes several
 //! fsyncs.
+//!
+//! The snapshot of the records includes the SSTs of the blob tree, so whoever finds a reference can
+//! also read its blob.
 
+use std::collections::HashMap;
 use std::ops::Bound;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree as _, AnyTree, SeqNo, Slice};
-use parking_lot::RwLock;
+use lsm_tree::{AbstractTree as _, AnyTree, SeqNo, Slice, TableId};
+use parking_lot::{Mutex, RwLock};
 
-use super::lsm_error::describe;
-use super::merge::{Entry, Source};
-use super::row_cache::{Lookup, RowCache};
-use crate::StoreError;
+use super::memtable::prefix;
+use super::merge::{Entry, Source, merge_with_tombstones};
+use super::packing::{BlobId, blob_key, referenced_blob, unpack};
+use super::read_cache::ReadCache;
+use super::row_cache::{Lookup, Origin};
+use super::table_reader::TableReader;
+use crate::{ColumnFamily, ReadMode, StoreError};
 
 /// Reads see all entries, and lsm-tree need not retain old versions: scans pin their own SSTs.
 pub(super) const NEWEST: SeqNo = SeqNo::MAX;
@@ -26,35 +32,50 @@ const READER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// An LSM tree and the snapshot of its SSTs taken at the last [`Tree::refresh`].
 pub(super) struct Tree {
     pub(super) lsm: AnyTree,
+    /// The blob tree, if this tree's values are [packed](super::packing).
+    blobs: Option<AnyTree>,
+    cache: Arc<ReadCache>,
     tables: RwLock<Arc<TableList>>,
+    /// Serializes refreshes.
+    refreshing: Mutex<()>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct TableList {
     /// The manifest number, which increases with each change.
-    number: u64,
-    /// Sorted runs, newest first. The SSTs within a run do not overlap.
-    runs: Vec<Vec<lsm_tree::Table>>,
+    pub(super) number: u64,
+    /// Newest first.
+    runs: Vec<Run>,
+    /// `None` if values are not packed.
+    blobs: Option<Arc<[Run]>>,
     pub(super) n_l0_runs: usize,
+    /// The size of the SSTs in `runs`.
     pub(super) n_bytes: u64,
+    pub(super) blob_bytes: u64,
 }
 
+/// SSTs that do not overlap, in key order, each with the [`prefix`] of its last key.
+#[derive(Clone)]
+struct Run(Vec<([u64; 2], Arc<TableReader>)>);
+
 impl Tree {
-    pub(super) fn new(lsm: AnyTree) -> Self {
-        Self { tables: RwLock::new(Arc::new(TableList::snapshot(&lsm))), lsm }
+    /// Loads no index, so that the time to start does not depend on the amount of data.
+    pub(super) fn new(lsm: AnyTree, blobs: Option<AnyTree>, cache: &Arc<ReadCache>) -> Self {
+        let (tables, refreshing) = (RwLock::default(), Mutex::default());
+        let tree = Self { lsm, blobs, cache: Arc::clone(cache), tables, refreshing };
+        *tree.tables.write() = Arc::new(tree.snapshot(&TableList::default(), false));
+        tree
     }
 
-    /// Updates the snapshot after the tree has changed. May be called concurrently.
+    /// Updates the snapshot after the tree or its blob tree has changed.
     pub(super) fn refresh(&self) {
-        let mut other = Arc::new(TableList::snapshot(&self.lsm));
-        let mut current = self.tables.write();
-        if other.number > current.number {
-            std::mem::swap(&mut *current, &mut other);
-        }
-        drop(current);
+        let refreshing = self.refreshing.lock();
+        let next = Arc::new(self.snapshot(&self.tables(), true));
+        let previous = std::mem::replace(&mut *self.tables.write(), next);
+        drop(refreshing);
         // Dropping the last handle deletes obsolete SST files. That is slow, so make sure that it
         // happens on this thread and not in a reader.
-        while Arc::strong_count(&other) > 1 {
+        while Arc::strong_count(&previous) > 1 {
             sleep(READER_POLL_INTERVAL);
         }
     }
@@ -63,97 +84,181 @@ impl Tree {
         Arc::clone(&self.tables.read())
     }
 
-    pub(super) fn path(&self) -> &Path {
-        &self.lsm.tree_config().path
+    /// Lists the current SSTs, and reuses the readers of `previous`.
+    fn snapshot(&self, previous: &TableList, loads_indexes: bool) -> TableList {
+        let list = |lsm: &AnyTree, known: &[Run], pins_level_0: bool| {
+            let version = lsm.current_version();
+            let known: HashMap<TableId, _> =
+                tables_of(known).map(|it| (it.table.id(), it)).collect();
+            let entry = |table: &lsm_tree::Table, is_pinned| {
+                let reader = known.get(&table.id()).copied().cloned().unwrap_or_else(|| {
+                    let reader = TableReader::new(lsm.id(), table.clone(), is_pinned, &self.cache);
+                    let _is_loaded = loads_indexes && reader.load_index();
+                    Arc::new(reader)
+                });
+                (prefix(reader.keys().max()), reader)
+            };
+            let mut runs = Vec::new();
+            for (number, level) in version.iter_levels().enumerate() {
+                // Every lookup checks all of level 0, whose size is bounded.
+                let entry = |table| entry(table, pins_level_0 && number == 0);
+                runs.extend(level.iter().map(|run| Run(run.iter().map(entry).collect())));
+            }
+            (runs, version.id(), version.level(0).map_or(0, |level| level.run_count()))
+        };
+        // Blobs are registered before the references to them, so they must be listed afterwards.
+        let (runs, number, n_l0_runs) = list(&self.lsm, &previous.runs, true);
+        let blobs = self.blobs.as_ref().map(|lsm| list(lsm, previous.blob_runs(), false).0);
+        let size = |runs: &[Run]| tables_of(runs).map(|it| it.n_bytes()).sum();
+        let (n_bytes, blob_bytes) = (size(&runs), blobs.as_deref().map_or(0, size));
+        TableList { number, runs, blobs: blobs.map(Arc::from), n_l0_runs, n_bytes, blob_bytes }
     }
 }
 
 impl TableList {
-    fn snapshot(tree: &AnyTree) -> Self {
-        let list = tree.current_version();
-        Self {
-            number: list.id(),
-            runs: list
-                .iter_levels()
-                .flat_map(|level| level.iter())
-                .map(|run| run.to_vec())
-                .collect(),
-            n_l0_runs: list.level(0).map_or(0, |level| level.run_count()),
-            n_bytes: list.iter_levels().map(|level| level.size()).sum(),
-        }
+    /// The SSTs of the tree itself, newest first.
+    pub(super) fn tables(&self) -> impl Iterator<Item = &Arc<TableReader>> {
+        tables_of(&self.runs)
+    }
+
+    /// The SSTs of the blob tree, in no particular order.
+    pub(super) fn blob_tables(&self) -> impl Iterator<Item = &Arc<TableReader>> {
+        tables_of(self.blob_runs())
+    }
+
+    fn blob_runs(&self) -> &[Run] {
+        self.blobs.as_deref().unwrap_or_default()
     }
 
     /// Returns the size of the listed SSTs that compactions have since replaced. Their files are
     /// deleted when the last handle is dropped.
     pub(super) fn obsolete_bytes(&self) -> u64 {
-        let tables = self.runs.iter().flatten();
-        let obsolete = tables.filter(|table| table.is_deleted.load(Ordering::Acquire));
-        obsolete.map(|table| table.metadata.file_size).sum()
+        let tables = self.tables().chain(self.blob_tables());
+        let obsolete = tables.filter(|it| it.table.is_deleted.load(Ordering::Acquire));
+        obsolete.map(|it| it.n_bytes()).sum()
     }
 
     /// Returns the newest value of a key, or `None` if the key is absent or deleted.
     pub(super) fn get(
         &self,
         lookup: Lookup<'_>,
-        rows: &RowCache,
+        cache: &ReadCache,
+        mode: ReadMode,
     ) -> Result<Option<Bytes>, StoreError> {
-        let (key, mut cached) = (lookup.key, rows.get(lookup));
-        for run in &self.runs {
-            let at = run.partition_point(|table| table.metadata.key_range.max()[..] < *key);
-            let table = run.get(at).filter(|table| table.metadata.key_range.contains_key(key));
-            let Some(table) = table else { continue };
-            if let Some((_, value)) = cached.take_if(|(source, _)| *source == table.id()) {
+        let mut cached = cache.rows.get(lookup);
+        if let Some((_, value)) = cached.take_if(|(origin, _)| origin.list == self.number) {
+            return Ok(Some(value));
+        }
+        for reader in self.runs.iter().filter_map(|run| run.find(lookup.key)) {
+            let origin = Origin { table: reader.table.id(), list: self.number };
+            if let Some((_, value)) = cached.take_if(|(from, _)| from.table == origin.table) {
+                cache.rows.confirm(lookup, origin);
                 return Ok(Some(value));
             }
-            let found = table.get(key, NEWEST, lookup.hash);
-            if let Some(newest) = found.map_err(|error| read_error(table, &error))? {
-                let value = (!newest.is_tombstone()).then_some(newest.value);
-                return Ok(value.map(|value| rows.offer(lookup, table.id(), &value)));
+            let Some(entry) = reader.get(lookup, mode)? else { continue };
+            let Some(mut value) = entry else { break };
+            if let Some(blobs) = &self.blobs {
+                value = resolve(blobs, lookup.key, value, mode)?;
             }
+            // A prefetch normally leaves its result in the page cache alone. Rows that many threads
+            // allocate, and that another frees, take much more memory than their size.
+            return Ok(Some(match mode {
+                ReadMode::Prefetch
+                    if cache.files.is_page_cache_distrusted() || !reader.has_index() =>
+                {
+                    cache.rows.offer(lookup, origin, value, true)
+                }
+                ReadMode::Prefetch | ReadMode::Hint => value,
+                _ => cache.rows.offer(lookup, origin, value, false),
+            }));
         }
         Ok(None)
     }
 
-    /// Returns an iterator for each run that overlaps the range, newest first. Keys are copied, but
-    /// each value pins the block that it was read from.
+    /// Returns the blob that the newest entry of a record refers to, if any.
+    pub(super) fn blob_of(&self, key: &[u8]) -> Result<Option<BlobId>, StoreError> {
+        Ok(newest(&self.runs, key, ReadMode::Blocking)?.and_then(|it| referenced_blob(&it)))
+    }
+
+    /// Returns iterators that cover the range, newest first. Keys are copied, but a value may pin
+    /// the block that it was read from.
     pub(super) fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Vec<Source> {
-        let range = (from.map(Slice::from), to.map(Slice::from));
-        let lowest = match from {
-            Bound::Included(key) | Bound::Excluded(key) => key,
-            Bound::Unbounded => &[],
-        };
-        let starts_in_range = |table: &&lsm_tree::Table| match to {
-            Bound::Included(key) | Bound::Excluded(key) => {
-                table.metadata.key_range.min()[..] <= *key
-            }
-            Bound::Unbounded => true,
-        };
-        let runs = self.runs.iter().filter_map(|run| {
-            let first = run.partition_point(|table| table.metadata.key_range.max()[..] < *lowest);
-            let tables = run[first..].iter().take_while(starts_in_range).cloned();
-            let tables: Vec<_> = tables.collect();
-            (!tables.is_empty()).then(|| scan_run(tables, range.clone()))
+        let runs: Vec<_> = self.runs.iter().filter_map(|run| run.scan(from, to)).collect();
+        let Some(blobs) = self.blobs.clone() else { return runs };
+        // Merge first: the blob of a shadowed reference may be gone.
+        let entries = merge_with_tombstones(runs).map(move |entry| {
+            let (key, stored) = entry?;
+            let value = stored.map(|stored| resolve(&blobs, &key, stored, ReadMode::Blocking));
+            Ok((key, value.transpose()?))
         });
-        runs.collect()
+        vec![Box::new(entries)]
     }
 }
 
-/// Iterates over a sorted run. The closure owns each SST's handle, because lsm-tree's iterator
-/// alone would not keep the file from being deleted.
-fn scan_run(tables: Vec<lsm_tree::Table>, range: (Bound<Slice>, Bound<Slice>)) -> Source {
-    Box::new(tables.into_iter().flat_map(move |table| {
-        table.range(range.clone()).map(move |entry| -> Result<Entry, StoreError> {
-            let entry = entry.map_err(|error| read_error(&table, &error))?;
-            let value = (!entry.is_tombstone()).then(|| Bytes::from(entry.value));
-            // lsm-tree has already copied a key that was stored with prefix compression.
-            let key = Bytes::from(entry.key.user_key);
-            Ok((if key.is_unique() { key } else { Bytes::copy_from_slice(&key) }, value))
-        })
-    }))
+impl Run {
+    /// Returns the SSTs whose last key is not below `key`.
+    #[inline]
+    fn starting_at(&self, key: &[u8]) -> impl Iterator<Item = &Arc<TableReader>> {
+        let wanted = prefix(key);
+        let first = self.0.partition_point(|(last, reader)| {
+            last.cmp(&wanted).then_with(|| reader.keys().max()[..].cmp(key)).is_lt()
+        });
+        self.0[first..].iter().map(|(_, reader)| reader)
+    }
+
+    #[inline]
+    fn find(&self, key: &[u8]) -> Option<&Arc<TableReader>> {
+        self.starting_at(key).next().filter(|reader| reader.keys().min()[..] <= *key)
+    }
+
+    /// The closure owns each SST's handle, because lsm-tree's iterator alone would not keep the
+    /// file from being deleted.
+    fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Option<Source> {
+        let [lowest, highest] = [from, to].map(|bound| match bound {
+            Bound::Included(key) | Bound::Excluded(key) => Some(key),
+            Bound::Unbounded => None,
+        });
+        let starts_in_range =
+            |it: &&Arc<TableReader>| highest.is_none_or(|key| it.keys().min()[..] <= *key);
+        let readers = self.starting_at(lowest.unwrap_or_default()).take_while(starts_in_range);
+        let readers = Some(readers.cloned().collect::<Vec<_>>()).filter(|it| !it.is_empty())?;
+        let range = (from.map(Slice::from), to.map(Slice::from));
+        Some(Box::new(readers.into_iter().flat_map(move |reader| {
+            reader.table.range(range.clone()).map(move |entry| -> Result<Entry, StoreError> {
+                let entry = entry.map_err(|error| reader.error(&error))?;
+                let value = (!entry.is_tombstone()).then(|| Bytes::from(entry.value));
+                // lsm-tree has already copied a key that was stored with prefix compression.
+                let key = Bytes::from(entry.key.user_key);
+                Ok((if key.is_unique() { key } else { Bytes::copy_from_slice(&key) }, value))
+            })
+        })))
+    }
 }
 
-pub(super) fn read_error(table: &lsm_tree::Table, error: &lsm_tree::Error) -> StoreError {
-    StoreError::Unreadable { path: table.path.to_path_buf(), detail: describe(error) }
+fn tables_of(runs: &[Run]) -> impl Iterator<Item = &Arc<TableReader>> {
+    runs.iter().flat_map(|run| &run.0).map(|(_, reader)| reader)
+}
+
+/// Returns the newest stored value of a key, bypassing the row cache.
+fn newest(runs: &[Run], key: &[u8], mode: ReadMode) -> Result<Option<Bytes>, StoreError> {
+    let lookup = Lookup::new(ColumnFamily::Records, key);
+    let mut readers = runs.iter().filter_map(|run| run.find(key));
+    Ok(readers.find_map(|reader| reader.get(lookup, mode).transpose()).transpose()?.flatten())
+}
+
+/// Turns the stored value of a record into the value itself.
+#[inline]
+fn resolve(
+    blobs: &[Run],
+    key: &[u8],
+    mut stored: Bytes,
+    mode: ReadMode,
+) -> Result<Bytes, StoreError> {
+    if let Some(id) = referenced_blob(&stored) {
+        let missing = || StoreError::Corrupt(format!("blob {id} is missing"));
+        stored = newest(blobs, &blob_key(id, key), mode)?.ok_or_else(missing)?;
+    }
+    unpack(stored).map_err(|error| StoreError::Corrupt(error.to_string()))
 }
 
 #[cfg(test)]
@@ -164,7 +269,6 @@ mod tests {
     use lsm_tree::{Config, InternalValue, SequenceNumberCounter, ValueType};
 
     use super::*;
-    use crate::ColumnFamily;
 
     fn add(tree: &Tree, number: u64, kind: ValueType) {
         let entry = InternalValue::from_components("key", number.to_string(), number, kind);
@@ -174,9 +278,8 @@ mod tests {
     }
 
     fn found(tree: &Tree) -> Option<Vec<u8>> {
-        let found =
-            tree.tables().get(Lookup::new(ColumnFamily::Records, b"key"), &RowCache::new(1 << 10));
-        found.unwrap().map(Vec::from)
+        let lookup = Lookup::new(ColumnFamily::Records, b"key");
+        tree.tables().get(lookup, &tree.cache, ReadMode::Blocking).unwrap().map(Vec::from)
     }
 
     #[test]
@@ -184,7 +287,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let counter = SequenceNumberCounter::default;
         let tree = Config::new(dir.path(), counter(), counter()).open().unwrap();
-        let tree = Arc::new(Tree::new(tree));
+        let tree = Arc::new(Tree::new(tree, None, &Arc::new(ReadCache::new(1 << 10, 8))));
         assert_eq!(found(&tree), None);
         for (number, kind, newest) in [
             (1, ValueType::Value, Some(b"1".to_vec())),

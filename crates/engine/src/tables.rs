@@ -1,47 +1,43 @@
-//! Shell. Flushes and compacts the SSTs, using one lsm-tree 3.1 tree per column family.
+//! Shell. Flushes and compacts the SSTs, using one lsm-tree 3.1 tree per column family, and one
+//! for the large values of records.
 //!
 //! The library's memtables stay empty, because the engine flushes its own directly to SSTs. A
 //! compaction strategy does not report whether it did anything, so this module compares the tree's
 //! manifest number before and after.
 
-mod blocks;
 mod estimate;
+mod flush;
+mod open;
 mod rewrite;
+mod sweep;
 
 use std::fmt::Display;
 use std::ops::Bound;
-use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use lsm_tree::compaction::{Leveled, MoveDown, PullDown};
-use lsm_tree::config::{
-    BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, RestartIntervalPolicy,
-};
 use lsm_tree::file::TABLES_FOLDER;
-use lsm_tree::{
-    AbstractTree as _, AnyTree, Cache, Config, DescriptorTable, InternalValue, SeqNo,
-    SequenceNumberCounter, TableId, ValueType,
-};
+use lsm_tree::{AbstractTree as _, AnyTree, SequenceNumberCounter, TableId};
 use parking_lot::RwLock;
-use shell::open_files::{self, Purpose};
 
-use super::ColumnFamily;
 use super::checkpoint::Checkpoint;
-use super::memtable::{Entries, Key, Memtable};
 use super::merge::Source;
-use super::row_cache::{Lookup, RowCache};
+use super::read_cache::ReadCache;
+use super::row_cache::Lookup;
 use super::table_list::{NEWEST, TableList, Tree};
-use super::tree_files::{TreeFiles, is_current_manifest};
-use crate::{OpenError, StoreConfig, StoreError};
+use super::tree_files::{BLOBS_DIR, is_current_manifest};
+use super::{ColumnFamily, ReadMode};
+use crate::StoreError;
 pub(super) use rewrite::ReclaimPass;
 use rewrite::RewriteOutcome;
+pub(super) use sweep::Swept;
 
-/// Limit on open SST files across all trees.
-const MAX_OPEN_TABLES: usize = 512;
+/// The key in [`ColumnFamily::Meta`] that exists once a blob has been written. From then on, the
+/// blob tree must exist too.
+const HAS_BLOBS_KEY: &[u8] = b"has blobs";
 /// Number of level 0 SSTs that triggers a compaction. A higher value lowers write amplification,
 /// but reads must check more Bloom filters.
 const L0_TRIGGER: u8 = 8;
@@ -53,13 +49,18 @@ const RECLAIMED_TABLE_FACTOR: u8 = 3;
 /// Garbage collection uses a full compaction if the SSTs total at most this many memtables. That
 /// delays writes about as long as the largest regular compaction does.
 const MAX_MERGED_MEMTABLES: u64 = 32;
-/// Minimum number of entries for which a flush uses a second thread.
-const MIN_PARALLEL_ENTRIES: usize = 1_000;
 
 /// The SSTs of the engine, in one tree per [`ColumnFamily`].
 pub(super) struct Tables {
     trees: [Tree; ColumnFamily::ALL.len()],
-    rows: RowCache,
+    /// Holds the large values of [`ColumnFamily::Records`].
+    blobs: AnyTree,
+    has_blobs: AtomicBool,
+    next_blob: AtomicU64,
+    /// The references to this and later blobs may not have been flushed yet.
+    first_unsettled_blob: AtomicU64,
+    may_pack: AtomicBool,
+    cache: Arc<ReadCache>,
     /// Assigns a sequence number to each flush. For a given key, the highest number wins.
     seqnos: SequenceNumberCounter,
     target_table_bytes: u64,
@@ -69,54 +70,30 @@ pub(super) struct Tables {
 }
 
 impl Tables {
-    pub(super) fn open(dir: &Path, config: StoreConfig) -> Result<Self, OpenError> {
-        let seqnos = SequenceNumberCounter::default();
-        let rows = RowCache::new(config.cache_bytes / 2);
-        let blocks = Arc::new(Cache::with_capacity_bytes(config.cache_bytes / 2));
-        let max_open = open_files::cap_to_quota(MAX_OPEN_TABLES, Purpose::Tables);
-        let descriptors = Arc::new(DescriptorTable::new(max_open));
-        let open = |cf: ColumnFamily| {
-            let dir = dir.join(cf.dir());
-            let files = TreeFiles::check(&dir)?;
-            // A read checks every filter in level 0, but only one filter in each deeper level.
-            let filters = [
-                BloomConstructionPolicy::FalsePositiveRate(0.000_1),
-                BloomConstructionPolicy::BitsPerKey(10.0),
-            ];
-            Config::new(&dir, seqnos.clone(), SequenceNumberCounter::default())
-                .use_cache(Arc::clone(&blocks))
-                .use_descriptor_table(Some(Arc::clone(&descriptors)))
-                .filter_policy(FilterPolicy::new(filters.map(FilterPolicyEntry::Bloom)))
-                .data_block_restart_interval_policy(RestartIntervalPolicy::new([10, 16]))
-                .open()
-                .map(Tree::new)
-                .map_err(|error| files.blame(&dir, error))
-        };
-        let trees = [
-            open(ColumnFamily::Records)?,
-            open(ColumnFamily::Expiry)?,
-            open(ColumnFamily::Meta)?,
-            open(ColumnFamily::Headers)?,
-        ];
-        let highest = trees.iter().filter_map(|tree| tree.lsm.get_highest_persisted_seqno()).max();
-        seqnos.fetch_max(highest.map_or(1, |highest| highest + 1));
-        // Small SSTs keep each compaction short.
-        let (target_table_bytes, writing) = (config.memtable_bytes, RwLock::default());
-        Ok(Self {
-            trees,
-            rows,
-            seqnos,
-            target_table_bytes,
-            writing,
-            n_compactions: AtomicU64::new(0),
-        })
+    /// Whether flushes compress values and move large ones to the blob tree.
+    pub(super) fn may_pack(&self) -> bool {
+        self.may_pack.load(Ordering::Relaxed)
+    }
+
+    /// Allows packing, which releases that know only formats 6 and 8 cannot read.
+    pub(super) fn allow_packing(&self) {
+        self.may_pack.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn read(
+        &self,
+        cf: ColumnFamily,
+        key: &[u8],
+        mode: ReadMode,
+    ) -> Result<Option<Bytes>, StoreError> {
+        self.trees[cf as usize].tables().get(Lookup::new(cf, key), &self.cache, mode)
     }
 
     pub(super) fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.trees[cf as usize].tables().get(Lookup::new(cf, key), &self.rows)
+        self.read(cf, key, ReadMode::Blocking)
     }
 
-    /// Returns an iterator for each sorted run that overlaps the range, newest first.
+    /// Returns iterators that cover the range, newest first.
     pub(super) fn scan(
         &self,
         cf: ColumnFamily,
@@ -132,36 +109,20 @@ impl Tables {
         self.trees.each_ref().map(|tree| TableList::clone(&tree.tables()))
     }
 
-    /// Durably flushes an immutable memtable. In parallel mode two threads write half each, so that
-    /// one can use the CPU while the other waits for the disk.
-    pub(super) fn flush_memtable(
-        &self,
-        memtable: &Memtable,
-        parallel: bool,
-    ) -> Result<(), StoreError> {
-        self.write(|| {
-            // Metadata goes last, because it records how far all trees have been flushed.
-            for cf in [
-                ColumnFamily::Records,
-                ColumnFamily::Expiry,
-                ColumnFamily::Headers,
-                ColumnFamily::Meta,
-            ] {
-                let (tree, number) = (&self.trees[cf as usize], self.seqnos.next());
-                let tables = memtable.with_entries(cf, |entries| {
-                    if parallel && entries.len() >= MIN_PARALLEL_ENTRIES {
-                        write_halves(&tree.lsm, entries, number)
-                    } else {
-                        write_tables(&tree.lsm, entries, number)
-                    }
-                })?;
-                if !tables.is_empty() {
-                    tree.lsm.register_tables(&tables, None, None, &[], NEWEST)?;
-                    tree.refresh();
-                }
-            }
-            Ok(())
-        })
+    /// Like [`Tables::pin`], for the records and their blobs.
+    fn records(&self) -> TableList {
+        TableList::clone(&self.trees[ColumnFamily::Records as usize].tables())
+    }
+
+    /// Returns the manifest number of the records, unless the blob tree is empty.
+    pub(super) fn manifest_if_has_blobs(&self) -> Option<u64> {
+        let list = self.trees[ColumnFamily::Records as usize].tables();
+        (list.blob_bytes > 0).then_some(list.number)
+    }
+
+    /// All trees, with the blob tree last.
+    fn lsm_trees(&self) -> impl Iterator<Item = &AnyTree> {
+        self.trees.iter().map(|tree| &tree.lsm).chain([&self.blobs])
     }
 
     /// Runs one compaction in each tree that needs it. Returns whether any ran.
@@ -199,7 +160,8 @@ impl Tables {
         pass: &mut ReclaimPass,
         max_bytes: u64,
     ) -> Result<bool, StoreError> {
-        if self.n_bytes() <= max_bytes.min(MAX_MERGED_MEMTABLES * self.target_table_bytes) {
+        let n_bytes: u64 = self.trees.iter().map(|tree| tree.tables().n_bytes).sum();
+        if n_bytes <= max_bytes.min(MAX_MERGED_MEMTABLES * self.target_table_bytes) {
             self.compact_each(|tree| match tree.table_count() {
                 0 => Ok(()),
                 _ => tree.major_compact(self.target_table_bytes, NEWEST),
@@ -332,25 +294,26 @@ impl Tables {
     /// references. No other thread may be writing SSTs.
     fn check_manifests(&self, failure: &dyn Display) -> Result<(), StoreError> {
         let is_on_disk =
-            |tree: &Tree| is_current_manifest(tree.path(), tree.lsm.current_version().id());
-        if self.trees.iter().all(is_on_disk) {
+            |tree: &AnyTree| is_current_manifest(path_of(tree), tree.current_version().id());
+        if self.lsm_trees().all(is_on_disk) {
             return Ok(());
         }
         Err(StoreError::Stopped(format!("cannot sync a manifest: {failure}")))
     }
 
-    fn next_table_ids(&self) -> [TableId; ColumnFamily::ALL.len()] {
-        self.trees.each_ref().map(|tree| tree.lsm.next_table_id())
+    fn next_table_ids(&self) -> Vec<TableId> {
+        self.lsm_trees().map(AnyTree::next_table_id).collect()
     }
 
     /// Deletes the SST files with IDs from `first` on that the current manifest does not reference.
     /// No other thread may be writing SSTs.
-    fn remove_orphans(&self, first: [TableId; ColumnFamily::ALL.len()]) {
-        for (tree, first) in self.trees.iter().zip(first) {
-            let list = tree.lsm.current_version();
+    fn remove_orphans(&self, first: Vec<TableId>) {
+        for (tree, first) in self.lsm_trees().zip(first) {
+            let list = tree.current_version();
             let is_listed = |id| list.iter_tables().any(|table| table.id() == id);
-            for id in (first..tree.lsm.next_table_id()).filter(|id| !is_listed(*id)) {
-                let _ = std::fs::remove_file(tree.path().join(TABLES_FOLDER).join(id.to_string()));
+            for id in (first..tree.next_table_id()).filter(|id| !is_listed(*id)) {
+                let _ =
+                    std::fs::remove_file(path_of(tree).join(TABLES_FOLDER).join(id.to_string()));
             }
         }
     }
@@ -358,7 +321,10 @@ impl Tables {
     /// Takes a checkpoint of all trees, after waiting for running flushes and compactions.
     pub(super) fn checkpoint(&self) -> std::io::Result<Checkpoint> {
         let _exclusive = self.writing.write();
-        Checkpoint::of(ColumnFamily::ALL.into_iter().zip(&self.trees))
+        // A replica of an earlier release would refuse the blob tree, even if it is empty.
+        let blobs = self.has_blobs.load(Ordering::Relaxed).then(|| BLOBS_DIR.to_owned());
+        let dirs = ColumnFamily::ALL.map(ColumnFamily::dir).into_iter().chain(blobs);
+        Checkpoint::of(dirs.zip(self.lsm_trees()))
     }
 
     /// Returns the largest number of level 0 runs in any tree.
@@ -367,8 +333,12 @@ impl Tables {
     }
 
     pub(super) fn n_bytes(&self) -> u64 {
-        self.trees.iter().map(|tree| tree.tables().n_bytes).sum()
+        self.trees.iter().map(Tree::tables).map(|list| list.n_bytes + list.blob_bytes).sum()
     }
+}
+
+fn path_of(tree: &AnyTree) -> &Path {
+    &tree.tree_config().path
 }
 
 /// Moves sorted levels down to fill the empty levels that a mass deletion leaves behind. Leveled
@@ -385,63 +355,23 @@ fn close_gaps(tree: &AnyTree) -> lsm_tree::Result<()> {
     }
 }
 
-/// Writes sorted entries to new SSTs without registering them with the tree.
-fn write_tables<'a>(
-    tree: &AnyTree,
-    entries: impl IntoIterator<Item = (&'a Key, &'a Option<Box<[u8]>>)>,
-    number: SeqNo,
-) -> lsm_tree::Result<Vec<lsm_tree::Table>> {
-    let mut entries = entries.into_iter().peekable();
-    if entries.peek().is_none() {
-        return Ok(Vec::new());
-    }
-    let written = tree.flush_to_tables(entries.map(|(key, value)| {
-        Ok(match value {
-            Some(value) => {
-                let (key, value) = (&*key.bytes, &**value);
-                InternalValue::from_components(key, value, number, ValueType::Value)
-            }
-            None => InternalValue::new_tombstone(&*key.bytes, number),
-        })
-    }))?;
-    Ok(written.map(|(tables, _)| tables).unwrap_or_default())
-}
-
-/// Like [`write_tables`], but splits the entries between two threads.
-fn write_halves(
-    tree: &AnyTree,
-    entries: &Entries,
-    number: SeqNo,
-) -> lsm_tree::Result<Vec<lsm_tree::Table>> {
-    let Some(middle) = entries.keys().nth(entries.len() / 2) else { return Ok(Vec::new()) };
-    thread::scope(|scope| {
-        let first = || write_tables(tree, entries.range::<Key, _>(..middle), number);
-        let Ok(first) = thread::Builder::new().spawn_scoped(scope, first) else {
-            return write_tables(tree, entries, number);
-        };
-        let second = write_tables(tree, entries.range::<Key, _>(middle..), number);
-        let mut tables = first.join().unwrap_or_else(|panic| resume_unwind(panic))?;
-        tables.extend(second?);
-        Ok(tables)
-    })
-}
-
 /// Classifies a compaction failure. The input is intact, so the compaction can normally be retried
 /// later. It cannot if it had started to write a new manifest, because either the old or the new
 /// manifest may then be current. No other thread may be writing SSTs.
 fn compaction_error(tree: &Tree, error: StoreError) -> StoreError {
     let next_manifest = format!("v{}", tree.lsm.current_version().id() + 1);
-    if error.is_no_space() || tree.path().join(next_manifest).exists() {
+    if error.is_no_space() || path_of(&tree.lsm).join(next_manifest).exists() {
         return error;
     }
     let detail = format!("compaction failed: {error}");
-    StoreError::Unreadable { path: tree.path().to_owned(), detail }
+    StoreError::Unreadable { path: path_of(&tree.lsm).to_owned(), detail }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Change, Durability};
+    use crate::memtable::Memtable;
+    use crate::{Change, Durability, StoreConfig};
 
     #[test]
     fn a_failed_write_deletes_its_ssts_unless_a_manifest_may_reference_them() {
@@ -449,14 +379,12 @@ mod tests {
         let tables = Tables::open(dir.path(), StoreConfig::small(Durability::Always)).unwrap();
         let memtable = Memtable::new(0);
         memtable.apply(&[Change::Put(ColumnFamily::Records, "key".into(), "value".into())]);
-        tables.flush_memtable(&memtable, false).unwrap();
+        tables.flush_memtable(&memtable, false, || Ok(())).unwrap();
         let n_files = || std::fs::read_dir(dir.path().join("1/tables")).unwrap().count();
         let fail = |meanwhile: &dyn Fn()| {
             let tree = &tables.trees[0].lsm;
             let failed = tables.write(|| {
-                memtable.with_entries(ColumnFamily::Records, |records| {
-                    write_tables(tree, records, 9)
-                })?;
+                flush::write_tables(tree, [flush::entry(b"key", None, 9)])?;
                 assert_eq!(n_files(), 2);
                 meanwhile();
                 Err::<(), _>(StoreError::Io(std::io::ErrorKind::StorageFull.into()))

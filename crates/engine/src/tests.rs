@@ -1,5 +1,6 @@
 //! Tests of the on-disk engine, and their shared fixtures.
 
+mod blobs;
 mod failure;
 mod frame;
 mod merge;
@@ -83,7 +84,7 @@ fn new_tables() -> (TempDir, Tables) {
 fn flush_memtable(tables: &Tables, changes: &[Change]) {
     let memtable = Memtable::new(0);
     memtable.apply(changes);
-    tables.flush_memtable(&memtable, false).unwrap();
+    tables.flush_memtable(&memtable, false, || Ok(())).unwrap();
 }
 
 fn all_of(tables: &Tables) -> impl Iterator<Item = (Bytes, Bytes)> + use<> {

@@ -28,6 +28,8 @@ use crate::OpenError;
 
 /// The file that points to the current manifest.
 pub(super) const CURRENT_FILE: &str = "current";
+/// The directory of the blob tree.
+pub(super) const BLOBS_DIR: &str = "blobs";
 /// lsm-tree ignores files with this prefix.
 const IGNORED_PREFIX: &str = "._";
 const TRAILER_BYTES: usize = 38;
@@ -43,14 +45,14 @@ pub fn require_column_families(
     dir: &Path,
     column_families: &[ColumnFamily],
 ) -> Result<(), OpenError> {
-    for cf in column_families {
-        let path = dir.join(cf.dir());
-        let current = path.join(CURRENT_FILE);
-        if !exists(&current)? {
-            return Err(OpenError::corrupt(path, format!("file {CURRENT_FILE} is missing")));
-        }
+    column_families.iter().try_for_each(|cf| require_tree(&dir.join(cf.dir())))
+}
+
+pub(super) fn require_tree(tree: &Path) -> Result<(), OpenError> {
+    if exists(&tree.join(CURRENT_FILE))? {
+        return Ok(());
     }
-    Ok(())
+    Err(OpenError::corrupt(tree, format!("file {CURRENT_FILE} is missing")))
 }
 
 impl TreeFiles {

@@ -39,7 +39,7 @@ use engine::format::{self, StoreMode};
 use engine::{DiskEngine, Engine, OnFailure, exit_on_failure, fatal};
 use ring::RingRange;
 
-pub use engine::{Durability, OpenError, StoreConfig, StoreError};
+pub use engine::{Durability, OpenError, ReadMode, StoreConfig, StoreError};
 pub use record::{Kind, MAX_KEY_BYTES, Record, RecordError, RecordHeader, RecordKey};
 
 pub use apply::ApplyStats;
@@ -119,7 +119,13 @@ impl Store {
     /// Returns the committed record of a key, even if it has expired or is a tombstone.
     #[inline]
     pub fn get(&self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
-        let record = self.records.get(key.as_bytes())?;
+        self.read(key, ReadMode::Blocking)
+    }
+
+    /// Like [`Store::get`], in the given mode.
+    #[inline]
+    pub fn read(&self, key: &RecordKey, mode: ReadMode) -> Result<Option<Record>, StoreError> {
+        let record = self.records.read(key.as_bytes(), mode)?;
         let decoded = record.map(|record| decode(key, record)).transpose();
         decoded.inspect_err(|error| self.engine.read_failures().record(error))
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use engine::{Change, ColumnFamily, Engine, Scan};
+use engine::{Change, ColumnFamily, Engine, ReadMode, Scan};
 
 use super::record::RecordHeader;
 use super::sweep::index_entry;
@@ -39,11 +39,19 @@ impl Records {
     /// Returns the encoded record with its newest header.
     #[inline]
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let Some(record) = self.engine.get(ColumnFamily::Records, key)? else { return Ok(None) };
+        self.read(key, ReadMode::Blocking)
+    }
+
+    /// Like [`Records::get`], in the given mode.
+    #[inline]
+    pub(super) fn read(&self, key: &[u8], mode: ReadMode) -> Result<Option<Bytes>, StoreError> {
+        let Some(record) = self.engine.read(ColumnFamily::Records, key, mode)? else {
+            return Ok(None);
+        };
         if record.len() < LARGE_VALUE_BYTES || !self.has_headers() {
             return Ok(Some(record));
         }
-        match self.engine.get(ColumnFamily::Headers, key)? {
+        match self.engine.read(ColumnFamily::Headers, key, mode)? {
             Some(header) => with_header(record, &header).map(Some),
             None => Ok(Some(record)),
         }

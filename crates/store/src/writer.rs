@@ -10,7 +10,7 @@ use ring::RingRange;
 
 use super::commit_queue::SealedBatch;
 use super::record::key_range;
-use super::{BatchNo, BlockingLimit, Op, Record, RecordKey, Store, StoreError, decode};
+use super::{BatchNo, BlockingLimit, Op, ReadMode, Record, RecordKey, Store, StoreError, decode};
 
 /// Collects writes into batches. Each store has one writer, which the data thread owns.
 ///
@@ -50,8 +50,20 @@ impl Writer {
     /// removed it. The number is 0 if there is no such batch.
     #[inline]
     pub fn get(&mut self, key: &RecordKey) -> Result<(Option<Record>, BatchNo), StoreError> {
+        self.read(key, ReadMode::Blocking)
+    }
+
+    /// Like [`Writer::get`], in the given mode.
+    #[inline]
+    pub fn read(
+        &mut self,
+        key: &RecordKey,
+        mode: ReadMode,
+    ) -> Result<(Option<Record>, BatchNo), StoreError> {
         self.forget_released();
-        let Some(pending) = self.overlay.get(key) else { return Ok((self.store.get(key)?, 0)) };
+        let Some(pending) = self.overlay.get(key) else {
+            return Ok((self.store.read(key, mode)?, 0));
+        };
         let record = pending.record.clone().map(|record| decode(key, record)).transpose()?;
         Ok((record, pending.batch))
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::collector::Collector;
+use super::sweeper::Sweeper;
 use super::{BackgroundState, Shared};
 use crate::StoreError;
 use crate::tables::ReclaimPass;
@@ -43,13 +44,14 @@ impl Shared {
     pub(super) fn run_compactor(&self) -> Result<(), StoreError> {
         let (mut scope, mut paused_until, mut pass) =
             (CompactionScope::All, Instant::now(), ReclaimPass::default());
-        let mut collector = Collector::new(self);
+        let (mut collector, mut sweeper) = (Collector::new(self), Sweeper::default());
         loop {
             let is_idle = |work: &mut BackgroundState| {
                 work.stop_reason.is_none() && !std::mem::take(&mut work.needs_compaction)
             };
             let mut work = self.background.lock();
-            let until_due = collector.deadline().saturating_duration_since(Instant::now());
+            let due = sweeper.paused_until.into_iter().fold(collector.deadline(), Instant::min);
+            let until_due = due.saturating_duration_since(Instant::now());
             self.changed.wait_while_for(&mut work, is_idle, until_due.min(RETRY_DELAY));
             if work.stop_reason.is_some() {
                 return Ok(());
@@ -78,6 +80,7 @@ impl Shared {
                     return Err(StoreError::Stopped(why.to_owned()));
                 }
             };
+            let compacted = compacted.and_then(|any| Ok(sweeper.step(self, is_full)? || any));
             if let Err(error) = &compacted
                 && !error.is_fatal()
             {

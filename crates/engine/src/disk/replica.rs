@@ -12,7 +12,7 @@ use super::{DiskEngine, MAX_IMMUTABLE, read_flushed_position};
 use crate::frame::Position;
 use crate::recovery::recover_log;
 use crate::wal::{FrameLocation, read_body};
-use crate::{Change, Checkpoint, Engine as _, OnFailure, OpenError, StoreConfig, StoreError};
+use crate::{Change, Checkpoint, OnFailure, OpenError, StoreConfig, StoreError};
 
 /// A follower cannot slow down its leader, so applying entries tolerates a longer flush backlog.
 const MAX_IMMUTABLE_IN_REPLICA: usize = 4 * MAX_IMMUTABLE;
@@ -99,11 +99,13 @@ impl DiskEngine {
         Ok(())
     }
 
-    /// Blocks while the flush backlog is too long to accept more changes.
+    /// Paces the caller like a commit, and blocks while the flush backlog is too long to accept
+    /// more changes.
     pub fn wait_for_room(&self) -> Result<(), StoreError> {
+        self.shared.keep_pace();
         let mut work = self.shared.background.lock();
         let waits = |work: &mut super::BackgroundState| {
-            work.stop_reason.is_none() && !self.can_commit_now()
+            work.stop_reason.is_none() && !self.shared.has_room()
         };
         self.shared.changed.wait_while(&mut work, waits);
         work.check()

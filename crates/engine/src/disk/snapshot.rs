@@ -189,7 +189,7 @@ mod tests {
         let engine = DiskEngine::without_threads(dir.path(), config).unwrap();
         let (shared, memtable) = (&engine.shared, Memtable::new(0));
         memtable.apply(&[Change::Put(ColumnFamily::Records, "key".into(), "value".into())]);
-        (0..8).for_each(|_| shared.tables.flush_memtable(&memtable, false).unwrap());
+        (0..8).for_each(|_| shared.tables.flush_memtable(&memtable, false, || Ok(())).unwrap());
         let (old, n_bytes) = (engine.snapshot().unwrap(), shared.tables.n_bytes());
         shared.revoke_snapshots_if_needed(true).unwrap();
         assert!(old.check().is_ok(), "it pins nothing yet");

@@ -2,68 +2,78 @@
 //!
 //! lsm-tree counts tombstones, but not the bytes that they or newer values make obsolete.
 
-use lsm_tree::AbstractTree as _;
-
-use super::blocks::data_blocks;
-use super::{NEWEST, Tables};
+use super::Tables;
 use crate::garbage::Garbage;
+use crate::packing::parse_blob_key;
 use crate::row_cache::Lookup;
-use crate::table_list::read_error;
-use crate::{ColumnFamily, StoreError};
+use crate::table_reader::TableReader;
+use crate::{ColumnFamily, ReadMode, StoreError};
 
 /// Number of samples across all trees. The standard error is below 5 percentage points.
 const SAMPLES: u64 = 128;
 
 impl Tables {
-    /// Estimates the garbage by sampling entries at evenly spaced byte offsets. `is_in_memory`
-    /// returns whether a memtable has a newer entry for a key.
+    /// Estimates the garbage that flushing and compacting would free, by sampling entries at evenly
+    /// spaced byte offsets. `is_in_memory` returns whether a memtable has a newer entry for a key.
     pub(in super::super) fn garbage(
         &self,
         is_in_memory: impl Fn(ColumnFamily, &[u8]) -> bool,
     ) -> Result<Garbage, StoreError> {
         let step = (self.n_bytes() / SAMPLES).max(1);
-        let samples_before = |offset: u64| (offset + step / 2) / step;
         let mut garbage = Garbage::default();
-        for (cf, tree) in ColumnFamily::ALL.into_iter().zip(&self.trees) {
-            let version = tree.lsm.current_version();
-            let newest_first: Vec<_> = version.iter_tables().collect();
+        for (cf, list) in ColumnFamily::ALL.into_iter().zip(self.pin()) {
+            let newest_first: Vec<&TableReader> = list.tables().map(|table| &**table).collect();
             for (n_newer, table) in newest_first.iter().enumerate() {
-                let mut offset = garbage.total_bytes;
-                garbage.total_bytes += table.metadata.file_size;
-                if samples_before(offset) == samples_before(garbage.total_bytes) {
-                    continue;
-                }
-                for block in data_blocks(table).map_err(|error| read_error(table, &error))? {
-                    let end = offset + u64::from(block.size());
-                    let n_samples = samples_before(end) - samples_before(offset);
-                    offset = end;
-                    let key = &block.end_key()[..];
-                    if n_samples > 0
-                        && (is_in_memory(cf, key)
-                            || is_dead(Lookup::new(cf, key), table, &newest_first[..n_newer])?)
-                    {
-                        garbage.dead_bytes += n_samples * step;
-                    }
-                }
+                sample(&mut garbage, table, step, |key| {
+                    let newer = &newest_first[..n_newer];
+                    Ok(is_in_memory(cf, key) || is_dead(Lookup::new(cf, key), table, newer)?)
+                })?;
+            }
+            // Other dead blobs are freed without a flush or a compaction.
+            for table in list.blob_tables() {
+                sample(&mut garbage, table, step, |key| {
+                    Ok(parse_blob_key(key).1.is_some_and(|key| is_in_memory(cf, key)))
+                })?;
             }
         }
         Ok(garbage)
     }
 }
 
+/// Adds a table to the estimate, with one sample every `step` bytes.
+fn sample(
+    garbage: &mut Garbage,
+    table: &TableReader,
+    step: u64,
+    is_dead: impl Fn(&[u8]) -> Result<bool, StoreError>,
+) -> Result<(), StoreError> {
+    let samples_before = |offset: u64| (offset + step / 2) / step;
+    let mut offset = garbage.total_bytes;
+    garbage.total_bytes += table.n_bytes();
+    if samples_before(offset) == samples_before(garbage.total_bytes) {
+        return Ok(());
+    }
+    for block in table.data_blocks()? {
+        let end = offset + u64::from(block.size());
+        let n_samples = samples_before(end) - samples_before(offset);
+        offset = end;
+        if n_samples > 0 && is_dead(block.end_key())? {
+            garbage.dead_bytes += n_samples * step;
+        }
+    }
+    Ok(())
+}
+
 /// Whether the table's entry for a key is a tombstone, or one of the newer tables has the key.
 fn is_dead(
     lookup: Lookup<'_>,
-    table: &lsm_tree::Table,
-    newer: &[&lsm_tree::Table],
+    table: &TableReader,
+    newer: &[&TableReader],
 ) -> Result<bool, StoreError> {
-    let get = |table: &lsm_tree::Table| {
-        table.get(lookup.key, NEWEST, lookup.hash).map_err(|error| read_error(table, &error))
-    };
-    for newer in newer.iter().filter(|newer| newer.metadata.key_range.contains_key(lookup.key)) {
-        if get(newer)?.is_some() {
+    for newer in newer.iter().filter(|newer| newer.keys().contains_key(lookup.key)) {
+        if newer.get(lookup, ReadMode::Blocking)?.is_some() {
             return Ok(true);
         }
     }
-    Ok(table.tombstone_count() > 0 && get(table)?.is_some_and(|entry| entry.is_tombstone()))
+    Ok(table.table.tombstone_count() > 0 && table.get(lookup, ReadMode::Blocking)? == Some(None))
 }

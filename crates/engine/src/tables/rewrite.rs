@@ -11,8 +11,8 @@ use std::sync::Arc;
 use lsm_tree::compaction::MoveDown;
 use lsm_tree::{AbstractTree as _, InternalValue, KeyRange, UserKey};
 
-use super::blocks::data_blocks;
 use super::{NEWEST, Tables, Tree};
+use crate::table_reader::data_blocks;
 use crate::{ColumnFamily, StoreError};
 
 /// An SST is rewritten if at least one in this many bytes is dead.

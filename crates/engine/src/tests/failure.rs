@@ -29,7 +29,7 @@ fn a_partial_flush_does_not_advance_the_flushed_position() {
         memtable.apply(&[Change::Put(cf, "key".into(), "value".into())]);
         memtable.seal(Position { index: 1, term: 1 });
         fs::remove_dir_all(dir.path().join(cf.dir()).join("tables")).unwrap();
-        tables.flush_memtable(&memtable, false).unwrap_err();
+        tables.flush_memtable(&memtable, false, || Ok(())).unwrap_err();
         assert_eq!(tables.get(ColumnFamily::Meta, memtable::POSITION_KEY).unwrap(), None, "{cf:?}");
     }
 }

@@ -116,7 +116,7 @@ fn a_parallel_flush_produces_one_sorted_run() {
     for value in ["old", "new"] {
         let memtable = Memtable::new(0);
         memtable.apply(&keys.clone().map(|key| put(&key, value)).collect::<Vec<_>>());
-        tables.flush_memtable(&memtable, true).unwrap();
+        tables.flush_memtable(&memtable, true, || Ok(())).unwrap();
     }
     assert_eq!(tables.n_l0_runs(), 2);
     let found: Vec<_> = all_of(&tables).collect();

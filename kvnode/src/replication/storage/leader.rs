@@ -7,8 +7,8 @@ use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
 use engine::{
-    Change, ColumnFamily, DiskEngine, Engine, Lease, OnCommit, ReadFailures, Scan, Snapshot,
-    encode_changes,
+    Change, ColumnFamily, DiskEngine, Engine, Lease, OnCommit, ReadFailures, ReadMode, Scan,
+    Snapshot, encode_changes,
 };
 use parking_lot::Mutex;
 use planted::Bug;
@@ -57,8 +57,13 @@ fn stopped_error() -> StoreError {
 }
 
 impl Engine for ReplicatedEngine {
-    fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.reads.track(|| self.disk.get(cf, key))
+    fn read(
+        &self,
+        cf: ColumnFamily,
+        key: &[u8],
+        mode: ReadMode,
+    ) -> Result<Option<Bytes>, StoreError> {
+        self.reads.track(|| self.disk.read(cf, key, mode))
     }
 
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {

@@ -187,6 +187,7 @@ fn kind_of(path: &Path) -> &'static str {
         "current" => "manifest pointer",
         "version" => "engine version",
         "LOCK" | "lock" => "lock",
+        _ if text.contains("blobs/tables/") => "blob table",
         _ if text.contains("tables/") => "table",
         name if name.starts_with('v') => "manifest",
         _ => "other",

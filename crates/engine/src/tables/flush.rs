@@ -1,0 +1,167 @@
+//! Shell. Writes a memtable to SSTs, and its large values to the blob tree.
+
+use std::io;
+use std::panic::resume_unwind;
+use std::sync::atomic::Ordering;
+use std::thread;
+
+use bytes::Bytes;
+use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, SeqNo, Table, ValueType};
+
+use super::{HAS_BLOBS_KEY, NEWEST, Tables};
+use crate::memtable::{Entries, Key, Memtable};
+use crate::packing::{BlobId, blob_key, pack, reference};
+use crate::{ColumnFamily, StoreError};
+
+/// Minimum number of entries for which a flush uses a second thread.
+const MIN_PARALLEL_ENTRIES: usize = 1_000;
+/// A value of this size fills a block by itself, so reading it from elsewhere costs little more.
+const MIN_BLOB_BYTES: usize = 4 << 10;
+/// A blob repeats its key, so a longer key would cancel the saving.
+const MAX_BLOB_KEY_BYTES: usize = 1 << 10;
+/// Large values stay in place unless they fill at least one in this many bytes of a memtable. A few
+/// of them cost compactions little, but would leave a tiny file behind every flush.
+const MIN_BLOB_SHARE_DIVISOR: u64 = 16;
+
+/// How the values of one flush are stored.
+#[derive(Clone, Copy)]
+enum Layout {
+    Verbatim,
+    /// The blob of a large value has the ID `first_blob` plus the position of its entry.
+    Packed {
+        compresses: bool,
+        first_blob: Option<BlobId>,
+    },
+}
+
+impl Tables {
+    /// Durably flushes an immutable memtable. In parallel mode two threads write half each, so that
+    /// one can use the CPU while the other waits for the disk. No record becomes visible, even
+    /// after a crash, before `wait_for_wal` has succeeded.
+    pub(in super::super) fn flush_memtable(
+        &self,
+        memtable: &Memtable,
+        parallel: bool,
+        wait_for_wal: impl FnOnce() -> io::Result<()>,
+    ) -> Result<(), StoreError> {
+        use ColumnFamily::{Expiry, Headers, Meta, Records};
+        let mut wait_for_wal = Some(wait_for_wal);
+        self.write(|| {
+            // Metadata goes last, because it records how far all trees have been flushed.
+            for cf in [Records, Expiry, Headers, Meta] {
+                let (tree, number) = (&self.trees[cf as usize].lsm, self.seqnos.next());
+                let tables = memtable.with_entries(cf, |entries| {
+                    let layout = match cf {
+                        Records => self.write_blobs(entries, number)?,
+                        _ => Layout::Verbatim,
+                    };
+                    write_entries(tree, entries, layout, number, parallel)
+                })?;
+                wait_for_wal.take().map_or(Ok(()), |wait| wait())?;
+                self.register(cf, &tables)?;
+            }
+            self.first_unsettled_blob
+                .store(self.next_blob.load(Ordering::Relaxed), Ordering::Release);
+            Ok(())
+        })
+    }
+
+    fn register(&self, cf: ColumnFamily, tables: &[Table]) -> lsm_tree::Result<()> {
+        if !tables.is_empty() {
+            let tree = &self.trees[cf as usize];
+            tree.lsm.register_tables(tables, None, None, &[], NEWEST)?;
+            tree.refresh();
+        }
+        Ok(())
+    }
+
+    /// Durably adds the large values among `records` to the blob tree, if that is worthwhile.
+    fn write_blobs(&self, records: &Entries, number: SeqNo) -> lsm_tree::Result<Layout> {
+        let may_pack = self.may_pack();
+        let large = (0..).zip(records).filter_map(|(position, (key, value))| {
+            value.as_deref().filter(|value| is_large(key, value)).map(|it| (position, key, it))
+        });
+        let n_bytes: u64 = large.clone().map(|(.., value)| value.len() as u64).sum();
+        if !may_pack || n_bytes <= self.target_table_bytes / MIN_BLOB_SHARE_DIVISOR {
+            return Ok(Layout::Packed { compresses: may_pack, first_blob: None });
+        }
+        let first = self.next_blob.fetch_add(records.len() as u64, Ordering::Relaxed);
+        let blobs = large.map(|(position, key, value)| {
+            entry(&blob_key(first + position, &key.bytes), Some(pack(value, true)), number)
+        });
+        let tables = write_tables(&self.blobs, blobs)?;
+        self.blobs.register_tables(&tables, None, None, &[], NEWEST)?;
+        if !self.has_blobs.load(Ordering::Relaxed) {
+            let marker = entry(HAS_BLOBS_KEY, Some(Bytes::new()), number);
+            let tables = write_tables(&self.trees[ColumnFamily::Meta as usize].lsm, [marker])?;
+            self.register(ColumnFamily::Meta, &tables)?;
+            self.has_blobs.store(true, Ordering::Relaxed);
+        }
+        Ok(Layout::Packed { compresses: true, first_blob: Some(first) })
+    }
+}
+
+impl Layout {
+    fn stored(self, position: usize, key: &Key, value: &[u8]) -> Bytes {
+        match self {
+            Self::Verbatim => Bytes::copy_from_slice(value),
+            Self::Packed { first_blob: Some(first), .. } if is_large(key, value) => {
+                reference(first + position as u64)
+            }
+            Self::Packed { compresses, .. } => pack(value, compresses),
+        }
+    }
+}
+
+fn is_large(key: &Key, value: &[u8]) -> bool {
+    value.len() >= MIN_BLOB_BYTES && key.bytes.len() <= MAX_BLOB_KEY_BYTES
+}
+
+/// Builds an entry of an SST. A value of `None` makes it a tombstone.
+pub(super) fn entry(key: &[u8], value: Option<Bytes>, number: SeqNo) -> InternalValue {
+    match value {
+        Some(value) => InternalValue::from_components(key, value, number, ValueType::Value),
+        None => InternalValue::new_tombstone(key, number),
+    }
+}
+
+fn write_entries(
+    tree: &AnyTree,
+    entries: &Entries,
+    layout: Layout,
+    number: SeqNo,
+    parallel: bool,
+) -> lsm_tree::Result<Vec<Table>> {
+    let write = |start: usize, end: usize| {
+        let part = entries.iter().enumerate().take(end).skip(start);
+        let stored = part.map(|(position, (key, value))| {
+            entry(&key.bytes, value.as_deref().map(|it| layout.stored(position, key, it)), number)
+        });
+        write_tables(tree, stored)
+    };
+    let (middle, end) = (entries.len() / 2, entries.len());
+    if !parallel || end < MIN_PARALLEL_ENTRIES {
+        return write(0, end);
+    }
+    thread::scope(|scope| {
+        let Ok(first) = thread::Builder::new().spawn_scoped(scope, || write(0, middle)) else {
+            return write(0, end);
+        };
+        let second = write(middle, end);
+        let mut tables = first.join().unwrap_or_else(|panic| resume_unwind(panic))?;
+        tables.extend(second?);
+        Ok(tables)
+    })
+}
+
+/// Writes sorted entries to new SSTs without registering them with the tree.
+pub(super) fn write_tables(
+    tree: &AnyTree,
+    entries: impl IntoIterator<Item = InternalValue>,
+) -> lsm_tree::Result<Vec<Table>> {
+    let mut entries = entries.into_iter().peekable();
+    if entries.peek().is_none() {
+        return Ok(Vec::new());
+    }
+    Ok(tree.flush_to_tables(entries.map(Ok))?.map(|(tables, _)| tables).unwrap_or_default())
+}

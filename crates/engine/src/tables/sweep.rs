@@ -1,0 +1,185 @@
+//! Shell. Frees the space of blobs that no record refers to any more.
+//!
+//! The blob tree is never compacted: its keys ascend, so its SSTs do not overlap. Instead, a few
+//! adjacent SSTs are replaced by one copy of their live blobs. Blobs keep their IDs, so no
+//! reference changes, and a blob that is dead stays dead.
+//!
+//! lsm-tree can drop only by key range, so tombstones make the copy's range enclose those of the
+//! originals. After a crash between the two steps, that also shows which SSTs are left to drop.
+
+use std::cmp::Reverse;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use lsm_tree::compaction::MoveDown;
+use lsm_tree::{AbstractTree as _, UserKey};
+
+use super::flush::{entry, write_tables};
+use super::{NEWEST, Tables};
+use crate::packing::{key_after_blob, parse_blob_key};
+use crate::row_cache::Lookup;
+use crate::table_list::TableList;
+use crate::table_reader::TableReader;
+use crate::{ColumnFamily, ReadMode, StoreError};
+
+/// Limits how long one step keeps the thread from compacting.
+const MAX_TABLES_PER_STEP: usize = 64;
+/// The number of samples in an SST is this divided by the threshold in percent, so that about six
+/// of them are dead at the threshold.
+const SAMPLE_BUDGET: u64 = 640;
+const MIN_SAMPLES: u64 = 32;
+/// An SST is merged into the copy of a neighbour if it has less than this fraction of the target.
+const SMALL_TABLE_DIVISOR: u64 = 4;
+/// A copy must be a single SST, and lsm-tree starts another after 64 MiB.
+const MAX_COPY_BYTES: u64 = 48 << 20;
+
+/// What one step of a pass has done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in super::super) enum Swept {
+    Freed,
+    Nothing,
+}
+
+impl Tables {
+    /// Examines the SSTs that follow the key `after`, until it has replaced some in which at least
+    /// `dead_percent` of the bytes are dead. Advances `after`, and clears it at the end of a pass.
+    pub(in super::super) fn sweep_blobs(
+        &self,
+        after: &mut Option<UserKey>,
+        dead_percent: u64,
+    ) -> Result<Swept, StoreError> {
+        self.drop_replaced_blobs()?;
+        // Load this first. A flush registers its blobs before the records that refer to them.
+        let unsettled = self.first_unsettled_blob.load(Ordering::Acquire);
+        let list = self.records();
+        let mut tables = sorted_blob_tables(&list);
+        tables.retain(|table| {
+            after.as_ref().is_none_or(|after| table.keys().min() > after)
+                && parse_blob_key(table.keys().max()).0 < unsettled
+        });
+        let n_samples = (SAMPLE_BUDGET / dead_percent.max(1)).max(MIN_SAMPLES);
+        let (mut group, mut group_bytes, mut has_stale) = (Vec::new(), 0, false);
+        for table in tables.iter().take(MAX_TABLES_PER_STEP) {
+            // Advance first, so that an unreadable SST does not hold up the pass.
+            let previous = after.replace(table.keys().max().clone());
+            let live_bytes = estimate_live_bytes(&list, table, n_samples)?;
+            let is_stale = live_bytes * 100 <= table.n_bytes() * (100 - dead_percent)
+                && live_bytes <= MAX_COPY_BYTES;
+            let is_wanted =
+                is_stale || table.n_bytes() < self.target_table_bytes / SMALL_TABLE_DIVISOR;
+            if !is_wanted || group_bytes + live_bytes > self.target_table_bytes {
+                if has_stale {
+                    *after = previous;
+                    break;
+                }
+                (group, group_bytes) = (Vec::new(), 0);
+            }
+            if is_wanted {
+                group.push(*table);
+                (group_bytes, has_stale) = (group_bytes + live_bytes, has_stale || is_stale);
+            }
+        }
+        if tables.last().is_none_or(|last| after.as_ref() == Some(last.keys().max())) {
+            *after = None;
+        }
+        if !has_stale {
+            return Ok(Swept::Nothing);
+        }
+        self.write(|| self.replace_blobs(&list, &group))?;
+        Ok(Swept::Freed)
+    }
+
+    /// Replaces adjacent SSTs with a copy of their live blobs, if they have any.
+    fn replace_blobs(&self, list: &TableList, group: &[&TableReader]) -> Result<(), StoreError> {
+        let (Some(first), Some(last)) = (group.first(), group.last()) else { return Ok(()) };
+        let (start, number) = (first.keys().min(), self.seqnos.next());
+        let end = key_after_blob(parse_blob_key(last.keys().max()).0, number);
+        let mut live = Vec::new();
+        for table in group {
+            for block in table.data_blocks()? {
+                if is_live(list, block.end_key())? {
+                    live.push((table, block.end_key().clone()));
+                }
+            }
+        }
+        if let Some((_, first_live)) = live.first() {
+            let mut failure = None;
+            let blobs = live.iter().map_while(|(table, key)| {
+                let blob = table.get(Lookup::new(ColumnFamily::Records, key), ReadMode::Blocking);
+                let missing = || table.unreadable("a blob is missing from its block".to_owned());
+                let blob = blob.and_then(|blob| blob.flatten().ok_or_else(missing));
+                blob.map_err(|error| failure = Some(error))
+                    .ok()
+                    .map(|it| entry(key, Some(it), number))
+            });
+            let before = (first_live != start).then(|| entry(start, None, number));
+            let entries = before.into_iter().chain(blobs).chain([entry(&end, None, number)]);
+            let copy = write_tables(&self.blobs, entries)?;
+            if failure.is_some() || copy.len() != 1 {
+                copy.iter().for_each(|table| table.is_deleted.store(true, Ordering::Release));
+                return failure.map_or(Ok(()), Err);
+            }
+            self.blobs.register_tables(&copy, None, None, &[], NEWEST)?;
+        }
+        self.drop_blobs(start, &end)
+    }
+
+    /// Finishes a replacement that was interrupted after its copy had been registered.
+    fn drop_replaced_blobs(&self) -> Result<(), StoreError> {
+        let version = self.blobs.current_version();
+        let mut ranges: Vec<_> = version.iter_tables().map(|it| &it.metadata.key_range).collect();
+        ranges.sort_unstable_by_key(|range| (range.min(), Reverse(range.max())));
+        for (copy, next) in ranges.iter().zip(ranges.iter().skip(1)) {
+            if copy.contains_range(next) {
+                self.write(|| self.drop_blobs(copy.min(), copy.max()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the SSTs that start at or after `start` and end before `end`.
+    fn drop_blobs(&self, start: &[u8], end: &[u8]) -> Result<(), StoreError> {
+        self.blobs.drop_range::<&[u8], _>((Bound::Included(start), Bound::Excluded(end)))?;
+        // lsm-tree holds on to dropped SSTs until its next compaction.
+        let last_level = self.blobs.tree_config().level_count.saturating_sub(1);
+        self.blobs.compact(Arc::new(MoveDown(0, last_level)), NEWEST)?;
+        self.n_compactions.fetch_add(1, Ordering::Relaxed);
+        self.trees[ColumnFamily::Records as usize].refresh();
+        Ok(())
+    }
+}
+
+fn sorted_blob_tables(list: &TableList) -> Vec<&TableReader> {
+    let mut tables: Vec<&TableReader> = list.blob_tables().map(|table| &**table).collect();
+    tables.sort_unstable_by_key(|table| table.keys().min());
+    tables
+}
+
+/// Samples the blobs of an SST at evenly spaced byte offsets. Each blob has a block of its own.
+fn estimate_live_bytes(
+    list: &TableList,
+    table: &TableReader,
+    n_samples: u64,
+) -> Result<u64, StoreError> {
+    let blocks = table.data_blocks()?;
+    let blobs = blocks.iter().filter(|block| parse_blob_key(block.end_key()).1.is_some());
+    let total: u64 = blobs.clone().map(|block| u64::from(block.size())).sum();
+    let samples_before = |offset: u64| (offset * n_samples + total / 2) / total.max(1);
+    let (mut offset, mut n_live) = (0, 0);
+    for block in blobs {
+        let end = offset + u64::from(block.size());
+        let weight = samples_before(end) - samples_before(offset);
+        if weight > 0 && is_live(list, block.end_key())? {
+            n_live += weight;
+        }
+        offset = end;
+    }
+    Ok(table.n_bytes() * n_live / n_samples)
+}
+
+/// Whether the newest flushed entry of the blob's record refers to it.
+fn is_live(list: &TableList, blob_key: &[u8]) -> Result<bool, StoreError> {
+    let (id, Some(record_key)) = parse_blob_key(blob_key) else { return Ok(false) };
+    Ok(list.blob_of(record_key)? == Some(id))
+}
