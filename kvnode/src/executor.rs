@@ -20,6 +20,7 @@ mod outcome;
 mod pubsub;
 mod range;
 mod range_table;
+mod rehearsal;
 mod rename;
 mod rename_index;
 mod requests;
@@ -52,6 +53,7 @@ pub(crate) use limits::{ExecutorLimits, MAX_TRANSACTION_TIME};
 pub(crate) use outcome::{CommandOutcome, Hold};
 pub(crate) use range::ChunkResult;
 pub(crate) use range_table::{Admission, PublishedView, RangeTable};
+pub(crate) use rehearsal::{Attempt, Rehearsal};
 pub(crate) use rename::INTENTS_EXPIRY_MS;
 pub(crate) use requests::{
     BarrierRequest, BegunHold, ControlRequest, ControlSender, OpenedCapture, ReplicaSample,
@@ -73,7 +75,7 @@ use range_table::{Claims, Stats};
 use rename_index::Renames;
 use script::ScriptRunner;
 use traffic::Traffic;
-use transaction::{Capture, ShardData, Transaction};
+use transaction::{Capture, OnCold, ShardData, Transaction};
 use waiters::Waiters;
 
 /// Capacity of the key buffer that is retained between commands.
@@ -113,6 +115,7 @@ pub(crate) struct Executor {
     script_cache: ScriptCache,
     /// The database of the current command.
     database: u8,
+    attempt: Attempt,
     /// Whether the last command was of a kind that can be slow.
     may_have_been_slow: bool,
     /// The keys of the current command. A field, so that its allocation is reused.
@@ -159,6 +162,7 @@ impl Executor {
             scripts: ScriptRunner::default(),
             script_cache: ScriptCache::default(),
             database: 0,
+            attempt: Attempt::First,
             may_have_been_slow: false,
             keys: Vec::new(),
         }
@@ -172,7 +176,9 @@ impl Executor {
         server_info: impl FnOnce() -> ServerInfo,
     ) -> CommandOutcome {
         let spec = lookup(command.name());
-        self.metrics.count_command(spec.map(|spec| spec.kind));
+        if self.attempt != Attempt::Repeated {
+            self.metrics.count_command(spec.map(|spec| spec.kind));
+        }
         if session.client.is_restricted()
             && !self.is_handshake(spec)
             && let Some(reply) = session.client.intercept(command)
@@ -263,14 +269,18 @@ impl Executor {
         collect_keys(command, spec, hash, keys)?;
         self.check_keys(session, spec, keys)?;
         self.traffic.record(self.database, keys);
-        let limits = self.limits;
+        let (limits, on_cold) = (self.limits, self.attempt.on_cold());
         let (mut space, guards, scripts) = self.begin_transaction(session.blocked_ranges());
+        space.set_on_cold(on_cold);
         space.counts_hits = spec.kind == Kind::Read;
         let outcome = if spec.is_script() {
             space.stage(limits.max_atomic_bytes);
-            scripts.run(command, spec, keys, &mut space, guards, limits).inspect(|_| space.commit())
+            let outcome = scripts.run(command, spec, keys, &mut space, guards, limits);
+            space.check_warm().and(outcome).inspect(|_| space.commit())
         } else {
-            run_one(command, spec, keys, &mut space, limits).map_err(Blocked::Failed)
+            let outcome = run_one(command, spec, keys, &mut space, limits);
+            space.check_warm()?;
+            outcome.map_err(Blocked::Failed)
         };
         let batch = space.depends_on();
         if spec.is_script() {
@@ -350,6 +360,7 @@ impl Executor {
         let refusal = match blocked {
             Blocked::Failed(error) => return error_reply(error.into_text()),
             Blocked::Backlog => return CommandOutcome::Hold(Hold::Backlog),
+            Blocked::Cold => return CommandOutcome::Hold(Hold::Read),
             Blocked::Barrier(deadline) => return CommandOutcome::Hold(Hold::Barrier(deadline)),
             Blocked::NoLease(lease, at) => return CommandOutcome::Hold(Hold::Lease(lease, at)),
             Blocked::CaptureFull(_, queue) if !session.is_router => {

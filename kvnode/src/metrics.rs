@@ -21,6 +21,7 @@ pub(crate) struct Metrics {
     others: Counter,
     pub(crate) errors: Counter,
     pub(crate) held: Counter,
+    pub(crate) cold_commands: Counter,
     pub(crate) refused: Counter,
     pub(crate) connections: Gauge,
     pub(crate) total_connections: Counter,
@@ -52,6 +53,11 @@ impl Metrics {
                 registry,
                 "commands_held",
                 "Commands that had to wait for a handoff, a snapshot or the disk",
+            ),
+            cold_commands: register(
+                registry,
+                "cold_commands",
+                "Commands that had to wait for a read from disk",
             ),
             refused: register(
                 registry,

@@ -5,7 +5,10 @@ mod data_thread;
 mod feed;
 mod held;
 mod lone_writer;
+mod lookahead;
 mod output;
+mod prefetch;
+mod readers;
 mod socket;
 mod walk;
 
@@ -97,6 +100,7 @@ impl DataServer {
         // Wait for the aborted task, so that its references to the store are dropped.
         let _ = sealing.await;
         thread.executor.borrow_mut().seal(BlockingLimit::None);
+        thread.readers.wait_until_idle().await;
         Ok(())
     }
 }

@@ -34,8 +34,9 @@ impl Executor {
         if mode != Mode::Peek {
             self.traffic.record(self.database, &keys);
         }
-        let limits = self.limits;
+        let (limits, on_cold) = (self.limits, self.attempt.on_cold());
         let (mut space, ..) = self.begin_transaction(session.blocked_ranges());
+        space.set_on_cold(on_cold);
         space.stage(limits.max_atomic_bytes);
         let is_group = matches!(awaited, Awaited::GroupEntry(_));
         let found = match run_one(&command, spec, &keys, &mut space, limits) {
@@ -50,6 +51,7 @@ impl Executor {
             }
             outcome => Some(outcome),
         };
+        space.check_warm()?;
         // An XREADGROUP that finds nothing still updates its consumer. If every retry did, the
         // consumers of a group would keep waking each other.
         let may_pop = mode == Mode::Retry || planted::is(Bug::PeekPops);

@@ -82,9 +82,13 @@ impl Executor {
         queued: &[Queued<'_>],
     ) -> Result<CommandOutcome, Blocked> {
         let (limits, blocked_ranges) = (self.limits, session.blocked_ranges().clone());
+        let on_cold = self.attempt.on_cold();
         let (mut space, guards, scripts) = self.begin_transaction(&blocked_ranges);
+        space.set_on_cold(on_cold);
         for (key, version) in watched {
-            if space.watch(key)? != *version && !planted::is(Bug::ExecIgnoresWatch) {
+            let found =
+                space.watch(key).map_err(|error| space.check_warm().err().unwrap_or(error.into()));
+            if found? != *version && !planted::is(Bug::ExecIgnoresWatch) {
                 return Ok(CommandOutcome::Reply(Reply::NullArray, space.depends_on()));
             }
         }
@@ -116,7 +120,8 @@ impl Executor {
             space.check_limits()?;
             Ok(reply)
         });
-        let replies = replies.collect::<Result<_, _>>().inspect(|_| space.commit());
+        let replies: Result<_, _> = replies.collect();
+        let replies = space.check_warm().and(replies).inspect(|_| space.commit());
         let batch = space.depends_on();
         self.finish_publishing(replies.is_ok().then_some(batch));
         let reply = match replies {

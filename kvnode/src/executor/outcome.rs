@@ -44,6 +44,8 @@ pub(crate) enum Hold {
     CaptureFull(Arc<CaptureQueue>),
     /// The commit of the pending batches.
     Backlog,
+    /// Records that have to be read from disk.
+    Read,
     /// The release from a snapshot's barrier, or this deadline, measured since system boot.
     Barrier(Duration),
     /// Confirmation by a quorum, after the given time, that this replica is still the leader.
@@ -57,6 +59,7 @@ impl Hold {
             Self::RangeTable(text) => text.clone(),
             Self::CaptureFull(_) => WRITES_SLOWED.into(),
             Self::Backlog => "TRYAGAIN the disk is overloaded; the command was not applied".into(),
+            Self::Read => "TRYAGAIN the disk is slow to read; the command was not applied".into(),
             Self::Barrier(_) => {
                 "TRYAGAIN a snapshot is being taken; the command was not applied".into()
             }
@@ -76,6 +79,8 @@ pub(super) enum Blocked {
     CaptureFull(RingRange, Arc<CaptureQueue>),
     /// The uncommitted writes exceed their limit.
     Backlog,
+    /// A record is not in memory.
+    Cold,
     /// A snapshot is being taken, until this deadline at the latest.
     Barrier(Duration),
     /// The lease is unconfirmed, so another replica may be the leader.

@@ -1,6 +1,7 @@
 mod barrier;
 mod capture;
 mod check;
+mod cold;
 mod colocation;
 mod control;
 mod exec;

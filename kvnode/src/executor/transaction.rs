@@ -3,6 +3,8 @@
 //!
 //! A plain command checks everything before its first write, so it writes directly. A script or a
 //! MULTI block can hit a limit halfway, so its writes are staged until it commits.
+//!
+//! Either can therefore be abandoned at a record that is not in memory, and run again later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +17,8 @@ use planted::Bug;
 use ring::{DatabaseSet, RangeSet};
 use shard_api::router_protocol::Lookups;
 use store::{
-    BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, Record, RecordKey, StoreError, Writer,
+    BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, ReadMode, Record, RecordKey,
+    StoreError, Writer,
 };
 
 use super::broker::Broker;
@@ -24,12 +27,14 @@ use super::missing_keys::MissingKeys;
 use super::range_table::Stats;
 use super::time_limit::TimeLimit;
 use super::waiters::Waiters;
-use super::{CaptureQueue, CapturedWrite};
+use super::{Blocked, CaptureQueue, CapturedWrite};
 
 /// The time limit is checked each time about this many bytes have been loaded.
 const BYTES_PER_TIME_CHECK: usize = 64 << 10;
 /// Bytes charged per lookup towards the next time check, in addition to the value.
 const LOOKUP_BYTES: usize = 256;
+/// After this many lookups, a command is too expensive to run again, so it waits for the disk.
+pub(super) const MAX_REPEATED_LOOKUPS: usize = 4_096;
 
 /// A handoff's subscription to all writes in its ranges.
 #[derive(Debug)]
@@ -69,6 +74,22 @@ pub(super) struct Transaction<'a> {
     time_limit: TimeLimit,
     n_unchecked_bytes: usize,
     staged: Option<Staged>,
+    on_cold: OnCold,
+    n_lookups: usize,
+    /// The records that were needed but not in memory. If there are any, nothing is written.
+    cold_keys: Vec<RecordKey>,
+    /// Restored if the transaction is abandoned, so that its lookups count only once.
+    lookups_before: Lookups,
+}
+
+/// What a transaction does when it needs a record that is not in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OnCold {
+    Wait,
+    /// Fails the lookup, unless the transaction has applied a write or has run for long.
+    Abandon,
+    /// Always fails the lookup. For a transaction that is never committed.
+    Fail,
 }
 
 /// Uncommitted writes: the latest one for each key.
@@ -87,6 +108,7 @@ impl<'a> Transaction<'a> {
         max_time: Duration,
     ) -> Self {
         Self {
+            lookups_before: data.stats.lookups,
             data,
             captures,
             counts_hits: false,
@@ -96,6 +118,9 @@ impl<'a> Transaction<'a> {
             time_limit: TimeLimit::new(max_time),
             n_unchecked_bytes: 0,
             staged: None,
+            on_cold: OnCold::Wait,
+            n_lookups: 0,
+            cold_keys: Vec::new(),
         }
     }
 
@@ -105,6 +130,40 @@ impl<'a> Transaction<'a> {
         if !planted::is(Bug::LimitKeepsWrites) {
             self.staged = Some(Staged { writes: BTreeMap::new(), n_bytes: 0, max_bytes });
         }
+    }
+
+    /// Unless this is [`OnCold::Wait`], the caller must use [`Self::check_warm`] before it commits
+    /// or replies.
+    pub(super) const fn set_on_cold(&mut self, on_cold: OnCold) {
+        self.on_cold = on_cold;
+    }
+
+    /// Fails if the transaction was abandoned, whatever the command made of the failed lookup.
+    /// Later lookups wait for the disk.
+    #[inline]
+    pub(super) fn check_warm(&mut self) -> Result<(), Blocked> {
+        self.on_cold = OnCold::Wait;
+        if self.cold_keys.is_empty() {
+            return Ok(());
+        }
+        self.data.stats.lookups = self.lookups_before;
+        Err(Blocked::Cold)
+    }
+
+    pub(super) const fn n_cold_keys(&self) -> usize {
+        self.cold_keys.len()
+    }
+
+    /// Ends a transaction without a trace, and returns the records that were not in memory.
+    pub(super) fn into_cold_keys(self) -> Vec<RecordKey> {
+        self.data.stats.lookups = self.lookups_before;
+        self.cold_keys
+    }
+
+    /// Drops all writes from now on, until the transaction ends.
+    pub(super) fn discard_writes(&mut self) {
+        let discarded = || Staged { writes: BTreeMap::new(), n_bytes: 0, max_bytes: usize::MAX };
+        self.staged.get_or_insert_with(discarded);
     }
 
     /// Fails if the transaction has staged too much, or has run for too long.
@@ -167,7 +226,18 @@ impl<'a> Transaction<'a> {
         if let Some((_, op)) = self.staged.as_ref().and_then(|staged| staged.writes.get(key)) {
             return Ok(op.record().cloned().map(Record::decode).transpose()?);
         }
-        let (record, batch) = self.data.writer.get(key)?;
+        self.n_lookups += 1;
+        let mode = match (self.on_cold, self.n_lookups <= MAX_REPEATED_LOOKUPS) {
+            (OnCold::Abandon | OnCold::Fail, true) => ReadMode::NonBlocking,
+            (OnCold::Fail, false) => return Err(StoreError::WouldBlock),
+            (OnCold::Abandon, false) | (OnCold::Wait, _) => ReadMode::Blocking,
+        };
+        let found = self.data.writer.read(key, mode);
+        if let Err(StoreError::WouldBlock) = found {
+            self.cold_keys.push(key.clone());
+            self.discard_writes();
+        }
+        let (record, batch) = found?;
         self.depends_on = self.depends_on.max(batch);
         Ok(record)
     }
@@ -215,6 +285,7 @@ impl<'a> Transaction<'a> {
 
     /// Passes a write to the writer, the handoffs that capture it and the clients that wait for it.
     fn apply(&mut self, version: Version, op: Op) {
+        self.on_cold = OnCold::Wait;
         let writer = &mut self.data.writer;
         if planted::is(Bug::NonAtomicWrites) {
             writer.seal(BlockingLimit::None);
@@ -282,9 +353,8 @@ impl Keyspace for Transaction<'_> {
     }
 
     fn set_expiry(&mut self, key: &RecordKey, entry: &Entry, expiry_ms: Option<u64>) {
-        debug_assert_eq!(
-            self.record(key).ok().flatten().map(|record| record.version),
-            Some(entry.version),
+        debug_assert!(
+            self.record(key).map_or(true, |it| it.is_some_and(|it| it.version == entry.version)),
             "a stale entry would overwrite a newer value"
         );
         let value = Some(Value { kind: entry.kind, bytes: entry.value.clone() });

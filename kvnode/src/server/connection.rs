@@ -1,19 +1,20 @@
 //! Shell. One client connection: a single task that reads commands, runs them and writes replies.
 
+mod execution;
+
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
-use std::time::Duration;
 
 use bytes::BytesMut;
 use commands::Session;
 use net::{Stream, close};
 use planted::Bug;
 use resp::redis::Reply;
-use resp::{Command, CommandDecoder, Decoded, ReadAhead};
-use shard_api::router_protocol::{BYE, LEAVING, exec};
+use resp::{CommandDecoder, ReadAhead};
+use shard_api::router_protocol::{BYE, LEAVING};
 use shell::budget::{EvictionReason, MemoryUsage, Share};
 use shell::drain::DrainToken;
 use store::BatchNo;
@@ -24,24 +25,16 @@ use tokio::time::{Instant, sleep_until};
 use super::data_thread::DataThread;
 use super::feed;
 use super::held::{Held, is_cancelled_by_drain, wait_held};
+use super::lookahead::Lookahead;
 use super::output::Output;
 use super::socket::{write, write_or_read};
-use super::walk::walk;
 use crate::encryption::TLS_REQUIRED;
-use crate::executor::{CommandOutcome, PublishedView};
+use crate::executor::PublishedView;
 
 /// Minimum buffer space reserved for a read.
 const MIN_READ_BYTES: usize = 16 << 10;
 /// Maximum buffer space reserved at once for a large value.
 const MAX_READ_BYTES: usize = 1 << 20;
-/// Maximum number of commands that a connection runs before it yields.
-const MAX_COMMANDS_PER_TURN: usize = 1_024;
-/// Maximum time that a connection runs before it yields. It is checked every
-/// `COMMANDS_PER_TIME_CHECK` commands, and after each command that can be slow.
-const MAX_TURN_TIME: Duration = Duration::from_millis(10);
-const COMMANDS_PER_TIME_CHECK: usize = 16;
-/// How long RINGKV.WATCH waits for a change.
-const WATCH_HEARTBEAT: Duration = Duration::from_secs(1);
 const STOPPING: &str = "TRYAGAIN the shard is shutting down; the command was not applied";
 
 /// A connection from a router or a direct client.
@@ -67,6 +60,8 @@ pub(super) struct Connection {
     retry_rx: watch::Receiver<()>,
     /// A command that cannot run yet. Later commands wait behind it.
     held: Option<Held>,
+    /// Commands that were decoded while an earlier one waited for the disk.
+    lookahead: Lookahead,
     /// No more commands are read, because the client has finished or violated the protocol.
     is_closing: bool,
     is_draining: bool,
@@ -101,6 +96,7 @@ impl Connection {
             memory: thread.memory.share(),
             retry_rx: thread.retry_tx.subscribe(),
             held: None,
+            lookahead: Lookahead::default(),
             is_closing: false,
             is_draining: false,
             feed: None,
@@ -122,6 +118,7 @@ impl Connection {
             self.follow_drain(&mut input_deadline);
             let turn = self.run_commands().await;
             self.write_ready().await?;
+            self.look_ahead();
             if let Some(id) = self.feed {
                 let serving = feed::serve(&self.thread, id, (self.stream, self.input), self.drain);
                 return Box::pin(serving).await.map(|()| None);
@@ -144,7 +141,7 @@ impl Connection {
                 }
                 continue;
             }
-            let is_gated = self.output.is_gated();
+            let (is_gated, is_held) = (self.output.is_gated(), self.held.is_some());
             let released = self.released();
             let has_ready = !self.output.ready(released).is_empty();
             let wants_input = self.wants_input(has_ready);
@@ -170,8 +167,8 @@ impl Connection {
                         Err(error) => self.handle_write_error(error)?,
                     }
                 }
-                () = wait_held(&self.thread, self.held.as_ref(), &mut self.retry_rx),
-                    if self.held.is_some() => self.retry_held().await,
+                () = wait_held(&self.thread, self.held.as_mut(), &mut self.retry_rx),
+                    if is_held => self.retry_held().await,
                 () = &mut draining, if !self.is_draining => {}
                 () = self.memory.evicted() => {}
                 () = sleep_until_or_forever(read_by) => {}
@@ -228,6 +225,7 @@ impl Connection {
     fn is_idle(&self) -> bool {
         !self.session.is_router
             && self.held.is_none()
+            && self.lookahead.is_empty()
             && self.output.is_empty()
             && self.read_ahead.is_empty()
             && self.decoder.is_between_commands(&self.input)
@@ -242,7 +240,7 @@ impl Connection {
     fn wants_input(&self, has_unread_replies: bool) -> bool {
         let has_output_room =
             self.has_output_room() || (has_unread_replies && self.has_read_ahead_room());
-        !self.is_closing && self.held.is_none() && has_output_room
+        !self.is_closing && (self.held.is_none() && has_output_room || self.should_look_ahead())
     }
 
     fn has_output_room(&self) -> bool {
@@ -263,6 +261,7 @@ impl Connection {
         let command_bytes = self.input.len()
             + self.read_ahead.len()
             + held_bytes
+            + self.lookahead.n_bytes()
             + self.session.client.queued_bytes();
         let usage = MemoryUsage {
             bytes: command_bytes + self.output.len(),
@@ -323,150 +322,6 @@ impl Connection {
         }
         self.output = Output::default();
         Ok(())
-    }
-
-    /// Runs the complete commands in the input buffer while the output buffer has room.
-    async fn run_commands(&mut self) -> Turn {
-        let started = Instant::now();
-        for index in 1..=MAX_COMMANDS_PER_TURN {
-            if self.held.is_some() || self.feed.is_some() {
-                return Turn::Done;
-            }
-            if !self.has_output_room() {
-                return Turn::Full;
-            }
-            let command = match self.decoder.decode(&mut self.input) {
-                Ok(None) if self.read_ahead.refill(&mut self.input) => continue,
-                Ok(None) => return Turn::Done,
-                Ok(Some(Decoded::Command(command))) => command,
-                Ok(Some(Decoded::Rejected(refusal))) => {
-                    self.session.client.reject_command();
-                    self.output.push(0, 0, |out| refusal.encode(out));
-                    continue;
-                }
-                Err(error) => {
-                    if !self.is_closing {
-                        self.output.push(0, 0, |out| error.encode(out));
-                        self.is_closing = true;
-                    }
-                    self.discard_input();
-                    return Turn::Done;
-                }
-            };
-            if self.is_draining && command.name_is("RINGKV.HELLO") {
-                self.push_drain_error();
-                continue;
-            }
-            let transaction = self.session.client.end_transaction(&command);
-            let command = transaction.map_or(command, |transaction| exec(&transaction));
-            let outcome = self.execute(&command);
-            self.handle_outcome(outcome, command, None).await;
-            let checks_time = index.is_multiple_of(COMMANDS_PER_TIME_CHECK)
-                || self.thread.executor.borrow().may_have_been_slow();
-            if checks_time && started.elapsed() > MAX_TURN_TIME {
-                break;
-            }
-        }
-        Turn::Yield
-    }
-
-    fn discard_input(&mut self) {
-        self.input.clear();
-        self.read_ahead = ReadAhead::default();
-    }
-
-    fn execute(&mut self, command: &Command) -> CommandOutcome {
-        self.retry_rx.mark_unchanged();
-        let was_locked = self.session.is_locked();
-        let thread = &self.thread;
-        let mut executor = thread.executor.borrow_mut();
-        let outcome = executor.execute(&mut self.session, command, || thread.server_info());
-        if executor.has_open_writes() {
-            thread.seal_soon();
-        }
-        if self.session.is_locked() != was_locked {
-            self.decoder.set_limits(limits(thread, &self.session));
-        }
-        outcome
-    }
-
-    async fn handle_outcome(
-        &mut self,
-        outcome: CommandOutcome,
-        command: Command,
-        deadline: Option<Instant>,
-    ) {
-        match outcome {
-            CommandOutcome::Reply(reply, batch) => self.push_reply(&reply, batch),
-            CommandOutcome::ReplyWhenDurable(reply, batch) => {
-                self.push_reply_when_durable(&reply, batch);
-                // The command may have unlocked a key that others wait for.
-                self.thread.retry_tx.send_replace(());
-            }
-            CommandOutcome::Close(reply) => {
-                self.push_reply(&reply, 0);
-                self.is_closing = true;
-                self.discard_input();
-                // Nothing after QUIT is read, so the decoder's state can be discarded.
-                self.decoder = CommandDecoder::new(limits(&self.thread, &self.session));
-            }
-            CommandOutcome::Hold(hold) if self.is_draining && is_cancelled_by_drain(&hold) => {
-                self.reject_for_drain();
-            }
-            CommandOutcome::Hold(hold) => {
-                let deadline = deadline.unwrap_or_else(|| {
-                    self.thread.metrics.held.inc();
-                    Instant::now() + self.thread.config.hold_wait
-                });
-                self.held = Some(Held { command, hold, deadline });
-            }
-            CommandOutcome::RunInChunks(id) => {
-                let thread = Rc::clone(&self.thread);
-                let (reply, batch) = walk(&thread, &mut self.session, id, &command).await;
-                self.push_reply(&reply, batch);
-            }
-            CommandOutcome::WatchView(number) => self.reply_with_view(number).await,
-            CommandOutcome::OpenFeed(id) => self.feed = Some(id),
-        }
-    }
-
-    fn push_reply(&mut self, reply: &Reply, batch: BatchNo) {
-        if let Reply::Error(_) = reply {
-            self.thread.metrics.errors.inc();
-        }
-        let protocol = self.session.protocol();
-        let released = self.thread.executor.borrow().released_batch();
-        self.output.push(batch, released, |out| reply.encode(out, protocol));
-    }
-
-    fn push_reply_when_durable(&mut self, reply: &Reply, batch: BatchNo) {
-        let durable = self.thread.executor.borrow_mut().request_sync();
-        let Some(durable) = durable else { return self.push_reply(reply, batch) };
-        let (protocol, synced) = (self.session.protocol(), *durable.borrow());
-        self.output.push(batch, synced, |out| reply.encode(out, protocol));
-        (self.released, self.awaited_durable_batch) = (durable, Some(batch));
-    }
-
-    /// Retries the held command, or fails it if its deadline has passed.
-    async fn retry_held(&mut self) {
-        let Some(Held { command, hold, deadline }) = self.held.take() else { return };
-        if Instant::now() >= deadline {
-            return self.push_reply(&Reply::Error(hold.timeout_error()), 0);
-        }
-        let outcome = self.execute(&command);
-        self.handle_outcome(outcome, command, Some(deadline)).await;
-    }
-
-    async fn reply_with_view(&mut self, number: u64) {
-        let changed = self.view.wait_for(|view| view.number != number);
-        let drain = self.drain.clone();
-        let view = tokio::select! {
-            view = changed => view.ok().map(|view| view.json.clone()),
-            () = tokio::time::sleep(WATCH_HEARTBEAT) => None,
-            () = drain.signaled() => None,
-        };
-        let view = view.unwrap_or_else(|| self.view.borrow().json.clone());
-        self.push_reply(&Reply::Bulk(view), 0);
     }
 }
 

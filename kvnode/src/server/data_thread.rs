@@ -15,6 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::lone_writer::InlineFsyncPolicy;
+use super::readers::Readers;
 use crate::config::Config;
 use crate::executor::{Executor, Hold};
 use crate::metrics::Metrics;
@@ -32,6 +33,7 @@ pub(super) struct DataThread {
     pub(super) released: watch::Receiver<BatchNo>,
     /// Notified whenever held commands (those that could not run yet) should be retried.
     pub(super) retry_tx: watch::Sender<()>,
+    pub(super) readers: Readers,
     seal_requested: Notify,
     is_seal_scheduled: Cell<bool>,
     started: Instant,
@@ -46,6 +48,7 @@ impl DataThread {
     ) -> Self {
         let released = executor.released_watch();
         Self {
+            readers: Readers::new(executor.store().clone()),
             executor: RefCell::new(executor),
             max_connections: open_files::cap_to_quota(config.clients_max, Purpose::Clients),
             metrics,
@@ -114,7 +117,7 @@ impl DataThread {
     ) {
         let hold_cleared = async {
             match hold {
-                Hold::RangeTable(_) => std::future::pending().await,
+                Hold::RangeTable(_) | Hold::Read => std::future::pending().await,
                 Hold::CaptureFull(queue) => {
                     let drained = queue.drained();
                     if queue.over_limit() {

@@ -2,29 +2,39 @@
 
 use resp::Command;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::data_thread::DataThread;
-use crate::executor::Hold;
+use super::prefetch::Prefetch;
+use crate::executor::{Attempt, Hold};
 
 pub(super) struct Held {
     pub(super) command: Command,
     pub(super) hold: Hold,
     pub(super) deadline: Instant,
+    /// Reads the command's records, if that is what it waits for.
+    pub(super) prefetch: Option<Prefetch>,
+    /// How the command is retried.
+    pub(super) attempt: Attempt,
 }
 
-/// Whether a drain rejects a command that is held for this reason. A wait for a quorum may finish,
-/// because it is brief, and routine if leases are off.
+/// Whether a drain rejects a command that is held for this reason. A wait for a quorum or for a
+/// read may finish, because it is brief and routine.
 pub(super) const fn is_cancelled_by_drain(hold: &Hold) -> bool {
-    !matches!(hold, Hold::Lease(..))
+    !matches!(hold, Hold::Lease(..) | Hold::Read)
 }
 
 pub(super) async fn wait_held(
     thread: &DataThread,
-    held: Option<&Held>,
+    held: Option<&mut Held>,
     changed: &mut watch::Receiver<()>,
 ) {
-    if let Some(Held { hold, deadline, .. }) = held {
-        thread.wait_for_retry(hold, changed, *deadline).await;
+    match held {
+        Some(Held { prefetch: Some(prefetch), deadline, .. }) => {
+            // The retry tells a timeout from the deadline.
+            let _ = timeout_at(*deadline, prefetch).await;
+        }
+        Some(Held { hold, deadline, .. }) => thread.wait_for_retry(hold, changed, *deadline).await,
+        None => {}
     }
 }

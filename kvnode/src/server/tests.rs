@@ -1,4 +1,5 @@
 mod access;
+mod cold_reads;
 mod encryption;
 mod output;
 mod pressure;

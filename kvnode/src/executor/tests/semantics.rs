@@ -1,11 +1,13 @@
 //! Command semantics, tested through the executor of a shard that owns the whole ring.
 
-/// Defines one test per name and script; see [`check`].
+/// Defines one test per name and script; see [`check`]. The script also runs with cold records.
 macro_rules! scripts {
     ($($name:ident $script:literal)*) => {
         $(#[test]
         fn $name() {
             super::check(&mut super::Fixture::at(1_000_000), $script);
+            let mut cold = super::Fixture::at(1_000_000);
+            super::check_with(&mut cold, $script, super::Fixture::call_cold);
         })*
     };
 }
@@ -45,12 +47,16 @@ pub(super) fn show(reply: &Reply) -> String {
 
 /// Runs lines of the form `command -> reply`. A line `+n` advances the clock by n milliseconds.
 fn check(fixture: &mut Fixture, script: &str) {
+    check_with(fixture, script, Fixture::call);
+}
+
+fn check_with(fixture: &mut Fixture, script: &str, call: fn(&mut Fixture, &str) -> String) {
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if let Some(ms) = line.strip_prefix('+') {
             fixture.time.advance(ms.parse().expect("milliseconds"));
             continue;
         }
         let (sent, expected) = line.split_once(" -> ").expect("command -> reply");
-        assert_eq!(fixture.call(sent), expected, "{sent}");
+        assert_eq!(call(fixture, sent), expected, "{sent}");
     }
 }

@@ -1,0 +1,68 @@
+//! Pure. Tests that a command can be abandoned at any record that is not in memory.
+
+use std::collections::HashSet;
+
+use store::ReadMode;
+
+use super::super::transaction::MAX_REPEATED_LOOKUPS;
+use super::*;
+
+impl Fixture {
+    fn evict(&mut self) {
+        self.sync();
+        self.engine.faults().cached_keys = Some(HashSet::new());
+    }
+
+    /// Like [`Fixture::call`], but no record is in memory, and they arrive one at a time.
+    pub(super) fn call_cold(&mut self, line: &str) -> String {
+        self.evict();
+        let command = command(line);
+        loop {
+            let cold_keys =
+                self.executor.rehearse(self.client.client.database(), &command).cold_keys;
+            match self.executor.execute(&mut self.client, &command, ServerInfo::default) {
+                CommandOutcome::Hold(Hold::Read) => assert!(!self.executor.has_open_writes()),
+                outcome => return show(&reply_of(outcome).0),
+            }
+            let key = cold_keys.first().expect("the rehearsal has found what the command needs");
+            self.store.read(key, ReadMode::Prefetch).expect("read");
+        }
+    }
+}
+
+#[test]
+fn collections_scripts_and_transactions_apply_once() {
+    let mut shard = Fixture::new();
+    let elements: String = (0..100).map(|n| format!(" {n:0100}")).collect();
+    shard.call(&format!("RPUSH {{t}}q{elements}"));
+    let script = "EVAL redis.call('INCR',KEYS[1])return{pcall(redis.pcall,'LLEN','{t}q')} 1 {t}n";
+    for (line, expected) in [
+        ("LINSERT {t}q BEFORE missing x", "-1"),
+        ("LTRIM {t}q 10 -11", "OK"),
+        (script, "[1, 80]"),
+        ("RINGKV.EXEC 0 2 INCR {t}n 4 LTRIM {t}q 40 -1 2 LLEN {t}q", "[2, OK, 40]"),
+        ("DEL {t}n {t}q {t}missing", "2"),
+    ] {
+        assert_eq!(shard.call_cold(line), expected, "{line}");
+    }
+}
+
+#[test]
+fn abandoned_attempts_and_rehearsals_do_not_count_as_lookups() {
+    let mut shard = Fixture::new();
+    shard.call("MSET a 1 b 2");
+    assert_eq!(shard.call_cold("EXISTS a b c"), "2");
+    let lookups = shard.executor.data.stats.lookups;
+    assert_eq!((lookups.hits, lookups.misses), (2, 1));
+}
+
+#[test]
+fn a_command_that_has_done_much_waits_instead_of_starting_again() {
+    for (n_warm, is_held) in [(MAX_REPEATED_LOOKUPS - 1, true), (MAX_REPEATED_LOOKUPS, false)] {
+        let mut shard = Fixture::new();
+        shard.evict();
+        shard.stored("warm");
+        let outcome = shard.run(&format!("EXISTS{} cold", " warm".repeat(n_warm)));
+        assert_eq!(matches!(outcome, CommandOutcome::Hold(Hold::Read)), is_held);
+    }
+}

@@ -1,0 +1,223 @@
+//! Shell. Runs a connection's commands in order, and queues their replies.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use resp::redis::Reply;
+use resp::{Command, CommandDecoder, Decoded, ReadAhead};
+use shard_api::router_protocol::exec;
+use store::BatchNo;
+use tokio::time::Instant;
+
+use super::super::held::{Held, is_cancelled_by_drain};
+use super::super::lookahead::Lookahead;
+use super::super::prefetch;
+use super::super::walk::walk;
+use super::{Connection, Turn, limits};
+use crate::executor::{Attempt, CommandOutcome, Hold};
+
+/// Maximum number of commands that a connection runs before it yields.
+const MAX_COMMANDS_PER_TURN: usize = 1_024;
+/// Maximum time that a connection runs before it yields. It is checked every
+/// `COMMANDS_PER_TIME_CHECK` commands, and after each command that can be slow.
+const MAX_TURN_TIME: Duration = Duration::from_millis(10);
+const COMMANDS_PER_TIME_CHECK: usize = 16;
+/// How long RINGKV.WATCH waits for a change.
+const WATCH_HEARTBEAT: Duration = Duration::from_secs(1);
+
+impl Connection {
+    /// Runs the complete commands in the input buffer while the output buffer has room.
+    pub(super) async fn run_commands(&mut self) -> Turn {
+        let started = Instant::now();
+        for index in 1..=MAX_COMMANDS_PER_TURN {
+            if self.held.is_some() || self.feed.is_some() {
+                return Turn::Done;
+            }
+            if !self.has_output_room() {
+                return Turn::Full;
+            }
+            let (decoded, prefetch) = match self.lookahead.pop() {
+                Some((decoded, prefetch)) => (decoded.map(Some), prefetch),
+                None => (self.decoder.decode(&mut self.input), None),
+            };
+            let command = match decoded {
+                Ok(None) if self.read_ahead.refill(&mut self.input) => continue,
+                Ok(None) => return Turn::Done,
+                Ok(Some(Decoded::Command(command))) => command,
+                Ok(Some(Decoded::Rejected(refusal))) => {
+                    self.session.client.reject_command();
+                    self.output.push(0, 0, |out| refusal.encode(out));
+                    continue;
+                }
+                Err(error) => {
+                    if !self.is_closing {
+                        self.output.push(0, 0, |out| error.encode(out));
+                        self.is_closing = true;
+                    }
+                    self.discard_input();
+                    return Turn::Done;
+                }
+            };
+            if self.is_draining && command.name_is("RINGKV.HELLO") {
+                self.push_drain_error();
+                continue;
+            }
+            let transaction = self.session.client.end_transaction(&command);
+            let command = transaction.map_or(command, |transaction| exec(&transaction));
+            let attempt = if prefetch.is_some() { Attempt::Prefetched } else { Attempt::First };
+            if prefetch.as_ref().is_some_and(|prefetch| !prefetch.is_finished()) {
+                let deadline = Instant::now() + self.thread.config.hold_wait;
+                self.held = Some(Held { command, hold: Hold::Read, deadline, prefetch, attempt });
+                return Turn::Done;
+            }
+            let outcome = self.execute(&command, attempt);
+            self.handle_outcome(outcome, command, None).await;
+            let checks_time = index.is_multiple_of(COMMANDS_PER_TIME_CHECK)
+                || self.thread.executor.borrow().may_have_been_slow();
+            if checks_time && started.elapsed() > MAX_TURN_TIME {
+                break;
+            }
+        }
+        Turn::Yield
+    }
+
+    /// Whether the commands that follow one that waits for the disk should be examined. Bytes in
+    /// `read_ahead` come between `input` and the socket.
+    pub(super) fn should_look_ahead(&self) -> bool {
+        self.held.as_ref().is_some_and(|held| held.prefetch.is_some())
+            && self.lookahead.has_room()
+            && self.read_ahead.is_empty()
+            && self.has_output_room()
+    }
+
+    /// Starts the reads that the following commands will need, so that they all wait at once.
+    pub(super) fn look_ahead(&mut self) {
+        let (mut started, mut hints) = (None, Vec::new());
+        while self.should_look_ahead()
+            && started.get_or_insert_with(Instant::now).elapsed() < MAX_TURN_TIME
+            && let Some(decoded) = self.decoder.decode(&mut self.input).transpose()
+        {
+            let (thread, database) = (&self.thread, self.session.client.database());
+            let mut prefetch = None;
+            if let Ok(Decoded::Command(command)) = &decoded
+                && !thread.executor.borrow().list_records(database, command, &mut hints)
+            {
+                prefetch = prefetch::start(thread, database, command);
+            }
+            self.lookahead.push(decoded, prefetch);
+        }
+        if !hints.is_empty() {
+            self.thread.readers.hint(hints);
+        }
+    }
+
+    pub(super) fn discard_input(&mut self) {
+        self.lookahead = Lookahead::default();
+        self.input.clear();
+        self.read_ahead = ReadAhead::default();
+    }
+
+    fn execute(&mut self, command: &Command, attempt: Attempt) -> CommandOutcome {
+        self.retry_rx.mark_unchanged();
+        let was_locked = self.session.is_locked();
+        let thread = &self.thread;
+        let mut executor = thread.executor.borrow_mut();
+        executor.set_attempt(attempt);
+        let outcome = executor.execute(&mut self.session, command, || thread.server_info());
+        if executor.has_open_writes() {
+            thread.seal_soon();
+        }
+        if self.session.is_locked() != was_locked {
+            self.decoder.set_limits(limits(thread, &self.session));
+        }
+        outcome
+    }
+
+    async fn handle_outcome(
+        &mut self,
+        outcome: CommandOutcome,
+        command: Command,
+        deadline: Option<Instant>,
+    ) {
+        match outcome {
+            CommandOutcome::Reply(reply, batch) => self.push_reply(&reply, batch),
+            CommandOutcome::ReplyWhenDurable(reply, batch) => {
+                self.push_reply_when_durable(&reply, batch);
+                // The command may have unlocked a key that others wait for.
+                self.thread.retry_tx.send_replace(());
+            }
+            CommandOutcome::Close(reply) => {
+                self.push_reply(&reply, 0);
+                self.is_closing = true;
+                self.discard_input();
+                // Nothing after QUIT is read, so the decoder's state can be discarded.
+                self.decoder = CommandDecoder::new(limits(&self.thread, &self.session));
+            }
+            CommandOutcome::Hold(hold) if self.is_draining && is_cancelled_by_drain(&hold) => {
+                self.reject_for_drain();
+            }
+            CommandOutcome::Hold(hold @ Hold::Read) => {
+                let wait = self.thread.config.hold_wait;
+                let deadline = deadline.unwrap_or_else(|| Instant::now() + wait);
+                let database = self.session.client.database();
+                let prefetch = Some(prefetch::start_always(&self.thread, database, &command));
+                let attempt = Attempt::Repeated;
+                self.held = Some(Held { command, hold, deadline, prefetch, attempt });
+            }
+            CommandOutcome::Hold(hold) => {
+                let deadline = deadline.unwrap_or_else(|| {
+                    self.thread.metrics.held.inc();
+                    Instant::now() + self.thread.config.hold_wait
+                });
+                let attempt = Attempt::First;
+                self.held = Some(Held { command, hold, deadline, prefetch: None, attempt });
+            }
+            CommandOutcome::RunInChunks(id) => {
+                let thread = Rc::clone(&self.thread);
+                let (reply, batch) = walk(&thread, &mut self.session, id, &command).await;
+                self.push_reply(&reply, batch);
+            }
+            CommandOutcome::WatchView(number) => self.reply_with_view(number).await,
+            CommandOutcome::OpenFeed(id) => self.feed = Some(id),
+        }
+    }
+
+    pub(super) fn push_reply(&mut self, reply: &Reply, batch: BatchNo) {
+        if let Reply::Error(_) = reply {
+            self.thread.metrics.errors.inc();
+        }
+        let protocol = self.session.protocol();
+        let released = self.thread.executor.borrow().released_batch();
+        self.output.push(batch, released, |out| reply.encode(out, protocol));
+    }
+
+    fn push_reply_when_durable(&mut self, reply: &Reply, batch: BatchNo) {
+        let durable = self.thread.executor.borrow_mut().request_sync();
+        let Some(durable) = durable else { return self.push_reply(reply, batch) };
+        let (protocol, synced) = (self.session.protocol(), *durable.borrow());
+        self.output.push(batch, synced, |out| reply.encode(out, protocol));
+        (self.released, self.awaited_durable_batch) = (durable, Some(batch));
+    }
+
+    /// Retries the held command, or fails it if its deadline has passed.
+    pub(super) async fn retry_held(&mut self) {
+        let Some(Held { command, hold, deadline, attempt, .. }) = self.held.take() else { return };
+        if Instant::now() >= deadline {
+            return self.push_reply(&Reply::Error(hold.timeout_error()), 0);
+        }
+        let outcome = self.execute(&command, attempt);
+        self.handle_outcome(outcome, command, Some(deadline)).await;
+    }
+
+    async fn reply_with_view(&mut self, number: u64) {
+        let changed = self.view.wait_for(|view| view.number != number);
+        let drain = self.drain.clone();
+        let view = tokio::select! {
+            view = changed => view.ok().map(|view| view.json.clone()),
+            () = tokio::time::sleep(WATCH_HEARTBEAT) => None,
+            () = drain.signaled() => None,
+        };
+        let view = view.unwrap_or_else(|| self.view.borrow().json.clone());
+        self.push_reply(&Reply::Bulk(view), 0);
+    }
+}

@@ -1,0 +1,143 @@
+//! Commands whose records have to be read from disk.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use ring::HashTags;
+use tokio::io::AsyncWriteExt as _;
+
+use super::super::lookahead::MAX_LOOKAHEAD_COMMANDS;
+use super::super::prefetch::MAX_ROUNDS;
+use super::super::readers::MAX_READERS;
+use super::{Client, Harness, config, serving, with_server};
+use crate::config::Config;
+use crate::executor::RangeTable;
+
+/// Stores each number under the key `k<number>`.
+async fn fill(server: &Harness, n_keys: usize) -> Client {
+    server.publish(RangeTable { hash_tags: HashTags::On, ..serving() }).await;
+    let mut client = server.connect().await;
+    client.send(&numbered(n_keys, "SET k# #")).await;
+    client.expect_replies(&vec!["+OK"; n_keys]).await;
+    client
+}
+
+fn numbered(count: usize, pattern: &str) -> Vec<String> {
+    (0..count).map(|number| pattern.replace('#', &number.to_string())).collect()
+}
+
+/// Evicts all records, and makes reads from the disk hang until they are resumed.
+fn evict_and_stall(server: &Harness) {
+    let mut faults = server.engine.faults();
+    (faults.cached_keys, faults.holds_prefetches) = (Some(HashSet::new()), true);
+}
+
+async fn wait_for_reads(server: &Harness, n_reads: usize) {
+    while server.engine.faults().n_prefetches < n_reads {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[test]
+fn other_clients_are_served_while_a_read_waits_for_the_disk() {
+    with_server(config(), async |server| {
+        let (mut waiting, mut other) = (fill(server, 1).await, server.connect().await);
+        evict_and_stall(server);
+        waiting.send(&["GET k0"]).await;
+        wait_for_reads(server, 1).await;
+        other.check(&[("SET k0 newer", "+OK")]).await;
+        server.engine.resume();
+        waiting.expect_replies(&["$newer"]).await;
+        assert_eq!((server.metrics.total_commands(), server.metrics.cold_commands.get()), (3, 1));
+    });
+}
+
+#[test]
+fn the_reads_of_a_pipeline_wait_together_and_its_commands_keep_their_order() {
+    with_server(config(), async |server| {
+        let mut client = fill(server, 3).await;
+        evict_and_stall(server);
+        client.send(&["INCR k0", "SET k0 7", "INCR k1"]).await;
+        wait_for_reads(server, 2).await;
+        client.send(&["INCR k2", "INCR k0"]).await;
+        client.write(b"*1\r\n:no\r\n").await;
+        wait_for_reads(server, 4).await;
+        server.engine.resume();
+        client.expect_replies(&[":1", "+OK", ":2", ":3", ":8", "-Protocol error", "closed"]).await;
+    });
+}
+
+#[test]
+fn the_gets_behind_a_waiting_command_are_hinted() {
+    with_server(config(), async |server| {
+        let mut client = fill(server, 10).await;
+        evict_and_stall(server);
+        client.send(&numbered(10, "GET k#")).await;
+        while server.engine.faults().n_hints < 9 {
+            tokio::task::yield_now().await;
+        }
+        server.engine.resume();
+        client.expect_replies(&numbered(10, "$#")).await;
+    });
+}
+
+#[test]
+fn the_keys_of_one_command_are_read_together() {
+    let script = "EVAL return(redis.call('GET',KEYS[1])+redis.call('GET',KEYS[2])) 2 {k1} k1";
+    for (commands, replies) in [
+        (vec!["EXISTS k1 {k1}"], vec![":2"]),
+        (vec![script], vec![":3"]),
+        (vec!["MULTI", "INCR k1", "INCR {k1}", "EXEC"], vec!["+OK", "+QUEUED", "+QUEUED", "~3"]),
+    ] {
+        with_server(config(), async |server| {
+            let mut client = fill(server, 2).await;
+            client.check(&[("SET {k1} 2", "+OK")]).await;
+            evict_and_stall(server);
+            client.send(&commands).await;
+            wait_for_reads(server, 2).await;
+            server.engine.resume();
+            client.expect_replies(&replies).await;
+        });
+    }
+}
+
+#[test]
+fn a_long_pipeline_uses_a_limited_number_of_readers_and_outlives_its_input() {
+    with_server(config(), async |server| {
+        let n_keys = 3 * MAX_LOOKAHEAD_COMMANDS;
+        let mut client = fill(server, n_keys).await;
+        evict_and_stall(server);
+        client.send(&numbered(n_keys, "INCRBY k# 0")).await;
+        client.stream.shutdown().await.expect("the write half is closed");
+        wait_for_reads(server, MAX_READERS as usize).await;
+        server.connect().await.check(&[("PING", "+PONG")]).await;
+        assert_eq!(server.engine.faults().n_prefetches, MAX_READERS as usize);
+        server.engine.resume();
+        client.expect_replies(&numbered(n_keys, ":#")).await;
+        client.expect_replies(&["closed"]).await;
+    });
+}
+
+#[test]
+fn a_script_that_keeps_finding_cold_keys_finally_waits_for_them_and_runs_once() {
+    with_server(config(), async |server| {
+        let mut client = fill(server, 1).await;
+        server.engine.faults().cached_keys = Some(HashSet::new());
+        let reads = numbered(2 * MAX_ROUNDS, "redis.call('GET','{n}#')").concat();
+        let script = format!("EVAL redis.call('INCR',KEYS[1]){reads} 1 n");
+        client.check(&[(&script, "$nil"), ("GET n", "$1")]).await;
+        assert_eq!(server.engine.faults().n_prefetches, MAX_ROUNDS);
+    });
+}
+
+#[test]
+fn a_command_fails_without_effect_if_the_disk_hangs() {
+    with_server(Config { hold_wait: Duration::from_millis(20), ..config() }, async |server| {
+        let mut client = fill(server, 1).await;
+        evict_and_stall(server);
+        client.check(&[("INCR k0", "-TRYAGAIN the disk is slow")]).await;
+        server.engine.faults().cached_keys = None;
+        server.engine.resume();
+        client.check(&[("GET k0", "$0")]).await;
+    });
+}
