@@ -84,7 +84,8 @@ imagePullSecrets: []
 
 # Settings for the storage pods.
 node:
-  # Size of the cache for values read from disk, in bytes. Defaults to 32 MiB.
+  # Size of the cache for values read from disk, in bytes. Defaults to a quarter of the shard's share
+  # of the memory limit, or to 32 MiB without a limit.
   cacheBytes: null
   # Maximum number of concurrent connections, mostly from routers. Defaults to 10000.
   maxClients: null
@@ -112,7 +113,8 @@ router:
   replicas: 2
   # Maximum number of concurrent Redis clients per router. Defaults to 10000.
   maxClients: null
-  # Memory limit per router for pending commands and unread replies, in bytes. Defaults to 1 GiB.
+  # Memory limit per router for pending commands and unread replies, in bytes. Defaults to half of
+  # the router's memory limit, between 64 MiB and 1 GiB.
   maxClientsBytes: null
   service:
     type: ClusterIP

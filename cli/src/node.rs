@@ -78,11 +78,16 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
     /// Memory limit for all client buffers; above it, the client that uses the most is disconnected
-    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
-    max_clients_bytes: usize,
-    /// Size of the read cache
-    #[arg(long, value_name = "BYTES", default_value_t = 32 << 20)]
-    cache_bytes: u64,
+    /// [default: half of the memory limit, between 64 MiB and 1 GiB]
+    #[arg(long, value_name = "BYTES")]
+    max_clients_bytes: Option<usize>,
+    /// Memory for this process and its replicas, from which caches and write buffers are sized
+    /// [default: the limit of the container or cgroup]
+    #[arg(long, value_name = "BYTES")]
+    memory_bytes: Option<u64>,
+    /// Size of the read cache [default: a quarter of the shard's memory, or 32 MiB without a limit]
+    #[arg(long, value_name = "BYTES")]
+    cache_bytes: Option<u64>,
     /// Disk space to reserve so that deletes still work when the disk is full
     #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
     disk_reserve_bytes: u64,
@@ -177,18 +182,22 @@ fn config(args: NodeArgs) -> Config {
         uses_leases: !args.no_leases,
     });
     let defaults = Config::new(args.name, args.cluster, args.data, addresses);
+    let mut defaults = Config { replication, ..defaults };
+    if let Some(n_bytes) = args.memory_bytes.or_else(shell::memory::limit_bytes) {
+        defaults = defaults.fit_into(n_bytes);
+    }
     Config {
-        replication,
         replica_logs: args.replica_logs,
         exit_with_stdin: args.process.exit_with_stdin,
         store: StoreConfig {
-            cache_bytes: args.cache_bytes,
+            durability: args.durability.into(),
+            cache_bytes: args.cache_bytes.unwrap_or(defaults.store.cache_bytes),
             disk_reserve_bytes: args.disk_reserve_bytes,
-            ..StoreConfig::small(args.durability.into())
+            ..defaults.store
         },
         value_bytes_max: args.max_value_bytes,
         clients_max: args.max_clients,
-        clients_bytes_max: args.max_clients_bytes,
+        clients_bytes_max: args.max_clients_bytes.unwrap_or(defaults.clients_bytes_max),
         handoff: HandoffLimits {
             trim_delay: Duration::from_secs(args.delete_after),
             ..HandoffLimits::DEFAULT

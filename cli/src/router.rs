@@ -38,8 +38,9 @@ pub(crate) struct RouterArgs {
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
     /// Memory limit for all client buffers; above it, the client that uses the most is disconnected
-    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
-    max_clients_bytes: usize,
+    /// [default: half of the memory limit, between 64 MiB and 1 GiB]
+    #[arg(long, value_name = "BYTES")]
+    max_clients_bytes: Option<usize>,
     /// Maximum size of a value; shards enforce their own limit too
     #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
     max_value_bytes: usize,
@@ -97,7 +98,8 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         Some(cluster) => cluster.into(),
         None => Source::Coordinator(args.coordinator.unwrap_or_default()),
     };
-    let defaults = Config::new(args.resp, args.http, source);
+    let memory_bytes = shell::memory::limit_bytes().unwrap_or(u64::MAX);
+    let defaults = Config::new(args.resp, args.http, source).fit_into(memory_bytes);
     let (token, password) = args.access.read()?;
     Ok(Config {
         users: open_users(args.users_file, token.is_some())?,
@@ -106,7 +108,7 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         drain_delay: Duration::from_millis(args.drain_delay_ms),
         threads: args.threads.map_or(defaults.threads, usize::from),
         clients_max: args.max_clients,
-        clients_bytes_max: args.max_clients_bytes,
+        clients_bytes_max: args.max_clients_bytes.unwrap_or(defaults.clients_bytes_max),
         value_bytes_max: args.max_value_bytes,
         shard_timeout: Duration::from_millis(args.server_wait_ms),
         retry_timeout: Duration::from_millis(args.refusal_wait_ms),

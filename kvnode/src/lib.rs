@@ -18,6 +18,7 @@ mod host;
 #[doc(hidden)]
 pub mod hot_paths;
 mod maintenance;
+mod memory;
 mod metrics;
 mod metrics_port;
 mod ownership;

@@ -116,4 +116,38 @@ impl Config {
             drain_timeout: Duration::from_secs(8),
         }
     }
+
+    /// Shrinks the buffers whose defaults do not fit into a memory limit of `n_bytes`, so that
+    /// clients are slowed down, or at worst disconnected, before the process is killed.
+    #[must_use]
+    pub fn fit_into(self, n_bytes: u64) -> Self {
+        let limit = usize::try_from(n_bytes).unwrap_or(usize::MAX);
+        let fit =
+            |default: usize, divisor: usize, min: usize| default.min((limit / divisor).max(min));
+        Self {
+            pipeline_bytes_max: fit(self.pipeline_bytes_max, 512, MIB / 4),
+            upstream_queue_bytes_max: fit(self.upstream_queue_bytes_max, 64, MIB),
+            // The minimum leaves room for a few values of the default maximum size.
+            clients_bytes_max: fit(self.clients_bytes_max, 2, 64 * MIB),
+            ..self
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffers_shrink_to_fit_a_limit_but_never_grow() {
+        let sizes = |limit_mib: u64| {
+            let any = SocketAddr::from(([127, 0, 0, 1], 0));
+            let config = Config::new(any, any, Source::Coordinator(String::new()));
+            let config = config.fit_into(limit_mib << 20);
+            [config.pipeline_bytes_max, config.upstream_queue_bytes_max, config.clients_bytes_max]
+        };
+        assert_eq!(sizes(32), [MIB / 4, MIB, 64 * MIB]);
+        assert_eq!(sizes(256), [MIB / 2, 4 * MIB, 128 * MIB]);
+        assert_eq!(sizes(65_536), [32 * MIB, 64 * MIB, 1_024 * MIB]);
+    }
 }

@@ -759,7 +759,8 @@ spec:
                   cacheBytes:
                     description: |-
                       Size of each shard's cache for values read from disk, in bytes (an integer, not a quantity).
-                      Defaults to 32 MiB.
+                      Defaults to a quarter of the shard's share of the memory limit, or to 32 MiB
+                      without a limit.
                     format: int64
                     maximum: 1099511627776.0
                     minimum: 1048576.0
@@ -2329,7 +2330,7 @@ spec:
                   maxClientsBytes:
                     description: |-
                       Memory limit per router for pending commands and unread replies, in bytes (an integer, not a
-                      quantity). Defaults to 1 GiB.
+                      quantity). Defaults to half of the router's memory limit, between 64 MiB and 1 GiB.
                     format: int64
                     maximum: 1099511627776.0
                     minimum: 33554432.0

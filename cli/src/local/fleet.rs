@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use shard_api::{HostAddresses, PortRequest, ReplicaPorts, ShardAddresses};
+use shell::memory::{limit_bytes, physical_bytes};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -16,6 +17,7 @@ use super::certificates::Certificates;
 use super::cluster_file::{ClusterFile, Ports};
 use super::component::Component;
 use super::data_dir::{DataDir, GUEST_REPLICAS_DIR};
+use super::limits::memory_option;
 use super::ports;
 use super::secrets::Secrets;
 use super::supervised::{ProcessMode, Supervised};
@@ -182,7 +184,9 @@ impl Fleet {
         let args = args.into_iter().chain(address_args).chain(extra_args).map(OsString::from);
         let paths = [("--data", self.data.host(name)), ("--replica-logs", self.data.logs())];
         let paths = paths.into_iter().flat_map(|(option, path)| [option.into(), path.into()]);
-        let limits = cluster.limits.host_options().map(OsString::from);
+        let n_hosts = cluster.hosts.len().max(cluster.desired.len());
+        let memory = memory_option(limit_bytes(), physical_bytes(), n_hosts);
+        let limits = cluster.limits.host_options().chain(memory).map(OsString::from);
         let Connectivity { secrets, certificates, .. } = &self.connectivity;
         let access = secrets.host_options().chain(certificates.host_options());
         Ok(args.chain(paths).chain(limits).chain(access).collect())

@@ -9,7 +9,8 @@ const MAX_VALUE_BYTES: u64 = 255 << 20;
 /// Limits that are saved in cluster.json. `None` selects the default of the shard or router.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 pub(super) struct Limits {
-    /// Size of each shard's read cache [default: 32 MiB; saved]
+    /// Size of each shard's read cache [default: a quarter of the memory limit, or an eighth of the
+    /// machine's memory, divided among the shards; saved]
     #[arg(long, value_name = "BYTES")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cache_bytes: Option<u64>,
@@ -26,7 +27,8 @@ pub(super) struct Limits {
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) max_clients: Option<u32>,
-    /// Memory limit for client buffers, in the router and in each shard [default: 1 GiB; saved]
+    /// Memory limit for client buffers, in the router and in each shard [default: 1 GiB, or less
+    /// under a memory limit; saved]
     #[arg(long, value_name = "BYTES", value_parser = value_parser!(u64).range(1..))]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_clients_bytes: Option<u64>,
@@ -58,6 +60,29 @@ impl Limits {
     }
 }
 
+/// The option that gives a host its share of the memory. Without a limit, a cluster leaves half of
+/// the machine to other programs.
+pub(super) fn memory_option(
+    limit: Option<u64>,
+    physical: Option<u64>,
+    n_hosts: usize,
+) -> Option<String> {
+    let total = limit.or(physical.map(|physical| physical / 2));
+    option("memory-bytes", total.map(|total| total / n_hosts.max(1) as u64))
+}
+
 fn option(name: &str, value: Option<u64>) -> Option<String> {
     value.map(|value| format!("--{name}={value}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_share_the_limit_or_half_of_the_machine() {
+        assert_eq!(memory_option(Some(600), Some(9_000), 3).unwrap(), "--memory-bytes=200");
+        assert_eq!(memory_option(None, Some(9_000), 3).unwrap(), "--memory-bytes=1500");
+        assert_eq!(memory_option(None, None, 3), None);
+    }
 }

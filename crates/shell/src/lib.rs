@@ -9,6 +9,7 @@ pub mod drain;
 pub mod exit;
 pub mod file_lock;
 pub mod log_limiter;
+pub mod memory;
 pub mod open_files;
 pub mod panic;
 pub mod program;

@@ -1,0 +1,66 @@
+//! Shell. Finds out how much memory the process may use. Only Linux reports either figure.
+
+use std::fs::read_to_string;
+use std::path::{Path, PathBuf};
+
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
+
+/// Returns the size of the machine's memory, in bytes.
+pub fn physical_bytes() -> Option<u64> {
+    let info = read_to_string("/proc/meminfo").ok()?;
+    let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    total.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1_024)
+}
+
+/// Returns the lowest memory limit of the process's cgroup and its ancestors, in bytes. In a pod
+/// this is the container's limit. Returns `None` unless it is below the machine's memory.
+pub fn limit_bytes() -> Option<u64> {
+    let memberships = read_to_string("/proc/self/cgroup").ok()?;
+    let limit = lowest_limit(Path::new(CGROUP_ROOT), &memberships)?;
+    Some(limit).filter(|limit| physical_bytes().is_some_and(|physical| *limit < physical))
+}
+
+/// A container may see its own cgroup at the root, so files that do not exist are skipped.
+fn lowest_limit(root: &Path, memberships: &str) -> Option<u64> {
+    let files = memberships.lines().filter_map(|line| limit_files(root, line)).flatten();
+    files.filter_map(|file| read_to_string(file).ok()?.trim().parse().ok()).min()
+}
+
+/// Lists the files that may hold a limit, for one line of /proc/self/cgroup.
+fn limit_files(root: &Path, membership: &str) -> Option<Vec<PathBuf>> {
+    let (controllers, path) = membership.split_once(':')?.1.split_once(":/")?;
+    let (mount, file) = match controllers {
+        "" => (root.to_owned(), "memory.max"),
+        _ if controllers.split(',').any(|it| it == "memory") => {
+            (root.join("memory"), "memory.limit_in_bytes")
+        }
+        _ => return None,
+    };
+    Some(Path::new(path).ancestors().map(|cgroup| mount.join(cgroup).join(file)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_on_the_path_applies_in_both_versions_of_cgroups() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, limit) in [
+            ("pod/memory.max", "2000\n"),
+            ("pod/app/memory.max", "max\n"),
+            ("memory/memory.limit_in_bytes", "9000\n"),
+            ("memory/pod/memory.limit_in_bytes", "3000\n"),
+        ] {
+            fs::create_dir_all(root.path().join(file).parent().unwrap()).unwrap();
+            fs::write(root.path().join(file), limit).unwrap();
+        }
+        let limit = |memberships| lowest_limit(root.path(), memberships);
+        assert_eq!(limit("0::/pod/app\n"), Some(2_000));
+        assert_eq!(limit("5:cpu,cpuacct:/other\n4:memory:/pod\n0::/\n"), Some(3_000));
+        assert_eq!(limit("4:memory:/docker/not-mounted\n"), Some(9_000));
+        assert_eq!(limit("0::/\n"), None);
+    }
+}
