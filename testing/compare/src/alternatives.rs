@@ -7,6 +7,7 @@ mod collections;
 mod disk;
 mod encryption;
 mod etcd;
+mod larger_than_memory;
 mod measurement;
 mod path;
 mod programs;
@@ -54,7 +55,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// measured in turn. Missed goals are listed at the end, but do not fail the command.
 ///
 /// Requires the Debian packages nutcracker, redis-server, redis-tools and util-linux; `copies` also
-/// requires etcd-server. `tls` and `collections` install their servers with micromamba.
+/// requires etcd-server. `tls`, `collections` and `disk` install their servers with micromamba.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask peers", no_binary_name = true)]
 struct Options {
@@ -97,6 +98,9 @@ enum Comparison {
     /// Lists, sets, sorted sets and hashes of 100 and of --keys elements: one shard of ringkv
     /// against Kvrocks, and how soon each wakes a blocked client
     Collections(collections::CollectionsBenchmark),
+    /// Data that is larger than memory: one shard of ringkv against Kvrocks, each under a memory
+    /// limit; requires root and cgroup v1
+    Disk(larger_than_memory::DiskBenchmark),
 }
 
 /// Settings shared by all comparisons.
@@ -145,8 +149,8 @@ pub(crate) struct Report {
 pub fn run(args: &[String]) -> anyhow::Result<()> {
     let options = Options::parse_from(args);
     packages::ensure_installed(&PROGRAMS, !options.no_install)?;
-    if matches!(&options.comparison, Comparison::Collections(_)) {
-        collections::kvrocks_environment().install(!options.no_install)?;
+    if matches!(&options.comparison, Comparison::Collections(_) | Comparison::Disk(_)) {
+        programs::kvrocks_environment().install(!options.no_install)?;
     }
     if matches!(&options.comparison, Comparison::Copies(copies) if copies.has_etcd()) {
         packages::ensure_installed(&[("etcd", "etcd-server")], !options.no_install)?;
@@ -178,6 +182,7 @@ pub fn run(args: &[String]) -> anyhow::Result<()> {
         Comparison::Backup(_) => backup::run(&setup, &mut report),
         Comparison::Tls(tls) => tls.run(&setup, &mut report),
         Comparison::Collections(collections) => collections.run(&setup, &mut report),
+        Comparison::Disk(disk) => disk.run(&setup, !options.no_install, &mut report),
     };
     report.print();
     result?;

@@ -186,6 +186,13 @@ pub(crate) fn proportional_mib(pid: u32) -> anyhow::Result<f64> {
     proc_files::mib(&sums, "Pss:").with_context(|| format!("process {pid} has exited"))
 }
 
+/// Returns the number of bytes that a process has caused to be written to disk.
+pub(crate) fn written_bytes(pid: u32) -> anyhow::Result<f64> {
+    let io = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+    let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
+    bytes.with_context(|| format!("process {pid} has exited"))
+}
+
 fn stat_of(pid: u32) -> anyhow::Result<Stat> {
     Stat::of(pid).with_context(|| format!("process {pid} has exited"))
 }

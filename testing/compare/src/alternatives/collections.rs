@@ -5,23 +5,19 @@ mod client;
 mod workload;
 
 use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
-use stages::conda::Environment;
 
-use super::programs::{Server, ready};
+use super::programs::{kvrocks, kvrocks_environment};
 use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
 use crate::local_cluster::LocalCluster;
-use crate::processes::{Process, free_ports};
 use crate::rounds::Rounds;
 use crate::table::number;
 use workload::{Commands, Type, Workload};
 
-const KVROCKS_PACKAGE: &str = "kvrocks=2.14.0";
 /// The number of elements in the small collections. `--keys` sets that of the large ones.
 const SMALL_SIZE: u64 = 100;
 const MIN_RATIO: f64 = 1.2;
@@ -58,11 +54,6 @@ struct Side {
     port: u16,
 }
 
-/// The conda-forge environment that contains Kvrocks.
-pub(super) fn kvrocks_environment() -> Environment {
-    Environment::new("kvrocks", &[KVROCKS_PACKAGE])
-}
-
 impl CollectionsBenchmark {
     /// Measures wake-ups while both servers are empty, and then every workload at both sizes.
     pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
@@ -70,7 +61,10 @@ impl CollectionsBenchmark {
         let flags = format!("--durability everysec --cache-bytes {cache_bytes}");
         println!("ringkv local --shards 1 {flags}");
         let ringkv = LocalCluster::start(setup.program, setup.directory, "ringkv", 1, &flags)?;
-        let kvrocks = self.start_kvrocks(setup.directory)?;
+        let workers = std::thread::available_parallelism()?;
+        let settings = format!("--workers {workers} --rocksdb.block_cache_size {}", self.cache_mib);
+        let kvrocks =
+            kvrocks(&kvrocks_environment().program("kvrocks"), setup.directory, &settings)?;
         let sides = [("ringkv", ringkv.port), ("Kvrocks", kvrocks.port)];
         let sides = sides.map(|(name, port)| Side { name, port });
         if self.wake_ups > 0 {
@@ -92,19 +86,6 @@ impl CollectionsBenchmark {
             }
         }
         Ok(())
-    }
-
-    /// Kvrocks cannot sync its log once a second, so it is left never to sync it.
-    fn start_kvrocks(&self, directory: &Path) -> anyhow::Result<Server> {
-        let ([port], workers) = (free_ports()?, std::thread::available_parallelism()?);
-        let settings = format!(
-            "--workers {workers} --rocksdb.block_cache_size {} --rocksdb.write_options.sync no",
-            self.cache_mib
-        );
-        println!("{KVROCKS_PACKAGE} {settings}");
-        let args = format!("--bind 127.0.0.1 --port {port} --dir data --log-dir stdout {settings}");
-        let program = kvrocks_environment().program("kvrocks");
-        ready(Process::start("kvrocks", directory, program, args.split(' '))?, port)
     }
 
     /// Creates a collection on both sides, and measures the selected workloads that use it.

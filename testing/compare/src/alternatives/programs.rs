@@ -1,13 +1,16 @@
-//! Shell. Starts redis-server and nutcracker for a comparison.
+//! Shell. Starts redis-server, nutcracker and Kvrocks for a comparison.
 
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use stages::conda::Environment;
+
 use super::cell::Durability;
 use crate::processes::{Process, free_ports};
 use crate::redis_client::is_responding;
 
+const KVROCKS_PACKAGE: &str = "kvrocks=2.14.0";
 /// Timeout from process start to the first reply.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -58,6 +61,20 @@ pub(crate) fn nutcracker(directory: &Path, servers: &[Server]) -> anyhow::Result
     fs::write(directory.join("nutcracker.yml"), config)?;
     let args = format!("-c ../nutcracker.yml -a 127.0.0.1 -s {stats} -o nutcracker.log -p pid");
     ready(Process::start("nutcracker", directory, "nutcracker", args.split(' '))?, port)
+}
+
+/// The conda-forge environment that contains Kvrocks.
+pub(crate) fn kvrocks_environment() -> Environment {
+    Environment::new("kvrocks", &[KVROCKS_PACKAGE])
+}
+
+/// Starts Kvrocks, and prints its settings. It cannot sync its log once a second, so it is left
+/// never to sync it.
+pub(crate) fn kvrocks(program: &Path, directory: &Path, settings: &str) -> anyhow::Result<Server> {
+    let ([port], settings) = (free_ports()?, format!("{settings} --rocksdb.write_options.sync no"));
+    println!("{KVROCKS_PACKAGE} {settings}");
+    let args = format!("--bind 127.0.0.1 --port {port} --dir data --log-dir stdout {settings}");
+    ready(Process::start("kvrocks", directory, program, args.split_whitespace())?, port)
 }
 
 /// Waits until the process replies to PING.

@@ -1,0 +1,91 @@
+//! Shell. Gives the servers of a benchmark a memory limit and a slow disk.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context;
+
+use crate::processes::{Process, command, output_of};
+
+/// The programs of [`SlowDisk`], each with its Debian package.
+pub(super) const SLOW_DISK_PROGRAMS: [(&str, &str); 4] = [
+    ("nbdkit", "nbdkit"),
+    ("nbdfuse", "libnbd-bin"),
+    ("fusermount3", "fuse3"),
+    ("mkfs.ext4", "e2fsprogs"),
+];
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A cgroup below that of this process, which limits memory including the page cache.
+pub(super) struct MemoryLimit(PathBuf);
+
+impl MemoryLimit {
+    pub(super) fn new(name: &str, n_bytes: u64) -> anyhow::Result<Self> {
+        let memberships = fs::read_to_string("/proc/self/cgroup")?;
+        let parent = memberships.lines().find_map(|line| line.split_once(":memory:"));
+        let (_, parent) = parent.context("a memory limit needs cgroup v1")?;
+        let path = format!("/sys/fs/cgroup/memory{parent}/peers-{name}-{}", std::process::id());
+        fs::create_dir(&path).with_context(|| format!("cannot create {path}; this needs root"))?;
+        let limit = Self(path.into());
+        fs::write(limit.0.join("memory.limit_in_bytes"), n_bytes.to_string())?;
+        Ok(limit)
+    }
+
+    /// Writes a script into `directory` that runs `program` under the limit, and returns its path.
+    pub(super) fn wrap(&self, program: &Path, directory: &Path) -> anyhow::Result<PathBuf> {
+        let path = directory.join(self.0.file_name().context("the cgroup has no name")?);
+        let (cgroup, program) = (self.0.display(), program.display());
+        let script =
+            format!("#!/bin/sh -e\necho $$ > '{cgroup}/cgroup.procs'\nexec '{program}' \"$@\"\n");
+        fs::write(&path, script)?;
+        fs::set_permissions(&path, Permissions::from_mode(0o755))?;
+        Ok(path)
+    }
+}
+
+impl Drop for MemoryLimit {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_dir(&self.0) {
+            println!("cannot remove {}: {error}", self.0.display());
+        }
+    }
+}
+
+/// An ext4 file system on a loop device whose reads are delayed, but may overlap.
+pub(super) struct SlowDisk {
+    pub(super) mount: PathBuf,
+    _server: Process,
+}
+
+impl SlowDisk {
+    pub(super) fn new(directory: &Path, n_bytes: u64, delay_ms: u32) -> anyhow::Result<Self> {
+        let (home, mount) = (directory.join("slow-disk"), directory.join("mount"));
+        fs::create_dir_all(home.join("fuse"))?;
+        fs::create_dir(&mount)?;
+        File::create(home.join("image"))?.set_len(n_bytes)?;
+        let format = ["-q", "-E", "nodiscard,lazy_itable_init=0", "-N", "65536"];
+        output_of(command("mkfs.ext4", TIMEOUT).args(format).arg(home.join("image")))?;
+        let args = format!(
+            "-P ready fuse/disk --command nbdkit -s --exit-with-parent --threads=64 \
+             --filter=delay file image rdelay={delay_ms}ms"
+        );
+        let mut server = Process::start("slow-disk", directory, "nbdfuse", args.split(' '))?;
+        server.wait_ready(TIMEOUT, |_| home.join("ready").exists())?;
+        // Without direct I/O, the loop device would read one block at a time.
+        let script = "device=$(losetup --find --show --direct-io=on \"$0\"); \
+                      trap 'losetup --detach $device' EXIT; mount $device \"$1\"";
+        let disk = home.join("fuse/disk");
+        output_of(command("sh", TIMEOUT).args(["-ec", script]).arg(disk).arg(&mount))?;
+        Ok(Self { mount, _server: server })
+    }
+}
+
+impl Drop for SlowDisk {
+    fn drop(&mut self) {
+        if let Err(error) = output_of(command("umount", TIMEOUT).arg(&self.mount)) {
+            println!("{error:#}");
+        }
+    }
+}
