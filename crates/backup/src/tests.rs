@@ -250,6 +250,21 @@ async fn backups_of_format_1_stay_readable() {
 }
 
 #[tokio::test]
+async fn backups_of_format_2_stay_readable() {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/format-2");
+    let items = contents(&open(&fixture), None).await;
+    assert_eq!(items.len(), 3, "{items:?}");
+    for (key, value) in [
+        ("list", Value::List(vec!["a".into(), "b".into()])),
+        ("set", Value::Set(vec!["1".into()])),
+        ("zset", Value::SortedSet(vec![("m".into(), 1.5)])),
+    ] {
+        let entry = Entry { database: 0, key: key.into(), expiry_ms: None, value };
+        assert!(items.contains(&Item::Entry(entry)), "{items:?}");
+    }
+}
+
+#[tokio::test]
 async fn deleting_a_failed_backup_also_removes_its_temporary_files() {
     let directory = tempfile::tempdir().unwrap();
     let storage = open(directory.path());

@@ -11,6 +11,7 @@ mod command_line;
 mod crashes;
 mod data_directories;
 mod data_loss;
+mod formats;
 mod full_disk;
 mod full_log;
 mod hash_tags;

@@ -1,0 +1,54 @@
+//! The store formats with collections and packed values stay readable.
+
+use std::fs;
+use std::process::Command;
+
+use e2e::cluster::{LocalCluster, Options};
+use e2e::scenario;
+use serde_json::json;
+use stages::processes::output_of;
+
+/// Each fixture is the data directory of three shards, without logs and `RESERVE` files. In
+/// database 1, the list, the set, the sorted set and the hash have the numbers from 1 to 1,000, and
+/// two strings of zeros end in `end`. The longer one is a blob. Scaling down hands it off.
+#[test]
+fn collections_and_packed_values_open_whole_and_can_move() -> anyhow::Result<()> {
+    scenario(async {
+        for format in [11, 12] {
+            let mut cluster = LocalCluster::prepare(Options::shards(3))?;
+            fs::create_dir(&cluster.data)?;
+            let directory = env!("CARGO_MANIFEST_DIR");
+            let fixture = format!("{directory}/tests/fixtures/store-format-{format}.tar.gz");
+            output_of(Command::new("tar").args(["-xzf", &fixture, "-C"]).arg(&cluster.data))?;
+            cluster.launch()?;
+            cluster.wait_ready().await?;
+            require_contents(&cluster).await?;
+            if format == 11 {
+                cluster.change("/scale", json!({ "servers": 1 })).await?;
+                cluster.wait_settled(1).await?;
+                require_contents(&cluster).await?;
+            }
+            cluster.stop().await?;
+        }
+        Ok(())
+    })
+}
+
+async fn require_contents(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let mut client = cluster.client().await?;
+    for (command, expected) in [
+        ("DBSIZE", "299"),
+        ("EXPIRETIME key-1", "4102444800"),
+        ("SELECT 1", "OK"),
+        ("LINDEX list 699", "700"),
+        ("SISMEMBER set 700", "1"),
+        ("ZRANK zset m700", "699"),
+        ("HGET hash f700", "700"),
+        ("XLEN stream", "1"),
+        ("GETRANGE compressed 2000 -1", "end"),
+        ("GETRANGE blob 2000000 -1", "end"),
+    ] {
+        client.require(command, expected).await?;
+    }
+    Ok(())
+}
