@@ -13,6 +13,9 @@ use store::{Kind, Record, RecordKey, Snapshot, StoreError};
 
 /// A page ends at the first new point or part after it has reached this size.
 const MAX_PAGE_BYTES: usize = 1 << 20;
+/// A hash that is not split into parts is restored from a single argument. Every cluster accepts
+/// one of this size, however low its limit on values.
+const MAX_WHOLE_HASH_BYTES: usize = store::MAX_KEY_BYTES;
 /// Limits the work for a page when most records are deleted or expired.
 const MAX_SCANNED_BYTES: usize = 16 << 20;
 /// The cost of visiting a key, in addition to the size of the key and its value.
@@ -170,8 +173,9 @@ impl Page<'_> {
             let read = |page: &_| Ok(self.snapshot.get(page)?.and_then(|record| record.value));
             let value = elements.read(indexes, MAX_PAGE_BYTES, read).map_err(damaged)?;
             let end = offset + value.n_elements() as u64;
-            // A hash outside of parts is restored as one record, which this one may not fit into.
-            let is_small = kind != Kind::LargeHash && value.n_bytes() <= MAX_PAGE_BYTES;
+            let max_bytes =
+                if kind == Kind::LargeHash { MAX_WHOLE_HASH_BYTES } else { MAX_PAGE_BYTES };
+            let is_small = value.n_bytes() <= max_bytes;
             let (entry, is_last) =
                 (Entry { database, key: name.clone(), expiry_ms, value }, end == count);
             if offset == 0 && is_last && is_small {
