@@ -87,7 +87,7 @@ fn lint(report: &mut Report, options: Options) -> anyhow::Result<()> {
     }
     let mut script = Command::new("sh");
     script.arg(root().join("xtask/src/foreign/lint_applications.sh")).arg(linters.programs());
-    report.run("lints of the applications", script.current_dir(applications()))
+    report.run("lints of the applications", script.arg(applications()))
 }
 
 fn tests(report: &mut Report, options: Options, arguments: &Arguments) -> anyhow::Result<()> {
