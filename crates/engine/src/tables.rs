@@ -12,7 +12,7 @@ mod rewrite;
 mod sweep;
 
 use std::fmt::Display;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,10 +21,11 @@ use bytes::Bytes;
 use lsm_tree::compaction::{Leveled, MoveDown, PullDown};
 use lsm_tree::file::TABLES_FOLDER;
 use lsm_tree::{AbstractTree as _, AnyTree, SequenceNumberCounter, TableId};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::checkpoint::Checkpoint;
 use super::merge::Source;
+use super::packing::BlobId;
 use super::read_cache::ReadCache;
 use super::row_cache::Lookup;
 use super::table_list::{NEWEST, TableList, Tree};
@@ -56,9 +57,12 @@ pub(super) struct Tables {
     /// Holds the large values of [`ColumnFamily::Records`].
     blobs: AnyTree,
     has_blobs: AtomicBool,
+    /// The references to all blobs below this ID have been flushed.
     next_blob: AtomicU64,
-    /// The references to this and later blobs may not have been flushed yet.
-    first_unsettled_blob: AtomicU64,
+    /// The IDs of the blobs that the flush in progress has registered.
+    unsettled_blobs: Mutex<Option<Range<BlobId>>>,
+    /// The SSTs of blobs that have been dropped, and may still be read, have lower IDs than this.
+    dropped_blob_tables_end: AtomicU64,
     may_pack: AtomicBool,
     cache: Arc<ReadCache>,
     /// Assigns a sequence number to each flush. For a given key, the highest number wins.
@@ -307,7 +311,10 @@ impl Tables {
 
     /// Deletes the SST files with IDs from `first` on that the current manifest does not reference.
     /// No other thread may be writing SSTs.
-    fn remove_orphans(&self, first: Vec<TableId>) {
+    fn remove_orphans(&self, mut first: Vec<TableId>) {
+        if let Some(blobs) = first.last_mut() {
+            *blobs = self.dropped_blob_tables_end.load(Ordering::Relaxed).max(*blobs);
+        }
         for (tree, first) in self.lsm_trees().zip(first) {
             let list = tree.current_version();
             let is_listed = |id| list.iter_tables().any(|table| table.id() == id);

@@ -80,7 +80,12 @@ impl Shared {
                     return Err(StoreError::Stopped(why.to_owned()));
                 }
             };
-            let compacted = compacted.and_then(|any| Ok(sweeper.step(self, is_full)? || any));
+            let compacted = match compacted {
+                Ok(any) => sweeper.step(self, is_full).map(|swept| swept || any),
+                // Dead blobs may hold the space that the compaction needs.
+                Err(error) if error.is_no_space() => sweeper.step(self, true).and(Err(error)),
+                failed => failed,
+            };
             if let Err(error) = &compacted
                 && !error.is_fatal()
             {

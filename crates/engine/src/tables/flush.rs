@@ -37,7 +37,8 @@ enum Layout {
 impl Tables {
     /// Durably flushes an immutable memtable. In parallel mode two threads write half each, so that
     /// one can use the CPU while the other waits for the disk. No record becomes visible, even
-    /// after a crash, before `wait_for_wal` has succeeded.
+    /// after a crash, before `wait_for_wal` has succeeded. After a failure, the next call must be
+    /// for the same memtable.
     pub(in super::super) fn flush_memtable(
         &self,
         memtable: &Memtable,
@@ -60,8 +61,9 @@ impl Tables {
                 wait_for_wal.take().map_or(Ok(()), |wait| wait())?;
                 self.register(cf, &tables)?;
             }
-            self.first_unsettled_blob
-                .store(self.next_blob.load(Ordering::Relaxed), Ordering::Release);
+            if let Some(ids) = self.unsettled_blobs.lock().take() {
+                self.next_blob.store(ids.end, Ordering::Release);
+            }
             Ok(())
         })
     }
@@ -85,12 +87,22 @@ impl Tables {
         if !may_pack || n_bytes <= self.target_table_bytes / MIN_BLOB_SHARE_DIVISOR {
             return Ok(Layout::Packed { compresses: may_pack, first_blob: None });
         }
-        let first = self.next_blob.fetch_add(records.len() as u64, Ordering::Relaxed);
-        let blobs = large.map(|(position, key, value)| {
-            entry(&blob_key(first + position, &key.bytes), Some(pack(value, true)), number)
-        });
-        let tables = write_tables(&self.blobs, blobs)?;
-        self.blobs.register_tables(&tables, None, None, &[], NEWEST)?;
+        let (first, mut unsettled) =
+            (self.next_blob.load(Ordering::Relaxed), self.unsettled_blobs.lock());
+        // A retry keeps the blobs that it has written, since the volume may lack room for more.
+        if unsettled.is_none() {
+            let blobs = large.map(|(position, key, value)| {
+                entry(&blob_key(first + position, &key.bytes), Some(pack(value, true)), number)
+            });
+            self.blobs.register_tables(
+                &write_tables(&self.blobs, blobs)?,
+                None,
+                None,
+                &[],
+                NEWEST,
+            )?;
+            *unsettled = Some(first..first + records.len() as u64);
+        }
         if !self.has_blobs.load(Ordering::Relaxed) {
             let marker = entry(HAS_BLOBS_KEY, Some(Bytes::new()), number);
             let tables = write_tables(&self.trees[ColumnFamily::Meta as usize].lsm, [marker])?;

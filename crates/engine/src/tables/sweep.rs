@@ -16,7 +16,7 @@ use lsm_tree::compaction::MoveDown;
 use lsm_tree::{AbstractTree as _, UserKey};
 
 use super::flush::{entry, write_tables};
-use super::{NEWEST, Tables};
+use super::{NEWEST, Tables, path_of};
 use crate::packing::{key_after_blob, parse_blob_key};
 use crate::row_cache::Lookup;
 use crate::table_list::TableList;
@@ -25,6 +25,10 @@ use crate::{ColumnFamily, ReadMode, StoreError};
 
 /// Limits how long one step keeps the thread from compacting.
 const MAX_TABLES_PER_STEP: usize = 64;
+/// Limits that time too. A replacement looks up the record of every blob.
+const MAX_BLOBS_PER_STEP: u64 = 16_384;
+/// lsm-tree takes quadratic time to add an SST to a level, so level 0 is kept this small.
+const MAX_L0_TABLES: usize = 64;
 /// The number of samples in an SST is this divided by the threshold in percent, so that about six
 /// of them are dead at the threshold.
 const SAMPLE_BUDGET: u64 = 640;
@@ -50,8 +54,9 @@ impl Tables {
         dead_percent: u64,
     ) -> Result<Swept, StoreError> {
         self.drop_replaced_blobs()?;
+        self.move_blobs_down()?;
         // Load this first. A flush registers its blobs before the records that refer to them.
-        let unsettled = self.first_unsettled_blob.load(Ordering::Acquire);
+        let unsettled = self.next_blob.load(Ordering::Acquire);
         let list = self.records();
         let mut tables = sorted_blob_tables(&list);
         tables.retain(|table| {
@@ -59,16 +64,28 @@ impl Tables {
                 && parse_blob_key(table.keys().max()).0 < unsettled
         });
         let n_samples = (SAMPLE_BUDGET / dead_percent.max(1)).max(MIN_SAMPLES);
-        let (mut group, mut group_bytes, mut has_stale) = (Vec::new(), 0, false);
+        let (mut group, mut group_bytes, mut has_stale) = (Vec::<&TableReader>::new(), 0, false);
         for table in tables.iter().take(MAX_TABLES_PER_STEP) {
             // Advance first, so that an unreadable SST does not hold up the pass.
             let previous = after.replace(table.keys().max().clone());
-            let live_bytes = estimate_live_bytes(&list, table, n_samples)?;
+            let live_bytes = match estimate_live_bytes(&list, table, n_samples) {
+                // The next step meets the error again, after the group has been replaced.
+                Err(_) if has_stale => {
+                    *after = previous;
+                    break;
+                }
+                estimate => estimate?,
+            };
+            let n_blobs =
+                group.iter().chain([table]).map(|it| it.table.metadata.item_count).sum::<u64>();
             let is_stale = live_bytes * 100 <= table.n_bytes() * (100 - dead_percent)
                 && live_bytes <= MAX_COPY_BYTES;
             let is_wanted =
                 is_stale || table.n_bytes() < self.target_table_bytes / SMALL_TABLE_DIVISOR;
-            if !is_wanted || group_bytes + live_bytes > self.target_table_bytes {
+            if !is_wanted
+                || group_bytes + live_bytes > self.target_table_bytes
+                || n_blobs > MAX_BLOBS_PER_STEP
+            {
                 if has_stale {
                     *after = previous;
                     break;
@@ -140,12 +157,31 @@ impl Tables {
 
     /// Drops the SSTs that start at or after `start` and end before `end`.
     fn drop_blobs(&self, start: &[u8], end: &[u8]) -> Result<(), StoreError> {
+        let version = self.blobs.current_version();
+        let dropped = version.iter_tables().filter(|table| {
+            let keys = &table.metadata.key_range;
+            *start <= keys.min()[..] && keys.max()[..] < *end
+        });
+        let ids_end = dropped.map(|table| table.id() + 1).max().unwrap_or(0);
+        self.dropped_blob_tables_end.fetch_max(ids_end, Ordering::Relaxed);
         self.blobs.drop_range::<&[u8], _>((Bound::Included(start), Bound::Excluded(end)))?;
-        // lsm-tree holds on to dropped SSTs until its next compaction.
-        let last_level = self.blobs.tree_config().level_count.saturating_sub(1);
-        self.blobs.compact(Arc::new(MoveDown(0, last_level)), NEWEST)?;
-        self.n_compactions.fetch_add(1, Ordering::Relaxed);
+        // Otherwise lsm-tree holds on to the previous manifest, and with it to the dropped SSTs.
+        let released =
+            self.blobs.get_version_history_lock().maintenance(path_of(&self.blobs), NEWEST);
         self.trees[ColumnFamily::Records as usize].refresh();
+        Ok(released?)
+    }
+
+    /// Moves the SSTs of level 0 to the last level. lsm-tree needs them to form a single run.
+    fn move_blobs_down(&self) -> Result<(), StoreError> {
+        let version = self.blobs.current_version();
+        let is_due = version
+            .level(0)
+            .is_some_and(|level| level.run_count() == 1 && level.table_count() > MAX_L0_TABLES);
+        if is_due {
+            let last_level = self.blobs.tree_config().level_count.saturating_sub(1);
+            self.write(|| Ok(self.blobs.compact(Arc::new(MoveDown(0, last_level)), NEWEST)?))?;
+        }
         Ok(())
     }
 }

@@ -176,6 +176,30 @@ fn a_crash_between_the_copy_and_the_drop_leaves_no_duplicate() {
 }
 
 #[test]
+fn a_flush_that_is_retried_reuses_its_blobs() {
+    let dir = tempfile::tempdir().unwrap();
+    let (tables, memtable) = (packing_tables(dir.path()), Memtable::new(0));
+    memtable.apply(&large(0..4, 0));
+    let is_full = || Err(std::io::ErrorKind::StorageFull.into());
+    assert!(tables.flush_memtable(&memtable, false, is_full).is_err());
+    assert!(!sweep(&tables, 3), "no record refers to the blobs yet");
+    tables.flush_memtable(&memtable, false, || Ok(())).unwrap();
+    assert_eq!((blob_files(dir.path()).len(), all_of(&tables).count()), (1, 4));
+}
+
+#[test]
+fn many_ssts_take_several_steps_and_stay_readable_across_levels() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = packing_tables(dir.path());
+    (0..70).for_each(|key| flush_memtable(&tables, &large(key..key + 1, 0)));
+    assert!(!sweep(&tables, 20));
+    flush_memtable(&tables, &[removals(1..69), large(70..71, 0)].concat());
+    assert!(sweep(&tables, 20));
+    drop(tables);
+    assert_eq!((all_of(&packing_tables(dir.path())).count(), blob_files(dir.path()).len()), (3, 3));
+}
+
+#[test]
 fn a_scan_pins_the_blobs_that_it_may_read() {
     let dir = tempfile::tempdir().unwrap();
     let tables = packing_tables(dir.path());
