@@ -17,8 +17,8 @@ use planted::Bug;
 use ring::{DatabaseSet, RangeSet};
 use shard_api::router_protocol::Lookups;
 use store::{
-    BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, ReadMode, Record, RecordKey,
-    StoreError, Writer,
+    BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, ReadMode, Record, RecordHeader,
+    RecordKey, StoreError, Writer,
 };
 
 use super::broker::Broker;
@@ -299,6 +299,12 @@ impl<'a> Transaction<'a> {
                 capture.queue.push(CapturedWrite { batch, version, key, record });
             }
         }
+        // Only a captured removal leaves a tombstone.
+        let is_tombstone =
+            |record: &Bytes| RecordHeader::decode(record).is_ok_and(|it| !it.is_live(0));
+        if op.record().is_none_or(|record| !self.captures.is_empty() && is_tombstone(record)) {
+            self.data.missing.removed(key.point());
+        }
         self.data.waiters.on_write(key);
         writer.write(op);
         self.depends_on = batch;
@@ -363,7 +369,6 @@ impl Keyspace for Transaction<'_> {
     }
 
     fn remove(&mut self, key: &RecordKey) {
-        self.data.missing.removed(key.point());
         let is_captured = self.captures.iter().any(|capture| capture.ranges.contains(key.point()));
         if is_captured && !planted::is(Bug::DelNotTransferred) {
             // Write a tombstone, so that the handoff sends the removal to its target.

@@ -283,6 +283,10 @@ impl Connection {
 
     fn on_read(&mut self, n_bytes: usize) {
         self.is_closing |= n_bytes == 0;
+        // The router has given up on these commands, so a late write could undo a newer one.
+        if n_bytes == 0 && self.session.is_router && self.held.take().is_some() {
+            self.discard_input();
+        }
         self.session.arrived_by.set(None);
     }
 

@@ -48,6 +48,16 @@ fn collections_scripts_and_transactions_apply_once() {
 }
 
 #[test]
+fn only_a_removal_that_is_applied_ends_the_watch_of_a_missing_key() {
+    let mut shard = Fixture::new();
+    let watched = shard.call_as_router("WATCH t");
+    let token = watched.trim_matches(['[', ']']);
+    let exec = format!("RINGKV.EXEC 1 t {token} 3 SET t 1 2 DEL t 2 EXISTS {{t}}cold");
+    assert_eq!(shard.call_cold(&exec), "[OK, 1, 0]");
+    assert_eq!(shard.reply(&exec), Reply::NullArray);
+}
+
+#[test]
 fn abandoned_attempts_and_rehearsals_do_not_count_as_lookups() {
     let mut shard = Fixture::new();
     shard.call("MSET a 1 b 2");

@@ -71,7 +71,7 @@ impl Connection {
                 return Turn::Done;
             }
             let outcome = self.execute(&command, attempt);
-            self.handle_outcome(outcome, command, None).await;
+            self.handle_outcome(outcome, command, attempt, None).await;
             let checks_time = index.is_multiple_of(COMMANDS_PER_TIME_CHECK)
                 || self.thread.executor.borrow().may_have_been_slow();
             if checks_time && started.elapsed() > MAX_TURN_TIME {
@@ -137,6 +137,7 @@ impl Connection {
         &mut self,
         outcome: CommandOutcome,
         command: Command,
+        attempt: Attempt,
         deadline: Option<Instant>,
     ) {
         match outcome {
@@ -169,7 +170,6 @@ impl Connection {
                     self.thread.metrics.held.inc();
                     Instant::now() + self.thread.config.hold_wait
                 });
-                let attempt = Attempt::First;
                 self.held = Some(Held { command, hold, deadline, prefetch: None, attempt });
             }
             CommandOutcome::RunInChunks(id) => {
@@ -206,7 +206,7 @@ impl Connection {
             return self.push_reply(&Reply::Error(hold.timeout_error()), 0);
         }
         let outcome = self.execute(&command, attempt);
-        self.handle_outcome(outcome, command, Some(deadline)).await;
+        self.handle_outcome(outcome, command, attempt, Some(deadline)).await;
     }
 
     async fn reply_with_view(&mut self, number: u64) {

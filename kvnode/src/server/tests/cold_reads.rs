@@ -131,6 +131,21 @@ fn a_script_that_keeps_finding_cold_keys_finally_waits_for_them_and_runs_once() 
 }
 
 #[test]
+fn the_commands_of_a_router_that_stops_waiting_are_dropped() {
+    with_server(config(), async |server| {
+        let (mut client, mut router) = (fill(server, 1).await, server.connect().await);
+        router.call(&server.hello).await;
+        evict_and_stall(server);
+        router.send(&["GET k0", "SET k0 late"]).await;
+        wait_for_reads(server, 1).await;
+        router.stream.shutdown().await.expect("the write half is closed");
+        while router.receive().await.is_some() {}
+        server.engine.resume();
+        client.check(&[("GET k0", "$0")]).await;
+    });
+}
+
+#[test]
 fn a_command_fails_without_effect_if_the_disk_hangs() {
     with_server(Config { hold_wait: Duration::from_millis(20), ..config() }, async |server| {
         let mut client = fill(server, 1).await;
