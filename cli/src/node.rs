@@ -78,9 +78,8 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
     /// Memory limit for all client buffers; above it, the client that uses the most is disconnected
-    /// [default: half of the memory limit, between 64 MiB and 1 GiB]
-    #[arg(long, value_name = "BYTES")]
-    max_clients_bytes: Option<usize>,
+    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
+    max_clients_bytes: usize,
     /// Memory for this process and its replicas, from which caches and write buffers are sized
     /// [default: the limit of the container or cgroup]
     #[arg(long, value_name = "BYTES")]
@@ -197,7 +196,7 @@ fn config(args: NodeArgs) -> Config {
         },
         value_bytes_max: args.max_value_bytes,
         clients_max: args.max_clients,
-        clients_bytes_max: args.max_clients_bytes.unwrap_or(defaults.clients_bytes_max),
+        clients_bytes_max: args.max_clients_bytes,
         handoff: HandoffLimits {
             trim_delay: Duration::from_secs(args.delete_after),
             ..HandoffLimits::DEFAULT

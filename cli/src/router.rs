@@ -99,7 +99,9 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         None => Source::Coordinator(args.coordinator.unwrap_or_default()),
     };
     let memory_bytes = shell::memory::limit_bytes().unwrap_or(u64::MAX);
-    let defaults = Config::new(args.resp, args.http, source).fit_into(memory_bytes);
+    let defaults = Config::new(args.resp, args.http, source);
+    let defaults =
+        Config { value_bytes_max: args.max_value_bytes, ..defaults }.fit_into(memory_bytes);
     let (token, password) = args.access.read()?;
     Ok(Config {
         users: open_users(args.users_file, token.is_some())?,
@@ -109,7 +111,6 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         threads: args.threads.map_or(defaults.threads, usize::from),
         clients_max: args.max_clients,
         clients_bytes_max: args.max_clients_bytes.unwrap_or(defaults.clients_bytes_max),
-        value_bytes_max: args.max_value_bytes,
         shard_timeout: Duration::from_millis(args.server_wait_ms),
         retry_timeout: Duration::from_millis(args.refusal_wait_ms),
         ..defaults

@@ -15,13 +15,13 @@ const MEMTABLE_DIVISOR: u64 = 24;
 const REPLICA_MEMTABLE_DIVISOR: u64 = 48;
 const MIN_MEMTABLE_BYTES: u64 = 2 * MIB;
 const PENDING_DIVISOR: u64 = 32;
-const CLIENTS_DIVISOR: u64 = 2;
-/// Leaves room for a few values of the default maximum size.
-const MIN_CLIENTS_BYTES: usize = 64 << 20;
 
 impl Config {
-    /// Sizes the cache for a host that may use `host_bytes` of memory, and shrinks the other
+    /// Sizes the cache for a host that may use `host_bytes` of memory, and shrinks the write
     /// buffers if their defaults do not fit. Call it after setting [`Config::replication`].
+    ///
+    /// The budget of clients stays as it is. Routers' connections count towards it, and one that is
+    /// closed for a large reply fails the commands of many clients.
     #[must_use]
     pub fn fit_into(self, host_bytes: u64) -> Self {
         let (share, memtable_divisor) = match self.replication {
@@ -29,17 +29,14 @@ impl Config {
             None => (host_bytes, MEMTABLE_DIVISOR),
         };
         let memtable_bytes = (share / memtable_divisor).max(MIN_MEMTABLE_BYTES);
-        let part = |divisor: u64| usize::try_from((share / divisor).max(MIB)).unwrap_or(usize::MAX);
+        let pending_bytes = usize::try_from((share / PENDING_DIVISOR).max(MIB));
         Self {
             store: StoreConfig {
                 cache_bytes: share / CACHE_DIVISOR,
                 memtable_bytes: memtable_bytes.min(self.store.memtable_bytes),
                 ..self.store
             },
-            pending_bytes_max: self.pending_bytes_max.min(part(PENDING_DIVISOR)),
-            clients_bytes_max: self
-                .clients_bytes_max
-                .min(part(CLIENTS_DIVISOR).max(MIN_CLIENTS_BYTES)),
+            pending_bytes_max: self.pending_bytes_max.min(pending_bytes.unwrap_or(usize::MAX)),
             ..self
         }
     }

@@ -118,7 +118,8 @@ impl Config {
     }
 
     /// Shrinks the buffers whose defaults do not fit into a memory limit of `n_bytes`, so that
-    /// clients are slowed down, or at worst disconnected, before the process is killed.
+    /// clients are slowed down, or at worst disconnected, before the process is killed. Four
+    /// values of the maximum size always fit.
     #[must_use]
     pub fn fit_into(self, n_bytes: u64) -> Self {
         let limit = usize::try_from(n_bytes).unwrap_or(usize::MAX);
@@ -127,8 +128,11 @@ impl Config {
         Self {
             pipeline_bytes_max: fit(self.pipeline_bytes_max, 512, MIB / 4),
             upstream_queue_bytes_max: fit(self.upstream_queue_bytes_max, 64, MIB),
-            // The minimum leaves room for a few values of the default maximum size.
-            clients_bytes_max: fit(self.clients_bytes_max, 2, 64 * MIB),
+            clients_bytes_max: fit(
+                self.clients_bytes_max,
+                2,
+                self.value_bytes_max.saturating_mul(4),
+            ),
             ..self
         }
     }

@@ -27,8 +27,8 @@ pub(super) struct Limits {
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) max_clients: Option<u32>,
-    /// Memory limit for client buffers, in the router and in each shard [default: 1 GiB, or less
-    /// under a memory limit; saved]
+    /// Memory limit for client buffers, in the router and in each shard [default: 1 GiB, or for the
+    /// router half of a lower memory limit; saved]
     #[arg(long, value_name = "BYTES", value_parser = value_parser!(u64).range(1..))]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_clients_bytes: Option<u64>,

@@ -13,9 +13,9 @@ use store::{Kind, Record, RecordKey, Snapshot, StoreError};
 
 /// A page ends at the first new point or part after it has reached this size.
 const MAX_PAGE_BYTES: usize = 1 << 20;
-/// A hash that is not split into parts is restored from a single argument. Every cluster accepts
-/// one of this size, however low its limit on values.
-const MAX_WHOLE_HASH_BYTES: usize = store::MAX_KEY_BYTES;
+/// A hash that is not split into parts is restored from a single argument, which must stay
+/// below the target's limit on values even if that has been lowered a lot.
+const MAX_WHOLE_HASH_BYTES: usize = 64 << 10;
 /// Limits the work for a page when most records are deleted or expired.
 const MAX_SCANNED_BYTES: usize = 16 << 20;
 /// The cost of visiting a key, in addition to the size of the key and its value.
