@@ -2,8 +2,10 @@
 //! performance goals that it misses.
 
 mod backup;
+mod cached;
 mod cell;
 mod collections;
+mod dataset;
 mod disk;
 mod encryption;
 mod etcd;
@@ -55,13 +57,14 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// measured in turn. Missed goals are listed at the end, but do not fail the command.
 ///
 /// Requires the Debian packages nutcracker, redis-server, redis-tools and util-linux; `copies` also
-/// requires etcd-server. `tls`, `collections` and `disk` install their servers with micromamba.
+/// requires etcd-server. Valkey and Kvrocks are installed with micromamba.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask peers", no_binary_name = true)]
 struct Options {
     #[command(subcommand)]
     comparison: Comparison,
-    /// Number of keys to preload and access [default: 1000000; for copies and tls 100000]
+    /// Number of keys to preload and access [default: 1000000; for copies and tls 100000; for
+    /// cached 1500000]
     #[arg(long, value_name = "N", global = true)]
     keys: Option<NonZeroU64>,
     /// Throttle the disk to N writes per second for all processes, like a cloud volume; requires
@@ -96,8 +99,13 @@ enum Comparison {
     /// the share that a single Valkey server keeps
     Tls(encryption::TlsBenchmark),
     /// Lists, sets, sorted sets and hashes of 100 and of --keys elements: one shard of ringkv
-    /// against Kvrocks, and how soon each wakes a blocked client
+    /// against Kvrocks, how soon each wakes a blocked client, and how long huge commands stall it
     Collections(collections::CollectionsBenchmark),
+    /// Writes to collections with three replicas: pages against one record for each element
+    Layouts(collections::LayoutBenchmark),
+    /// Data that fits in memory: one shard of ringkv against Kvrocks and Valkey, and the disk space
+    /// that JSON takes
+    Cached(cached::CachedBenchmark),
     /// Data that is larger than memory: one shard of ringkv against Kvrocks, each under a memory
     /// limit; requires root and cgroup v1
     Disk(larger_than_memory::DiskBenchmark),
@@ -149,13 +157,16 @@ pub(crate) struct Report {
 pub fn run(args: &[String]) -> anyhow::Result<()> {
     let options = Options::parse_from(args);
     packages::ensure_installed(&PROGRAMS, !options.no_install)?;
-    if matches!(&options.comparison, Comparison::Collections(_) | Comparison::Disk(_)) {
+    if matches!(
+        &options.comparison,
+        Comparison::Collections(_) | Comparison::Cached(_) | Comparison::Disk(_)
+    ) {
         programs::kvrocks_environment().install(!options.no_install)?;
     }
     if matches!(&options.comparison, Comparison::Copies(copies) if copies.has_etcd()) {
         packages::ensure_installed(&[("etcd", "etcd-server")], !options.no_install)?;
     }
-    if matches!(&options.comparison, Comparison::Tls(_)) {
+    if matches!(&options.comparison, Comparison::Tls(_) | Comparison::Cached(_)) {
         conda::test_servers().install(!options.no_install)?;
     }
     let program = release::given_or_built(options.program.as_deref())?;
@@ -170,6 +181,7 @@ pub fn run(args: &[String]) -> anyhow::Result<()> {
         (Some(keys), _) => keys.get(),
         (None, Comparison::Copies(_) | Comparison::Tls(_)) => 100_000,
         (None, Comparison::Backup(backup)) => backup.keys(),
+        (None, Comparison::Cached(_)) => 1_500_000,
         (None, _) => 1_000_000,
     };
     let setup = Setup { program: &program, directory: directory.path(), keys };
@@ -182,6 +194,8 @@ pub fn run(args: &[String]) -> anyhow::Result<()> {
         Comparison::Backup(_) => backup::run(&setup, &mut report),
         Comparison::Tls(tls) => tls.run(&setup, &mut report),
         Comparison::Collections(collections) => collections.run(&setup, &mut report),
+        Comparison::Layouts(layouts) => layouts.run(&setup, &mut report),
+        Comparison::Cached(cached) => cached.run(&setup, &mut report),
         Comparison::Disk(disk) => disk.run(&setup, !options.no_install, &mut report),
     };
     report.print();

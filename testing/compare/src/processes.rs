@@ -193,6 +193,24 @@ pub(crate) fn written_bytes(pid: u32) -> anyhow::Result<f64> {
     bytes.with_context(|| format!("process {pid} has exited"))
 }
 
+/// Returns the disk space that a directory uses.
+pub(crate) fn disk_bytes(directory: &Path) -> anyhow::Result<f64> {
+    // If a file disappears during the scan, du fails but still prints the total.
+    let output = command("du", Duration::from_secs(60)).arg("-sB1").arg(directory).output()?.stdout;
+    let output = String::from_utf8_lossy(&output);
+    Ok(output.split_whitespace().next().context("du printed nothing")?.parse()?)
+}
+
+/// Waits until a server has finished its background work, and uses less than a tenth of a core.
+pub(crate) fn wait_until_idle(pid: u32) -> anyhow::Result<()> {
+    const INTERVAL: Duration = Duration::from_millis(700);
+    wait_until(&format!("process {pid} to fall idle"), Duration::from_secs(3_600), || {
+        let before = cpu_seconds(&[pid])?;
+        sleep(INTERVAL);
+        Ok(cpu_seconds(&[pid])? - before < INTERVAL.as_secs_f64() / 10.0)
+    })
+}
+
 fn stat_of(pid: u32) -> anyhow::Result<Stat> {
     Stat::of(pid).with_context(|| format!("process {pid} has exited"))
 }

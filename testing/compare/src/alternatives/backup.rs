@@ -2,8 +2,6 @@
 //! `redis-cli --pipe`, and what a backup costs the clients. The sides run one after another, and
 //! each one's data is deleted before the next starts.
 
-mod dataset;
-
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::num::NonZeroU64;
@@ -17,6 +15,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::cell::Durability;
+use super::dataset::{Dataset, VALUE_BYTES};
 use super::programs::redis_servers;
 use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
@@ -25,7 +24,6 @@ use crate::processes::{Process, command, cpu_seconds, memory_of, wait_until};
 use crate::redis_client::Connection;
 use crate::redis_client::protocol::Owners;
 use crate::traffic::{during, percentile};
-use dataset::{Dataset, VALUE_BYTES};
 
 const SHARDS: usize = 5;
 /// Timeout for loading, saving or restoring the data.
@@ -159,7 +157,7 @@ fn bgsave(setup: &Setup<'_>, dataset: &Dataset) -> anyhow::Result<f64> {
 }
 
 /// Loads the data with `redis-cli --pipe`, and returns the duration in seconds.
-fn pipe(dataset: &Dataset, port: u16) -> anyhow::Result<f64> {
+pub(super) fn pipe(dataset: &Dataset, port: u16) -> anyhow::Result<f64> {
     let mut cli = command("redis-cli", TRANSFER_TIMEOUT);
     cli.args(["-h", "127.0.0.1", "-p", &port.to_string(), "--pipe"]);
     let started = Instant::now();

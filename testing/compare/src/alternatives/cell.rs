@@ -20,6 +20,8 @@ pub(crate) const DIRECT: &str = "direct";
 pub(crate) const BEFORE: &str = "before";
 pub(crate) const UNREPLICATED: &str = "unreplicated";
 pub(crate) const ETCD: &str = "etcd";
+pub(crate) const KVROCKS: &str = "Kvrocks";
+pub(crate) const VALKEY: &str = "Valkey, direct";
 pub(crate) const REDIS: &str = "redis";
 pub(crate) const SHARDED_REDIS: &str = "sharded redis";
 
@@ -124,6 +126,8 @@ impl Cell {
             (NUTCRACKER, ..) => self.goals(durability)[0],
             (DIRECT, ..) => self.goals(durability)[1],
             (BEFORE, ..) => Some(0.97),
+            (KVROCKS, ..) => Some(1.2),
+            (VALKEY, _, Kind::Get) if self.pipeline > 1 => Some(0.5),
             (UNREPLICATED, _, Kind::Get) => Some(0.95),
             (ETCD, Durability::Always, Kind::SafeSet) => Some(3.0),
             (REDIS | SHARDED_REDIS, Durability::Always, Kind::SafeSet) => Some(1.0),

@@ -2,6 +2,7 @@
 //! sets, sorted sets and hashes on disk.
 
 mod client;
+mod layouts;
 mod workload;
 
 use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
@@ -10,18 +11,19 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 
-use super::programs::{kvrocks, kvrocks_environment};
+use super::cached::start_servers;
 use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
-use crate::local_cluster::LocalCluster;
 use crate::rounds::Rounds;
 use crate::table::number;
+pub(super) use layouts::LayoutBenchmark;
 use workload::{Commands, Type, Workload};
 
 /// The number of elements in the small collections. `--keys` sets that of the large ones.
 const SMALL_SIZE: u64 = 100;
 const MIN_RATIO: f64 = 1.2;
 const MAX_WAKE_UP_MS: f64 = 2.0;
+const MAX_STALL_MS: f64 = 500.0;
 
 #[derive(Debug, Args)]
 pub(crate) struct CollectionsBenchmark {
@@ -57,14 +59,7 @@ struct Side {
 impl CollectionsBenchmark {
     /// Measures wake-ups while both servers are empty, and then every workload at both sizes.
     pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
-        let cache_bytes = u64::from(self.cache_mib) << 20;
-        let flags = format!("--durability everysec --cache-bytes {cache_bytes}");
-        println!("ringkv local --shards 1 {flags}");
-        let ringkv = LocalCluster::start(setup.program, setup.directory, "ringkv", 1, &flags)?;
-        let workers = std::thread::available_parallelism()?;
-        let settings = format!("--workers {workers} --rocksdb.block_cache_size {}", self.cache_mib);
-        let kvrocks =
-            kvrocks(&kvrocks_environment().program("kvrocks"), setup.directory, &settings)?;
+        let (ringkv, kvrocks) = start_servers(setup, self.cache_mib, "")?;
         let sides = [("ringkv", ringkv.port), ("Kvrocks", kvrocks.port)];
         let sides = sides.map(|(name, port)| Side { name, port });
         if self.wake_ups > 0 {
@@ -126,6 +121,14 @@ impl CollectionsBenchmark {
                 println!("{cell}: ringkv {ours}/s, Kvrocks {theirs}/s, ratio {ratio}");
                 let label = format!("{cell}, ringkv ÷ Kvrocks");
                 report.figures.push(Figure::new(label, ratio.median, Goal::AtLeast(MIN_RATIO)));
+            }
+        }
+        if let Some(ringkv) = sides.first().filter(|_| size > SMALL_SIZE) {
+            for command in data_type.huge_commands(size) {
+                let (stall_ms, is_refused) = client::stall_ms(ringkv.port, &command)?;
+                let outcome = if is_refused { "refused" } else { "answered" };
+                let label = format!("longest GET beside {command} ({outcome}), ms");
+                report.figures.push(Figure::new(label, stall_ms, Goal::AtMost(MAX_STALL_MS)));
             }
         }
         Ok(())

@@ -2,21 +2,19 @@
 //! against the share that Valkey keeps.
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use stages::conda;
 
 use super::cell::{Cell, Durability, Kind};
 use super::measurement::{MeasureOptions, Side};
-use super::programs::{Server, ready};
+use super::programs::valkey;
 use super::replicated_writes::Protocol;
 use super::results::Row;
 use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
 use crate::local_cluster::LocalCluster;
-use crate::processes::{Process, command, free_ports, output_of};
+use crate::processes::{command, free_ports, output_of};
 use crate::rounds::Spread;
 
 const SHARDS: usize = 3;
@@ -45,22 +43,18 @@ impl TlsBenchmark {
         let apart = if self.apart { "--apart" } else { "" };
         let flags = format!("--durability {} --tls-dir ../certificates {apart}", DURABILITY.name());
         let secure = LocalCluster::start(setup.program, setup.directory, "tls", SHARDS, &flags)?;
-        let (valkey, tls_port) = valkey(setup.directory)?;
-        let valkey_side = |name, protocol| Side {
-            name,
-            port: valkey.port,
-            protocol,
-            proxy_pids: Vec::new(),
-            storage_pids: vec![valkey.process.id()],
-            script_ports: vec![valkey.port],
-            console_url: None,
-        };
+        let [tls_port] = free_ports()?;
+        let settings = format!(
+            "--tls-port {tls_port} --tls-auth-clients no --tls-cert-file ../certificates/tls.crt \
+             --tls-key-file ../certificates/tls.key"
+        );
+        let valkey = valkey(setup.directory, DURABILITY, &settings)?;
         let tls = |port| Protocol::Tls { port, ca_file: certificates.join("ca.crt") };
         let sides = [
             Side { protocol: tls(secure.port), ..Side::of("ringkv with TLS", &secure) },
             Side::of("ringkv", &plain),
-            valkey_side("Valkey with TLS", tls(tls_port)),
-            valkey_side("Valkey", Protocol::Plain),
+            Side { protocol: tls(tls_port), ..Side::direct("Valkey with TLS", &valkey) },
+            Side::direct("Valkey", &valkey),
         ];
         let cells = SHAPES.map(|(connections, pipeline, value_bytes)| {
             [Kind::Get, Kind::Set].map(|kind| Cell { kind, connections, pipeline, value_bytes })
@@ -70,20 +64,6 @@ impl TlsBenchmark {
         report.figures.extend(report.rows.iter().flat_map(figures));
         Ok(())
     }
-}
-
-/// Starts one Valkey server. Returns it with its plaintext port, and its TLS port.
-fn valkey(directory: &Path) -> anyhow::Result<(Server, u16)> {
-    let [port, tls_port] = free_ports()?;
-    let args = format!(
-        "--bind 127.0.0.1 --port {port} --tls-port {tls_port} --tls-auth-clients no \
-         --tls-cert-file ../certificates/tls.crt --tls-key-file ../certificates/tls.key \
-         --appendonly yes --appendfsync {}",
-        DURABILITY.name()
-    );
-    let program = conda::test_servers().program("valkey-server");
-    let args = args.split_whitespace().chain(["--save", ""]);
-    Ok((ready(Process::start("valkey", directory, program, args)?, port)?, tls_port))
 }
 
 /// The share of throughput that each system keeps. Valkey's share is ringkv's goal.

@@ -5,7 +5,7 @@ mod limits;
 
 use std::num::{NonZeroU32, NonZeroU64};
 use std::path::Path;
-use std::thread::{self, sleep};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
@@ -17,7 +17,7 @@ use super::programs::{kvrocks, kvrocks_environment};
 use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
 use crate::local_cluster::LocalCluster;
-use crate::processes::{command, cpu_seconds, memory_of, output_of, wait_until, written_bytes};
+use crate::processes::{command, disk_bytes, memory_of, output_of, wait_until_idle, written_bytes};
 use crate::redis_client::Connection;
 use crate::rounds::Rounds;
 use crate::table::number;
@@ -26,8 +26,6 @@ use limits::{MemoryLimit, SLOW_DISK_PROGRAMS, SlowDisk};
 const MIN_RATIO: f64 = 1.2;
 const MAX_RESTART_SECONDS: f64 = 2.0;
 const TIMEOUT: Duration = Duration::from_secs(3_600);
-/// A server counts as idle once it uses less than a tenth of a core for this long.
-const IDLE_TIME: Duration = Duration::from_millis(700);
 /// Kvrocks gets the block size, the write buffers and the separation of large values that ringkv
 /// has. It keeps no old logs for replicas, and does not limit the rate of its compactions.
 const KVROCKS_SETTINGS: &str = "--workers 8 --rocksdb.block_size 4096 \
@@ -188,7 +186,7 @@ impl DiskBenchmark {
         }
         let writes = format!("{options} --mix write-only --clients 10 --seconds {seconds}");
         let rounds = Rounds::measure(NonZeroU32::MIN, &dataset.sides, |side| {
-            dataset.bench(side, &writes).and_then(|run| wait_until_idle(side).map(|()| run))
+            dataset.bench(side, &writes).and_then(|run| wait_until_idle(side.pid).map(|()| run))
         })?;
         dataset.compare(report, "SET/s", &rounds, |run| run.throughput, Goal::AtLeast(MIN_RATIO));
         dataset.compare(
@@ -207,10 +205,8 @@ impl Dataset<'_> {
     fn load(&self, directory: &Path, n_bytes: f64, report: &mut Report) -> anyhow::Result<()> {
         for side in &self.sides {
             self.bench(side, &format!("{} --preload --clients 10 --requests 10", self.options))?;
-            wait_until_idle(side)?;
-            let usage =
-                output_of(command("du", TIMEOUT).arg("-sB1").arg(directory.join(side.name)))?;
-            let used: f64 = usage.split_whitespace().next().unwrap_or_default().parse()?;
+            wait_until_idle(side.pid)?;
+            let used = disk_bytes(&directory.join(side.name))?;
             for (name, bytes) in [("written", written_bytes(side.pid)?), ("on disk", used)] {
                 self.record(
                     report,
@@ -257,13 +253,4 @@ impl Dataset<'_> {
             report.figures.push(Figure::new(label, rounds.ratio(1, figure).median, goal));
         }
     }
-}
-
-/// Waits for the end of a server's background work, which would slow down the other side.
-fn wait_until_idle(side: &Side) -> anyhow::Result<()> {
-    wait_until(&format!("{} to fall idle", side.name), TIMEOUT, || {
-        let before = cpu_seconds(&[side.pid])?;
-        sleep(IDLE_TIME);
-        Ok(cpu_seconds(&[side.pid])? - before < IDLE_TIME.as_secs_f64() / 10.0)
-    })
 }

@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 
 use super::cell::{Cell, Durability, Kind, NUTCRACKER};
+use super::programs::Server;
 use super::redis_benchmark::{BenchmarkResult, arguments, parse, requests_for};
 use super::replicated_writes::Protocol;
 use super::results::{Row, Sample};
@@ -74,6 +75,19 @@ impl Side {
             proxy_pids: cluster.routers(),
             storage_pids: [cluster.shards(), vec![cluster.supervisor()]].concat(),
             script_ports: vec![cluster.port],
+            console_url: None,
+        }
+    }
+
+    /// A single server without a proxy.
+    pub(crate) fn direct(name: &'static str, server: &Server) -> Self {
+        Self {
+            name,
+            port: server.port,
+            protocol: Protocol::Plain,
+            proxy_pids: Vec::new(),
+            storage_pids: vec![server.process.id()],
+            script_ports: vec![server.port],
             console_url: None,
         }
     }

@@ -69,15 +69,7 @@ impl EndToEndBenchmark {
                     script_ports: servers.iter().map(|server| server.port).collect(),
                     console_url: None,
                 },
-                Side {
-                    name: DIRECT,
-                    protocol: Protocol::Plain,
-                    port: direct.port,
-                    proxy_pids: Vec::new(),
-                    storage_pids: vec![direct.process.id()],
-                    script_ports: vec![direct.port],
-                    console_url: None,
-                },
+                Side::direct(DIRECT, direct),
             ];
             self.measuring.run(&sides, durability, &setup, report)?;
         }

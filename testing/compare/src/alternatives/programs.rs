@@ -1,10 +1,10 @@
-//! Shell. Starts redis-server, nutcracker and Kvrocks for a comparison.
+//! Shell. Starts redis-server, Valkey, nutcracker and Kvrocks for a comparison.
 
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use stages::conda::Environment;
+use stages::conda::{self, Environment};
 
 use super::cell::Durability;
 use crate::processes::{Process, free_ports};
@@ -44,6 +44,20 @@ pub(crate) fn redis_servers(
         ready(Process::start(&name, directory, "redis-server", args)?, port)
     };
     (0..count).map(start).collect()
+}
+
+/// Starts one Valkey server with an append-only file.
+pub(crate) fn valkey(
+    directory: &Path,
+    durability: Durability,
+    settings: &str,
+) -> anyhow::Result<Server> {
+    let ([port], fsync) = (free_ports()?, durability.name());
+    let args =
+        format!("--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync {fsync} {settings}");
+    let program = conda::test_servers().program("valkey-server");
+    let args = args.split_whitespace().chain(["--save", ""]);
+    ready(Process::start("valkey", directory, program, args)?, port)
 }
 
 /// Starts nutcracker in front of `servers`. They are given names so that key placement does not

@@ -3,7 +3,6 @@
 
 pub(crate) mod cost;
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -15,7 +14,7 @@ use super::programs::{Server, pids, redis_servers};
 use super::replicated_writes::Protocol;
 use super::{COMMAND_TIMEOUT, Report, Setup, etcd};
 use crate::local_cluster::LocalCluster;
-use crate::processes::{command, output_of, proportional_mib, wait_until};
+use crate::processes::{command, disk_bytes, output_of, proportional_mib, wait_until};
 use crate::redis_client::Connection;
 use cost::Cost;
 
@@ -93,7 +92,8 @@ impl ReplicationBenchmark {
             }
         }
         let memory = || anyhow::Ok([memory_mib(&three)?, memory_mib(&one)?]);
-        let disk_of = |name| disk_mib(&setup.directory.join(name));
+        let disk_of =
+            |name| anyhow::Ok(disk_bytes(&setup.directory.join(name))? / f64::from(1 << 20));
         let disk = || anyhow::Ok([disk_of("three")?, disk_of("one")?]);
         let space = |when| {
             let figures = [("memory (PSS)", memory()?), ("disk", disk()?)];
@@ -142,11 +142,4 @@ fn replicate(servers: &[Server]) -> anyhow::Result<u16> {
 
 fn memory_mib(side: &Side) -> anyhow::Result<f64> {
     side.processes().map(proportional_mib).sum()
-}
-
-fn disk_mib(directory: &Path) -> anyhow::Result<f64> {
-    // If a file disappears during the scan, du fails but still prints the total.
-    let output = command("du", COMMAND_TIMEOUT).arg("-sk").arg(directory).output()?.stdout;
-    let output = String::from_utf8_lossy(&output);
-    Ok(output.split_whitespace().next().context("du printed nothing")?.parse::<f64>()? / 1_024.0)
 }

@@ -1,12 +1,12 @@
 //! Shell. The client of the collections benchmark. Unlike redis-benchmark, it can alternate between
 //! two commands, and it checks every reply.
 
-use std::thread::sleep;
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 
-use super::workload::{Commands, Expected, Type};
+use super::workload::{Commands, Expected, Type, encode};
 use crate::redis_client::Connection;
 use crate::redis_client::protocol::command;
 
@@ -111,4 +111,22 @@ pub(super) fn wake_up_ms(port: u16, n_samples: usize) -> anyhow::Result<[f64; 2]
     samples.sort_by(f64::total_cmp);
     let percentile = |percent: usize| samples.get(n_samples * percent / 100).copied();
     Ok([50, 99].map(|percent| percentile(percent).unwrap_or(f64::NAN)))
+}
+
+/// Runs a command while another client sends GETs. Returns the longest of those in milliseconds,
+/// and whether the command was refused.
+pub(super) fn stall_ms(port: u16, line: &str) -> anyhow::Result<(f64, bool)> {
+    let (mut connection, mut bystander) = (Connection::open(port)?, Connection::open(port)?);
+    bystander.run("SET bystander 1")?;
+    connection.send(&encode(line))?;
+    // The router has the whole reply before it sends the first line.
+    let reply = thread::spawn(move || connection.reply());
+    let mut longest = Duration::ZERO;
+    while !reply.is_finished() {
+        let started = Instant::now();
+        bystander.run("GET bystander")?;
+        longest = longest.max(started.elapsed());
+    }
+    let reply = reply.join().map_err(|_| anyhow!("the client panicked"))??;
+    Ok((longest.as_secs_f64() * 1e3, reply.is_err()))
 }

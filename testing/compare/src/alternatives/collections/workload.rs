@@ -38,6 +38,16 @@ pub(super) enum Workload {
     Hset,
 }
 
+/// How the elements of a collection are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// As the server stores them.
+    Native,
+    /// As strings. An MSET writes the records that the command would change if each element had
+    /// its own. It reads none, so its throughput is an upper bound for that layout.
+    RecordPerElement,
+}
+
 /// The reply that shows that a command did what its workload intends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expected {
@@ -49,6 +59,7 @@ pub(super) enum Expected {
 /// The endless sequence of commands of one connection.
 pub(super) struct Commands {
     workload: Workload,
+    layout: Layout,
     size: u64,
     connection: u32,
     random: Random,
@@ -66,7 +77,7 @@ fn value(random: &mut Random) -> String {
     format!("{:016x}{:016x}", random.next(), random.next())
 }
 
-fn encode(line: &str) -> Vec<u8> {
+pub(super) fn encode(line: &str) -> Vec<u8> {
     command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
 }
 
@@ -95,6 +106,19 @@ impl Type {
     /// The command that returns the number of elements.
     pub(super) fn length_command(self, size: u64) -> String {
         format!("{} {}", self.commands()[1], self.key(size))
+    }
+
+    /// Commands that process all elements. The last one deletes the collection.
+    pub(super) fn huge_commands(self, size: u64) -> impl Iterator<Item = String> {
+        let commands: &[&str] = match self {
+            Self::List => &["LRANGE # 0 -1", "LREM # 0 absent", "SORT # ALPHA"],
+            Self::Set => &["SMEMBERS #", "SUNION # {#}none", "SUNIONSTORE {#}copy #", "SINTER # #"],
+            Self::SortedSet => {
+                &["ZRANGE # 0 -1 WITHSCORES", "ZUNIONSTORE {#}copy 1 #", "ZPOPMIN # 100000"]
+            }
+            Self::Hash => &["HGETALL #", "HRANDFIELD # 200000"],
+        };
+        commands.iter().chain(&["DEL #"]).map(move |line| line.replace('#', &self.key(size)))
     }
 
     const fn commands(self) -> [&'static str; 2] {
@@ -127,7 +151,11 @@ impl Commands {
     /// Runs on the same server need different seeds, or they would write what is already there.
     pub(super) fn new(workload: Workload, size: u64, connection: u32, seed: u64) -> Self {
         let random = Random(seed << 32 | u64::from(connection));
-        Self { workload, size, connection, random, undo: None }
+        Self { workload, layout: Layout::Native, size, connection, random, undo: None }
+    }
+
+    pub(super) fn with_layout(self, layout: Layout) -> Self {
+        Self { layout, ..self }
     }
 
     /// Whether the collection has its original size after the commands so far.
@@ -145,6 +173,16 @@ impl Commands {
         let key = self.workload.data_type().key(self.size);
         let name = name(self.random.next() % self.size);
         let score = self.random.next() % MAX_SCORE;
+        if self.layout == Layout::RecordPerElement {
+            let element = format!("{{{key}}}{name} {}", value(&mut self.random));
+            let others = match self.workload {
+                Workload::Hset => String::new(),
+                // The index by score loses one record and gains another.
+                Workload::Zadd => format!(" {{{key}}}old:{name} - {{{key}}}new:{name} -"),
+                _ => format!(" {{{key}}}length {}", self.size),
+            };
+            return (format!("MSET {element}{others}"), Expected::NotNull);
+        }
         match self.workload {
             Workload::Zrange => (format!("ZRANGE {key} 0 9"), Expected::Array),
             Workload::ZrangeByscore => {

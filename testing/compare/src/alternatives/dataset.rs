@@ -1,4 +1,4 @@
-//! Pure. The data of the backup benchmark: values that resemble JSON and compress about 2:1.
+//! Pure. Values that resemble JSON and compress about 2:1.
 
 use std::io::{self, BufWriter, Write};
 
