@@ -15,6 +15,7 @@ mod info;
 mod internal;
 mod keys;
 mod limits;
+mod listing;
 mod missing_keys;
 mod outcome;
 mod pubsub;

@@ -1,7 +1,7 @@
 //! Pure. Decides whether a transaction runs on one shard or is split across several.
 
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
-use resp::redis::{Transaction, colocation_advice};
+use resp::redis::{LISTING_NEEDS_COLOCATION, Transaction, colocation_advice};
 use resp::{Command, is_keyword};
 use ring::{HashTags, KeyHash, Point};
 use shard_api::router_protocol::exec;
@@ -18,6 +18,9 @@ pub(crate) fn plan(transaction: Transaction, hash: KeyHash) -> Result<Work, Stri
     let Transaction { watched, commands, .. } = &transaction;
     let specs = commands.iter().filter_map(|command| lookup(command.name()));
     let specs: Vec<&'static CommandSpec> = specs.collect();
+    if !hash.is_colocated() && specs.iter().any(|spec| spec.lists_keys()) {
+        return Err(LISTING_NEEDS_COLOCATION.to_owned());
+    }
     let parts = || specs.iter().copied().zip(commands);
     let named = parts().flat_map(|(spec, command)| {
         spec.key_positions(command).filter_map(|position| command.arg(position))
@@ -79,7 +82,7 @@ mod tests {
     fn every_transaction_in_a_colocated_database_runs_at_its_slot() {
         let hash =
             KeyHash { hash_tags: HashTags::On, colocated: [2].into_iter().collect(), database: 2 };
-        for lines in [&["INCR a", "SET {b}c 1 NX"][..], &["EVAL script 0"], &["PING"]] {
+        for lines in [&["INCR a", "SET {b}c 1 NX"][..], &["EVAL script 0"], &["KEYS *"]] {
             let commands = lines.iter().map(|it| Command::new(&Vec::from_iter(it.split(' '))));
             let work = plan(Transaction::new(Vec::new(), commands.collect()), hash);
             let Ok(Work::One { point, .. }) = work else { panic!("{lines:?} was split") };
@@ -93,6 +96,7 @@ mod tests {
         assert_eq!(check(&["GET a", "PING", "MGET a a"]), "one writes false at a true");
         assert_eq!(check(&["INCR a", "EXPIRE a 5"]), "one writes true at a true");
         assert_eq!(check(&["SET a 1 EX 5", "PING", "DEL a b c", "MSET d 1 e 2"]), "7 parts");
+        assert_eq!(check(&["SET a 1", "SET b 1", "DBSIZE"]), LISTING_NEEDS_COLOCATION);
         for dependent in ["SET a 1 nx", "SET a 1 EX 5 GET", "INCR a", "GETDEL a", "LCS a {a}b"] {
             let refused = check(&["GET b", dependent]);
             assert!(refused.starts_with("CROSSSLOT "), "{refused}");

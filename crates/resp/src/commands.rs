@@ -136,6 +136,11 @@ impl CommandSpec {
         matches!(self.kind, Kind::Write) || self.publishes()
     }
 
+    /// Whether the command lists or counts the keys of a database.
+    pub const fn lists_keys(&self) -> bool {
+        matches!(self.id, Id::Keys | Id::Scan | Id::DbSize | Id::RandomKey)
+    }
+
     /// Whether the command publishes a message.
     pub const fn publishes(&self) -> bool {
         matches!(self.id, Id::Publish | Id::SPublish)

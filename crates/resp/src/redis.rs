@@ -27,7 +27,7 @@ use std::borrow::Cow;
 pub use crate::number::parse_integer;
 pub use blocking::{Awaited, Blocking, latest_id_arguments};
 pub use connection::{DATABASES, NO_PASSWORD, Session, limits_before_auth, parse_database};
-pub use cursor::{cursor_at, parse_cursor};
+pub use cursor::{cursor_at, last_point_with_cursor_of, parse_cursor};
 pub use glob::Glob;
 pub use login::{DEFAULT_USER, PasswordCheck, User};
 pub use pubsub::{
@@ -72,6 +72,11 @@ pub const fn colocation_advice(hash_tags: bool) -> &'static str {
          the migration, then give the keys one hash tag, as in {user7}:name and {user7}:mail"
     }
 }
+
+/// The error for a script or transaction that lists the keys of a database that is not colocated.
+pub const LISTING_NEEDS_COLOCATION: &str = "CROSSSLOT KEYS, SCAN, DBSIZE and RANDOMKEY span all \
+    shards; send them outside the script or transaction, or colocate the database with \
+    `ringkv local --colocate-db N` or spec.colocatedDatabases";
 
 /// The reply sent before closing a connection that exceeds the client limit. Clients match on it.
 pub const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";

@@ -21,7 +21,7 @@ const MAX_RECORDS_PER_COMMIT: usize = 64;
 /// Statistics of applying handoff records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ApplyStats {
-    /// Net change in the number of keys that have a value.
+    /// Net change in the number of keys that have a value. The pages of collections do not count.
     pub n_new_keys: i64,
     /// Total key and value bytes of the records that were newer than the stored ones.
     pub n_newer_bytes: u64,
@@ -81,7 +81,9 @@ fn changes_for_newer(
             continue;
         }
         let had_value = earlier.is_some_and(|earlier| !earlier.is_tombstone);
-        applied.n_new_keys += i64::from(!header.is_tombstone) - i64::from(had_value);
+        if key.as_page().is_none() {
+            applied.n_new_keys += i64::from(!header.is_tombstone) - i64::from(had_value);
+        }
         if !header.is_tombstone {
             applied.n_newer_bytes += (key.key().len() + record.len() - header.len()) as u64;
         }

@@ -40,7 +40,7 @@ use engine::{DiskEngine, Engine, OnFailure, exit_on_failure, fatal};
 use ring::RingRange;
 
 pub use engine::{Durability, OpenError, ReadMode, StoreConfig, StoreError};
-pub use record::{Kind, MAX_KEY_BYTES, Record, RecordError, RecordHeader, RecordKey};
+pub use record::{Kind, MAX_KEY_BYTES, Record, RecordError, RecordHeader, RecordKey, key_range};
 
 pub use apply::ApplyStats;
 pub use clock::{HybridClock, unix_ms_of};
@@ -52,9 +52,7 @@ pub use pipeline::{BlockingLimit, Pipeline};
 pub use snapshot::Snapshot;
 pub use sweep::{ExpiredKeys, Sweeper};
 pub use write_counts::{Slice, WriteCounts, Writes};
-pub use writer::{Writer, WriterScan};
-
-use record::key_range;
+pub use writer::{Writer, WriterScan, next_overlaid};
 
 /// The sequence number of a write batch. Batches are numbered from 1 and committed in order.
 pub type BatchNo = u64;

@@ -91,7 +91,7 @@ impl fmt::Debug for RecordKey {
 }
 
 /// Returns the key bounds of the part of `range` after the key `after`, or `None` if it is empty.
-pub(super) fn key_range(
+pub fn key_range(
     range: RingRange,
     after: Option<&RecordKey>,
 ) -> Option<(Bound<RecordKey>, Bound<RecordKey>)> {

@@ -179,23 +179,33 @@ impl Iterator for WriterScan<'_> {
     type Item = Result<(RecordKey, Bytes), StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            let Some((pending_key, _)) = self.pending.peek() else {
-                return self.committed.next();
-            };
-            match self.committed.peek() {
-                Some(Err(_)) => return self.committed.next(),
-                Some(Ok((key, _))) if key < *pending_key => return self.committed.next(),
-                Some(Ok((key, _))) if key == *pending_key => {
-                    self.committed.next();
-                }
-                Some(Ok(_)) | None => {}
-            }
-            let (key, pending) = self.pending.next()?;
+        next_overlaid(&mut self.committed, &mut self.pending, |pending| {
             self.depends_on = self.depends_on.max(pending.batch);
-            if let Some(record) = &pending.record {
-                return Some(Ok((key.clone(), record.clone())));
+            pending.record.clone()
+        })
+    }
+}
+
+/// Returns the next entry of a scan in which `writes` override `records`. `record_of` returns the
+/// encoded record of a write, or `None` for a removal.
+pub fn next_overlaid<W>(
+    records: &mut Peekable<impl Iterator<Item = Result<(RecordKey, Bytes), StoreError>>>,
+    writes: &mut Peekable<btree_map::Range<'_, RecordKey, W>>,
+    mut record_of: impl FnMut(&W) -> Option<Bytes>,
+) -> Option<Result<(RecordKey, Bytes), StoreError>> {
+    loop {
+        let Some((written_key, _)) = writes.peek() else { return records.next() };
+        match records.peek() {
+            Some(Err(_)) => return records.next(),
+            Some(Ok((key, _))) if key < *written_key => return records.next(),
+            Some(Ok((key, _))) if key == *written_key => {
+                records.next();
             }
+            Some(Ok(_)) | None => {}
+        }
+        let (key, write) = writes.next()?;
+        if let Some(record) = record_of(write) {
+            return Some(Ok((key.clone(), record)));
         }
     }
 }

@@ -9,7 +9,9 @@ use resp::redis::{PasswordCheck, Reply, Transaction, WatchedKey, may_be_queued};
 use shard_api::router_protocol::parse_exec;
 use store::RecordKey;
 
-use super::{Blocked, CommandOutcome, Executor, ExecutorLimits, collect_keys, pubsub, run_one};
+use super::{
+    Blocked, CommandOutcome, Executor, ExecutorLimits, collect_keys, listing, pubsub, run_one,
+};
 
 const MALFORMED: &str = "ERR RINGKV.EXEC takes keys and versions, then commands on keys";
 
@@ -101,6 +103,8 @@ impl Executor {
                 scripts.run(command, spec, keys, &mut space, guards, remaining)
             } else if spec.kind == Kind::PubSub {
                 pubsub::stage(spec.id, command, space.broker(), guards.range_table, limits)
+            } else if spec.lists_keys() {
+                listing::run(spec.id, command, &mut space, guards)
             } else if keys.is_empty() {
                 let check = |_: &[u8], _: &[u8]| PasswordCheck::Unavailable;
                 session.execute(spec.id, command, space.now_ms(), check).map_err(Into::into)

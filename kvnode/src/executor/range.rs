@@ -9,7 +9,7 @@ use store::{BatchNo, RecordHeader, RecordKey, StoreError};
 
 use super::check::check_unblocked;
 use super::keys::check_captures;
-use super::{Blocked, CommandOutcome, Executor};
+use super::{Blocked, CommandOutcome, Executor, Transaction};
 
 /// Maximum records examined per chunk, whatever limit was requested: a few milliseconds of work.
 pub(super) const MAX_CHUNK_RECORDS: usize = 2_048;
@@ -26,6 +26,8 @@ pub(crate) struct ChunkResult {
     pub(crate) is_partial: bool,
     /// How many live keys were counted, found or removed.
     pub(crate) n_keys: u64,
+    /// How many records were examined, and their size in bytes.
+    pub(super) examined: (usize, usize),
     /// The matching keys, if the chunk lists keys.
     pub(crate) keys: Vec<Bytes>,
     /// The newest batch that the reply depends on.
@@ -76,7 +78,10 @@ impl Executor {
             _ => self.key_hash().database_slot(),
         };
         let mut done = match range.intersection(&slot.unwrap_or(range)) {
-            Some(range) => self.scan_chunk(range, chunk)?,
+            Some(range) => {
+                let (now_ms, database) = (self.now_ms(), self.database);
+                scan_chunk(&mut self.transaction(now_ms), database, range, chunk)?
+            }
             None => ChunkResult::default(),
         };
         if done.next.is_some() {
@@ -86,70 +91,69 @@ impl Executor {
         }
         Ok(done)
     }
+}
 
-    fn scan_chunk(&mut self, range: RingRange, chunk: &Chunk) -> Result<ChunkResult, CommandError> {
-        let now_ms = self.now_ms();
-        let selected = self.database;
-        let includes = |database: u8| match chunk.kind {
-            // Without its marker, the emptied cluster can be the target of another restore.
-            ChunkKind::Flush { all_databases: true } => {
-                database < DATABASES || database == MARKER_DATABASE
-            }
-            _ => database == selected,
-        };
-        let mut done = ChunkResult::default();
-        let mut removals = Vec::new();
-        let (mut n_seen, mut n_other_databases, mut last_upper_half) = (0, 0, None);
-        let mut n_bytes = 0;
-        let mut scan = self.data.writer.scan_from(range, None);
-        while let Some(entry) = scan.next() {
-            let (key, record) = entry?;
-            // A SCAN cursor omits a point's lower half, so stop only when the upper half changes.
-            let upper_half = key.point().0 >> 64;
-            let is_chunk_full = n_seen - n_other_databases >= chunk.limit
-                || n_seen >= MAX_CHUNK_RECORDS
-                || n_bytes >= MAX_CHUNK_BYTES;
-            if is_chunk_full && last_upper_half != Some(upper_half) {
-                done.next = Some(Point(upper_half << 64).max(range.start()));
-                break;
-            }
-            n_seen += 1;
-            n_bytes += key.key().len() + record.len();
-            last_upper_half = Some(upper_half);
-            // A collection's pages share their upper half, so a chunk could not end among them.
-            if let Some((pages, _)) = key.as_page() {
-                done.depends_on = done.depends_on.max(scan.depends_on());
-                drop(scan);
-                scan = self.data.writer.scan_from(range, Some(&RecordKey::page(pages, u64::MAX)));
-                n_other_databases += SEEK_RECORDS;
-                n_seen += SEEK_RECORDS - 1;
-                continue;
-            }
-            let header = RecordHeader::decode(&record).map_err(StoreError::from)?;
-            if !header.is_live(now_ms) {
-                continue;
-            }
-            if !key.database().is_some_and(includes) {
-                n_other_databases += 1;
-                continue;
-            }
-            match &chunk.kind {
-                ChunkKind::Count => {}
-                ChunkKind::Flush { .. } => removals.push(key),
-                ChunkKind::Keys(options) if options.matches(key.key(), header.kind.name())? => {
-                    done.keys.push(Bytes::copy_from_slice(key.key()));
-                }
-                ChunkKind::Keys(_) => continue,
-            }
-            done.n_keys += 1;
+/// Runs a chunk on the keys that the `selected` database has in `range`, which must be served.
+pub(super) fn scan_chunk(
+    space: &mut Transaction<'_>,
+    selected: u8,
+    range: RingRange,
+    chunk: &Chunk,
+) -> Result<ChunkResult, CommandError> {
+    let now_ms = space.now_ms();
+    let includes = |database: u8| match chunk.kind {
+        // Without its marker, the emptied cluster can be the target of another restore.
+        ChunkKind::Flush { all_databases: true } => {
+            database < DATABASES || database == MARKER_DATABASE
         }
-        done.depends_on = done.depends_on.max(scan.depends_on());
-        drop(scan);
-        if !removals.is_empty() {
-            let mut transaction = self.transaction(now_ms);
-            removals.iter().for_each(|key| transaction.remove(key));
-            done.depends_on = transaction.depends_on();
+        _ => database == selected,
+    };
+    let mut done = ChunkResult::default();
+    let mut removals = Vec::new();
+    let (mut n_seen, mut n_other_databases, mut last_upper_half) = (0, 0, None);
+    let mut n_bytes = 0;
+    let mut scan = space.scan(range, None)?;
+    while let Some(entry) = scan.next() {
+        let (key, record) = entry?;
+        // A SCAN cursor omits a point's lower half, so stop only when the upper half changes.
+        let upper_half = key.point().0 >> 64;
+        let is_chunk_full = n_seen - n_other_databases >= chunk.limit
+            || n_seen >= MAX_CHUNK_RECORDS
+            || n_bytes >= MAX_CHUNK_BYTES;
+        if is_chunk_full && last_upper_half != Some(upper_half) {
+            done.next = Some(Point(upper_half << 64).max(range.start()));
+            break;
         }
-        Ok(done)
+        n_seen += 1;
+        n_bytes += key.key().len() + record.len();
+        last_upper_half = Some(upper_half);
+        // A collection's pages share their upper half, so a chunk could not end among them.
+        if let Some((pages, _)) = key.as_page() {
+            drop(scan);
+            scan = space.scan(range, Some(&RecordKey::page(pages, u64::MAX)))?;
+            n_other_databases += SEEK_RECORDS;
+            n_seen += SEEK_RECORDS - 1;
+            continue;
+        }
+        let header = RecordHeader::decode(&record).map_err(StoreError::from)?;
+        if !header.is_live(now_ms) {
+            continue;
+        }
+        if !key.database().is_some_and(includes) {
+            n_other_databases += 1;
+            continue;
+        }
+        match &chunk.kind {
+            ChunkKind::Count => {}
+            ChunkKind::Flush { .. } => removals.push(key),
+            ChunkKind::Keys(options) if options.matches(key.key(), header.kind.name())? => {
+                done.keys.push(Bytes::copy_from_slice(key.key()));
+            }
+            ChunkKind::Keys(_) => continue,
+        }
+        done.n_keys += 1;
     }
+    drop(scan);
+    removals.iter().for_each(|key| space.remove(key));
+    Ok(ChunkResult { examined: (n_seen, n_bytes), depends_on: space.depends_on(), ..done })
 }

@@ -10,7 +10,9 @@ use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
 
 use super::keys::Guards;
-use super::{Blocked, DISK_FULL, ExecutorLimits, Transaction, collect_keys, pubsub, run_one};
+use super::{
+    Blocked, DISK_FULL, ExecutorLimits, Transaction, collect_keys, listing, pubsub, run_one,
+};
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
@@ -117,6 +119,10 @@ impl Run<'_, '_> {
             Id::Time => return Ok(time(self.space.now_ms())),
             Id::Ping if command.len() == 1 => return Ok(Reply::Simple("PONG")),
             Id::Ping | Id::Echo => return Ok(Reply::value(command.arg_bytes(1))),
+            _ if spec.lists_keys() => {
+                self.space.check_limits()?;
+                return listing::run(spec.id, command, self.space, self.guards);
+            }
             _ => check_allowed(spec)?,
         }
         let is_write = spec.kind == Kind::Write;

@@ -14,11 +14,11 @@ use bytes::Bytes;
 use commands::{CommandError, Entry, Keyspace, Value};
 use handoff::{HandoffId, Version};
 use planted::Bug;
-use ring::{DatabaseSet, RangeSet};
+use ring::{DatabaseSet, RangeSet, RingRange};
 use shard_api::router_protocol::Lookups;
 use store::{
     BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, ReadMode, Record, RecordHeader,
-    RecordKey, StoreError, Writer,
+    RecordKey, StoreError, Writer, key_range, next_overlaid,
 };
 
 use super::broker::Broker;
@@ -219,6 +219,34 @@ impl<'a> Transaction<'a> {
             return Ok(None);
         }
         Ok(Some(Entry { kind, value, expiry_ms, version }))
+    }
+
+    /// Iterates over the encoded records of `range` that follow `after`, including staged ones. A
+    /// scan waits for the disk, so the transaction is not abandoned afterwards.
+    pub(super) fn scan<'scan>(
+        &'scan mut self,
+        range: RingRange,
+        after: Option<&RecordKey>,
+    ) -> Result<impl Iterator<Item = Result<(RecordKey, Bytes), StoreError>> + use<'scan>, StoreError>
+    {
+        if self.on_cold == OnCold::Fail {
+            return Err(StoreError::WouldBlock);
+        }
+        self.on_cold = OnCold::Wait;
+        let staged = self.staged.as_ref().zip(key_range(range, after));
+        let staged = staged.map(|(staged, bounds)| staged.writes.range(bounds));
+        let mut staged = staged.unwrap_or_default().peekable();
+        let (mut applied, depends_on) =
+            (self.data.writer.scan_from(range, after), &mut self.depends_on);
+        let applied = std::iter::from_fn(move || {
+            let entry = applied.next();
+            *depends_on = applied.depends_on().max(*depends_on);
+            entry
+        });
+        let mut applied = applied.peekable();
+        Ok(std::iter::from_fn(move || {
+            next_overlaid(&mut applied, &mut staged, |(_, op)| op.record().cloned())
+        }))
     }
 
     /// Reads the newest record, which may be expired or a tombstone.

@@ -17,6 +17,11 @@ pub const fn cursor_at(point: u128) -> u64 {
     MARK | (point >> (u128::BITS - POINT_BITS)) as u64
 }
 
+/// Returns the last point that has the same cursor as `point`.
+pub const fn last_point_with_cursor_of(point: u128) -> u128 {
+    point | u128::MAX >> POINT_BITS
+}
+
 /// Returns the point at which a cursor resumes the scan, or `None` if the cursor is invalid.
 pub fn parse_cursor(word: &[u8]) -> Option<u128> {
     let text = std::str::from_utf8(word).ok()?;

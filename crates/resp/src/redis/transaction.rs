@@ -164,6 +164,7 @@ const fn is_never_queued(id: Id) -> bool {
 pub fn may_be_queued(spec: &CommandSpec) -> bool {
     let is_keyed = matches!(spec.kind, Kind::Read | Kind::Write) && spec.id != Id::Watch;
     is_keyed
+        || spec.lists_keys()
         || spec.publishes()
         || matches!(spec.id, Id::PubSub | Id::Ping | Id::Echo | Id::Unwatch)
 }

@@ -58,6 +58,45 @@ fn a_script_without_keys_is_redirected_to_the_owner_of_the_slot() {
 }
 
 #[test]
+fn a_script_lists_the_keys_that_it_has_left() {
+    let mut fixture = fixture();
+    let list = format!("RPUSH list {}", vec!["element"; 1_000].join(" "));
+    for line in ["MSET kept 1 deleted 1", &list, "SELECT 1", "SET other 1", "SELECT 2"] {
+        fixture.call(line);
+    }
+    let script = "EVAL redis.call('del','deleted')redis.call('set','kin',1)\
+                  local\tk=redis.call('keys','k*')table.sort(k)return{k,redis.call('dbsize'),\
+                  redis.call('scan',0,'type','list')} 0";
+    assert_eq!(fixture.call(script), r#"[["kept", "kin"], 3, ["0", ["list"]]]"#);
+    for (deleted, found) in [("'kept','kin'", r#""list""#), ("'list'", "(nil)")] {
+        let script = format!("EVAL redis.call('del',{deleted})return(redis.call('randomkey')) 0");
+        assert_eq!(fixture.call(&script), found);
+    }
+}
+
+#[test]
+fn a_scan_in_a_script_returns_each_key_once() {
+    let mut fixture = fixture();
+    fixture.call(&format!("MSET{}", (0..2_000).map(|n| format!(" k{n} 1")).collect::<String>()));
+    let script = "local cursor, n = '0', 0 repeat local page = redis.call('scan', cursor) \
+                  cursor, n = page[1], n + #page[2] until cursor == '0' return n";
+    assert_eq!(fixture.call(&format!("EVAL {} 0", script.replace(' ', "\t"))), "2000");
+}
+
+#[test]
+fn a_listing_aborts_its_script_unless_the_whole_database_is_here() {
+    let (mut fixture, mut range_table) = (fixture(), colocating());
+    fixture.call("SELECT 1");
+    let refused = fixture.call("EVAL redis.call('set','a',1)redis.pcall('keys','*') 1 a");
+    assert!(refused.starts_with("CROSSSLOT KEYS, SCAN"), "{refused}");
+    assert_eq!(fixture.call("EXISTS a"), "0");
+    range_table.ranges.remove(&colocated_slot(2).slot().into());
+    fixture.publish(&range_table);
+    let refused = fixture.call_as_router("RINGKV.IN 2 EVAL return(redis.pcall('dbsize')) 0");
+    assert!(refused.contains("MOVED"), "{refused}");
+}
+
+#[test]
 fn sort_reads_other_keys_only_in_a_colocated_database() {
     let mut fixture = fixture();
     for command in ["RPUSH ids 1 2 3", "MSET w1 30 w2 10", "HSET user1 name a", "SET user2 b"] {

@@ -100,7 +100,7 @@ def test_groups(servers: list[Path], layer: str) -> None:
         assert received() == {"HELLO"}
 
 
-def test_capacity() -> None:
+def test_capacity_and_flush() -> None:
     async def fill() -> None:
         layer = get_channel_layer("core")
         for number in range(layer.capacity):
@@ -109,6 +109,9 @@ def test_capacity() -> None:
             await layer.send("full", {})
         assert await layer.receive("full") == {"number": 0}
         await layer.send("full", {})
+        await layer.flush()
+        await layer.send("full", {"after": "flush"})
+        assert await layer.receive("full") == {"after": "flush"}
 
     asyncio.run(fill())
 

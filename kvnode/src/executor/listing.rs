@@ -1,0 +1,123 @@
+//! Shell. KEYS, SCAN, DBSIZE and RANDOMKEY inside a script or transaction. They need a colocated
+//! database, because only then does one shard have all the keys.
+
+use commands::collection::Work;
+use commands::{Chunk, ChunkKind, CommandError, Keyspace as _};
+use resp::Command;
+use resp::commands::Id;
+use resp::redis::{
+    Glob, LISTING_NEEDS_COLOCATION, Reply, ScanOptions, cursor_at, last_point_with_cursor_of,
+    parse_cursor,
+};
+use ring::{Point, RingRange};
+use store::RecordKey;
+
+use super::keys::Guards;
+use super::range::{MAX_CHUNK_RECORDS, scan_chunk};
+use super::{Blocked, Transaction};
+
+/// RANDOMKEY examines this many records at a time, because the nearest may have expired.
+const RANDOM_KEY_RECORDS: usize = 32;
+const TOO_MANY_KEYS: &str = "ERR the database is too large to list or count in one step; use SCAN, \
+    or send the command outside the script or transaction";
+
+/// The keys that a command has found so far.
+struct Listing<'a, 'data> {
+    space: &'a mut Transaction<'data>,
+    database: u8,
+    kind: ChunkKind,
+    keys: Vec<Reply>,
+    n_keys: u64,
+    /// Limits the records that are examined, since the shard does nothing else meanwhile.
+    work: Work,
+}
+
+/// Runs one of these commands. It sees the writes that `space` has staged.
+pub(super) fn run(
+    id: Id,
+    command: &Command,
+    space: &mut Transaction<'_>,
+    guards: Guards<'_>,
+) -> Result<Reply, Blocked> {
+    let hash = guards.hash;
+    let slot = hash.database_slot().ok_or_else(|| CommandError::limit(LISTING_NEEDS_COLOCATION))?;
+    // Any key stands for the whole slot.
+    guards.check_served(&RecordKey::of(hash, b""), false)?;
+    let mut listing = Listing {
+        space,
+        database: hash.database,
+        kind: ChunkKind::Keys(ScanOptions::default()),
+        keys: Vec::new(),
+        n_keys: 0,
+        work: Work::default(),
+    };
+    Ok(match id {
+        Id::Scan => listing.scan(slot, command)?,
+        Id::RandomKey => {
+            let start = hash.confine(Point(u128::from(listing.space.random()) << 64));
+            listing.first_key(slot, start)?
+        }
+        Id::DbSize => {
+            listing.kind = ChunkKind::Count;
+            listing.visit_all(slot.start(), slot.last())?;
+            Reply::Integer(i64::try_from(listing.n_keys).unwrap_or(i64::MAX))
+        }
+        _ => {
+            let pattern = command.arg(1).filter(|pattern| *pattern != b"*").map(Glob::new);
+            listing.kind = ChunkKind::Keys(ScanOptions { pattern, kind: None });
+            listing.visit_all(slot.start(), slot.last())?;
+            Reply::Array(listing.keys)
+        }
+    })
+}
+
+impl Listing<'_, '_> {
+    fn scan(mut self, slot: RingRange, command: &Command) -> Result<Reply, CommandError> {
+        let start = parse_cursor(command.arg(1).unwrap_or_default()).ok_or("ERR invalid cursor")?;
+        let (options, count) = ScanOptions::parse(command, 2)?;
+        self.kind = ChunkKind::Keys(options);
+        let mut cursor = 0;
+        if let Some(next) = self.visit(Point(start).max(slot.start()), slot.last(), count)? {
+            // A page can end only where the cursor changes.
+            let last = Point(last_point_with_cursor_of(next.0));
+            self.visit_all(next, last)?;
+            cursor = last.next().map_or(0, |point| cursor_at(point.0));
+        }
+        Ok(Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(self.keys)]))
+    }
+
+    /// Returns the first key from `start` on, and wraps around at the end of the slot.
+    fn first_key(mut self, slot: RingRange, start: Point) -> Result<Reply, CommandError> {
+        for mut next in [Some(start), Some(slot.start())] {
+            while let Some(from) = next.filter(|_| self.keys.is_empty()) {
+                next = self.visit(from, slot.last(), RANDOM_KEY_RECORDS)?;
+            }
+        }
+        Ok(self.keys.into_iter().next().unwrap_or(Reply::Null))
+    }
+
+    fn visit_all(&mut self, mut from: Point, last: Point) -> Result<(), CommandError> {
+        while let Some(next) = self.visit(from, last, MAX_CHUNK_RECORDS)? {
+            from = next;
+        }
+        Ok(())
+    }
+
+    /// Examines about `limit` records, and returns where to continue if any are left.
+    fn visit(
+        &mut self,
+        from: Point,
+        last: Point,
+        limit: usize,
+    ) -> Result<Option<Point>, CommandError> {
+        let Some(range) = RingRange::new(from, last) else { return Ok(None) };
+        let chunk = Chunk { range, limit, kind: self.kind.clone() };
+        let done = scan_chunk(self.space, self.database, range, &chunk)?;
+        let (n_records, n_bytes) = done.examined;
+        let counted = self.work.read(0, n_bytes).and_then(|()| self.work.look_up(n_records));
+        counted.map_err(|_| CommandError::limit(TOO_MANY_KEYS))?;
+        self.n_keys += done.n_keys;
+        self.keys.extend(done.keys.into_iter().map(Reply::Bulk));
+        Ok(done.next)
+    }
+}
