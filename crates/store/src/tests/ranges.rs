@@ -184,3 +184,12 @@ fn a_note_is_committed_with_each_chunk_of_records() {
     store.remove_note(&name).unwrap();
     assert_eq!(store.note(&name).unwrap(), None);
 }
+
+#[test]
+fn received_pages_do_not_count_as_keys() {
+    let (_engine, store) = new_memory_store(Durability::EverySec);
+    let key = RecordKey::new(b"list");
+    let page = RecordKey::page(ring::PageRange::new(key.point(), 1), 1);
+    let records = [key, page].map(|key| (key, record(7, "value")));
+    assert_eq!(store.apply_with_note(&records, |_, _| None).unwrap().n_new_keys, 1);
+}

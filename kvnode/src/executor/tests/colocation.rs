@@ -75,6 +75,16 @@ fn a_script_lists_the_keys_that_it_has_left() {
 }
 
 #[test]
+fn a_transaction_counts_its_own_writes() {
+    let commands = [&["SET", "a", "1"][..], &["DBSIZE"], &["DEL", "a"], &["KEYS", "*"]];
+    let transaction = resp::redis::Transaction::new(Vec::new(), commands.map(Command::new).into());
+    let Fixture { executor, client, .. } = &mut fixture();
+    let outcome = executor.execute(client, &exec(&transaction), ServerInfo::default);
+    let CommandOutcome::Reply(Reply::Array(replies), _) = outcome else { panic!("{outcome:?}") };
+    assert_eq!(replies, [Reply::Ok, Reply::Integer(1), Reply::Integer(1), Reply::Array(vec![])]);
+}
+
+#[test]
 fn a_scan_in_a_script_returns_each_key_once() {
     let mut fixture = fixture();
     fixture.call(&format!("MSET{}", (0..2_000).map(|n| format!(" k{n} 1")).collect::<String>()));
