@@ -67,6 +67,7 @@ impl Hash {
         match self {
             Self::Small { bytes, .. } => Ok(decode(bytes).ok_or(DAMAGED)?),
             Self::Large(tree) => {
+                ctx.work.add_pairs(tree.len())?;
                 tree.read(ctx, 0..u64::MAX, Direction::Forward, |key, value| field_of(&key, value))
             }
         }
@@ -104,8 +105,6 @@ impl Hash {
     }
 }
 
-/// Converts an entry of a large hash.
-#[allow(clippy::needless_pass_by_value, reason = "a callback of `Collection::read`")]
 /// Reads a field of any record. Only a hash has fields.
 pub(super) fn field_in(
     ctx: &mut Context<'_>,
@@ -116,6 +115,7 @@ pub(super) fn field_in(
     Hash::of(key, entry)?.map_or(Ok(None), |hash| hash.get(ctx, field))
 }
 
+/// Converts an entry of a large hash.
 fn field_of(key: &Bytes, value: Bytes) -> Result<Field, CommandError> {
     Ok((member_of(&[], key)?, value))
 }

@@ -94,16 +94,7 @@ pub(crate) fn pairs<T>(
     pairs: &[(T, T)],
     encode: impl Fn(&T, &mut BytesMut, Protocol),
 ) {
-    let is_nested = matches!(
-        (kind, protocol),
-        (PAIRS, Protocol::Resp3) | (PAIR_MAP, Protocol::Resp2 | Protocol::Resp2WithMaps)
-    );
-    match (kind, protocol) {
-        _ if is_nested => array_header(out, pairs.len()),
-        (_, Protocol::Resp3WithResp2Nulls) => length(out, kind, pairs.len()),
-        (PAIRS, _) => array_header(out, pairs.len().saturating_mul(2)),
-        _ => map_header(out, protocol, pairs.len()),
-    }
+    let is_nested = pairs_header(out, protocol, kind, pairs.len());
     for (first, second) in pairs {
         if is_nested {
             array_header(out, 2);
@@ -111,6 +102,21 @@ pub(crate) fn pairs<T>(
         encode(first, out, protocol);
         encode(second, out, protocol);
     }
+}
+
+/// Writes the header for [`pairs`]. Returns whether each pair needs an array header of its own.
+pub(crate) fn pairs_header(out: &mut BytesMut, protocol: Protocol, kind: u8, count: usize) -> bool {
+    let is_nested = matches!(
+        (kind, protocol),
+        (PAIRS, Protocol::Resp3) | (PAIR_MAP, Protocol::Resp2 | Protocol::Resp2WithMaps)
+    );
+    match (kind, protocol) {
+        _ if is_nested => array_header(out, count),
+        (_, Protocol::Resp3WithResp2Nulls) => length(out, kind, count),
+        (PAIRS, _) => array_header(out, count.saturating_mul(2)),
+        _ => map_header(out, protocol, count),
+    }
+    is_nested
 }
 
 /// Writes the header of a RESP3 aggregate such as a set, or of an array in RESP2.

@@ -52,6 +52,16 @@ impl Value {
         if rest.is_empty() { Ok(value) } else { Err(NOT_ONE) }
     }
 
+    /// Encodes one reply for `protocol`, like [`Self::parse`] and [`Self::encode`] but without
+    /// building a tree, which takes several times the memory of the reply.
+    pub fn transcode(frame: &Bytes, protocol: Protocol) -> Result<Bytes, ProtocolError> {
+        // Doubles and pairs can grow a little.
+        let mut out = BytesMut::with_capacity(frame.len() + frame.len() / 4);
+        let mut rest = &frame[..];
+        transcode_value(frame, &mut rest, Limits::default().max_reply_depth, &mut out, protocol)?;
+        if rest.is_empty() { Ok(out.freeze()) } else { Err(NOT_ONE) }
+    }
+
     /// Whether a reply is well framed and contains only RESP2 types. Does not allocate.
     pub fn is_resp2(mut frame: &[u8]) -> bool {
         while let [b'+' | b'-' | b':' | b'$' | b'*', ..] = frame
@@ -142,6 +152,41 @@ fn parse_value(rest: &mut Bytes, depth_left: usize) -> Result<Value, ProtocolErr
         b'>' => Value::Push(values),
         b'~' => Value::Set(values),
         _ => Value::Array(Some(values)),
+    })
+}
+
+/// `rest` is the part of `frame` that has not been read yet.
+fn transcode_value(
+    frame: &Bytes,
+    rest: &mut &[u8],
+    depth_left: usize,
+    out: &mut BytesMut,
+    protocol: Protocol,
+) -> Result<(), ProtocolError> {
+    let kind = *rest.first().ok_or(NOT_ONE)?;
+    let Element { size, values } = read_element(rest, &mut 0)?.ok_or(NOT_ONE)?;
+    let element = rest.split_off(..size).ok_or(NOT_ONE)?;
+    let Some(count) = values else {
+        match element {
+            [b'$', b'0'..=b'9', ..] => out.extend_from_slice(element),
+            [b',', text @ .., _, _] => encode::number(out, protocol, kind, text),
+            _ => parse_scalar(kind, &frame.slice_ref(element))?.encode(out, protocol),
+        }
+        return Ok(());
+    };
+    let depth_left = depth_left.checked_sub(1).ok_or(TOO_DEEP)?;
+    let count = usize::try_from(count).map_err(|_| NOT_ONE)?;
+    let is_nested = if matches!(kind, MAP | PAIRS | PAIR_MAP) {
+        encode::pairs_header(out, protocol, kind, count / 2)
+    } else {
+        encode::aggregate_header(out, protocol, kind, count);
+        false
+    };
+    (0..count).try_for_each(|index| {
+        if is_nested && index.is_multiple_of(2) {
+            encode::array_header(out, 2);
+        }
+        transcode_value(frame, rest, depth_left, out, protocol)
     })
 }
 

@@ -288,5 +288,5 @@ fn for_protocol(reply: Bytes, protocol: Protocol) -> Bytes {
     if !may_differ {
         return reply;
     }
-    Value::parse(&reply).map_or(reply, |value| encoded(&value, protocol))
+    Value::transcode(&reply, protocol).unwrap_or(reply)
 }

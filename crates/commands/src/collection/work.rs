@@ -31,6 +31,11 @@ impl Work {
         if is_too_large || self.n_elements > MAX_ELEMENTS { Err(exceeded()) } else { Ok(()) }
     }
 
+    /// Counts the second half of each pair in a reply, such as the value of a field.
+    pub fn add_pairs(&mut self, n_pairs: u64) -> Result<(), CommandError> {
+        self.read(self.reserve(n_pairs)?, 0)
+    }
+
     /// Counts lookups or changes of single elements.
     pub fn look_up(&mut self, n_lookups: usize) -> Result<(), CommandError> {
         self.read(n_lookups.saturating_mul(LOOKUP_COST), 0)
@@ -46,9 +51,9 @@ impl Work {
 #[cold]
 fn exceeded() -> CommandError {
     CommandError::limit(format!(
-        "ERR one command may read at most {MAX_ELEMENTS} elements or {} MiB of collections, or \
-         look up or change {MAX_LOOKUPS} elements; nothing was changed; use smaller ranges or \
-         batches, or HSCAN, SSCAN or ZSCAN",
+        "ERR one command may read at most {MAX_ELEMENTS} elements (half as many with values or \
+         scores) or {} MiB of collections, or look up or change {MAX_LOOKUPS} elements; nothing \
+         was changed; use smaller ranges or batches, or HSCAN, SSCAN or ZSCAN",
         MAX_BYTES_READ >> 20
     ))
 }
@@ -63,6 +68,9 @@ mod tests {
         assert!(work.reserve(MAX_ELEMENTS as u64).is_ok() && work.reserve(u64::MAX).is_err());
         assert!(work.look_up(MAX_LOOKUPS).is_ok() && work.reserve(1).is_err());
         assert!(work.read(1, 0).is_err());
+        let (mut work, half) = (Work::default(), MAX_ELEMENTS as u64 / 2);
+        assert!(work.add_pairs(half).is_ok() && work.reserve(half).is_ok());
+        assert!(work.reserve(half + 1).is_err());
         let mut work = Work::default();
         assert!(work.read(1, MAX_BYTES_READ + 1).is_ok() && work.read(1, 0).is_err());
     }

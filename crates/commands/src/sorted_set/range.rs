@@ -74,6 +74,7 @@ pub(super) fn range(ctx: &mut Context<'_>, implied: Option<(By, Direction)>) -> 
     let set = open(ctx)?;
     let ranks = query.ranks(&set, ctx)?;
     if query.with_scores {
+        ctx.work.add_pairs(ranks.end - ranks.start)?;
         read(&set, ctx, ranks, query.direction, with_score).map(Reply::Pairs)
     } else {
         read(&set, ctx, ranks, query.direction, name_only).map(Reply::Array)

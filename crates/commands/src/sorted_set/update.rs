@@ -171,8 +171,11 @@ fn take(
 ) -> Result<Vec<Member>, CommandError> {
     let members = read(&set, ctx, ranks.clone(), direction, |member| member)?;
     set.remove_range(ctx, ranks)?;
-    for member in &members {
-        set.remove(ctx, &name_key(&member.name))?;
+    // In the order of the tree, consecutive removals share most of their path.
+    let mut keys: Vec<_> = members.iter().map(|member| name_key(&member.name)).collect();
+    keys.sort_unstable();
+    for key in &keys {
+        set.remove(ctx, key)?;
     }
     set.save(ctx)?;
     Ok(members)

@@ -5,8 +5,16 @@ use bytes::{Bytes, BytesMut};
 use crate::redis::Reply;
 use crate::{Limits, Protocol, ProtocolError, Value, encode};
 
+/// Also checks that transcoding agrees with parsing.
 fn parse(frame: &[u8]) -> Result<Value, ProtocolError> {
-    Value::parse(&Bytes::copy_from_slice(frame))
+    let frame = Bytes::copy_from_slice(frame);
+    let parsed = Value::parse(&frame);
+    for protocol in [Protocol::Resp2, Protocol::Resp3] {
+        let expected = parsed.clone().map(|value| written(|out| value.encode(out, protocol)));
+        let transcoded = Value::transcode(&frame, protocol);
+        assert_eq!(transcoded.map(|bytes| bytes.escape_ascii().to_string()), expected);
+    }
+    parsed
 }
 
 fn written(write: impl FnOnce(&mut BytesMut)) -> String {
@@ -72,6 +80,16 @@ fn a_relayed_reply_converts_to_what_a_server_would_send_directly() {
         (Reply::VerbatimAs(*b"mkd", "a".into()), "$1\r\na\r\n", "=5\r\nmkd:a\r\n"),
         (Reply::Set(vec![Reply::Null]), "*1\r\n$-1\r\n", "~1\r\n_\r\n"),
         (Reply::Array(vec![Reply::Boolean(true)]), "*1\r\n:1\r\n", "*1\r\n#t\r\n"),
+        (
+            Reply::Pairs(vec![(Reply::Ok, Reply::Null)]),
+            "*2\r\n+OK\r\n$-1\r\n",
+            "*1\r\n*2\r\n+OK\r\n_\r\n",
+        ),
+        (
+            Reply::PairMap(vec![(Reply::Ok, Reply::Null)]),
+            "*1\r\n*2\r\n+OK\r\n$-1\r\n",
+            "%1\r\n+OK\r\n_\r\n",
+        ),
         (Reply::NullArray, "*-1\r\n", "_\r\n"),
         (Reply::text("\r\n#t"), "$4\r\n\r\n#t\r\n", "$4\r\n\r\n#t\r\n"),
     ] {
