@@ -214,9 +214,9 @@ impl Engine for DiskEngine {
         key: &[u8],
         mode: ReadMode,
     ) -> Result<Option<Bytes>, StoreError> {
-        let (shared, memtable_key) = (&self.shared, Key::new(key));
+        let shared = &self.shared;
         let memtables = shared.memtables.read();
-        let newest = memtables.newest_first().find_map(|memtable| memtable.get(cf, &memtable_key));
+        let newest = memtables.newest_first().find_map(|memtable| memtable.get(cf, key));
         drop(memtables);
         newest
             .map_or_else(|| shared.tables.read(cf, key, mode), Ok)

@@ -45,13 +45,13 @@ impl Key {
     pub(super) fn new(bytes: &[u8]) -> Self {
         Self { prefix: prefix(bytes), bytes: bytes.into() }
     }
+}
 
-    /// Returns the key's word index and bit mask in [`Contents::filter`].
-    const fn filter_position(&self) -> (usize, u64) {
-        // The pages of a collection differ only in the second word.
-        let hash = (self.prefix[0] ^ self.prefix[1]).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 44;
-        ((hash / 64) as usize % FILTER_WORDS, 1 << (hash % 64))
-    }
+/// Returns the word index and the bit mask of a key's [`prefix`] in [`Contents::filter`].
+const fn filter_position(prefix: [u64; 2]) -> (usize, u64) {
+    // The pages of a collection differ only in the second word.
+    let hash = (prefix[0] ^ prefix[1]).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 44;
+    ((hash / 64) as usize % FILTER_WORDS, 1 << (hash % 64))
 }
 
 /// Returns the first 16 bytes of a key, padded with zeros, as words that sort like the key. For a
@@ -78,7 +78,7 @@ struct Contents {
 impl Contents {
     /// Returns the length of the previous value if the key already had an entry.
     fn insert(&mut self, cf: ColumnFamily, key: Key, value: Option<&[u8]>) -> Option<usize> {
-        let (word, bit) = key.filter_position();
+        let (word, bit) = filter_position(key.prefix);
         let earlier = match self.tables[cf as usize].entry(key) {
             btree_map::Entry::Occupied(entry) => entry.into_mut(),
             btree_map::Entry::Vacant(entry) => {
@@ -99,9 +99,13 @@ impl Contents {
         Some(n_earlier_bytes)
     }
 
-    fn get(&self, cf: ColumnFamily, key: &Key) -> Option<&Option<Box<[u8]>>> {
-        let (word, bit) = key.filter_position();
-        if self.filter[word] & bit == 0 { None } else { self.tables[cf as usize].get(key) }
+    fn get(&self, cf: ColumnFamily, key: &[u8]) -> Option<&Value> {
+        let (word, bit) = filter_position(prefix(key));
+        if self.filter[word] & bit == 0 {
+            None
+        } else {
+            self.tables[cf as usize].get(&Key::new(key))
+        }
     }
 }
 
@@ -165,7 +169,7 @@ impl Memtable {
         let (contents, mut saved) = (self.contents.read(), undo_log.0.lock());
         for (cf, key, _) in changes.iter().map(Change::parts) {
             let entry = saved[cf as usize].entry(Key::new(key));
-            entry.or_insert_with_key(|key| contents.get(cf, key).cloned());
+            entry.or_insert_with_key(|key| contents.get(cf, &key.bytes).cloned());
         }
     }
 
@@ -177,11 +181,11 @@ impl Memtable {
     }
 
     /// Returns `None` if the key has no entry, and `Some(None)` if it has a tombstone.
-    pub(super) fn get(&self, cf: ColumnFamily, key: &Key) -> Option<Option<Bytes>> {
+    pub(super) fn get(&self, cf: ColumnFamily, key: &[u8]) -> Option<Option<Bytes>> {
         self.contents.read().get(cf, key).map(|value| value.as_deref().map(Bytes::copy_from_slice))
     }
 
-    pub(super) fn contains(&self, cf: ColumnFamily, key: &Key) -> bool {
+    pub(super) fn contains(&self, cf: ColumnFamily, key: &[u8]) -> bool {
         self.contents.read().get(cf, key).is_some()
     }
 

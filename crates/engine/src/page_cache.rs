@@ -75,6 +75,12 @@ impl Files {
                 let last_byte = offset + n_bytes as u64 - 1;
                 self.wait_for(file, last_byte, &mut [0])?;
             }
+            // Probe one byte, because a refused read makes this thread request all of its pages.
+            ReadMode::NonBlocking
+                if is_large
+                    && can_refuse
+                    && os::read_cached(file, offset + n_bytes as u64 / 2, &mut [0])
+                        == Some(false) => {}
             ReadMode::Hint | ReadMode::NonBlocking if can_refuse => {
                 let mut block = vec![0; n_bytes];
                 match os::read_cached(file, offset, &mut block) {

@@ -4,10 +4,11 @@
 //! block cache. SSTs are immutable, so rows need no invalidation: a read ignores a cached row if a
 //! newer SST has the key or the row's SST has been deleted.
 
-use std::hash::RandomState;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Buf as _, Bytes};
+use foldhash::fast::RandomState;
 use lsm_tree::TableId;
 use lsm_tree::table::filter::standard_bloom::Builder as Filter;
 use quick_cache::sync::{Cache, DefaultLifecycle};
@@ -15,7 +16,7 @@ use quick_cache::{OptionsBuilder, Weighter};
 
 use super::ColumnFamily;
 
-/// Approximate memory overhead of a row: its slots in the cache and two allocations.
+/// Approximate memory overhead of a row: its slots in the cache and its allocation.
 const ROW_BYTES: u64 = 200;
 /// Longer values are left to the page cache, which is nearly as fast for them and gives its memory
 /// back under pressure.
@@ -67,8 +68,9 @@ type CacheKey = (u8, u64);
 struct Row {
     origin: Origin,
     n_key_bytes: usize,
-    /// The key, then the value.
-    bytes: Bytes,
+    /// The key, then the value. Unlike that of `Bytes`, the reference count is next to them, which
+    /// saves a CPU cache miss.
+    bytes: Arc<[u8]>,
 }
 
 #[derive(Clone)]
@@ -89,7 +91,7 @@ impl RowCache {
             .shards(1)
             .build()
             .expect("both capacities are given");
-        let (hasher, lifecycle) = (RandomState::new(), DefaultLifecycle::default());
+        let (hasher, lifecycle) = (RandomState::default(), DefaultLifecycle::default());
         let rows = Cache::with_options(options, ByBytes, hasher, lifecycle);
         Self { rows, n_candidates: AtomicU64::new(0) }
     }
@@ -99,8 +101,9 @@ impl RowCache {
     }
 
     pub(super) fn get(&self, lookup: Lookup<'_>) -> Option<(Origin, Bytes)> {
-        let Row { origin, n_key_bytes, mut bytes } = self.rows.get(&lookup.cache_key())?;
+        let Row { origin, n_key_bytes, bytes } = self.rows.get(&lookup.cache_key())?;
         (bytes.get(..n_key_bytes) == Some(lookup.key)).then(|| {
+            let mut bytes = Bytes::from_owner(bytes);
             bytes.advance(n_key_bytes);
             (origin, bytes)
         })
@@ -132,8 +135,7 @@ impl RowCache {
         {
             return value;
         }
-        let bytes = Bytes::from([lookup.key, &value].concat());
-        let value = bytes.slice(n_key_bytes..);
+        let bytes = [lookup.key, &value].concat().into();
         self.rows.insert(lookup.cache_key(), Row { origin, n_key_bytes, bytes });
         value
     }

@@ -5,6 +5,7 @@
 //! (1), the record version (8), an optional expiry in Unix milliseconds (8), and the client's
 //! value. The flags mark a tombstone (bit 0) and an expiry (bit 1), and hold the [`Kind`].
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::ops::Bound;
 
@@ -25,7 +26,7 @@ const HEADER_BYTES: usize = 10;
 const EXPIRY_BYTES: usize = 8;
 
 /// The storage key of a record: its point followed by the client's key. Sorts by point.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct RecordKey(Bytes);
 
 impl RecordKey {
@@ -81,6 +82,21 @@ impl RecordKey {
     #[inline]
     pub fn as_bytes(&self) -> &Bytes {
         &self.0
+    }
+}
+
+/// The order of the encoded bytes. The points nearly always differ, which saves a call of `memcmp`.
+impl Ord for RecordKey {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.point().cmp(&other.point()).then_with(|| self.key().cmp(other.key()))
+    }
+}
+
+impl PartialOrd for RecordKey {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 

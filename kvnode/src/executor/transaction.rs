@@ -36,6 +36,9 @@ const LOOKUP_BYTES: usize = 256;
 /// After this many lookups, a command is too expensive to run again, so it waits for the disk.
 pub(super) const MAX_REPEATED_LOOKUPS: usize = 4_096;
 
+/// A key and its encoded record.
+type Scanned = Result<(RecordKey, Bytes), StoreError>;
+
 /// A handoff's subscription to all writes in its ranges.
 #[derive(Debug)]
 pub(super) struct Capture {
@@ -227,8 +230,7 @@ impl<'a> Transaction<'a> {
         &'scan mut self,
         range: RingRange,
         after: Option<&RecordKey>,
-    ) -> Result<impl Iterator<Item = Result<(RecordKey, Bytes), StoreError>> + use<'scan>, StoreError>
-    {
+    ) -> Result<impl Iterator<Item = Scanned> + use<'scan>, StoreError> {
         if self.on_cold == OnCold::Fail {
             return Err(StoreError::WouldBlock);
         }
@@ -258,7 +260,8 @@ impl<'a> Transaction<'a> {
         let mode = match (self.on_cold, self.n_lookups <= MAX_REPEATED_LOOKUPS) {
             (OnCold::Abandon | OnCold::Fail, true) => ReadMode::NonBlocking,
             (OnCold::Fail, false) => return Err(StoreError::WouldBlock),
-            (OnCold::Abandon, false) | (OnCold::Wait, _) => ReadMode::Blocking,
+            (OnCold::Wait, true) => ReadMode::Blocking,
+            (OnCold::Abandon | OnCold::Wait, false) => ReadMode::Bulk,
         };
         let found = self.data.writer.read(key, mode);
         if let Err(StoreError::WouldBlock) = found {

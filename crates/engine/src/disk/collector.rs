@@ -11,7 +11,6 @@ use tokio::time::Instant;
 
 use super::{MAX_IMMUTABLE, Shared};
 use crate::StoreError;
-use crate::memtable::Key;
 use crate::tables::ReclaimPass;
 
 /// The pause after an estimate is at least this many times as long as the estimate took.
@@ -94,8 +93,7 @@ impl Collector {
     fn estimate(&mut self, shared: &Shared) -> Result<(), StoreError> {
         let started = Instant::now();
         let garbage = shared.tables.garbage(|cf, key| {
-            let key = Key::new(key);
-            shared.memtables.read().newest_first().any(|memtable| memtable.contains(cf, &key))
+            shared.memtables.read().newest_first().any(|memtable| memtable.contains(cf, key))
         })?;
         let pause = shared.config.garbage_interval.max(started.elapsed() * PAUSE_FACTOR);
         self.next_estimate = Instant::now() + pause;

@@ -159,7 +159,7 @@ fn a_memtables_size_includes_only_the_newest_value_of_a_key() {
     let n_bytes = memtable.n_bytes();
     for value in ["one", "two", "three", ""] {
         memtable.apply(&[put("key", value)]);
-        let found = memtable.get(ColumnFamily::Records, &memtable::Key::new(b"key"));
+        let found = memtable.get(ColumnFamily::Records, b"key");
         assert_eq!(found, Some(Some(value.into())));
         assert_eq!(memtable.n_bytes(), n_bytes + value.len() as u64);
     }
