@@ -269,7 +269,6 @@ impl Executor {
         let hash = self.key_hash();
         collect_keys(command, spec, hash, keys)?;
         self.check_keys(session, spec, keys)?;
-        self.traffic.record(self.database, keys);
         let (limits, on_cold) = (self.limits, self.attempt.on_cold());
         let (mut space, guards, scripts) = self.begin_transaction(session.blocked_ranges());
         space.set_on_cold(on_cold);
@@ -286,6 +285,9 @@ impl Executor {
         let batch = space.depends_on();
         if spec.is_script() {
             self.finish_publishing(outcome.is_ok().then_some(batch));
+        }
+        if !matches!(outcome, Err(Blocked::Cold)) {
+            self.traffic.record(self.database, keys);
         }
         match outcome {
             Ok(reply) => Ok(CommandOutcome::Reply(reply, batch)),

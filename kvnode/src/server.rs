@@ -9,6 +9,7 @@ mod lookahead;
 mod output;
 mod prefetch;
 mod readers;
+mod recent_keys;
 mod socket;
 mod walk;
 

@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use resp::ReplyDecoder;
 use resp::redis::SLOW_THRESHOLD;
 use ring::{Point, RingRange};
-use shard_api::router_protocol::{BYE, RangeRefusal};
+use shard_api::router_protocol::{BYE, RangeRefusal, overtaking};
 use tokio::io::AsyncWrite as _;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -155,6 +155,12 @@ impl Upstream {
     pub(crate) fn send(&self, frame: &Bytes, to: Destination, writes: bool, now: Instant) {
         self.queue.borrow_mut().push(frame, Some(to), writes, now);
         self.wake();
+    }
+
+    /// Allows the next command to overtake those that wait for the shard's disk. Its client must
+    /// have nothing else in flight on this connection.
+    pub(crate) fn mark_independent(&self) {
+        self.queue.borrow_mut().mark_independent();
     }
 
     /// Stops reconnecting because the shard has moved or left. Requests already sent may finish.
@@ -333,10 +339,11 @@ impl Upstream {
         input: &mut BytesMut,
     ) -> io::Result<()> {
         while let Some(reply) = decoder.decode(input).map_err(io::Error::other)? {
-            // A push message announces the end of the connection; `BYE` follows the last reply.
             if reply.starts_with(b">") {
                 let mut queue = self.queue.borrow_mut();
-                if &reply[..] == BYE {
+                if let Some(n_overtaken) = overtaking::parse_notice(&reply) {
+                    queue.on_overtaking(n_overtaken);
+                } else if &reply[..] == BYE {
                     queue.on_bye();
                 } else {
                     queue.on_leaving();

@@ -6,12 +6,14 @@
 //! span the keyspace traverse the ring in chunks ([`chunk`]). On a dedicated connection, the router
 //! long-polls with [`watch`] for the ranges that the shard claims ([`ShardView`]). Published
 //! messages arrive on a [`feed`], as do the wake-ups after an [`attempt`] at a blocking command.
+//! Replies come in the order of the requests, apart from [`overtaking`].
 //!
 //! To add a message, add an internal command to the table in `resp::commands`, define its arguments
 //! and reply here, and implement it in `kvnode::executor`.
 
 pub mod attempt;
 pub mod feed;
+pub mod overtaking;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -71,10 +71,11 @@ impl Executor {
             queued.push((command, spec, keys));
         }
         self.check_capacity(grows)?;
+        let outcome = self.run_queued(session, &versions, &queued)?;
         for (.., keys) in queued.iter().filter(|(_, spec, _)| spec.keys.first > 0) {
             self.traffic.record(self.database, keys);
         }
-        self.run_queued(session, &versions, &queued)
+        Ok(outcome)
     }
 
     fn run_queued(

@@ -3,13 +3,15 @@
 //! A collection's pages or a script's keys become known only as the command runs. It is therefore
 //! *rehearsed*: it runs without waiting for the disk, and its writes and its reply are discarded.
 
+use commands::Session;
 use resp::Command;
-use resp::commands::{Id, Kind, lookup};
+use resp::commands::{CommandSpec, Id, Kind, lookup};
+use resp::redis::Reply;
 use ring::RangeSet;
 use shard_api::router_protocol::{attempt, parse_exec, parse_in};
-use store::{RecordKey, Store};
+use store::{BatchNo, RecordKey, Store};
 
-use super::{Executor, OnCold, collect_keys, run_one};
+use super::{Blocked, CommandOutcome, Executor, OnCold, collect_keys, run_one};
 
 /// Whether a command's records have been read for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,19 +61,41 @@ impl Executor {
         command: &Command,
         keys: &mut Vec<RecordKey>,
     ) -> bool {
-        let inner = parse_in(command);
-        let (database, command) = inner.as_ref().map_or((database, command), |it| (it.0, &it.1));
+        let (database, command) = unwrap_database(database, command);
         let hash = self.range_table.key_hash(database);
-        lookup(command.name()).is_some_and(|spec| {
-            reads_only_its_keys(spec.id)
-                && spec.accepts_arg_count(command.len())
-                && collect_keys(command, spec, hash, keys).is_ok()
+        valid_spec(&command).is_some_and(|spec| {
+            reads_only_its_keys(spec.id) && collect_keys(&command, spec, hash, keys).is_ok()
         })
+    }
+
+    /// Runs a router's command ahead of its turn, if it is a command on keys that need not wait.
+    /// Otherwise returns `None`, and leaves both the data and the session unchanged. In particular,
+    /// no range is blocked, because an earlier RINGKV.RESUME would then unblock it too soon.
+    pub(crate) fn overtake(
+        &mut self,
+        session: &mut Session,
+        command: &Command,
+    ) -> Option<(Reply, BatchNo)> {
+        let (database, inner) = unwrap_database(session.client.database(), command);
+        let spec = valid_spec(&inner)?;
+        (self.database, self.attempt) = (database, Attempt::First);
+        let outcome = match spec.kind {
+            Kind::Read | Kind::Write => self.run_keyed(session, &inner, spec),
+            _ if spec.id == Id::RingkvExec => self.exec(session, &inner),
+            _ => return None,
+        };
+        let finished = match outcome {
+            Ok(CommandOutcome::Reply(reply, batch)) => (reply, batch),
+            Err(Blocked::Failed(error)) => (Reply::Error(error.into_text()), 0),
+            _ => return None,
+        };
+        self.metrics.count_command(lookup(command.name()).map(|spec| spec.kind));
+        Some(finished)
     }
 
     /// Rehearses any command of a connection that has selected `database`. This changes nothing.
     pub(crate) fn rehearse(&mut self, database: u8, command: &Command) -> Rehearsal {
-        let (database, command) = parse_in(command).unwrap_or_else(|| (database, command.clone()));
+        let (database, command) = unwrap_database(database, command);
         let commands = match lookup(command.name()).map(|spec| spec.id) {
             Some(Id::RingkvExec) => parse_exec(&command).map_or_else(Vec::new, |transaction| {
                 let watch = |key: &[u8]| Command::new(&[b"EXISTS", key]);
@@ -88,10 +112,8 @@ impl Executor {
         space.stage(limits.max_atomic_bytes);
         space.discard_writes();
         for command in &commands {
-            let spec = lookup(command.name()).filter(|spec| {
-                matches!(spec.kind, Kind::Read | Kind::Write)
-                    && spec.accepts_arg_count(command.len())
-            });
+            let spec =
+                valid_spec(command).filter(|spec| matches!(spec.kind, Kind::Read | Kind::Write));
             let (Some(spec), mut keys) = (spec, Vec::new()) else { continue };
             if space.check_limits().is_err()
                 || collect_keys(command, spec, guards.hash, &mut keys).is_err()
@@ -116,6 +138,15 @@ impl Executor {
         cold_keys.dedup();
         Rehearsal { cold_keys, may_need_more }
     }
+}
+
+/// Returns the database and the command within a RINGKV.IN, or else the arguments.
+fn unwrap_database(selected: u8, command: &Command) -> (u8, Command) {
+    parse_in(command).unwrap_or_else(|| (selected, command.clone()))
+}
+
+fn valid_spec(command: &Command) -> Option<&'static CommandSpec> {
+    lookup(command.name()).filter(|spec| spec.accepts_arg_count(command.len()))
 }
 
 const fn reads_only_its_keys(id: Id) -> bool {

@@ -1,5 +1,6 @@
 //! Shell. One client connection: a single task that reads commands, runs them and writes replies.
 
+mod ahead;
 mod execution;
 
 use std::future::poll_fn;
@@ -118,14 +119,14 @@ impl Connection {
             self.follow_drain(&mut input_deadline);
             let turn = self.run_commands().await;
             self.write_ready().await?;
-            self.look_ahead();
+            let turn = if self.look_ahead() { Turn::Yield } else { turn };
             if let Some(id) = self.feed {
                 let serving = feed::serve(&self.thread, id, (self.stream, self.input), self.drain);
                 return Box::pin(serving).await.map(|()| None);
             }
             let is_room_again = matches!(turn, Turn::Full) && self.has_output_room();
             if matches!(turn, Turn::Yield) || is_room_again {
-                tokio::task::yield_now().await;
+                self.yield_turn().await?;
                 continue;
             }
             if self.is_closing && self.held.is_none() && self.output.is_empty() {
@@ -178,6 +179,17 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// Lets other tasks run, and then gives a router's new commands the chance to overtake.
+    async fn yield_turn(&mut self) -> io::Result<()> {
+        tokio::task::yield_now().await;
+        if self.session.is_router && !self.is_closing && self.should_look_ahead() {
+            self.read().await?;
+            self.look_ahead();
+            self.write_ready().await?;
+        }
+        Ok(())
     }
 
     /// Notices the start of a drain, and stops reading at `input_deadline`, which it sets.
@@ -284,7 +296,10 @@ impl Connection {
     fn on_read(&mut self, n_bytes: usize) {
         self.is_closing |= n_bytes == 0;
         // The router has given up on these commands, so a late write could undo a newer one.
-        if n_bytes == 0 && self.session.is_router && self.held.take().is_some() {
+        if n_bytes == 0
+            && self.session.is_router
+            && (self.held.take().is_some() || !self.lookahead.is_empty())
+        {
             self.discard_input();
         }
         self.session.arrived_by.set(None);

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::lone_writer::InlineFsyncPolicy;
 use super::readers::Readers;
+use super::recent_keys::RecentKeys;
 use crate::config::Config;
 use crate::executor::{Executor, Hold};
 use crate::metrics::Metrics;
@@ -34,6 +35,7 @@ pub(super) struct DataThread {
     /// Notified whenever held commands (those that could not run yet) should be retried.
     pub(super) retry_tx: watch::Sender<()>,
     pub(super) readers: Readers,
+    pub(super) recent_keys: RefCell<RecentKeys>,
     seal_requested: Notify,
     is_seal_scheduled: Cell<bool>,
     started: Instant,
@@ -49,6 +51,7 @@ impl DataThread {
         let released = executor.released_watch();
         Self {
             readers: Readers::new(executor.store().clone()),
+            recent_keys: RefCell::new(RecentKeys::new()),
             executor: RefCell::new(executor),
             max_connections: open_files::cap_to_quota(config.clients_max, Purpose::Clients),
             metrics,

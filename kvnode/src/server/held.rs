@@ -18,6 +18,13 @@ pub(super) struct Held {
     pub(super) attempt: Attempt,
 }
 
+impl Held {
+    /// Whether the command has waited for records that have now been read.
+    pub(super) fn is_prefetched(&self) -> bool {
+        self.prefetch.as_ref().is_some_and(Prefetch::is_finished)
+    }
+}
+
 /// Whether a drain rejects a command that is held for this reason. A wait for a quorum or for a
 /// read may finish, because it is brief and routine.
 pub(super) const fn is_cancelled_by_drain(hold: &Hold) -> bool {

@@ -1,11 +1,12 @@
 //! Pure. The commands that a connection has decoded ahead of their turn, with their prefetches.
 //!
-//! A router sends the commands of many clients over one connection, and expects the replies in
-//! order. Without looking ahead, their reads from disk would happen one after another.
+//! A router sends the commands of many clients over one connection. Without looking ahead, their
+//! reads from disk would happen one after another.
 
 use std::collections::VecDeque;
 
 use resp::{Decoded, ProtocolError};
+use tokio::time::Instant;
 
 use super::prefetch::Prefetch;
 
@@ -16,15 +17,27 @@ const MAX_LOOKAHEAD_BYTES: usize = 1 << 20;
 
 type Input = Result<Decoded, ProtocolError>;
 
+/// A command that awaits its turn.
+pub(super) struct Queued {
+    pub(super) input: Input,
+    pub(super) prefetch: Option<Prefetch>,
+    /// When it stops waiting for the disk.
+    pub(super) deadline: Instant,
+}
+
 #[derive(Default)]
 pub(super) struct Lookahead {
-    queue: VecDeque<(Input, Option<Prefetch>)>,
+    queue: VecDeque<Queued>,
     n_bytes: usize,
 }
 
 impl Lookahead {
     pub(super) fn is_empty(&self) -> bool {
         self.queue.is_empty()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.queue.len()
     }
 
     pub(super) const fn n_bytes(&self) -> usize {
@@ -35,17 +48,17 @@ impl Lookahead {
     pub(super) fn has_room(&self) -> bool {
         self.queue.len() < MAX_LOOKAHEAD_COMMANDS
             && self.n_bytes < MAX_LOOKAHEAD_BYTES
-            && self.queue.back().is_none_or(|(input, _)| input.is_ok())
+            && self.queue.back().is_none_or(|last| last.input.is_ok())
     }
 
-    pub(super) fn push(&mut self, input: Input, prefetch: Option<Prefetch>) {
-        self.n_bytes += size(&input);
-        self.queue.push_back((input, prefetch));
+    pub(super) fn push(&mut self, queued: Queued) {
+        self.n_bytes += size(&queued.input);
+        self.queue.push_back(queued);
     }
 
     #[inline]
-    pub(super) fn pop(&mut self) -> Option<(Input, Option<Prefetch>)> {
-        self.queue.pop_front().inspect(|(input, _)| self.n_bytes -= size(input))
+    pub(super) fn pop(&mut self) -> Option<Queued> {
+        self.queue.pop_front().inspect(|queued| self.n_bytes -= size(&queued.input))
     }
 }
 
@@ -54,20 +67,4 @@ fn size(input: &Input) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
-    use resp::Command;
-
-    use super::*;
-
-    #[test]
-    fn the_number_and_the_size_of_the_commands_are_limited() {
-        for (n_bytes, n_expected) in [(1, MAX_LOOKAHEAD_COMMANDS), (MAX_LOOKAHEAD_BYTES / 2, 2)] {
-            let mut lookahead = Lookahead::default();
-            while lookahead.has_room() {
-                lookahead.push(Ok(Decoded::Command(Command::new(&[vec![0; n_bytes]]))), None);
-            }
-            assert_eq!(std::iter::from_fn(|| lookahead.pop()).count(), n_expected);
-            assert_eq!(lookahead.n_bytes(), 0);
-        }
-    }
-}
+mod tests;

@@ -24,8 +24,18 @@ pub(super) fn start(thread: &Rc<DataThread>, database: u8, command: &Command) ->
     (!rehearsal.cold_keys.is_empty()).then(|| spawn(thread, database, command, rehearsal))
 }
 
-/// Like [`start`], but returns a task even if there is nothing to read.
-pub(super) fn start_always(thread: &Rc<DataThread>, database: u8, command: &Command) -> Prefetch {
+/// Like [`start`], for a command that has just been abandoned at a cold record.
+pub(super) fn start_after_miss(
+    thread: &Rc<DataThread>,
+    database: u8,
+    command: &Command,
+) -> Prefetch {
+    let mut cold_keys = Vec::new();
+    if thread.executor.borrow().list_records(database, command, &mut cold_keys)
+        && cold_keys.len() == 1
+    {
+        return spawn(thread, database, command, Rehearsal { cold_keys, may_need_more: false });
+    }
     start(thread, database, command).unwrap_or_else(|| Prefetch::new(spawn_local(async {})))
 }
 

@@ -22,6 +22,7 @@ impl ClientState {
         let sequence = self.pipeline.sequence_of(position);
         let Some(slot) = self.pipeline.slot(position) else { return Ok(()) };
         let for_reads = self.in_flight.choose_read_connections(slot.writes());
+        let is_independent = self.in_flight.count() == 0;
         let to = |part| Destination { client: Rc::clone(client), sequence, part };
         let PipelineSlot { work, wait, database, .. } = slot;
         if let Some(wait) = wait {
@@ -33,6 +34,9 @@ impl ClientState {
                 let upstream =
                     worker.owner(*point, trust_table)?.upstream.connection_for(for_reads);
                 upstream.check(*point, self.bypasses_blocks)?;
+                if is_independent {
+                    upstream.mark_independent();
+                }
                 upstream.send(frame, to(0), *writes, now);
                 *sent = true;
                 self.in_flight.add();
@@ -54,6 +58,9 @@ impl ClientState {
                     }
                     let mut frame = gather.frame(&keys);
                     tag_with_database(&mut frame, *database);
+                    if is_independent {
+                        upstream.mark_independent();
+                    }
                     upstream.send(&frame, to(gather.record_sent(keys)), gather.writes(), now);
                     self.in_flight.add();
                 }

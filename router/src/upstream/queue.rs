@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ring::{Point, RingRange};
-use shard_api::router_protocol;
+use shard_api::router_protocol::{self, overtaking};
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -35,6 +35,8 @@ pub(crate) struct PendingRequest {
     /// Whether the request may modify data.
     pub(crate) writes: bool,
     queued_at: Instant,
+    /// How many requests were queued before this one.
+    number: u64,
     /// The offset in the connection's byte stream at which the request ends.
     end_offset: u64,
 }
@@ -89,9 +91,10 @@ pub(crate) struct Queue {
     /// Bytes queued and bytes written since the connection opened.
     queued_bytes: u64,
     written_bytes: u64,
-    /// Requests queued and replies received since the connection opened.
+    /// Requests queued since the connection opened.
     n_queued: u64,
-    n_replied: u64,
+    /// How many of the pending requests the next reply overtakes.
+    n_overtaken: usize,
     /// The start of the reply timeout. It restarts when input arrives, when a request enters an
     /// empty queue, and when bytes of the oldest pending request are written.
     last_progress_at: Instant,
@@ -108,7 +111,7 @@ impl Queue {
             queued_bytes: 0,
             written_bytes: 0,
             n_queued: 0,
-            n_replied: 0,
+            n_overtaken: 0,
             last_progress_at: now,
             has_received_bye: false,
         }
@@ -129,6 +132,14 @@ impl Queue {
         self.pending.is_empty()
     }
 
+    /// Allows the next request to overtake earlier ones.
+    pub(crate) fn mark_independent(&mut self) {
+        if !self.pending.is_empty() {
+            self.output.write(|out| out.extend_from_slice(overtaking::INDEPENDENT));
+            self.queued_bytes += overtaking::INDEPENDENT.len() as u64;
+        }
+    }
+
     pub(crate) fn push(
         &mut self,
         frame: &Bytes,
@@ -141,13 +152,14 @@ impl Queue {
         }
         self.output.push(frame);
         self.queued_bytes += frame.len() as u64;
-        self.n_queued += 1;
         self.pending.push_back(PendingRequest {
             destination,
             writes,
             queued_at: now,
+            number: self.n_queued,
             end_offset: self.queued_bytes,
         });
+        self.n_queued += 1;
     }
 
     pub(crate) fn output(&self) -> &Output {
@@ -173,14 +185,22 @@ impl Queue {
         self.last_progress_at.saturating_duration_since(request.queued_at)
     }
 
-    /// Removes the oldest request when its reply arrives. Also returns the reply's number.
-    pub(crate) fn pop(&mut self) -> Option<(PendingRequest, u64)> {
-        let request = self.pending.pop_front()?;
-        self.n_replied += 1;
-        Some((request, self.n_replied - 1))
+    /// Records that the next reply overtakes this many requests.
+    pub(crate) fn on_overtaking(&mut self, n_overtaken: usize) {
+        self.n_overtaken = n_overtaken;
     }
 
-    /// Blocks a range that the shard has refused. `number` is the reply's, from [`Queue::pop`].
+    /// Removes the request that the next reply belongs to. Also returns the request's number.
+    pub(crate) fn pop(&mut self) -> Option<(PendingRequest, u64)> {
+        let request = match std::mem::take(&mut self.n_overtaken) {
+            0 => self.pending.pop_front(),
+            position => self.pending.remove(position),
+        }?;
+        let number = request.number;
+        Some((request, number))
+    }
+
+    /// Blocks a range that the shard has refused. `number` is the request's, from [`Queue::pop`].
     pub(crate) fn refused(&mut self, range: RingRange, number: u64) {
         let known = self.blocks.iter().any(|block| {
             number < block.barrier
@@ -218,9 +238,9 @@ impl Queue {
             return;
         }
         let mut resumed = Vec::new();
-        let replied = self.n_replied;
+        let oldest = self.pending.front().map_or(self.n_queued, |request| request.number);
         self.blocks.retain(|block| {
-            let reached = block.barrier <= replied;
+            let reached = block.barrier <= oldest;
             if reached {
                 resumed.push(block.range);
             }
@@ -248,7 +268,6 @@ impl Queue {
             let Some(request) = self.pending.pop_front() else { break };
             let len = request.end_offset - self.written_bytes;
             self.advance(usize::try_from(len).unwrap_or(usize::MAX));
-            self.n_replied += 1;
             expired.push(request);
         }
         expired

@@ -10,7 +10,7 @@ use store::BatchNo;
 use tokio::time::Instant;
 
 use super::super::held::{Held, is_cancelled_by_drain};
-use super::super::lookahead::Lookahead;
+use super::super::lookahead::{Lookahead, Queued};
 use super::super::prefetch;
 use super::super::walk::walk;
 use super::{Connection, Turn, limits};
@@ -20,8 +20,13 @@ use crate::executor::{Attempt, CommandOutcome, Hold};
 const MAX_COMMANDS_PER_TURN: usize = 1_024;
 /// Maximum time that a connection runs before it yields. It is checked every
 /// `COMMANDS_PER_TIME_CHECK` commands, and after each command that can be slow.
-const MAX_TURN_TIME: Duration = Duration::from_millis(10);
+pub(super) const MAX_TURN_TIME: Duration = Duration::from_millis(10);
 const COMMANDS_PER_TIME_CHECK: usize = 16;
+/// Commands that have waited for the disk run in much shorter turns, so that new ones can overtake
+/// them or start their own reads.
+const MAX_QUEUED_TURN_TIME: Duration = Duration::from_micros(500);
+/// How long a command may still wait for the disk if its time has run out behind other commands.
+const MIN_READ_WAIT: Duration = Duration::from_millis(100);
 /// How long RINGKV.WATCH waits for a change.
 const WATCH_HEARTBEAT: Duration = Duration::from_secs(1);
 
@@ -29,6 +34,10 @@ impl Connection {
     /// Runs the complete commands in the input buffer while the output buffer has room.
     pub(super) async fn run_commands(&mut self) -> Turn {
         let started = Instant::now();
+        // Commands that overtake can keep the connection from ever waiting for the held one.
+        if self.held.as_ref().is_some_and(|held| held.is_prefetched() || held.deadline <= started) {
+            self.retry_held().await;
+        }
         for index in 1..=MAX_COMMANDS_PER_TURN {
             if self.held.is_some() || self.feed.is_some() {
                 return Turn::Done;
@@ -36,9 +45,11 @@ impl Connection {
             if !self.has_output_room() {
                 return Turn::Full;
             }
-            let (decoded, prefetch) = match self.lookahead.pop() {
-                Some((decoded, prefetch)) => (decoded.map(Some), prefetch),
-                None => (self.decoder.decode(&mut self.input), None),
+            let (decoded, prefetch, read_deadline) = match self.lookahead.pop() {
+                Some(Queued { input, prefetch, deadline }) => {
+                    (input.map(Some), prefetch, Some(deadline.max(Instant::now() + MIN_READ_WAIT)))
+                }
+                None => (self.decoder.decode(&mut self.input), None, None),
             };
             let command = match decoded {
                 Ok(None) if self.read_ahead.refill(&mut self.input) => continue,
@@ -65,13 +76,20 @@ impl Connection {
             let transaction = self.session.client.end_transaction(&command);
             let command = transaction.map_or(command, |transaction| exec(&transaction));
             let attempt = if prefetch.is_some() { Attempt::Prefetched } else { Attempt::First };
-            if prefetch.as_ref().is_some_and(|prefetch| !prefetch.is_finished()) {
-                let deadline = Instant::now() + self.thread.config.hold_wait;
+            if let Some(deadline) = read_deadline
+                && prefetch.as_ref().is_some_and(|prefetch| !prefetch.is_finished())
+            {
                 self.held = Some(Held { command, hold: Hold::Read, deadline, prefetch, attempt });
                 return Turn::Done;
             }
             let outcome = self.execute(&command, attempt);
-            self.handle_outcome(outcome, command, attempt, None).await;
+            let deadline =
+                read_deadline.filter(|_| matches!(outcome, CommandOutcome::Hold(Hold::Read)));
+            self.handle_outcome(outcome, command, attempt, deadline).await;
+            let has_queued = !self.lookahead.is_empty() && self.held.is_none();
+            if has_queued && started.elapsed() > MAX_QUEUED_TURN_TIME {
+                break;
+            }
             let checks_time = index.is_multiple_of(COMMANDS_PER_TIME_CHECK)
                 || self.thread.executor.borrow().may_have_been_slow();
             if checks_time && started.elapsed() > MAX_TURN_TIME {
@@ -79,36 +97,6 @@ impl Connection {
             }
         }
         Turn::Yield
-    }
-
-    /// Whether the commands that follow one that waits for the disk should be examined. Bytes in
-    /// `read_ahead` come between `input` and the socket.
-    pub(super) fn should_look_ahead(&self) -> bool {
-        self.held.as_ref().is_some_and(|held| held.prefetch.is_some())
-            && self.lookahead.has_room()
-            && self.read_ahead.is_empty()
-            && self.has_output_room()
-    }
-
-    /// Starts the reads that the following commands will need, so that they all wait at once.
-    pub(super) fn look_ahead(&mut self) {
-        let (mut started, mut hints) = (None, Vec::new());
-        while self.should_look_ahead()
-            && started.get_or_insert_with(Instant::now).elapsed() < MAX_TURN_TIME
-            && let Some(decoded) = self.decoder.decode(&mut self.input).transpose()
-        {
-            let (thread, database) = (&self.thread, self.session.client.database());
-            let mut prefetch = None;
-            if let Ok(Decoded::Command(command)) = &decoded
-                && !thread.executor.borrow().list_records(database, command, &mut hints)
-            {
-                prefetch = prefetch::start(thread, database, command);
-            }
-            self.lookahead.push(decoded, prefetch);
-        }
-        if !hints.is_empty() {
-            self.thread.readers.hint(hints);
-        }
     }
 
     pub(super) fn discard_input(&mut self) {
@@ -161,7 +149,7 @@ impl Connection {
                 let wait = self.thread.config.hold_wait;
                 let deadline = deadline.unwrap_or_else(|| Instant::now() + wait);
                 let database = self.session.client.database();
-                let prefetch = Some(prefetch::start_always(&self.thread, database, &command));
+                let prefetch = Some(prefetch::start_after_miss(&self.thread, database, &command));
                 let attempt = Attempt::Repeated;
                 self.held = Some(Held { command, hold, deadline, prefetch, attempt });
             }

@@ -3,7 +3,9 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use ring::HashTags;
+use resp::Value;
+use ring::{HashTags, Point};
+use shard_api::router_protocol::overtaking::INDEPENDENT;
 use tokio::io::AsyncWriteExt as _;
 
 use super::super::lookahead::MAX_LOOKAHEAD_COMMANDS;
@@ -142,6 +144,76 @@ fn the_commands_of_a_router_that_stops_waiting_are_dropped() {
         while router.receive().await.is_some() {}
         server.engine.resume();
         client.check(&[("GET k0", "$0")]).await;
+    });
+}
+
+async fn send_independent(client: &mut Client, line: &str) {
+    let command = resp::Command::new(&Vec::from_iter(line.split(' ')));
+    client.write(&[INDEPENDENT, command.raw()].concat()).await;
+}
+
+async fn expect_overtaking(router: &mut Client, n_overtaken: i64, reply: &str) {
+    let notice = vec![Value::Bulk(Some("OVERTAKES".into())), Value::Integer(n_overtaken)];
+    assert_eq!(router.receive().await, Some(Value::Push(notice)));
+    router.expect_replies(&[reply]).await;
+}
+
+/// Returns a router whose GET of `k0` waits for the disk. Only `k1` is in memory.
+async fn waiting_router(server: &Harness) -> Client {
+    let mut router = fill(server, 3).await;
+    router.call(&server.hello).await;
+    evict_and_stall(server);
+    let hot = store::RecordKey::new(b"k1").as_bytes().to_vec();
+    server.engine.faults().cached_keys = Some(HashSet::from([hot]));
+    router.send(&["GET k0"]).await;
+    wait_for_reads(server, 1).await;
+    router
+}
+
+#[test]
+fn only_independent_commands_on_cached_keys_overtake() {
+    with_server(config(), async |server| {
+        let mut router = waiting_router(server).await;
+        send_independent(&mut router, "INCR k1").await;
+        expect_overtaking(&mut router, 1, ":2").await;
+        send_independent(&mut router, "INCR k2").await;
+        router.send(&["INCRBY k1 10"]).await;
+        // The first GET makes the key recent.
+        for line in ["PING", "GET k1", "RINGKV.IN 0 GET k1"] {
+            send_independent(&mut router, line).await;
+        }
+        expect_overtaking(&mut router, 5, "$2").await;
+        server.engine.resume();
+        router.expect_replies(&["$0", ":3", ":12", "+PONG", "$12"]).await;
+    });
+}
+
+#[test]
+fn a_range_is_not_refused_out_of_turn() {
+    with_server(config(), async |server| {
+        let (mut router, mut range_table) = (waiting_router(server).await, serving());
+        range_table.ranges.remove(&Point::of(b"k2").slot().into());
+        server.publish(range_table).await;
+        send_independent(&mut router, "SET k2 new").await;
+        send_independent(&mut router, "INCR k1").await;
+        expect_overtaking(&mut router, 2, ":2").await;
+        server.publish(serving()).await;
+        server.engine.resume();
+        router.expect_replies(&["$0", "+OK"]).await;
+    });
+}
+
+#[test]
+fn the_replies_to_a_direct_client_stay_in_order() {
+    with_server(config(), async |server| {
+        let mut client = fill(server, 2).await;
+        evict_and_stall(server);
+        for line in ["GET k0", "SET k0 new", "INCR k1"] {
+            send_independent(&mut client, line).await;
+        }
+        wait_for_reads(server, 2).await;
+        server.engine.resume();
+        client.expect_replies(&["$0", "+OK", ":2"]).await;
     });
 }
 

@@ -153,3 +153,30 @@ fn sending_later_requests_does_not_extend_the_reply_timeout() {
     case.queue.made_progress(third);
     assert_eq!(case.queue.silent_since(), Some(third));
 }
+
+#[test]
+fn a_reply_that_overtakes_does_not_count_towards_a_barrier() {
+    let mut case = Case::new();
+    case.push(2);
+    case.on_reply(Some(range(10, 20)));
+    case.push(2);
+    case.queue.on_overtaking(2);
+    assert_eq!(case.queue.pop().map(|(_, number)| number), Some(3));
+    assert_eq!(case.resumed(), 0);
+    assert_eq!(case.queue.pop().map(|(_, number)| number), Some(1));
+    assert_eq!(case.resumed(), 1);
+    case.queue.on_overtaking(2);
+    assert!(case.queue.pop().is_none(), "only two requests are pending");
+}
+
+#[test]
+fn a_mark_expires_with_its_request() {
+    let mut case = Case::new();
+    for _ in 0..2 {
+        case.queue.mark_independent();
+        case.push(1);
+    }
+    assert_eq!(case.queue.output().len(), 2 * frame().len() + overtaking::INDEPENDENT.len());
+    assert_eq!(case.queue.expire(case.now).len(), 2);
+    assert!(case.queue.output().is_empty());
+}

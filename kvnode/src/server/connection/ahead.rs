@@ -1,0 +1,74 @@
+//! Shell. Handles the commands that arrive while earlier ones wait for the disk (ADR 34).
+
+use resp::{Command, Decoded};
+use shard_api::router_protocol::overtaking;
+use tokio::time::Instant;
+
+use super::super::lookahead::Queued;
+use super::super::prefetch;
+use super::Connection;
+use super::execution::MAX_TURN_TIME;
+
+impl Connection {
+    /// Whether further commands should be examined before their turn. Bytes in `read_ahead` come
+    /// between `input` and the socket.
+    pub(super) fn should_look_ahead(&self) -> bool {
+        self.held.as_ref().map_or(!self.lookahead.is_empty(), |held| held.prefetch.is_some())
+            && self.lookahead.has_room()
+            && self.read_ahead.is_empty()
+            && self.has_output_room()
+    }
+
+    /// Runs the commands that can overtake. Queues the others and starts their reads, so that they
+    /// all wait at once. Returns whether that has used up the connection's time slice.
+    pub(super) fn look_ahead(&mut self) -> bool {
+        let (mut started, mut hints, mut must_yield) = (None, Vec::new(), false);
+        while self.should_look_ahead() {
+            let now = Instant::now();
+            must_yield = now > *started.get_or_insert(now) + MAX_TURN_TIME;
+            if must_yield {
+                break;
+            }
+            let is_independent =
+                self.session.is_router && self.input.starts_with(overtaking::INDEPENDENT);
+            let Some(input) = self.decoder.decode(&mut self.input).transpose() else { break };
+            let mut prefetch = None;
+            if let Ok(Decoded::Command(command)) = &input {
+                let (database, n_hints) = (self.session.client.database(), hints.len());
+                let is_listed =
+                    self.thread.executor.borrow().list_records(database, command, &mut hints);
+                if is_independent
+                    && self.thread.recent_keys.borrow_mut().touch(&hints[n_hints..])
+                    && self.overtake(command)
+                {
+                    hints.truncate(n_hints);
+                    continue;
+                }
+                if !is_listed {
+                    prefetch = prefetch::start(&self.thread, database, command);
+                }
+            }
+            let deadline = now + self.thread.config.hold_wait;
+            self.lookahead.push(Queued { input, prefetch, deadline });
+        }
+        if !hints.is_empty() {
+            self.thread.readers.hint(hints);
+        }
+        must_yield
+    }
+
+    /// Tries to run a command before those that are waiting. Returns whether it has run.
+    fn overtake(&mut self, command: &Command) -> bool {
+        let mut executor = self.thread.executor.borrow_mut();
+        let finished = executor.overtake(&mut self.session, command);
+        if executor.has_open_writes() {
+            self.thread.seal_soon();
+        }
+        drop(executor);
+        let Some((reply, batch)) = finished else { return false };
+        let n_overtaken = usize::from(self.held.is_some()) + self.lookahead.len();
+        self.output.push(0, 0, |out| overtaking::notice(out, n_overtaken));
+        self.push_reply(&reply, batch);
+        true
+    }
+}
