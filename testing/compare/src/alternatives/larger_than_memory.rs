@@ -153,23 +153,27 @@ impl DiskBenchmark {
     }
 
     fn measure_reads(&self, dataset: &Dataset<'_>, report: &mut Report) -> anyhow::Result<()> {
-        let (reads, mut seed) = (format!("--mix read-only --seconds {}", self.seconds), 0);
-        let mut cold = |distribution| {
+        let (reads, mut seed) = (|seconds| format!("--mix read-only --seconds {seconds}"), 0);
+        let mut cold = |distribution, seconds| {
+            let reads = reads(seconds);
             seed += 1;
             format!("{} {reads} --distribution {distribution} --seed {seed}", dataset.options)
         };
         for distribution in ["uniform", "zipf"] {
             let rounds = Rounds::measure(self.rounds, &dataset.sides, |side| {
-                dataset.bench(side, &cold(distribution))
+                dataset.bench(side, &cold(distribution, self.seconds))
             })?;
             let (name, goal) = (format!("GET/s, {distribution}"), Goal::AtLeast(MIN_RATIO));
             dataset.compare(report, &name, &rounds, |run| run.throughput, goal);
         }
-        let hot = format!("{reads} --keys 1 --clients 1");
+        let hot = format!("{} --keys 1 --clients 1", reads(self.seconds));
         let rounds = Rounds::measure(self.rounds, &dataset.sides, |side| {
-            let cold = cold("uniform");
+            // The cold reads start earlier and end later. Alone, the hot key's client would collect
+            // most of its samples within a few milliseconds.
+            let cold = cold("uniform", self.seconds + 1);
             thread::scope(|scope| {
                 let others = scope.spawn(|| dataset.bench(side, &cold));
+                thread::sleep(Duration::from_millis(500));
                 let run = dataset.bench(side, &hot);
                 others.join().map_err(|_| anyhow!("the client panicked"))?.and(run)
             })
