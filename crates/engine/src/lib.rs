@@ -111,8 +111,6 @@ impl Change {
 pub enum ReadMode {
     /// Waits for the disk.
     Blocking,
-    /// Waits for the disk, as one of many reads that must not displace the cached rows.
-    Bulk,
     /// Fails with [`StoreError::WouldBlock`].
     NonBlocking,
     /// Starts the next read that is needed, and fails with [`StoreError::WouldBlock`].

@@ -168,7 +168,7 @@ impl TableList {
                 {
                     cache.rows.offer(lookup, origin, value, true)
                 }
-                ReadMode::Prefetch | ReadMode::Hint | ReadMode::Bulk => value,
+                ReadMode::Prefetch | ReadMode::Hint => value,
                 _ => cache.rows.offer(lookup, origin, value, false),
             }));
         }

@@ -260,8 +260,7 @@ impl<'a> Transaction<'a> {
         let mode = match (self.on_cold, self.n_lookups <= MAX_REPEATED_LOOKUPS) {
             (OnCold::Abandon | OnCold::Fail, true) => ReadMode::NonBlocking,
             (OnCold::Fail, false) => return Err(StoreError::WouldBlock),
-            (OnCold::Wait, true) => ReadMode::Blocking,
-            (OnCold::Abandon | OnCold::Wait, false) => ReadMode::Bulk,
+            (OnCold::Abandon, false) | (OnCold::Wait, _) => ReadMode::Blocking,
         };
         let found = self.data.writer.read(key, mode);
         if let Err(StoreError::WouldBlock) = found {
