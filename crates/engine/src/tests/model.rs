@@ -141,6 +141,7 @@ fn a_row_stays_cached_until_a_flush_or_compaction_replaces_it() {
         [(put("key", "1"), Some("1")), (put("key", "2"), Some("2")), (remove("key"), None)]
     {
         flush_memtable(&tables, &[change]);
+        assert_eq!(read().as_deref(), value.map(str::as_bytes), "this read fills the cache");
         let first = read();
         assert_eq!(first.as_deref(), value.map(str::as_bytes));
         flush_memtable(&tables, &[put("a", ""), put("z", "")]);

@@ -78,7 +78,8 @@ fn a_transaction_waits_until_all_its_commands_can_run() {
 #[test]
 fn a_malformed_exec_is_rejected() {
     let mut fixture = Fixture::new();
-    for args in ["", "x", "1 k", "0 9 GET k", "0 0", "0 1 GET", "0 2 SCAN 0", "0 -1 GET", "0 2 GET"]
+    for args in
+        ["", "x", "1 k", "0 9 GET k", "0 0", "0 1 GET", "0 1 FLUSHDB", "0 -1 GET", "0 2 GET"]
     {
         let reply = fixture.call_as_router(&format!("RINGKV.EXEC {args}"));
         assert!(reply.starts_with("ERR RINGKV.EXEC takes"), "{args}: {reply}");
