@@ -6,13 +6,13 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 
 use super::cluster::Cluster;
-use super::wait;
+use super::{pod, wait};
 
 /// Time for a router to notice what the KvCluster already reports.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Cluster {
-    /// Waits until the first router's response to `GET path` satisfies `condition`.
+    /// Waits until a ready router's response to `GET path` satisfies `condition`.
     pub(crate) fn wait_response(
         &self,
         path: &str,
@@ -20,7 +20,8 @@ impl Cluster {
         condition: impl Fn(&Value) -> bool,
     ) -> anyhow::Result<Value> {
         wait::until(what, TIMEOUT, || {
-            let (name, pod) = self.pods("router")?.pop_first().context("there is no router")?;
+            let ready = self.pods("router")?.into_iter().find(|(_, found)| pod::is_ready(found));
+            let (name, pod) = ready.context("no router is ready")?;
             let namespace = pod["metadata"]["namespace"].as_str().unwrap_or_default();
             let proxy = format!("/api/v1/namespaces/{namespace}/pods/{name}:5000/proxy{path}");
             let response: Value = serde_json::from_str(&self.kubectl.raw(&proxy)?)?;
@@ -41,6 +42,8 @@ impl Cluster {
                 && has("bytes")
                 && if factor == 1 { copies.is_null() } else { is_replicated }
         };
+        // The API server's proxy hangs if its pod disappears, as old routers do during a rollout.
+        self.wait_routers()?;
         self.wait_response("/status", "a router reports the whole status", |status| {
             let shards = status["servers"].as_array().map_or(&[][..], Vec::as_slice);
             status["state"] == "converged"
