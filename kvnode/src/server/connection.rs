@@ -184,12 +184,15 @@ impl Connection {
     /// Lets other tasks run, and then gives a router's new commands the chance to overtake.
     async fn yield_turn(&mut self) -> io::Result<()> {
         tokio::task::yield_now().await;
-        if self.session.is_router && !self.is_closing && self.should_look_ahead() {
-            self.read().await?;
-            self.look_ahead();
-            self.write_ready().await?;
+        if !self.session.is_router || self.is_closing || !self.should_look_ahead() {
+            return Ok(());
         }
-        Ok(())
+        // A backlog stays in the socket, where it slows the router down.
+        if self.input.len() < MIN_READ_BYTES {
+            self.read().await?;
+        }
+        self.look_ahead();
+        self.write_ready().await
     }
 
     /// Notices the start of a drain, and stops reading at `input_deadline`, which it sets.

@@ -189,6 +189,21 @@ fn only_independent_commands_on_cached_keys_overtake() {
 }
 
 #[test]
+fn a_stream_of_overtaking_commands_does_not_starve_the_waiting_one() {
+    with_server(config(), async |server| {
+        let mut router = waiting_router(server).await;
+        for _ in 0..MAX_LOOKAHEAD_COMMANDS {
+            send_independent(&mut router, "INCR k1").await;
+        }
+        expect_overtaking(&mut router, 1, ":2").await;
+        server.engine.resume();
+        while router.receive().await.expect("a reply") != Value::Bulk(Some("0".into())) {
+            send_independent(&mut router, "INCR k1").await;
+        }
+    });
+}
+
+#[test]
 fn a_range_is_not_refused_out_of_turn() {
     with_server(config(), async |server| {
         let (mut router, mut range_table) = (waiting_router(server).await, serving());
