@@ -350,7 +350,7 @@ impl Upstream {
                 }
                 continue;
             }
-            let Some((request, number)) = self.queue.borrow_mut().pop() else {
+            let Some(request) = self.queue.borrow_mut().pop() else {
                 return Err(io::Error::other("the shard sent an unsolicited reply"));
             };
             if request.destination.is_none() {
@@ -371,7 +371,7 @@ impl Upstream {
                     RequestOutcome::Reply(reply)
                 }
                 Some(refusal) => {
-                    self.queue.borrow_mut().refused(refusal.range(), number);
+                    self.queue.borrow_mut().refused(refusal.range(), request.number);
                     self.thread.counters.refusals(&refusal).add(1);
                     RequestOutcome::Retry(refusal.into())
                 }

@@ -36,7 +36,7 @@ pub(crate) struct PendingRequest {
     pub(crate) writes: bool,
     queued_at: Instant,
     /// How many requests were queued before this one.
-    number: u64,
+    pub(crate) number: u64,
     /// The offset in the connection's byte stream at which the request ends.
     end_offset: u64,
 }
@@ -190,17 +190,15 @@ impl Queue {
         self.n_overtaken = n_overtaken;
     }
 
-    /// Removes the request that the next reply belongs to. Also returns the request's number.
-    pub(crate) fn pop(&mut self) -> Option<(PendingRequest, u64)> {
-        let request = match std::mem::take(&mut self.n_overtaken) {
+    /// Removes the request that the next reply belongs to.
+    pub(crate) fn pop(&mut self) -> Option<PendingRequest> {
+        match std::mem::take(&mut self.n_overtaken) {
             0 => self.pending.pop_front(),
             position => self.pending.remove(position),
-        }?;
-        let number = request.number;
-        Some((request, number))
+        }
     }
 
-    /// Blocks a range that the shard has refused. `number` is the request's, from [`Queue::pop`].
+    /// Blocks a range that the shard has refused in its reply to request `number`.
     pub(crate) fn refused(&mut self, range: RingRange, number: u64) {
         let known = self.blocks.iter().any(|block| {
             number < block.barrier

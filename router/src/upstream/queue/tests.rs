@@ -31,7 +31,7 @@ impl Case {
 
     /// Receives one reply, which optionally refuses a range.
     fn on_reply(&mut self, refused: Option<RingRange>) {
-        let (_, number) = self.queue.pop().expect("a pending request");
+        let number = self.queue.pop().expect("a pending request").number;
         if let Some(range) = refused {
             self.queue.refused(range, number);
         }
@@ -161,9 +161,9 @@ fn a_reply_that_overtakes_does_not_count_towards_a_barrier() {
     case.on_reply(Some(range(10, 20)));
     case.push(2);
     case.queue.on_overtaking(2);
-    assert_eq!(case.queue.pop().map(|(_, number)| number), Some(3));
+    assert_eq!(case.queue.pop().map(|request| request.number), Some(3));
     assert_eq!(case.resumed(), 0);
-    assert_eq!(case.queue.pop().map(|(_, number)| number), Some(1));
+    assert_eq!(case.queue.pop().map(|request| request.number), Some(1));
     assert_eq!(case.resumed(), 1);
     case.queue.on_overtaking(2);
     assert!(case.queue.pop().is_none(), "only two requests are pending");
