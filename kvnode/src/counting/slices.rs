@@ -20,11 +20,17 @@ use super::trend::{Sample, Trend};
 const URGENT_WRITES_FACTOR: u64 = 4;
 /// Number of rounds after which a slice that could not be read is tried again.
 pub(super) const RETRY_ROUNDS: u64 = 60;
+/// Each further step of a count delays the next one by a round. A hash tag or colocated database
+/// can make a slice huge, and a trickle of writes would otherwise keep it being read from disk.
+pub(super) const MAX_STEPS_WITHOUT_DELAY: u64 = 16;
+/// That delay ends early once there has been one write for this many records.
+const RECORDS_PER_WRITE: u64 = 4;
 
 /// What a scan has found.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     tally: Tally,
+    n_records: u64,
     /// The largest keys, largest first.
     large_keys: Vec<(Point, LargeKey)>,
     /// The collection whose pages are being scanned, with its key and the bytes so far.
@@ -34,12 +40,14 @@ pub(super) struct Contents {
 impl Contents {
     /// Adds a live key whose name and value have `bytes` together.
     pub(super) fn add(&mut self, key: &RecordKey, database: u8, has_ttl: bool, bytes: u64) {
+        self.n_records += 1;
         self.tally.add_key(database, has_ttl, bytes);
         self.add_if_large(key, database, bytes);
     }
 
     /// Adds a page. Those of one collection are adjacent, and the first names its key.
     pub(super) fn add_page(&mut self, range: PageRange, number: u64, page: Bytes) {
+        self.n_records += 1;
         self.tally.add_bytes(page.len() as u64);
         if number == OWNER_PAGE {
             self.end_collection();
@@ -73,6 +81,7 @@ impl Contents {
 pub(super) struct Recount {
     slice: Slice,
     lane: usize,
+    n_steps: u64,
     /// The writes that preceded the scan.
     writes: Writes,
     /// The ranges to scan.
@@ -107,6 +116,8 @@ struct SliceState {
     density: Arc<Tally>,
     /// The round from which the slice may be counted again after a read error, or 0.
     retry_in: u64,
+    /// The round from which a few writes are enough for another count.
+    delayed_until: u64,
 }
 
 impl SliceState {
@@ -116,6 +127,13 @@ impl SliceState {
 
     const fn is_outdated(&self) -> bool {
         !self.is_complete || self.writes.all != self.counted_writes.all
+    }
+
+    const fn is_due(&self, round: u64) -> bool {
+        let is_delayed = self.is_complete
+            && round < self.delayed_until
+            && self.n_new_writes() < self.contents.n_records / RECORDS_PER_WRITE;
+        self.is_outdated() && self.retry_in <= round && !is_delayed
     }
 
     /// Until the next count, assumes that the keys were spread evenly over the slice.
@@ -196,8 +214,8 @@ impl Slices {
             let previous = mem::replace(&mut state.writes, writes_to(*slice));
             n_writes += state.writes.all - previous.all;
         }
-        let is_due = |state: &SliceState| state.is_outdated() && state.retry_in <= self.round;
-        let mut due: Vec<_> = self.slices.iter().filter(|(_, state)| is_due(state)).collect();
+        let mut due: Vec<_> =
+            self.slices.iter().filter(|(_, state)| state.is_due(self.round)).collect();
         due.sort_by_key(|(_, state)| state.counted_in);
         let queues = if due.iter().any(|(_, state)| !state.is_complete) {
             // Use both lanes, because one may be occupied by a huge slice.
@@ -235,19 +253,19 @@ impl Slices {
         loop {
             let slice = self.lanes[lane].queue.pop_front()?;
             if let Some(state) = self.slices.get(&slice)
-                && state.is_outdated()
-                && state.retry_in <= self.round
+                && state.is_due(self.round)
                 && in_other_lane != Some(slice)
             {
                 let (writes, ranges) = (state.writes, state.owned.clone());
-                let contents = Contents::default();
-                return Some(Recount { slice, lane, writes, ranges, after: None, contents });
+                let (after, contents) = (None, Contents::default());
+                return Some(Recount { slice, lane, n_steps: 0, writes, ranges, after, contents });
             }
         }
     }
 
     /// Takes back the count from [`Self::next_recount`]. If it failed, the previous one stands.
-    pub(super) fn end_step(&mut self, recount: Recount, step: Step) {
+    pub(super) fn end_step(&mut self, mut recount: Recount, step: Step) {
+        recount.n_steps += 1;
         let (slice, lane) = (recount.slice, recount.lane);
         let Some(state) = self.slices.get_mut(&slice) else { return };
         match step {
@@ -261,6 +279,8 @@ impl Slices {
                 }
                 (state.counted, state.counted_writes) = (recount.ranges, recount.writes);
                 (state.is_complete, state.counted_in, state.retry_in) = (true, self.round, 0);
+                state.delayed_until =
+                    self.round + recount.n_steps.saturating_sub(MAX_STEPS_WITHOUT_DELAY);
             }
         }
     }

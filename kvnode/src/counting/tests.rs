@@ -175,3 +175,20 @@ fn writes_outside_the_owned_ranges_make_the_report_partial() {
     let report = fixture.round(usize::MAX);
     assert_eq!((report.is_partial, report.stored), (true, Stored::default()));
 }
+
+#[test]
+fn a_huge_slice_is_counted_again_only_after_a_delay_or_many_writes() {
+    let (mut fixture, n_keys) = (Fixture::new(), 2 * slices::MAX_STEPS_WITHOUT_DELAY as usize);
+    fixture.owned = tagged(0, 0, 0).point().slot().into();
+    for number in 0..n_keys {
+        fixture.put(tagged(0, 0, number), Some(MAX_STEP_BYTES), None);
+    }
+    let before = fixture.settle().stored;
+    fixture.remove(&tagged(0, 0, 0));
+    assert_eq!(fixture.round(usize::MAX).stored, before);
+    assert_eq!(fixture.settle().stored, fixture.expected().0);
+    for number in 1..n_keys {
+        fixture.remove(&tagged(0, 0, number));
+    }
+    assert_eq!(fixture.round(usize::MAX).stored.bytes, 0);
+}
