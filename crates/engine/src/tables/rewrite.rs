@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use lsm_tree::compaction::MoveDown;
-use lsm_tree::{AbstractTree as _, InternalValue, KeyRange, UserKey};
+use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, KeyRange, Table, UserKey};
 
 use super::{NEWEST, Tables, Tree};
 use crate::table_reader::data_blocks;
@@ -85,7 +85,7 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOu
         pass.start_manifest = Some(levels.id());
     }
     let tables = |level: usize| levels.level(level).into_iter().flat_map(|level| level.iter());
-    let is_next = |table: &&lsm_tree::Table| {
+    let is_next = |table: &&Table| {
         pass.last_key.as_ref().is_none_or(|done| table.metadata.key_range.min() > done)
     };
     let Some(old) = tables(last).flat_map(|run| run.iter()).find(is_next) else {
@@ -110,10 +110,8 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOu
         let end = InternalValue::new_tombstone(beyond, old.get_highest_seqno());
         let copy = tree.lsm.flush_to_tables(live.chain([Ok(end)]))?;
         let copy = copy.map(|(tables, _)| tables).unwrap_or_default();
-        if copy.len() != 1 {
-            return Ok(RewriteOutcome::Kept);
-        }
-        tree.lsm.register_tables(&copy, None, None, &[], NEWEST)?;
+        let [copy] = &copy[..] else { return Ok(RewriteOutcome::Kept) };
+        tree.lsm.register_tables(&[reopen_unpinned(&tree.lsm, copy)?], None, None, &[], NEWEST)?;
     }
     tree.lsm.drop_range(range.min().clone()..=range.max().clone())?;
     // No newer SST has any of the copy's keys, so the copy can move below all of them. Even without
@@ -124,9 +122,25 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOu
     Ok(RewriteOutcome::Replaced)
 }
 
+/// lsm-tree pins the index of every SST that it flushes. That suits level 0, but the indexes of the
+/// last level would take memory without limit.
+fn reopen_unpinned(tree: &AnyTree, table: &Table) -> lsm_tree::Result<Table> {
+    let (config, pin_filter, pin_index) = (tree.tree_config(), false, false);
+    Table::recover(
+        table.path.to_path_buf(),
+        table.checksum(),
+        table.global_seqno(),
+        tree.id(),
+        Arc::clone(&config.cache),
+        config.descriptor_table.clone(),
+        pin_filter,
+        pin_index,
+    )
+}
+
 /// Collects the keys of `tables` in `range`. Returns `None` if the range contains a whole SST.
 fn keys_within<'a>(
-    tables: impl Iterator<Item = &'a lsm_tree::Table>,
+    tables: impl Iterator<Item = &'a Table>,
     range: &KeyRange,
 ) -> lsm_tree::Result<Option<HashSet<UserKey>>> {
     let mut keys = HashSet::new();
@@ -144,7 +158,7 @@ fn keys_within<'a>(
 }
 
 /// Whether enough of an SST is dead to rewrite it. Avoids reading the data if the index suffices.
-fn is_worth_rewriting(table: &lsm_tree::Table, dead: &HashSet<UserKey>) -> lsm_tree::Result<bool> {
+fn is_worth_rewriting(table: &Table, dead: &HashSet<UserKey>) -> lsm_tree::Result<bool> {
     // A table of tombstones may have been moved here unmerged. Do not count the tombstone that
     // `rewrite_after` adds to the end of each copy.
     let n_tombstones = table.tombstone_count().saturating_sub(1);
@@ -170,4 +184,24 @@ fn is_worth_rewriting(table: &lsm_tree::Table, dead: &HashSet<UserKey>) -> lsm_t
         }
     }
     Ok(n_dead_bytes > 0 && n_dead_bytes >= n_bytes / DEAD_BYTES_DIVISOR)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::flush::{entry, write_tables};
+    use super::*;
+    use crate::{Durability, StoreConfig};
+
+    #[test]
+    fn a_reopened_table_keeps_its_file_but_not_its_index() {
+        let dir = tempfile::tempdir().unwrap();
+        let tables = Tables::open(dir.path(), StoreConfig::small(Durability::EverySec)).unwrap();
+        let tree = &tables.trees[ColumnFamily::Records as usize].lsm;
+        let flushed = write_tables(tree, [entry(b"key", None, 1)]).unwrap().remove(0);
+        let reopened = reopen_unpinned(tree, &flushed).unwrap();
+        assert!(flushed.pinned_block_index_size() > 0);
+        drop(flushed);
+        assert_eq!(reopened.pinned_block_index_size(), 0);
+        assert_eq!(reopened.iter().map(Result::unwrap).count(), 1);
+    }
 }
