@@ -147,6 +147,12 @@ pub(super) fn random_entries(
         collection.read(ctx, ranks, Direction::Forward, |key, value| Ok((key, value)))
     };
     if count.unsigned_abs() >= collection.len() / ENTRIES_PER_LOOKUP {
+        // Refuse before reading if the picks would exceed the limit afterwards.
+        if !u64::try_from(count).is_ok_and(|count| count >= collection.len())
+            && !collection.is_empty()
+        {
+            ctx.work.reserve(collection.len().saturating_add(count.unsigned_abs()))?;
+        }
         let all = read(ctx, 0..u64::MAX)?;
         return random_items(ctx, all, count);
     }
