@@ -85,8 +85,8 @@ struct Scan {
     view: Option<View>,
 }
 
-/// A point-in-time iterator over a range. Later writes are either captured, or have a version that
-/// the next stream's scan picks up.
+/// An iterator over a range. It may miss later writes, which are either captured or have a version
+/// that the next stream's scan picks up.
 struct View {
     range: RingRange,
     opened_at: Duration,

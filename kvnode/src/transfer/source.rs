@@ -4,6 +4,7 @@
 
 mod capture;
 mod session;
+mod window;
 
 use std::sync::Arc;
 use std::time::Duration;

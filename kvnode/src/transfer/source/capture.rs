@@ -1,10 +1,12 @@
 //! Shell. A handoff's capture: the queue to which the data thread adds writes to the moving ranges.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use handoff::{HandoffId, Version};
 use ring::RangeSet;
-use store::BatchNo;
+use store::{BatchNo, RecordKey};
 use tokio::sync::oneshot;
 
 use super::Context;
@@ -84,5 +86,50 @@ pub(super) async fn pushed(queue: Option<&CaptureQueue>) {
     match queue {
         Some(queue) => queue.pushed().await,
         None => std::future::pending().await,
+    }
+}
+
+/// Takes about `max_bytes` of the writes in batches up to `durable`, and returns them with the
+/// version of the last. Only the last write to each record is kept, since a busy collection
+/// rewrites the same few pages.
+pub(super) fn next_frame(
+    queue: &CaptureQueue,
+    durable: BatchNo,
+    max_bytes: usize,
+) -> Option<(Vec<(RecordKey, Bytes)>, Version)> {
+    let (mut records, mut last_version, mut n_bytes) = (BTreeMap::new(), None, 0);
+    while n_bytes <= max_bytes / 4 * 3 {
+        let writes = queue.drain_durable(durable, max_bytes - n_bytes);
+        let Some(last) = writes.last() else { break };
+        last_version = Some(last.version);
+        for write in writes {
+            let key_bytes = write.key.as_bytes().len();
+            n_bytes += key_bytes + write.record.len();
+            if let Some(replaced) = records.insert(write.key, write.record) {
+                n_bytes -= key_bytes + replaced.len();
+            }
+        }
+    }
+    Some((records.into_iter().collect(), last_version?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::executor::CapturedWrite;
+
+    #[test]
+    fn a_frame_has_the_last_durable_write_to_each_record() {
+        let queue = CaptureQueue::new(usize::MAX);
+        let entry = |number: u8| (RecordKey::new(&[number % 2]), Bytes::from(vec![number; 100]));
+        for number in 1..=100 {
+            let ((key, record), version) = (entry(number), number.into());
+            queue.push(CapturedWrite { batch: version, version, key, record });
+        }
+        assert_eq!(next_frame(&queue, 90, 1), Some((vec![entry(1)], 1)));
+        let mut newest = vec![entry(89), entry(90)];
+        newest.sort();
+        assert_eq!(next_frame(&queue, 90, 1_000), Some((newest, 90)));
+        assert_eq!(next_frame(&queue, 90, 1_000), None);
     }
 }

@@ -13,6 +13,7 @@ use store::{BatchNo, RecordKey};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use super::window::Window;
 use super::{Driver, MIN_BACKOFF, capture};
 use crate::executor::CaptureQueue;
 use crate::ownership::{ChangeError, SourceOutcome};
@@ -32,8 +33,7 @@ const CAPTURE_BATCH_BYTES: usize = 1 << 20;
 struct Session {
     link: Link,
     last_frame_at: Instant,
-    sent_bytes: u64,
-    confirmed_bytes: u64,
+    window: Window,
     stream: Option<Stream>,
     /// When captured writes were last sent.
     captured_sent_at: Instant,
@@ -58,16 +58,11 @@ impl Session {
         self.link.send(frame.encode());
     }
 
-    fn send_records(&mut self, records: Vec<(RecordKey, Bytes)>) -> u64 {
+    fn send_records(&self, records: Vec<(RecordKey, Bytes)>) -> u64 {
         let frame = ToTarget::Chunk(records).encode();
         let n_bytes = frame.len() as u64;
-        self.sent_bytes += n_bytes;
         self.link.send(frame);
         n_bytes
-    }
-
-    const fn unconfirmed_bytes(&self) -> u64 {
-        self.sent_bytes.saturating_sub(self.confirmed_bytes)
     }
 
     /// Sends a watermark for everything sent so far, unless the scan has yet to reach the point
@@ -130,8 +125,7 @@ impl Driver {
         let mut session = Session {
             link,
             last_frame_at: now,
-            sent_bytes: 0,
-            confirmed_bytes: 0,
+            window: Window::new(context.limits.window_bytes),
             stream: None,
             captured_sent_at: now,
             decision_requested: false,
@@ -144,15 +138,16 @@ impl Driver {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !self.should_exit() {
-            self.send_captured(&mut session)?;
+            self.send_captured(&mut session);
             if self.may_freeze(&session) {
                 self.freeze(&mut session).await?;
             }
             let queue = self.capture.as_ref().map(capture::Capture::queue);
             let n_captured_bytes = queue.as_ref().map_or(0, |queue| queue.len_bytes());
             let should_send_captured = session.should_send_captured(n_captured_bytes);
-            let has_room = session.unconfirmed_bytes() < context.limits.window_bytes;
             let is_scanning = session.is_scanning();
+            let can_send_captured =
+                should_send_captured && session.window.has_room_for_captured(is_scanning);
             // Do not throttle a frozen scan, because writes are waiting for it.
             let throttle = (self.state == SourceState::Copying).then_some(&context.throttle);
             tokio::select! {
@@ -166,12 +161,11 @@ impl Driver {
                     let frame = ToSource::decode(frame?).map_err(LinkError::from)?;
                     self.handle_frame(&mut session, frame).await?;
                 }
-                () = next_captured(queue.as_deref(), &mut durable),
-                    if has_room && should_send_captured => {}
                 chunk = next_chunk(session.stream.as_mut(), throttle),
-                    if has_room && is_scanning => {
+                    if is_scanning && session.window.has_room_for_scan() => {
                     self.send_chunk(&mut session, chunk)?;
                 }
+                () = next_captured(queue.as_deref(), &mut durable), if can_send_captured => {}
                 _ = ticks.tick() => {
                     let has_moved = self.address().is_some_and(|now| Some(now) != address);
                     anyhow::ensure!(!has_moved, "the target's address has changed");
@@ -205,7 +199,7 @@ impl Driver {
     async fn handle_frame(&mut self, session: &mut Session, frame: ToSource) -> anyhow::Result<()> {
         let event = match frame {
             ToSource::Confirm { received_bytes, moved, .. } => {
-                session.confirmed_bytes = received_bytes;
+                session.window.confirm(received_bytes);
                 self.progress.lock().moved = moved;
                 None
             }
@@ -263,38 +257,27 @@ impl Driver {
         Ok(())
     }
 
-    /// Sends durable captured writes, interleaved with scan chunks. Otherwise clients that write
-    /// faster than the target receives would starve the scan.
-    fn send_captured(&mut self, session: &mut Session) -> anyhow::Result<()> {
-        let (Some(capture), SourceState::Copying) = (&self.capture, self.state) else {
-            return Ok(());
-        };
+    /// Sends as many durable captured writes as the window allows, if they are due.
+    fn send_captured(&self, session: &mut Session) {
+        let (Some(capture), SourceState::Copying) = (&self.capture, self.state) else { return };
         let queue = capture.queue();
-        if !session.should_send_captured(queue.len_bytes()) {
-            return Ok(());
+        if session.should_send_captured(queue.len_bytes()) {
+            while self.send_durable(session, &queue) {}
         }
-        while self.send_durable(session, &queue) {
-            let stream = session.stream.as_mut().filter(|_| self.context.throttle.is_ready());
-            let next = |it: &mut Stream| it.next.take().or_else(|| it.chunks.try_recv().ok());
-            if let Some(chunk) = stream.and_then(next) {
-                self.send_chunk(session, Some(chunk))?;
-            }
-        }
-        Ok(())
     }
 
     /// Sends one frame of durable captured writes, if there are any and the window has room.
     /// Returns whether a frame was sent.
     fn send_durable(&self, session: &mut Session, queue: &CaptureQueue) -> bool {
-        session.unconfirmed_bytes() < self.context.limits.window_bytes
+        session.window.has_room_for_captured(session.is_scanning())
             && self.send_drained(session, queue, self.context.store.durable())
     }
 
     fn send_drained(&self, session: &mut Session, queue: &CaptureQueue, up_to: BatchNo) -> bool {
-        let entries = queue.drain_durable(up_to, self.context.limits.chunk_bytes);
-        let Some(last) = entries.last().map(|entry| entry.version) else { return false };
-        let records = entries.into_iter().map(|entry| (entry.key, entry.record)).collect();
+        let frame = capture::next_frame(queue, up_to, self.context.limits.chunk_bytes);
+        let Some((records, last)) = frame else { return false };
         let n_bytes = session.send_records(records);
+        session.window.sent_captured(n_bytes);
         session.captured_sent_at = Instant::now();
         self.context.throttle.charge_captured(n_bytes);
         self.context.metrics.bytes_streamed.inc_by(n_bytes);
@@ -313,6 +296,7 @@ impl Driver {
         let chunk = chunk.context("the scan ended early")??;
         if !chunk.records.is_empty() {
             let n_bytes = session.send_records(chunk.records);
+            session.window.sent_scanned(n_bytes);
             if self.state == SourceState::Copying {
                 self.context.throttle.charge_scan(n_bytes, chunk.read_time);
             }
@@ -338,7 +322,7 @@ impl Driver {
         let waiting = capture.queue().len_bytes() as u64;
         let status = StreamStatus {
             scan_done_ms: stream.done_at.map(since),
-            outstanding_bytes: waiting + session.unconfirmed_bytes(),
+            outstanding_bytes: waiting + session.window.unconfirmed_bytes(),
             target_silent_ms: since(session.last_frame_at),
         };
         status.may_freeze()

@@ -313,7 +313,7 @@ fn a_stopping_source_does_not_freeze() {
 fn heavy_writes_do_not_starve_the_scan() {
     let window = HandoffLimits::DEFAULT.window_bytes;
     let large_value = "x".repeat(1_000_000);
-    let (cluster, mut target) = giving_values(18, &large_value, Durability::Always);
+    let (cluster, mut target) = giving_values(180, &large_value[..100_000], Durability::Always);
     let mut session = target.accept();
     session.confirms = false;
     session.send(&ToSource::NotYet(Cursor::default()));
@@ -330,9 +330,9 @@ fn heavy_writes_do_not_starve_the_scan() {
     }
     let scanned = target.received.len();
     session.confirm();
-    while session.n_bytes < window * 3 / 2 {
+    while session.n_bytes < window * 2 {
         target.receive_until(&mut session, is_chunk).unwrap();
     }
     assert!(target.received.contains_key(&b"often"[..]), "captured writes were starved");
-    assert!(target.received.len() > scanned + 1, "the scan was starved");
+    assert!(target.received.len() > scanned + 30, "the scan was starved");
 }
