@@ -75,6 +75,19 @@ fn a_script_lists_the_keys_that_it_has_left() {
 }
 
 #[test]
+fn a_script_cannot_list_a_huge_database() {
+    const VALUE_BYTES: usize = 1 << 20;
+    let mut fixture = fixture();
+    for key in 0..commands::collection::MAX_BYTES_READ / VALUE_BYTES * 3 / 2 {
+        fixture.call(&format!("SETRANGE {key} {} x", VALUE_BYTES - 1));
+        fixture.sync();
+    }
+    let refused = fixture.call("EVAL redis.call('del',0)return(redis.pcall('dbsize')) 0");
+    assert!(refused.contains("too large to list"), "{refused}");
+    assert_eq!(fixture.call("EXISTS 0"), "1");
+}
+
+#[test]
 fn a_transaction_counts_its_own_writes() {
     let commands = [&["SET", "a", "1"][..], &["DBSIZE"], &["DEL", "a"], &["KEYS", "*"]];
     let transaction = resp::redis::Transaction::new(Vec::new(), commands.map(Command::new).into());
