@@ -19,7 +19,8 @@ const END_TO_END_TOOLS: [(&str, &str); 4] = [
     ("redis-server", "redis-server"),
 ];
 /// Name filters for the end-to-end load tests, which take as long as all the others together.
-const UNDER_LOAD: [&str; 5] = [
+const UNDER_LOAD: [&str; 6] = [
+    "cold_reads_stay_linearizable",
     "redis_clients_against",
     "gets_hash_tags_under_load",
     "rescaling_under_load",

@@ -6,6 +6,7 @@ mod bench;
 mod blocking;
 mod cancel;
 mod clients;
+mod cold_reads;
 mod colocation;
 mod command_line;
 mod crashes;
