@@ -110,7 +110,8 @@ pub(super) fn next_frame(
             }
         }
     }
-    Some((records.into_iter().collect(), last_version?))
+    // The target takes ascending keys for a scan, and would read the records between them.
+    Some((records.into_iter().rev().collect(), last_version?))
 }
 
 #[cfg(test)]
@@ -128,7 +129,7 @@ mod tests {
         }
         assert_eq!(next_frame(&queue, 90, 1), Some((vec![entry(1)], 1)));
         let mut newest = vec![entry(89), entry(90)];
-        newest.sort();
+        newest.sort_by(|a, b| b.cmp(a));
         assert_eq!(next_frame(&queue, 90, 1_000), Some((newest, 90)));
         assert_eq!(next_frame(&queue, 90, 1_000), None);
     }
