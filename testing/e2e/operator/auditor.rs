@@ -7,7 +7,7 @@
 //! for `replaceAfterSeconds`. Its other conditions for a replacement always hold here, because a
 //! cluster loses one node at a time and a spare node exists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Instant;
 
@@ -41,6 +41,8 @@ pub(crate) struct Auditor {
     last: Mutex<BTreeMap<String, LastState>>,
     /// The injected faults, by PVC UID.
     pub(crate) volume_faults: Mutex<BTreeMap<String, VolumeFault>>,
+    /// The UIDs of pods that were outdated when a change was reverted.
+    once_outdated: Mutex<BTreeSet<String>>,
     /// The violations, each prefixed with its namespace.
     violations: Mutex<Vec<String>>,
 }
@@ -51,6 +53,7 @@ impl Auditor {
             api,
             last: Mutex::default(),
             volume_faults: Mutex::default(),
+            once_outdated: Mutex::default(),
             violations: Mutex::default(),
         }
     }
@@ -65,6 +68,27 @@ impl Auditor {
         let metadata = &object["metadata"];
         let (namespace, name) = (text(&metadata["namespace"]), text(&metadata["name"]));
         lock(&self.violations).push(format!("{namespace}/{name}: {what}"));
+    }
+
+    /// Must be called before an unfinished rollout is reverted. That makes the outdated pods
+    /// current again, but the operator may already be replacing one of them.
+    pub(crate) async fn note_outdated_pods(
+        &self,
+        namespace: &str,
+        cluster: &str,
+    ) -> anyhow::Result<()> {
+        let path = namespaced_path(namespace, "statefulsets", cluster);
+        let set = self.api.get(&path).await?;
+        let is_observed = set["status"]["observedGeneration"] == set["metadata"]["generation"];
+        for ordinal in 0..set["spec"]["replicas"].as_u64().unwrap_or(0) {
+            let path = namespaced_path(namespace, "pods", &format!("{cluster}-{ordinal}"));
+            let Some(pod) = self.api.find(&path).await? else { continue };
+            let revision = &pod["metadata"]["labels"]["controller-revision-hash"];
+            if !is_observed || *revision != set["status"]["updateRevision"] {
+                lock(&self.once_outdated).insert(text(&pod["metadata"]["uid"]));
+            }
+        }
+        Ok(())
     }
 
     /// Checks the deletion of a storage pod. Its process still runs, unless it was already exiting.
@@ -96,6 +120,7 @@ impl Auditor {
         } else if set["spec"]["replicas"].as_i64().is_some_and(|replicas| ordinal >= replicas) {
             self.check_unneeded(pod, &resource, &shard, last);
         } else if metadata["labels"]["controller-revision-hash"] == set["status"]["updateRevision"]
+            && !lock(&self.once_outdated).contains(&text(&metadata["uid"]))
         {
             self.record_violation(pod, "a pod of the current revision was replaced");
         }

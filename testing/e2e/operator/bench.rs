@@ -67,7 +67,7 @@ pub(crate) struct Observed {
 
 /// A namespace with its operator, its fault proxy and, once created, the cluster under test.
 pub(crate) struct Bench {
-    kubelet: Arc<Kubelet>,
+    pub(crate) kubelet: Arc<Kubelet>,
     pub(crate) api: Api,
     pub(crate) namespace: String,
     pub(crate) operator: Arc<Operator>,

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::Context;
+use serde_json::json;
 
-use crate::bench::{Bench, Observed};
+use crate::bench::{Bench, CLUSTER, Observed};
 use crate::fields::Trial;
 use crate::workflow::{Case, ClusterState};
 
@@ -69,6 +70,7 @@ impl Bench {
                 self.patch_spec(apply.clone()).await?;
                 if let Some(reason) = reason {
                     self.wait_reason(reason).await?;
+                    self.kubelet.auditor.note_outdated_pods(&self.namespace, CLUSTER).await?;
                 } else {
                     let shards = u32::try_from(apply["replicas"].as_u64().unwrap_or(3))?;
                     let state = if apply["copies"] == 3 {
@@ -80,6 +82,11 @@ impl Bench {
                     self.require_quiet().await?;
                 }
                 self.patch_spec(revert.clone()).await.context("reverting")?;
+                // Unsetting this field keeps its databases, so it has to be emptied first.
+                if revert["colocatedDatabases"].is_array() {
+                    self.settle(ClusterState::Unreplicated(3), None).await?;
+                    self.patch_spec(json!({ "colocatedDatabases": null })).await?;
+                }
             }
             Trial::Scenario(scenario) => self.run_scenario(*scenario).await?,
         }
