@@ -317,6 +317,8 @@ impl View<'_> {
         let pods = &self.observed.pods;
         to_i32(pods.len()) != self.cluster.spec.replicas
             || pods.values().any(|pod| pod.is_terminating || !pod.is_ready)
+            // The reconcile that sees this deletes the pod, and the next one may be seconds away.
+            || pods.keys().any(|pod_name| self.is_pvc_terminating(pod_name))
     }
 
     fn pod_failure(&self, pod: &str) -> Option<String> {

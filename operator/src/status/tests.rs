@@ -368,6 +368,14 @@ fn a_terminating_pvc_is_reported_with_an_applicable_remedy() {
 }
 
 #[test]
+fn a_pod_that_is_about_to_lose_its_pvc_is_reported_as_restarting() {
+    let mut case = replicated_cluster(3);
+    case.assert_status("Running", &[]);
+    case.pvc("demo-1").is_terminating = true;
+    case.assert_status("Restarting", &["Progressing=True Restarting"]);
+}
+
+#[test]
 fn colocation_is_reported_while_pending_refused_and_done() {
     let colocated = |status: &KvClusterStatus| {
         let condition = status.condition(ConditionType::Colocated)?;
