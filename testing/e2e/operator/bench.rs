@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use e2e::canonical::{CanonicalForm, POKE, differences, form};
+use e2e::canonical::{CanonicalForm, POKE, differences, form, settled_pods};
 use e2e::fault::{Fault, Injector};
 use e2e::{http, wait};
 use serde_json::{Value, json};
@@ -367,7 +367,16 @@ impl Bench {
             (Some(_), None) => bail!("the KvCluster does not exist"),
             (None, found) => ensure!(found.is_none(), "the KvCluster still exists"),
         }
-        let mut form = form(&self.api.objects(&self.namespace).await?);
+        let objects = self.api.objects(&self.namespace).await?;
+        let mut form = form(&objects);
+        // The status lags behind the pods, and may have changed since it was read above. A form
+        // that is taken in between would become the reference for other runs.
+        if let Some(size @ (shards, _)) = state.size() {
+            let listed = objects.get("kvclusters").and_then(|clusters| clusters.first());
+            require_settled(listed.context("the KvCluster does not exist")?, size)?;
+            let pods = settled_pods(&form);
+            ensure!(pods == usize::try_from(shards)?, "{pods} of {shards} pods have settled");
+        }
         // These stay from the time that a field is set until the cluster is deleted.
         for suffix in ["ca", "ca-keys", "router-users"].into_iter().filter(|_| found.is_some()) {
             form.remove(&format!("secrets/{CLUSTER}-{suffix}"));

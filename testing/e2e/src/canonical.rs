@@ -77,6 +77,17 @@ pub fn differences(expected: &CanonicalForm, found: &CanonicalForm) -> Vec<Strin
     lines
 }
 
+/// Counts the storage pods that are ready, up to date and not terminating.
+#[must_use]
+pub fn settled_pods(form: &CanonicalForm) -> usize {
+    let is_settled = |pod: &Value| {
+        pod["ready"] == json!(["True"])
+            && pod["has the current revision"] == true
+            && pod["is terminating"] == false
+    };
+    form.iter().filter(|(name, pod)| name.starts_with("pods/") && is_settled(pod)).count()
+}
+
 fn differ(path: &str, expected: &Value, found: &Value, lines: &mut Vec<String>) {
     match (expected, found) {
         (Value::Object(one), Value::Object(other)) => {
@@ -295,6 +306,22 @@ mod tests {
         let other = form(&objects("b", "4567", "u2", "ringkv:b"));
         assert_eq!(differences(&one, &other), Vec::<String>::new());
         assert_eq!(one.len(), 4, "unrelated objects must be omitted");
+    }
+
+    #[test]
+    fn a_pod_is_settled_only_while_it_is_ready() {
+        let settled = |ready: Option<&str>, deleted_at: Option<&str>| {
+            let mut all = objects("a", "0123", "u1", "ringkv:a");
+            let pod = &mut all.get_mut("pods").expect("pods")[0];
+            let condition = ready.map(|status| json!({ "type": "Ready", "status": status }));
+            pod["status"] = json!({ "conditions": Vec::from_iter(condition) });
+            pod["metadata"]["deletionTimestamp"] = json!(deleted_at);
+            settled_pods(&form(&all))
+        };
+        assert_eq!(settled(Some("True"), None), 1);
+        assert_eq!(settled(None, None), 0);
+        assert_eq!(settled(Some("False"), None), 0);
+        assert_eq!(settled(Some("True"), Some("2026-01-01T00:00:00Z")), 0);
     }
 
     #[test]
