@@ -25,7 +25,8 @@ const TOO_MANY_KEYS: &str = "ERR the database is too large to list or count in o
 struct Listing<'a, 'data> {
     space: &'a mut Transaction<'data>,
     database: u8,
-    kind: ChunkKind,
+    /// Reused for each step, so that its pattern has one budget for the whole command.
+    chunk: Chunk,
     keys: Vec<Reply>,
     n_keys: u64,
     /// Limits the records that are examined, since the shard does nothing else meanwhile.
@@ -46,7 +47,7 @@ pub(super) fn run(
     let mut listing = Listing {
         space,
         database: hash.database,
-        kind: ChunkKind::Keys(ScanOptions::default()),
+        chunk: Chunk { range: slot, limit: 0, kind: ChunkKind::Keys(ScanOptions::default()) },
         keys: Vec::new(),
         n_keys: 0,
         work: Work::default(),
@@ -58,13 +59,13 @@ pub(super) fn run(
             listing.first_key(slot, start)?
         }
         Id::DbSize => {
-            listing.kind = ChunkKind::Count;
+            listing.chunk.kind = ChunkKind::Count;
             listing.visit_all(slot.start(), slot.last())?;
             Reply::Integer(i64::try_from(listing.n_keys).unwrap_or(i64::MAX))
         }
         _ => {
             let pattern = command.arg(1).filter(|pattern| *pattern != b"*").map(Glob::new);
-            listing.kind = ChunkKind::Keys(ScanOptions { pattern, kind: None });
+            listing.chunk.kind = ChunkKind::Keys(ScanOptions { pattern, kind: None });
             listing.visit_all(slot.start(), slot.last())?;
             Reply::Array(listing.keys)
         }
@@ -75,7 +76,7 @@ impl Listing<'_, '_> {
     fn scan(mut self, slot: RingRange, command: &Command) -> Result<Reply, CommandError> {
         let start = parse_cursor(command.arg(1).unwrap_or_default()).ok_or("ERR invalid cursor")?;
         let (options, count) = ScanOptions::parse(command, 2)?;
-        self.kind = ChunkKind::Keys(options);
+        self.chunk.kind = ChunkKind::Keys(options);
         let mut cursor = 0;
         if let Some(next) = self.visit(Point(start).max(slot.start()), slot.last(), count)? {
             // A page can end only where the cursor changes.
@@ -111,8 +112,8 @@ impl Listing<'_, '_> {
         limit: usize,
     ) -> Result<Option<Point>, CommandError> {
         let Some(range) = RingRange::new(from, last) else { return Ok(None) };
-        let chunk = Chunk { range, limit, kind: self.kind.clone() };
-        let done = scan_chunk(self.space, self.database, range, &chunk)?;
+        (self.chunk.range, self.chunk.limit) = (range, limit);
+        let done = scan_chunk(self.space, self.database, range, &self.chunk)?;
         let (n_records, n_bytes) = done.examined;
         let counted = self.work.read(0, n_bytes).and_then(|()| self.work.look_up(n_records));
         counted.map_err(|_| CommandError::limit(TOO_MANY_KEYS))?;

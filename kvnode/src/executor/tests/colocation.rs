@@ -2,6 +2,7 @@ use ring::{DatabaseSet, colocated_slot};
 use shard_api::{TagRequest, TagStep};
 
 use super::*;
+use crate::executor::range::MAX_CHUNK_RECORDS;
 
 fn set(databases: &[u8]) -> DatabaseSet {
     databases.iter().copied().collect()
@@ -85,6 +86,24 @@ fn a_script_cannot_list_a_huge_database() {
     let refused = fixture.call("EVAL redis.call('del',0)return(redis.pcall('dbsize')) 0");
     assert!(refused.contains("too large to list"), "{refused}");
     assert_eq!(fixture.call("EXISTS 0"), "1");
+}
+
+#[test]
+fn a_pattern_has_one_budget_for_a_whole_listing() {
+    let mut fixture = fixture();
+    // Each chunk of keys takes about half of the budget.
+    let keys = format!("EVAL return(redis.call('keys',ARGV[1])) 0 *[x]{}", "y".repeat(4_000));
+    let mut list_after_adding = |numbers: std::ops::Range<usize>| {
+        for key in numbers {
+            fixture.call(&format!("SET {key:04} x"));
+            fixture.sync();
+        }
+        fixture.call(&keys)
+    };
+    let answered = list_after_adding(0..MAX_CHUNK_RECORDS);
+    assert!(!answered.contains("ERR"), "{answered}");
+    let refused = list_after_adding(MAX_CHUNK_RECORDS..3 * MAX_CHUNK_RECORDS);
+    assert!(refused.contains("takes too long to match"), "{refused}");
 }
 
 #[test]
