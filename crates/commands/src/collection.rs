@@ -59,7 +59,10 @@ impl Collection {
     /// another kind of value.
     pub fn open(ctx: &mut Context<'_>, key: &RecordKey, kind: Kind) -> Result<Self, CommandError> {
         match ctx.keyspace.get(key)? {
-            Some(entry) if entry.kind == kind => Self::of(key, &entry),
+            Some(entry) if entry.kind == kind => {
+                ctx.work.hold_head(entry.value.len())?;
+                Self::of(key, &entry)
+            }
             Some(_) => Err(WRONG_TYPE.into()),
             None => Ok(Self { is_changed: false, ..Self::new(key, kind, Builder::default()) }),
         }
@@ -111,7 +114,7 @@ impl Collection {
 
     /// Returns the rank of a key, and its value if it is present.
     pub fn find(&self, ctx: &mut Context<'_>, key: &[u8]) -> Result<Found, CommandError> {
-        ctx.work.look_up(1)?;
+        ctx.count_lookup()?;
         let found = self.head.tree.find(&mut self.pages(ctx.keyspace), key)?;
         ctx.work.read(0, found.value.as_ref().map_or(0, Bytes::len))?;
         Ok(found)
@@ -119,7 +122,7 @@ impl Collection {
 
     /// Returns the value of a key.
     pub fn get(&self, ctx: &mut Context<'_>, key: &[u8]) -> Result<Option<Bytes>, CommandError> {
-        ctx.work.look_up(1)?;
+        ctx.count_lookup()?;
         let value = self.head.tree.get(&mut self.pages(ctx.keyspace), key)?;
         ctx.work.read(0, value.as_ref().map_or(0, Bytes::len))?;
         Ok(value)
@@ -134,8 +137,8 @@ impl Collection {
         direction: Direction,
         mut visit: impl FnMut(Bytes, Bytes) -> Result<ControlFlow<()>, CommandError>,
     ) -> Result<(), CommandError> {
+        ctx.count_lookup()?;
         let Context { keyspace, work, .. } = ctx;
-        work.look_up(1)?;
         self.head.tree.visit(&mut self.pages(*keyspace), ranks, direction, |key, value| {
             work.read(1, key.len() + value.len())?;
             visit(key, value)
@@ -222,7 +225,7 @@ impl Collection {
         ctx: &mut Context<'_>,
         update: impl FnOnce(&mut Tree, &mut Pages<'_>) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
-        ctx.work.look_up(1)?;
+        ctx.count_lookup()?;
         self.is_changed = true;
         let mut pages = self.pages(ctx.keyspace);
         update(&mut self.head.tree, &mut pages)

@@ -60,6 +60,8 @@ pub trait Keyspace {
     fn remove(&mut self, key: &RecordKey);
     /// Returns a page of a collection. Pages are written and removed like other records.
     fn page(&mut self, key: &RecordKey) -> Result<Option<Bytes>, CommandError>;
+    /// Fails if the command has run for too long. Reading records does this too.
+    fn check_time(&mut self) -> Result<(), CommandError>;
     /// Returns a number other than 0 that no collection on this shard's ranges has used before.
     fn new_generation(&mut self) -> u64;
     /// Whether every replica of the cluster can store trees, and every slot has a single owner.
@@ -229,6 +231,13 @@ impl<'a> Context<'a> {
         Err(CommandError::limit(format!(
             "ERR reply is over the limit of {limit} bytes; request fewer {noun}"
         )))
+    }
+
+    /// Counts a lookup or a change in a collection. One that involves a long element can be slow
+    /// even if it reads no record, so this also checks the time.
+    fn count_lookup(&mut self) -> Result<(), CommandError> {
+        self.work.look_up(1)?;
+        self.keyspace.check_time()
     }
 
     /// Reads the first key, regardless of its type.

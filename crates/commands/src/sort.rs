@@ -163,6 +163,8 @@ fn look_up(
     element: &Bytes,
 ) -> Result<Option<Bytes>, CommandError> {
     ctx.work.read(1, element.len())?;
+    // The pattern may be long.
+    ctx.keyspace.check_time()?;
     if pattern == b"#" {
         return Ok(Some(element.clone()));
     }

@@ -41,7 +41,8 @@ const LIMITS: ExecutorLimits = ExecutorLimits {
     max_reply_bytes: 1 << 20,
     max_pending_bytes: 1 << 20,
     max_atomic_bytes: 1 << 24,
-    max_transaction_time: MAX_TRANSACTION_TIME,
+    // Unoptimized code takes longer than the real limit to reach some of the others.
+    max_transaction_time: std::time::Duration::from_secs(600),
 };
 
 /// An executor over an in-memory store, with one router session and one client session.

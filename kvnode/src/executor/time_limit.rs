@@ -8,7 +8,7 @@ use commands::CommandError;
 use shell::clock::thread_time;
 use tokio::time::Instant;
 
-/// Reading the CPU time takes a system call, so it is deferred for this much wall time.
+/// Reading the CPU time takes a system call, so readings are this much wall time apart.
 const GRACE: Duration = Duration::from_millis(10);
 
 pub(super) struct TimeLimit {
@@ -19,8 +19,11 @@ pub(super) struct TimeLimit {
 enum State {
     NotStarted,
     InGrace(Instant),
-    /// The thread's CPU time at the end of the grace period.
-    Counting(Duration),
+    Counting {
+        /// The thread's CPU time at the end of the grace period.
+        since: Duration,
+        read_at: Instant,
+    },
 }
 
 impl TimeLimit {
@@ -36,21 +39,23 @@ impl TimeLimit {
     }
 
     pub(super) fn check(&mut self) -> Result<(), CommandError> {
-        let used = match self.state {
+        let since = match self.state {
             State::NotStarted => {
                 self.start();
                 return Ok(());
             }
-            State::InGrace(started) if started.elapsed() < GRACE.min(self.max_time) => {
+            State::InGrace(at) | State::Counting { read_at: at, .. }
+                if at.elapsed() < GRACE.min(self.max_time) =>
+            {
                 return Ok(());
             }
-            State::InGrace(_) => {
-                self.state = State::Counting(thread_time());
-                Duration::ZERO
-            }
-            State::Counting(since) => thread_time().saturating_sub(since),
+            State::InGrace(_) => None,
+            State::Counting { since, .. } => Some(since),
         };
-        if used < self.max_time {
+        let now = thread_time();
+        let since = since.unwrap_or(now);
+        self.state = State::Counting { since, read_at: Instant::now() };
+        if now.saturating_sub(since) < self.max_time {
             return Ok(());
         }
         let limit = self.max_time.as_millis();

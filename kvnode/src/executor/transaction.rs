@@ -356,6 +356,10 @@ impl Keyspace for Transaction<'_> {
         Ok(page)
     }
 
+    fn check_time(&mut self) -> Result<(), CommandError> {
+        self.time_limit.check()
+    }
+
     fn new_generation(&mut self) -> u64 {
         self.data.clock.next_version()
     }

@@ -114,6 +114,10 @@ impl Keyspace for Records {
         Ok(self.get(key)?.map(|entry| entry.value))
     }
 
+    fn check_time(&mut self) -> Result<(), CommandError> {
+        Ok(())
+    }
+
     fn new_generation(&mut self) -> u64 {
         self.counter += 1;
         self.counter

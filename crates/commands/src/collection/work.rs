@@ -19,6 +19,7 @@ const LOOKUP_COST: usize = 5;
 pub struct Work {
     n_elements: usize,
     n_bytes: usize,
+    n_head_bytes: usize,
 }
 
 impl Work {
@@ -29,6 +30,14 @@ impl Work {
         self.n_elements = self.n_elements.saturating_add(n_elements);
         self.n_bytes = self.n_bytes.saturating_add(n_bytes);
         if is_too_large || self.n_elements > MAX_ELEMENTS { Err(exceeded()) } else { Ok(()) }
+    }
+
+    /// Counts the head of an open collection, which may hold an element of any size. Heads have a
+    /// budget of their own, so that such an element does not count twice when it is read.
+    pub fn hold_head(&mut self, n_bytes: usize) -> Result<(), CommandError> {
+        let is_too_large = self.n_head_bytes > MAX_BYTES_READ;
+        self.n_head_bytes = self.n_head_bytes.saturating_add(n_bytes);
+        if is_too_large { Err(exceeded()) } else { Ok(()) }
     }
 
     /// Counts the second half of each pair in a reply, such as the value of a field.

@@ -141,6 +141,7 @@ impl Input {
     fn open(ctx: &mut Context<'_>, key: &RecordKey) -> Result<Self, CommandError> {
         let (collection, has_scores) = match ctx.keyspace.get(key)? {
             Some(entry) if matches!(entry.kind, Kind::Set | Kind::SortedSet) => {
+                ctx.work.hold_head(entry.value.len())?;
                 (Collection::of(key, &entry)?, entry.kind == Kind::SortedSet)
             }
             Some(_) => return Err(WRONG_TYPE.into()),

@@ -175,6 +175,35 @@ fn a_plain_command_that_exceeds_the_time_limit_changes_nothing() {
 }
 
 #[test]
+fn the_time_limit_covers_work_on_collections_that_reads_no_record() {
+    let mut fixture = Fixture::new();
+    check(&mut fixture, &[("RPUSH l 1 2 3", "3"), ("SADD {t}a 1", "1")]);
+    check(&mut fixture, &[("SADD {t}b 2 3 4 5 6 7 8 9", "8")]);
+    fixture.limits().max_transaction_time = Duration::ZERO;
+    for line in ["ZADD z 1 m 2 m", "SORT_RO l GET pattern", "ZDIFF 3 {t}a {t}b {t}b"] {
+        let reply = fixture.call(line);
+        assert!(reply.contains("ran for too long"), "{line}: {reply}");
+    }
+    check(&mut fixture, &[("EXISTS z", "0")]);
+}
+
+#[test]
+fn repeating_a_key_cannot_multiply_the_memory_of_a_long_member() {
+    const MEMBER_BYTES: usize = 1 << 20;
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.call(&format!("SADD s {}", "m".repeat(MEMBER_BYTES))), "1");
+    fixture.sync();
+    // With a missing key among its inputs, an intersection only opens the others.
+    for name in ["SINTERCARD", "ZINTERCARD"] {
+        let mut intersect =
+            |n: usize| fixture.call(&format!("{name} {} {{s}}none{}", n + 1, " s".repeat(n)));
+        let n_fitting = commands::collection::MAX_BYTES_READ / MEMBER_BYTES;
+        assert_eq!(intersect(n_fitting / 2), "0");
+        assert!(intersect(n_fitting + 1).contains("may read at most"), "{name}");
+    }
+}
+
+#[test]
 fn staged_writes_are_captured_in_version_order() {
     let mut fixture = Fixture::new();
     let queue = fixture.open_capture(RangeSet::full(), 1 << 20);
