@@ -45,7 +45,7 @@ impl Decoder {
             Shape::Stream { revision } => Some(Box::new(StreamDecoder::new(revision, n_left))),
             _ => None,
         };
-        let strings = Strings { limit: max_string_bytes, skipped: None };
+        let strings = Strings::new(max_string_bytes);
         Ok(Self { strings, shape, container, n_left, node: None, stream })
     }
 

@@ -84,6 +84,7 @@ pub(crate) fn read_all(
     mut value: Value,
     max_bytes: usize,
 ) -> Result<Value, Error> {
+    decoder.strings.collection_limit = max_bytes;
     let mut n_bytes = 0;
     while decoder.strings.skipped.is_none() && decoder.next(input, &mut value)? {
         n_bytes += value.element_bytes(value.n_elements() - 1).unwrap_or(0);
