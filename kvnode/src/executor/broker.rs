@@ -175,8 +175,11 @@ impl Broker {
             let text = format!("ERR at most {max_bytes} bytes can be published at once; send less");
             return Err(CommandError::limit(text));
         }
-        let receivers = self.index.matching(&message).map(|(_, feeds)| total(feeds));
-        let receivers = receivers.fold(0, usize::saturating_add);
+        let mut receivers = 0_usize;
+        for found in self.index.matching_within_limit(&message) {
+            let (_, feeds) = found.map_err(CommandError::limit)?;
+            receivers = receivers.saturating_add(total(feeds));
+        }
         self.staged.0.push(message);
         Ok(Reply::count(receivers))
     }

@@ -4,9 +4,9 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 
-/// Maximum matching steps for one pattern, summed over all texts. This many steps take a few tenths
-/// of a second.
-const MAX_STEPS: usize = 64 << 20;
+/// Maximum matching steps of one command, summed over all patterns and texts. This many steps take
+/// a few tenths of a second.
+pub(super) const MAX_STEPS: usize = 64 << 20;
 const TOO_EXPENSIVE: &str = "ERR the pattern takes too long to match; use a simpler one";
 
 /// A glob pattern. Matching takes O(pattern length * text length) steps.
@@ -35,37 +35,41 @@ impl Glob {
     /// # Errors
     /// Returns the text of the error reply once the pattern has exhausted its step limit.
     pub fn matches(&self, text: &[u8]) -> Result<bool, &'static str> {
-        let (mut pattern, mut rest) = (self.pattern.as_ref(), text);
-        // On a mismatch, backtrack to the last star and let it consume one more byte.
-        let mut retry: Option<(&[u8], &[u8])> = None;
-        loop {
-            // A class may be as long as the rest of the pattern.
-            let steps = if pattern.starts_with(b"[") { pattern.len() } else { 1 };
-            self.steps_left.set(self.steps_left.get().checked_sub(steps).ok_or(TOO_EXPENSIVE)?);
-            let matched = match (pattern, rest) {
-                ([b'*', after @ ..], _) => {
-                    retry = Some((after, rest));
-                    Some((after, rest))
-                }
-                ([], []) => return Ok(true),
-                (_, []) => return Ok(false),
-                (_, [byte, others @ ..]) => take_one(pattern, *byte).map(|after| (after, others)),
-            };
-            (pattern, rest) = match (matched, retry) {
-                (Some(next), _) => next,
-                (None, Some((after, [_, from @ ..]))) => {
-                    retry = Some((after, from));
-                    (after, from)
-                }
-                (None, _) => return Ok(false),
-            };
-        }
+        matches(&self.pattern, text, &self.steps_left)
     }
 }
 
-/// Whether `pattern` matches all of `text`. The caller must limit the lengths of both.
-pub(super) fn matches(pattern: &Bytes, text: &[u8]) -> bool {
-    Glob { pattern: pattern.clone(), steps_left: Cell::new(usize::MAX) }.matches(text) == Ok(true)
+/// Like [`Glob::matches`], with a budget that several patterns can share.
+pub(super) fn matches(
+    mut pattern: &[u8],
+    text: &[u8],
+    steps_left: &Cell<usize>,
+) -> Result<bool, &'static str> {
+    let mut rest = text;
+    // On a mismatch, backtrack to the last star and let it consume one more byte.
+    let mut retry: Option<(&[u8], &[u8])> = None;
+    loop {
+        // A class may be as long as the rest of the pattern.
+        let steps = if pattern.starts_with(b"[") { pattern.len() } else { 1 };
+        steps_left.set(steps_left.get().checked_sub(steps).ok_or(TOO_EXPENSIVE)?);
+        let matched = match (pattern, rest) {
+            ([b'*', after @ ..], _) => {
+                retry = Some((after, rest));
+                Some((after, rest))
+            }
+            ([], []) => return Ok(true),
+            (_, []) => return Ok(false),
+            (_, [byte, others @ ..]) => take_one(pattern, *byte).map(|after| (after, others)),
+        };
+        (pattern, rest) = match (matched, retry) {
+            (Some(next), _) => next,
+            (None, Some((after, [_, from @ ..]))) => {
+                retry = Some((after, from));
+                (after, from)
+            }
+            (None, _) => return Ok(false),
+        };
+    }
 }
 
 /// If the first element of `pattern` matches `byte`, returns the rest of the pattern.

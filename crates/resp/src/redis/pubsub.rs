@@ -1,6 +1,7 @@
 //! Pure. Pub/sub: messages, a client's subscriptions, and the index that finds a message's
 //! subscribers.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
@@ -17,6 +18,8 @@ pub(super) const MAX_PATTERN_BYTES: usize = 1_024;
 pub(super) const MAX_SUBSCRIPTION_BYTES: usize = 32 << 20;
 /// The memory that a subscription is charged in addition to its name.
 const SUBSCRIPTION_OVERHEAD_BYTES: usize = 128;
+const TOO_MANY_PATTERNS: &str = "ERR the subscribed patterns take too long to match this channel; \
+    subscribe to fewer or simpler ones, or use SPUBLISH";
 
 /// The three independent namespaces that clients can subscribe in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -252,6 +255,9 @@ pub(super) fn reply_in_subscriber_mode(spec: &CommandSpec, command: &Command) ->
 /// The subscribers of one topic, by ID.
 pub type Subscribers<T> = BTreeMap<u64, T>;
 
+/// The pattern that matches a message, or `None` for its channel, and that topic's subscribers.
+type Match<'a, T> = (Option<&'a Bytes>, &'a Subscribers<T>);
+
 /// The subscribers of every topic. They are clients in a router, and routers in a shard.
 #[derive(Debug)]
 pub struct SubscriberIndex<T>(ByKind<BTreeMap<Bytes, Subscribers<T>>>);
@@ -299,16 +305,39 @@ impl<T> SubscriberIndex<T> {
         self.0.get(kind)
     }
 
-    /// The subscribers of the message's channel, then those of each matching pattern.
-    pub fn matching<'a>(
+    /// The subscribers of the message's channel, then those of each matching pattern. The message
+    /// must have been admitted by [`Self::matching_within_limit`].
+    pub fn matching<'a>(&'a self, message: &'a Message) -> impl Iterator<Item = Match<'a, T>> {
+        self.matching_within(message, usize::MAX).flatten()
+    }
+
+    /// Like [`Self::matching`], but all patterns share one limit on the steps of matching. Beyond
+    /// it, the items are the text of an error reply.
+    pub fn matching_within_limit<'a>(
         &'a self,
         message: &'a Message,
-    ) -> impl Iterator<Item = (Option<&'a Bytes>, &'a Subscribers<T>)> {
+    ) -> impl Iterator<Item = Result<Match<'a, T>, &'static str>> {
+        self.matching_within(message, glob::MAX_STEPS)
+    }
+
+    fn matching_within<'a>(
+        &'a self,
+        message: &'a Message,
+        max_steps: usize,
+    ) -> impl Iterator<Item = Result<Match<'a, T>, &'static str>> {
         let kind = if message.is_sharded { TopicKind::ShardChannel } else { TopicKind::Channel };
-        let exact = self.topics(kind).get(&message.channel).map(|found| (None, found));
+        let exact = self.topics(kind).get(&message.channel).map(|found| Ok((None, found)));
         let patterns = (!message.is_sharded).then(|| self.topics(TopicKind::Pattern));
-        let patterns = patterns.into_iter().flatten();
-        let patterns = patterns.filter(|(pattern, _)| glob::matches(pattern, &message.channel));
-        exact.into_iter().chain(patterns.map(|(pattern, found)| (Some(pattern), found)))
+        let steps_left = Cell::new(max_steps);
+        let patterns =
+            patterns.into_iter().flatten().filter_map(move |(pattern, found)| match glob::matches(
+                pattern,
+                &message.channel,
+                &steps_left,
+            ) {
+                Ok(matches) => matches.then_some(Ok((Some(pattern), found))),
+                Err(_) => Some(Err(TOO_MANY_PATTERNS)),
+            });
+        exact.into_iter().chain(patterns)
     }
 }

@@ -68,6 +68,22 @@ fn a_backlog_that_is_too_large_or_too_old_is_reported_as_a_gap() {
 }
 
 #[test]
+fn all_patterns_share_one_limit_on_matching() {
+    let mut broker = Broker::default();
+    let command = Command::new(&["PUBLISH", &"c".repeat(4_000), "x"]);
+    let mut publish_to = |numbers: std::ops::Range<u32>| {
+        for number in numbers {
+            // Each takes about four million steps.
+            let name = format!("*[x]{number:01000}").into();
+            broker.set_count(1, &Topic { kind: TopicKind::Pattern, name }, 1);
+        }
+        broker.execute(Id::Publish, &command, usize::MAX)
+    };
+    assert!(matches!(publish_to(0..8), Ok(Reply::Integer(0))));
+    assert!(matches!(publish_to(8..32), Err(CommandError::Limit(_))));
+}
+
+#[test]
 fn staged_messages_are_limited_and_can_be_discarded() {
     let (mut broker, command) = (Broker::default(), Command::new(&["PUBLISH", "news", "x"]));
     let limit = size_of::<Message>() + 5;
