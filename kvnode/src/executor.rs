@@ -284,7 +284,7 @@ impl Executor {
         };
         let batch = space.depends_on();
         if spec.is_script() {
-            self.finish_publishing(outcome.is_ok().then_some(batch));
+            self.finish_publishing(outcome.is_ok());
         }
         if !matches!(outcome, Err(Blocked::Cold)) {
             self.traffic.record(self.database, keys);

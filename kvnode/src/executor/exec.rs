@@ -128,7 +128,7 @@ impl Executor {
         let replies: Result<_, _> = replies.collect();
         let replies = space.check_warm().and(replies).inspect(|_| space.commit());
         let batch = space.depends_on();
-        self.finish_publishing(replies.is_ok().then_some(batch));
+        self.finish_publishing(replies.is_ok());
         let reply = match replies {
             Ok(replies) => Reply::Array(replies),
             Err(Blocked::Failed(error)) => Reply::Error(exec_abort_text(&error.into_text()).into()),

@@ -39,12 +39,18 @@ impl Executor {
         check_unblocked(&self.range_table, session.blocked_ranges(), point)
             .map_err(Blocked::Refused)?;
         let reply = stage(spec.id, command, &mut self.data.broker, &self.range_table, self.limits);
-        self.finish_publishing(reply.is_ok().then_some(0));
+        self.send_messages(reply.is_ok().then_some(0));
         Ok(CommandOutcome::Reply(reply?, 0))
     }
 
+    /// Sends the messages of a script or transaction, or drops them if it was aborted. They wait
+    /// for all writes so far, which may include earlier ones in the same client's pipeline.
+    pub(super) fn finish_publishing(&mut self, is_applied: bool) {
+        self.send_messages(is_applied.then(|| self.data.writer.last_batch()));
+    }
+
     /// Sends the staged messages once `batch` is released, or drops them if it is `None`.
-    pub(super) fn finish_publishing(&mut self, batch: Option<BatchNo>) {
+    fn send_messages(&mut self, batch: Option<BatchNo>) {
         let Some(batch) = batch else { return self.data.broker.discard() };
         let n_messages = self.data.broker.commit(batch, since_boot);
         self.metrics.published.inc_by(n_messages as u64);
@@ -88,7 +94,7 @@ impl Executor {
     }
 }
 
-/// Executes PUBLISH, SPUBLISH or PUBSUB, whose message [`Executor::finish_publishing`] sends.
+/// Executes PUBLISH, SPUBLISH or PUBSUB, and stages its message.
 pub(super) fn stage(
     id: Id,
     command: &Command,

@@ -133,7 +133,7 @@ impl Executor {
             may_need_more |= !reads_only_its_keys(spec.id);
         }
         let mut cold_keys = space.into_cold_keys();
-        self.finish_publishing(None);
+        self.finish_publishing(false);
         cold_keys.sort_unstable();
         cold_keys.dedup();
         Rehearsal { cold_keys, may_need_more }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use resp::Protocol;
+use resp::commands::Id;
 use ring::KeyHash;
 
 use super::slot::{PipelineSlot, Timing, Work};
@@ -65,11 +66,17 @@ impl Pipeline {
 
     /// Whether the command at this position may publish, and must first wait for the requests in
     /// flight. It need not wait behind a publishing command for the same slot of the ring, which
-    /// the shard executes first.
+    /// the shard executes first. The exception is a plain PUBLISH behind a script or transaction:
+    /// the shard sends its message at once, without waiting for their writes to be committed.
     pub(crate) fn delays_publishing(&self, position: usize) -> bool {
-        let publishes_at = |position: usize| self.slots.get(position)?.publishing_point();
-        let Some(point) = publishes_at(position) else { return false };
-        position.checked_sub(1).and_then(publishes_at).is_none_or(|at| at.slot() != point.slot())
+        let publisher = |position: usize| {
+            let slot = self.slots.get(position)?;
+            let is_plain = matches!(slot.timing.command, Some(Id::Publish | Id::SPublish));
+            Some((slot.publishing_point()?.slot(), is_plain))
+        };
+        let Some((slot, is_plain)) = publisher(position) else { return false };
+        let previous = position.checked_sub(1).and_then(publisher);
+        previous.is_none_or(|(other, was_plain)| other != slot || is_plain && !was_plain)
     }
 
     /// Keeps messages from overtaking the reply at this position.
@@ -135,5 +142,31 @@ impl Pipeline {
             self.slots.pop_front();
             self.first_sequence += 1;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ring::Point;
+
+    use super::*;
+
+    /// Whether the second of two commands that may publish in one slot waits for the first.
+    fn waits(commands: [Id; 2]) -> bool {
+        let mut pipeline = Pipeline::default();
+        for id in commands {
+            let (frame, point) = ("publish".into(), Point(1));
+            let work = Work::One { frame, point, writes: true, multi_key: true, sent: true };
+            let timing = Timing { command: Some(id), read_at_micros: 0 };
+            pipeline.push(Protocol::Resp2, 0, 0, work, timing);
+        }
+        pipeline.delays_publishing(1)
+    }
+
+    #[test]
+    fn a_plain_publish_waits_for_a_script_or_transaction_in_its_slot() {
+        assert!(waits([Id::Eval, Id::SPublish]) && waits([Id::Exec, Id::Publish]));
+        assert!(!waits([Id::SPublish, Id::SPublish]) && !waits([Id::Publish, Id::Eval]));
+        assert!(!waits([Id::Eval, Id::Eval]));
     }
 }

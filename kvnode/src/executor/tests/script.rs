@@ -38,6 +38,23 @@ fn a_script_reads_its_own_writes_and_commits_atomically() {
 }
 
 #[test]
+fn a_message_waits_for_earlier_writes_that_its_script_has_not_read() {
+    use shard_api::router_protocol::feed::Request;
+
+    let mut fixture = Fixture::new();
+    let mut events = fixture.executor.open_feed(1).unwrap();
+    let topic = resp::redis::Topic { kind: resp::redis::TopicKind::Channel, name: "news".into() };
+    for request in [Request::Count(topic, 1), Request::Start(None)] {
+        fixture.executor.handle_feed_request(1, request);
+    }
+    events.try_recv().expect("the start of the feed");
+    let written = fixture.batch_of("SET k 1");
+    assert_eq!(eval(&mut fixture, "return redis.call('PUBLISH', 'news', 'x')", &[]), "1");
+    assert!(written > 0);
+    assert_eq!(events.try_recv().map(|(batch, _)| batch), Ok(written));
+}
+
+#[test]
 fn a_script_is_restricted_to_key_commands_in_one_slot() {
     let mut fixture = Fixture::new();
     for (text, expected) in [
