@@ -36,7 +36,6 @@ type RunningFeed = (Rc<Feed>, AbortOnDropHandle<()>);
 /// The reply to a change of subscriptions, which waits until the shards have answered `sync`.
 struct Confirmation {
     sync: u64,
-    subscribes: bool,
     to: Destination,
     reply: Bytes,
 }
@@ -51,7 +50,8 @@ pub(crate) struct Messaging {
     /// By the name of the shard.
     feeds: RefCell<BTreeMap<Arc<str>, RunningFeed>>,
     subscribers: RefCell<SubscriberIndex<Rc<Client>>>,
-    confirmations: RefCell<VecDeque<Confirmation>>,
+    /// Those that unsubscribe and those that subscribe, each in the order of their syncs.
+    confirmations: RefCell<[VecDeque<Confirmation>; 2]>,
     last_sync: Cell<u64>,
     waiters: RefCell<BTreeMap<u64, Rc<Client>>>,
     last_waiter: Cell<u64>,
@@ -128,7 +128,9 @@ impl Messaging {
         self.start();
         self.update(id, topics, subscribes.then_some(&to.client));
         let sync = self.sync();
-        self.confirmations.borrow_mut().push_back(Confirmation { sync, subscribes, to, reply });
+        let [unsubscribing, subscribing] = &mut *self.confirmations.borrow_mut();
+        let queue = if subscribes { subscribing } else { unsubscribing };
+        queue.push_back(Confirmation { sync, to, reply });
     }
 
     /// Adds `client` to the topics, or removes the client with this ID if it is `None`.
@@ -252,7 +254,8 @@ impl Messaging {
     fn deliver(&self, message: &Message) {
         for (pattern, clients) in self.subscribers.borrow().matching(message) {
             let (mut resp2, mut resp3) = (None, None);
-            for client in clients.values() {
+            // A closed client is still listed, and would cost a copy for each of its patterns.
+            for client in clients.values().filter(|it| it.core.borrow().connection.is_open()) {
                 let protocol = client.core.borrow().session.protocol();
                 let encoded = if protocol == Protocol::Resp3 { &mut resp3 } else { &mut resp2 };
                 client.deliver(encoded.get_or_insert_with(|| message.encode(pattern, protocol)));
@@ -271,12 +274,13 @@ impl Messaging {
             self.feeds.borrow_mut().remove(&feed.name());
             self.enforce(feed.coverage.borrow().if_dropped(), &feed.name());
         }
-        let feeds = self.feeds();
-        let (waiting, due): (VecDeque<_>, _) =
-            self.confirmations.take().into_iter().partition(|it| {
-                feeds.iter().any(|feed| feed.coverage.borrow().delays(it.sync, it.subscribes))
+        let (feeds, mut due) = (self.feeds(), Vec::new());
+        for (queue, subscribes) in self.confirmations.borrow_mut().iter_mut().zip([false, true]) {
+            let n_due = queue.partition_point(|it| {
+                !feeds.iter().any(|feed| feed.coverage.borrow().delays(it.sync, subscribes))
             });
-        self.confirmations.replace(waiting);
+            due.extend(queue.drain(..n_due));
+        }
         for Confirmation { to, reply, .. } in due {
             if to.client.complete(to.sequence, to.part, RequestOutcome::Reply(reply)) {
                 to.client.flush();
