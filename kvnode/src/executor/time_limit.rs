@@ -54,8 +54,8 @@ impl TimeLimit {
         };
         let now = thread_time();
         let since = since.unwrap_or(now);
-        self.state = State::Counting { since, read_at: Instant::now() };
         if now.saturating_sub(since) < self.max_time {
+            self.state = State::Counting { since, read_at: Instant::now() };
             return Ok(());
         }
         let limit = self.max_time.as_millis();
@@ -82,5 +82,6 @@ mod tests {
         let (mut limit, started) = (TimeLimit::new(Duration::from_millis(5)), thread_time());
         while limit.check().is_ok() {}
         assert!(thread_time() - started >= Duration::from_millis(5));
+        assert!(limit.check().is_err(), "the limit must stay exceeded");
     }
 }
