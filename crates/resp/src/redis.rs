@@ -31,7 +31,8 @@ pub use cursor::{cursor_at, last_point_with_cursor_of, parse_cursor};
 pub use glob::Glob;
 pub use login::{DEFAULT_USER, PasswordCheck, User};
 pub use pubsub::{
-    Message, SubscriberIndex, Subscribers, SubscriptionChange, Subscriptions, Topic, TopicKind,
+    MatchBudget, Message, SubscriberIndex, Subscribers, SubscriptionChange, Subscriptions, Topic,
+    TopicKind,
 };
 pub use reply::Reply;
 pub use scan::{ScanOptions, parse_count};

@@ -10,7 +10,9 @@ use bytes::Bytes;
 use commands::CommandError;
 use resp::Command;
 use resp::commands::{Id, arity_error, unknown_subcommand_error};
-use resp::redis::{Glob, Message, Reply, SubscriberIndex, Subscribers, Topic, TopicKind};
+use resp::redis::{
+    Glob, MatchBudget, Message, Reply, SubscriberIndex, Subscribers, Topic, TopicKind,
+};
 use shard_api::router_protocol::feed::{Event, Predecessor};
 use store::BatchNo;
 use tokio::sync::mpsc;
@@ -126,12 +128,25 @@ impl Broker {
         self.feeds.entry(id).and_modify(|feed| feed.is_started = true);
         let follows = predecessor.is_some_and(|it| self.succession.follows(it));
         let backlog = self.backlog.as_ref().filter(|it| follows && !it.former_feeds.contains(&id));
-        self.send(id, 0, &Event::Started { is_continuous: backlog.is_some() });
-        for (batch, message) in backlog.iter().flat_map(|backlog| &backlog.messages) {
-            if self.index.matching(message).any(|(_, feeds)| feeds.contains_key(&id)) {
-                self.send(id, *batch, &Event::Message(message.clone()));
-            }
+        let missed = backlog.and_then(|backlog| self.missed_by(id, backlog));
+        self.send(id, 0, &Event::Started { is_continuous: missed.is_some() });
+        for (batch, message) in missed.into_iter().flatten() {
+            self.send(id, *batch, &Event::Message(message.clone()));
         }
+    }
+
+    /// The messages in `backlog` that a feed has subscribers for, or `None` if finding them takes
+    /// too long. PUBLISH has not checked them against the patterns of a feed that came later.
+    fn missed_by<'a>(&self, id: u64, backlog: &'a Backlog) -> Option<Vec<&'a (BatchNo, Message)>> {
+        let (budget, mut missed) = (MatchBudget::default(), Vec::new());
+        for published @ (_, message) in &backlog.messages {
+            let mut is_wanted = false;
+            for found in self.index.matching_within(message, &budget) {
+                is_wanted |= found.ok()?.1.contains_key(&id);
+            }
+            missed.extend(is_wanted.then_some(published));
+        }
+        Some(missed)
     }
 
     /// Stops publishing, and tells the feed what the next process must follow. An unreplicated
@@ -176,7 +191,7 @@ impl Broker {
             return Err(CommandError::limit(text));
         }
         let mut receivers = 0_usize;
-        for found in self.index.matching_within_limit(&message) {
+        for found in self.index.matching_within(&message, MatchBudget::default()) {
             let (_, feeds) = found.map_err(CommandError::limit)?;
             receivers = receivers.saturating_add(total(feeds));
         }

@@ -1,6 +1,7 @@
 //! Pure. Pub/sub: messages, a client's subscriptions, and the index that finds a message's
 //! subscribers.
 
+use std::borrow::Borrow;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +21,17 @@ pub(super) const MAX_SUBSCRIPTION_BYTES: usize = 32 << 20;
 const SUBSCRIPTION_OVERHEAD_BYTES: usize = 128;
 const TOO_MANY_PATTERNS: &str = "ERR the subscribed patterns take too long to match this channel; \
     subscribe to fewer or simpler ones, or use SPUBLISH";
+
+/// The steps of pattern matching that are left for one piece of work. It starts with as many as
+/// take a few tenths of a second.
+#[derive(Debug)]
+pub struct MatchBudget(Cell<usize>);
+
+impl Default for MatchBudget {
+    fn default() -> Self {
+        Self(Cell::new(glob::MAX_STEPS))
+    }
+}
 
 /// The three independent namespaces that clients can subscribe in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -306,34 +318,26 @@ impl<T> SubscriberIndex<T> {
     }
 
     /// The subscribers of the message's channel, then those of each matching pattern. The message
-    /// must have been admitted by [`Self::matching_within_limit`].
+    /// must have been admitted by [`Self::matching_within`].
     pub fn matching<'a>(&'a self, message: &'a Message) -> impl Iterator<Item = Match<'a, T>> {
-        self.matching_within(message, usize::MAX).flatten()
+        self.matching_within(message, MatchBudget(Cell::new(usize::MAX))).flatten()
     }
 
-    /// Like [`Self::matching`], but all patterns share one limit on the steps of matching. Beyond
-    /// it, the items are the text of an error reply.
-    pub fn matching_within_limit<'a>(
+    /// Like [`Self::matching`], but charges the steps of matching to `budget`. Once that is
+    /// exhausted, the items are the text of an error reply.
+    pub fn matching_within<'a>(
         &'a self,
         message: &'a Message,
-    ) -> impl Iterator<Item = Result<Match<'a, T>, &'static str>> {
-        self.matching_within(message, glob::MAX_STEPS)
-    }
-
-    fn matching_within<'a>(
-        &'a self,
-        message: &'a Message,
-        max_steps: usize,
+        budget: impl Borrow<MatchBudget> + 'a,
     ) -> impl Iterator<Item = Result<Match<'a, T>, &'static str>> {
         let kind = if message.is_sharded { TopicKind::ShardChannel } else { TopicKind::Channel };
         let exact = self.topics(kind).get(&message.channel).map(|found| Ok((None, found)));
         let patterns = (!message.is_sharded).then(|| self.topics(TopicKind::Pattern));
-        let steps_left = Cell::new(max_steps);
         let patterns =
             patterns.into_iter().flatten().filter_map(move |(pattern, found)| match glob::matches(
                 pattern,
                 &message.channel,
-                &steps_left,
+                &budget.borrow().0,
             ) {
                 Ok(matches) => matches.then_some(Ok((Some(pattern), found))),
                 Err(_) => Some(Err(TOO_MANY_PATTERNS)),

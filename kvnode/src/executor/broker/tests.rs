@@ -84,6 +84,23 @@ fn all_patterns_share_one_limit_on_matching() {
 }
 
 #[test]
+fn a_backlog_that_takes_too_long_to_match_is_reported_as_a_gap() {
+    let command = Command::new(&["PUBLISH", &"c".repeat(4_000), "x"]);
+    // This takes about four million steps for each message.
+    let pattern = Topic { kind: TopicKind::Pattern, name: format!("*[x]{:01000}", 0).into() };
+    for (n_messages, is_continuous) in [(8, true), (32, false)] {
+        let mut broker = leader(8);
+        for _ in 0..n_messages {
+            broker.execute(Id::Publish, &command, usize::MAX).unwrap();
+            broker.commit(0, || Duration::ZERO);
+        }
+        broker.set_count(1, &pattern, 1);
+        let mut events = attach(&mut broker, 1, Some(Predecessor::Leader(7)));
+        assert_eq!(received(&mut events), [Event::Started { is_continuous }]);
+    }
+}
+
+#[test]
 fn staged_messages_are_limited_and_can_be_discarded() {
     let (mut broker, command) = (Broker::default(), Command::new(&["PUBLISH", "news", "x"]));
     let limit = size_of::<Message>() + 5;
