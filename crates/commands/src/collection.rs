@@ -238,10 +238,28 @@ impl Collection {
     /// Writes the changes, if there are any. An empty collection is deleted, unless it is a stream.
     /// Fails, before writing anything, only if the cluster cannot store collections yet.
     pub fn save(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
-        if self.is_changed { self.write(ctx.keyspace) } else { Ok(()) }
+        if self.is_changed { self.write(ctx.keyspace).map(drop) } else { Ok(()) }
     }
 
-    fn write(self, keyspace: &mut dyn Keyspace) -> Result<(), CommandError> {
+    /// Like [`Self::save`], but also moves the collection to `target`, which must be in its slot.
+    pub(crate) fn save_as(
+        mut self,
+        ctx: &mut Context<'_>,
+        target: &RecordKey,
+    ) -> Result<(), CommandError> {
+        let source = std::mem::replace(&mut self.key, target.clone());
+        let pages = self.write(ctx.keyspace)?;
+        if source != *target {
+            if let Some(range) = pages {
+                put_owner_page(ctx.keyspace, range, target);
+            }
+            ctx.keyspace.remove(&source);
+        }
+        Ok(())
+    }
+
+    /// Returns the range of the collection's pages, if it has any.
+    fn write(self, keyspace: &mut dyn Keyspace) -> Result<Option<PageRange>, CommandError> {
         let Self { key, kind, expiry_ms, mut head, .. } = self;
         let is_deleted = head.tree.is_empty() && kind != Kind::Stream;
         if !is_deleted && !keyspace.supports_collections() {
@@ -270,7 +288,7 @@ impl Collection {
                 None => keyspace.remove(&key),
             }
         }
-        Ok(())
+        Ok(has_pages.then_some(range))
     }
 }
 

@@ -90,7 +90,7 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
             let mut draft =
                 Draft::new(Collection::new(key, kind_of(&value)?, Builder::default()), 0);
             draft.extend(ctx, key, value)?;
-            load::store(ctx, key, draft.collection, expiry_ms)?;
+            load::store(ctx, draft.collection, expiry_ms)?;
         }
     }
     Ok(Reply::Ok)

@@ -69,7 +69,7 @@ pub fn store_flat(
 ) -> Result<(), CommandError> {
     // The source shard may have received the ring document that enables collections earlier.
     if entry.kind.is_tree() && keyspace.supports_collections() {
-        return Collection::of(key, &entry)?.write(keyspace);
+        return Collection::of(key, &entry)?.write(keyspace).map(drop);
     }
     keyspace.put(key, Value { kind: entry.kind, bytes: entry.value }, entry.expiry_ms);
     Ok(())

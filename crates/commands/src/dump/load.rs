@@ -10,7 +10,7 @@ use store::RecordKey;
 
 use super::write::{Draft, kind_of};
 use super::{BAD_DATA, BUSY_KEY, limits, rejected};
-use crate::collection::{self, Builder, Collection};
+use crate::collection::{Builder, Collection};
 use crate::{CommandError, CommandResult, Context, NOT_AN_INTEGER, Reply, SYNTAX_ERROR};
 
 /// The hidden records expire this long after the latest part. A client gives up far sooner.
@@ -108,15 +108,14 @@ pub(crate) fn load(ctx: &mut Context<'_>) -> CommandResult {
     if n_unowned > 0 {
         return Err(BAD_DATA.into());
     }
-    store(ctx, key, collection, (expiry_ms > 0).then_some(expiry_ms))?;
+    store(ctx, collection, (expiry_ms > 0).then_some(expiry_ms))?;
     record(ctx, Progress::Finished);
     Ok(Reply::Ok)
 }
 
-/// Saves a complete collection that was built at `source`, and moves it to the command's key.
+/// Saves a complete collection at the command's key, wherever in that key's slot it was built.
 pub(super) fn store(
     ctx: &mut Context<'_>,
-    source: &RecordKey,
     mut collection: Collection,
     expiry_ms: Option<u64>,
 ) -> Result<(), CommandError> {
@@ -125,13 +124,7 @@ pub(super) fn store(
         return Ok(());
     }
     collection.set_expiry(expiry_ms);
-    collection.save(ctx)?;
-    if source != ctx.key
-        && let Some(entry) = ctx.keyspace.get(source)?
-    {
-        collection::relocate(ctx.keyspace, source, entry, ctx.key)?;
-    }
-    Ok(())
+    collection.save_as(ctx, ctx.key)
 }
 
 fn parse(ctx: &Context<'_>) -> Result<Request, CommandError> {

@@ -44,6 +44,19 @@ fn repeated_parts_are_stored_once_and_appear_together() {
 }
 
 #[test]
+fn a_last_part_that_meets_the_time_limit_is_stored_once() {
+    let mut fixture = Fixture::new();
+    assert_eq!(load(&mut fixture, "l 7 0", &list(0..3)), "OK");
+    // Reading an element of this size checks the time.
+    let last = Value::List(vec![Bytes::from(vec![b'x'; 100_000])]);
+    let usual = std::mem::take(&mut fixture.limits().max_transaction_time);
+    load(&mut fixture, "l 7 3 REPLACE LAST 0", &last);
+    fixture.limits().max_transaction_time = usual;
+    assert_eq!(load(&mut fixture, "l 7 3 REPLACE LAST 0", &last), "OK");
+    assert_eq!(fixture.call("LLEN l"), "4");
+}
+
+#[test]
 fn a_missing_or_expired_part_is_an_error() {
     let mut fixture = Fixture::at(1_000);
     assert_eq!(load(&mut fixture, "k 7 0", &list(0..2)), "OK");
