@@ -259,8 +259,8 @@ impl Messaging {
                 let protocol = client.core.borrow().session.protocol();
                 let encoded = if protocol == Protocol::Resp3 { &mut resp3 } else { &mut resp2 };
                 client.deliver(encoded.get_or_insert_with(|| message.encode(pattern, protocol)));
+                self.thread.counters.messages_delivered.add(1);
             }
-            self.thread.counters.messages_delivered.add(clients.len());
         }
     }
 
