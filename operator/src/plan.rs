@@ -228,10 +228,12 @@ impl<'a> View<'a> {
     fn pvc_step(&self, pod_name: &'a str, pvc: &'a ObservedPvc, pods: i32) -> Option<Step<'a>> {
         let ordinal = self.cluster.names().ordinal(pod_name)?;
         let is_marked = pvc.retired_annotation.is_some();
+        let set_replicas = self.observed.stateful_set.as_ref().map(|set| set.replicas);
         if self.is_desired(pod_name) || self.is_listed(pod_name) {
             let is_small = bytes(&pvc.size).is_some_and(|size| size < self.cluster.storage_bytes);
             return match is_marked {
-                true => Some(Step::Unmark { pvc }),
+                // Only the removal of a pod annotates a bound PVC again, so wait for the pod.
+                true => set_replicas.is_some_and(|n| ordinal < n).then_some(Step::Unmark { pvc }),
                 false => (pvc.is_bound && is_small).then_some(Step::ExpandPvc { pod_name, pvc }),
             };
         }
@@ -246,7 +248,7 @@ impl<'a> View<'a> {
         // Delete the PVC only once nothing uses it.
         let is_due = self.cluster.spec.pvc_retention_policy.when_scaled == PvcRetention::Delete
             && !self.observed.pods.contains_key(pod_name)
-            && self.observed.stateful_set.as_ref().is_some_and(|set| ordinal >= set.replicas);
+            && set_replicas.is_some_and(|n| ordinal >= n);
         is_due.then_some(Step::DeletePvc { pod_name, pvc })
     }
 

@@ -32,7 +32,10 @@ pub(crate) async fn execute(
         Step::MarkRetired { pvc, incarnation, .. } => {
             patch(&pvcs, pvc, annotate(json!(incarnation))).await
         }
-        Step::Unmark { pvc } => patch(&pvcs, pvc, annotate(Value::Null)).await,
+        Step::Unmark { pvc } => match is_spec_current(client, cluster).await {
+            Ok(true) => patch(&pvcs, pvc, annotate(Value::Null)).await,
+            outdated => outdated,
+        },
         Step::ExpandPvc { pvc, .. } => {
             let requests = json!({ "storage": cluster.spec.storage.size });
             let spec = json!({ "resources": { "requests": requests } });
@@ -162,10 +165,7 @@ async fn discard(
     pvc: &ObservedPvc,
     cause: &ReplacementCause,
 ) -> Result<bool, Error> {
-    if live(client, cluster)
-        .await?
-        .is_none_or(|live| live.metadata.generation != cluster.generation)
-    {
+    if !is_spec_current(client, cluster).await? {
         return Ok(false);
     }
     if let ReplacementCause::NodeUnreachable(node) = cause {
@@ -185,6 +185,12 @@ async fn live(client: &Client, cluster: &ValidCluster) -> Result<Option<KvCluste
     let live = api::<KvCluster>(client, Some(&cluster.namespace)).get(&cluster.name).await?;
     let stays = live.metadata.deletion_timestamp.is_none();
     Ok(Some(live).filter(|live| stays && live.metadata.uid.as_ref() == Some(&cluster.uid)))
+}
+
+/// Whether the spec that the plan was made for is still the live one. The cache may lag behind.
+async fn is_spec_current(client: &Client, cluster: &ValidCluster) -> Result<bool, Error> {
+    let live = live(client, cluster).await?;
+    Ok(live.is_some_and(|live| live.metadata.generation == cluster.generation))
 }
 
 /// Restricts a deletion to the object with this UID and, if given, this resource version.

@@ -114,6 +114,10 @@ fn a_shard_that_is_desired_again_joins_once_its_pvc_is_no_longer_annotated() {
     let mut case = stable_cluster(3);
     case.left("demo-2", ShardRole::Retired);
     case.pvc("demo-2").retired_annotation = Some(incarnation("demo-2"));
+    // If the spec were reverted before the pod exists, nothing would annotate the PVC again.
+    case.pods(2);
+    case.check(2, 3, &[]);
+    case.pods(3);
     case.check(2, 3, &["remove the annotation from PVC data-demo-2"]);
     case.pvc("demo-2").retired_annotation = None;
     case.check(3, 3, &[]);

@@ -67,6 +67,21 @@ async fn a_pvc_is_deleted_only_at_the_observed_uid_and_version() {
 }
 
 #[tokio::test]
+async fn an_outdated_spec_does_not_remove_the_annotation_of_a_retired_pvc() {
+    for (generation, is_removed) in [(7, true), (8, false)] {
+        let client = client(move |method, _, _| {
+            let mut cluster = cluster();
+            cluster["metadata"]["generation"] = json!(generation);
+            assert!(is_removed || method == "GET");
+            (200, if method == "GET" { cluster } else { json!({}) })
+        });
+        let pvc = ObservedPvc { name: "data-demo-1".to_owned(), ..ObservedPvc::default() };
+        let step = Step::Unmark { pvc: &pvc };
+        assert_eq!(execute(&client, &valid(&json!({})), &step).await, Ok(is_removed));
+    }
+}
+
+#[tokio::test]
 async fn a_pvc_is_kept_if_its_node_has_just_recovered_or_the_spec_has_changed() {
     for (ready, generation, is_deleted) in
         [("Unknown", 7, true), ("True", 7, false), ("Unknown", 8, false)]
