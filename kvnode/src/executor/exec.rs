@@ -4,13 +4,14 @@
 use commands::{CommandError, Keyspace as _, Session};
 use planted::Bug;
 use resp::Command;
-use resp::commands::{CommandSpec, Kind, lookup};
+use resp::commands::{CommandSpec, Id, Kind, lookup};
 use resp::redis::{PasswordCheck, Reply, Transaction, WatchedKey, may_be_queued};
 use shard_api::router_protocol::parse_exec;
 use store::RecordKey;
 
 use super::{
     Blocked, CommandOutcome, Executor, ExecutorLimits, collect_keys, listing, pubsub, run_one,
+    script,
 };
 
 const MALFORMED: &str = "ERR RINGKV.EXEC takes keys and versions, then commands on keys";
@@ -106,6 +107,8 @@ impl Executor {
                 pubsub::stage(spec.id, command, space.broker(), guards.range_table, limits)
             } else if spec.lists_keys() {
                 listing::run(spec.id, command, &mut space, guards)
+            } else if spec.id == Id::Time {
+                Ok(script::time(space.now_ms()))
             } else if keys.is_empty() {
                 let check = |_: &[u8], _: &[u8]| PasswordCheck::Unavailable;
                 session.execute(spec.id, command, space.now_ms(), check).map_err(Into::into)

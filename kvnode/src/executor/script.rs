@@ -199,8 +199,8 @@ fn check_allowed(spec: &CommandSpec) -> Result<(), CommandError> {
     }
 }
 
-/// Builds the reply to TIME from the script's start time.
-fn time(now_ms: u64) -> Reply {
+/// Builds the reply to TIME from the start time of a script or transaction.
+pub(super) fn time(now_ms: u64) -> Reply {
     let parts = [now_ms / 1_000, now_ms % 1_000 * 1_000];
     Reply::Array(parts.map(|part| Reply::text(part.to_string())).to_vec())
 }

@@ -166,5 +166,5 @@ pub fn may_be_queued(spec: &CommandSpec) -> bool {
     is_keyed
         || spec.lists_keys()
         || spec.publishes()
-        || matches!(spec.id, Id::PubSub | Id::Ping | Id::Echo | Id::Unwatch)
+        || matches!(spec.id, Id::PubSub | Id::Ping | Id::Echo | Id::Time | Id::Unwatch)
 }

@@ -8,6 +8,14 @@ fn check(fixture: &mut Fixture, exchange: &[(&str, &str)]) {
 }
 
 #[test]
+fn time_is_the_instant_at_which_the_transaction_runs() {
+    let mut fixture = Fixture::at(1_000);
+    check(&mut fixture, &[("MULTI", "OK"), ("GET a", "QUEUED"), ("TIME", "QUEUED")]);
+    fixture.time.advance(1_500);
+    check(&mut fixture, &[("EXEC", r#"[(nil), ["2", "500000"]]"#)]);
+}
+
+#[test]
 fn a_transaction_is_atomic() {
     let replies =
         "[OK, ERR value is not an integer or out of range, 2, \"hello\", [\"2\", (nil)], OK]";
