@@ -151,7 +151,8 @@ pub(crate) fn assemble(
         client_metrics: metrics,
     };
     let Addresses { resp, http, peer, .. } = &config.addresses;
-    tracing::info!(shard = %config.name, %resp, %http, %peer, "listening");
+    let cache_bytes = config.store.cache_bytes;
+    tracing::info!(shard = %config.name, %resp, %http, %peer, cache_bytes, "listening");
     Ok(Parts { data, control, drain })
 }
 
