@@ -232,7 +232,8 @@ impl<'a> View<'a> {
         if self.is_desired(pod_name) || self.is_listed(pod_name) {
             let is_small = bytes(&pvc.size).is_some_and(|size| size < self.cluster.storage_bytes);
             return match is_marked {
-                // Only the removal of a pod annotates a bound PVC again, so wait for the pod.
+                // A bound PVC is annotated only when its pod is removed. Wait until the StatefulSet
+                // includes the pod, or a reverted spec would leave the PVC behind for good.
                 true => set_replicas.is_some_and(|n| ordinal < n).then_some(Step::Unmark { pvc }),
                 false => (pvc.is_bound && is_small).then_some(Step::ExpandPvc { pod_name, pvc }),
             };

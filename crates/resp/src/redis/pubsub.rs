@@ -22,8 +22,8 @@ const SUBSCRIPTION_OVERHEAD_BYTES: usize = 128;
 const TOO_MANY_PATTERNS: &str = "ERR the subscribed patterns take too long to match this channel; \
     subscribe to fewer or simpler ones, or use SPUBLISH";
 
-/// The steps of pattern matching that are left for one piece of work. It starts with as many as
-/// take a few tenths of a second.
+/// The remaining pattern-matching steps of one operation. The default budget takes a few tenths of
+/// a second to use up.
 #[derive(Debug)]
 pub struct MatchBudget(Cell<usize>);
 

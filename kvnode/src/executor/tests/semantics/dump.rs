@@ -44,7 +44,7 @@ fn repeated_parts_are_stored_once_and_appear_together() {
 }
 
 #[test]
-fn a_last_part_that_meets_the_time_limit_is_stored_once() {
+fn a_last_part_is_stored_once_even_if_the_time_limit_is_exceeded() {
     let mut fixture = Fixture::new();
     assert_eq!(load(&mut fixture, "l 7 0", &list(0..3)), "OK");
     // Reading an element of this size checks the time.
