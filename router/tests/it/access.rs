@@ -103,8 +103,8 @@ fn the_router_presents_its_token_to_shards() {
     let world =
         World::start_with(1, |config| config.access = Access { token, ..Access::default() });
     assert_eq!(world.client().call("SET a 1"), "OK");
+    world.shards[0].state().token = Some("t0ken");
     let new = world.restart(0);
-    new.state().token = Some("t0ken");
     until("the router is at the new address", || new.state().handshakes > 2);
     assert_eq!(world.client().call("GET a"), "1");
 }

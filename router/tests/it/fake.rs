@@ -73,6 +73,8 @@ pub(crate) struct State {
     pub(crate) replies_after_fsync: bool,
     /// While set, the shard sends `LEAVING` to routers and accepts no connections.
     pub(crate) leaves: bool,
+    /// Whether another instance has taken over the data. This one then executes nothing more.
+    pub(crate) is_replaced: bool,
     /// Simulates an older release that lacks the OLD option of RINGKV.PUT.
     pub(crate) is_old_release: bool,
     /// Queues of cuts and hooks. The first entry fires on the next command that has its prefix.
@@ -119,12 +121,18 @@ impl FakeShard {
         shard
     }
 
-    /// Starts a new instance with the same incarnation and data at `address`.
+    /// Starts a new instance with the same incarnation, settings and data at `address`. A real
+    /// shard locks its directory, so this instance answers any further command with `BYE`.
     pub(crate) fn restart_at(&self, address: SocketAddr) -> Self {
-        let records = self.records(RingRange::FULL);
-        let State { ranges, replies_after_fsync, .. } = &*self.state();
-        let (ranges, replies_after_fsync) = (ranges.clone(), *replies_after_fsync);
-        let state = State { ranges, records, replies_after_fsync, ..State::default() };
+        let mut old = self.state();
+        old.is_replaced = true;
+        let state = State {
+            records: old.records.clone(),
+            ranges: old.ranges.clone(),
+            token: old.token,
+            replies_after_fsync: old.replies_after_fsync,
+            ..State::default()
+        };
         Self::start(&self.background, address, (&self.name, self.incarnation), state)
     }
 
@@ -318,6 +326,9 @@ impl Connection<'_> {
         text: String,
     ) -> Result<Reply, Vec<u8>> {
         let mut state = self.shard.state();
+        if state.is_replaced {
+            return Err([LEAVING, BYE].concat());
+        }
         if spec.id == Id::RingkvHello {
             let hello = Hello::parse(command).expect("a handshake");
             self.is_router = hello.incarnation == self.shard.incarnation.to_string().as_bytes()

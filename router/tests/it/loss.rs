@@ -163,13 +163,10 @@ fn mixed_reads_and_writes_stay_in_order() {
     let world = World::start(1);
     world.shards[0].state().replies_after_fsync = true;
     let shard = world.restart(0);
-    until("every thread is connected", || shard.state().handshakes >= 3);
-    // The read connections are established while the test runs.
+    // The router finds the new address and opens its read connections while the test runs.
     let mut client = world.client();
     let keys = ["a", "b", "c", "d"];
-    until("the router is connected", || {
-        keys.iter().all(|key| client.call(&format!("SET {key} 0")) == "OK")
-    });
+    keys.iter().for_each(|key| assert_eq!(client.call(&format!("SET {key} 0")), "OK"));
     for round in 0..200 {
         let (old, new) = (round.to_string(), (round + 1).to_string());
         client.send_all(keys.iter().flat_map(|key| {
