@@ -2,9 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -48,13 +46,7 @@ impl<L: Accept> Acceptor<L> {
     /// established, which closing would reset. Like all others, they have yet to pass
     /// [`Tls::accept`](crate::Tls::accept).
     pub fn into_backlog(self) -> impl Iterator<Item = (L::Stream, SocketAddr)> {
-        let next = move || match pin!(self.listener.next())
-            .poll(&mut Context::from_waker(Waker::noop()))
-        {
-            Poll::Ready(accepted) => accepted.ok(),
-            Poll::Pending => None,
-        };
-        std::iter::from_fn(next).take(MAX_BACKLOG)
+        std::iter::from_fn(move || self.listener.try_next().ok()).take(MAX_BACKLOG)
     }
 }
 
@@ -80,6 +72,13 @@ pub trait Accept {
 
     /// Accepts the next connection, and returns it with the peer's address.
     fn next(&self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
+
+    /// Accepts a connection that is already queued. Polling [`Self::next`] once can miss it, since
+    /// that depends on the readiness that the runtime last saw, and on the task's budget.
+    ///
+    /// # Errors
+    /// No connection is queued, or the operating system fails to accept it.
+    fn try_next(&self) -> io::Result<(Self::Stream, SocketAddr)>;
 }
 
 impl Accept for super::TcpListener {
@@ -88,6 +87,10 @@ impl Accept for super::TcpListener {
     async fn next(&self) -> io::Result<(Self::Stream, SocketAddr)> {
         self.accept().await
     }
+
+    fn try_next(&self) -> io::Result<(Self::Stream, SocketAddr)> {
+        super::try_accept(self)
+    }
 }
 
 impl Accept for super::StreamListener {
@@ -95,6 +98,10 @@ impl Accept for super::StreamListener {
 
     async fn next(&self) -> io::Result<(Self::Stream, SocketAddr)> {
         self.accept().await
+    }
+
+    fn try_next(&self) -> io::Result<(Self::Stream, SocketAddr)> {
+        self.try_accept()
     }
 }
 
@@ -153,6 +160,9 @@ pub async fn close(mut stream: impl AsyncRead + AsyncWrite + Unpin, final_bytes:
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
     use tokio::time::Instant;
 
     use super::*;
@@ -170,9 +180,8 @@ mod tests {
     async fn established_connections_outlive_their_listener() {
         let listener = crate::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut acceptor = Acceptor::new(listener);
+        // The runtime gets no turn in which it could notice these connections.
         let clients = [(); 3].map(|()| std::net::TcpStream::connect(address).unwrap());
-        let first = acceptor.accept().await;
-        assert_eq!([first].into_iter().chain(acceptor.into_backlog()).count(), clients.len());
+        assert_eq!(Acceptor::new(listener).into_backlog().count(), clients.len());
     }
 }

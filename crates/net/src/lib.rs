@@ -33,10 +33,14 @@ pub use local::{StreamListener, connect_stream};
 pub use reject::ClientRejector;
 pub use security::{MAX_HANDSHAKES, Refused, Tls, TlsError, read_tls_directory};
 #[cfg(feature = "simulation")]
+use simulated::try_accept;
+#[cfg(feature = "simulation")]
 pub use simulated::{StdListener, TcpListener, TcpStream, connect, listen};
 #[cfg(feature = "simulation")]
 pub use simulated_streams::{StreamListener, connect_stream};
 pub use stream::Stream;
+#[cfg(not(feature = "simulation"))]
+use system::try_accept;
 #[cfg(not(feature = "simulation"))]
 pub use system::{StdListener, TcpListener, TcpStream, connect, listen};
 pub use tls::{Mode, Scope};

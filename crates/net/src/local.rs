@@ -11,7 +11,7 @@ use tokio::io::{DuplexStream, duplex};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::mpsc;
 
-use super::{StdListener, Stream, canonical, connect, unix};
+use super::{StdListener, Stream, canonical, connect, try_accept, unix};
 
 /// Capacity of an in-memory pipe in each direction.
 const PIPE_BYTES: usize = 256 << 10;
@@ -52,6 +52,18 @@ impl StreamListener {
     /// The operating system fails to accept the connection.
     pub async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         std::future::poll_fn(|cx| self.poll_accept(cx)).await
+    }
+
+    /// Accepts a queued connection on any transport, or fails with `WouldBlock`.
+    pub(crate) fn try_accept(&self) -> io::Result<(Stream, SocketAddr)> {
+        let from = SocketAddr::new(self.address.ip(), 0);
+        if let Ok(stream) = lock(&self.memory).try_recv() {
+            return Ok((Stream::Memory(stream, self.address), from));
+        }
+        if let Some(Ok(socket)) = self.unix.as_ref().map(unix::try_accept) {
+            return Ok((Stream::Unix(socket, self.address), from));
+        }
+        try_accept(&self.tcp).map(|(stream, address)| (Stream::Tcp(stream), canonical(address)))
     }
 
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, SocketAddr)>> {

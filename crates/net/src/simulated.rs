@@ -48,11 +48,7 @@ impl TcpListener {
     /// # Errors
     /// The address is in use on this host.
     pub fn from_std(listening: StdListener) -> io::Result<Self> {
-        let bind = pin!(turmoil::net::TcpListener::bind(listening.0));
-        match bind.poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(bound) => bound.map(Self),
-            Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
-        }
+        poll_once(turmoil::net::TcpListener::bind(listening.0)).map(Self)
     }
 
     /// Accepts the next connection.
@@ -69,6 +65,18 @@ impl TcpListener {
     /// Never fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
+    }
+}
+
+/// Accepts a queued connection, or fails with `WouldBlock`.
+pub(crate) fn try_accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    poll_once(listener.accept())
+}
+
+fn poll_once<T>(operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    match pin!(operation).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
     }
 }
 

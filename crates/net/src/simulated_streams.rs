@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use crate::{StdListener, Stream, TcpListener, connect};
+use crate::{StdListener, Stream, TcpListener, connect, try_accept};
 
 /// A listener that yields [`Stream`]s.
 pub struct StreamListener(TcpListener);
@@ -23,6 +23,11 @@ impl StreamListener {
     /// Never fails.
     pub async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         self.0.accept().await.map(|(stream, address)| (stream.into(), address))
+    }
+
+    /// Accepts a queued connection, or fails with `WouldBlock`.
+    pub(crate) fn try_accept(&self) -> io::Result<(Stream, SocketAddr)> {
+        try_accept(&self.0).map(|(stream, address)| (stream.into(), address))
     }
 }
 

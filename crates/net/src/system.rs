@@ -61,6 +61,14 @@ pub fn listen(address: SocketAddr, sharing: Sharing) -> io::Result<StdListener> 
         .or_else(|error| bind(without_ipv6(address, &error).ok_or(error)?, sharing))
 }
 
+/// Accepts a queued connection with a system call, or fails with `WouldBlock`.
+pub(crate) fn try_accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let (socket, address) = SockRef::from(listener).accept()?;
+    socket.set_nonblocking(true)?;
+    let address = address.as_socket().ok_or(io::ErrorKind::InvalidData)?;
+    Ok((TcpStream::from_std(socket.into())?, address))
+}
+
 /// Returns `0.0.0.0` as the fallback for `[::]` if the error shows that IPv6 is unavailable.
 fn without_ipv6(address: SocketAddr, error: &io::Error) -> Option<SocketAddr> {
     let is_absent =

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use rustix::io::{Errno, writev};
 use rustix::net::{Shutdown, shutdown};
+use socket2::SockRef;
 use tokio::io::AsyncWrite as _;
 use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::net::{UnixListener, UnixStream};
@@ -29,6 +30,13 @@ fn name(address: SocketAddr) -> Option<String> {
 /// Binds the Unix socket that accompanies the TCP listener at `address`, if possible.
 pub(super) fn listen(address: SocketAddr) -> Option<UnixListener> {
     UnixListener::bind(name(address)?).ok()
+}
+
+/// Accepts a queued connection with a system call, or fails with `WouldBlock`.
+pub(super) fn try_accept(listener: &UnixListener) -> io::Result<Socket> {
+    let (socket, _) = SockRef::from(listener).accept()?;
+    socket.set_nonblocking(true)?;
+    Socket::new(UnixStream::from_std(socket.into())?)
 }
 
 /// Connects to the Unix socket for `address`. Returns `None` if another user owns it, because any

@@ -65,3 +65,14 @@ async fn a_large_write_waits_for_the_reader() {
         assert!(received == sent, "{client:?}");
     }
 }
+
+#[tokio::test]
+async fn the_backlog_holds_the_connections_of_every_transport() {
+    for listener in listeners() {
+        let mut client = connect_stream(&listener.address.to_string()).await.unwrap();
+        client.write_u8(7).await.unwrap();
+        let mut backlog = Vec::from_iter(crate::Acceptor::new(listener).into_backlog());
+        assert_eq!(backlog.len(), 1);
+        assert_eq!(backlog[0].0.read_u8().await.unwrap(), 7);
+    }
+}
