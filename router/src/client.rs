@@ -230,7 +230,8 @@ impl Client {
         }
         let is_large = core.connection.output.len() >= WAKE_OUTPUT_BYTES;
         core.flush(&mut Context::from_waker(&waker));
-        let is_finished = !core.connection.is_open() && core.pipeline.is_empty();
+        let is_ending = !core.connection.is_open() || core.thread.is_draining.get();
+        let is_finished = is_ending && core.pipeline.is_empty();
         if core.connection.is_closed() || is_large || is_finished || core.memory_share.is_counted()
         {
             waker.wake_by_ref();

@@ -1,12 +1,21 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use crate::client::Client;
 use crate::world::{World, hand_off, key_in, part, until};
 
 /// Commands pending at shutdown; enough that the router has not read all of them yet.
 const WAITING: usize = 2_000;
+
+/// Starts a router whose drain outlasts every wait of a test, so that a connection can close in
+/// time only by becoming idle.
+fn start(shard_count: usize) -> World {
+    World::start_with(shard_count, |config| {
+        (config.pipeline_commands_max, config.drain_timeout) = (10, Duration::from_secs(3_600));
+    })
+}
 
 /// Stops the router on another thread, which the caller should join.
 fn stop(world: World) -> thread::JoinHandle<()> {
@@ -30,7 +39,7 @@ fn an_unready_router_keeps_serving() {
 
 #[test]
 fn a_connection_is_closed_once_it_is_idle() {
-    let world = World::start_with(1, |config| config.pipeline_commands_max = 10);
+    let world = start(1);
     let (mut client, mut idle) = (world.client(), world.client());
     let (shard, address) = (world.shards[0].clone(), world.router.resp_address);
     shard.hold(true);
@@ -47,7 +56,7 @@ fn a_connection_is_closed_once_it_is_idle() {
 
 #[test]
 fn eof_and_shutdown_let_received_and_partial_commands_finish() {
-    let world = World::start(2);
+    let world = start(2);
     let mut ended = world.client();
     ended.send_all(["SET a 1", "SET b 2", "MGET a b"]);
     ended.end();
@@ -84,7 +93,7 @@ fn a_stopping_router_fails_commands_that_it_cannot_send() {
 
 #[test]
 fn a_stopping_router_still_follows_a_handoff() {
-    let world = World::start(2);
+    let world = start(2);
     let (range, mut client) = (part(0, 2), world.client());
     let (shards, http) = (world.shards.clone(), world.router.http_address);
     shards[0].freeze(range, true);
@@ -94,6 +103,7 @@ fn a_stopping_router_still_follows_a_handoff() {
     until("the HTTP server has stopped", || std::net::TcpStream::connect(http).is_err());
     hand_off(&shards[0], &shards[1], range, 2);
     client.expect(["OK"]);
+    assert_eq!(client.try_value(), None);
     stopping.join().expect("no panic");
 }
 
