@@ -138,13 +138,14 @@ impl Broker {
     /// The messages in `backlog` that a feed has subscribers for, or `None` if finding them takes
     /// too long. PUBLISH has not checked them against the patterns of a feed that came later.
     fn missed_by<'a>(&self, id: u64, backlog: &'a Backlog) -> Option<Vec<&'a (BatchNo, Message)>> {
+        let topics = self.index.restricted_to(id);
         let (budget, mut missed) = (MatchBudget::default(), Vec::new());
         for published @ (_, message) in &backlog.messages {
-            let mut is_wanted = false;
-            for found in self.index.matching_within(message, &budget) {
-                is_wanted |= found.ok()?.1.contains_key(&id);
+            // Try every pattern even after a match, because the router will do so without a limit.
+            let matches: Result<Vec<_>, _> = topics.matching_within(message, &budget).collect();
+            if !matches.ok()?.is_empty() {
+                missed.push(published);
             }
-            missed.extend(is_wanted.then_some(published));
         }
         Some(missed)
     }

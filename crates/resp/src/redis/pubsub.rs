@@ -307,6 +307,16 @@ impl<T> SubscriberIndex<T> {
         }
     }
 
+    /// An index of the topics of one subscriber.
+    pub fn restricted_to(&self, id: u64) -> SubscriberIndex<&T> {
+        SubscriberIndex(ByKind(self.0.0.each_ref().map(|topics| {
+            let own = topics.iter().filter_map(|(name, subscribers)| {
+                Some((name.clone(), Subscribers::from([(id, subscribers.get(&id)?)])))
+            });
+            own.collect()
+        })))
+    }
+
     /// Whether there are no subscribers.
     pub fn is_empty(&self) -> bool {
         self.0.0.iter().all(BTreeMap::is_empty)

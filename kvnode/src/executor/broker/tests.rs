@@ -88,13 +88,14 @@ fn a_backlog_that_takes_too_long_to_match_is_reported_as_a_gap() {
     let command = Command::new(&["PUBLISH", &"c".repeat(4_000), "x"]);
     // This takes about four million steps for each message.
     let pattern = Topic { kind: TopicKind::Pattern, name: format!("*[x]{:01000}", 0).into() };
-    for (n_messages, is_continuous) in [(8, true), (32, false)] {
+    // The patterns of another feed do not count.
+    for (n_messages, subscriber, is_continuous) in [(8, 1, true), (32, 1, false), (32, 2, true)] {
         let mut broker = leader(8);
         for _ in 0..n_messages {
             broker.execute(Id::Publish, &command, usize::MAX).unwrap();
             broker.commit(0, || Duration::ZERO);
         }
-        broker.set_count(1, &pattern, 1);
+        broker.set_count(subscriber, &pattern, 1);
         let mut events = attach(&mut broker, 1, Some(Predecessor::Leader(7)));
         assert_eq!(received(&mut events), [Event::Started { is_continuous }]);
     }
