@@ -1,17 +1,18 @@
 //! Shell. WATCH and EXEC. A transaction's commands run without interleaving and commit in one
 //! batch, unless a watched key has changed.
 
+use std::time::Duration;
+
 use commands::{CommandError, Keyspace as _, Session};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
-use resp::redis::{PasswordCheck, Reply, Transaction, WatchedKey, may_be_queued};
+use resp::redis::{PasswordCheck, Reply, Transaction, WatchedKey, may_be_queued, time_reply};
 use shard_api::router_protocol::parse_exec;
 use store::RecordKey;
 
 use super::{
     Blocked, CommandOutcome, Executor, ExecutorLimits, collect_keys, listing, pubsub, run_one,
-    script,
 };
 
 const MALFORMED: &str = "ERR RINGKV.EXEC takes keys and versions, then commands on keys";
@@ -108,7 +109,7 @@ impl Executor {
             } else if spec.lists_keys() {
                 listing::run(spec.id, command, &mut space, guards)
             } else if spec.id == Id::Time {
-                Ok(script::time(space.now_ms()))
+                Ok(time_reply(Duration::from_millis(space.now_ms())))
             } else if keys.is_empty() {
                 let check = |_: &[u8], _: &[u8]| PasswordCheck::Unavailable;
                 session.execute(spec.id, command, space.now_ms(), check).map_err(Into::into)

@@ -1,9 +1,11 @@
 //! Shell. Runs scripts in a transaction whose writes are staged.
 
+use std::time::Duration;
+
 use commands::{CommandError, Keyspace as _};
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup, missing_feature};
-use resp::redis::{NOT_AN_INTEGER, Reply, Subscriptions, parse_integer};
+use resp::redis::{NOT_AN_INTEGER, Reply, Subscriptions, parse_integer, time_reply};
 use ring::Point;
 use scripting::{Host, Interpreter, Script};
 use shard_api::router_protocol::RangeRefusal;
@@ -116,7 +118,7 @@ impl Run<'_, '_> {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
         match spec.id {
-            Id::Time => return Ok(time(self.space.now_ms())),
+            Id::Time => return Ok(time_reply(Duration::from_millis(self.space.now_ms()))),
             Id::Ping if command.len() == 1 => return Ok(Reply::Simple("PONG")),
             Id::Ping | Id::Echo => return Ok(Reply::value(command.arg_bytes(1))),
             _ if spec.lists_keys() => {
@@ -197,10 +199,4 @@ fn check_allowed(spec: &CommandSpec) -> Result<(), CommandError> {
         Kind::Read | Kind::Write | Kind::PubSub if !is_versioned => Ok(()),
         _ => Err(CommandError::limit(NOT_ALLOWED)),
     }
-}
-
-/// Builds the reply to TIME from the start time of a script or transaction.
-pub(super) fn time(now_ms: u64) -> Reply {
-    let parts = [now_ms / 1_000, now_ms % 1_000 * 1_000];
-    Reply::Array(parts.map(|part| Reply::text(part.to_string())).to_vec())
 }

@@ -1,5 +1,7 @@
 //! Pure. The server commands: INFO, CONFIG, COMMAND, ACL, MODULE, TIME, ROLE and WAIT.
 
+use std::time::Duration;
+
 use crate::Command;
 use crate::commands::{
     COMMANDS, CommandSpec, Id, Kind, arity_error, lookup, unknown_subcommand_error,
@@ -30,12 +32,15 @@ pub fn execute_server_command(
         Id::Module => single_subcommand(command, "list", Reply::Array(Vec::new())),
         Id::Role => Ok(role()),
         Id::Wait => wait(command, server_info),
-        Id::Time => {
-            let parts = [server_info.unix_micros / 1_000_000, server_info.unix_micros % 1_000_000];
-            Ok(Reply::Array(parts.map(|part| Reply::text(part.to_string())).to_vec()))
-        }
+        Id::Time => Ok(time_reply(Duration::from_micros(server_info.unix_micros))),
         other => Err(format!("ERR {other:?} is not a server command").into()),
     }
+}
+
+/// The reply to TIME, given the time since the Unix epoch.
+pub fn time_reply(now: Duration) -> Reply {
+    let parts = [now.as_secs(), now.subsec_micros().into()];
+    Reply::Array(parts.map(|part| Reply::text(part.to_string())).to_vec())
 }
 
 /// Executes an ACL command on a connection of the user with this name.
