@@ -9,7 +9,7 @@ use e2e::network::Party;
 use e2e::process::{Signal, replica_name, send};
 use e2e::resp::{Client, frame};
 use e2e::status::Status;
-use e2e::{scenario, wait};
+use e2e::{http, scenario, wait};
 use serde_json::json;
 use tokio::process::{Child, Command};
 
@@ -119,6 +119,8 @@ fn messages_reach_the_subscribers_of_every_router() -> anyhow::Result<()> {
         }
 
         resp3.require("PUNSUBSCRIBE", "[punsubscribe n* 0]").await?;
+        let metrics = http::request(&cluster.http, "GET", "/metrics", "", b"").await?.text();
+        ensure!(metrics.contains("ringkv_router_delivered_messages_total 4\n"), "{metrics}");
         publisher.require("PUBSUB NUMPAT", "0").await?;
         resp2.require("RESET", "RESET").await?;
         resp2.require("GET b", "1").await?;
