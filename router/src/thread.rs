@@ -19,9 +19,9 @@ use crate::metrics::{Counters, Metrics};
 use crate::scripts::SharedScripts;
 use crate::stall_clock::StallClock;
 
-/// How long a command may wait for a table change during shutdown. It is short so that the client
-/// gets a reply before the router exits.
-const DRAIN_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
+/// During shutdown, a command may wait for a table change for the drain timeout divided by this, so
+/// that its client gets a reply before the router exits.
+const DRAIN_RETRY_DIVISOR: u32 = 8;
 
 /// The state of a data thread, excluding its clients and shard connections.
 pub(crate) struct Thread {
@@ -129,7 +129,11 @@ impl Thread {
 
     /// How long a command may wait for a table change.
     pub(crate) fn retry_timeout(&self) -> Duration {
-        let wait = self.config.retry_timeout;
-        if self.is_draining.get() { wait.min(DRAIN_RETRY_TIMEOUT) } else { wait }
+        let Config { retry_timeout, drain_timeout, .. } = *self.config;
+        if self.is_draining.get() {
+            retry_timeout.min(drain_timeout / DRAIN_RETRY_DIVISOR)
+        } else {
+            retry_timeout
+        }
     }
 }
