@@ -101,7 +101,7 @@ async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
     let id = client.core.borrow().session.id();
     worker.register_client(id, client);
     let (mut timer, mut has_yielded) = (None, false);
-    while !poll_fn(|cx| poll(client, worker, &mut timer, has_yielded, cx)).await {
+    while !poll_fn(|cx| poll(client, worker, &mut timer, &mut has_yielded, cx)).await {
         // Let the runtime poll the socket again, in case more input has arrived.
         tokio::task::yield_now().await;
         has_yielded = true;
@@ -122,7 +122,7 @@ fn poll(
     client: &Rc<Client>,
     worker: &Rc<Worker>,
     timer: &mut Option<Pin<Box<Sleep>>>,
-    has_yielded: bool,
+    has_yielded: &mut bool,
     cx: &mut Context<'_>,
 ) -> Poll<bool> {
     client.waker.borrow_mut().clone_from(cx.waker());
@@ -151,14 +151,14 @@ fn poll(
         if core.may_read() {
             let is_paused = core.is_paused();
             if core.connection.poll_read(is_paused, &core.thread.counters, cx).is_ready() {
-                has_read = true;
+                (has_read, *has_yielded) = (true, false);
                 continue;
             }
             if core.thread.is_draining.get() && core.is_idle() {
-                if has_yielded {
+                if *has_yielded {
                     core.connection.stop_reading();
                 }
-                return Poll::Ready(has_yielded);
+                return Poll::Ready(*has_yielded);
             }
         }
         match core.check_memory(now, cx) {
