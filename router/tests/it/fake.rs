@@ -121,8 +121,8 @@ impl FakeShard {
         shard
     }
 
-    /// Starts a new instance with the same incarnation, settings and data at `address`. A real
-    /// shard locks its directory, so this instance answers any further command with `BYE`.
+    /// Starts a new instance with the same incarnation and data at `address`. A real shard locks
+    /// its directory, so this instance answers any further read or write with `BYE`.
     pub(crate) fn restart_at(&self, address: SocketAddr) -> Self {
         let mut old = self.state();
         old.is_replaced = true;

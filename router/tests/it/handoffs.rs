@@ -152,7 +152,8 @@ fn a_removed_shard_leaves_the_table() {
 
 #[test]
 fn the_router_follows_a_moved_shard_and_times_out_its_old_address() {
-    let world = World::start_with(2, |config| config.shard_timeout = Duration::from_millis(300));
+    // The old address has a timeout of its own, which is much shorter.
+    let world = World::start_with(2, |config| config.shard_timeout = Duration::from_secs(3_600));
     let key = key_in(part(0, 2));
     let mut client = world.client();
     assert_eq!(client.call(&format!("SET {key} 1")), "OK");
