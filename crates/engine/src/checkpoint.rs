@@ -10,11 +10,11 @@ use bytes::Bytes;
 use lsm_tree::checksum::ChecksummedWriter;
 use lsm_tree::file::TABLES_FOLDER;
 use lsm_tree::{AbstractTree as _, AnyTree};
+use shell::durable_file::sync_dir;
 
 use super::ColumnFamily;
 use super::tree_files::{BLOBS_DIR, CURRENT_FILE, TreeFiles, require_column_families};
 use crate::StoreError;
-use crate::durable_file::sync_dir;
 
 const CHUNK_BYTES: u64 = 1 << 20;
 

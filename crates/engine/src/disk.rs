@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
+use shell::durable_file::sync_dir;
 use shell::file_lock::FileLock;
 use tokio::time::Instant;
 
@@ -40,7 +41,6 @@ use super::reserve::Reserve;
 use super::tables::Tables;
 use super::wal::Wal;
 use super::{Change, ColumnFamily, Engine, ReadMode, Scan, Snapshot};
-use crate::durable_file::sync_dir;
 use crate::{OnFailure, OpenError, StoreConfig, StoreError};
 pub use replica::RecoveredLog;
 use snapshot::Snapshots;

@@ -6,8 +6,9 @@
 use std::path::Path;
 use std::{fs, io};
 
+use shell::durable_file::{if_exists, replace};
+
 use super::ColumnFamily;
-use super::durable_file::{if_exists, replace};
 use super::error::OpenError;
 
 /// The directory format of an unreplicated shard.

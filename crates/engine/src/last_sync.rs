@@ -8,8 +8,9 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
+use shell::durable_file::if_exists;
+
 use super::frame::Position;
-use crate::durable_file::if_exists;
 use crate::error::is_no_space;
 
 const FILE: &str = "SYNCED";

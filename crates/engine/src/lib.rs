@@ -8,7 +8,6 @@
 mod checkpoint;
 mod config;
 mod disk;
-pub mod durable_file;
 mod error;
 mod faulty;
 pub mod format;

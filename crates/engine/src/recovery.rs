@@ -10,6 +10,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use bytes::Bytes;
+use shell::durable_file::sync_dir;
 
 use super::Change;
 use super::frame::{
@@ -19,7 +20,6 @@ use super::frame::{
 use super::memtable::Memtable;
 use super::wal::{FrameLocation, list_wal_numbers, wal_path};
 use crate::OpenError;
-use crate::durable_file::sync_dir;
 
 #[derive(Debug, Default)]
 pub(super) struct Recovered {

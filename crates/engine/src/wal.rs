@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use shell::durable_file::sync_dir;
 use shell::rng::{OsRng, Rng as _};
 
 use super::Change;
 use super::frame::{
     FORMAT, Frame, HEADER_BYTES, Position, PreviousFile, WalHeader, encode_changes, encode_frame,
 };
-use crate::durable_file::sync_dir;
 use crate::error::is_no_space;
 
 const EXTENSION: &str = ".jnl";

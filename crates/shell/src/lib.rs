@@ -1,11 +1,14 @@
 //! Shell. The operating system services that every ringkv process needs: clocks, randomness,
-//! signals, graceful shutdown, file locks, resource limits and exit codes. Only this crate reads
-//! the wall clock or entropy. Timeouts use tokio's clock, which a simulation controls.
+//! backoff, signals, graceful shutdown, durable files, file locks, resource limits and exit codes.
+//! Only this crate reads the wall clock or entropy. Timeouts use tokio's clock, which a simulation
+//! controls.
 
+pub mod backoff;
 pub mod blocking;
 pub mod budget;
 pub mod clock;
 pub mod drain;
+pub mod durable_file;
 pub mod exit;
 pub mod file_lock;
 pub mod log_limiter;
@@ -17,6 +20,7 @@ pub mod rng;
 pub mod signal;
 #[cfg(feature = "simulation")]
 pub mod simulation;
+mod splitmix;
 pub mod text;
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Shell. Randomness, behind a trait so that tests can use a seeded source.
 
+pub use crate::splitmix::SplitMix64;
+
 /// A source of random bits.
 pub trait Rng: Send + Sync {
     /// 64 random bits.

@@ -6,26 +6,24 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use crate::splitmix::SplitMix64;
+
 thread_local! {
-    static RANDOM: Cell<u64> = const { Cell::new(1) };
+    static RANDOM: RefCell<SplitMix64> = const { RefCell::new(SplitMix64::new(1)) };
     static MAX_DISK_DELAY: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     static CLOCK_OFFSETS: RefCell<BTreeMap<IpAddr, i64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// Resets the state for a new simulation with this seed.
 pub fn seed(seed: u64) {
-    RANDOM.set(seed);
+    RANDOM.set(SplitMix64::new(seed));
     MAX_DISK_DELAY.set(Duration::ZERO);
     CLOCK_OFFSETS.take();
 }
 
-/// 64 random bits (splitmix64; Steele, Lea and Flood, 2014).
+/// 64 random bits.
 pub fn next_u64() -> u64 {
-    let state = RANDOM.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
-    RANDOM.set(state);
-    let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
+    RANDOM.with_borrow_mut(SplitMix64::next_u64)
 }
 
 /// Sets the maximum delay before and after each piece of blocking work.

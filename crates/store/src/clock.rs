@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use engine::durable_file::if_exists;
 use engine::{OpenError, StoreError, fatal};
 use parking_lot::Mutex;
 use shell::clock::Clock;
+use shell::durable_file::if_exists;
 
 use super::wall_time::{STEP_MS, WallTime};
 use super::{MetaKey, Store};

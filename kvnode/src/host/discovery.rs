@@ -7,12 +7,12 @@ use std::path::PathBuf;
 
 use crd::api::{ClusterName, LazyClient, storage_pods};
 use crd::names::{Names, STORAGE_HTTP_PORT};
-use engine::durable_file::replace;
 use futures_util::StreamExt as _;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::runtime::{WatchStreamExt as _, reflector, watcher};
 use shard_api::HostWatch;
+use shell::durable_file::replace;
 
 const FILE: &str = "neighbours.json";
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use engine::durable_file::{if_exists, replace};
 use handoff::{ClusterId, Incarnation};
 use serde::{Deserialize, Serialize};
+use shell::durable_file::{if_exists, replace};
 use store::OpenError;
 
 use crate::admin::ApiError;

@@ -11,9 +11,9 @@
 use std::fs;
 use std::path::Path;
 
-use engine::durable_file::if_exists;
 use handoff::Decisions;
 use serde::Deserialize;
+use shell::durable_file::if_exists;
 use store::{MetaKey, Store};
 
 use super::volume::VolumeError;

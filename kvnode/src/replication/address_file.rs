@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use engine::durable_file::replace;
 use shard_api::Membership;
+use shell::durable_file::replace;
 use tokio::sync::watch;
 
 const FILE: &str = "addresses.json";

@@ -6,10 +6,10 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use shell::durable_file::sync_dir;
 use tokio::time::Instant;
 
 use super::Shared;
-use crate::durable_file::sync_dir;
 use crate::memtable::Memtable;
 use crate::wal::{list_wal_numbers, not_retryable, wal_path};
 use crate::{StoreError, format};

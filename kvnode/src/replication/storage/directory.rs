@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use engine::durable_file::{if_exists, sync_dir};
 use engine::format::{self, ENGINE_DIR};
 use shell::clock::{Clock as _, SystemClock};
+use shell::durable_file::{if_exists, sync_dir};
 use store::OpenError;
 
 use super::metadata::{Content, ReplicaMetadata};

@@ -11,13 +11,13 @@ use consensus::{
     ConfState, Entry, EntryType, GetEntriesContext, HardState, HealthIssue, Log, RaftError,
     RaftResult, RaftState, ReplicaId, Snapshot, Storage, StorageError,
 };
-use engine::durable_file::sync_dir;
 use engine::format::{self, ENGINE_DIR, StoreMode};
 use engine::{
     Change, CheckpointStaging, ColumnFamily, DiskEngine, Engine as _, OnFailure, Position,
     RecoveredLog, decode_changes, fatal, is_no_space, require_column_families,
 };
 use planted::Bug;
+use shell::durable_file::sync_dir;
 use shell::rng::{OsRng, Rng as _};
 use store::{Durability, MetaKey, OpenError, StoreConfig, StoreError};
 use tokio::sync::mpsc::UnboundedSender;

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use consensus::ReplicaId;
 use engine::OpenError;
-use engine::durable_file::{if_exists, replace, sync_dir};
 use serde::{Deserialize, Serialize};
+use shell::durable_file::{if_exists, replace, sync_dir};
 use shell::rng::{OsRng, Rng as _};
 
 use crate::config::ReplicaAssignment;

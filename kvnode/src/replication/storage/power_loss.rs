@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::{fs, io};
 
-use engine::durable_file::{if_exists, replace};
+use shell::durable_file::{if_exists, replace};
 use store::Durability;
 
 const FILE: &str = "UNSYNCED";
