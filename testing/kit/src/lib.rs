@@ -1,0 +1,16 @@
+//! Shell. What tests, benchmarks and release checks share. Everything here blocks its thread.
+//!
+//! Where a function panics for the convenience of tests, a `try_` variant returns the error.
+
+mod client;
+mod files;
+mod local_cluster;
+mod ports;
+mod wait;
+
+pub use client::{Client, connect, show};
+pub use files::copy_directory;
+pub use local_cluster::LocalCluster;
+pub use ports::{free_address, free_port};
+pub use resp::{Command, Value};
+pub use wait::{TIMEOUT, try_until, until};
