@@ -44,7 +44,7 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
     for (index, cell) in CELLS.iter().enumerate().filter(is_chosen) {
         let mut command = torture(options.build());
         let seed = (index + 1).to_string();
-        command.args(["--rounds", "1", "--no-calm", "--round-seconds", CELL_SECONDS]);
+        command.args(["--rounds", "1", "--always-inject", "--round-seconds", CELL_SECONDS]);
         command.args(["--seed", &seed]).args(cell.split(' '));
         report.run(&format!("torture {cell}"), &mut command)?;
     }

@@ -80,7 +80,7 @@ fn node_test(file: &str) -> anyhow::Result<()> {
 
 /// Runs a command against a cluster's router, in the directory that `variable` names.
 fn run(variable: &str, command: &str) -> anyhow::Result<()> {
-    let Some(directory) = directory_or_skip(variable)? else { return Ok(()) };
+    let Some(directory) = directory_or_skip(variable) else { return Ok(()) };
     let mut words = command.split(' ');
     let program = directory.join(words.next().unwrap_or_default());
     against_colocated(&[COLOCATED], async |address| {

@@ -5,10 +5,10 @@ use std::env;
 
 use anyhow::Context;
 use e2e::differential::{Plan, Workload, run};
-use e2e::process::is_installed;
 use e2e::redis_server::{Flavor, RedisServer};
+use stages::skips::is_installed;
 
-use crate::{REQUIRED, against_router, against_shard};
+use crate::{against_router, against_shard};
 
 /// Default number of commands through the router. A single shard receives half as many.
 const COMMANDS: usize = 20_000;
@@ -31,7 +31,7 @@ pub(crate) struct Redis {
 impl Redis {
     /// Starts redis-server. Returns `None` if it is not installed and the test may be skipped.
     pub(crate) async fn start() -> anyhow::Result<Option<Self>> {
-        if !is_installed("redis-server", "redis-server", REQUIRED)? {
+        if !is_installed("redis-server", "redis-server") {
             return Ok(None);
         }
         let seed = number("RINGKV_FOREIGN_SEED", SEED)?;

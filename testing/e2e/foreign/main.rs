@@ -13,18 +13,13 @@ use std::path::PathBuf;
 use e2e::cluster::{LocalCluster, Options};
 use e2e::scenario;
 
-/// If this environment variable is set, a test that would be skipped fails instead.
-const REQUIRED: &str = "RINGKV_REQUIRE_FOREIGN";
-
-/// Returns the directory that `variable` names. If it is unset, reports the test as skipped and
-/// returns `None`, or fails if skipping is not allowed.
-fn directory_or_skip(variable: &str) -> anyhow::Result<Option<PathBuf>> {
-    if let Some(directory) = env::var_os(variable) {
-        return Ok(Some(PathBuf::from(directory)));
+/// Returns the directory that `variable` names. If it is unset, reports the test as skipped.
+fn directory_or_skip(variable: &str) -> Option<PathBuf> {
+    let directory = env::var_os(variable).map(PathBuf::from);
+    if directory.is_none() {
+        stages::skips::record(format!("{variable} is not set; run `cargo xtask compatibility`"));
     }
-    anyhow::ensure!(env::var_os(REQUIRED).is_none(), "{variable} is not set");
-    println!("    skipped: {variable} is not set; run `cargo xtask foreign`");
-    Ok(None)
+    directory
 }
 
 /// Runs a test against the router of a three-shard cluster.

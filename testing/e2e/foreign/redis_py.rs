@@ -32,7 +32,7 @@ const DIRECTORY: &str = "RINGKV_REDIS_PY";
 
 #[test]
 fn redis_py_through_the_router() -> anyhow::Result<()> {
-    let Some(directory) = directory_or_skip(DIRECTORY)? else { return Ok(()) };
+    let Some(directory) = directory_or_skip(DIRECTORY) else { return Ok(()) };
     // The tests use keys without hash tags in one command.
     against_colocated(&[0], async |address| suite(&directory, address))
 }

@@ -64,19 +64,19 @@ const SOURCES: &str = "RINGKV_REDIS_SOURCES";
 
 #[test]
 fn redis_tcl_through_the_router() -> anyhow::Result<()> {
-    let Some(sources) = directory_or_skip(SOURCES)? else { return Ok(()) };
+    let Some(sources) = directory_or_skip(SOURCES) else { return Ok(()) };
     against_router(async |address| suite(&sources, address, &UNITS))
 }
 
 #[test]
 fn redis_tcl_on_a_colocated_database() -> anyhow::Result<()> {
-    let Some(sources) = directory_or_skip(SOURCES)? else { return Ok(()) };
+    let Some(sources) = directory_or_skip(SOURCES) else { return Ok(()) };
     against_colocated(&[DATABASE], async |address| suite(&sources, address, &COLOCATED_UNITS))
 }
 
 #[test]
 fn redis_tcl_to_a_single_shard() -> anyhow::Result<()> {
-    let Some(sources) = directory_or_skip(SOURCES)? else { return Ok(()) };
+    let Some(sources) = directory_or_skip(SOURCES) else { return Ok(()) };
     // A single shard owns all keys, so it accepts transactions that a router refuses, and it has no
     // subscribers. The list of expected failures describes a router, so two units are skipped.
     let units = Vec::from_iter(

@@ -354,16 +354,15 @@ impl Drop for LocalCluster {
     }
 }
 
-/// Returns the binary under test: `RINGKV_BIN` if set, otherwise cargo's release build.
+/// Returns the binary under test: `RINGKV_BIN` if set, or else the one that Cargo has built for the
+/// running test.
 ///
 /// # Errors
-/// Fails if the file cannot be opened.
+/// Fails if there is neither, or the file cannot be opened.
 pub fn binary() -> anyhow::Result<PathBuf> {
-    let built = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/release/ringkv");
-    let path = std::env::var_os("RINGKV_BIN").map_or(built, PathBuf::from);
-    File::open(&path).with_context(|| {
-        format!("{} not found; run cargo build --release -p ringkv", path.display())
-    })?;
+    let path = ["RINGKV_BIN", "CARGO_BIN_EXE_ringkv"].into_iter().find_map(std::env::var_os);
+    let path = PathBuf::from(path.context("set RINGKV_BIN to the path of the binary to test")?);
+    File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
     Ok(path)
 }
 

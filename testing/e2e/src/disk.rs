@@ -166,7 +166,7 @@ mod tests {
             let disk = match PoweredDisk::make(directory.path(), "disk")? {
                 Ok(disk) => disk,
                 Err(reason) => {
-                    println!("    skipped: {reason}");
+                    stages::skips::record(reason);
                     return Ok(());
                 }
             };

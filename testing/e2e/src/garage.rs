@@ -12,7 +12,6 @@ use stages::processes::output_of;
 use tempfile::TempDir;
 
 use crate::cluster::free_address;
-use crate::process::is_available;
 
 /// The name of the bucket.
 pub const BUCKET: &str = "backups";
@@ -21,14 +20,6 @@ const ACCESS_KEY_ID: &str = "GK0123456789abcdef01234567";
 const SECRET_ACCESS_KEY: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2";
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Whether Garage is installed. If not, prints a skip notice.
-///
-/// # Errors
-/// Fails if it is missing and tests may not be skipped.
-pub fn is_installed() -> anyhow::Result<bool> {
-    is_available(&conda::test_servers().program("garage"))
-}
 
 /// A single Garage node, killed on drop.
 pub struct Garage {
@@ -40,8 +31,7 @@ pub struct Garage {
 }
 
 impl Garage {
-    /// Starts Garage on loopback. Returns `None` if it is not installed and the test may be
-    /// skipped.
+    /// Starts Garage on loopback. Records a skip and returns `None` if it is not installed.
     ///
     /// # Errors
     /// Fails if Garage does not become ready. The error includes its log.
@@ -55,7 +45,7 @@ impl Garage {
     /// # Errors
     /// Fails if Garage does not become ready. The error includes its log.
     pub fn start_at(address: &str, wrapper: &[&str]) -> anyhow::Result<Option<Self>> {
-        if !is_installed()? {
+        if !conda::test_servers().provides("garage") {
             return Ok(None);
         }
         let directory = tempfile::Builder::new().prefix("ringkv-garage-").tempdir()?;

@@ -45,3 +45,16 @@ pub fn scenario<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::R
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     tokio::task::LocalSet::new().block_on(&runtime, future)
 }
+
+/// Like [`scenario`], for a load that an unoptimized `ringkv` cannot sustain. The test's name must
+/// start with `load_test_`, by which `cargo xtask test` selects it for an optimized build.
+///
+/// # Errors
+/// Returns the scenario's error.
+pub fn load_test(future: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    if cfg!(debug_assertions) && std::env::var_os("RINGKV_BIN").is_none() {
+        stages::skips::record("needs an optimized build; run `cargo xtask test --only load`");
+        return Ok(());
+    }
+    scenario(future)
+}

@@ -2,7 +2,6 @@
 //! what the cluster reports about itself.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::env;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
@@ -11,13 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
-use stages::packages;
 
 use crate::wait;
 
-/// If this environment variable is set, a test fails instead of being skipped when a Redis tool or
-/// a test server is missing.
-pub const REQUIRE_TOOLS: &str = "RINGKV_REQUIRE_REDIS_TOOLS";
 /// Timeout for a signalled process to exit or stop.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between checks of whether a process has stopped.
@@ -73,30 +68,6 @@ impl Process {
 #[must_use]
 pub fn replica_name(shard: &str, host: &str) -> String {
     if shard == host { shard.to_owned() } else { format!("{shard}@{host}") }
-}
-
-/// Whether `program` is installed. If not, prints a skip notice that names its Debian `package`.
-///
-/// # Errors
-/// Fails if the program is missing and the environment variable `required` is set.
-pub fn is_installed(program: &str, package: &str, required: &str) -> anyhow::Result<bool> {
-    exists_or_skip(program, &format!("on Debian: apt-get install {package}"), required)
-}
-
-/// Like [`is_installed`], for a program of [`stages::conda::test_servers`].
-pub(crate) fn is_available(program: &Path) -> anyhow::Result<bool> {
-    let remedy = "install micromamba and run `cargo xtask test`";
-    exists_or_skip(&program.to_string_lossy(), remedy, REQUIRE_TOOLS)
-}
-
-fn exists_or_skip(program: &str, remedy: &str, required: &str) -> anyhow::Result<bool> {
-    let found = packages::exists(program);
-    if !found {
-        let advice = format!("{program} is not installed; {remedy}");
-        ensure!(env::var_os(required).is_none(), "{advice}");
-        println!("    skipped: {advice}");
-    }
-    Ok(found)
 }
 
 /// Waits until all of `processes` have exited.

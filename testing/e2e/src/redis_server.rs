@@ -6,12 +6,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use stages::conda;
+use stages::{conda, skips};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use crate::cluster::free_address;
-use crate::process::{REQUIRE_TOOLS, is_available, is_installed};
 use crate::resp::Client;
 use crate::wait;
 
@@ -41,14 +40,12 @@ impl Flavor {
         }
     }
 
-    /// Whether the server is installed. If not, prints a skip notice.
-    ///
-    /// # Errors
-    /// Fails if it is missing and tests may not be skipped.
-    pub fn is_installed(self) -> anyhow::Result<bool> {
+    /// Whether the server is installed. If not, records that the current test is skipped.
+    #[must_use]
+    pub fn is_installed(self) -> bool {
         match self {
-            Self::Redis => is_installed("redis-server", "redis-server", REQUIRE_TOOLS),
-            Self::Valkey => is_available(&self.program()),
+            Self::Redis => skips::is_installed("redis-server", "redis-server"),
+            Self::Valkey => conda::test_servers().provides("valkey-server"),
         }
     }
 }
@@ -65,12 +62,12 @@ pub struct RedisServer {
 
 impl RedisServer {
     /// Starts a server and waits until it has loaded its data. `arguments` override the defaults.
-    /// Returns `None` if the server is not installed and the test may be skipped.
+    /// Records a skip and returns `None` if the server is not installed.
     ///
     /// # Errors
     /// Fails if the server exits or does not become ready. The error includes its log.
     pub async fn start(flavor: Flavor, arguments: &[&str]) -> anyhow::Result<Option<Self>> {
-        if !flavor.is_installed()? {
+        if !flavor.is_installed() {
             return Ok(None);
         }
         let (directory, address) = (tempfile::tempdir()?, free_address()?);

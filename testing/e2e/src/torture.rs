@@ -35,7 +35,7 @@ pub async fn run(arguments: &[String]) -> anyhow::Result<()> {
     let repeat = format!("cargo xtask torture {}", arguments.join(" "));
     let (started, summary) = (Instant::now(), Summary::default());
     let mut campaign = Campaign { options, repeat, started, summary };
-    let mut number = campaign.options.first_life;
+    let mut number = campaign.options.first_cluster;
     while !campaign.stopped() {
         campaign.run_cluster(number).await?;
         number += 1;
@@ -158,7 +158,7 @@ impl Campaign {
         fs::create_dir_all(&directory)
             .with_context(|| format!("cannot make {}", directory.display()))?;
         let repeat =
-            format!("{} --first-life {cluster_number} --rounds {}", self.repeat, index + 1);
+            format!("{} --first-cluster {cluster_number} --rounds {}", self.repeat, index + 1);
         let mut text = format!("{repeat}\n\n{timeline}\n");
         let what = match failure {
             // Put the root cause first, ahead of the cluster's lengthy output.

@@ -7,7 +7,9 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use crate::processes::output_of;
-use crate::root;
+use crate::{packages, root, skips};
+
+const REMEDY: &str = "install micromamba, and pass --install to `cargo xtask`";
 
 /// A set of conda-forge packages, installed together under `target`.
 #[derive(Clone, Debug)]
@@ -53,6 +55,16 @@ impl Environment {
         Some(self.programs().join(name)).filter(|path| path.exists()).unwrap_or_else(|| name.into())
     }
 
+    /// Whether [`Self::program`] exists. If not, records that the current test is skipped.
+    #[must_use]
+    pub fn provides(&self, name: &str) -> bool {
+        let is_found = packages::exists(&self.program(name).to_string_lossy());
+        if !is_found {
+            skips::record(format!("{name} is not installed; {REMEDY}"));
+        }
+        is_found
+    }
+
     /// Installs the packages unless they are installed already.
     ///
     /// # Errors
@@ -62,7 +74,7 @@ impl Environment {
             return Ok(());
         }
         let names = self.packages.join(" and ");
-        ensure!(may_install, "{names} are not installed; run without --no-install once");
+        ensure!(may_install && packages::exists("micromamba"), "missing {names}; {REMEDY}");
         println!("installing {names}");
         fs::create_dir_all(&self.parent)
             .with_context(|| format!("cannot create {}", self.parent.display()))?;

@@ -7,6 +7,7 @@ pub mod packages;
 pub mod processes;
 pub mod release;
 mod report;
+pub mod skips;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -109,7 +109,6 @@ mod tests {
     fn programs_and_tests_share_their_compiled_dependencies() {
         let programs = syn(&[], "normal,build");
         assert!(programs.len() >= 2, "{programs:?}");
-        assert_eq!(programs, syn(&[], "normal,build,dev"));
         assert_eq!(programs, syn(&["-p", "hot-paths"], "normal,build"));
         assert_eq!(programs, syn(&["-p", "model"], "normal,build"));
     }

@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn cycles_are_found_in_test_crates() {
         let cycle = [("pod", "use crate::kubelet::lock;"), ("kubelet", "use crate::pod::run;")];
-        for root in ["testing/judge/src", "testing/e2e/operator", "testing/e2e/tests"] {
+        for root in ["testing/judge/src", "testing/e2e/operator", "cli/tests/e2e"] {
             assert_eq!(violations_in(root, &cycle).len(), 2, "{root}");
             assert_eq!(violations_in(root, &cycle[..1]), Vec::<String>::new(), "{root}");
         }

@@ -6,7 +6,8 @@ use crate::{Openssl, assert_serves, authority, days, files, issue, issued};
 
 #[test]
 fn a_strict_verifier_accepts_the_certificates_of_two_cas_side_by_side() {
-    let (openssl, cas) = (Openssl::new(), [authority(), authority()]);
+    let Some(openssl) = Openssl::find() else { return };
+    let cas = [authority(), authority()];
     openssl.write("cas", cas.each_ref().map(Authority::certificate_pem).concat());
     let names = ["localhost", "::1"].map(str::to_owned);
     let [first, second] = cas.map(|ca| {
@@ -34,7 +35,7 @@ fn a_stored_ca_issues_certificates_that_the_original_verifies() {
 
     let mismatched = Authority::from_pem(original.certificate_pem(), authority().key_pem());
     assert!(matches!(mismatched.unwrap_err().cause, Cause::MismatchedKey(_)));
-    let openssl = Openssl::new();
+    let Some(openssl) = Openssl::find() else { return };
     openssl.root("root");
     let foreign = Authority::from_pem(openssl.read("root.crt"), openssl.read("root.key"));
     assert_eq!(foreign.unwrap_err().cause, Cause::ForeignAuthority);

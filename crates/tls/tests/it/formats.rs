@@ -8,7 +8,7 @@ use crate::{Openssl, assert_serves, assert_starts, authority, days, files, issue
 
 #[test]
 fn every_usual_key_format_works() {
-    let openssl = Openssl::new();
+    let Some(openssl) = Openssl::find() else { return };
     for (command, first_line) in [
         ("genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048", "PRIVATE KEY"),
         ("pkey -in key -traditional", "RSA PRIVATE KEY"),
@@ -61,7 +61,7 @@ fn the_key_and_the_certificate_may_share_a_file() {
 
 #[test]
 fn a_chain_must_be_complete_and_start_with_the_leaf() {
-    let openssl = Openssl::new();
+    let Some(openssl) = Openssl::find() else { return };
     openssl.root("root");
     let middle = openssl.sign("middle", "root", "basicConstraints=critical,CA:TRUE");
     let leaf = openssl.sign("leaf", "middle", "subjectAltName=DNS:localhost");
@@ -81,7 +81,7 @@ fn a_chain_must_be_complete_and_start_with_the_leaf() {
 
 #[test]
 fn an_unusable_key_is_explained() {
-    let openssl = Openssl::new();
+    let Some(openssl) = Openssl::find() else { return };
     openssl.root("root");
     let good = openssl.sign("leaf", "root", "subjectAltName=DNS:localhost");
     for (command, expected) in [
@@ -115,7 +115,7 @@ fn an_unusable_key_is_explained() {
 
 #[test]
 fn an_unusable_certificate_is_explained() {
-    let openssl = Openssl::new();
+    let Some(openssl) = Openssl::find() else { return };
     openssl.root("root");
     let good = openssl.sign("leaf", "root", "subjectAltName=DNS:localhost");
     for (command, expected) in [

@@ -108,8 +108,10 @@ fn assert_serves(files: &Files) {
 struct Openssl(TempDir);
 
 impl Openssl {
-    fn new() -> Self {
-        Self(tempfile::tempdir().expect("a directory"))
+    /// Returns `None`, and reports the test as skipped, if the program is not installed.
+    fn find() -> Option<Self> {
+        let is_installed = stages::skips::is_installed("openssl", "openssl");
+        is_installed.then(|| Self(tempfile::tempdir().expect("a directory")))
     }
 
     /// Returns the command's standard output.
@@ -117,7 +119,7 @@ impl Openssl {
     fn run(&self, arguments: &str) -> String {
         let mut command = Command::new("openssl");
         let output = command.args(arguments.split_whitespace()).current_dir(&self.0).output();
-        let output = output.expect("these tests need openssl; on Debian: apt-get install openssl");
+        let output = output.expect("openssl starts");
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "openssl {arguments}: {stderr}");
         String::from_utf8(output.stdout).expect("text")

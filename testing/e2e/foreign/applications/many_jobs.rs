@@ -24,7 +24,7 @@ const MAX_JOBS_BETWEEN_FAULTS: u64 = 3_000;
 
 #[test]
 fn acknowledged_jobs_survive_failovers_and_rescaling() -> anyhow::Result<()> {
-    let Some(directory) = directory_or_skip(NODE)? else { return Ok(()) };
+    let Some(directory) = directory_or_skip(NODE) else { return Ok(()) };
     let jobs = env::var("RINGKV_JOBS").map_or(Ok(DEFAULT_JOBS), |jobs| jobs.parse())?;
     let extra_args = vec!["--copies=3".to_owned(), format!("--colocate-db={COLOCATED}")];
     let options = Options { extra_args, durability: "always", ..Options::shards(SHARDS) };

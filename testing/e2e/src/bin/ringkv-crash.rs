@@ -83,7 +83,7 @@ fn part<T: Display>(
     match summary {
         Ok(summary) => println!("{name}: {summary}"),
         Err(why) if arguments.require_all => bail!("{name} cannot run here: {why}"),
-        Err(why) => println!("skipped: {name}: {why}"),
+        Err(why) => stages::skips::record(format!("{name}: {why}")),
     }
     Ok(())
 }

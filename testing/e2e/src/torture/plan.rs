@@ -36,17 +36,17 @@ pub(super) struct Options {
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
     /// The number of the first cluster. Use it to reproduce a failure.
-    #[arg(long, default_value_t = 0)]
-    pub(super) first_life: u32,
+    #[arg(long, alias = "first-life", default_value_t = 0)]
+    pub(super) first_cluster: u32,
     /// The kinds of faults to inject.
     #[arg(long, value_delimiter = ',', default_value = "kill,pause,partition,slow,half-open")]
     pub(super) nemesis: Vec<Nemesis>,
     /// Do not rescale the cluster.
     #[arg(long)]
     pub(super) no_scale: bool,
-    /// Inject faults in every round.
-    #[arg(long)]
-    no_calm: bool,
+    /// Inject faults in every round. By default, one round in ten has none.
+    #[arg(long, alias = "no-calm")]
+    always_inject: bool,
     /// Instead of randomly timed faults, inject this many per round that replication must mask, one
     /// at a time and during rebalances. Measures how long keys are unavailable.
     #[arg(long, default_value_t = 0, requires = "copies")]
@@ -214,9 +214,9 @@ impl Options {
         let mut random = self.random(u64::from(number) + 1);
         let seed = random.next();
         let (mut faults, mut events) = (Vec::new(), Vec::new());
-        let is_calm = !self.no_calm && random.once_in(10);
+        let is_fault_free = !self.always_inject && random.once_in(10);
         let n_faults =
-            if is_calm || self.failovers > 0 { 0 } else { 1 + random.below(self.faults) };
+            if is_fault_free || self.failovers > 0 { 0 } else { 1 + random.below(self.faults) };
         for _ in 0..n_faults {
             let Some(fault) = self.fault(&mut random) else { continue };
             let (index, begin) = (faults.len(), self.moment(&mut random));

@@ -91,7 +91,7 @@ fn a_full_directory_fails_the_backup_and_keeps_the_previous_one() -> anyhow::Res
     scenario(async {
         let (directory, location) = (tempfile::tempdir()?, tempfile::tempdir()?);
         let Some(disk) = Disk::mount(location.path(), "16M") else {
-            println!("    skipped: mounting a disk requires root");
+            stages::skips::record("mounting a disk requires root");
             return Ok(());
         };
         let cluster = start_with(1, &contents::sample()).await?;

@@ -4,15 +4,14 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use e2e::cluster::{LocalCluster, Options};
-use e2e::process::{REQUIRE_TOOLS, is_installed};
-use e2e::scenario;
+use stages::skips::is_installed;
 
 /// Requests of each kind that redis-benchmark sends.
 const REQUESTS: &str = "20000";
 
 #[test]
-fn redis_clients_against_the_router() -> anyhow::Result<()> {
-    scenario(async {
+fn load_test_redis_clients_against_the_router() -> anyhow::Result<()> {
+    e2e::load_test(async {
         let mut cluster = LocalCluster::start(Options::shards(3)).await?;
         every_client(&cluster.resp)?;
         cluster.stop().await
@@ -20,8 +19,8 @@ fn redis_clients_against_the_router() -> anyhow::Result<()> {
 }
 
 #[test]
-fn redis_clients_against_a_single_shard() -> anyhow::Result<()> {
-    scenario(async {
+fn load_test_redis_clients_against_a_single_shard() -> anyhow::Result<()> {
+    e2e::load_test(async {
         let mut cluster = LocalCluster::start(Options::shards(1)).await?;
         every_client(&cluster.first_shard().await?)?;
         cluster.stop().await
@@ -68,7 +67,7 @@ fn redis_crate(address: &str) -> anyhow::Result<()> {
 }
 
 fn redis_cli(address: &str) -> anyhow::Result<()> {
-    if !is_installed("redis-cli", "redis-tools", REQUIRE_TOOLS)? {
+    if !is_installed("redis-cli", "redis-tools") {
         return Ok(());
     }
     let cases: [(&[&str], &str); 12] = [
@@ -106,7 +105,7 @@ fn cli(address: &str, arguments: &[&str]) -> anyhow::Result<String> {
 }
 
 fn redis_benchmark(address: &str) -> anyhow::Result<()> {
-    if !is_installed("redis-benchmark", "redis-tools", REQUIRE_TOOLS)? {
+    if !is_installed("redis-benchmark", "redis-tools") {
         return Ok(());
     }
     let (_, port) = address.rsplit_once(':').context("no port")?;

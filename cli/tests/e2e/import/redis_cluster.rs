@@ -64,7 +64,7 @@ async fn migrate(from: &mut Node, to: &Node, key: &str) -> Result<()> {
 #[test]
 fn a_cluster_is_followed_through_a_slot_migration_and_a_failover() -> Result<()> {
     scenario(Box::pin(async {
-        if !Flavor::Redis.is_installed()? {
+        if !Flavor::Redis.is_installed() {
             return Ok(());
         }
         let (mut nodes, cluster) = tokio::try_join!(start_nodes(), target())?;

@@ -179,7 +179,7 @@ fn a_hung_or_failed_disk_causes_a_failover() -> anyhow::Result<()> {
         let directory = tempfile::tempdir()?;
         let make = |name| PoweredDisk::make(directory.path(), name);
         let (Ok(hanging), Ok(failing)) = (make("hanging")?, make("failing")?) else {
-            println!("    skipped: mounting a disk requires root");
+            stages::skips::record("mounting a disk requires root");
             return Ok(());
         };
         let (mut cluster, mut history) = start_on(&[hanging.path(), failing.path()]).await?;
@@ -202,7 +202,7 @@ fn a_full_disk_on_one_host_fails_no_write() -> anyhow::Result<()> {
     scenario(async {
         let directory = tempfile::tempdir()?;
         let Some(disk) = Disk::mount(directory.path(), "1G") else {
-            println!("    skipped: mounting a disk requires root");
+            stages::skips::record("mounting a disk requires root");
             return Ok(());
         };
         let (mut cluster, mut history) = start_on(&[directory.path()]).await?;
@@ -374,7 +374,7 @@ fn replicated(shards: u16) -> Options {
 async fn start_from(fixture: &str) -> anyhow::Result<LocalCluster> {
     let mut cluster = LocalCluster::prepare(Options::shards(3))?;
     fs::create_dir(&cluster.data)?;
-    let fixture = format!("{}/tests/fixtures/{fixture}", env!("CARGO_MANIFEST_DIR"));
+    let fixture = format!("{}/tests/e2e/fixtures/{fixture}", env!("CARGO_MANIFEST_DIR"));
     output_of(Command::new("tar").args(["-xzf", &fixture, "-C"]).arg(&cluster.data))?;
     cluster.launch()?;
     cluster.wait_ready().await?;

@@ -8,15 +8,16 @@ use e2e::{scenario, torture, wait};
 use serde_json::json;
 
 #[test]
-fn back_to_back_rescaling_and_kills() -> anyhow::Result<()> {
+fn load_test_back_to_back_rescaling_and_kills() -> anyhow::Result<()> {
     // With the default seed, these two clusters use different durability modes.
-    for first_life in [1, 2] {
-        let failures = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/torture");
+    for first_cluster in [1, 2] {
+        let failures = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/torture");
         let arguments = format!(
-            "--nemesis kill --no-calm --rounds 2 --first-life {first_life} --failures {failures}"
+            "--nemesis kill --always-inject --rounds 2 --first-cluster {first_cluster} \
+             --failures {failures}"
         );
         let arguments: Vec<String> = arguments.split(' ').map(ToOwned::to_owned).collect();
-        scenario(torture::run(&arguments))?;
+        e2e::load_test(torture::run(&arguments))?;
     }
     Ok(())
 }

@@ -5,9 +5,9 @@ use std::fs;
 use anyhow::{Result, ensure};
 use e2e::cli::Ringkv;
 use e2e::cluster::{LocalCluster, Options};
-use e2e::process::{REQUIRE_TOOLS, is_installed};
 use e2e::resp::Client;
 use e2e::{http, scenario, wait};
+use stages::skips::is_installed;
 use tls::Reports;
 use tokio::process::Command;
 use tokio_rustls::rustls::AlertDescription::{CertificateExpired, CertificateRequired, UnknownCA};
@@ -35,13 +35,13 @@ fn clients_verify_a_generated_certificate_and_plaintext_is_explained() -> Result
             ensure!(text.contains(expected), "{line}: {text}");
             Ok(())
         };
-        if is_installed("redis-cli", "redis-tools", REQUIRE_TOOLS)? {
+        if is_installed("redis-cli", "redis-tools") {
             let cli = format!("redis-cli -h {}", cluster.resp.replace(':', " -p "));
             run(format!("{cli} --tls --cacert ca.crt GET greeting"), "hello").await?;
             run(format!("{cli} --tls --cacert foreign.crt PING"), "verify failed").await?;
             run(format!("{cli} GET greeting"), "requires TLS").await?;
         }
-        if is_installed("curl", "curl", REQUIRE_TOOLS)? {
+        if is_installed("curl", "curl") {
             let curl = "curl --disable --silent --show-error --noproxy *";
             let (by_name, by_ip) = (url("https", &cluster.http), &cluster.http);
             for target in [format!("--tlsv1.3 {by_name}"), format!("--tls-max 1.2 https://{by_ip}")]

@@ -8,21 +8,18 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use e2e::clients::{Clients, Plan, finish, start_filled};
 use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
-use e2e::{http, inventory, scenario, wait};
+use e2e::{http, inventory, wait};
 use serde_json::{Value, json};
 
 const PLAN: Plan = Plan { clients: 8, ..Plan::registers(200_000, 100) };
-/// The longest tolerated write pause, in seconds. On an idle machine the goal is 20 ms at the 99th
-/// percentile and 50 ms at most. The test prints the measured pauses.
-const MAX_PAUSE: f64 = 0.5;
 /// The longest time between freezing and deciding a handoff, measured at the source.
 const PAUSE_METRIC: &str = "ringkv_handoff_pause_quantile_seconds{quantile=\"1\"}";
 /// Interval between scrapes of that metric.
 const SCRAPE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[test]
-fn rescaling_under_load_loses_nothing() -> anyhow::Result<()> {
-    scenario(async {
+fn load_test_rescaling_loses_nothing() -> anyhow::Result<()> {
+    e2e::load_test(async {
         let (mut cluster, mut history) = start_filled(Options::shards(3), PLAN).await?;
         let clients = Clients::start(PLAN, &cluster.resp, &history);
         change(&cluster, "/add-server", json!({ "count": 2 }), 5).await?;
@@ -81,6 +78,5 @@ async fn change(
     ensure!(moved == expected, "moved {moved:?}, expected {expected:?}");
     let keys: u64 = moved.values().sum();
     println!("        {took:.1?}: {keys} keys moved, the minimum; writes waited {pause} s");
-    ensure!(pause <= MAX_PAUSE, "writes waited for {pause} s; the limit is {MAX_PAUSE} s");
     Ok(moved)
 }

@@ -127,7 +127,7 @@ fn redis_and_valkey_load_an_export_and_the_chunks_of_a_backup() -> anyhow::Resul
 
         let small = tempfile::tempdir()?;
         let Some(_disk) = Disk::mount(small.path(), "64K") else {
-            println!("    skipped: mounting a disk requires root");
+            stages::skips::record("mounting a disk requires root");
             return Ok(());
         };
         require_failure(export(&small.path().join("dump.rdb")), &["space"]).await?;

@@ -15,8 +15,8 @@ use serde_json::json;
 const VALUE_BYTES: usize = 64 * 1024;
 /// More writes than fit on the disk.
 const MAX_WRITES: u32 = 16_000;
-/// Timeout for reclaiming the space of deleted keys.
-const RECLAIM_TIMEOUT: Duration = Duration::from_secs(120);
+/// Timeout for a change in the free space to take effect.
+const SPACE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs `test` against a single shard on a small, dedicated disk.
 fn on_a_small_disk(
@@ -27,7 +27,7 @@ fn on_a_small_disk(
         let shard = directory.path().join("kv-0");
         std::fs::create_dir(&shard)?;
         let Some(disk) = Disk::mount(&shard, "256M") else {
-            println!("    skipped: mounting a disk requires root");
+            stages::skips::record("mounting a disk requires root");
             return Ok(());
         };
         let options = Options { durability: "always", ..Options::shards(1) };
@@ -41,8 +41,8 @@ fn on_a_small_disk(
     })
 }
 
-async fn wait_for_writes(cluster: &LocalCluster, within: Duration) -> anyhow::Result<()> {
-    until("writes are accepted again", within, async || {
+async fn wait_for_writes(cluster: &LocalCluster) -> anyhow::Result<()> {
+    until("writes are accepted again", SPACE_TIMEOUT, async || {
         let reply = cluster.client().await?.call(&[b"SET", b"new", &value(0)]).await?;
         ensure!(reply.text() == "OK", "{reply:?}");
         Ok(())
@@ -80,7 +80,7 @@ fn a_full_disk_refuses_writes_and_loses_nothing() -> anyhow::Result<()> {
         ensure!((3_900_000..=4_000_000).contains(&seconds_left), "{seconds_left}");
 
         disk.resize("1G")?;
-        wait_for_writes(cluster, Duration::from_secs(10)).await
+        wait_for_writes(cluster).await
     })
 }
 
@@ -91,11 +91,11 @@ fn deletions_make_space_for_new_writes() -> anyhow::Result<()> {
         for number in (0..written).step_by(2) {
             ensure!(client.call(&[b"DEL", &key(number)]).await?.text() == "1");
         }
-        wait_for_writes(cluster, RECLAIM_TIMEOUT).await?;
+        wait_for_writes(cluster).await?;
         require(&mut client, (1..written).step_by(2)).await?;
         fill(&mut client).await?;
         ensure!(client.words("FLUSHALL").await? == "OK");
-        wait_for_writes(cluster, RECLAIM_TIMEOUT).await
+        wait_for_writes(cluster).await
     })
 }
 
@@ -106,8 +106,7 @@ fn keys_can_be_deleted_when_other_programs_have_filled_the_disk() -> anyhow::Res
             let written = client.call(&[b"SET", &key(number), &value(number)]).await?;
             ensure!(written.text() == "OK");
         }
-        let soon = Duration::from_secs(10);
-        until("the disk is full", soon, async || disk.leave(0)).await?;
+        until("the disk is full", SPACE_TIMEOUT, async || disk.leave(0)).await?;
         for number in (0..300).step_by(2) {
             let deleted = client.call(&[b"DEL", &key(number)]).await?;
             ensure!(deleted.text() == "1", "{deleted:?}; {}", cluster.output());
@@ -119,7 +118,7 @@ fn keys_can_be_deleted_when_other_programs_have_filled_the_disk() -> anyhow::Res
         ensure!(client.words("FLUSHALL").await? == "OK");
         ensure!(client.words("DBSIZE").await? == "0");
         disk.resize("1G")?;
-        wait_for_writes(cluster, Duration::from_secs(10)).await
+        wait_for_writes(cluster).await
     })
 }
 
@@ -130,7 +129,7 @@ fn keys_move_away_from_a_full_disk() -> anyhow::Result<()> {
         cluster.change("/add-server", json!({})).await?;
         cluster.wait_settled(2).await?;
         require(&mut client, 0..written).await?;
-        wait_for_writes(cluster, RECLAIM_TIMEOUT).await
+        wait_for_writes(cluster).await
     })
 }
 

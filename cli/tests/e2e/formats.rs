@@ -18,7 +18,7 @@ fn collections_and_packed_values_open_whole_and_can_move() -> anyhow::Result<()>
             let mut cluster = LocalCluster::prepare(Options::shards(3))?;
             fs::create_dir(&cluster.data)?;
             let directory = env!("CARGO_MANIFEST_DIR");
-            let fixture = format!("{directory}/tests/fixtures/store-format-{format}.tar.gz");
+            let fixture = format!("{directory}/tests/e2e/fixtures/store-format-{format}.tar.gz");
             output_of(Command::new("tar").args(["-xzf", &fixture, "-C"]).arg(&cluster.data))?;
             cluster.launch()?;
             cluster.wait_ready().await?;

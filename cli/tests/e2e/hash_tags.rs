@@ -40,8 +40,8 @@ fn transfers_within_a_hash_tag_are_atomic_while_rescaling() -> anyhow::Result<()
 }
 
 #[test]
-fn a_legacy_cluster_gets_hash_tags_under_load() -> anyhow::Result<()> {
-    scenario(async {
+fn load_test_a_legacy_cluster_gets_hash_tags() -> anyhow::Result<()> {
+    e2e::load_test(async {
         let mut options = Options::shards(3);
         options.extra_args.push("--without-hash-tags".to_owned());
         let mut cluster = LocalCluster::start(options).await?;

@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use e2e::clients::{Clients, Plan, finish, write_all};
 use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
 use e2e::history::History;
-use e2e::{http, scenario, wait};
+use e2e::{http, wait};
 use rustix::fs::{Advice, fadvise};
 use serde_json::json;
 
@@ -20,12 +20,12 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
 const COLD_COMMANDS_PER_STEP: u64 = 200;
 
 #[test]
-fn cold_reads_stay_linearizable_through_rescaling_and_a_crash() -> anyhow::Result<()> {
+fn load_test_cold_reads_stay_linearizable_through_rescaling_and_a_crash() -> anyhow::Result<()> {
     // The usual temporary directory may be in memory.
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     let extra_args = vec!["--cache-bytes=1048576".to_owned()];
     let options = Options { extra_args, durability: "always", ..Options::shards(1) };
-    scenario(async {
+    e2e::load_test(async {
         let mut cluster = LocalCluster::prepare(options)?;
         cluster.data = directory.path().join("data");
         cluster.launch()?;

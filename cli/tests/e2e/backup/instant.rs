@@ -16,7 +16,7 @@ use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
 use e2e::network::Party;
 use e2e::process::{Signal, replica_name, send};
 use e2e::random::Random;
-use e2e::{scenario, wait};
+use e2e::wait;
 use futures_util::future::try_join_all;
 use serde_json::json;
 
@@ -44,8 +44,8 @@ struct Progress {
 }
 
 #[test]
-fn every_backup_is_one_instant_under_load() -> anyhow::Result<()> {
-    scenario(async {
+fn load_test_every_backup_is_one_instant() -> anyhow::Result<()> {
+    e2e::load_test(async {
         let wanted = std::env::var(BACKUPS_VARIABLE).map_or(Ok(MIN_BACKUPS), |n| n.parse())?;
         let options = Options { extra_args: vec!["--copies=3".into()], ..Options::shards(3) };
         let options = options.bytes_per_second(TRANSFER_BYTES_PER_SECOND);

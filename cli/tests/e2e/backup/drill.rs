@@ -4,9 +4,9 @@ use std::{env, fs};
 
 use anyhow::{Context, anyhow, ensure};
 use e2e::cluster::{LocalCluster, Options, binary};
-use e2e::process::{REQUIRE_TOOLS, is_installed};
 use e2e::scenario;
 use e2e::transcript::{compare, steps};
+use stages::skips::is_installed;
 use tokio::process::Command;
 
 const HEADING: &str = "## Restore drill";
@@ -14,7 +14,7 @@ const HEADING: &str = "## Restore drill";
 #[test]
 fn the_restore_drill_of_the_manual_works() -> anyhow::Result<()> {
     scenario(async {
-        if !is_installed("redis-cli", "redis-tools", REQUIRE_TOOLS)? {
+        if !is_installed("redis-cli", "redis-tools") {
             return Ok(());
         }
         let steps = steps(&fs::read_to_string(stages::root().join("docs/backup.md"))?, HEADING);
