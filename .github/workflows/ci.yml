@@ -13,8 +13,24 @@ concurrency:
 
 jobs:
   test:
+    name: ${{ matrix.stages }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        # The stages of `cargo xtask test`. The Kubernetes scenarios run on kind, in e2e.yml.
+        include:
+          - stages: format,clippy,minimal,lints
+          - stages: unit
+          - stages: end-to-end
+          - stages: load
+          - stages: console
+          - stages: crash
+          - stages: torture
+          - stages: compatibility
+          - stages: operator-faults
+          - stages: simulation
     steps:
       - uses: actions/checkout@v4
       - name: Install the Rust toolchain
@@ -23,14 +39,19 @@ jobs:
         with:
           path: |
             ~/.cargo/registry
-            ~/.cargo/git
             target
-          key: ${{ runner.os }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock') }}
+            testing/simulation/target
+          key: ${{ github.workflow }}-${{ strategy.job-index }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock') }}
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      # Runs as root so that the tests can install their dependencies. The Kubernetes tests run on
-      # kind in e2e.yml.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask test --ci
+      # Runs as root so that the tests can install their dependencies and mount disks.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run --only ${{ matrix.stages }}
       - name: Make root's build output readable for the cache
-        run: sudo chown -R "$USER" target ~/.cargo
+        if: always()
+        run: sudo chown -R "$USER" . ~/.cargo
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs-${{ strategy.job-index }}
+          path: target/stages

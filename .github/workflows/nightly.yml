@@ -1,4 +1,4 @@
-# Runs the long tests that the `ci` workflow omits. The Kubernetes tests run on kind in e2e.yml.
+# Runs every stage at full size, and checks the dependencies for new advisories.
 name: nightly
 on:
   schedule:
@@ -9,18 +9,58 @@ permissions:
   contents: read
 
 jobs:
-  full:
+  test:
+    name: ${{ matrix.stages }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        # The stages of `cargo xtask test`. The Kubernetes scenarios run on kind, in e2e.yml.
+        include:
+          - stages: format,clippy,minimal,lints
+          - stages: unit
+          - stages: end-to-end
+          - stages: load
+          - stages: console
+          - stages: crash
+          - stages: torture
+          - stages: compatibility
+          - stages: operator-faults
+          - stages: simulation
+          - stages: instructions
+          - stages: model
+          - stages: mutations
     steps:
       - uses: actions/checkout@v4
       - name: Install the Rust toolchain
         run: rustup show active-toolchain || rustup toolchain install
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cargo/registry
+            target
+            testing/simulation/target
+          key: ${{ github.workflow }}-${{ strategy.job-index }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock') }}
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      # Runs as root so that the tests can install their dependencies and mount disks to simulate
-      # power failures.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask test --ci --full
-        env:
-          CARGO_INCREMENTAL: "0"
+      # Runs as root so that the tests can install their dependencies and mount disks.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run --full --only ${{ matrix.stages }}
+      - name: Make root's build output readable for the cache
+        if: always()
+        run: sudo chown -R "$USER" . ~/.cargo
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs-${{ strategy.job-index }}
+          path: target/stages
+
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          command: check advisories

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, thread};
 
-use anyhow::Context;
-use clap::{Parser, Subcommand};
+use anyhow::{Context, ensure};
+use clap::{Args, Subcommand};
 use stages::processes::output_of;
 use stages::{Build, Options, Report, cargo, conda, packages, release, root};
 
@@ -19,19 +19,14 @@ const PREFERRED_FONT: (&str, &str) = ("/usr/share/doc/fonts-inter/copyright", "f
 
 /// Lint and type-check the console, and test it in headless Chromium
 ///
-/// Uses `chromium` from PATH, or the program that RINGKV_CHROMIUM names. Missing programs are
-/// installed: Chromium from Debian, and Node.js with micromamba.
-#[derive(Debug, Parser)]
-#[command(bin_name = "cargo xtask console", no_binary_name = true)]
-struct Arguments {
+/// Uses `chromium` from PATH, or the program that RINGKV_CHROMIUM names.
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
     #[command(subcommand)]
     task: Option<Task>,
     /// The ringkv binary [default: build one; for screenshots, with the dist profile]
     #[arg(long, value_name = "FILE", global = true)]
     program: Option<PathBuf>,
-    /// Do not install Chromium or Node.js
-    #[arg(long, global = true)]
-    no_install: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -40,13 +35,13 @@ enum Task {
     Screenshots,
 }
 
-pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
-    let Arguments { task, program, no_install } = Arguments::parse_from(flags);
-    let (mut report, options) = (Report::default(), Options { no_install, ..Options::default() });
+pub(crate) fn run(arguments: Arguments, options: Options) -> anyhow::Result<()> {
+    let Arguments { task, program } = arguments;
+    let mut report = Report::default();
     let npm = Npm::new();
     report.call("install Chromium and npm packages", || npm.install(options))?;
     let program = if program.is_none() && task.is_none() {
-        report.run("build", &mut cargo(options, "build"))?;
+        report.run("build", cargo(options, "build").args(["-p", "ringkv"]))?;
         Build::Test.program("ringkv")
     } else {
         release::given_or_built(program.as_deref())?
@@ -54,8 +49,9 @@ pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
     match task {
         None => check(&mut report, &npm, &program)?,
         Some(Task::Screenshots) => {
-            packages::ensure_installed(&[PREFERRED_FONT], !no_install)
-                .or_else(|why| options.skip("the console's preferred font", &why))?;
+            if let Err(why) = packages::ensure_installed(&[PREFERRED_FONT], options.install) {
+                println!("using a fallback font: {why:#}");
+            }
             let mut script = npm.script("screenshots");
             script.arg(root().join("docs/figures/console.png"));
             script.arg(release::target_directory().join("console"));
@@ -66,19 +62,22 @@ pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks or installs Chromium, Node.js and the npm packages.
+pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
+    Npm::new().install(options)
+}
+
 /// Checks the console as part of the test suite, using the existing build.
-pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    let npm = Npm::new();
-    if let Err(why) = report.call("install Chromium and npm packages", || npm.install(options)) {
-        return options.skip("the tests of the console", &why);
-    }
-    check(report, &npm, &options.build().program("ringkv"))
+pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    check(report, &Npm::new(), &options.build().program("ringkv"))
 }
 
 fn check(report: &mut Report, npm: &Npm, program: &Path) -> anyhow::Result<()> {
-    report.run("lints of the console", &mut npm.script("lint"))?;
-    report.run("types of the console", &mut npm.script("types"))?;
-    report.run("tests of the console", npm.script("test").env("RINGKV_BIN", program))
+    report.run_all(["lint", "types", "test"].map(|name| {
+        let mut script = npm.script(name);
+        script.env("RINGKV_BIN", program);
+        (name, script)
+    }))
 }
 
 /// Runs npm for the package in `testing/console`.
@@ -119,7 +118,7 @@ impl Npm {
         let has_own_browser = env::var_os(BROWSER_VARIABLE).is_some();
         let browser: &[_] = if has_own_browser { &[] } else { &[("chromium", "chromium")] };
         thread::scope(|scope| {
-            let browser = scope.spawn(|| packages::ensure_installed(browser, !options.no_install));
+            let browser = scope.spawn(|| packages::ensure_installed(browser, options.install));
             self.install_packages(options)?;
             browser.join().expect("the installation of Chromium panicked")
         })
@@ -127,7 +126,7 @@ impl Npm {
 
     fn install_packages(&self, options: Options) -> anyhow::Result<()> {
         if let Some(node) = &self.own_node {
-            node.install(!options.no_install)?;
+            node.install(options.install)?;
         }
         let lock = self.package.join("package-lock.json");
         let wanted = fs::read(&lock).with_context(|| lock.display().to_string())?;
@@ -135,6 +134,7 @@ impl Npm {
         if fs::read(&installed).is_ok_and(|installed| installed == wanted) {
             return Ok(());
         }
+        ensure!(options.install, "the npm packages of testing/console are missing; pass --install");
         output_of(self.command().args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]))?;
         fs::write(&installed, wanted).with_context(|| installed.display().to_string())
     }

@@ -13,34 +13,30 @@ const FULL: &str = "--kills 200 --power-losses 50 --damages 240 --flips 2000 --f
 const SHORT: &str = "--kills 20 --power-losses 5 --damages 24 --flips 200 --faults 24 --seed 1";
 
 /// Runs a campaign of the given size.
-pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
-    let (mut report, options) = (Report::default(), Options::full());
+pub(crate) fn run(flags: &[String], options: Options) -> anyhow::Result<()> {
+    prepare(options)?;
+    let mut report = Report::default();
     release::build(&mut report, options)?;
     tests(&mut report, options, flags)?;
     report.finish();
     Ok(())
 }
 
+/// Checks or installs the programs that inject the faults.
+pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
+    packages::ensure_installed(&TOOLS, options.install)
+}
+
 /// Runs the crash tests as part of the test suite, using the existing build.
-pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
+pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
     tests(report, options, &[])
 }
 
 fn tests(report: &mut Report, options: Options, flags: &[String]) -> anyhow::Result<()> {
-    report.call("strace and ext4", || {
-        // A test that needs a missing tool reports that itself.
-        if let Err(missing) = packages::ensure_installed(&TOOLS, !options.no_install) {
-            println!("{missing}");
-        }
-        Ok(())
-    })?;
     let mut tests = Command::new(options.build().program("ringkv-crash"));
     tests.args(flags).env("RINGKV_BIN", options.build().program("ringkv"));
     if flags.is_empty() {
         tests.args(if options.full { FULL } else { SHORT }.split(' '));
-    }
-    if options.ci {
-        tests.arg("--require-all");
     }
     report.run("storage crash tests", &mut tests)
 }

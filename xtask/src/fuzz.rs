@@ -7,7 +7,7 @@ use std::io::{self, Write as _};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
-use clap::Parser;
+use clap::Args;
 use stages::{Options, Report, cargo, packages, release, root};
 
 /// How many targets run at a time.
@@ -20,9 +20,8 @@ const CORPORA: &str = "testing/fuzz/corpus";
 const PROGRAM: &str = "fuzz";
 
 /// Run the targets of testing/fuzz under libFuzzer
-#[derive(Debug, Parser)]
-#[command(bin_name = "cargo xtask fuzz", no_binary_name = true)]
-struct Arguments {
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
     /// How long each target runs
     #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u32,
@@ -30,8 +29,8 @@ struct Arguments {
     targets: Vec<String>,
 }
 
-pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
-    let Arguments { seconds, targets: mut chosen } = Arguments::parse_from(args);
+pub(crate) fn run(arguments: Arguments, options: Options) -> anyhow::Result<()> {
+    let Arguments { seconds, targets: mut chosen } = arguments;
     let known = targets()?;
     if let Some(unknown) = chosen.iter().find(|name| !known.contains(*name)) {
         bail!("unknown target {unknown}; expected one of {known:?}");
@@ -39,9 +38,9 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     if chosen.is_empty() {
         chosen.extend(known);
     }
-    packages::ensure_installed(&[("c++", "g++")], true)?;
+    packages::ensure_installed(&[("c++", "g++")], options.install)?;
     let mut report = Report::default();
-    fuzz(&mut report, Options::default(), &chosen, seconds)?;
+    fuzz(&mut report, options, &chosen, seconds)?;
     report.finish();
     Ok(())
 }

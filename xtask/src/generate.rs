@@ -8,9 +8,7 @@ use crate::filters;
 
 const TEST: &str = "committed::generated_files_are_up_to_date";
 
-/// Runs the task, which takes no flags.
-pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
-    ensure!(flags.is_empty(), "`cargo xtask generate` takes no flags");
+pub(crate) fn run() -> anyhow::Result<()> {
     let suite = || Build::Test.tests(Options::default(), &["--test", "it"]);
     filters::require_matches(suite(), &[TEST])?;
     let mut test = suite();

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 
 use anyhow::{Context, anyhow, ensure};
-use clap::Parser;
+use clap::Args;
 use stages::{Options, Report, cargo, packages, release, root};
 
 use budget::{check_budget, per_operation, total};
@@ -31,41 +31,32 @@ const REMEDY: &str = "fix the regression or, if the cost is justified, store the
                       numbers with `cargo xtask instructions --update` and say why in the commit";
 
 /// Compare the instruction count of each hot path with its budget
-#[derive(Debug, Default, Parser)]
-#[command(bin_name = "cargo xtask instructions", no_binary_name = true)]
-struct Arguments {
+#[derive(Debug, Default, Args)]
+pub(crate) struct Arguments {
     /// Store the measured counts as the new budgets
     #[arg(long)]
     update: bool,
-    /// Do not install system packages
-    #[arg(long)]
-    no_install: bool,
     /// Run only the cases whose names contain one of these strings
     words: Vec<String>,
 }
 
-pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
-    let arguments = Arguments::parse_from(args);
-    install_tools(!arguments.no_install)?;
-    build(&mut Report::default(), Options::default())?;
-    count(&arguments)
+pub(crate) fn run(arguments: &Arguments, options: Options) -> anyhow::Result<()> {
+    prepare(options)?;
+    build(&mut Report::default(), options)?;
+    count(arguments)
 }
 
 /// Checks all cases against their budgets as part of the test suite.
-pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    if let Err(why) = install_tools(!options.no_install) {
-        return options.skip("instructions of the hot paths", &why);
-    }
+pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
     build(report, options)?;
     report.call("instructions of the hot paths", || count(&Arguments::default()))
 }
 
-/// Installs valgrind and strace if they are missing. Fails on platforms other than x86-64 Linux.
-fn install_tools(may_install: bool) -> anyhow::Result<()> {
+/// Checks or installs valgrind and strace. Fails on platforms other than x86-64 Linux.
+pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
     let is_possible = cfg!(all(target_os = "linux", target_arch = "x86_64"));
     ensure!(is_possible, "the budgets apply only to x86-64 Linux");
-    packages::ensure_installed(&[("valgrind", "valgrind"), ("strace", "strace")], may_install)
-        .context("valgrind")
+    packages::ensure_installed(&[("valgrind", "valgrind"), ("strace", "strace")], options.install)
 }
 
 /// Uses the flags and packages of the release build, so that nothing is compiled twice.

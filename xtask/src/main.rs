@@ -1,17 +1,19 @@
-//! Shell. Development tasks such as `cargo xtask test` and `cargo xtask ci`. [`TASKS`] lists them
-//! all.
+//! Shell. Development tasks such as `cargo xtask test`. [`Task`] lists them all.
 
+mod bench;
+mod cargo_tests;
+mod compatibility;
 mod console;
 mod crash;
-mod e2e;
 mod filters;
-mod foreign;
 mod fuzz;
 mod generate;
 mod instructions;
+mod kubernetes;
+mod lints;
 mod model;
+mod mutations;
 mod operator_faults;
-mod planted;
 mod release;
 mod simulation;
 mod suite;
@@ -20,47 +22,72 @@ mod torture;
 
 use std::process::ExitCode;
 
+use clap::{Args, Parser, Subcommand};
 use stages::Options;
 
-/// A task's name, its description, and the function that runs it with the remaining arguments.
-type Task = (&'static str, &'static str, fn(&[String]) -> anyhow::Result<()>);
+/// Tests, repository checks, benchmarks and releases; see docs/testing.md
+#[derive(Debug, Parser)]
+#[command(bin_name = "cargo xtask")]
+struct Cli {
+    #[command(subcommand)]
+    task: Task,
+    /// Install missing programs: with apt-get as root, and with micromamba into target/
+    #[arg(long, global = true)]
+    install: bool,
+    /// Install no programs; this is the default, except with --ci
+    #[arg(long, global = true, conflicts_with = "install")]
+    no_install: bool,
+}
 
-const TEST: &str = "unit and end-to-end tests; --quick, --ci, --full, --no-install";
-const CI: &str = "same as test --ci: adds lints and short runs of the fault tests";
+#[derive(Debug, Subcommand)]
+enum Task {
+    Test(suite::Arguments),
+    /// The same as `test --ci`
+    Ci(suite::Arguments),
+    /// Run the body of one stage, as a child process of `test`
+    #[command(hide = true)]
+    Stage(suite::StageArguments),
+    /// Check the repository rules that the compiler cannot
+    Tidy,
+    /// Regenerate the CRD and the pages in docs/reference
+    Generate,
+    /// Run the scenarios on Kubernetes
+    #[command(alias = "e2e")]
+    Kubernetes(Forwarded),
+    /// Manage a multi-node Kubernetes cluster on this machine
+    #[command(disable_help_flag = true)]
+    Cluster(Forwarded),
+    /// Test the operator while its requests to the API server fail
+    OperatorFaults(Forwarded),
+    Simulate(simulation::Campaign),
+    /// Model-check the protocols; takes scenario names and --large
+    Model(Forwarded),
+    /// Run the storage crash tests, for example with --kills 1000 --power-losses 100
+    Crash(Forwarded),
+    /// Test real clusters under faults and scaling, for example with --minutes 30
+    Torture(Forwarded),
+    #[command(alias = "foreign")]
+    Compatibility(compatibility::Arguments),
+    Console(console::Arguments),
+    #[command(alias = "planted")]
+    Mutations(mutations::Arguments),
+    Fuzz(fuzz::Arguments),
+    Instructions(instructions::Arguments),
+    /// Benchmark ringkv, and compare it with similar systems
+    #[command(alias = "peers")]
+    Bench(Forwarded),
+    Release(release::Arguments),
+}
 
-/// All tasks. `cargo xtask tidy` rejects documentation that mentions any other.
-const TASKS: &[Task] = &[
-    ("test", TEST, |flags| suite::run(Options::parse(flags)?)),
-    ("ci", CI, |flags| suite::run(Options { ci: true, ..Options::parse(flags)? })),
-    ("faults", "part of ci: crash, torture and foreign", |flags| {
-        suite::faults(Options::parse(flags)?)
-    }),
-    ("kubernetes", "part of ci: the scenarios on Kubernetes", |flags| {
-        e2e::stages(Options::parse(flags)?)
-    }),
-    ("generate", "regenerate the CRD and the pages in docs/reference", generate::run),
-    ("release", "build the release files, or check them; --help", release::run),
-    ("tidy", "check the repository rules that the compiler cannot", |_| tidy::run()),
-    ("simulate", "run the deterministic simulation with many seeds", simulation::run),
-    ("model", "model-check the protocol; takes scenario names and --large", model::run),
-    ("e2e", "run end-to-end tests on Kubernetes; takes name filters and --long", e2e::run),
-    ("console", "test the console in Chromium, or take screenshots; --help", console::run),
-    ("foreign", "run third-party Redis tests against ringkv; --help", foreign::run),
-    ("fuzz", "run the named fuzz targets, or all of them; --help", fuzz::run),
-    ("peers", "benchmark ringkv against similar systems; --help", compare::alternatives::run),
-    ("figures", "measure and redraw the report's figures; --help", compare::figures::run),
-    ("cost", "measure memory use and startup times; --help", compare::cost::run),
-    ("busy-move", "scale from one shard to two under load; --help", compare::busy_move::run),
-    ("instructions", "check the hot paths' instruction budgets; --help", instructions::run),
-    ("planted", "check that the tests catch each planted bug, and how fast", planted::run),
-    ("crash", "run storage crash tests, e.g. --kills 1000 --power-losses 100 --seed 7", crash::run),
-    ("operator-faults", "test the operator under API faults; --help", operator_faults::run),
-    ("cluster", "manage a local multi-node Kubernetes cluster: up, down and more", cluster::run),
-    ("torture", "test real clusters under faults and scaling; --help", torture::run),
-];
+#[derive(Debug, Args)]
+struct Forwarded {
+    /// Arguments for the task's own program; `-- --help` builds it and lists them
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
 
 fn main() -> ExitCode {
-    match run(&std::env::args().skip(1).collect::<Vec<_>>()) {
+    match run(Cli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -69,12 +96,53 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(args: &[String]) -> anyhow::Result<()> {
-    if let Some((requested, args)) = args.split_first()
-        && let Some((.., run)) = TASKS.iter().find(|(name, ..)| name == requested)
-    {
-        return run(args);
+fn run(cli: Cli) -> anyhow::Result<()> {
+    // A suite that runs by itself runs at full size.
+    let options = Options { install: cli.install, ..Options::full() };
+    let install = (cli.install || cli.no_install).then_some(cli.install);
+    match cli.task {
+        Task::Test(arguments) => suite::run(&arguments, install),
+        Task::Ci(arguments) => suite::run(&arguments.with_ci(), install),
+        Task::Stage(arguments) => suite::run_stage(&arguments, cli.install),
+        Task::Tidy => tidy::run(),
+        Task::Generate => generate::run(),
+        Task::Kubernetes(Forwarded { arguments }) => kubernetes::run(&arguments, options),
+        Task::Cluster(Forwarded { arguments }) => cluster::run(&arguments),
+        Task::OperatorFaults(Forwarded { arguments }) => operator_faults::run(&arguments, options),
+        Task::Simulate(campaign) => simulation::run(campaign),
+        Task::Model(Forwarded { arguments }) => model::run(&arguments, options),
+        Task::Crash(Forwarded { arguments }) => crash::run(&arguments, options),
+        Task::Torture(Forwarded { arguments }) => torture::run(&arguments, options),
+        Task::Compatibility(arguments) => compatibility::run(&arguments, options),
+        Task::Console(arguments) => console::run(arguments, options),
+        Task::Mutations(arguments) => mutations::run(&arguments),
+        Task::Fuzz(arguments) => fuzz::run(arguments, options),
+        Task::Instructions(arguments) => instructions::run(&arguments, options),
+        Task::Bench(Forwarded { arguments }) => bench::run(&arguments, options),
+        Task::Release(arguments) => release::run(arguments),
     }
-    let tasks = TASKS.iter().map(|(name, what, _)| format!("\n  cargo xtask {name:<15} {what}"));
-    anyhow::bail!("expected one of these tasks:{}", tasks.collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+    use clap::error::ErrorKind;
+
+    use super::*;
+
+    #[test]
+    fn help_never_starts_a_task() {
+        Cli::command().debug_assert();
+        for task in Cli::command().get_subcommands().filter(|it| !it.is_disable_help_flag_set()) {
+            let error = Cli::try_parse_from(["xtask", task.get_name(), "--help"]).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{task}");
+        }
+    }
+
+    #[test]
+    fn unknown_flags_are_forwarded() {
+        let cli = Cli::parse_from(["xtask", "crash", "--install", "--kills", "3"]);
+        assert!(cli.install);
+        assert!(matches!(cli.task, Task::Crash(it) if it.arguments == ["--kills", "3"]));
+    }
 }

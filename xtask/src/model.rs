@@ -2,22 +2,21 @@
 
 use std::process::Command;
 
-use anyhow::ensure;
-use stages::{Options, Report, release, root};
+use stages::{Options, Report, release};
 
-use crate::planted;
+use crate::mutations;
 
 /// Checks every scenario as part of the test suite.
-pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    report.run("model: build", &mut planted::model(options))?;
-    report.run("model: every scenario", &mut Command::new(release::program("model")))
+pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    check(report, options, &[])
 }
 
 /// Runs the model checker with the given flags and scenario names.
-pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
-    let built = planted::model(Options::default()).current_dir(root()).status()?;
-    ensure!(built.success(), "the model does not build");
-    let searched = Command::new(release::program("model")).args(flags).status()?;
-    ensure!(searched.success(), "the model checker found a violation or did not finish");
-    Ok(())
+pub(crate) fn run(arguments: &[String], options: Options) -> anyhow::Result<()> {
+    check(&mut Report::default(), options, arguments)
+}
+
+fn check(report: &mut Report, options: Options, arguments: &[String]) -> anyhow::Result<()> {
+    report.run("build of the model", &mut mutations::model(options))?;
+    report.run("model checking", Command::new(release::program("model")).args(arguments))
 }

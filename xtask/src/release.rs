@@ -26,8 +26,7 @@ const CHECKSUMS: &str = "SHA256SUMS";
 
 /// Build the release files: the static binary, the image, both charts, the CRD and their checksums
 #[derive(Debug, Parser)]
-#[command(bin_name = "cargo xtask release", no_binary_name = true)]
-struct Arguments {
+pub(crate) struct Arguments {
     /// Directory of the release files [default: target/release-files]
     #[arg(long, value_name = "DIRECTORY")]
     dir: Option<PathBuf>,
@@ -44,8 +43,8 @@ struct Arguments {
 }
 
 /// Builds the release files, or checks them.
-pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
-    let Arguments { dir, program, check, install_options } = Arguments::parse_from(args);
+pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let Arguments { dir, program, check, install_options } = arguments;
     let dir = std::path::absolute(dir.unwrap_or_else(|| root().join("target/release-files")))?;
     if check.is_empty() {
         return build(&dir, program.as_deref());
@@ -124,7 +123,8 @@ mod tests {
 
     #[test]
     fn check_means_every_installation_unless_some_are_named() {
-        let parse = |line: &str| Arguments::try_parse_from(line.split_whitespace());
+        let parse =
+            |line: &str| Arguments::try_parse_from(format!("release {line}").split_whitespace());
         assert_eq!(parse("").unwrap().check, []);
         assert_eq!(parse("--check").unwrap().check, [Binary, Charts, CargoInstall]);
         let named = parse("--check binary,cargo-install -- --profile quick").unwrap();

@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use clap::Parser;
+use clap::Args;
 use serde::Deserialize;
 use stages::{Options, Report, cargo, root};
 
@@ -25,33 +25,32 @@ const MAX_FAILURES: usize = 5;
 const QUEUES_EVERY: u64 = 4;
 /// The campaign that CI runs.
 const SHORT: Campaign = Campaign { from: 1, seeds: 16, twice: 2 };
+const FULL: Campaign = Campaign { from: 1, seeds: 300, twice: 20 };
 
 /// Run the simulation with many seeds; the defaults are those of `cargo xtask test --full`
-#[derive(Clone, Copy, Debug, Parser)]
-#[command(bin_name = "cargo xtask simulate", no_binary_name = true)]
-struct Campaign {
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Campaign {
     /// The first seed
-    #[arg(long, value_name = "SEED", default_value_t = 1)]
+    #[arg(long, value_name = "SEED", default_value_t = FULL.from)]
     from: u64,
     /// Number of seeds
-    #[arg(long, value_name = "N", default_value_t = 300)]
+    #[arg(long, value_name = "N", default_value_t = FULL.seeds)]
     seeds: u64,
     /// Run the first N seeds twice to check that they are deterministic
-    #[arg(long, value_name = "N", default_value_t = 20)]
+    #[arg(long, value_name = "N", default_value_t = FULL.twice)]
     twice: u64,
 }
 
 /// Builds the simulation and runs the campaign that the flags describe.
-pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
-    let campaign = Campaign::parse_from(flags);
+pub(crate) fn run(campaign: Campaign) -> anyhow::Result<()> {
     build(Options::default())?;
     run_campaign(campaign)
 }
 
 /// Runs the simulation as part of the test suite.
-pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
+pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.call("build of the simulation", || build(options))?;
-    let campaign = if options.full { Campaign::parse_from([""; 0]) } else { SHORT };
+    let campaign = if options.full { FULL } else { SHORT };
     report.call("simulation", || run_campaign(campaign))
 }
 

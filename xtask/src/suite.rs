@@ -1,178 +1,215 @@
-//! Shell. The stages of `cargo xtask test`, in order. docs/testing.md describes what each flag
-//! adds.
+//! Shell. `cargo xtask test` runs the stages of [`table::STAGES`]. It checks their prerequisites
+//! first, continues after a failure, and ends with a list of everything that failed or was skipped.
 
-use std::env;
+mod process;
+mod schedule;
+mod stage;
+mod summary;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, File};
+use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{env, thread};
 
-use stages::{BackgroundStage, Build, Options, Report, cargo, conda, packages, release};
+use anyhow::{Context, ensure};
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use stages::{Options, Report, release};
 
-use crate::{
-    console, crash, e2e, filters, foreign, instructions, model, operator_faults, planted,
-    simulation, tidy, torture,
-};
+use process::StageProcess;
+use schedule::{Outcome, Schedule, Selection};
+use stage::{Lane, Level, Stage};
+use table::STAGES;
 
-/// The programs that the end-to-end tests run, each with its Debian package.
-const END_TO_END_TOOLS: [(&str, &str); 4] = [
-    ("curl", "curl"),
-    ("redis-cli", "redis-tools"),
-    ("redis-benchmark", "redis-tools"),
-    ("redis-server", "redis-server"),
-];
-/// Name filters for the end-to-end load tests, which take as long as all the others together.
-const UNDER_LOAD: [&str; 6] = [
-    "cold_reads_stay_linearizable",
-    "redis_clients_against",
-    "gets_hash_tags_under_load",
-    "rescaling_under_load",
-    "back_to_back_rescaling_and_kills",
-    "every_backup_is_one_instant",
-];
-/// The number of backups that `--full` checks for consistency under load and faults.
-const FULL_BACKUPS: &str = "200";
-/// The number of random histories of TLS changes that `--full` checks in the operator.
-const FULL_TLS_CASES: &str = "40";
-/// The niceness of CPU-bound stages, so that they do not starve tests that have deadlines.
-const CPU_BOUND_NICE: i32 = 15;
-/// The niceness of the test cluster, because Kubernetes has deadlines to meet.
-const KUBERNETES_NICE: i32 = -10;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs the stages that the options select. Stops at the first failure.
-pub(crate) fn run(options: Options) -> anyhow::Result<()> {
-    let mut report = Report::default();
-    let runs_all_stages = options.ci || options.full;
-    report.run("formatting", cargo(options, "fmt").args(["--all", "--check"]))?;
-    report.call("tidy", tidy::run)?;
-    let needs_quick_build = options.ci && !options.full;
-    let quick_build = needs_quick_build.then(|| start_quick_build(&report, options)).transpose()?;
-    if options.quick || runs_all_stages {
-        let everything = ["--workspace", "--all-targets", "--test", "*", "--", "-D", "warnings"];
-        report.run("lints", cargo(options, "clippy").args(everything))?;
-    }
-    if runs_all_stages {
-        // The README's first command builds without default features. This is the only stage that
-        // compiles without `kubernetes`.
-        let minimal = ["-p", "ringkv", "--no-default-features"];
-        report.run("check without default features", cargo(options, "check").args(minimal))?;
-    }
-    // The unit tests generate keys in all the formats that users have.
-    packages::ensure_installed(&[("openssl", "openssl")], !options.no_install)?;
-    let tests = |which| Build::Test.tests(options, which);
-    report.run("build of the tests", &mut tests(&["--no-run", "--tests", "--test", "main"]))?;
-    let mut unit_tests = tests(&["--tests", "--no-fail-fast"]);
-    unit_tests.envs(options.full.then_some(("RINGKV_TLS_CASES", FULL_TLS_CASES)));
-    report.run("unit and property tests", &mut unit_tests)?;
-    if !options.quick {
-        end_to_end(&mut report, options)?;
-    }
-    if runs_all_stages {
-        match quick_build {
-            Some(build) => report.wait_for(build)?,
-            None => release::build(&mut report, options)?,
-        }
-        extended_stages(&mut report, options)?;
-    } else {
-        println!(
-            "\nnot run: lints, load, faults, the console, Kubernetes and the simulation; \
-             see docs/testing.md"
-        );
-    }
-    report.finish();
-    Ok(())
+const EXAMPLES: &str = "Examples:
+  cargo xtask test --all --install        what CI runs, as far as this machine can
+  cargo xtask test --only unit,crash      two stages, and the builds that they need
+  cargo xtask test --full --from torture  resume a long run";
+
+/// Run the test suite; by default, the unit and end-to-end tests
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    /// Run Clippy instead of the end-to-end tests
+    #[arg(long, conflicts_with_all = ["all", "ci", "full"])]
+    quick: bool,
+    /// Add the lints, and short runs of the load, fault and Kubernetes tests
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    mode: Mode,
+    /// Run only these stages, and the builds that they need
+    #[arg(long, value_name = "STAGES", value_delimiter = ',', value_parser = stage_names())]
+    only: Vec<String>,
+    /// Leave out these stages
+    #[arg(long, value_name = "STAGES", value_delimiter = ',', value_parser = stage_names())]
+    #[arg(hide_possible_values = true)]
+    skip: Vec<String>,
+    /// Leave out the stages before this one
+    #[arg(long, value_name = "STAGE", value_parser = stage_names(), hide_possible_values = true)]
+    from: Option<String>,
+    /// List the selected stages instead of running them
+    #[arg(long)]
+    list: bool,
 }
 
-/// Starts the build that the load, fault and Kubernetes tests of `--ci` run. It has a directory of
-/// its own and a low priority, so it uses the CPU time that the earlier stages leave idle.
-fn start_quick_build(report: &Report, options: Options) -> anyhow::Result<BackgroundStage> {
-    let mut build = cargo(options, "build");
-    build.args(["--profile=quick", "--no-default-features", "--features=kubernetes"]);
-    report.start_in_background("quick build", &mut with_niceness(CPU_BOUND_NICE, &build))
+#[derive(Clone, Copy, Debug, Args)]
+struct Mode {
+    /// Like --all --install, but fail if any test cannot run
+    #[arg(long)]
+    ci: bool,
+    /// Run every stage at full size, on the release build
+    #[arg(long)]
+    full: bool,
 }
 
-/// Wraps a command in `nice`. Without root, a negative value leaves the priority unchanged.
-fn with_niceness(niceness: i32, command: &Command) -> Command {
-    let mut nice = Command::new("nice");
-    nice.arg(format!("--adjustment={niceness}"));
-    nice.arg(command.get_program()).args(command.get_args());
-    for (name, value) in command.get_envs() {
-        match value {
-            Some(value) => nice.env(name, value),
-            None => nice.env_remove(name),
+#[derive(Debug, Args)]
+pub(crate) struct StageArguments {
+    name: String,
+    #[command(flatten)]
+    mode: Mode,
+}
+
+fn stage_names() -> PossibleValuesParser {
+    STAGES.iter().map(|stage| stage.name).into()
+}
+
+impl Arguments {
+    pub(crate) const fn with_ci(mut self) -> Self {
+        self.mode.ci = true;
+        self
+    }
+
+    fn selection(&self) -> Selection<'_> {
+        let level = if self.mode.full {
+            Level::Full
+        } else if self.mode.ci || self.all {
+            Level::All
+        } else if self.quick {
+            Level::Quick
+        } else {
+            Level::Default
         };
+        Selection { level, only: &self.only, skip: &self.skip, from: self.from.as_deref() }
     }
-    nice
 }
 
-/// Runs the tests against real processes, reusing the build of the unit tests.
-fn end_to_end(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    report.call("install curl, Redis, Valkey and Garage", || {
-        let may_install = !options.no_install;
-        let debian = packages::ensure_installed(&END_TO_END_TOOLS, may_install);
-        // The tests that need these programs report their own skips.
-        [debian, conda::test_servers().install(may_install)]
-            .into_iter()
-            .filter_map(Result::err)
-            .try_for_each(|why| options.skip("the tests that need missing programs", &why))
-    })?;
-    filters::require_matches(Build::Test.tests(options, &["--test", "main"]), &UNDER_LOAD)?;
-    let skipped = UNDER_LOAD.iter().flat_map(|name| ["--skip", name]);
-    report.run("end-to-end tests", end_to_end_tests(Build::Test, options).args(skipped))
-}
-
-/// The test executable always comes from the test build. `build` selects the `ringkv` under test.
-fn end_to_end_tests(build: Build, options: Options) -> Command {
-    let mut tests = Build::Test.tests(options, &["--test", "main", "--", "--test-threads=2"]);
-    tests.env("RINGKV_BIN", build.program("ringkv"));
-    tests.envs(options.ci.then_some(("RINGKV_REQUIRE_REDIS_TOOLS", "1")));
-    tests
-}
-
-/// Runs the stages of `--ci` and `--full`. Those that mostly wait run alongside the CPU-bound ones.
-fn extended_stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    report.call("no planted bugs in the build", || planted::require_absence(options.build()))?;
-    let mut under_load = end_to_end_tests(options.build(), options);
-    under_load.envs(options.full.then_some(("RINGKV_BACKUPS", FULL_BACKUPS)));
-    report.run("end-to-end tests under load", under_load.args(UNDER_LOAD))?;
-    // Build these before the background stages start, because cargo lets only one command use a
-    // target directory at a time.
-    let suites = ["--no-run", "--test", "kubernetes", "--test", "foreign", "--test", "operator"];
-    report.run("build of the other suites", &mut options.build().tests(options, &suites))?;
-    let mut background_stages: Vec<BackgroundStage> = Vec::new();
-    if e2e::can_run()? {
-        let mut tests = with_niceness(KUBERNETES_NICE, &subtask("kubernetes", options)?);
-        background_stages.push(report.start_in_background("tests on Kubernetes", &mut tests)?);
+/// Runs the selected stages. `install` is the user's choice, if there was one.
+pub(crate) fn run(arguments: &Arguments, install: Option<bool>) -> anyhow::Result<()> {
+    let Mode { ci, full } = arguments.mode;
+    let options = Options { ci, full, install: install.unwrap_or(ci) };
+    let selected = arguments.selection().apply(STAGES);
+    ensure!(!selected.is_empty(), "these flags select no stage; see --full --list");
+    if arguments.list {
+        selected.iter().for_each(|stage| println!("{:<16} {}", stage.name, stage.about));
+        return Ok(());
     }
-    let mut faults = subtask("faults", options)?;
-    background_stages.push(report.start_in_background("tests under faults", &mut faults)?);
-    console::stages(report, options)?;
-    // This fails harmlessly if the priority is already lower.
-    let _ = rustix::process::setpriority_process(None, CPU_BOUND_NICE);
-    simulation::stages(report, options)?;
-    if options.full {
-        model::stages(report, options)?;
-        planted::stages(report)?;
-        instructions::stages(report, options)?;
-    }
-    background_stages.into_iter().try_for_each(|stage| report.wait_for(stage))?;
-    // Run last and alone: next to the test cluster, which has a higher priority, the API server of
-    // these tests is starved of CPU, and operators lose their leader election Leases.
-    operator_faults::stages(report, options)
-}
+    let started = Instant::now();
+    let logs = release::target_directory().join("stages");
+    fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
+    let lock = File::create(logs.join("lock"))?;
+    lock.try_lock().context("another `cargo xtask test` is running here; wait for it to end")?;
 
-/// Returns a command that runs a task of xtask with the current options.
-fn subtask(task: &str, options: Options) -> anyhow::Result<Command> {
-    let mut command = Command::new(env::current_exe()?);
-    let flags =
-        [("--ci", options.ci), ("--full", options.full), ("--no-install", options.no_install)];
-    command.arg(task).args(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag));
-    Ok(command)
-}
+    let mut schedule = Schedule::new(&selected);
+    check_prerequisites(&selected, &mut schedule, options)?;
+    execute(&mut schedule, options, &logs)?;
 
-/// Runs the fault tests, using the existing build.
-pub(crate) fn faults(options: Options) -> anyhow::Result<()> {
-    let mut report = Report::default();
-    crash::stages(&mut report, options)?;
-    torture::stages(&mut report, options)?;
-    foreign::stages(&mut report, options)?;
-    report.finish();
+    let outcomes = schedule.outcomes();
+    let omitted = STAGES.iter().map(|stage| stage.name);
+    let omitted: Vec<&str> =
+        omitted.filter(|it| outcomes.iter().all(|(ran, _)| ran != it)).collect();
+    print!("{}", summary::render(&outcomes, &omitted, started.elapsed()));
+    let failed = outcomes.iter().filter(|(_, outcome)| outcome.is_failure());
+    let failed: Vec<&str> = failed.map(|(name, _)| *name).collect();
+    ensure!(
+        failed.is_empty(),
+        "some stages did not pass; the logs are in {}. To repeat them, run\n  cargo xtask test \
+         --only {} {}",
+        logs.display(),
+        failed.join(","),
+        flags(options).join(" ")
+    );
     Ok(())
+}
+
+/// Marks the stages that this machine cannot run as skipped. In CI, fails if there are any.
+fn check_prerequisites(
+    selected: &[&Stage],
+    schedule: &mut Schedule<'_>,
+    options: Options,
+) -> anyhow::Result<()> {
+    println!("==> prerequisites");
+    for stage in selected {
+        if let Err(missing) = (stage.prepare)(options) {
+            println!("cannot run {}: {missing:#}", stage.name);
+            schedule.finish(stage.name, Outcome::Skipped(format!("{missing:#}")));
+        }
+    }
+    ensure!(
+        !options.ci || schedule.outcomes().is_empty(),
+        "--ci may not skip any stage; provide what is missing, or use --all instead"
+    );
+    Ok(())
+}
+
+fn execute(schedule: &mut Schedule<'_>, options: Options, logs: &Path) -> anyhow::Result<()> {
+    let xtask = env::current_exe()?;
+    let mut running: Vec<(&Stage, StageProcess)> = Vec::new();
+    loop {
+        while let Some(stage) = schedule.start_next() {
+            println!("\n==> stage {} ({}): {}", stage.name, stage.lane, stage.about);
+            let mut command = Command::new("nice");
+            command.args(["-n", stage.lane.niceness()]).arg(&xtask);
+            command.args(["stage", stage.name]).args(flags(options));
+            let log = logs.join(stage.name).with_extension("log");
+            running.push((stage, StageProcess::start(command, &log, stage.timeout(options))?));
+        }
+        if running.is_empty() {
+            return Ok(());
+        }
+        thread::sleep(POLL_INTERVAL);
+        let is_alone = running.len() == 1;
+        for (stage, mut process) in std::mem::take(&mut running) {
+            let outcome = process.poll()?;
+            if outcome.is_some() || is_alone || stage.lane == Lane::Foreground {
+                process.print_new_output()?;
+            }
+            match outcome {
+                Some(outcome) => {
+                    let outcome = if options.ci { outcome.forbid_skips() } else { outcome };
+                    println!("==> stage {}: {outcome}", stage.name);
+                    schedule.finish(stage.name, outcome);
+                }
+                None => running.push((stage, process)),
+            }
+        }
+    }
+}
+
+/// The flags that reproduce `options`.
+fn flags(options: Options) -> Vec<&'static str> {
+    let flags = [
+        ("--ci", options.ci),
+        ("--full", options.full),
+        ("--install", options.install),
+        ("--no-install", options.ci && !options.install),
+    ];
+    flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect()
+}
+
+/// Runs the body of one stage in this process.
+pub(crate) fn run_stage(arguments: &StageArguments, install: bool) -> anyhow::Result<()> {
+    let Mode { ci, full } = arguments.mode;
+    let stage =
+        STAGES.iter().find(|stage| stage.name == arguments.name).context("no such stage")?;
+    let mut report = Report::default();
+    let result = (stage.run)(&mut report, Options { install, ci, full });
+    report.finish();
+    result
 }

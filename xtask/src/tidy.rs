@@ -8,6 +8,7 @@ mod manifests;
 mod source;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 use std::fmt;
 use std::fs;
@@ -18,8 +19,8 @@ use anyhow::{Context, ensure};
 /// Directories with generated or third-party files.
 const SKIPPED: [&str; 6] = ["target", ".git", "corpus", "artifacts", "coverage", "node_modules"];
 /// Extensions of the text files that are checked.
-const EXTENSIONS: [&str; 11] =
-    ["rs", "toml", "md", "yml", "yaml", "json", "sh", "snap", "svg", "tpl", "txt"];
+const EXTENSIONS: [&str; 12] =
+    ["rs", "toml", "lock", "md", "yml", "yaml", "json", "sh", "snap", "svg", "tpl", "txt"];
 
 /// Crates in which every file is pure.
 const PURE_CRATES: [&str; 8] = [
@@ -72,6 +73,7 @@ fn check(files: &[File]) -> Vec<String> {
     }
     links::check(files, &mut violations);
     cycles::check(files, &mut violations);
+    versions::check(files, &mut violations);
     violations.0
 }
 

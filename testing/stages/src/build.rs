@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::{Options, cargo, release};
+use crate::{Options, cargo, cargo_with, conda, packages, release};
 
 /// A build of the product and its test programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,16 +29,27 @@ impl Build {
         }
     }
 
-    /// Returns a `cargo test` command for the targets that `which` selects. The caller may append
-    /// arguments for the tests.
+    /// Returns a `cargo test` command for the targets that `which` selects, which tests the
+    /// `ringkv` of this build. The tests themselves always come from [`Self::Test`].
     #[must_use]
     pub fn tests(self, options: Options, which: &[&str]) -> Command {
         let mut command = cargo(options, "test");
-        match self {
-            Self::Test | Self::Quick => command.arg("--workspace"),
-            Self::Release => release::release(command.args(release::PACKAGES)),
-        };
-        command.args(which).env("RINGKV_BIN", self.program("ringkv"));
+        command.arg("--workspace").args(which).env("RINGKV_BIN", self.program("ringkv"));
+        command
+    }
+
+    /// Like [`Self::tests`], but continues after a failure, and uses cargo-nextest if it is
+    /// installed. The caller appends the targets, and may append `--` and filters.
+    #[must_use]
+    pub fn runner(self, options: Options) -> Command {
+        let nextest = conda::nextest().program("cargo-nextest");
+        if !packages::exists(&nextest.to_string_lossy()) {
+            println!("without cargo-nextest, only the stage has a timeout, and not each test");
+            return self.tests(options, &["--no-fail-fast"]);
+        }
+        let mut command = cargo_with(nextest, options, &["nextest", "run"]);
+        command.arg("--workspace").env("RINGKV_BIN", self.program("ringkv"));
+        command.args(options.full.then_some("--profile=full"));
         command
     }
 }

@@ -24,6 +24,12 @@ pub fn test_servers() -> Environment {
     Environment::new("test-servers", &["garage=2.2.0", "valkey-server=9.1.0"])
 }
 
+/// The test runner cargo-nextest.
+#[must_use]
+pub fn nextest() -> Environment {
+    Environment::new("nextest-runner", &["cargo-nextest=0.9.132"])
+}
+
 /// A Prometheus with Kubernetes service discovery, which Debian's build omits.
 #[must_use]
 pub fn prometheus() -> Environment {
@@ -73,9 +79,9 @@ impl Environment {
         if self.prefix().exists() {
             return Ok(());
         }
-        let names = self.packages.join(" and ");
+        let names = self.packages.join(", ");
         ensure!(may_install && packages::exists("micromamba"), "missing {names}; {REMEDY}");
-        println!("installing {names}");
+        println!("installing {names} from conda-forge into {}", self.parent.display());
         fs::create_dir_all(&self.parent)
             .with_context(|| format!("cannot create {}", self.parent.display()))?;
         let unfinished = self.parent.join("unfinished");

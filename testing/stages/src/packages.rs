@@ -22,9 +22,9 @@ pub fn ensure_installed(programs: &[(&str, &str)], may_install: bool) -> anyhow:
     }
     let packages = packages.join(" ");
     let may_install = may_install && Path::new("/etc/debian_version").exists() && is_root();
-    ensure!(may_install, "not installed; on Debian: apt-get install {packages}");
-    println!("installing {packages} (disable with `--no-install`)");
-    // Stages run in parallel, and apt fails instead of waiting if another instance is running.
+    ensure!(may_install, "missing packages; on Debian: apt-get install {packages}");
+    println!("installing {packages} with apt-get");
+    // apt fails instead of waiting if another instance is running.
     let lock = File::create("/run/lock/ringkv-packages")?;
     lock.lock()?;
     apt_get("update")?;

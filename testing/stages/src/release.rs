@@ -84,10 +84,10 @@ mod tests {
     use super::*;
 
     /// Lists every dependency with the features that Cargo would enable for this selection.
-    fn dependencies(selection: &[&str], edges: &str) -> Vec<String> {
+    fn dependencies(selection: &[&str]) -> Vec<String> {
         let mut tree = cargo(Options::default(), "tree");
         tree.args(["--locked", "--offline", "--prefix", "none", "--format", "{p} [{f}]"]);
-        tree.args(["--edges", edges]).args(PACKAGES).args(selection).current_dir(root());
+        tree.args(["--edges", "normal,build"]).args(PACKAGES).args(selection).current_dir(root());
         let output = tree.output().expect("cargo tree");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let text = String::from_utf8_lossy(&output.stdout);
@@ -97,8 +97,8 @@ mod tests {
 
     /// The features of `syn` and `serde`. If they differ between two selections, every crate that
     /// uses a derive is rebuilt.
-    fn syn(selection: &[&str], edges: &str) -> Vec<String> {
-        let mut found = dependencies(selection, edges);
+    fn syn(selection: &[&str]) -> Vec<String> {
+        let mut found = dependencies(selection);
         found.retain(|line| line.starts_with("syn ") || line.starts_with("serde "));
         found.sort_unstable();
         found.dedup();
@@ -106,10 +106,10 @@ mod tests {
     }
 
     #[test]
-    fn programs_and_tests_share_their_compiled_dependencies() {
-        let programs = syn(&[], "normal,build");
+    fn release_builds_share_their_compiled_dependencies() {
+        let programs = syn(&[]);
         assert!(programs.len() >= 2, "{programs:?}");
-        assert_eq!(programs, syn(&["-p", "hot-paths"], "normal,build"));
-        assert_eq!(programs, syn(&["-p", "model"], "normal,build"));
+        assert_eq!(programs, syn(&["-p", "hot-paths"]));
+        assert_eq!(programs, syn(&["-p", "model"]));
     }
 }

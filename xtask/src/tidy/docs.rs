@@ -1,5 +1,7 @@
 //! Pure. Checks that the xtask tasks and `ringkv` subcommands shown in Markdown files exist.
 
+use clap::Subcommand as _;
+
 use super::{File, Violations};
 
 pub(super) fn check(file: &File, files: &[File], violations: &mut Violations) {
@@ -8,7 +10,7 @@ pub(super) fn check(file: &File, files: &[File], violations: &mut Violations) {
     }
     for (number, line) in (1..).zip(file.text.lines()) {
         for task in words_after(line, "cargo xtask ") {
-            if !crate::TASKS.iter().any(|(name, ..)| *name == task) {
+            if !task.starts_with('-') && !crate::Task::has_subcommand(task) {
                 violations.add(file, number, format!("no task `cargo xtask {task}`"));
             }
         }

@@ -33,7 +33,7 @@ const PURE_DEPENDENCIES: [&str; 16] = [
 const PLANTED_FEATURE: &str = concat!("planted/", "planted");
 /// Path prefixes of the files that may mention that feature.
 const MAY_ENABLE_PLANTED: [&str; 3] =
-    ["xtask/src/planted", "docs/", "testing/simulation/Cargo.toml"];
+    ["xtask/src/mutations", "docs/", "testing/simulation/Cargo.toml"];
 
 pub(super) fn check(file: &File, violations: &mut Violations) {
     check_planted(file, violations);
@@ -64,7 +64,7 @@ fn is_xtask_dev_dependency(file: &File, line: &str) -> bool {
     file.path == "xtask/Cargo.toml" && dev_dependencies.contains(line)
 }
 
-/// Checks that only the workspace's test build and `cargo xtask planted` enable planted bugs.
+/// Checks that only the workspace's test build and `cargo xtask mutations` enable planted bugs.
 fn check_planted(file: &File, violations: &mut Violations) {
     let may_plant = MAY_ENABLE_PLANTED.iter().any(|path| file.path.starts_with(path));
     let is_manifest = file.path.ends_with("Cargo.toml");
@@ -77,7 +77,7 @@ fn check_planted(file: &File, violations: &mut Violations) {
             && line.contains("features");
         let by_default = is_own && line.trim_start().starts_with("default");
         if enables_feature || enables || by_default {
-            let message = "enables planted bugs; only `cargo xtask planted` may do that";
+            let message = "enables planted bugs; only `cargo xtask mutations` may do that";
             violations.add(file, index + 1, message);
         }
     }

@@ -115,7 +115,7 @@ fn only_test_builds_may_enable_planted_bugs() {
     let build = concat!("RUN cargo build --features planted/", "planted\n");
     expect("Containerfile", build, enables_feature);
     expect(".ci/run", build, enables_feature);
-    expect("xtask/src/planted.rs", &format!("//! Shell.\n{build}"), None);
+    expect("xtask/src/mutations.rs", &format!("//! Shell.\n{build}"), None);
 }
 
 #[test]
@@ -159,5 +159,26 @@ fn pages_mentioned_in_any_file_must_exist() {
         mention("https://example.org/docs/y.md", None);
         mention("(docs/y.md)", Some("docs/y.md: no such file"));
         mention("`docs/reference/cli.md#ringkv-nothing`", Some("no such heading"));
+    }
+}
+
+#[test]
+fn the_stated_rust_version_is_that_of_the_toolchain() {
+    let toolchain = file("rust-toolchain.toml", "channel = \"1.95.0\"\n");
+    for (version, n_violations) in [("1.95", 0), ("1.90", 2)] {
+        let readme = file("README.md", &format!("Rust {version} or newer\n"));
+        let manifest = file("Cargo.toml", &format!("rust-version = \"{version}\"\n"));
+        assert_eq!(check(&[toolchain.clone(), readme, manifest]).len(), n_violations);
+    }
+}
+
+#[test]
+fn the_simulation_locks_the_shipped_versions() {
+    let lock = |path, version: &str| {
+        file(path, &format!("[[package]]\nname = \"a\"\nversion = \"{version}\"\n"))
+    };
+    for (version, n_violations) in [("0.8.1", 0), ("0.8.2", 1), ("0.9.0", 0)] {
+        let locks = [lock("Cargo.lock", "0.8.1"), lock("testing/simulation/Cargo.lock", version)];
+        assert_eq!(check(&locks).len(), n_violations, "{version}");
     }
 }

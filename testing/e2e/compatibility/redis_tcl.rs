@@ -112,7 +112,7 @@ fn suite(sources: &Path, address: &str, units: &[&str]) -> anyhow::Result<()> {
         _ => line,
     });
     let list = list.collect::<Vec<_>>().join("\n");
-    check("testing/e2e/foreign/redis_tcl_failures.txt", &list, &results)
+    check("testing/e2e/compatibility/redis_tcl_failures.txt", &list, &results)
 }
 
 /// Copies the suite, which writes to its own directory, then adds the shim and the patches.

@@ -54,7 +54,7 @@ async fn compare(ours: &str) -> anyhow::Result<()> {
         for client in [&mut ours, &mut theirs] {
             client.words(&format!("HELLO {protocol}")).await?;
         }
-        for _ in 0..number("RINGKV_FOREIGN_COMMANDS", SCRIPTS)? {
+        for _ in 0..number("RINGKV_COMPATIBILITY_COMMANDS", SCRIPTS)? {
             let script = generate::script(&mut random);
             let mut commands = vec![eval(&script)];
             if random.once_in(4) {

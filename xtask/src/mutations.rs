@@ -1,27 +1,26 @@
-//! Shell. `cargo xtask planted` tests the tests: it enables one planted bug at a time and runs the
-//! tests that must catch it. A planted bug is a deliberate defect that only test builds contain.
+//! Shell. `cargo xtask mutations` tests the tests: it enables one planted bug at a time, and runs
+//! the tests that must catch it. A planted bug is a deliberate defect that exists only in tests.
 
-mod cell;
 mod tiers;
+mod trial;
 
 use std::collections::BTreeMap;
 use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
-use clap::Parser;
+use clap::Args;
 use clap::builder::PossibleValuesParser;
 use planted::Bug;
 use stages::{Build, Options, Report, cargo, release};
 
-use cell::TierResult;
+use trial::TierResult;
 
 /// The cargo arguments that compile in the planted bugs.
 const FEATURE: [&str; 2] = ["--features", "planted/planted"];
 
 /// Enable one planted bug at a time and check that the tests catch it
-#[derive(Debug, Parser)]
-#[command(bin_name = "cargo xtask planted", no_binary_name = true)]
-struct Arguments {
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
     /// Check only this bug; may be repeated
     #[arg(long = "bug", value_name = "NAME", value_parser = names())]
     bugs: Vec<String>,
@@ -32,21 +31,21 @@ fn names() -> PossibleValuesParser {
 }
 
 /// Checks every planted bug as part of the test suite.
-pub(crate) fn stages(report: &mut Report) -> anyhow::Result<()> {
-    report.call("every planted bug is caught", || run(&[]))
+pub(crate) fn stage(report: &mut Report, _: Options) -> anyhow::Result<()> {
+    report.call("every planted bug is caught", || run(&Arguments { bugs: Vec::new() }))
 }
 
 /// Runs the task. Fails if a tier misses a bug that it must catch.
-pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
-    let Arguments { bugs } = Arguments::parse_from(args);
+pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    let Arguments { bugs } = arguments;
     let (mut built, mut missed) = (BTreeMap::new(), Vec::new());
     let is_chosen = |bug: &&Bug| bugs.is_empty() || bugs.iter().any(|name| name == bug.name());
     for bug in Bug::ALL.iter().filter(is_chosen) {
         for tier in tiers::required_tiers(*bug) {
             if !built.contains_key(tier) {
-                built.insert(*tier, cell::build(*tier)?);
+                built.insert(*tier, trial::build(*tier)?);
             }
-            let outcome = cell::run(*tier, &built[tier], *bug)?;
+            let outcome = trial::run(*tier, &built[tier], *bug)?;
             println!("{bug}, {tier}: {outcome}");
             if !matches!(outcome, TierResult::Caught { .. }) {
                 missed.push(format!("{bug} by {tier}"));

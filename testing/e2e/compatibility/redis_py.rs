@@ -38,7 +38,7 @@ fn redis_py_through_the_router() -> anyhow::Result<()> {
 }
 
 fn suite(directory: &Path, address: &str) -> anyhow::Result<()> {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("foreign");
+    let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("compatibility");
     let report = tempfile::NamedTempFile::new()?;
     let output = Command::new(directory.join("venv/bin/python"))
         .args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "redis_py_report"])
@@ -55,7 +55,7 @@ fn suite(directory: &Path, address: &str) -> anyhow::Result<()> {
     let results = read(&fs::read_to_string(report.path())?);
     ensure!(!results.is_empty(), "no test ran:\n{text}");
     let list = include_str!("redis_py_failures.txt");
-    check("testing/e2e/foreign/redis_py_failures.txt", list, &results)
+    check("testing/e2e/compatibility/redis_py_failures.txt", list, &results)
 }
 
 /// Parses lines of the form `outcome name`, ignoring tests that the suite skipped.

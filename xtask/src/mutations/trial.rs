@@ -1,5 +1,5 @@
 //! Shell. Runs one tier (a group of tests) with one planted (deliberate) bug enabled, and reports
-//! whether a test caught the bug. Such a pair of bug and tier is a cell.
+//! whether a test caught the bug.
 
 use std::fmt;
 use std::fs::File;

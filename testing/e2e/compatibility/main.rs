@@ -17,7 +17,7 @@ use e2e::scenario;
 fn directory_or_skip(variable: &str) -> Option<PathBuf> {
     let directory = env::var_os(variable).map(PathBuf::from);
     if directory.is_none() {
-        stages::skips::record(format!("{variable} is not set; run `cargo xtask compatibility`"));
+        stages::skips::record(format!("{variable} is not set; pass --install to `cargo xtask`"));
     }
     directory
 }

@@ -6,7 +6,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use cluster::Image;
 use stages::processes::output_of;
 use stages::{Build, Options, Report, cargo, conda, packages, release, root};
@@ -70,22 +70,22 @@ struct Release {
 }
 
 /// Runs the tests on the release build. Arguments, if any, select tests by substring.
-pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
+pub(crate) fn run(args: &[String], options: Options) -> anyhow::Result<()> {
     let mut report = Report::default();
     if !has_external_cluster() {
         cluster::can_run()?;
-        release::build(&mut report, Options::full())?;
+        release::build(&mut report, options)?;
     }
-    scenarios(report, Options::full(), args)
+    scenarios(&mut report, options, args)
 }
 
 /// Runs the Kubernetes tests as part of the test suite, using the existing build.
-pub(crate) fn stages(options: Options) -> anyhow::Result<()> {
+pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let args = if options.full { Vec::new() } else { MAIN_SCENARIOS.map(str::to_owned).into() };
-    scenarios(Report::default(), options, &args)
+    scenarios(report, options, &args)
 }
 
-fn scenarios(mut report: Report, options: Options, args: &[String]) -> anyhow::Result<()> {
+fn scenarios(report: &mut Report, options: Options, args: &[String]) -> anyhow::Result<()> {
     let mut names = Vec::from(RELEASES.map(|release| release.scenario));
     names.push(PROMETHEUS_SCENARIO);
     names.extend(args.iter().map(String::as_str).filter(|word| *word != LONG_FLAG));
@@ -93,31 +93,19 @@ fn scenarios(mut report: Report, options: Options, args: &[String]) -> anyhow::R
         filters::require_matches(options.build().tests(options, &SUITE), &names)
     })?;
     report.call("install promtool", || {
-        packages::ensure_installed(&[("promtool", "prometheus")], !options.no_install)
+        packages::ensure_installed(&[("promtool", "prometheus")], options.install)
     })?;
     if has_external_cluster() {
-        tests(&mut report, options, args, |_| ())?;
+        tests(report, options, args, |_| ())?;
     } else {
-        on_test_cluster(&mut report, options, args)?;
+        on_test_cluster(report, options, args)?;
     }
-    report.finish();
     Ok(())
 }
 
-/// Whether a Kubernetes cluster exists or can be started. If not, prints why, or fails if
-/// [`REQUIRED_VARIABLE`] is set.
-pub(crate) fn can_run() -> anyhow::Result<bool> {
-    if !has_external_cluster()
-        && let Err(reason) = cluster::can_run()
-    {
-        ensure!(
-            env::var_os(REQUIRED_VARIABLE).is_none(),
-            "{REQUIRED_VARIABLE} is set, but {reason}"
-        );
-        println!("\nskipped: the tests on Kubernetes; KUBECONFIG is not set, and {reason}");
-        return Ok(false);
-    }
-    Ok(true)
+/// Checks that a cluster can be started.
+pub(crate) fn prepare(_: Options) -> anyhow::Result<()> {
+    cluster::can_run()
 }
 
 /// Whether the user supplied a cluster, which must already have the images.
@@ -126,9 +114,9 @@ fn has_external_cluster() -> bool {
 }
 
 fn on_test_cluster(report: &mut Report, options: Options, args: &[String]) -> anyhow::Result<()> {
-    report.call("install Garage", || conda::test_servers().install(!options.no_install))?;
+    report.call("install Garage", || conda::test_servers().install(options.install))?;
     if is_selected(PROMETHEUS_SCENARIO, args) {
-        report.call("install Prometheus", || conda::prometheus().install(!options.no_install))?;
+        report.call("install Prometheus", || conda::prometheus().install(options.install))?;
     }
     let mut archives = Vec::new();
     report.call("images", || {
@@ -141,7 +129,7 @@ fn on_test_cluster(report: &mut Report, options: Options, args: &[String]) -> an
     let directory = root().join("target/cluster");
     let was_running = cluster::is_running(&directory);
     let mut up = vec!["up".to_owned()];
-    up.extend(options.no_install.then(|| "--no-install".to_owned()));
+    up.extend((!options.install).then(|| "--no-install".to_owned()));
     report.call("test cluster", || cluster::run(&up))?;
     let result = report.call("load the images", || load(&archives)).and_then(|()| {
         tests(report, options, args, |command| use_cluster(command, &directory, args))

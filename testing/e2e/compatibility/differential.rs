@@ -34,7 +34,7 @@ impl Redis {
         if !is_installed("redis-server", "redis-server") {
             return Ok(None);
         }
-        let seed = number("RINGKV_FOREIGN_SEED", SEED)?;
+        let seed = number("RINGKV_COMPATIBILITY_SEED", SEED)?;
         // The cluster has no password either, and both sides must reply alike.
         let server = RedisServer::start(Flavor::Redis, &["--requirepass", ""]).await?;
         let server = server.context("redis-server is not installed")?;
@@ -47,7 +47,8 @@ impl Redis {
 
 async fn compare(ours: &str, share: usize, workload: Workload) -> anyhow::Result<()> {
     let Some(redis) = Redis::start().await? else { return Ok(()) };
-    let commands = usize::try_from(number("RINGKV_FOREIGN_COMMANDS", COMMANDS as u64)?)? / share;
+    let commands =
+        usize::try_from(number("RINGKV_COMPATIBILITY_COMMANDS", COMMANDS as u64)?)? / share;
     let (theirs, seed) = (redis.server.address.clone(), redis.seed);
     let summary = run(&Plan { ours: ours.to_owned(), theirs, commands, seed, workload }).await?;
     println!("    {}", summary.to_string().replace('\n', "\n    "));
@@ -59,10 +60,10 @@ fn random_commands_through_the_router() -> anyhow::Result<()> {
     against_router(async |address| compare(address, 1, Workload::General).await)
 }
 
-/// `RINGKV_FOREIGN_TYPE` restricts the commands to one type, such as `list`.
+/// `RINGKV_COMPATIBILITY_TYPE` restricts the commands to one type, such as `list`.
 #[test]
 fn random_commands_on_collections() -> anyhow::Result<()> {
-    let workload = Workload::Collections(env::var("RINGKV_FOREIGN_TYPE").ok());
+    let workload = Workload::Collections(env::var("RINGKV_COMPATIBILITY_TYPE").ok());
     against_router(async |address| compare(address, 1, workload).await)
 }
 

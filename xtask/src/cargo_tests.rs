@@ -1,0 +1,119 @@
+//! Shell. The stages that build and run the tests of `cargo test`. They use cargo-nextest if it is
+//! installed, which gives each test a process and a timeout; see `.config/nextest.toml`.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use serde::Deserialize;
+use stages::processes::output_of;
+use stages::{Build, Options, Report, cargo, conda, packages, root};
+
+use crate::mutations;
+
+/// The test target that runs whole clusters.
+const END_TO_END: &str = "e2e";
+/// The prefix of the end-to-end tests that need an optimized build.
+const LOAD_TESTS: &str = "load_test_";
+/// The programs that the tests run, each with its Debian package.
+const TOOLS: [(&str, &str); 5] = [
+    ("curl", "curl"),
+    ("openssl", "openssl"),
+    ("redis-cli", "redis-tools"),
+    ("redis-benchmark", "redis-tools"),
+    ("redis-server", "redis-server"),
+];
+/// The number of backups that `--full` checks for consistency under load and faults.
+const FULL_BACKUPS: &str = "200";
+/// The number of random histories of TLS changes that `--full` checks in the operator.
+const FULL_TLS_CASES: &str = "40";
+
+/// Checks or installs the programs that some tests need. Only CI requires them, because those tests
+/// record their own skips.
+pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
+    let results = [
+        packages::ensure_installed(&TOOLS, options.install),
+        conda::test_servers().install(options.install),
+        conda::nextest().install(options.install),
+    ];
+    if options.ci {
+        return results.into_iter().collect();
+    }
+    for missing in results.into_iter().filter_map(Result::err) {
+        println!("optional: {missing:#}");
+    }
+    Ok(())
+}
+
+/// Builds the tests, and the unoptimized programs that they run.
+pub(crate) fn build(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    report.run("tests", &mut Build::Test.tests(options, &["--no-run", "--tests"]))
+}
+
+/// Builds the suites that need more than Cargo provides, and the programs that inject faults.
+pub(crate) fn build_suites(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    report.run("suites", &mut Build::Test.tests(options, &["--no-run", "--test", "*"]))
+}
+
+/// Builds the `ringkv` that the load, fault and Kubernetes tests run.
+pub(crate) fn build_optimized(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    if options.full {
+        stages::release::build(report, options)?;
+    } else {
+        let mut build = cargo(options, "build");
+        build.args(["-p", "ringkv", "--profile=quick"]);
+        report
+            .run("quick build", build.args(["--no-default-features", "--features=kubernetes"]))?;
+    }
+    report.call("no planted bugs", || mutations::require_absence(options.build()))
+}
+
+/// Runs everything that `cargo test` does, except for the end-to-end tests.
+pub(crate) fn unit(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let mut tests = Build::Test.runner(options);
+    tests.args(["--lib", "--bins"]);
+    for target in integration_tests(options)?.iter().filter(|name| *name != END_TO_END) {
+        tests.args(["--test", target]);
+    }
+    tests.envs(options.full.then_some(("RINGKV_TLS_CASES", FULL_TLS_CASES)));
+    report.run("unit and integration tests", &mut tests)
+}
+
+pub(crate) fn end_to_end(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let mut tests = end_to_end_tests(Build::Test, options);
+    report.run("end-to-end tests", tests.args(["--skip", LOAD_TESTS]))
+}
+
+pub(crate) fn load(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let mut tests = end_to_end_tests(options.build(), options);
+    tests.envs(options.full.then_some(("RINGKV_BACKUPS", FULL_BACKUPS)));
+    report.run("load tests", tests.arg(LOAD_TESTS))
+}
+
+fn end_to_end_tests(build: Build, options: Options) -> Command {
+    let mut tests = build.runner(options);
+    tests.args(["--test", END_TO_END, "--"]);
+    tests
+}
+
+/// The names of the integration test targets that `cargo test` selects by default.
+fn integration_tests(options: Options) -> anyhow::Result<BTreeSet<String>> {
+    #[derive(Deserialize)]
+    struct Workspace {
+        packages: Vec<Package>,
+    }
+    #[derive(Deserialize)]
+    struct Package {
+        targets: Vec<Target>,
+    }
+    #[derive(Deserialize)]
+    struct Target {
+        name: String,
+        kind: Vec<String>,
+        test: bool,
+    }
+    let mut metadata = cargo(options, "metadata");
+    metadata.args(["--no-deps", "--format-version=1"]).current_dir(root());
+    let workspace: Workspace = serde_json::from_str(&output_of(&mut metadata)?)?;
+    let targets = workspace.packages.into_iter().flat_map(|package| package.targets);
+    Ok(targets.filter(|it| it.test && it.kind == ["test"]).map(|it| it.name).collect())
+}

@@ -1,0 +1,136 @@
+//! Shell. `cargo xtask compatibility` runs third-party Redis tests and applications against ringkv.
+//!
+//! A full run needs redis-server, Redis' Tcl suite, redis-py with its tests, and the applications.
+//! Node.js and Go come from micromamba, and Ruby and PHP from Debian.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::thread;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use stages::{Options, Report, packages, release, root};
+
+use crate::filters;
+
+/// Number of random commands in a short run.
+const SHORT_COMMANDS: u64 = 10_000;
+const REDIS_SERVER: (&str, &str) = ("redis-server", "redis-server");
+/// Required programs and files, each with the Debian package that provides it.
+const PROGRAMS: [(&str, &str); 12] = [
+    REDIS_SERVER,
+    ("tclsh", "tcl"),
+    ("/usr/share/doc/python3-venv/copyright", "python3-venv"),
+    ("php", "php-cli"),
+    ("/usr/share/doc/php-illuminate-cache/copyright", "php-illuminate-cache"),
+    ("/usr/share/doc/php-illuminate-redis/copyright", "php-illuminate-redis"),
+    ("/usr/share/doc/php-redis/copyright", "php-redis"),
+    ("/usr/share/doc/php-symfony-cache/copyright", "php-symfony-cache"),
+    ("/usr/share/doc/ruby-activesupport/copyright", "ruby-activesupport"),
+    ("/usr/share/doc/ruby-rack-attack/copyright", "ruby-rack-attack"),
+    ("/usr/share/doc/ruby-redis/copyright", "ruby-redis"),
+    ("sidekiq", "ruby-sidekiq"),
+];
+/// The setup scripts in `compatibility/`: the name of each, what it installs, and the environment
+/// variable that passes the installation directory to the tests.
+const SETUP_SCRIPTS: [(&str, &str, &str); 5] = [
+    ("go_applications", "Go libraries for Redis", "RINGKV_GO_APPLICATIONS"),
+    ("node_applications", "Node.js libraries for Redis", "RINGKV_NODE_APPLICATIONS"),
+    ("python_applications", "Python applications for Redis", "RINGKV_PYTHON_APPLICATIONS"),
+    ("redis_sources", "the Tcl suite of Redis", "RINGKV_REDIS_SOURCES"),
+    ("redis_py", "the tests of redis-py", "RINGKV_REDIS_PY"),
+];
+
+/// Run third-party Redis tests and applications against ringkv
+#[derive(Debug, Default, Args)]
+pub(crate) struct Arguments {
+    /// Number of random commands whose replies are compared with redis-server's
+    #[arg(long, value_name = "N")]
+    commands: Option<u64>,
+    /// Seed for the random commands
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+    /// Run only the tests whose names contain one of these strings
+    words: Vec<String>,
+}
+
+pub(crate) fn run(arguments: &Arguments, options: Options) -> anyhow::Result<()> {
+    prepare(options)?;
+    let mut report = Report::default();
+    release::build(&mut report, options)?;
+    tests(&mut report, options, arguments)?;
+    report.finish();
+    Ok(())
+}
+
+/// Runs these tests as part of the test suite, using the existing build. A short run only compares
+/// the results of random commands and scripts with redis-server's.
+pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let short =
+        Arguments { commands: Some(SHORT_COMMANDS), seed: Some(1), words: vec!["random_".into()] };
+    tests(report, options, &if options.full { Arguments::default() } else { short })
+}
+
+/// Checks or installs the Debian packages. Outside CI, only redis-server is required.
+pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
+    let required: &[_] = if options.full && options.ci { &PROGRAMS } else { &[REDIS_SERVER] };
+    packages::ensure_installed(required, options.install)
+}
+
+fn tests(report: &mut Report, options: Options, arguments: &Arguments) -> anyhow::Result<()> {
+    let suite = ["--test", "compatibility"];
+    filters::require_matches(options.build().tests(options, &suite), &arguments.words)?;
+    let mut command = options.build().runner(options);
+    command.args(suite).args(["--", "--nocapture"]).args(&arguments.words);
+    command.env("RUST_TEST_THREADS", "1");
+    if options.full {
+        command.envs(report.call("third-party software", || Ok(locations(options)))?);
+    }
+    for (name, number) in [
+        ("RINGKV_COMPATIBILITY_COMMANDS", arguments.commands),
+        ("RINGKV_COMPATIBILITY_SEED", arguments.seed),
+    ] {
+        command.envs(number.map(|number| (name, number.to_string())));
+    }
+    report.run("third-party Redis tests", &mut command)
+}
+
+/// Returns the environment variables that locate the third-party software, after installing it if
+/// the options allow that. A test whose variable is missing records a skip.
+fn locations(options: Options) -> Vec<(&'static str, PathBuf)> {
+    let mut locations = Vec::new();
+    match packages::ensure_installed(&PROGRAMS, options.install) {
+        Ok(()) => locations.push(("RINGKV_DEBIAN_APPLICATIONS", applications())),
+        Err(why) => println!("Ruby and PHP applications: {why:#}"),
+    }
+    let results = thread::scope(|scope| {
+        let threads =
+            SETUP_SCRIPTS.map(|(script, ..)| scope.spawn(move || set_up(script, options)));
+        threads.map(|thread| thread.join().expect("a setup thread panicked"))
+    });
+    for ((_, what, variable), result) in SETUP_SCRIPTS.into_iter().zip(results) {
+        match result {
+            Ok(directory) => locations.push((variable, directory)),
+            Err(why) => println!("{what}: {why:#}"),
+        }
+    }
+    locations
+}
+
+/// The directory of the applications' tests.
+pub(crate) fn applications() -> PathBuf {
+    root().join("testing/e2e/compatibility/applications")
+}
+
+/// Runs a setup script in its own directory, and returns that directory.
+fn set_up(script: &str, options: Options) -> anyhow::Result<PathBuf> {
+    let directory = root().join("target/compatibility").join(script);
+    ensure!(options.install, "pass --install to set them up in {}", directory.display());
+    fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
+    let path = root().join("xtask/src/compatibility").join(script).with_extension("sh");
+    let status =
+        Command::new("sh").arg(&path).arg(applications()).current_dir(&directory).status()?;
+    ensure!(status.success(), "{} failed ({status})", path.display());
+    Ok(directory)
+}

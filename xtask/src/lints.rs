@@ -1,0 +1,53 @@
+//! Shell. The stages that check source files without running them.
+
+use std::process::Command;
+
+use stages::{Options, Report, cargo, conda, packages, root};
+
+use crate::{compatibility, tidy};
+
+const DENY_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
+
+/// Checks the formatting and the repository's own rules.
+pub(crate) fn format(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let formatted = report.run("rustfmt", cargo(options, "fmt").args(["--all", "--check"]));
+    formatted.and(report.call("tidy", tidy::run))
+}
+
+/// Lints all Rust code, including the suites that `cargo test` does not select by default.
+pub(crate) fn clippy(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let everything = ["--workspace", "--all-targets", "--test", "*", "--keep-going"];
+    report.run("Clippy", cargo(options, "clippy").args(everything).args(DENY_WARNINGS))
+}
+
+/// Lints the build of the README's first command. No other stage compiles without `kubernetes`.
+pub(crate) fn minimal_build(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let minimal = ["-p", "ringkv", "--no-default-features"];
+    report.run("Clippy", cargo(options, "clippy").args(minimal).args(DENY_WARNINGS))
+}
+
+fn linters() -> conda::Environment {
+    let packages = ["actionlint=1.7.12", "cargo-deny=0.19.0", "go-nocgo=1.26.3", "ruff=0.16.9"];
+    conda::Environment::new("linters", &packages)
+}
+
+/// Checks or installs the prerequisites of [`others`].
+pub(crate) fn prepare_others(options: Options) -> anyhow::Result<()> {
+    linters().install(options.install)?;
+    packages::ensure_installed(&[("rubocop", "rubocop")], options.install)
+}
+
+/// Lints the dependencies, the workflows, and the Python, Go and Ruby of the test applications.
+/// Advisories appear without any change to the code, so the nightly workflow checks those.
+pub(crate) fn others(report: &mut Report, _: Options) -> anyhow::Result<()> {
+    let mut deny = Command::new(linters().program("cargo-deny"));
+    deny.args(["--locked", "check", "bans", "licenses", "sources"]);
+    let mut applications = Command::new("sh");
+    applications.arg(root().join("xtask/src/compatibility/lint_applications.sh"));
+    applications.arg(linters().programs()).arg(compatibility::applications());
+    report.run_all([
+        ("dependencies", deny),
+        ("workflows", Command::new(linters().program("actionlint"))),
+        ("applications", applications),
+    ])
+}

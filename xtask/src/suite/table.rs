@@ -1,0 +1,78 @@
+//! Pure. The stages of the test suite, in the order in which each lane runs them.
+
+use super::stage::{Level, Stage};
+use crate::{
+    cargo_tests, compatibility, console, crash, instructions, kubernetes, lints, model, mutations,
+    operator_faults, simulation, torture,
+};
+
+const WHEN_NEEDED: &[Level] = &[];
+const ALWAYS: &[Level] = &[Level::Quick, Level::Default, Level::All, Level::Full];
+const ALL: &[Level] = &[Level::All, Level::Full];
+const FULL: &[Level] = &[Level::Full];
+
+const TESTS: &str = "build-tests";
+const SUITES: &str = "build-suites";
+const OPTIMIZED: &str = "build-optimized";
+
+pub(super) const STAGES: &[Stage] = &[
+    Stage::new("format", ALWAYS, lints::format).about("rustfmt, and the repository's own rules"),
+    Stage::new(OPTIMIZED, WHEN_NEEDED, cargo_tests::build_optimized)
+        .about("ringkv in the quick profile, or in the release profile with --full")
+        .in_background(),
+    Stage::new("clippy", &[Level::Quick, Level::All, Level::Full], lints::clippy)
+        .about("Clippy on all code"),
+    Stage::new("minimal", ALL, lints::minimal_build).about("Clippy without default features"),
+    Stage::new("lints", ALL, lints::others)
+        .about("cargo-deny, actionlint, and the linters of the test applications")
+        .prepare(lints::prepare_others),
+    Stage::new(TESTS, WHEN_NEEDED, cargo_tests::build)
+        .about("the tests of `cargo test`")
+        .prepare(cargo_tests::prepare),
+    Stage::new("unit", ALWAYS, cargo_tests::unit)
+        .about("unit, property and integration tests")
+        .needs(&[TESTS]),
+    Stage::new("end-to-end", &[Level::Default, Level::All, Level::Full], cargo_tests::end_to_end)
+        .about("local clusters of real processes")
+        .needs(&[TESTS]),
+    Stage::new(SUITES, WHEN_NEEDED, cargo_tests::build_suites)
+        .about("the fault, compatibility and Kubernetes suites")
+        .needs(&[TESTS]),
+    Stage::new("load", ALL, cargo_tests::load)
+        .about("rescaling, crashes and backups under load")
+        .needs(&[TESTS, OPTIMIZED]),
+    Stage::new("console", ALL, console::stage)
+        .about("the console's lints, types, and tests in Chromium")
+        .prepare(console::prepare)
+        .needs(&[OPTIMIZED]),
+    Stage::new("crash", ALL, crash::stage)
+        .about("kills, power losses, damaged files and failing system calls")
+        .prepare(crash::prepare)
+        .needs(&[SUITES, OPTIMIZED]),
+    Stage::new("torture", ALL, torture::stage)
+        .about("linearizability under faults and rescaling")
+        .needs(&[SUITES, OPTIMIZED]),
+    Stage::new("compatibility", ALL, compatibility::stage)
+        .about("comparison with redis-server; with --full, third-party suites and applications")
+        .prepare(compatibility::prepare)
+        .needs(&[SUITES, OPTIMIZED]),
+    Stage::new("operator-faults", ALL, operator_faults::stage)
+        .about("the operator under failing requests and restarts")
+        .prepare(operator_faults::prepare)
+        .needs(&[SUITES, OPTIMIZED]),
+    Stage::new("kubernetes", ALL, kubernetes::stage)
+        .about("the main scenarios on Kubernetes; with --full, all of them")
+        .prepare(kubernetes::prepare)
+        .needs(&[SUITES, OPTIMIZED]),
+    Stage::new("simulation", ALL, simulation::stage)
+        .about("the deterministic simulation")
+        .in_background(),
+    Stage::new("instructions", FULL, instructions::stage)
+        .about("the instruction budgets of the hot paths")
+        .prepare(instructions::prepare)
+        .in_background(),
+    Stage::new("model", FULL, model::stage).about("model checking").in_background(),
+    Stage::new("mutations", FULL, mutations::stage)
+        .about("the tests catch every planted bug")
+        .needs(&[TESTS]),
+];

@@ -1,0 +1,162 @@
+//! Tests of the selection, order and reporting of stages.
+
+use std::io::{BufRead as _, BufReader, Read as _};
+
+use clap::Parser as _;
+
+use super::*;
+use crate::{Cli, Task};
+
+fn select(flags: &str) -> Vec<&'static Stage> {
+    match Cli::parse_from(format!("xtask test {flags}").split_whitespace()).task {
+        Task::Test(arguments) => arguments.selection().apply(STAGES),
+        task => unreachable!("{task:?}"),
+    }
+}
+
+fn names(flags: &str) -> String {
+    select(flags).iter().map(|stage| stage.name).collect::<Vec<_>>().join(" ")
+}
+
+fn ran(failure: Option<&str>, skips: &[&str]) -> Outcome {
+    let skips = skips.iter().map(ToString::to_string).collect();
+    Outcome::Ran { took: Duration::from_secs(2), failure: failure.map(str::to_owned), skips }
+}
+
+fn start_all(schedule: &mut Schedule<'_>) -> Vec<&'static str> {
+    std::iter::from_fn(|| schedule.start_next()).map(|stage| stage.name).collect()
+}
+
+fn shell(script: &str, directory: &Path, timeout: Duration) -> StageProcess {
+    let mut command = Command::new("sh");
+    command.args(["-c", script]).current_dir(directory);
+    StageProcess::start(command, &directory.join("stage.log"), timeout).unwrap()
+}
+
+#[test]
+fn flags_select_stages_together_with_their_builds() {
+    assert_eq!(names(""), "format build-tests unit end-to-end");
+    assert_eq!(names("--quick"), "format clippy build-tests unit");
+    assert_eq!(names("--skip unit,end-to-end"), "format");
+    assert_eq!(names("--only crash"), "build-optimized build-tests build-suites crash");
+    assert_eq!(names("--full --from model"), "build-tests model mutations");
+    assert_eq!(names("--ci"), names("--all"));
+    assert_eq!(select("--full").len(), STAGES.len());
+}
+
+#[test]
+fn every_stage_follows_its_builds_and_is_documented() {
+    let manual = include_str!("../../../docs/testing.md");
+    for (index, stage) in STAGES.iter().enumerate() {
+        for need in stage.needs {
+            assert!(STAGES[..index].iter().any(|earlier| earlier.name == *need), "{need}");
+        }
+        assert!(manual.contains(&format!("`{}`", stage.name)), "{}", stage.name);
+    }
+}
+
+#[test]
+fn the_workflows_run_every_stage() {
+    let workflows = [
+        ("--ci", include_str!("../../../.github/workflows/ci.yml")),
+        ("--full", include_str!("../../../.github/workflows/nightly.yml")),
+    ];
+    for (level, workflow) in workflows {
+        let jobs = workflow.lines().filter_map(|line| line.trim().strip_prefix("- stages: "));
+        let only = jobs.collect::<Vec<_>>().join(",");
+        // The Kubernetes scenarios have a workflow of their own.
+        assert_eq!(names(&format!("--only {only},kubernetes")), names(level));
+    }
+}
+
+#[test]
+fn each_lane_runs_one_stage_and_continues_after_a_failure() {
+    let mut schedule = Schedule::new(&select("--only format,clippy,console,simulation"));
+    assert_eq!(start_all(&mut schedule), ["build-optimized", "format"]);
+    schedule.finish("format", ran(Some("untidy"), &[]));
+    assert_eq!(start_all(&mut schedule), ["clippy"]);
+    schedule.finish("clippy", ran(None, &[]));
+    assert!(start_all(&mut schedule).is_empty(), "the console waits for its build");
+    schedule.finish("build-optimized", ran(None, &[]));
+    assert_eq!(start_all(&mut schedule), ["simulation", "console"]);
+}
+
+#[test]
+fn a_failed_build_blocks_only_the_stages_that_need_it() {
+    let mut schedule = Schedule::new(&select("--only console,crash"));
+    assert_eq!(start_all(&mut schedule), ["build-optimized", "build-tests"]);
+    schedule.finish("build-optimized", ran(None, &[]));
+    schedule.finish("build-tests", ran(Some("no such crate"), &[]));
+    assert_eq!(start_all(&mut schedule), ["console"]);
+    assert_eq!(schedule.outcomes().last(), Some(&("crash", &Outcome::Blocked("build-suites"))));
+}
+
+#[test]
+fn a_missing_prerequisite_or_a_skipped_test_fails_only_in_ci() {
+    let stage = Stage::new("a", &[], |_, _| Ok(())).prepare(|_| anyhow::bail!("no root"));
+    for ci in [false, true] {
+        let mut schedule = Schedule::new(&[&stage]);
+        let result =
+            check_prerequisites(&[&stage], &mut schedule, Options { ci, ..Options::full() });
+        assert_eq!(result.is_err(), ci);
+        assert_eq!(schedule.outcomes(), [("a", &Outcome::Skipped("no root".into()))]);
+    }
+    assert!(ran(None, &["no root"]).forbid_skips().is_failure());
+    assert!(ran(None, &[]).forbid_skips().is_pass());
+}
+
+#[test]
+fn the_summary_lists_every_failure_and_skip() {
+    let outcomes = [
+        ("unit", &ran(Some("a failed\nb failed"), &[])),
+        ("load", &ran(None, &["c: no root"])),
+        ("console", &Outcome::Skipped("no browser".into())),
+    ];
+    let text = summary::render(&outcomes, &["model"], Duration::from_secs(4));
+    for part in [
+        "unit failed:\n  a failed\n  b failed\n",
+        "load skipped:\n  c: no root\n",
+        "passed in 2 s, 1 skipped\n",
+        "skipped: no browser\n",
+        "not selected: model\nstages: 1 passed, 1 failed, 1 skipped\n",
+    ] {
+        assert!(text.contains(part), "{part} is not in {text}");
+    }
+}
+
+#[test]
+fn failures_are_extracted_without_backtraces() {
+    let output = "test a ... ok\ntest b ... FAILED\nError: lost\n  two keys\n\nnoise\n\
+                  thread 'b' panicked at b.rs:1:\nunequal\nstack backtrace:\n 1: end";
+    assert_eq!(
+        summary::failures(output),
+        "test b ... FAILED\nError: lost\n  two keys\nthread 'b' panicked at b.rs:1:\nunequal"
+    );
+}
+
+#[test]
+fn a_process_reports_its_errors_and_skips() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = "echo 'a: no root' >> $RINGKV_SKIP_LOG; echo 'error: lost' >&2; exit 1";
+    let mut process = shell(script, directory.path(), Duration::from_mins(1));
+    let outcome = std::iter::repeat_with(|| process.poll().unwrap()).flatten().next();
+    let Some(Outcome::Ran { failure, skips, .. }) = outcome else { unreachable!() };
+    assert_eq!(failure.as_deref(), Some("error: lost"));
+    assert_eq!(skips, ["a: no root"]);
+}
+
+#[test]
+fn a_stage_that_times_out_is_killed_with_its_descendants() {
+    let directory = tempfile::tempdir().unwrap();
+    let fifo = directory.path().join("fifo");
+    assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
+    let script = "(echo started; sleep 100; echo survived) > fifo & wait";
+    let mut process = shell(script, directory.path(), Duration::ZERO);
+    let mut descendant = BufReader::new(File::open(fifo).unwrap());
+    let mut output = String::new();
+    descendant.read_line(&mut output).unwrap();
+    assert!(process.poll().unwrap().unwrap().is_failure());
+    drop(process);
+    descendant.read_to_string(&mut output).unwrap();
+    assert_eq!(output, "started\n");
+}
