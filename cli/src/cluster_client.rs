@@ -128,9 +128,7 @@ impl ClusterClient {
     ) -> Result<Response<Bytes>, Failure> {
         let url = format!("{}{path}", self.base);
         let response = self.client.send(method, &url, body, timeout).await;
-        response.map_err(|error| {
-            bulk::Error::Unreachable { url: self.base.clone(), cause: error.to_string() }.into()
-        })
+        response.map_err(|cause| bulk::Error::Unreachable { url: self.base.clone(), cause }.into())
     }
 }
 
@@ -208,5 +206,17 @@ mod tests {
             assert!(parse_base(bad).is_err(), "{bad}");
         }
         assert!(!parse_base("http://user:sesame@host").unwrap_err().contains("sesame"));
+    }
+
+    #[test]
+    fn a_cluster_that_hangs_is_not_reported_as_missing() {
+        // The kernel completes connections to a listener that never accepts, as to a paused one.
+        let hung = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = ClusterClient::new(&format!("http://{}", hung.local_addr().unwrap())).unwrap();
+        let request = client.send(Method::GET, "/status", Bytes::new(), Duration::from_millis(10));
+        let failure = block_on(request).unwrap_err();
+        assert_eq!(failure.code(), shell::exit::UNAVAILABLE);
+        let text = failure.to_string();
+        assert!(text.contains("does not respond") && !text.contains("ringkv local"), "{text}");
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::http::{Method, Response, StatusCode};
 use bytes::Bytes;
 use crd::names::{Component, ROUTER_HTTP_PORT};
-use net::http::HttpClient;
+use net::http::{HttpClient, HttpError};
 use serde::de::DeserializeOwned;
 use shard_api::Problem;
 use tokio::sync::Mutex;
@@ -109,11 +109,14 @@ impl Routers {
             let url = format!("{}://{address}{path}", self.scheme);
             let cause = match self.client.send(Method::GET, &url, Bytes::new(), limit).await {
                 Ok(response) => return Ok(response),
-                Err(error) => error.to_string(),
+                Err(error) => error,
             };
             self.close(address).await;
             if !std::mem::take(&mut may_retry) {
-                let remedy = bulk::tls_remedy(&cause, "--");
+                let remedy = match &cause {
+                    HttpError::Unreachable(cause) => bulk::tls_remedy(cause, "--"),
+                    HttpError::Timeout(_) => None,
+                };
                 let remedy = remedy.as_deref().unwrap_or("check the routers' logs");
                 return Err(Failure::unavailable(format!("no router responds: {cause}; {remedy}")));
             }

@@ -15,7 +15,7 @@ pub enum RunError {
         /// The target as it was given.
         target: String,
         /// What is wrong with the certificate or the protocol.
-        cause: String,
+        cause: net::ConnectError,
     },
     /// A client thread panicked, which is a bug in ringkv.
     #[error("a client thread failed; please report this bug")]

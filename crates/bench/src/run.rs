@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use net::ConnectError;
 use shard_api::Secret;
 use shell::clock::{Clock, SystemClock};
 use tokio::task::{JoinHandle, JoinSet};
@@ -202,7 +203,7 @@ fn failure(plan: &Plan, phase: Phase, error: &io::Error) -> RunError {
         }
         (Unsupported, _) => "is this the HTTP port? --target needs the Redis port, usually 6379",
         (InvalidData, true) => {
-            return RunError::Tls { target: target.clone(), cause: error.to_string() };
+            return RunError::Tls { target: target.clone(), cause: ConnectError::of(error) };
         }
         (InvalidData | BrokenPipe | ConnectionReset | UnexpectedEof, false) => {
             "for a TLS port, use --target rediss://HOST:PORT and --ca-file"
@@ -210,9 +211,24 @@ fn failure(plan: &Plan, phase: Phase, error: &io::Error) -> RunError {
         (BrokenPipe | ConnectionReset | UnexpectedEof | TimedOut, true) => {
             "check that this is a TLS port, and whether it needs --client-cert-file"
         }
+        (TimedOut, false) => "check whether the server is paused, overloaded or behind a firewall",
         _ => {
             "start a cluster with `ringkv local`, or choose another server with --target HOST:PORT"
         }
     };
     RunError::Target(format!("cannot connect to {target}: {error}; {remedy}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_server_gets_the_advice_to_start_one() {
+        let plan = crate::plan::tests::plan("");
+        let message =
+            |kind: io::ErrorKind| failure(&plan, Phase::Connecting, &kind.into()).to_string();
+        assert!(message(io::ErrorKind::ConnectionRefused).contains("start a cluster"));
+        assert!(message(io::ErrorKind::TimedOut).contains("paused"));
+    }
 }

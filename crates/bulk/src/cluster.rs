@@ -231,11 +231,7 @@ impl Cluster {
             Err(error) if has_answered.load(Relaxed) => {
                 return Err(Failed::Lost(error.to_string()));
             }
-            Err(error) => {
-                return Err(
-                    Error::Unreachable { url: url.clone(), cause: error.to_string() }.into()
-                );
-            }
+            Err(cause) => return Err(Error::Unreachable { url: url.clone(), cause }.into()),
         };
         has_answered.store(true, Relaxed);
         let status = response.status();

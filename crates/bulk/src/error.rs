@@ -4,6 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use net::ConnectError;
+use net::http::{HttpError, TLS_REQUIRED_TITLE};
 use shard_api::Problem;
 
 /// Messages show at most this many bytes of a key.
@@ -48,7 +50,7 @@ pub enum Error {
         /// The router's URL.
         url: String,
         /// Why the request failed.
-        cause: String,
+        cause: HttpError,
     },
     /// A transient failure outlasted the retry timeout.
     #[error(
@@ -105,10 +107,10 @@ impl Error {
         let url = url.to_owned();
         match (problem.status, problem.title.as_str()) {
             (401, _) => Some(Self::Unauthorized { url }),
-            (403, "permission denied") => {
+            (403, Problem::PERMISSION_DENIED) => {
                 Some(Self::Forbidden { url, detail: problem.detail.clone() })
             }
-            (400, "TLS required") => Some(Self::TlsRequired { url }),
+            (400, TLS_REQUIRED_TITLE) => Some(Self::TlsRequired { url }),
             _ => None,
         }
     }
@@ -118,28 +120,36 @@ impl Error {
     }
 }
 
-fn unreachable_text(url: &str, cause: &str) -> String {
-    match tls_remedy(cause, "--") {
-        Some(remedy) => format!("cannot connect to {url}: {cause} ({remedy})"),
-        None if cause.contains("certificate") => format!("cannot connect to {url}: {cause}"),
-        None if cause.contains("TLS") => {
-            format!("cannot connect to {url}: {cause} (--url selects TLS with https://)")
+fn unreachable_text(url: &str, error: &HttpError) -> String {
+    match error {
+        HttpError::Timeout(_) | HttpError::Unreachable(ConnectError::Timeout) => format!(
+            "{url} does not respond: {error}; check whether the cluster is paused or overloaded, \
+             or a firewall drops its traffic"
+        ),
+        HttpError::Unreachable(ConnectError::NoServer(_)) => {
+            format!("no cluster at {url}: {error}; start one with `ringkv local`, or check --url")
         }
-        None => {
-            format!("no cluster at {url}: {cause}; start one with `ringkv local`, or check --url")
+        HttpError::Unreachable(ConnectError::NotTls | ConnectError::HandshakeClosed) => {
+            format!("cannot connect to {url}: {error} (--url selects TLS with https://)")
         }
+        HttpError::Unreachable(cause) => match tls_remedy(cause, "--") {
+            Some(remedy) => format!("cannot connect to {url}: {cause} ({remedy})"),
+            None => format!("cannot connect to {url}: {cause}"),
+        },
     }
 }
 
-/// Names the options that resolve a TLS error from [`net`], if there are any. They all start with
-/// `prefix`.
-pub fn tls_remedy(cause: &str, prefix: &str) -> Option<String> {
-    if cause.contains("a client certificate") {
-        Some(format!("use {prefix}client-cert-file and {prefix}client-key-file"))
-    } else if cause.contains("for another name") {
-        Some(format!("behind a port-forward, pass a listed name with {prefix}server-name"))
-    } else {
-        cause.contains("unknown CA").then(|| format!("use {prefix}ca-file"))
+/// Names the options that resolve a TLS error, if there are any. They all start with `prefix`.
+pub fn tls_remedy(cause: &ConnectError, prefix: &str) -> Option<String> {
+    match cause {
+        ConnectError::ClientCertificateRequired(_) => {
+            Some(format!("use {prefix}client-cert-file and {prefix}client-key-file"))
+        }
+        ConnectError::WrongName(_) => {
+            Some(format!("behind a port-forward, pass a listed name with {prefix}server-name"))
+        }
+        ConnectError::UnknownCa(_) => Some(format!("use {prefix}ca-file")),
+        _ => None,
     }
 }
 
@@ -162,5 +172,22 @@ mod tests {
         assert_eq!(escape_key(longest.as_bytes()), format!("\"{longest}\""));
         let shortened = escape_key(format!("{longest}x").as_bytes());
         assert_eq!(shortened, format!("\"{longest}\"... (201 bytes)"));
+    }
+
+    #[test]
+    fn the_advice_depends_on_the_kind_of_failure_and_not_on_its_words() {
+        let words = || "TLS certificate of an unknown CA".to_owned();
+        for (cause, advice) in [
+            (ConnectError::NoServer(words()), "start one with `ringkv local`, or check --url"),
+            (ConnectError::Timeout, "a firewall drops its traffic"),
+            (ConnectError::NotTls, "(--url selects TLS with https://)"),
+            (ConnectError::UnknownCa(words()), "(use --ca-file)"),
+            (ConnectError::WrongName(words()), "--server-name)"),
+            (ConnectError::ClientCertificateRequired(words()), "--client-key-file)"),
+            (ConnectError::Other(words()), "of an unknown CA"),
+        ] {
+            let text = unreachable_text("http://kv", &HttpError::Unreachable(cause));
+            assert!(text.ends_with(advice), "{text}");
+        }
     }
 }

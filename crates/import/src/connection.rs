@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use net::{ClientTls, Stream};
+use net::{ClientTls, ConnectError, Stream};
 use shard_api::Secret;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::time::timeout;
@@ -185,10 +185,10 @@ async fn connect(address: &str, candidates: &[ClientTls]) -> io::Result<Stream> 
 }
 
 fn connection_error(address: &str, error: &io::Error) -> Error {
-    let (address, cause) = (address.to_owned(), error.to_string());
+    let address = address.to_owned();
     match error.kind() {
         io::ErrorKind::InvalidData if is_malformed(error) => Error::NotRedis { address },
-        io::ErrorKind::InvalidData => Error::SourceTls { address, cause },
-        _ => Error::SourceUnavailable { address, cause },
+        io::ErrorKind::InvalidData => Error::SourceTls { address, cause: ConnectError::of(error) },
+        _ => Error::SourceUnavailable { address, cause: error.to_string() },
     }
 }

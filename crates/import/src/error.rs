@@ -87,7 +87,7 @@ pub enum Error {
         /// The server's address.
         address: String,
         /// What is wrong with the certificate or the protocol.
-        cause: String,
+        cause: net::ConnectError,
     },
     /// The source does not speak RESP.
     #[error(

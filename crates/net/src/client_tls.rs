@@ -9,19 +9,12 @@ use rustls::pki_types::ServerName;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::diagnosis::explain;
+use crate::connect_error::explain;
 use crate::stream::{BufferedSocket, TlsStream};
-use crate::{Stream, TcpStream, connect};
+use crate::{ConnectError, Stream, TcpStream, connect};
 
 /// How long either side waits for a handshake to complete.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-const CLOSED: &str =
-    "the server closed the connection during the TLS handshake; check that this port has TLS on";
-
-/// The server accepted the connection, but did not respond within [`HANDSHAKE_TIMEOUT`].
-#[derive(Debug, thiserror::Error)]
-#[error("the server did not complete the TLS handshake; check that this port has TLS on")]
-pub(crate) struct HandshakeTimeout;
 
 /// The TLS settings with which a subcommand connects to a server.
 #[derive(Clone, Debug)]
@@ -71,10 +64,10 @@ pub(crate) async fn handshake(
         Ok(Ok(stream)) => Ok(Stream::Tls(TlsStream::new(stream))),
         Ok(Err(error)) => Err(match error.kind() {
             kind @ (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
-                io::Error::new(kind, CLOSED)
+                io::Error::new(kind, ConnectError::HandshakeClosed)
             }
             _ => explain(error),
         }),
-        Err(_) => Err(io::Error::new(ErrorKind::TimedOut, HandshakeTimeout)),
+        Err(_) => Err(io::Error::new(ErrorKind::TimedOut, ConnectError::HandshakeTimeout)),
     }
 }

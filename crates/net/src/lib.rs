@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 mod accept;
 mod client_tls;
-mod diagnosis;
+mod connect_error;
 pub mod http;
 pub mod link;
 #[cfg(not(feature = "simulation"))]
@@ -28,6 +28,7 @@ mod unix;
 
 pub use accept::{Accept, Acceptor, BoundedListener, close};
 pub use client_tls::{ClientTls, HANDSHAKE_TIMEOUT};
+pub use connect_error::ConnectError;
 #[cfg(not(feature = "simulation"))]
 pub use local::{StreamListener, connect_stream};
 pub use reject::ClientRejector;

@@ -389,6 +389,9 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// The title for a request that the user's role does not allow.
+    pub const PERMISSION_DENIED: &str = "permission denied";
+
     /// Creates a problem with the given HTTP status.
     pub fn new(status: u16, title: &str, detail: impl Into<String>) -> Self {
         Self { status, title: title.to_owned(), detail: detail.into() }

@@ -43,7 +43,8 @@ mod tests {
     fn only_uninterrupted_timeouts_get_a_replica_killed() {
         let error = |cause| ClientError::Unreachable { address: String::new(), cause };
         let timeout = error(HttpError::Timeout(MAX_UNRESPONSIVE / 3));
-        let refused = error(HttpError::Unreachable("connection refused".into()));
+        let refused =
+            error(HttpError::Unreachable(net::ConnectError::NoServer("connection refused".into())));
         // Returns the indices that cause a kill: `t` is a timeout, `r` a refusal, `.` a response.
         let kills = |results: &str| -> Vec<usize> {
             let mut watchdog = Watchdog::default();

@@ -8,6 +8,7 @@ use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::Response;
 use axum::routing::{MethodFilter, on};
 use resp::commands::Role;
+use shard_api::Problem;
 
 use super::{Api, HttpError};
 
@@ -61,5 +62,5 @@ async fn authorize(
         return Ok(next.run(request).await);
     }
     let detail = format!("this request needs the role {needed}; log in as a user who has it");
-    Err(HttpError::new(StatusCode::FORBIDDEN, "permission denied", detail))
+    Err(HttpError::new(StatusCode::FORBIDDEN, Problem::PERMISSION_DENIED, detail))
 }

@@ -301,7 +301,8 @@ mod tests {
 
     #[test]
     fn an_old_shard_is_reported_even_while_another_is_unreachable() {
-        let cause = HttpError::Unreachable("connection refused".into());
+        let cause =
+            HttpError::Unreachable(net::ConnectError::NoServer("connection refused".into()));
         let down = problem_of("kv-0", ClientError::Unreachable { address: "a:1".into(), cause });
         let old = problem_of("kv-1", ClientError::Refused(Problem::new(404, "no such path", "")));
         assert_eq!((down.status, old.status), (503, 501));

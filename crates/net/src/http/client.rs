@@ -13,8 +13,7 @@ use hyper_util::rt::TokioExecutor;
 
 use super::connector::{Connector, Transport};
 use super::url::is_https;
-use crate::client_tls::HandshakeTimeout;
-use crate::{ClientTls, HANDSHAKE_TIMEOUT, Tls};
+use crate::{ClientTls, ConnectError, HANDSHAKE_TIMEOUT, Tls};
 
 /// The default limit on the size of a response body.
 pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
@@ -28,7 +27,7 @@ pub enum HttpError {
     Timeout(Duration),
     /// The server could not be reached, the connection failed, or the response was invalid.
     #[error("{0}")]
-    Unreachable(String),
+    Unreachable(ConnectError),
 }
 
 type Pool = Client<Connector, Full<Bytes>>;
@@ -117,7 +116,7 @@ impl HttpClient {
     fn pool(&self, url: &str) -> Result<&Pool, HttpError> {
         if is_https(url) {
             let cause = "https:// is not supported here; use an http:// URL";
-            return self.https.as_deref().ok_or_else(|| HttpError::Unreachable(cause.to_owned()));
+            return self.https.as_deref().ok_or_else(|| other(cause));
         }
         match &self.internal {
             Some((tls, pool)) if tls.mode().dials_tls() => Ok(pool),
@@ -136,14 +135,17 @@ fn unreachable(mut error: &(dyn std::error::Error + 'static)) -> HttpError {
     while let Some(source) = error.source() {
         error = source;
     }
-    // The kernel accepts connections for a hung process, so with TLS this is how it shows.
-    let cause = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-    if cause.is_some_and(|cause| cause.is::<HandshakeTimeout>()) {
-        return HttpError::Timeout(HANDSHAKE_TIMEOUT);
-    }
     if error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
-        let cause = "the server does not speak HTTP (is this the Redis port?)";
-        return HttpError::Unreachable(cause.to_owned());
+        return other("the server does not speak HTTP (is this the Redis port?)");
     }
-    HttpError::Unreachable(error.to_string())
+    match error.downcast_ref::<io::Error>().map(ConnectError::of) {
+        // The kernel accepts connections for a hung process, so with TLS this is how it shows.
+        Some(ConnectError::HandshakeTimeout) => HttpError::Timeout(HANDSHAKE_TIMEOUT),
+        Some(cause) => HttpError::Unreachable(cause),
+        None => other(error),
+    }
+}
+
+fn other(cause: impl std::fmt::Display) -> HttpError {
+    HttpError::Unreachable(ConnectError::Other(cause.to_string()))
 }

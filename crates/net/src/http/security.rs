@@ -15,6 +15,8 @@ use tower::ServiceExt as _;
 use crate::security::register_metrics;
 use crate::{Refused, Stream, TcpStream, Tls};
 
+/// The title of the problem with which a server refuses a plaintext request.
+pub const TLS_REQUIRED_TITLE: &str = "TLS required";
 const REPORTS_PATH: &str = "/tls";
 /// These stay open to plaintext, for probes, for scrapers, and for an operator that has to repair
 /// expired certificates.
@@ -92,7 +94,8 @@ impl Security {
             Some(_) => "this port requires TLS; use an https:// URL",
             None => "this port requires the cluster's internal TLS; set RINGKV_INTERNAL_TLS_DIR",
         };
-        let body = format!(r#"{{"status":400,"title":"TLS required","detail":"{detail}"}}"#);
+        let body =
+            format!(r#"{{"status":400,"title":"{TLS_REQUIRED_TITLE}","detail":"{detail}"}}"#);
         let headers = [(CONTENT_TYPE, "application/problem+json"), (CONNECTION, "close")];
         (StatusCode::BAD_REQUEST, headers, body + "\n").into_response()
     }

@@ -14,7 +14,7 @@ use tokio_rustls::LazyConfigAcceptor;
 
 use super::Tls;
 use super::slots::Slots;
-use crate::diagnosis::explain_accepting;
+use crate::connect_error::explain_accepting;
 use crate::stream::{BufferedSocket, TlsStream};
 use crate::{HANDSHAKE_TIMEOUT, Stream, TcpStream, canonical, close};
 

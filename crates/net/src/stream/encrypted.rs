@@ -9,7 +9,7 @@ use std::{fmt, mem};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 use crate::TcpStream;
-use crate::diagnosis::explain;
+use crate::connect_error::explain;
 
 /// The most ciphertext that one system call reads.
 const MAX_READ_BYTES: usize = 64 << 10;

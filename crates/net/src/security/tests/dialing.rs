@@ -38,7 +38,7 @@ async fn a_bad_server_certificate_is_explained() {
 fn a_server_certificate_that_lists_no_name_is_explained() {
     let expected = "localhost".try_into().unwrap();
     let error = rustls::CertificateError::NotValidForNameContext { expected, presented: vec![] };
-    let message = crate::diagnosis::explain(io::Error::other(rustls::Error::from(error)));
+    let message = crate::connect_error::explain(io::Error::other(rustls::Error::from(error)));
     assert!(message.to_string().contains("has no subject alternative name"), "{message}");
 }
 
