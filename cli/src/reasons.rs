@@ -24,23 +24,23 @@ impl Reasons {
             let (since, reported) = self.0.entry(reason.clone()).or_insert((now, false));
             if !*reported && now.saturating_sub(*since) >= REPORT_AFTER {
                 *reported = true;
-                to_report.push(line(reason));
+                to_report.push(reason.clone());
             }
         }
         to_report
     }
 }
 
-/// Formats a reason as a line, adding `waiting: ` unless it already has a prefix.
-pub(crate) fn line(reason: &str) -> String {
-    let has_prefix = reason.starts_with("waiting") || reason.starts_with("lost: ");
-    if has_prefix { reason.to_owned() } else { format!("waiting: {reason}") }
+/// One line for each reason in the status, followed by the refusals and data losses that need a
+/// user's decision.
+pub(crate) fn collect(status: &Status) -> Vec<String> {
+    let reasons = status.reasons.iter().chain(&status.colocation_refusals);
+    reasons.map(|reason| waiting_text(reason)).chain(status.lost.iter().map(lost_text)).collect()
 }
 
-/// The reasons in the status, followed by the refusals and data losses that need a user's decision.
-pub(crate) fn collect(status: &Status) -> Vec<String> {
-    let lost = status.lost.iter().map(lost_text);
-    status.reasons.iter().chain(&status.colocation_refusals).cloned().chain(lost).collect()
+/// Labels a reason, which the status has only as prose, without repeating its first word.
+fn waiting_text(reason: &str) -> String {
+    if reason.starts_with("waiting") { reason.to_owned() } else { format!("waiting: {reason}") }
 }
 
 /// Describes a lost volume and the two ways to recover.
@@ -57,7 +57,7 @@ fn lost_text(lost: &LostVolume) -> String {
 mod tests {
     use std::time::Duration;
 
-    use super::Reasons;
+    use super::{Reasons, waiting_text};
 
     #[test]
     fn only_lasting_reasons_are_reported_and_only_once() {
@@ -67,9 +67,15 @@ mod tests {
             reasons.observe(Duration::from_secs(seconds), &now)
         };
         assert!(at(0, &["kv-0 is down", "kv-1 is down"]).is_empty());
-        assert_eq!(at(3, &["kv-0 is down"]), ["waiting: kv-0 is down"]);
+        assert_eq!(at(3, &["kv-0 is down"]), ["kv-0 is down"]);
         assert!(at(9, &["kv-0 is down", "kv-1 is down"]).is_empty());
         assert!(at(10, &["kv-1 is down"]).is_empty());
-        assert_eq!(at(12, &["kv-0 is down", "kv-1 is down"]), ["waiting: kv-1 is down"]);
+        assert_eq!(at(12, &["kv-0 is down", "kv-1 is down"]), ["kv-1 is down"]);
+    }
+
+    #[test]
+    fn a_reason_says_waiting_once() {
+        assert_eq!(waiting_text("kv-0 is down"), "waiting: kv-0 is down");
+        assert_eq!(waiting_text("waiting for kv-0"), "waiting for kv-0");
     }
 }

@@ -116,7 +116,7 @@ pub(crate) fn text(status: &Status) -> String {
         }
     }
     for reason in reasons::collect(status) {
-        text.push_str(&reasons::line(&reason));
+        text.push_str(&reason);
         text.push('\n');
     }
     text + &key_tables(status)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use net::{ClientRejector, Refused, Stream, close};
-use resp::redis::{TOO_MANY_CLIENTS, limits_before_auth};
+use resp::redis::{TLS_REQUIRED, TOO_MANY_CLIENTS, limits_before_auth};
 use resp::{CommandDecoder, Limits};
 use shell::drain::DrainToken;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -15,7 +15,6 @@ use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
 use crate::client_task;
-use crate::error_replies::TLS_REQUIRED;
 use crate::worker::Worker;
 
 /// How long a refused plaintext connection stays open to get error replies.

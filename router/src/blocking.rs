@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use resp::Command;
 use resp::commands::{CommandSpec, Kind};
-use resp::redis::latest_id_arguments;
+use resp::redis::{ErrorKind, latest_id_arguments};
 use ring::Point;
 use shard_api::router_protocol::attempt::{Mode, POLL_INTERVAL, Unfinished};
 use tokio::time::Instant;
@@ -110,8 +110,9 @@ impl BlockedCommand {
                 (self.phase, self.has_waited, self.failures) = (Phase::FoundNothing, true, None);
             }
             Some(Unfinished::Ready) => self.hint(Hint::Woken),
-            // Every such error promises that nothing was applied.
-            None if reply.starts_with(b"-TRYAGAIN") => self.on_failure(WaitReason::ConnectionLost),
+            None if ErrorKind::of_frame(&reply) == Some(ErrorKind::TryAgain) => {
+                self.on_failure(WaitReason::ConnectionLost);
+            }
             None => return Some(reply),
         }
         None

@@ -10,13 +10,13 @@ use bytes::Bytes;
 use net::{Stream, close};
 use renaming::Request;
 use resp::Command;
+use resp::redis::TLS_REQUIRED;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use crate::client::{Client, ClientState, Disconnected, Sink, SubmittedPipeline};
 use crate::dispatch::DispatchContext;
-use crate::error_replies::TLS_REQUIRED;
 use crate::worker::Worker;
 
 /// Maximum number of reads before the task yields.

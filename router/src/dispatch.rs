@@ -6,7 +6,7 @@ use std::rc::Rc;
 use renaming::Request;
 use resp::commands::{CommandSpec, Id, Kind, Role, Spread, lookup};
 use resp::redis::{
-    Blocking, CommandResult, DATABASES, Reply, SCRIPT_DATABASE, Unlisted, execute_acl,
+    Blocking, CommandResult, DATABASES, RESTORING, Reply, SCRIPT_DATABASE, Unlisted, execute_acl,
     execute_server_command,
 };
 use resp::{Command, Decoded, encode};
@@ -16,7 +16,6 @@ use tokio::time::Instant;
 
 use crate::blocking::BlockedCommand;
 use crate::client::{Client, ClientState, PipelineSlot, Timing, Work, tag_with_database};
-use crate::error_replies::RESTORING;
 use crate::merge::Gather;
 use crate::route::{Route, route};
 use crate::scripts::ScriptRequest;

@@ -2,11 +2,9 @@
 
 use bytes::{Bytes, BytesMut};
 use resp::Value;
+use resp::redis::{ErrorKind, OUTCOME_UNKNOWN};
 
 use crate::table::ShardInfo;
-
-/// Prefix of the error for a command that may or may not have been applied.
-const OUTCOME_UNKNOWN: &str = "ERR outcome unknown";
 
 /// Encodes an error reply. `text` must start with the error code.
 pub(crate) fn error_reply(text: &str) -> Bytes {
@@ -29,10 +27,6 @@ pub(crate) fn tls_cause(tls_failure: Option<&str>) -> String {
     tls_failure.map(clause).unwrap_or_default()
 }
 
-/// The reply to a plaintext client while TLS is required.
-pub(crate) const TLS_REQUIRED: &[u8] = b"-ERR this port requires TLS; the command was not \
-    applied; connect with a rediss:// URL, or with redis-cli --tls --cacert ca.crt\r\n";
-
 /// The error for a read that lost its reply and cannot be retried, because a retry could observe a
 /// later write by the same client.
 pub(crate) fn reply_lost(shard: &str) -> Bytes {
@@ -49,22 +43,14 @@ pub(crate) fn outcome_unknown(shard: &str) -> Bytes {
     ))
 }
 
-/// The error text for a command that a client sends while the cluster is being restored.
-pub(crate) const RESTORING: &str = "LOADING the cluster is being restored from a backup; the \
-    command was not applied; try again when the restore has finished";
-
 /// The error text for a shard reply that has an unexpected shape.
 pub(crate) const UNEXPECTED_REPLY: Bytes =
     Bytes::from_static(b"ERR a shard sent an unexpected reply");
 
-/// Whether an error text says that the command may have been applied.
-pub(crate) fn is_outcome_unknown(text: &Bytes) -> bool {
-    text.starts_with(OUTCOME_UNKNOWN.as_bytes())
-}
-
 /// Keeps the first error of a multi-part command, except that "outcome unknown" takes precedence.
 pub(crate) fn merge_error(kept: &mut Option<Bytes>, text: Bytes) {
-    if kept.as_ref().is_none_or(|kept| !is_outcome_unknown(kept) && is_outcome_unknown(&text)) {
+    let is_unknown = |text: &Bytes| ErrorKind::of(text) == ErrorKind::OutcomeUnknown;
+    if kept.as_ref().is_none_or(|kept| !is_unknown(kept) && is_unknown(&text)) {
         *kept = Some(text);
     }
 }

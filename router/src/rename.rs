@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use renaming::{Attempt, Rename, RenameOutcome, Request, StepError, StepReply};
+use resp::redis::{ErrorKind, NO_SUCH_KEY, OUTCOME_UNKNOWN};
 use resp::{Command, Protocol, Value};
 use shell::rng::{OsRng, Rng as _};
 use tokio::task::spawn_local;
@@ -15,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::client;
 use crate::client_task::submit_step;
-use crate::error_replies::{UNEXPECTED_REPLY, is_outcome_unknown};
+use crate::error_replies::UNEXPECTED_REPLY;
 use crate::merge::{OK, encoded};
 use crate::upstream::Destination;
 use crate::worker::Worker;
@@ -26,12 +27,10 @@ const MAX_BACKOFF_MS: u64 = 50;
 /// Interval between checks for abandoned renames.
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(250);
 
-const NO_SUCH_KEY: &str = "ERR no such key";
 const CONTENDED: &str = "TRYAGAIN the rename was interrupted repeatedly by other renames or \
     by slow shards; nothing was renamed; try again";
 const NOT_UPGRADED: &str = "TRYAGAIN a shard is not upgraded yet and cannot rename keys without \
     a common hash tag; nothing was renamed; try again when the upgrade is done";
-const STOPPING: &str = "ERR outcome unknown: the router is stopping";
 
 /// Executes a RENAME in a task of its own, which delivers the reply to the client.
 pub(crate) fn spawn(command: Command, database: u8, to: Destination, worker: Rc<Worker>) {
@@ -102,7 +101,9 @@ async fn run(mut attempt: Attempt, worker: &Rc<Worker>) -> RenameOutcome {
 }
 
 async fn send(request: &Request, worker: &Rc<Worker>) -> Result<StepReply, StepError> {
-    let reply = submit_step(request, worker).await.ok_or(StepError::Unknown(STOPPING.into()))?;
+    let stopping =
+        || StepError::Unknown(format!("{OUTCOME_UNKNOWN}: the router is stopping").into());
+    let reply = submit_step(request, worker).await.ok_or_else(stopping)?;
     match Value::parse(&reply) {
         Ok(Value::Error(text)) => Err(failure(text)),
         Ok(value) => StepReply::parse(&value).ok_or(StepError::Unknown(UNEXPECTED_REPLY)),
@@ -111,11 +112,9 @@ async fn send(request: &Request, worker: &Rc<Worker>) -> Result<StepReply, StepE
 }
 
 fn failure(text: Bytes) -> StepError {
-    if is_outcome_unknown(&text) {
-        StepError::Unknown(text)
-    } else if text.starts_with(b"ERR unknown command") || text.starts_with(b"ERR RINGKV.IN") {
-        StepError::Refused(NOT_UPGRADED.into())
-    } else {
-        StepError::Refused(text)
+    match ErrorKind::of(&text) {
+        ErrorKind::OutcomeUnknown => StepError::Unknown(text),
+        ErrorKind::UnknownCommand => StepError::Refused(NOT_UPGRADED.into()),
+        _ => StepError::Refused(text),
     }
 }

@@ -1,10 +1,11 @@
 //! Shell. Opens a connection to a shard and performs the router handshake.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use net::{Stream, Tls};
+use resp::redis::ErrorKind;
 use resp::{Command, Limits, ReplyDecoder};
 use shard_api::router_protocol::{Hello, Welcome};
 use shard_api::{Access, Secret};
@@ -99,14 +100,14 @@ impl LoggedFailures {
 
 /// Whether a connection failed because of a certificate, or because the shard requires TLS.
 pub(crate) fn is_tls_failure(error: &io::Error) -> bool {
-    error.kind() == ErrorKind::InvalidData
+    error.kind() == io::ErrorKind::InvalidData
 }
 
 /// The error for a reply that refuses the handshake.
 fn refusal(reply: &[u8]) -> io::Error {
     let error = unexpected_reply(reply);
-    let is_about_tls = error.to_string().contains("requires TLS");
-    if is_about_tls { io::Error::new(ErrorKind::InvalidData, error) } else { error }
+    let is_about_tls = ErrorKind::of_frame(reply) == Some(ErrorKind::TlsRequired);
+    if is_about_tls { io::Error::new(io::ErrorKind::InvalidData, error) } else { error }
 }
 
 /// Turns an unexpected reply into an error that quotes it.

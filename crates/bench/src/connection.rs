@@ -8,6 +8,7 @@ use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
 use net::Stream;
+use resp::redis::ErrorKind;
 use resp::{Limits, ReplyDecoder};
 use shard_api::Secret;
 use tokio::io::{AsyncReadExt, AsyncWrite as _};
@@ -17,6 +18,15 @@ use crate::plan::Plan;
 const READ_BYTES: usize = 16 * 1024;
 /// Values are at most 16 MiB, so a larger reply than this indicates a broken server.
 const MAX_REPLY_BYTES: usize = 64 * 1024 * 1024;
+
+/// Why the server refused the login. Each variant holds the server's reply.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LoginError {
+    #[error("{0}")]
+    Required(String),
+    #[error("{0}")]
+    Rejected(String),
+}
 
 /// A connection with its buffer of undecoded reply bytes.
 #[derive(Debug)]
@@ -31,7 +41,7 @@ impl Connection {
     ///
     /// # Errors
     /// Fails if no address accepts the connection in time. A rejected or missing password is
-    /// reported as [`io::ErrorKind::PermissionDenied`] with the server's reply, a disagreement
+    /// reported as [`io::ErrorKind::PermissionDenied`] with a [`LoginError`], a disagreement
     /// about TLS as [`io::ErrorKind::InvalidData`], and HTTP as [`io::ErrorKind::Unsupported`].
     pub(crate) async fn open(
         plan: &Plan,
@@ -76,12 +86,17 @@ impl Connection {
             }
         };
         let text = String::from_utf8_lossy(reply.trim_ascii()).into_owned();
-        if text.starts_with('-') && text.contains("TLS") {
-            Err(io::Error::new(io::ErrorKind::InvalidData, text))
-        } else if text.starts_with("-NOAUTH") || (password.is_some() && !text.starts_with('+')) {
-            Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
-        } else {
-            Ok(())
+        let denied = |cause| Err(io::Error::new(io::ErrorKind::PermissionDenied, cause));
+        match ErrorKind::of_frame(&reply) {
+            // The target may be any RESP server, and there is no standard reply for this.
+            Some(_) if text.contains("TLS") => {
+                Err(io::Error::new(io::ErrorKind::InvalidData, text))
+            }
+            Some(ErrorKind::NoAuth) => denied(LoginError::Required(text)),
+            _ if password.is_some() && !reply.starts_with(b"+") => {
+                denied(LoginError::Rejected(text))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -14,6 +14,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::task::LocalPoolHandle;
 
 use crate::client::{Client, Run};
+use crate::connection::LoginError;
 use crate::error::RunError;
 use crate::plan::Plan;
 use crate::progress::{Phase, Progress};
@@ -180,21 +181,20 @@ async fn run_thread(
 
 fn failure(plan: &Plan, phase: Phase, error: &io::Error) -> RunError {
     use io::ErrorKind::{
-        BrokenPipe, ConnectionReset, InvalidData, PermissionDenied, TimedOut, UnexpectedEof,
-        Unsupported,
+        BrokenPipe, ConnectionReset, InvalidData, TimedOut, UnexpectedEof, Unsupported,
     };
     let target = &plan.target;
-    let remedy = match (error.kind(), plan.tls.is_some()) {
-        (PermissionDenied, _) if error.to_string().starts_with("-NOAUTH") => {
-            return RunError::Target(format!(
+    if let Some(login) = error.get_ref().and_then(|cause| cause.downcast_ref::<LoginError>()) {
+        return RunError::Target(match login {
+            LoginError::Required(_) => format!(
                 "{target} requires a login; pass --password-file, and --user for a named user"
-            ));
-        }
-        (PermissionDenied, _) => {
-            return RunError::Target(format!(
-                "{target} rejected the password: {error}; check --password-file and --user"
-            ));
-        }
+            ),
+            LoginError::Rejected(_) => {
+                format!("{target} rejected the password: {error}; check --password-file and --user")
+            }
+        });
+    }
+    let remedy = match (error.kind(), plan.tls.is_some()) {
         _ if phase != Phase::Connecting => {
             return RunError::Target(format!(
                 "lost the connection to {target} and could not reconnect: {error}; raise \

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use rdb::{Entry, Part, Value};
 use resp::Value as Reply;
 use resp::encode;
-use resp::redis::{DATABASES, SCRIPT_DATABASE, script_sha, store_script_command};
+use resp::redis::{DATABASES, ErrorKind, SCRIPT_DATABASE, script_sha, store_script_command};
 
 use crate::Error;
 
@@ -228,7 +228,9 @@ impl Batch {
             let written = &mut outcome.written;
             match (*step, reply.ok_or_else(|| Error::invalid("a reply is missing"))?) {
                 (Step::Insert, Reply::Bulk(None)) => written.skipped_existing += 1,
-                (Step::Insert, Reply::Error(text)) if text.starts_with(b"BUSYKEY") => {
+                (Step::Insert, Reply::Error(text))
+                    if ErrorKind::of(text) == ErrorKind::KeyExists =>
+                {
                     written.skipped_existing += 1;
                 }
                 (_, Reply::Error(text)) => {

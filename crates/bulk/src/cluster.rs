@@ -9,7 +9,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use http::{Method, Response};
 use net::http::HttpClient;
-use resp::redis::DATABASES;
+use resp::redis::{DATABASES, ErrorKind};
 use resp::{Command, Limits, ReplyDecoder, Value, encode};
 use shard_api::Problem;
 use tokio::time::{Instant, sleep_until};
@@ -128,7 +128,7 @@ impl Cluster {
             let failed = match self.send_pipeline("/pipeline", body.clone(), REQUEST_TIMEOUT).await
             {
                 Ok(replies) => {
-                    match replies.iter().filter_map(error_text).find(|text| is_transient(text)) {
+                    match replies.iter().filter_map(error_text).find(|text| should_retry(text)) {
                         Some(text) => Failed::Transient(String::from_utf8_lossy(text).into_owned()),
                         None => break replies.into_iter(),
                     }
@@ -260,14 +260,11 @@ pub(crate) fn error_text(reply: &Value) -> Option<&[u8]> {
     if let Value::Error(text) = reply { Some(text) } else { None }
 }
 
-/// Whether a command that got this error may succeed if it is sent again.
-pub(crate) fn is_transient(text: &[u8]) -> bool {
-    text.starts_with(b"TRYAGAIN") || text.starts_with(b"LOADING") || is_outcome_unknown(text)
-}
-
-/// Whether the router lost its connection to the shard after sending the command.
-pub(crate) fn is_outcome_unknown(text: &[u8]) -> bool {
-    text.starts_with(b"ERR outcome unknown")
+/// Whether to repeat a command that got this error. Every command of this crate is idempotent, so
+/// that is safe even if it may have been applied.
+pub(crate) fn should_retry(text: &[u8]) -> bool {
+    let kind = ErrorKind::of(text);
+    kind.is_transient() || kind == ErrorKind::OutcomeUnknown
 }
 
 fn command_failed(text: &[u8]) -> Error {

@@ -6,11 +6,12 @@
 
 use std::time::Duration;
 
+use resp::redis::ErrorKind;
 use tokio::time::{Instant, sleep_until};
 
 use crate::Error;
 use crate::batch::{Batch, Outcome, Write, Written};
-use crate::cluster::{Cluster, Failed, error_text, is_outcome_unknown, is_transient};
+use crate::cluster::{Cluster, Failed, error_text, should_retry};
 
 /// The time from sending a batch to its deadline. It doubles whenever a batch needs longer, as a
 /// large value does on a slow link.
@@ -47,7 +48,7 @@ impl Cluster {
             }
             let Some((error, write)) = outcome.error.zip(rest.first()) else { continue };
             let text = String::from_utf8_lossy(&error);
-            if is_transient(&error) {
+            if should_retry(&error) {
                 retry.wait(Failed::Transient(text.into_owned())).await?;
             } else if outcome.is_group_error {
                 // Single commands reveal which key is refused, and also work on older shards.
@@ -77,7 +78,8 @@ impl Cluster {
         }
         let running_until = match &result {
             Ok(replies) => {
-                replies.iter().filter_map(error_text).any(is_outcome_unknown).then_some(now)
+                let mut errors = replies.iter().filter_map(error_text).map(ErrorKind::of);
+                errors.any(|kind| kind == ErrorKind::OutcomeUnknown).then_some(now)
             }
             Err(Failed::Lost(_)) => Some(deadline),
             Err(Failed::Transient(_) | Failed::Fatal(_)) => None,

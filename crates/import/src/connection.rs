@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use net::{ClientTls, ConnectError, Stream};
+use resp::redis::ErrorKind;
 use shard_api::Secret;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::time::timeout;
@@ -16,16 +17,6 @@ use crate::wire::{Reader, Reply, is_malformed};
 const MAX_CONNECT_WAIT: Duration = Duration::from_secs(5);
 /// Strings of this size are read even if values must be smaller, for the sake of keys and INFO.
 const MIN_STRING_BYTES: usize = 8 << 20;
-/// Errors of a server that is starting, busy or failing over.
-const TEMPORARY_ERRORS: [&str; 7] = [
-    "BUSY",
-    "CLUSTERDOWN",
-    "ERR max number of clients",
-    "LOADING",
-    "MASTERDOWN",
-    "NOMASTERLINK",
-    "TRYAGAIN",
-];
 
 /// A command and its arguments.
 pub(crate) type Command = Vec<Bytes>;
@@ -132,10 +123,11 @@ impl Connection {
         for reply in &replies {
             let Reply::Error(message) = reply else { continue };
             let address = || self.address.clone();
-            if message.starts_with("NOAUTH") {
+            let kind = ErrorKind::of(message);
+            if kind == ErrorKind::NoAuth {
                 return Err(Error::SourceUnauthorized { address: address() });
             }
-            if TEMPORARY_ERRORS.iter().any(|code| message.starts_with(code)) {
+            if kind.is_transient() {
                 let cause = message.clone();
                 return Err(Error::SourceUnavailable { address: address(), cause });
             }

@@ -7,6 +7,7 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use rdb::{Entry, Item, Limits, Splitter, StreamId, StreamItem, Value};
+use resp::redis::ErrorKind;
 
 use crate::connection::{Command, command};
 use crate::wire::Reply;
@@ -132,7 +133,7 @@ impl Pager {
 
     /// Takes the reply to [`Self::command`]. The idle times of a stream count back from `now_ms`.
     pub(crate) fn on_reply(&mut self, reply: &Reply, now_ms: u64) -> Result<(), Failure> {
-        if ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|code| reply.is_error(code)) {
+        if reply.is_error(ErrorKind::WrongType) || reply.is_error(ErrorKind::NotFound) {
             return Err(Failure::Gone);
         }
         let n_bytes = match (size(reply, self.max_string_bytes), &self.stage) {

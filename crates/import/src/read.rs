@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use rdb::{Entry, Item, Limits, Part, SkipReason, Value};
+use resp::redis::ErrorKind;
 use tokio::time::Instant;
 
 use crate::connection::command;
@@ -272,7 +273,7 @@ async fn reject_field_ttls(
                 *all[index].1 = SkipReason::FieldExpiry.into();
             }
             Reply::Array(_) => {}
-            _ if reply.is_error("ERR unknown command") => source.may_have_field_ttls = false,
+            _ if reply.is_error(ErrorKind::UnknownCommand) => source.may_have_field_ttls = false,
             _ => *all[index].1 = replaced("HPTTL", &reply)?,
         }
     }
@@ -281,7 +282,7 @@ async fn reject_field_ttls(
 
 /// Handles a failed read. WRONGTYPE means that the key that TYPE saw is gone.
 fn replaced(command: &'static str, reply: &Reply) -> Result<Found, Error> {
-    if reply.is_error("WRONGTYPE") {
+    if reply.is_error(ErrorKind::WrongType) {
         Ok(Found::Missing)
     } else {
         Err(Error::unexpected(command, reply))

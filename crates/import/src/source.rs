@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
+use resp::redis::ErrorKind;
 
 use crate::connection::{Command, Connection, Settings, command};
 use crate::error::Error;
@@ -118,7 +119,7 @@ impl Source {
                     let name = |library: &Reply| library.items().get(1)?.text().cloned();
                     names.extend(libraries.iter().map(|it| name(it).unwrap_or_default()));
                 }
-                reply if reply.is_error("ERR unknown command") => {}
+                reply if reply.is_error(ErrorKind::UnknownCommand) => {}
                 other => return Err(Error::unexpected("FUNCTION LIST", &other)),
             }
         }

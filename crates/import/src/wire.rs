@@ -7,6 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use resp::redis::ErrorKind;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
@@ -40,8 +41,8 @@ impl Reply {
         if let Self::Array(items) = self { items } else { &[] }
     }
 
-    pub(crate) fn is_error(&self, prefix: &str) -> bool {
-        matches!(self, Self::Error(message) if message.starts_with(prefix))
+    pub(crate) fn is_error(&self, kind: ErrorKind) -> bool {
+        matches!(self, Self::Error(message) if ErrorKind::of(message) == kind)
     }
 }
 

@@ -5,6 +5,7 @@ mod arguments;
 mod blocking;
 mod connection;
 mod cursor;
+mod errors;
 mod glob;
 mod info;
 mod login;
@@ -28,6 +29,10 @@ pub use crate::number::parse_integer;
 pub use blocking::{Awaited, Blocking, latest_id_arguments};
 pub use connection::{DATABASES, NO_PASSWORD, Session, limits_before_auth, parse_database};
 pub use cursor::{cursor_at, last_point_with_cursor_of, parse_cursor};
+pub use errors::{
+    ErrorKind, NO_SUCH_KEY, NOT_AN_INTEGER, OUTCOME_UNKNOWN, RESTORING, SYNTAX_ERROR, TLS_REQUIRED,
+    TOO_MANY_CLIENTS,
+};
 pub use glob::Glob;
 pub use login::{DEFAULT_USER, PasswordCheck, User};
 pub use pubsub::{
@@ -46,11 +51,6 @@ pub use unlisted::Unlisted;
 
 /// A reply, or the text of an error reply starting with its code.
 pub type CommandResult = Result<Reply, Cow<'static, str>>;
-
-/// The error for an argument that is not a valid integer.
-pub const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
-/// The error for an invalid combination of arguments.
-pub const SYNTAX_ERROR: &str = "ERR syntax error";
 
 /// The error for a command whose keys may be on different shards. Clients match on its prefix.
 #[must_use]
@@ -78,9 +78,6 @@ pub const fn colocation_advice(hash_tags: bool) -> &'static str {
 pub const LISTING_NEEDS_COLOCATION: &str = "CROSSSLOT KEYS, SCAN, DBSIZE and RANDOMKEY span all \
     shards; send them outside the script or transaction, or colocate the database with \
     `ringkv local --colocate-db N` or spec.colocatedDatabases";
-
-/// The reply sent before closing a connection that exceeds the client limit. Clients match on it.
-pub const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// The Redis version that ringkv reports and emulates. Clients use it to select features.
 pub const REDIS_VERSION: &str = "7.0.15";

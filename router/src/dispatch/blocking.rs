@@ -4,13 +4,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use resp::redis::Reply;
+use resp::redis::{RESTORING, Reply};
 use shard_api::router_protocol::attempt::{self, Mode};
 
 use super::{Attempt, DispatchContext};
 use crate::blocking::Step;
 use crate::client::{ClientState, Waiter, tag_with_database};
-use crate::error_replies::RESTORING;
 use crate::upstream::Destination;
 use crate::wait_reason::WaitReason;
 use crate::worker::Worker;

@@ -4,7 +4,7 @@ use axum::extract::{FromRequest, Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use resp::redis::SYNTAX_ERROR;
+use resp::redis::{ErrorKind, SYNTAX_ERROR};
 use resp::{Command, Value};
 
 use super::conditions::{Conditions, Guard};
@@ -164,26 +164,23 @@ fn checked(reply: Value) -> Result<Value, HttpError> {
     }
 }
 
+/// Converts an error reply. The router built the command, so an error is the server's fault unless
+/// it is known to concern the client's key, value or TTL.
 fn command_error(error: &str) -> HttpError {
-    let (code, text) = error.split_once(' ').unwrap_or(("ERR", error));
-    match (code, text) {
-        ("TRYAGAIN", text) => HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "try again", text),
-        ("LOADING", text) => HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "loading", text),
-        ("ERR", text) if text.starts_with("outcome unknown") => {
+    let text = error.split_once(' ').map_or(error, |(_code, text)| text);
+    match ErrorKind::of(error) {
+        ErrorKind::TryAgain => HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "try again", text),
+        ErrorKind::Loading => HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "loading", text),
+        ErrorKind::OutcomeUnknown => {
             HttpError::new(StatusCode::BAD_GATEWAY, "outcome unknown", text)
         }
-        ("ERR", text) if text.starts_with("disk full") => {
-            HttpError::new(StatusCode::INSUFFICIENT_STORAGE, "disk full", text)
-        }
-        ("ERR", text) => bad_request(text),
-        ("WRONGTYPE", _) => {
+        ErrorKind::DiskFull => HttpError::new(StatusCode::INSUFFICIENT_STORAGE, "disk full", text),
+        ErrorKind::InvalidArgument => bad_request(text),
+        ErrorKind::WrongType => {
             let detail = "the key does not hold a string; use a Redis client to access it";
             HttpError::new(StatusCode::CONFLICT, "not a string", detail)
         }
-        (code, text) => {
-            let detail = format!("{code} {text}");
-            HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "server error", detail)
-        }
+        _ => HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "server error", error),
     }
 }
 
@@ -285,5 +282,25 @@ mod tests {
         let read = |text: &'static str| key(&Uri::from_static(text)).ok();
         assert_eq!(read("/kv/a%3Fttl=1"), Some(b"a?ttl=1".to_vec()));
         assert_eq!(read("/kv/a?ttl=1"), None);
+    }
+
+    #[test]
+    fn only_errors_about_the_request_blame_the_client() {
+        for (error, status) in [
+            ("ERR checksum mismatch; see the server log", 500),
+            ("ERR a shard sent an unexpected reply", 500),
+            ("ERR unknown command 'RINGKV.GET'", 500),
+            ("ERR outcome unknown: connection to kv-0 was lost", 502),
+            ("TRYAGAIN shard kv-0 is overloaded", 503),
+            (resp::redis::RESTORING, 503),
+            ("ERR disk full: only the volume's reserve is left", 507),
+            ("ERR key of 65520 bytes is over the limit of 65519 bytes", 400),
+            ("ERR value of 9 bytes is over the limit of 8 bytes", 400),
+            ("ERR invalid expire time in 'ringkv.put' command", 400),
+            (resp::redis::NOT_AN_INTEGER, 400),
+            ("WRONGTYPE Operation against a key holding the wrong kind of value", 409),
+        ] {
+            assert_eq!(command_error(error).problem.status, status, "{error}");
+        }
     }
 }
