@@ -8,12 +8,13 @@ use resp::commands::{CommandSpec, Kind};
 use resp::redis::{ErrorKind, latest_id_arguments};
 use ring::Point;
 use shard_api::router_protocol::attempt::{Mode, POLL_INTERVAL, Unfinished};
+use shell::backoff::Backoff;
 use tokio::time::Instant;
 
 use crate::wait_reason::WaitReason;
 
-/// Initial and maximum delay after an attempt that was not executed.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(100));
+/// The delay after an attempt that was not executed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
 
 /// A reason to send an attempt before the next poll, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -162,7 +163,7 @@ impl BlockedCommand {
 
     fn backoff(&self) -> Duration {
         let retries = self.failures.as_ref().map_or(0, |(_, count)| count - 1);
-        BACKOFF.0.saturating_mul(1 << retries.min(8)).min(BACKOFF.1)
+        BACKOFF.delay(retries)
     }
 
     /// Replaces each `$` with an ID, so that later attempts find what was added since this one.

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use planted::Bug;
 use shard_api::{RingMembership, ShardView};
+use shell::backoff::Backoff;
 use shell::clock::{Clock as _, SystemClock};
+use shell::rng::OsRng;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -22,8 +24,8 @@ use crate::table::{ShardInfo, Table};
 
 mod watcher;
 
-/// Initial and maximum delay before retrying the membership source or a shard watch.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// The delay before retrying the membership source or a shard watch.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 const MAX_UPDATES: usize = 256;
 
 /// News from the membership source or from a shard.
@@ -92,19 +94,23 @@ async fn sample(metrics: Arc<Metrics>) {
 /// Forwards each new membership. The last one stays in effect while the source is unavailable.
 async fn follow(mut source: MembershipSource, updates: mpsc::Sender<Update>) {
     let mut known: Option<RingMembership> = None;
-    let mut backoff = BACKOFF.0;
+    let mut backoff = BACKOFF;
     let mut has_logged_error = false;
     loop {
         match source.next(known.as_ref()).await {
-            Ok(None) => (backoff, has_logged_error) = (BACKOFF.0, false),
+            Ok(None) => {
+                backoff.reset();
+                has_logged_error = false;
+            }
             Ok(Some(membership)) => {
-                (backoff, has_logged_error) = (BACKOFF.0, false);
+                backoff.reset();
+                has_logged_error = false;
                 if is_stale_or_foreign(&membership, known.as_ref()) {
                     tracing::warn!(
                         epoch = membership.document.epoch,
                         "ignoring a membership from another cluster or an older epoch"
                     );
-                    sleep(BACKOFF.1).await;
+                    sleep(BACKOFF.max()).await;
                     continue;
                 }
                 known = Some(membership.clone());
@@ -120,8 +126,7 @@ async fn follow(mut source: MembershipSource, updates: mpsc::Sender<Update>) {
                     }
                 }
                 if !source.backs_off() {
-                    sleep(backoff).await;
-                    backoff = (backoff * 2).min(BACKOFF.1);
+                    sleep(backoff.next_jittered(&OsRng)).await;
                 }
             }
         }

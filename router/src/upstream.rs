@@ -15,6 +15,8 @@ use resp::ReplyDecoder;
 use resp::redis::SLOW_THRESHOLD;
 use ring::{Point, RingRange};
 use shard_api::router_protocol::{BYE, RangeRefusal, overtaking};
+use shell::backoff::Backoff;
+use shell::rng::OsRng;
 use tokio::io::AsyncWrite as _;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -31,8 +33,8 @@ mod queue;
 pub(crate) use queue::Destination;
 use queue::{PendingRequest, Queue};
 
-/// Initial and maximum delay between connection attempts.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// The delay between connection attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// Timeout for replies from a shard's old address after the shard has moved.
 const MOVED_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum rounds of reading and writing before the task yields.
@@ -212,7 +214,8 @@ impl Upstream {
     /// Connects and reconnects until the upstream is retired and has no pending requests.
     async fn run(self: Rc<Self>) {
         let Config { access, shard_timeout, .. } = &*self.thread.config;
-        let (mut backoff, mut logged) = (BACKOFF.0, LoggedFailures::default());
+        let mut backoff = BACKOFF;
+        let mut logged = LoggedFailures::default();
         while !self.retired.get() {
             let limits = self.thread.reply_limits();
             let connecting = ShardConnection::open(&self.shard, &self.cluster_id, access, limits);
@@ -221,7 +224,8 @@ impl Upstream {
                 // Retiring has already handed the queued requests back to their clients.
                 Ok(_) if self.retired.get() => break,
                 Ok(mut connection) => {
-                    (backoff, logged) = (BACKOFF.0, LoggedFailures::default());
+                    backoff.reset();
+                    logged = LoggedFailures::default();
                     self.on_connected(&connection);
                     let end = self.drive(&mut connection).await;
                     self.connected.set(false);
@@ -244,8 +248,7 @@ impl Upstream {
                 }
             }
             if !self.retired.get() {
-                sleep(backoff).await;
-                backoff = (backoff * 2).min(BACKOFF.1);
+                sleep(backoff.next_jittered(&OsRng)).await;
             }
         }
         self.on_disconnected();

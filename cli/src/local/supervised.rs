@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+use shell::backoff::Backoff;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -12,9 +13,8 @@ use super::in_process::SharedResources;
 use super::{in_process, process};
 use crate::humanize;
 
-/// The initial restart delay. It doubles after each early exit, up to the maximum.
-const MIN_RESTART_DELAY: Duration = Duration::from_millis(200);
-const MAX_RESTART_DELAY: Duration = Duration::from_secs(10);
+/// The delay before a restart.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 /// Running for this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
 
@@ -61,7 +61,7 @@ async fn supervise(
     mut arguments: BuildArguments,
     mut stop: StopReceiver,
 ) {
-    let mut delay = Duration::ZERO;
+    let mut backoff = BACKOFF;
     loop {
         let started = Instant::now();
         let exit = match (arguments(), &mode) {
@@ -78,7 +78,7 @@ async fn supervise(
             Ok(None) => return,
             Err(error) => format!("could not be started: {error:#}"),
         };
-        delay = next_delay(delay, started.elapsed());
+        let delay = next_delay(&mut backoff, started.elapsed());
         let again = humanize::duration(delay);
         component.console.eprintln(&format!("{} {exit}; restarting it in {again}", component.name));
         tokio::select! {
@@ -88,13 +88,12 @@ async fn supervise(
     }
 }
 
-/// The next restart delay, given the previous delay and how long the component ran.
-fn next_delay(before: Duration, ran: Duration) -> Duration {
+/// The delay before restarting a component that ran for this long.
+fn next_delay(backoff: &mut Backoff, ran: Duration) -> Duration {
     if ran >= STABLE_AFTER {
-        MIN_RESTART_DELAY
-    } else {
-        (before * 2).clamp(MIN_RESTART_DELAY, MAX_RESTART_DELAY)
+        backoff.reset();
     }
+    backoff.next_delay()
 }
 
 #[cfg(test)]
@@ -103,12 +102,9 @@ mod tests {
 
     #[test]
     fn restart_delay_grows_until_a_run_is_stable() {
-        let mut delay = Duration::ZERO;
-        let delays = [(); 8].map(|()| {
-            delay = next_delay(delay, STABLE_AFTER / 2);
-            delay.as_millis()
-        });
+        let mut backoff = BACKOFF;
+        let delays = [(); 8].map(|()| next_delay(&mut backoff, STABLE_AFTER / 2).as_millis());
         assert_eq!(delays, [200, 400, 800, 1_600, 3_200, 6_400, 10_000, 10_000]);
-        assert_eq!(next_delay(MAX_RESTART_DELAY, STABLE_AFTER), MIN_RESTART_DELAY);
+        assert_eq!(next_delay(&mut backoff, STABLE_AFTER), BACKOFF.min());
     }
 }

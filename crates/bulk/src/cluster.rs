@@ -12,7 +12,8 @@ use net::http::HttpClient;
 use resp::redis::{DATABASES, ErrorKind};
 use resp::{Command, Limits, ReplyDecoder, Value, encode};
 use shard_api::Problem;
-use tokio::time::{Instant, sleep_until};
+use shell::backoff::Backoff;
+use tokio::time::{Instant, sleep};
 
 use crate::Error;
 
@@ -20,8 +21,7 @@ use crate::Error;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The timeout for a request that changes no key.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const MIN_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// The cluster's clock is read again after this time.
 const MAX_CLOCK_AGE: Duration = Duration::from_secs(5);
 
@@ -64,8 +64,7 @@ impl From<Error> for Failed {
 pub(crate) struct Retry<'a> {
     cluster: &'a Cluster,
     started: Instant,
-    backoff: Duration,
-    max_backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Retry<'_> {
@@ -81,8 +80,7 @@ impl Retry<'_> {
         }
         // The next attempt may reach another router.
         *self.cluster.clock() = None;
-        sleep_until(Instant::now() + self.backoff).await;
-        self.backoff = (self.backoff * 2).min(self.max_backoff);
+        sleep(self.backoff.next_delay()).await;
         Ok(())
     }
 }
@@ -185,11 +183,11 @@ impl Cluster {
     }
 
     pub(crate) fn retry(&self) -> Retry<'_> {
-        self.retry_with_backoff(MIN_BACKOFF, MAX_BACKOFF)
+        self.retry_with_backoff(BACKOFF)
     }
 
-    pub(crate) fn retry_with_backoff(&self, backoff: Duration, max_backoff: Duration) -> Retry<'_> {
-        Retry { cluster: self, started: Instant::now(), backoff, max_backoff }
+    pub(crate) fn retry_with_backoff(&self, backoff: Backoff) -> Retry<'_> {
+        Retry { cluster: self, started: Instant::now(), backoff }
     }
 
     /// Sends a pipeline once, and parses its replies.

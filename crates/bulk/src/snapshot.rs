@@ -13,6 +13,7 @@ use shard_api::{
     ClusterSnapshot, KEYS_HEADER, NEXT_HEADER, OFFSET_HEADER, PageQuery, Problem,
     SNAPSHOT_KEEP_ALIVE_INTERVAL, SnapshotRequest,
 };
+use shell::backoff::Backoff;
 use tokio::sync::{RwLock, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -22,8 +23,7 @@ use crate::marker::{Marker, MarkerState, Operation};
 use crate::{Digest, Error, Progress};
 
 /// A barrier pauses clients even if it fails, so it is retried less often than other requests.
-const MIN_BARRIER_BACKOFF: Duration = Duration::from_millis(250);
-const MAX_BARRIER_BACKOFF: Duration = Duration::from_secs(4);
+const BARRIER_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 /// How long to wait for the cluster to end a snapshot. Failing that, it ends once it is idle.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of pages that [`Snapshot::pages`] reads at a time.
@@ -138,7 +138,7 @@ impl Cluster {
     /// Like [`Self::snapshot`], but also during a restore, which uses it to check its result.
     pub async fn snapshot_for_restore(&self, max_pause: Duration) -> Result<Snapshot, Error> {
         let max_pause_ms = u64::try_from(max_pause.as_millis()).unwrap_or(u64::MAX);
-        let mut retry = self.retry_with_backoff(MIN_BARRIER_BACKOFF, MAX_BARRIER_BACKOFF);
+        let mut retry = self.retry_with_backoff(BARRIER_BACKOFF);
         loop {
             let ((created, info), (in_use, dropped)) = (oneshot::channel(), oneshot::channel());
             let request = SnapshotRequest { max_pause_ms };

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use handoff::ClusterId;
 use net::Tls;
+use shell::backoff::Backoff;
+use shell::rng::OsRng;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
@@ -17,8 +19,8 @@ use crate::hosts::{Host, Hosts};
 
 /// The timeout of a long poll. A host responds after a second even if nothing has changed.
 const POLL_TIMEOUT: Duration = Duration::from_secs(3);
-/// The initial and maximum delay before polling an unreachable host again.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
+/// The delay before polling an unreachable host again.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 
 /// Tracks the state of a set of hosts in background tasks, which stop when it is dropped.
 pub struct HostWatch {
@@ -67,7 +69,8 @@ impl HostWatch {
     fn poll(&self, name: String, address: SocketAddr) -> impl Future<Output = ()> + use<> {
         let (client, cluster, known) = (self.client.clone(), self.cluster, self.known.clone());
         let mut host = Host { address, is_reachable: false, replicas: BTreeMap::new() };
-        let (mut generation, mut backoff) = (None, BACKOFF.0);
+        let mut generation = None;
+        let mut backoff = BACKOFF;
         async move {
             loop {
                 let reported = client.host(&address.to_string(), generation).await.ok();
@@ -76,14 +79,14 @@ impl HostWatch {
                 generation = reported.as_ref().map(|reported| reported.generation);
                 host.is_reachable = reported.is_some();
                 if let Some(reported) = reported {
-                    (host.replicas, backoff) = (reported.replicas, BACKOFF.0);
+                    host.replicas = reported.replicas;
+                    backoff.reset();
                 }
                 known.send_if_modified(|Hosts(known)| {
                     known.insert(name.clone(), host.clone()).as_ref() != Some(&host)
                 });
                 if !host.is_reachable {
-                    sleep(backoff).await;
-                    backoff = (backoff * 2).min(BACKOFF.1);
+                    sleep(backoff.next_jittered(&OsRng)).await;
                 }
             }
         }

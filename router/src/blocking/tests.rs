@@ -57,7 +57,7 @@ fn a_command_that_never_reached_its_shard_fails_only_if_it_has_a_timeout() {
         let (mut blocked, start) = started("BLPOP q 0", timeout_ms);
         assert_eq!(blocked.on_reply("-TRYAGAIN unreachable\r\n".into()), None);
         let now = start + Duration::from_secs(1);
-        assert_eq!(blocked.next_step(now, RETRY_TIMEOUT), Step::Sleep(now + BACKOFF.0));
+        assert_eq!(blocked.next_step(now, RETRY_TIMEOUT), Step::Sleep(now + BACKOFF.min()));
         match blocked.next_step(start + RETRY_TIMEOUT, RETRY_TIMEOUT) {
             Step::Fail(error) => assert!(timeout_ms.is_some() && error.starts_with("TRYAGAIN")),
             step => assert_eq!((timeout_ms, step), (None, Step::Send(Mode::First))),

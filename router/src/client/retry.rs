@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use shell::backoff::Backoff;
 use tokio::time::Instant;
 
-/// Initial and maximum delay between attempts.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
+/// The delay between attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(20));
 /// Attempts after which a command is sent even though the table shows its range as frozen. The
 /// table may be stale, and only the shard knows.
 const MAX_ATTEMPTS_TRUSTING_TABLE: u32 = 4;
@@ -41,9 +42,8 @@ impl Retry {
 
     /// Records that a request came back unexecuted. Only the first retry is immediate.
     pub(super) fn refused(&mut self, now: Instant) {
-        let pause = |retries: u32| BACKOFF.0.saturating_mul(1 << retries.min(6)).min(BACKOFF.1);
         self.stall();
-        self.retry_at = self.attempts.checked_sub(1).map(|retries| now + pause(retries));
+        self.retry_at = self.attempts.checked_sub(1).map(|retries| now + BACKOFF.delay(retries));
         self.attempts = self.attempts.saturating_add(1);
     }
 

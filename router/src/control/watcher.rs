@@ -6,6 +6,7 @@ use std::sync::Arc;
 use resp::{Limits, Value};
 use shard_api::ShardView;
 use shard_api::router_protocol;
+use shell::rng::OsRng;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
@@ -22,12 +23,14 @@ pub(super) async fn watch(
     updates: mpsc::Sender<Update>,
     config: Arc<Config>,
 ) {
-    let (mut backoff, mut logged) = (BACKOFF.0, LoggedFailures::default());
+    let mut backoff = BACKOFF;
+    let mut logged = LoggedFailures::default();
     while !updates.is_closed() {
         let mut view = None;
         let end = follow(&shard, &cluster, &updates, &config, &mut view).await;
         if view.is_some() {
-            (backoff, logged) = (BACKOFF.0, LoggedFailures::default());
+            backoff.reset();
+            logged = LoggedFailures::default();
         }
         let Err(error) = end else { continue };
         let has_exited = error.kind() == io::ErrorKind::ConnectionRefused;
@@ -37,8 +40,7 @@ pub(super) async fn watch(
         if logged.insert(&error) {
             tracing::warn!(shard = %shard, %error, "cannot watch a shard");
         }
-        sleep(backoff).await;
-        backoff = (backoff * 2).min(BACKOFF.1);
+        sleep(backoff.next_jittered(&OsRng)).await;
     }
 }
 

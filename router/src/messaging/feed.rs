@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use shard_api::router_protocol::feed::{self, Event, Request};
+use shell::backoff::Backoff;
+use shell::rng::OsRng;
 use tokio::io::AsyncWrite as _;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -21,8 +23,8 @@ use crate::output::Output;
 use crate::shard_connection::{ShardConnection, unexpected_reply};
 use crate::table::ShardInfo;
 
-/// Initial and maximum delay between connection attempts.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
+/// The delay between connection attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 /// How often the feed checks that its shard responds.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -76,7 +78,8 @@ impl Feed {
 
     /// Connects and reconnects until the task is aborted.
     pub(super) async fn run(self: Rc<Self>, messaging: Rc<Messaging>) {
-        let (mut moves, mut backoff) = (self.shard.subscribe(), BACKOFF.0);
+        let mut moves = self.shard.subscribe();
+        let mut backoff = BACKOFF;
         loop {
             let shard = moves.borrow_and_update().clone();
             let opened = tokio::select! {
@@ -92,16 +95,16 @@ impl Feed {
                 let error = self.drive(&mut connection, &messaging).await;
                 tracing::debug!(%shard, %error, "a feed has closed");
                 if self.coverage.borrow().is_started() {
-                    backoff = BACKOFF.0;
+                    backoff.reset();
                 }
                 self.output.take();
                 messaging.on_closed(&self);
             }
-            backoff = tokio::select! {
+            tokio::select! {
                 biased;
-                _ = moves.changed() => BACKOFF.0,
-                () = sleep(backoff) => (backoff * 2).min(BACKOFF.1),
-            };
+                _ = moves.changed() => backoff.reset(),
+                () = sleep(backoff.next_jittered(&OsRng)) => {}
+            }
         }
     }
 
