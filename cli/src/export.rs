@@ -1,6 +1,6 @@
 //! Shell. `ringkv export`: writes a snapshot of the cluster as one RDB file.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -98,6 +98,6 @@ async fn export(
         temporary.persist_noclobber(&args.file)
     };
     renamed.map_err(|error| failed(error.error))?;
-    File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed)?;
+    shell::durable_file::sync_dir(directory).map_err(failed)?;
     Ok(exported)
 }

@@ -1,10 +1,11 @@
 //! Shell. The data directory of a local cluster: its layout, its lock, and access to cluster.json.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
+use shell::durable_file;
 use shell::file_lock::FileLock;
 
 use super::cluster_file::ClusterFile;
@@ -114,7 +115,9 @@ impl DataDir {
             return Ok(());
         }
         let json = serde_json::to_string_pretty(cluster).context("cannot encode cluster.json")?;
-        replace(&self.cluster_file(), ring::with_checksum(&json).as_bytes())
+        let path = self.cluster_file();
+        durable_file::replace(&path, ring::with_checksum(&json).as_bytes())
+            .with_context(|| format!("cannot replace {}", path.display()))
     }
 
     /// Deletes the volume of a host, if it exists. Replicas of other shards stay.
@@ -156,22 +159,6 @@ impl Drop for DataDir {
     }
 }
 
-/// Replaces a file so that a crash leaves either the old or the new content.
-pub(super) fn replace(path: &Path, content: &[u8]) -> anyhow::Result<()> {
-    let new = path.with_extension("new");
-    let write = || -> io::Result<()> {
-        let mut file = File::create(&new)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        match path.parent() {
-            Some(directory) => File::open(directory)?.sync_all(),
-            None => Ok(()),
-        }
-    };
-    write().with_context(|| format!("cannot replace {}", path.display()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -211,7 +198,7 @@ mod tests {
         std::fs::write(data.ring_document(), b"{}").expect("writable");
         let error = data.load().expect_err("incomplete").to_string();
         assert!(error.contains("restore"), "{error}");
-        replace(&data.cluster_file(), b"{").expect("writable");
+        fs::write(data.cluster_file(), b"{").expect("writable");
         let error = data.load().expect_err("damaged").to_string();
         assert!(error.contains("cluster.json"), "{error}");
     }

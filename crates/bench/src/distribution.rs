@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::random::Random;
+use shell::rng::SplitMix64;
 
 /// How requests are distributed over the key space.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -71,7 +71,7 @@ impl Sampler {
 
     /// Returns the next key number. Under Zipf, the lowest numbers are the hottest.
     #[inline]
-    pub(crate) fn draw(&self, random: &mut Random) -> u64 {
+    pub(crate) fn draw(&self, random: &mut SplitMix64) -> u64 {
         match self {
             Self::Uniform { keys } => random.below(*keys),
             Self::Zipf(zipf) => zipf.draw(random),
@@ -103,7 +103,7 @@ impl Zipf {
         zipf
     }
 
-    fn draw(&self, random: &mut Random) -> u64 {
+    fn draw(&self, random: &mut SplitMix64) -> u64 {
         loop {
             let area = self.last + random.unit() * (self.first - self.last);
             let point = self.inverse(area);
@@ -148,7 +148,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::{Distribution, Sampler};
-    use crate::random::Random;
+    use crate::random::generator;
 
     #[test]
     fn distributions_round_trip() {
@@ -167,7 +167,7 @@ mod tests {
         const DRAWS: u32 = 200_000;
         for theta in [0.5, 0.99, 1.0, 1.2, 2.5] {
             let sampler = Sampler::new(Distribution::Zipf { theta }, u64::from(KEYS));
-            let mut random = Random::new(7, 0);
+            let mut random = generator(7, 0);
             let mut counts = [0_u32; KEYS as usize];
             for _ in 0..DRAWS {
                 counts[sampler.draw(&mut random) as usize] += 1;
@@ -189,7 +189,7 @@ mod tests {
     proptest! {
         #[test]
         fn samples_are_within_the_key_space(theta in 0.01..5.0, keys in 1_u64..1 << 32, seed: u64) {
-            let mut random = Random::new(seed, 0);
+            let mut random = generator(seed, 0);
             for distribution in [Distribution::Uniform, Distribution::Zipf { theta }] {
                 let sampler = Sampler::new(distribution, keys);
                 for _ in 0..20 {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::random::Random;
+use shell::rng::SplitMix64;
 
 /// A benchmarked command. Each one has its own latency histogram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,7 +63,7 @@ impl Mix {
     }
 
     #[inline]
-    pub(crate) fn draw(&self, random: &mut Random) -> Kind {
+    pub(crate) fn draw(&self, random: &mut SplitMix64) -> Kind {
         let mut place = random.below(self.total);
         for kind in Kind::ALL {
             let weight = u64::from(self.weight(kind));
@@ -132,7 +132,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::{KINDS, Kind, MAX_WEIGHT, Mix, NAMED};
-    use crate::random::Random;
+    use crate::random::generator;
 
     #[test]
     fn mixes_have_names_or_weights() {
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn frequencies_match_the_weights() {
         let mix: Mix = "get=70,set=25,incr=5".parse().expect("weights");
-        let mut random = Random::new(1, 0);
+        let mut random = generator(1, 0);
         let mut counts = [0_i32; KINDS];
         for _ in 0..100_000 {
             counts[mix.draw(&mut random).index()] += 1;

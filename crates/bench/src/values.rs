@@ -1,7 +1,7 @@
 //! Pure. Generates the values to write: random bytes, or self-describing values for `--verify`.
 
 use crate::keys::KEY_BYTES;
-use crate::random::Random;
+use crate::random::generator;
 use crate::tally::Violation;
 
 /// The minimum size of a verifiable value.
@@ -21,7 +21,7 @@ pub(crate) struct ValuePool {
 
 impl ValuePool {
     pub(crate) fn new(seed: u64, value_bytes: usize) -> Self {
-        let mut random = Random::new(seed, u64::MAX);
+        let mut random = generator(seed, u64::MAX);
         let mut bytes = Vec::with_capacity(value_bytes + POOL_STARTS + 8);
         while bytes.len() < value_bytes + POOL_STARTS {
             bytes.extend_from_slice(&random.next_u64().to_le_bytes());

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use resp::encode;
+use shell::rng::SplitMix64;
 
 use crate::distribution::Sampler;
 use crate::keys::{KeyShare, key};
 use crate::ledger::{Change, Ledger};
 use crate::mix::{Kind, Mix};
 use crate::plan::Plan;
-use crate::random::Random;
+use crate::random::generator;
 use crate::tally::{OTHER_ERRORS, Tally, Violation, error_kind};
 use crate::values::{Stamp, ValuePool};
 
@@ -22,7 +23,7 @@ const CONNECTION_ERROR: &str = "connection";
 /// The request generator and in-flight queue of one client.
 #[derive(Debug)]
 pub(crate) struct Workload {
-    random: Random,
+    random: SplitMix64,
     sampler: Sampler,
     mix: Mix,
     /// The keys that this client writes during preload.
@@ -54,7 +55,7 @@ impl Workload {
         let preload_share = KeyShare::of_client(plan.keys, client, plan.clients);
         let share = if plan.verify { preload_share } else { KeyShare::whole(plan.keys) };
         Self {
-            random: Random::new(plan.seed, u64::from(client)),
+            random: generator(plan.seed, u64::from(client)),
             sampler: Sampler::new(plan.distribution, share.keys),
             mix: plan.mix.clone(),
             preload_share,

@@ -1,12 +1,13 @@
 //! Shell. Storage for the ring document. This module has the file-based implementation; the
 //! operator stores the document in the custom resource.
 
-use std::fs::{self, File};
+use std::fs;
 use std::future::Future;
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 
 use ring::{DocumentError, RingDocument};
+use shell::durable_file;
 
 /// Durable storage for a cluster's ring document.
 pub trait RingStore: Send + Sync + 'static {
@@ -98,7 +99,7 @@ impl FileRingStore {
         if self.read()?.as_ref() != expected {
             return Err(RingStoreError::Conflict);
         }
-        replace(&self.path, ring::with_checksum(&next.to_json()).as_bytes())
+        durable_file::replace(&self.path, ring::with_checksum(&next.to_json()).as_bytes())
             .map_err(|error| self.io_error("write", &error))
     }
 
@@ -130,17 +131,6 @@ async fn blocking<T: Send + 'static>(
     shell::blocking::run(work).await.unwrap_or_else(|error| {
         Err(RingStoreError::Io { action: "use", location: String::new(), error: error.to_string() })
     })
-}
-
-/// Replaces a file atomically and durably, by renaming a synced temporary file over it.
-fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let next = path.with_extension("next");
-    let mut file = File::create(&next)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&next, path)?;
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 #[cfg(test)]

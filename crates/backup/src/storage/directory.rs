@@ -133,5 +133,5 @@ fn parent(path: &Path) -> &Path {
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(parent(path))?.sync_all()
+    shell::durable_file::sync_dir(parent(path))
 }

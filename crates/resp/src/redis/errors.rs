@@ -51,7 +51,7 @@ pub enum ErrorKind {
     Other,
 }
 
-/// The first match applies.
+/// The first words of the replies of each kind.
 const PREFIXES: &[(&str, ErrorKind)] = &[
     ("TRYAGAIN", ErrorKind::TryAgain),
     ("LOADING", ErrorKind::Loading),
