@@ -9,10 +9,10 @@ use shell::clock::{Clock as _, SystemClock};
 
 use crate::cluster_api::AcceptLostReplicasRequest;
 use crate::cluster_client::{ClusterClient, block_on};
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::humanize;
 use crate::options::ClusterOptions;
+use crate::terminal::Terminal;
 
 /// Recover a shard that has lost two of its three replicas, or all of its data
 #[derive(Debug, Args)]
@@ -45,7 +45,7 @@ pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
             return Err(Failure::usage(format!("there is no shard {name}; see `ringkv status`")));
         }
         let confirm = |warning: String| {
-            Console::print(&warning);
+            Terminal::print(&warning);
             let unconfirmed =
                 || Failure::usage("nothing was changed; add --yes to accept the loss");
             args.yes.then_some(()).ok_or_else(unconfirmed)
@@ -65,7 +65,7 @@ pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
                 "{name} has no loss to accept; see `ringkv status`"
             )));
         };
-        Console::print(&format!("loss accepted; `ringkv status` shows the recovery of {name}\n"));
+        Terminal::print(&format!("loss accepted; `ringkv status` shows the recovery of {name}\n"));
         Ok(())
     })
 }

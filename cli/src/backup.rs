@@ -12,10 +12,10 @@ use shell::clock::{Clock, SystemClock};
 
 use crate::backup_options::{JobArgs, KeyArgs, LOCATION_HELP, StorageArgs, run_to_end};
 use crate::cluster_client::ClusterClient;
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::humanize;
 use crate::options::ClusterOptions;
+use crate::terminal::Terminal;
 use crate::transfer_progress::with_progress;
 
 /// How long to keep trying to record a successful backup in the cluster.
@@ -151,7 +151,7 @@ pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
             (catalog, run_to_end(pruning)?)
         }
     };
-    Console::print_document(catalog.json, &document, |_| text);
+    Terminal::print_document(catalog.json, &document, |_| text);
     Ok(())
 }
 
@@ -205,7 +205,7 @@ async fn record(cluster: &bulk::Cluster, bytes: u64) {
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the cluster did not respond in time".to_owned(),
     };
-    Console::new()
+    Terminal::new()
         .eprintln(&format!("the backup succeeded, but the console may not show it: {cause}"));
 }
 
@@ -219,7 +219,7 @@ async fn list(args: &CatalogArgs) -> Result<Report, Failure> {
     let backups = backup::list(&storage).await?;
     for Listed { path, state } in &backups {
         if let State::Unreadable(defect) = state {
-            Console::new().eprintln(&format!("the manifest of backup {} {defect}", path.id));
+            Terminal::new().eprintln(&format!("the manifest of backup {} {defect}", path.id));
         }
     }
     let documents = backups.iter().map(|backup| {

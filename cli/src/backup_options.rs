@@ -12,8 +12,8 @@ use serde::Serialize;
 use serde_json::json;
 use shell::exit;
 
-use crate::console::Console;
 use crate::failure::Failure;
+use crate::terminal::Terminal;
 
 /// Applies to key files and CA files. A bundle of all public CAs has about 200 KiB.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -116,7 +116,7 @@ impl JobArgs {
     ) -> Result<(), Failure> {
         let document = match &result {
             Ok((document, text)) => {
-                Console::print_document(self.json, document, |_| text.clone());
+                Terminal::print_document(self.json, document, |_| text.clone());
                 serde_json::to_value(document).context("cannot encode the result")?
             }
             Err(failure) => json!({"error": failure.to_string()}),

@@ -11,8 +11,8 @@ use serde::Serialize;
 use shell::clock::{Clock as _, SystemClock};
 use tls::{Authority, CA_FILE, CERTIFICATE_FILE, KEY_FILE, Validity};
 
-use crate::console::Console;
 use crate::failure::Failure;
+use crate::terminal::Terminal;
 
 /// Generate a CA and a certificate for trying TLS out
 #[derive(Debug, Args)]
@@ -98,7 +98,7 @@ pub(crate) fn run(args: &CertsArgs) -> Result<(), Failure> {
 
     let [ca_file, certificate_file, key_file] = paths.map(|path| path.display().to_string());
     let generated = Generated { ca_file, certificate_file, key_file, names, not_after };
-    Console::print_document(args.json, &generated, |generated| text(generated, args));
+    Terminal::print_document(args.json, &generated, |generated| text(generated, args));
     Ok(())
 }
 

@@ -4,8 +4,8 @@ use clap::{Args, CommandFactory as _};
 use clap_complete::Shell;
 
 use crate::Cli;
-use crate::console::Console;
 use crate::failure::Failure;
+use crate::terminal::Terminal;
 
 /// Print a completion script for a shell
 #[derive(Debug, Args)]
@@ -25,6 +25,6 @@ pub(crate) fn run(args: &CompletionsArgs) -> Result<(), Failure> {
     // The generator panics if a write fails, so it must not write to a pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "ringkv", &mut script);
-    Console::print(&String::from_utf8_lossy(&script));
+    Terminal::print(&String::from_utf8_lossy(&script));
     Ok(())
 }

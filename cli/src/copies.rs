@@ -6,11 +6,11 @@ use shard_api::Accepted;
 
 use crate::cluster_api::ReplicationRequest;
 use crate::cluster_client::{ClusterClient, block_on};
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::follow::follow;
 use crate::local::copies;
 use crate::options::ClusterOptions;
+use crate::terminal::Terminal;
 
 /// Change the replication factor of a local cluster
 #[derive(Debug, Args)]
@@ -44,7 +44,7 @@ pub(crate) fn run(args: &CopiesArgs) -> Result<(), Failure> {
         let Accepted {} =
             client.post("/copies", &ReplicationRequest { replication_factor: factor }).await?;
         if args.no_wait {
-            Console::print("the change has started; `ringkv status` shows its progress\n");
+            Terminal::print("the change has started; `ringkv status` shows its progress\n");
             return Ok(());
         }
         let is_done = |status: &Status| {
@@ -56,7 +56,7 @@ pub(crate) fn run(args: &CopiesArgs) -> Result<(), Failure> {
             Some("the replication factor was changed concurrently".to_owned())
         })
         .await?;
-        Console::print(&format!("replication factor: {factor}\n"));
+        Terminal::print(&format!("replication factor: {factor}\n"));
         Ok(())
     })
 }

@@ -10,10 +10,10 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::cluster_client::{ClusterClient, block_on};
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::humanize;
 use crate::options::ClusterOptions;
+use crate::terminal::Terminal;
 use crate::transfer_progress::with_progress;
 
 /// Write the cluster's keys to an RDB file that Redis and Valkey can load
@@ -55,7 +55,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
         block_on(with_progress(&progress, export(args, &cluster, &progress)))?;
     let elapsed = started.elapsed();
     let summary = Summary { keys, bytes, seconds: elapsed.as_secs_f64() };
-    Console::print_document(args.json, &summary, |_| {
+    Terminal::print_document(args.json, &summary, |_| {
         let (keys, size) = (humanize::plural(keys, "key"), humanize::bytes(bytes));
         let (file, time) = (args.file.display(), humanize::duration(elapsed));
         format!("exported {keys} to {file} ({size}) in {time}\n")

@@ -7,11 +7,11 @@ use shell::clock::{Clock, SystemClock};
 
 use crate::cluster_api::{self, StatusResponse};
 use crate::cluster_client::ClusterClient;
-use crate::console::{Console, ProgressView};
 use crate::failure::Failure;
 use crate::humanize;
 use crate::reasons::{self, Reasons};
 use crate::replica_report::ReplicaReporter;
+use crate::terminal::{ProgressView, Terminal};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the cluster may be unreachable before the command fails.
@@ -29,7 +29,7 @@ pub(crate) async fn follow(
     mut is_done: impl FnMut(&Status) -> bool,
     diagnose: impl Fn(&Status) -> Option<String>,
 ) -> Result<(), Failure> {
-    let mut view = ProgressView::new(Console::new());
+    let mut view = ProgressView::new(Terminal::new());
     let (mut reasons, mut replication) = (Reasons::default(), ReplicaReporter::default());
     let clock = SystemClock::new();
     // `settled_since` is set while the cluster has its desired shards and no replica change is in

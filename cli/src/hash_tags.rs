@@ -6,10 +6,10 @@ use serde_json::json;
 use shard_api::Accepted;
 
 use crate::cluster_client::{ClusterClient, block_on};
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::follow::follow;
 use crate::options::ClusterOptions;
+use crate::terminal::Terminal;
 
 /// Enable hash tags in a cluster that was created without them
 #[derive(Debug, Args)]
@@ -40,7 +40,7 @@ pub(crate) fn run(args: &HashTagsArgs) -> Result<(), Failure> {
         let status = client.status("/status?count=false").await?.status;
         // `hash_tags` is the progress of the migration, from 0 to 1.
         if status.hash_tags < 1.0 {
-            Console::new()
+            Terminal::new()
                 .eprintln("migrating keys with hash tags; `ringkv status` shows the progress");
             if args.no_wait {
                 return Ok(());
@@ -49,7 +49,7 @@ pub(crate) fn run(args: &HashTagsArgs) -> Result<(), Failure> {
             let is_done = |status: &Status| {
                 let tenths = (status.hash_tags * 10.0) as u8;
                 if (reported + 1..10).contains(&tenths) {
-                    Console::new().eprintln(&format!("hash tag migration is {tenths}0% done"));
+                    Terminal::new().eprintln(&format!("hash tag migration is {tenths}0% done"));
                     reported = tenths;
                 }
                 status.hash_tags >= 1.0
@@ -58,7 +58,7 @@ pub(crate) fn run(args: &HashTagsArgs) -> Result<(), Failure> {
             let again = || "the request was not persisted; run this command again".to_owned();
             follow(&client, is_done, |status| was_lost(status).then(again)).await?;
         }
-        Console::print("hash tags are enabled\n");
+        Terminal::print("hash tags are enabled\n");
         Ok(())
     })
 }

@@ -3,15 +3,15 @@
 use clap::{Args, Command, CommandFactory};
 
 use crate::Cli;
-use crate::console::Console;
 use crate::failure::Failure;
+use crate::terminal::Terminal;
 
 /// Print the command line reference as Markdown
 #[derive(Debug, Args)]
 pub(crate) struct HelpMarkdownArgs {}
 
 pub(crate) fn run(_: &HelpMarkdownArgs) -> Result<(), Failure> {
-    Console::print(&markdown());
+    Terminal::print(&markdown());
     Ok(())
 }
 

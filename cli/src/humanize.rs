@@ -1,4 +1,4 @@
-//! Pure. Formats numbers, sizes, durations and tables for the console.
+//! Pure. Formats numbers, sizes, durations and tables for the terminal.
 
 use std::time::Duration;
 

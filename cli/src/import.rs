@@ -12,10 +12,10 @@ use shard_api::Secret;
 
 use crate::client_tls::TlsOptions;
 use crate::cluster_client::{ClusterClient, block_on};
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::humanize::{count, duration, plural};
 use crate::options::ClusterOptions;
+use crate::terminal::Terminal;
 use crate::transfer_progress::with_progress;
 
 const FINISH_TIMEOUT_SECONDS: u64 = 60;
@@ -127,9 +127,9 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
     let result = block_on(with_progress(&progress, Box::pin(work)))?;
     let elapsed = started.elapsed();
     let document = Timed { result, seconds: elapsed.as_secs_f64() };
-    Console::print_document(args.json, &document, |_| describe(args, &result, elapsed));
+    Terminal::print_document(args.json, &document, |_| describe(args, &result, elapsed));
     if result.recopied > 0 && !args.follow && !args.finish {
-        Console::new().eprintln(&format!(
+        Terminal::new().eprintln(&format!(
             "warning: {} changed or expired during the copy; if clients were writing, the cluster \
              may lack some of their writes, so run FLUSHALL on it and import with --follow",
             plural(result.recopied, "key")
@@ -195,7 +195,7 @@ fn source_tls(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Vec<Clie
 fn report_check(args: &ImportArgs, checked: Checked, elapsed: Duration) -> Result<(), Failure> {
     let (unsupported, listed) = (checked.unsupported, checked.listed.len() as u64);
     let document = Timed { result: checked, seconds: elapsed.as_secs_f64() };
-    Console::print_document(args.json, &document, |Timed { result, .. }| match unsupported {
+    Terminal::print_document(args.json, &document, |Timed { result, .. }| match unsupported {
         0 => format!("everything fits ({})\n", plural(result.keys, "key")),
         _ => result.listed.iter().map(|item| item.to_string() + "\n").collect(),
     });

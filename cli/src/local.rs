@@ -45,10 +45,10 @@ use self::settings::Settings;
 use self::supervised::ProcessMode;
 use self::supervisor::RunOptions;
 use crate::cluster_client::block_on;
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::logging;
 use crate::options::{Durability, placement, virtual_nodes};
+use crate::terminal::Terminal;
 
 /// Run a cluster on this machine
 #[derive(Clone, Debug, Args)]
@@ -199,9 +199,9 @@ const LOG_FILTER: &str = "warn,rebalance=error";
 const PREVIOUS_RUN_TIMEOUT: Duration = Duration::from_secs(12);
 
 pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
-    let console = Console::new();
-    environment::drop_pod_variables(args.users_file.is_some() || args.no_users, &console)?;
-    logging::start(LOG_FILTER, &console)?;
+    let terminal = Terminal::new();
+    environment::drop_pod_variables(args.users_file.is_some() || args.no_users, &terminal)?;
+    logging::start(LOG_FILTER, &terminal)?;
 
     check_databases(args)?;
     let public_tls = args.tls_dir.as_deref().map(PublicTls::open).transpose()?;
@@ -210,7 +210,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     let Settings { mut cluster, is_new, notes } =
         settings::resolve(args, data.load().map_err(Failure::storage)?, new_id);
     for note in notes {
-        console.eprintln(&format!("note: {note}"));
+        terminal.eprintln(&format!("note: {note}"));
     }
     check_hosts(cluster.desired.len(), cluster.replication_factor).map_err(|reason| {
         let remedy = if is_new {
@@ -235,15 +235,15 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
         option: "--http-port",
         usual_owner: "another program (on macOS: AirPlay)",
     };
-    resp.wait_until_free(wait, &console)?;
-    http.wait_until_free(wait, &console)?;
+    resp.wait_until_free(wait, &terminal)?;
+    http.wait_until_free(wait, &terminal)?;
     ports::wait_until_all_free(&cluster.internal_ports(), wait);
     let secrets = open_secrets(args, &data, &cluster)?;
     let ring = FileRingStore::new(data.ring_document());
     let document = block_on(async { ring.load().await.map_err(|it| Failure::storage(it.into())) })?;
     conversion::convert(&data, &mut cluster, document.as_ref()).map_err(Failure::storage)?;
     data.store(&cluster).map_err(Failure::storage)?;
-    let certificates = Certificates::open(public_tls, &data, cluster.cluster_id, &console)?;
+    let certificates = Certificates::open(public_tls, &data, cluster.cluster_id, &terminal)?;
 
     scheduling::use_batch_scheduling();
     let mode = match args.apart || cluster.replication_factor > 1 {
@@ -261,7 +261,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
         mode,
         hash_tags: !args.without_hash_tags,
         replace_after: Duration::from_secs(args.replace_after.into()),
-        console,
+        terminal,
     };
     block_on(supervisor::run(data, cluster, options))
 }

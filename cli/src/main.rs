@@ -12,7 +12,6 @@ mod client_tls;
 mod cluster_api;
 mod cluster_client;
 mod completions;
-mod console;
 mod copies;
 #[cfg(feature = "kubernetes")]
 mod crd;
@@ -40,6 +39,7 @@ mod ring;
 mod router;
 mod scale;
 mod status;
+mod terminal;
 mod transfer_progress;
 
 use std::io::Write;

@@ -14,10 +14,10 @@ use kvnode::{
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
 
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::logging;
 use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions};
+use crate::terminal::Terminal;
 
 /// Run a storage process, which serves a shard or hosts replicas
 #[derive(Debug, Args)]
@@ -114,7 +114,7 @@ Examples:
       --token-file /etc/ringkv/token";
 
 pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
-    logging::start(logging::FILTER, &Console::new())?;
+    logging::start(logging::FILTER, &Terminal::new())?;
     let arguments = std::env::args_os().skip(1).collect();
     kvnode::run(&Config { arguments, ..configure(args)? }).map_err(failure)
 }

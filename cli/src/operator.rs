@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use ::operator::Config;
 use clap::Args;
 
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::logging;
+use crate::terminal::Terminal;
 
 /// Run the Kubernetes operator
 #[derive(Debug, Args)]
@@ -41,7 +41,7 @@ Outside a pod, the operator uses KUBECONFIG and needs network access to the pods
 const LOG_FILTER: &str = "info,kube_client=warn,kube_runtime=warn,hyper=warn";
 
 pub(crate) fn run(args: OperatorArgs) -> Result<(), Failure> {
-    logging::start(LOG_FILTER, &Console::new())?;
+    logging::start(LOG_FILTER, &Terminal::new())?;
     let resolve = |option: Option<String>, variable, default: &str| {
         let from_pod = || std::env::var(variable).ok().filter(|value| !value.is_empty());
         option.or_else(from_pod).unwrap_or_else(|| default.to_owned())

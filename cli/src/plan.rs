@@ -5,10 +5,10 @@ use rebalance::Preview;
 
 use crate::cluster_api;
 use crate::cluster_client::{ClusterClient, block_on};
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::humanize;
 use crate::options::{ClusterOptions, shard_count};
+use crate::terminal::Terminal;
 
 /// Preview the data that scaling would move
 #[derive(Debug, Args)]
@@ -34,7 +34,7 @@ pub(crate) fn run(args: &PlanArgs) -> Result<(), Failure> {
     let path = format!("/plan?replicas={}", args.replicas);
     let plan: Preview =
         block_on(async { ClusterClient::from_options(&args.cluster)?.get(&path).await })?;
-    Console::print_document(args.json, &plan, text);
+    Terminal::print_document(args.json, &plan, text);
     Ok(())
 }
 

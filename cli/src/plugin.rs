@@ -29,8 +29,8 @@ use shell::signal::{Reason, Shutdown};
 
 use self::kubectl::KubectlOptions;
 use crate::backup_options::run_to_end;
-use crate::console::Console;
 use crate::failure::Failure;
+use crate::terminal::Terminal;
 use crate::{COMPLETER_NAME, PLUGIN_NAME, VERSION, parse_arguments};
 
 /// Inspect and operate ringkv clusters on Kubernetes
@@ -85,9 +85,9 @@ impl OutputOptions {
     /// Writes the document or the text to standard output.
     fn print(&self, document: &impl Serialize, text: String) -> Result<(), Failure> {
         if self.output == Some(Format::Yaml) {
-            Console::print(&serde_saphyr::to_string(document).context("cannot write YAML")?);
+            Terminal::print(&serde_saphyr::to_string(document).context("cannot write YAML")?);
         } else {
-            Console::print_document(self.json || self.output.is_some(), document, |_| text);
+            Terminal::print_document(self.json || self.output.is_some(), document, |_| text);
         }
         Ok(())
     }

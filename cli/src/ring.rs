@@ -5,10 +5,10 @@ use rebalance::Status;
 use ring::{Distribution, Placement, Ring, RingDocument, ShardShare};
 
 use crate::cluster_client::{ClusterClient, block_on};
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::humanize;
 use crate::options::{ClusterOptions, placement, shard_count, virtual_nodes};
+use crate::terminal::Terminal;
 
 /// Show how evenly keys are spread over the shards
 #[derive(Debug, Args)]
@@ -53,7 +53,7 @@ pub(crate) fn run(args: &RingArgs) -> Result<(), Failure> {
             Ok(distribution(&status))
         })?,
     };
-    Console::print_document(args.json, &distribution, text);
+    Terminal::print_document(args.json, &distribution, text);
     Ok(())
 }
 

@@ -10,10 +10,10 @@ use router::{Access, Config, Source};
 use shard_api::UsersFile;
 use tokio_util::task::LocalPoolHandle;
 
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::logging;
 use crate::options::{AccessOptions, ClusterName, ProcessOptions};
+use crate::terminal::Terminal;
 
 /// Run a router, which forwards client commands to the shards
 #[derive(Debug, Args)]
@@ -78,7 +78,7 @@ Examples:
 pub(crate) fn run(args: RouterArgs) -> Result<(), Failure> {
     let exit_with_stdin = args.process.exit_with_stdin;
     // Loading the certificates may log warnings.
-    logging::start(logging::FILTER, &Console::new())?;
+    logging::start(logging::FILTER, &Terminal::new())?;
     let config = configure(args)?;
     router::run(config, exit_with_stdin).map_err(Failure::from_process)
 }

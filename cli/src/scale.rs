@@ -5,11 +5,11 @@ use rebalance::{MemberChange, Status};
 
 use crate::cluster_api::{self, ScaleRequest};
 use crate::cluster_client::{ClusterClient, block_on};
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::follow::follow;
 use crate::humanize;
 use crate::options::{ClusterOptions, shard_count};
+use crate::terminal::Terminal;
 
 /// Change the number of shards
 #[derive(Debug, Args)]
@@ -48,7 +48,7 @@ async fn scale(args: &ScaleArgs) -> Result<(), Failure> {
     let client = ClusterClient::from_options(&args.cluster)?;
     let change: MemberChange =
         client.post("/scale", &ScaleRequest { shards: args.servers }).await?;
-    Console::print_document(args.json, &change, text);
+    Terminal::print_document(args.json, &change, text);
     if args.no_wait {
         return Ok(());
     }

@@ -7,13 +7,13 @@ use rebalance::{ColocatedDatabase, ListedKey, ShardStatus, Status};
 
 use crate::cluster_api;
 use crate::cluster_client::{ClusterClient, block_on};
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::humanize;
 use crate::options::ClusterOptions;
 use crate::progress::Tracker;
 use crate::reasons;
 use crate::replica_report;
+use crate::terminal::Terminal;
 
 /// Show the shards, their data, and any rebalance in progress
 #[derive(Debug, Args)]
@@ -42,7 +42,7 @@ pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
         block_on(async { ClusterClient::from_options(&args.cluster)?.status("/status").await })?;
     let pauses = response.router.and_then(|router| humanize::write_pause(&router.write_pause));
     let pauses = pauses.map_or_else(String::new, |pauses| pauses + "\n");
-    Console::print_document(args.json, &response.json, |_| text(&response.status) + &pauses);
+    Terminal::print_document(args.json, &response.json, |_| text(&response.status) + &pauses);
     Ok(())
 }
 

@@ -7,9 +7,9 @@ use bulk::{Progress, Reading};
 use shell::signal::Shutdown;
 use tokio::time::{Instant, sleep};
 
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::humanize;
+use crate::terminal::Terminal;
 
 const TEMPLATE: &str = "[{bar:20}] {wide_msg}";
 const BAR_LENGTH: u64 = 1_000;
@@ -36,8 +36,8 @@ pub(crate) async fn with_progress<T, E: Into<Failure>>(
 }
 
 async fn show(progress: &Progress) -> std::convert::Infallible {
-    let console = Console::new();
-    let bar = console.bar(TEMPLATE);
+    let terminal = Terminal::new();
+    let bar = terminal.bar(TEMPLATE);
     bar.set_length(BAR_LENGTH);
     let (mut phase_number, mut phase_started) = (0, Instant::now());
     let (mut last_refresh, mut last_line) = (Instant::now(), Instant::now());
@@ -52,11 +52,11 @@ async fn show(progress: &Progress) -> std::convert::Infallible {
             continue;
         }
         let line = describe(&reading, now - phase_started);
-        if console.is_terminal() {
+        if terminal.is_interactive() {
             bar.set_position((share_done(&reading).unwrap_or(0.0) * BAR_LENGTH as f64) as u64);
             bar.set_message(line);
         } else if now - last_line >= LINE_INTERVAL {
-            console.eprintln(&line);
+            terminal.eprintln(&line);
             last_line = now;
         }
     }

@@ -48,7 +48,7 @@ enum Phase {
 
 /// A blocking command that has no reply yet.
 #[derive(Debug)]
-pub(crate) struct BlockedCommand {
+pub(crate) struct BlockingCommand {
     spec: &'static CommandSpec,
     pub(crate) command: Command,
     pub(crate) point: Point,
@@ -63,7 +63,7 @@ pub(crate) struct BlockedCommand {
     failures: Option<(WaitReason, u32)>,
 }
 
-impl BlockedCommand {
+impl BlockingCommand {
     pub(crate) fn new(
         spec: &'static CommandSpec,
         command: &Command,

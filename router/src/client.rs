@@ -60,7 +60,7 @@ pub(crate) enum RequestOutcome {
 
 /// A client served by one data thread.
 pub(crate) struct Client {
-    pub(crate) core: RefCell<ClientState>,
+    pub(crate) state: RefCell<ClientState>,
     pub(crate) waker: RefCell<Waker>,
     /// Whether the client is already queued for a flush.
     is_flush_queued: Cell<bool>,
@@ -78,9 +78,9 @@ pub(crate) struct ClientState {
     pub(crate) generation: u64,
     /// The hash function that placed the commands in the pipeline, for database 0.
     pub(crate) key_hash: KeyHash,
-    /// Whether this client may send to a range that is blocked for other clients. Set for a rename
+    /// Whether this client may send to a range that is refused for other clients. Set for a rename
     /// step, which must not queue behind the commands that are waiting for that rename.
-    pub(crate) bypasses_blocks: bool,
+    pub(crate) bypasses_refusals: bool,
     /// Set from the first attempt of a blocking command until its reply.
     pub(crate) waiter: Option<Waiter>,
     /// This client's share of the memory budget for all clients.
@@ -112,7 +112,7 @@ impl Client {
         if matches!(sink, Sink::Pipeline(_)) {
             session = session.with_reserved_databases(&[SCRIPT_DATABASE, MARKER_DATABASE]);
         }
-        let core = ClientState {
+        let state = ClientState {
             thread: Rc::clone(thread),
             connection: Connection::new(sink, thread.limits_for(&session)),
             session,
@@ -121,13 +121,13 @@ impl Client {
             retry: Retry::default(),
             generation: thread.routing_generation(),
             key_hash: thread.key_hash.get(),
-            bypasses_blocks: false,
+            bypasses_refusals: false,
             waiter: None,
             memory_share: thread.metrics.clients_memory.share(),
             check_memory_at: MEMORY_CHECK_BYTES,
         };
         let waker = RefCell::new(Waker::noop().clone());
-        Rc::new(Self { core: RefCell::new(core), waker, is_flush_queued: Cell::new(false) })
+        Rc::new(Self { state: RefCell::new(state), waker, is_flush_queued: Cell::new(false) })
     }
 
     pub(crate) fn wake(&self) {
@@ -137,43 +137,43 @@ impl Client {
     /// Delivers the outcome of a request. Returns true if the caller must queue the client for a
     /// flush.
     pub(crate) fn complete(&self, sequence: u64, part: u32, outcome: RequestOutcome) -> bool {
-        let mut core = self.core.borrow_mut();
-        let was_full = core.is_full();
-        core.in_flight.remove();
-        if core.connection.is_closed() {
+        let mut state = self.state.borrow_mut();
+        let was_full = state.is_full();
+        state.in_flight.remove();
+        if state.connection.is_closed() {
             return false;
         }
-        core.apply_outcome(sequence, part, outcome);
-        let has_room = was_full && !core.is_full();
-        if core.may_retry() || has_room || core.reply_bytes() > core.check_memory_at {
+        state.apply_outcome(sequence, part, outcome);
+        let has_room = was_full && !state.is_full();
+        if state.may_retry() || has_room || state.reply_bytes() > state.check_memory_at {
             self.wake();
         }
-        !core.connection.output.is_empty() && !self.is_flush_queued.replace(true)
+        !state.connection.output.is_empty() && !self.is_flush_queued.replace(true)
     }
 
     /// Queues a published message, or disconnects the client if it reads too slowly.
     pub(crate) fn deliver(&self, message: &Bytes) {
-        let core = &mut *self.core.borrow_mut();
-        if !core.connection.is_open() {
+        let state = &mut *self.state.borrow_mut();
+        if !state.connection.is_open() {
             return;
         }
-        if core.reply_bytes() > MAX_SUBSCRIBER_BYTES {
-            let client = core.session.client_address();
+        if state.reply_bytes() > MAX_SUBSCRIBER_BYTES {
+            let client = state.session.client_address();
             tracing::warn!(client, "disconnected a subscriber that reads its messages too slowly");
-            core.thread.counters.clients_disconnected.add(1);
-            core.close();
+            state.thread.counters.clients_disconnected.add(1);
+            state.close();
         } else {
-            let protocol = core.session.protocol();
-            core.pipeline.push_message(protocol, message, &mut core.connection.output);
+            let protocol = state.session.protocol();
+            state.pipeline.push_message(protocol, message, &mut state.connection.output);
         }
         self.wake();
     }
 
     /// Closes the connection. Returns false if it was closed already.
     pub(crate) fn disconnect(&self) -> bool {
-        let mut core = self.core.borrow_mut();
-        let was_closed = core.connection.is_closed();
-        core.close();
+        let mut state = self.state.borrow_mut();
+        let was_closed = state.connection.is_closed();
+        state.close();
         self.wake();
         !was_closed
     }
@@ -181,8 +181,8 @@ impl Client {
     /// Tells a blocked client to try again.
     pub(crate) fn hint(&self, hint: Hint) {
         // A blocking command is sent only after all earlier ones have their replies.
-        if let Some(blocked) = self.core.borrow_mut().pipeline.blocked(0) {
-            blocked.hint(hint);
+        if let Some(blocking) = self.state.borrow_mut().pipeline.blocking_command(0) {
+            blocking.hint(hint);
             self.wake();
         }
     }
@@ -190,32 +190,32 @@ impl Client {
     /// Applies a changed users file. If the client's user was removed, the connection closes after
     /// the replies to the commands that have started.
     pub(crate) fn apply_users(&self, users: &Users) {
-        let core = &mut *self.core.borrow_mut();
-        let Some(user) = core.session.user() else { return };
-        if let Some(role) = core.thread.accounts.role_under(users, user) {
-            return core.session.set_role(role);
+        let state = &mut *self.state.borrow_mut();
+        let Some(user) = state.session.user() else { return };
+        if let Some(role) = state.thread.accounts.role_under(users, user) {
+            return state.session.set_role(role);
         }
-        let client = core.session.client_address();
+        let client = state.session.client_address();
         tracing::info!(client, user = &*user.name, "disconnecting a client whose user was removed");
-        core.connection.discard_input();
+        state.connection.discard_input();
         self.wake();
     }
 
     /// Adds the command with this sequence number to the slow log.
     #[cold]
     pub(crate) fn record_slow(&self, sequence: u64, duration: Duration) {
-        let core = &mut *self.core.borrow_mut();
-        let position = core.pipeline.position_of(sequence);
-        let Some(command) = core.pipeline.slot(position).and_then(|slot| slot.command()) else {
+        let state = &mut *self.state.borrow_mut();
+        let position = state.pipeline.position_of(sequence);
+        let Some(command) = state.pipeline.slot(position).and_then(|slot| slot.command()) else {
             return;
         };
-        core.thread.metrics.slow_log.lock().record(SlowCommand {
-            id: (core.session.id(), sequence),
-            finished_at: Duration::from_millis(core.thread.clock.unix_ms()),
+        state.thread.metrics.slow_log.lock().record(SlowCommand {
+            id: (state.session.id(), sequence),
+            finished_at: Duration::from_millis(state.thread.clock.unix_ms()),
             duration,
             command,
-            client: core.session.client_address().to_owned(),
-            client_name: core.session.name().clone(),
+            client: state.session.client_address().to_owned(),
+            client_name: state.session.name().clone(),
         });
     }
 
@@ -223,16 +223,19 @@ impl Client {
     /// client's task, so that replies from several shards share one write.
     pub(crate) fn flush(&self) {
         self.is_flush_queued.set(false);
-        let mut core = self.core.borrow_mut();
+        let mut state = self.state.borrow_mut();
         let waker = self.waker.borrow();
-        if core.in_flight.count() > 0 && !core.connection.awaits_exec {
+        if state.in_flight.count() > 0 && !state.connection.awaits_exec {
             return waker.wake_by_ref();
         }
-        let is_large = core.connection.output.len() >= WAKE_OUTPUT_BYTES;
-        core.flush(&mut Context::from_waker(&waker));
-        let is_ending = !core.connection.is_open() || core.thread.is_draining.get();
-        let is_finished = is_ending && core.pipeline.is_empty();
-        if core.connection.is_closed() || is_large || is_finished || core.memory_share.is_counted()
+        let is_large = state.connection.output.len() >= WAKE_OUTPUT_BYTES;
+        state.flush(&mut Context::from_waker(&waker));
+        let is_ending = !state.connection.is_open() || state.thread.is_draining.get();
+        let is_finished = is_ending && state.pipeline.is_empty();
+        if state.connection.is_closed()
+            || is_large
+            || is_finished
+            || state.memory_share.is_counted()
         {
             waker.wake_by_ref();
         }
@@ -262,8 +265,8 @@ impl ClientState {
                     self.continue_after_lookup(position);
                 }
             }
-            RequestOutcome::Retry(reason) if let Work::Blocked(blocked) = &mut slot.work => {
-                blocked.on_failure(reason);
+            RequestOutcome::Retry(reason) if let Work::Blocking(blocking) = &mut slot.work => {
+                blocking.on_failure(reason);
             }
             RequestOutcome::Retry(reason) => {
                 let now = self.thread.now();
@@ -272,7 +275,7 @@ impl ClientState {
                 }
                 slot.record_wait(reason, now);
                 // A command that runs exclusively keeps its client stalled throughout, but must
-                // still back off between attempts.
+                // still back off between retries.
                 if !self.retry.is_stalled() || slot.is_exclusive() {
                     self.retry.refused(now);
                 }

@@ -38,17 +38,17 @@ pub(crate) async fn serve(stream: Stream, worker: &Rc<Worker>) {
 /// Ends a plaintext client once TLS is required. The commands that were received in full still get
 /// their replies. The error that follows answers the first command that was not executed.
 async fn end_plaintext(client: Rc<Client>) {
-    let thread = Rc::clone(&client.core.borrow().thread);
+    let thread = Rc::clone(&client.state.borrow().thread);
     thread.config.client_tls.plaintext_ends().await;
-    client.core.borrow_mut().connection.end_with(TLS_REQUIRED);
+    client.state.borrow_mut().connection.end_with(TLS_REQUIRED);
     client.wake();
-    // The client may be blocked on sending a long pipeline, and then never reads its replies.
+    // The client may be stuck sending a long pipeline, and then never reads its replies.
     sleep(thread.config.unread_timeout).await;
-    let core = &mut *client.core.borrow_mut();
-    let address = core.session.client_address();
+    let state = &mut *client.state.borrow_mut();
+    let address = state.session.client_address();
     tracing::warn!(client = address, "disconnected a plaintext client with replies still pending");
     thread.counters.clients_disconnected.add(1);
-    core.close();
+    state.close();
     client.wake();
 }
 
@@ -59,12 +59,12 @@ pub(crate) async fn run_pipeline(
     worker: &Rc<Worker>,
 ) {
     let client = Client::new(Sink::Pipeline(pipeline), &worker.thread);
-    client.core.borrow_mut().connection.stop_reading();
+    client.state.borrow_mut().connection.stop_reading();
     let mut running = pin!(run(&client, worker));
     tokio::select! {
         // After a stall of this process, the deadline must be noticed before anything is sent.
         biased;
-        () = sleep_until(deadline) => client.core.borrow_mut().close(),
+        () = sleep_until(deadline) => client.state.borrow_mut().close(),
         () = &mut running => return,
     }
     running.await;
@@ -72,12 +72,12 @@ pub(crate) async fn run_pipeline(
 
 /// Executes one command outside any RESP connection. Returns `None` if it gets no reply.
 pub(crate) async fn submit(database: u8, command: Command, worker: &Rc<Worker>) -> Option<Bytes> {
-    run_once(database, worker, |core, ctx| core.accept(command, ctx)).await
+    run_once(database, worker, |state, ctx| state.accept(command, ctx)).await
 }
 
 /// Like [`submit`], but for one step of a rename.
 pub(crate) async fn submit_step(request: &Request, worker: &Rc<Worker>) -> Option<Bytes> {
-    run_once(request.rename.database, worker, |core, ctx| core.accept_step(request, ctx)).await
+    run_once(request.rename.database, worker, |state, ctx| state.accept_step(request, ctx)).await
 }
 
 async fn run_once(
@@ -88,17 +88,17 @@ async fn run_once(
     let (sender, reply) = oneshot::channel();
     let client = Client::new(Sink::Once(Some(sender)), &worker.thread);
     {
-        let mut core = client.core.borrow_mut();
-        core.connection.stop_reading();
-        core.session.set_database(database);
-        accept(&mut core, &DispatchContext { client: &client, worker, now: worker.thread.now() });
+        let mut state = client.state.borrow_mut();
+        state.connection.stop_reading();
+        state.session.set_database(database);
+        accept(&mut state, &DispatchContext { client: &client, worker, now: worker.thread.now() });
     }
     run(&client, worker).await;
     reply.await.ok()
 }
 
 async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
-    let id = client.core.borrow().session.id();
+    let id = client.state.borrow().session.id();
     worker.register_client(id, client);
     let (mut timer, mut has_yielded) = (None, false);
     while !poll_fn(|cx| poll(client, worker, &mut timer, &mut has_yielded, cx)).await {
@@ -106,10 +106,10 @@ async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
         tokio::task::yield_now().await;
         has_yielded = true;
     }
-    let stream = client.core.borrow_mut().connection.take_stream();
-    client.core.borrow_mut().close();
-    client.core.borrow_mut().unsubscribe_all(worker);
-    client.core.borrow_mut().stop_waiting(worker);
+    let stream = client.state.borrow_mut().connection.take_stream();
+    client.state.borrow_mut().close();
+    client.state.borrow_mut().unsubscribe_all(worker);
+    client.state.borrow_mut().stop_waiting(worker);
     if let Some((stream, final_bytes)) = stream {
         close(stream, final_bytes).await;
     }
@@ -129,45 +129,45 @@ fn poll(
     let mut has_read = false;
     for _ in 0..MAX_ROUNDS {
         let now = worker.thread.now();
-        let core = &mut *client.core.borrow_mut();
-        core.pump(&DispatchContext { client, worker, now });
+        let state = &mut *client.state.borrow_mut();
+        state.pump(&DispatchContext { client, worker, now });
         if std::mem::take(&mut has_read) {
-            worker.thread.busy_poll.on_input(core.session.id(), core.in_flight.count(), now);
+            worker.thread.busy_poll.on_input(state.session.id(), state.in_flight.count(), now);
         }
-        let was_full = core.is_full();
-        if !core.connection.awaits_exec {
-            core.flush(cx);
+        let was_full = state.is_full();
+        if !state.connection.awaits_exec {
+            state.flush(cx);
         }
-        if core.connection.is_closed() {
+        if state.connection.is_closed() {
             return Poll::Ready(true);
         }
-        if was_full && !core.is_full() {
+        if was_full && !state.is_full() {
             // Buffered commands may have been waiting for this room.
             continue;
         }
-        if core.is_finished() {
+        if state.is_finished() {
             return Poll::Ready(true);
         }
-        if core.may_read() {
-            let is_paused = core.is_paused();
-            if core.connection.poll_read(is_paused, &core.thread.counters, cx).is_ready() {
+        if state.may_read() {
+            let is_paused = state.is_paused();
+            if state.connection.poll_read(is_paused, &state.thread.counters, cx).is_ready() {
                 (has_read, *has_yielded) = (true, false);
                 continue;
             }
-            if core.thread.is_draining.get() && core.is_idle() {
+            if state.thread.is_draining.get() && state.is_idle() {
                 if *has_yielded {
-                    core.connection.stop_reading();
+                    state.connection.stop_reading();
                 }
                 return Poll::Ready(*has_yielded);
             }
         }
-        match core.check_memory(now, cx) {
+        match state.check_memory(now, cx) {
             Err(Disconnected) => return Poll::Ready(true),
-            Ok(until) if !poll_timer(core, until, timer, cx) => return Poll::Pending,
+            Ok(until) if !poll_timer(state, until, timer, cx) => return Poll::Pending,
             Ok(_) => {}
         }
     }
-    if client.core.borrow_mut().check_memory(worker.thread.now(), cx).is_err() {
+    if client.state.borrow_mut().check_memory(worker.thread.now(), cx).is_err() {
         return Poll::Ready(true);
     }
     cx.waker().wake_by_ref();
@@ -176,23 +176,24 @@ fn poll(
 
 /// Returns true if a stalled client should retry now, or the deadline `until` has passed.
 fn poll_timer(
-    core: &ClientState,
+    state: &ClientState,
     until: Option<Instant>,
     timer: &mut Option<Pin<Box<Sleep>>>,
     cx: &mut Context<'_>,
 ) -> bool {
-    let may_retry = core.may_retry();
+    let may_retry = state.may_retry();
     if may_retry
-        && (core.generation != core.thread.routing_generation() || core.retry.retry_at().is_none())
+        && (state.generation != state.thread.routing_generation()
+            || state.retry.retry_at().is_none())
     {
         return true;
     }
-    let retry_at = core.retry.retry_at().filter(|_| may_retry);
+    let retry_at = state.retry.retry_at().filter(|_| may_retry);
     let Some(at) = retry_at.into_iter().chain(until).min() else {
         *timer = None;
         return false;
     };
-    let at = core.thread.stall_clock.to_system(at);
+    let at = state.thread.stall_clock.to_system(at);
     let timer = timer.get_or_insert_with(|| Box::pin(sleep_until(at)));
     if timer.deadline() != at {
         timer.as_mut().reset(at);

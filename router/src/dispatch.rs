@@ -14,7 +14,7 @@ use ring::{KeyHash, Point};
 use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 
-use crate::blocking::BlockedCommand;
+use crate::blocking::BlockingCommand;
 use crate::client::{Client, ClientState, PipelineSlot, Timing, Work, tag_with_database};
 use crate::merge::Gather;
 use crate::route::{Route, route};
@@ -59,7 +59,7 @@ impl ClientState {
 
     /// Queues one step of a rename, which may overtake the commands that wait for that rename.
     pub(crate) fn accept_step(&mut self, request: &Request, ctx: &DispatchContext) {
-        self.bypasses_blocks = true;
+        self.bypasses_refusals = true;
         let (hash, [key, _]) = (self.key_hash(), request.keys());
         let (frame, point) = (request.command().into_raw(), hash.point(key));
         let work = Work::One { frame, point, writes: true, multi_key: false, sent: false };
@@ -91,11 +91,11 @@ impl ClientState {
         }
         let mut position = 0;
         while position < self.pipeline.len() {
-            match self.attempt(position, ctx) {
-                Attempt::Sent => position += 1,
+            match self.try_send(position, ctx) {
+                SendResult::Sent => position += 1,
                 // Completing a command may have shifted the queue, so start over.
-                Attempt::Advanced => position = 0,
-                Attempt::Blocked => return false,
+                SendResult::Advanced => position = 0,
+                SendResult::Stalled => return false,
             }
         }
         self.stop_waiting(ctx.worker);
@@ -105,16 +105,16 @@ impl ClientState {
 
     /// Sends the unsent parts of the command at this position, if ordering allows it. Fails the
     /// command instead if it has waited too long, or if the cluster is being restored.
-    fn attempt(&mut self, position: usize, ctx: &DispatchContext) -> Attempt {
-        let Some(slot) = self.pipeline.slot(position) else { return Attempt::Sent };
+    fn try_send(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
+        let Some(slot) = self.pipeline.slot(position) else { return SendResult::Sent };
         let is_exclusive = slot.is_exclusive();
-        // An exclusive command runs alone, so it blocks later commands even after it is sent.
-        let once_sent = if is_exclusive { Attempt::Blocked } else { Attempt::Sent };
+        // An exclusive command runs alone, so it stalls later commands even after it is sent.
+        let once_sent = if is_exclusive { SendResult::Stalled } else { SendResult::Sent };
         if !slot.has_unsent_parts() {
             return once_sent;
         }
-        if let Work::Blocked(_) = slot.work {
-            return self.attempt_blocking(position, ctx);
+        if let Work::Blocking(_) = slot.work {
+            return self.step_blocking(position, ctx);
         }
         // Checking here also covers a command that arrived before the first routing table. The
         // restore itself writes through `POST /pipeline`.
@@ -137,9 +137,9 @@ impl ClientState {
             match failed {
                 Some(reply) => self.complete(position, reply),
                 None if self.continue_after_lookup(position) => {}
-                None => return Attempt::Sent,
+                None => return SendResult::Sent,
             }
-            return Attempt::Advanced;
+            return SendResult::Advanced;
         }
         let is_subscription = matches!(slot.work, Work::Subscription(..));
         let may_publish = matches!(slot.work, Work::One { multi_key: true, .. });
@@ -148,7 +148,7 @@ impl ClientState {
                 || slot.has_conflict(&self.in_flight)
                 || may_publish && self.pipeline.delays_publishing(position))
         {
-            return Attempt::Blocked;
+            return SendResult::Stalled;
         }
         let sent = if is_subscription {
             self.change_subscriptions(position, ctx)
@@ -156,14 +156,14 @@ impl ClientState {
             self.send(position, ctx).map(|()| once_sent)
         };
         let reason = match sent {
-            Ok(attempt) => return attempt,
+            Ok(result) => return result,
             Err(reason) => reason,
         };
         if let Some(slot) = self.pipeline.slot(position) {
             slot.record_wait(reason, ctx.now);
         }
-        self.retry.blocked(ctx.now);
-        Attempt::Blocked
+        self.retry.not_sent(ctx.now);
+        SendResult::Stalled
     }
 
     pub(crate) fn accept(&mut self, command: Command, ctx: &DispatchContext) {
@@ -211,9 +211,9 @@ impl ClientState {
                     && let Some(Blocking { timeout, .. }) = Blocking::of(spec.id, &command)
                     && self.connection.is_stream()
                 {
-                    let blocked = BlockedCommand::new(spec, &command, point, timeout, ctx.now);
+                    let blocking = BlockingCommand::new(spec, &command, point, timeout, ctx.now);
                     // Its latency is not recorded, because it is mostly waiting.
-                    let work = Work::Blocked(Box::new(blocked));
+                    let work = Work::Blocking(Box::new(blocking));
                     return self.enqueue(None, hash.database, len, work, ctx);
                 }
                 let frame = command.into_raw();
@@ -330,7 +330,9 @@ impl ClientState {
         let command = command.filter(|_| self.session.database() < DATABASES);
         let timing = Timing { command, read_at_micros: self.thread.stall_clock.elapsed_micros() };
         self.pipeline.push(self.session.protocol(), database, len, work, timing);
-        if let Attempt::Blocked | Attempt::Advanced = self.attempt(self.pipeline.len() - 1, ctx) {
+        if let SendResult::Stalled | SendResult::Advanced =
+            self.try_send(self.pipeline.len() - 1, ctx)
+        {
             self.retry.stall();
         }
     }
@@ -384,11 +386,12 @@ impl ClientState {
     }
 }
 
-enum Attempt {
+/// The result of trying to send one command of a pipeline.
+enum SendResult {
     /// The command has nothing left to send.
     Sent,
     /// The command failed or finished its script lookup, so the pipeline has changed.
     Advanced,
     /// The command, or the commands behind it, cannot be sent yet.
-    Blocked,
+    Stalled,
 }

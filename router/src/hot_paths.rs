@@ -123,15 +123,15 @@ impl Relay {
             });
         }
         self.deliver_replies(&round.replies);
-        self.client.core.borrow().is_idle()
+        self.client.state.borrow().is_idle()
     }
 
     /// Dispatches `bytes` as if the client had sent them.
     fn receive(&self, bytes: &[u8]) {
-        let mut core = self.client.core.borrow_mut();
-        core.connection.input().reserve(READ_BYTES);
-        core.connection.input().extend_from_slice(bytes);
-        core.pump(&DispatchContext { client: &self.client, worker: &self.worker, now: self.now });
+        let mut state = self.client.state.borrow_mut();
+        state.connection.input().reserve(READ_BYTES);
+        state.connection.input().extend_from_slice(bytes);
+        state.pump(&DispatchContext { client: &self.client, worker: &self.worker, now: self.now });
     }
 
     fn deliver_replies(&mut self, replies: &[Bytes]) {

@@ -255,8 +255,8 @@ impl Messaging {
         for (pattern, clients) in self.subscribers.borrow().matching(message) {
             let (mut resp2, mut resp3) = (None, None);
             // A closed client is still listed, and would cost a copy for each of its patterns.
-            for client in clients.values().filter(|it| it.core.borrow().connection.is_open()) {
-                let protocol = client.core.borrow().session.protocol();
+            for client in clients.values().filter(|it| it.state.borrow().connection.is_open()) {
+                let protocol = client.state.borrow().session.protocol();
                 let encoded = if protocol == Protocol::Resp3 { &mut resp3 } else { &mut resp2 };
                 client.deliver(encoded.get_or_insert_with(|| message.encode(pattern, protocol)));
                 self.thread.counters.messages_delivered.add(1);

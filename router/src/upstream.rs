@@ -127,19 +127,19 @@ impl Upstream {
 
     /// Fails if a command on this point must wait. A rename step may bypass refused ranges.
     #[inline]
-    pub(crate) fn check(&self, point: Point, bypasses_blocks: bool) -> Result<(), WaitReason> {
-        self.admit(|queue| queue.blocks_point(point) && (!bypasses_blocks || queue.is_leaving()))
+    pub(crate) fn check(&self, point: Point, bypasses_refusals: bool) -> Result<(), WaitReason> {
+        self.admit(|queue| queue.refuses_point(point) && (!bypasses_refusals || queue.is_leaving()))
     }
 
     /// Fails if a command on this range must wait.
     pub(crate) fn check_range(&self, range: &RingRange) -> Result<(), WaitReason> {
-        self.admit(|queue| queue.blocks_range(range))
+        self.admit(|queue| queue.refuses_range(range))
     }
 
     #[inline]
-    fn admit(&self, is_blocked: impl FnOnce(&Queue) -> bool) -> Result<(), WaitReason> {
+    fn admit(&self, is_refused: impl FnOnce(&Queue) -> bool) -> Result<(), WaitReason> {
         let queue = self.queue.borrow();
-        if is_blocked(&queue) {
+        if is_refused(&queue) {
             return Err(if queue.is_leaving() {
                 WaitReason::ConnectionLost
             } else {

@@ -133,7 +133,7 @@ impl Worker {
         self.table.replace(table);
         self.thread.reroute();
         self.retire(old);
-        let is_stalled = |client: &&Rc<Client>| client.core.borrow().retry.is_stalled();
+        let is_stalled = |client: &&Rc<Client>| client.state.borrow().retry.is_stalled();
         self.clients.borrow().values().filter(is_stalled).for_each(|client| client.wake());
     }
 
@@ -212,7 +212,7 @@ impl Worker {
     /// Stops reading from all clients, including busy ones.
     pub(crate) fn stop_reading_clients(&self) {
         for client in self.clients.borrow().values() {
-            client.core.borrow_mut().connection.stop_reading();
+            client.state.borrow_mut().connection.stop_reading();
             client.wake();
         }
     }

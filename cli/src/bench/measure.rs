@@ -18,9 +18,9 @@ use shell::clock::{Clock, SystemClock};
 use super::cluster::Cluster;
 use super::{report, view, watch};
 use crate::client_tls::TlsOptions;
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::options::{ClusterOptions, Durability};
+use crate::terminal::Terminal;
 
 /// The options of a benchmark run.
 #[derive(Debug, Args)]
@@ -91,7 +91,7 @@ pub(super) async fn run_all(args: &RunArgs) -> Result<(), Failure> {
         }
     }
     if args.json || runs.len() > 1 {
-        Console::print_document(args.json, &runs, |runs| {
+        Terminal::print_document(args.json, &runs, |runs| {
             report::sweep(runs.iter().map(|run| &run.run))
         });
     }
@@ -151,7 +151,7 @@ async fn measure(
             .map_err(Failure::storage)?;
     }
     if !args.json {
-        Console::print(&report::run(&row, &result));
+        Terminal::print(&report::run(&row, &result));
     }
     Ok(Run { run: row, result })
 }

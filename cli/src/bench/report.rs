@@ -1,4 +1,4 @@
-//! Pure. Formats benchmark results for the console.
+//! Pure. Formats benchmark results for the terminal.
 
 use bench::{Latency, Row, RunResult};
 

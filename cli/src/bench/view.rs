@@ -6,8 +6,8 @@ use std::time::Duration;
 use bench::{Phase, Plan, Progress};
 use tokio::time::Instant;
 
-use crate::console::Console;
 use crate::humanize;
+use crate::terminal::Terminal;
 
 const DRAW_INTERVAL: Duration = Duration::from_millis(200);
 /// Time between progress lines when standard error is not a terminal.
@@ -16,8 +16,9 @@ const TEMPLATE: &str = "{prefix} [{bar:30}] {wide_msg}";
 
 /// Displays progress until the future is dropped, which clears the bar.
 pub(super) async fn show(title: &str, plan: &Plan, progress: &Progress) -> Infallible {
-    let console = Console::new();
-    let bar = console.is_terminal().then(|| console.bar(TEMPLATE).with_prefix(title.to_owned()));
+    let terminal = Terminal::new();
+    let bar =
+        terminal.is_interactive().then(|| terminal.bar(TEMPLATE).with_prefix(title.to_owned()));
     let interval = if bar.is_some() { DRAW_INTERVAL } else { LINE_INTERVAL };
     let mut started = (Phase::Connecting, Instant::now());
     loop {
@@ -41,7 +42,7 @@ pub(super) async fn show(title: &str, plan: &Plan, progress: &Progress) -> Infal
                 bar.set_position(done.min(total));
                 bar.set_message(text);
             }
-            None => console.eprintln(&format!("{title}: {text}")),
+            None => terminal.eprintln(&format!("{title}: {text}")),
         }
     }
 }

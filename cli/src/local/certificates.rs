@@ -17,8 +17,8 @@ use tls::{Authority, Files, Mode, Scope, Settings, Validity};
 use super::data_dir::DataDir;
 use super::ready::{self, TlsHints};
 use super::secrets::{PRIVATE, option};
-use crate::console::Console;
 use crate::failure::Failure;
+use crate::terminal::Terminal;
 
 const YEAR_SECONDS: i64 = 365 * 24 * 60 * 60;
 /// Nothing renews the internal certificate during a run, so a start replaces one with less left.
@@ -91,7 +91,7 @@ impl Certificates {
         public: Option<PublicTls>,
         data: &DataDir,
         cluster: ClusterId,
-        console: &Console,
+        terminal: &Terminal,
     ) -> Result<Self, Failure> {
         let dir = data.internal_tls();
         let failed = |error: anyhow::Error| {
@@ -99,7 +99,7 @@ impl Certificates {
         };
         if public.is_none() {
             if dir.join(tls::KEY_FILE).exists() {
-                console.eprintln("note: TLS is now off; pass --tls-dir at every start to keep it");
+                terminal.eprintln("note: TLS is now off; pass --tls-dir at every start to keep it");
                 delete_files(&dir).map_err(|error| failed(error.into()))?;
             }
             return Ok(Self::default());

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use crate::console::Console;
 use crate::humanize;
+use crate::terminal::Terminal;
 
 /// Receives the request to stop, along with the grace period.
 pub(super) type StopReceiver = oneshot::Receiver<Duration>;
@@ -16,13 +16,13 @@ pub(super) struct Component {
     pub(super) name: String,
     /// The log file, which is used only if the component runs as a child process.
     pub(super) log: PathBuf,
-    pub(super) console: Console,
+    pub(super) terminal: Terminal,
 }
 
 impl Component {
     /// Reports that the component has exceeded its grace period, and what happens next.
     pub(super) fn report_slow_stop(&self, grace: Duration, what: &str) {
         let (name, grace) = (&self.name, humanize::duration(grace));
-        self.console.eprintln(&format!("{name} did not stop within {grace}; {what}"));
+        self.terminal.eprintln(&format!("{name} did not stop within {grace}; {what}"));
     }
 }

@@ -21,7 +21,7 @@ use super::limits::memory_option;
 use super::ports;
 use super::secrets::Secrets;
 use super::supervised::{ProcessMode, Supervised};
-use crate::console::Console;
+use crate::terminal::Terminal;
 
 /// How long a host may take to exit before its process is killed.
 const STOP_GRACE: Duration = Duration::from_secs(20);
@@ -40,7 +40,7 @@ pub(super) struct Connectivity {
 pub(super) struct Fleet {
     pub(super) data: DataDir,
     pub(super) connectivity: Connectivity,
-    console: Console,
+    terminal: Terminal,
     mode: ProcessMode,
     cluster: watch::Sender<ClusterFile>,
     running: Mutex<BTreeMap<String, Supervised>>,
@@ -51,12 +51,12 @@ impl Fleet {
     pub(super) fn new(
         data: DataDir,
         cluster: ClusterFile,
-        console: Console,
+        terminal: Terminal,
         connectivity: Connectivity,
         mode: ProcessMode,
     ) -> Self {
         let (cluster, running) = (watch::Sender::new(cluster), Mutex::default());
-        Self { data, connectivity, console, mode, cluster, running }
+        Self { data, connectivity, terminal, mode, cluster, running }
     }
 
     /// The current contents of cluster.json.
@@ -116,8 +116,8 @@ impl Fleet {
         }
         // In memory only: `prepare_start` persists the entry before the host creates any file.
         self.cluster.send_modify(|cluster| _ = cluster.host_mut(name));
-        let (fleet, host, console) = (Arc::clone(self), name.to_owned(), self.console.clone());
-        let component = Component { name: host.clone(), log: self.data.log(name), console };
+        let (fleet, host, terminal) = (Arc::clone(self), name.to_owned(), self.terminal.clone());
+        let component = Component { name: host.clone(), log: self.data.log(name), terminal };
         let arguments = Box::new(move || fleet.prepare_start(&host));
         self.running()
             .insert(name.to_owned(), Supervised::start(component, self.mode.clone(), arguments));

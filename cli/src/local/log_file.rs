@@ -109,7 +109,7 @@ impl LogFile {
     }
 }
 
-/// Whether a line should be shown on the console: an error, a panic or a replica restart.
+/// Whether a line should be shown on the terminal: an error, a panic or a replica restart.
 fn should_show(line: &str) -> bool {
     let level = line.split_whitespace().nth(1);
     level == Some("ERROR")

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use shell::rng::{OsRng, Rng};
 
-use crate::console::Console;
 use crate::failure::Failure;
+use crate::terminal::Terminal;
 
 /// The range of internal ports. It lies above the well-known ports and below the ephemeral ones. In
 /// the ephemeral range, an outgoing connection could take a host's port while the host restarts.
@@ -40,7 +40,11 @@ pub(super) struct PublicPort {
 
 impl PublicPort {
     /// Fails unless the port becomes free within `wait`, which gives a previous run time to exit.
-    pub(super) fn wait_until_free(self, wait: Duration, console: &Console) -> Result<(), Failure> {
+    pub(super) fn wait_until_free(
+        self,
+        wait: Duration,
+        terminal: &Terminal,
+    ) -> Result<(), Failure> {
         let Self { address, option, usual_owner } = self;
         let (port, started, mut reported) = (address.port(), Instant::now(), false);
         let refused = |error| {
@@ -57,7 +61,7 @@ impl PublicPort {
             }
             if !reported && started.elapsed() > REPORT_AFTER {
                 reported = true;
-                console.eprintln(&format!(
+                terminal.eprintln(&format!(
                     "port {port} is in use; waiting for the previous run to exit"
                 ));
             }

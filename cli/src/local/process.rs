@@ -57,7 +57,7 @@ async fn terminate(component: &Component, child: &mut Child, grace: Duration) {
             component.report_slow_stop(grace, "killing it");
         }
         if let Err(error) = child.kill().await {
-            component.console.eprintln(&format!("cannot kill {}: {error}", component.name));
+            component.terminal.eprintln(&format!("cannot kill {}: {error}", component.name));
         }
     }
 }

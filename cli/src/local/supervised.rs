@@ -80,7 +80,9 @@ async fn supervise(
         };
         let delay = next_delay(&mut backoff, started.elapsed());
         let again = humanize::duration(delay);
-        component.console.eprintln(&format!("{} {exit}; restarting it in {again}", component.name));
+        component
+            .terminal
+            .eprintln(&format!("{} {exit}; restarting it in {again}", component.name));
         tokio::select! {
             () = sleep(delay) => {}
             _ = &mut stop => return,

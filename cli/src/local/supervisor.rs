@@ -26,10 +26,10 @@ use super::secrets::Secrets;
 use super::supervised::{ProcessMode, Supervised};
 use super::{http, ready, scheduling};
 use crate::cluster_client::ClusterClient;
-use crate::console::{Console, ProgressView};
 use crate::failure::Failure;
 use crate::reasons::{self, Reasons};
 use crate::replica_report::ReplicaReporter;
+use crate::terminal::{ProgressView, Terminal};
 
 /// How long the router may take to shut down before its process is killed.
 const ROUTER_GRACE: Duration = Duration::from_secs(12);
@@ -57,7 +57,7 @@ pub(super) struct RunOptions {
     pub(super) hash_tags: bool,
     /// How long a replica may be missing before it is replaced on another host.
     pub(super) replace_after: Duration,
-    pub(super) console: Console,
+    pub(super) terminal: Terminal,
 }
 
 /// Runs the cluster until a shutdown signal arrives.
@@ -76,7 +76,7 @@ pub(super) async fn run(
         mode,
         hash_tags,
         replace_after,
-        console,
+        terminal,
     } = options;
     let listener = net::listen((Ipv4Addr::LOCALHOST, coordinator_port).into(), Sharing::Exclusive)
         .and_then(TcpListener::from_std)
@@ -97,7 +97,7 @@ pub(super) async fn run(
     let connectivity = Connectivity { advertised_ip, coordinator_url, secrets, certificates };
     let arguments = router_arguments(resp, public, &connectivity, max_clients, cluster.limits);
     let mut logs = Logs::open(data.logs());
-    let fleet = Arc::new(Fleet::new(data, cluster, console.clone(), connectivity, mode.clone()));
+    let fleet = Arc::new(Fleet::new(data, cluster, terminal.clone(), connectivity, mode.clone()));
     let (addresses, directory) = tokio::sync::watch::channel(BTreeMap::new());
     let coordinator = Coordinator::start(config, store, directory)
         .await
@@ -113,21 +113,21 @@ pub(super) async fn run(
     let http = tokio::spawn(net::http::serve(listener, routes, tls.into(), std::future::pending()));
     fleet.restore_hosts()?;
     let (name, log) = ("router".to_owned(), fleet.data.log("router"));
-    let component = Component { name, log, console: console.clone() };
+    let component = Component { name, log, terminal: terminal.clone() };
     let router = Supervised::start(component, mode, Box::new(move || Ok(arguments.clone())));
 
     let mut tasks = JoinSet::new();
     tasks.spawn(Arc::clone(&controller).run());
-    tasks.spawn(watch(Arc::clone(&controller), console.clone()));
+    tasks.spawn(watch(Arc::clone(&controller), terminal.clone()));
     tokio::select! {
         _ = signals.recv() => {}
-        Err(failure) = announce(&controller, resp, public, &console) => return Err(failure),
-        () = show_errors(&mut logs, &console) => {}
+        Err(failure) = announce(&controller, resp, public, &terminal) => return Err(failure),
+        () = show_errors(&mut logs, &terminal) => {}
     }
 
     tasks.shutdown().await;
-    stop(router, &fleet, &console, signals).await;
-    logs.poll().iter().for_each(|line| console.eprintln(line));
+    stop(router, &fleet, &terminal, signals).await;
+    logs.poll().iter().for_each(|line| terminal.eprintln(line));
     http.abort();
     Ok(())
 }
@@ -181,7 +181,7 @@ async fn announce(
     controller: &Controller,
     resp: SocketAddr,
     http: SocketAddr,
-    console: &Console,
+    terminal: &Terminal,
 ) -> Result<(), Failure> {
     // /readyz also answers in plaintext, so the probe needs no matching name or client certificate.
     let router = ClusterClient::new(&net::http::url_of(ready::reachable(http)))?;
@@ -197,14 +197,14 @@ async fn announce(
                 has_users: cluster.users_file.is_some(),
                 tls: fleet.connectivity.certificates.hints(ready::reachable(http).ip()),
             };
-            Console::print(&ready::text(&status, fleet.data.root(), resp, http, &access));
+            Terminal::print(&ready::text(&status, fleet.data.root(), resp, http, &access));
             return Ok(());
         }
         if clock.monotonic().saturating_sub(reported_at) >= SLOW_START_INTERVAL {
             reported_at = clock.monotonic();
             let text = ready::waiting_text(&status, router_ready);
             if text != waiting {
-                console.eprintln(&text);
+                terminal.eprintln(&text);
                 waiting = text;
             }
         }
@@ -224,16 +224,16 @@ fn is_serving(status: &Status) -> bool {
 }
 
 /// Prints the errors that child processes log. Never returns.
-async fn show_errors(logs: &mut Logs, console: &Console) {
+async fn show_errors(logs: &mut Logs, terminal: &Terminal) {
     loop {
         sleep(LOG_POLL_INTERVAL).await;
-        logs.poll().iter().for_each(|line| console.eprintln(line));
+        logs.poll().iter().for_each(|line| terminal.eprintln(line));
     }
 }
 
 /// Displays rebalance progress, replica changes and reasons for waiting. Never returns.
-async fn watch(controller: Arc<Controller>, console: Console) {
-    let mut view = ProgressView::new(console);
+async fn watch(controller: Arc<Controller>, terminal: Terminal) {
+    let mut view = ProgressView::new(terminal);
     let (mut reasons, mut replicas) = (Reasons::default(), ReplicaReporter::default());
     let clock = SystemClock::new();
     let mut ticks = interval(POLL_INTERVAL);
@@ -251,15 +251,15 @@ async fn watch(controller: Arc<Controller>, console: Console) {
 
 /// Stops the router first, so that clients never see a shard go down. A second signal ends the
 /// wait: child processes then shut down on their own, and in-process components stop as in a crash.
-async fn stop(router: Supervised, fleet: &Fleet, console: &Console, mut signals: Shutdown) {
-    console.eprintln("stopping; press Ctrl-C again to exit immediately");
+async fn stop(router: Supervised, fleet: &Fleet, terminal: &Terminal, mut signals: Shutdown) {
+    terminal.eprintln("stopping; press Ctrl-C again to exit immediately");
     let stopping = async {
         router.stop(ROUTER_GRACE).await;
         fleet.stop().await;
     };
     tokio::select! {
         () = stopping => {
-            console.eprintln("stopped; run the same command to start the cluster again");
+            terminal.eprintln("stopped; run the same command to start the cluster again");
         }
         _ = signals.recv() => {}
     }

@@ -17,9 +17,9 @@ use super::OutputOptions;
 use super::cluster::{Cluster, Target};
 use super::kubectl::{Kubectl, KubectlOptions};
 use super::resource::{self, condition, text};
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::humanize;
+use crate::terminal::Terminal;
 
 /// Back up the cluster now, to the location in its spec, and wait for the result
 #[derive(Debug, Args)]
@@ -48,9 +48,9 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn run(args: &BackupArgs, options: KubectlOptions) -> Result<(), Failure> {
     let cluster = args.target.find(options).await?;
     let job = create_job(&cluster).await?;
-    let console = Console::new();
-    console.eprintln(&format!("created job/{job}; it continues if you interrupt this command"));
-    let mut result = follow(&cluster.kubectl, &job, &console).await.map_err(|failure| {
+    let terminal = Terminal::new();
+    terminal.eprintln(&format!("created job/{job}; it continues if you interrupt this command"));
+    let mut result = follow(&cluster.kubectl, &job, &terminal).await.map_err(|failure| {
         let describe = cluster.kubectl.command_line(&format!("describe job/{job}"));
         Failure::with_code(failure.code(), anyhow::anyhow!("{failure}; see `{describe}`"))
     })?;
@@ -89,7 +89,7 @@ async fn create_job(cluster: &Cluster) -> Result<String, Failure> {
 }
 
 /// Shows the Job's progress until it ends, and returns its result as a JSON object.
-async fn follow(kubectl: &Kubectl, job: &str, console: &Console) -> Result<Value, Failure> {
+async fn follow(kubectl: &Kubectl, job: &str, terminal: &Terminal) -> Result<Value, Failure> {
     let mut logs: BTreeMap<String, Child> = BTreeMap::new();
     let mut last_note = String::new();
     let outcome = loop {
@@ -107,7 +107,7 @@ async fn follow(kubectl: &Kubectl, job: &str, console: &Console) -> Result<Value
                 break Err(Failure::other(format!("the backup failed: {cause}")));
             }
             State::Waiting(note) if note != last_note => {
-                console.eprintln(&format!("waiting: {note}"));
+                terminal.eprintln(&format!("waiting: {note}"));
                 last_note = note;
             }
             State::Waiting(_) | State::Running => {}

@@ -13,8 +13,8 @@ use tokio::time::timeout;
 use super::Plugin;
 use super::kubectl::{Kubectl, KubectlOptions};
 use super::resource::KVCLUSTERS;
-use crate::console::Console;
 use crate::failure::Failure;
+use crate::terminal::Terminal;
 
 /// The directives that do and do not let the shell complete file names.
 const FILES: &str = ":0\n";
@@ -48,12 +48,12 @@ pub(super) async fn run() -> Result<u8, Failure> {
             names.lines().map(name).collect()
         }
         Candidates::Files => {
-            Console::print(FILES);
+            Terminal::print(FILES);
             return Ok(exit::OK);
         }
     };
     let lines = words.into_iter().filter(|word| word.starts_with(prefix)).map(|word| word + "\n");
-    Console::print(&(lines.collect::<String>() + NO_FILES));
+    Terminal::print(&(lines.collect::<String>() + NO_FILES));
     Ok(exit::OK)
 }
 

@@ -26,8 +26,8 @@ use super::cluster::Target;
 use super::kubectl::KubectlOptions;
 use super::login::LoginOptions;
 use super::routers::Routers;
-use crate::console::Console;
 use crate::failure::Failure;
+use crate::terminal::Terminal;
 
 /// Serve the cluster's console on this machine, and print its URL
 #[derive(Debug, Args)]
@@ -75,8 +75,8 @@ pub(super) async fn run(args: &ConsoleArgs, options: KubectlOptions) -> Result<(
     let text = format!("{:032x}", OsRng.next_u128());
     let token = Secret::new(text.as_bytes()).context("cannot create a token")?;
     let proxy = Proxy { routers, token, requests: Arc::new(Semaphore::new(MAX_REQUESTS)) };
-    Console::new().eprintln(&format!("serving the console of {} until Ctrl-C", cluster.name()));
-    Console::print(&format!("http://{address}/#token={text}\n"));
+    Terminal::new().eprintln(&format!("serving the console of {} until Ctrl-C", cluster.name()));
+    Terminal::print(&format!("http://{address}/#token={text}\n"));
     let routes = Router::new().fallback(respond).with_state(Arc::new(proxy));
     net::http::serve(listener, routes, Security::default(), std::future::pending()).await;
     Ok(())

@@ -26,8 +26,8 @@ use super::kubectl::KubectlOptions;
 use super::login::{Login, LoginOptions};
 use super::{child, routers, signal_of};
 use crate::client_tls::TlsOptions;
-use crate::console::Console;
 use crate::failure::Failure;
+use crate::terminal::Terminal;
 
 /// Run redis-cli or valkey-cli, with the password and the CA filled in
 #[derive(Debug, Args)]
@@ -152,7 +152,7 @@ async fn relay(listener: TcpListener, cluster: &Cluster, first: Forward) -> Infa
                 let _ = copy(client, &forward).await;
                 previous = forward.pod;
             }
-            Err(failure) => Console::new().eprintln(&format!("ringkv: {failure}")),
+            Err(failure) => Terminal::new().eprintln(&format!("ringkv: {failure}")),
         }
     }
 }

@@ -24,9 +24,9 @@ use super::login::LoginOptions;
 use super::resource::{self, entries, text};
 use super::routers::{CONNECT_TIMEOUT, Routers};
 use crate::VERSION;
-use crate::console::Console;
 use crate::failure::Failure;
 use crate::humanize;
+use crate::terminal::Terminal;
 
 /// Collect one archive for a bug report, without secrets, keys or values
 #[derive(Debug, Args)]
@@ -84,8 +84,8 @@ pub(super) async fn run(args: &ReportArgs, options: KubectlOptions) -> Result<()
     let mut report = Report { archive: Archive::create(&path, name, now)?, tasks: JoinSet::new() };
     // This may prompt for a password, so it comes before anything else can write to the terminal.
     let routers = Routers::new(&cluster, &args.login).await;
-    let console = Console::new();
-    console.eprintln(&format!("collecting the objects, logs and metrics of {}", cluster.name()));
+    let terminal = Terminal::new();
+    terminal.eprintln(&format!("collecting the objects, logs and metrics of {}", cluster.name()));
 
     let status = async move { routers?.get("/status?count=false").await.map(Contents::Json) };
     report.collect("status.json".into(), status).await?;
@@ -110,9 +110,9 @@ pub(super) async fn run(args: &ReportArgs, options: KubectlOptions) -> Result<()
     let n_missing = report.archive.finish()?;
     if n_missing > 0 {
         let items = humanize::plural(n_missing as u64, "item");
-        console.eprintln(&format!("could not collect {items}; {MISSING_FILE} has the reasons"));
+        terminal.eprintln(&format!("could not collect {items}; {MISSING_FILE} has the reasons"));
     }
-    Console::print(&format!("{}\n", path.display()));
+    Terminal::print(&format!("{}\n", path.display()));
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Pure. Tracks a client's requests in flight and the ordering constraints on its next command.
 //!
-//! A shard that refuses a multi-key command blocks the range of the refused key, but not those of
+//! A shard that refuses a multi-key command keeps refusing one key's range, but not those of
 //! the command's other keys. A later command of the same client on one of those keys would overtake
 //! the refused one, so it waits until nothing is in flight.
 

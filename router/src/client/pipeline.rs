@@ -8,7 +8,7 @@ use resp::commands::Id;
 use ring::KeyHash;
 
 use super::slot::{PipelineSlot, Timing, Work};
-use crate::blocking::BlockedCommand;
+use crate::blocking::BlockingCommand;
 use crate::output::Output;
 
 /// The commands whose replies have not reached the output buffer. A command's *sequence* number
@@ -56,9 +56,9 @@ impl Pipeline {
     }
 
     /// The command at this position, if it is a blocking one.
-    pub(crate) fn blocked(&mut self, position: usize) -> Option<&mut BlockedCommand> {
-        if let Work::Blocked(blocked) = &mut self.slot(position)?.work {
-            Some(blocked)
+    pub(crate) fn blocking_command(&mut self, position: usize) -> Option<&mut BlockingCommand> {
+        if let Work::Blocking(blocking) = &mut self.slot(position)?.work {
+            Some(blocking)
         } else {
             None
         }

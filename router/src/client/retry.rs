@@ -5,11 +5,11 @@ use std::time::Duration;
 use shell::backoff::Backoff;
 use tokio::time::Instant;
 
-/// The delay between attempts.
+/// The delay between retries.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(20));
-/// Attempts after which a command is sent even though the table shows its range as frozen. The
+/// Retries after which a command is sent even though the table shows its range as frozen. The
 /// table may be stale, and only the shard knows.
-const MAX_ATTEMPTS_TRUSTING_TABLE: u32 = 4;
+const MAX_RETRIES_TRUSTING_TABLE: u32 = 4;
 
 /// A stalled client accepts no new command until it has sent all of its waiting ones.
 #[derive(Default)]
@@ -17,8 +17,8 @@ pub(crate) struct Retry {
     is_stalled: bool,
     /// When a stalled client retries. `None` means as soon as nothing is in flight.
     retry_at: Option<Instant>,
-    /// Attempts since the table changed or a waiting command got its reply.
-    attempts: u32,
+    /// Retries since the table changed or a waiting command got its reply.
+    retries: u32,
 }
 
 impl Retry {
@@ -32,10 +32,10 @@ impl Retry {
 
     /// Whether to hold back commands for a range that the table shows as frozen.
     pub(crate) fn trusts_table(&self) -> bool {
-        self.attempts < MAX_ATTEMPTS_TRUSTING_TABLE
+        self.retries < MAX_RETRIES_TRUSTING_TABLE
     }
 
-    /// Stalls without counting an attempt.
+    /// Stalls without counting a retry.
     pub(crate) fn stall(&mut self) {
         self.is_stalled = true;
     }
@@ -43,13 +43,13 @@ impl Retry {
     /// Records that a request came back unexecuted. Only the first retry is immediate.
     pub(super) fn refused(&mut self, now: Instant) {
         self.stall();
-        self.retry_at = self.attempts.checked_sub(1).map(|retries| now + BACKOFF.delay(retries));
-        self.attempts = self.attempts.saturating_add(1);
+        self.retry_at = self.retries.checked_sub(1).map(|retries| now + BACKOFF.delay(retries));
+        self.retries = self.retries.saturating_add(1);
     }
 
     /// Records that a command could not be sent. Skips the immediate retry, which would fail too.
-    pub(crate) fn blocked(&mut self, now: Instant) {
-        self.attempts = self.attempts.max(1);
+    pub(crate) fn not_sent(&mut self, now: Instant) {
+        self.retries = self.retries.max(1);
         self.refused(now);
     }
 
@@ -59,7 +59,7 @@ impl Retry {
     }
 
     pub(crate) fn reset_backoff(&mut self) {
-        self.attempts = 0;
+        self.retries = 0;
     }
 
     pub(crate) fn resume(&mut self) {

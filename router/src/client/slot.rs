@@ -11,7 +11,7 @@ use shard_api::router_protocol::{first_key, in_database, parse_in, routing_key};
 use tokio::time::Instant;
 
 use super::in_flight::InFlight;
-use crate::blocking::BlockedCommand;
+use crate::blocking::BlockingCommand;
 use crate::error_replies::error_reply;
 use crate::merge::{Gather, encoded};
 use crate::scripts::ScriptRequest;
@@ -72,7 +72,7 @@ pub(crate) enum Work {
     /// A RENAME that may cross shards. Holds `None` once the rename has started.
     Rename(Option<Box<Command>>),
     /// A command such as BLPOP, which may take many attempts.
-    Blocked(Box<BlockedCommand>),
+    Blocking(Box<BlockingCommand>),
     /// A command such as SUBSCRIBE. Holds `None` while the shards are being told.
     Subscription(Id, Option<Box<Command>>),
     /// Fetches or stores scripts in the cluster before running the command that refers to them.
@@ -102,9 +102,9 @@ impl PipelineSlot {
                 gather.rehash(KeyHash { database: SCRIPT_DATABASE, ..hash });
             }
             Work::Walk(walk) => walk.rehash(),
-            Work::Blocked(blocked) => {
-                let key = first_key(&blocked.command);
-                blocked.point = key.map_or(blocked.point, |key| hash.point(&key));
+            Work::Blocking(blocking) => {
+                let key = first_key(&blocking.command);
+                blocking.point = key.map_or(blocking.point, |key| hash.point(&key));
             }
             Work::Done(_) | Work::Rename(_) | Work::Subscription(..) => {}
         }
@@ -128,7 +128,7 @@ impl PipelineSlot {
             }
             Work::Gather(gather) => Some(gather.command()),
             Work::Walk(walk) => Some(Command::new(&[walk.name()])),
-            Work::Blocked(blocked) => Some(blocked.command.clone()),
+            Work::Blocking(blocking) => Some(blocking.command.clone()),
             Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Lookup { .. } => None,
         }
     }
@@ -146,7 +146,7 @@ impl PipelineSlot {
             Work::Gather(gather) | Work::Lookup { gather, .. } => !gather.unsent().is_empty(),
             Work::Walk(walk) => walk.next_start().is_some(),
             Work::Rename(command) | Work::Subscription(_, command) => command.is_some(),
-            Work::Blocked(_) => true,
+            Work::Blocking(_) => true,
         }
     }
 
@@ -154,7 +154,7 @@ impl PipelineSlot {
     pub(crate) fn has_conflict(&self, in_flight: &InFlight) -> bool {
         match &self.work {
             Work::Done(_) | Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => false,
-            Work::Blocked(_) | Work::Subscription(..) => false,
+            Work::Blocking(_) | Work::Subscription(..) => false,
             Work::One { multi_key: true, .. } => in_flight.has_keys(),
             Work::One { point, writes, .. } => in_flight.conflicts(*point, *writes),
             Work::Gather(gather) => {
@@ -171,14 +171,14 @@ impl PipelineSlot {
             Work::Done(_) | Work::One { .. } => false,
             Work::Gather(gather) => gather.is_exclusive(),
             Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => true,
-            Work::Blocked(_) | Work::Subscription(..) => true,
+            Work::Blocking(_) | Work::Subscription(..) => true,
         }
     }
 
     pub(crate) fn writes(&self) -> bool {
         match &self.work {
             Work::Done(_) | Work::Subscription(..) => false,
-            Work::Blocked(_) => true,
+            Work::Blocking(_) => true,
             Work::One { writes, .. } => *writes,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.writes(),
             Work::Walk(walk) => walk.writes(),
@@ -221,8 +221,8 @@ impl PipelineSlot {
     ) -> Option<Bytes> {
         match &mut self.work {
             Work::Done(_) | Work::Rename(_) | Work::Subscription(..) => return Some(reply),
-            Work::Blocked(blocked) => {
-                return blocked.on_reply(reply).map(|reply| for_protocol(reply, self.protocol));
+            Work::Blocking(blocking) => {
+                return blocking.on_reply(reply).map(|reply| for_protocol(reply, self.protocol));
             }
             Work::One { .. } => return Some(for_protocol(reply, self.protocol)),
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.on_reply(part, &reply),
@@ -235,7 +235,7 @@ impl PipelineSlot {
     /// failed and this was its last outstanding part.
     pub(crate) fn requeue(&mut self, part: u32, session: &mut Session) -> Option<Bytes> {
         match &mut self.work {
-            Work::Done(_) | Work::Rename(_) | Work::Blocked(_) | Work::Subscription(..) => {}
+            Work::Done(_) | Work::Rename(_) | Work::Blocking(_) | Work::Subscription(..) => {}
             Work::One { sent, .. } => *sent = false,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.requeue(part),
             Work::Walk(walk) => walk.requeue(part),

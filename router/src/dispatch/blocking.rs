@@ -7,7 +7,7 @@ use bytes::Bytes;
 use resp::redis::{RESTORING, Reply};
 use shard_api::router_protocol::attempt::{self, Mode};
 
-use super::{Attempt, DispatchContext};
+use super::{DispatchContext, SendResult};
 use crate::blocking::Step;
 use crate::client::{ClientState, Waiter, tag_with_database};
 use crate::upstream::Destination;
@@ -16,48 +16,52 @@ use crate::worker::Worker;
 
 impl ClientState {
     /// Takes the next step of the blocking command at this position.
-    pub(super) fn attempt_blocking(&mut self, position: usize, ctx: &DispatchContext) -> Attempt {
+    pub(super) fn step_blocking(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
         if self.in_flight.count() > 0 {
-            return Attempt::Blocked;
+            return SendResult::Stalled;
         }
         let is_leaving = !self.connection.is_open() || self.thread.is_draining.get();
         let reply = loop {
             if let Err(reply) = self.check_messaging(ctx.worker) {
                 break reply;
             }
-            let Some(blocked) = self.pipeline.blocked(position) else { return Attempt::Sent };
-            if is_leaving && !blocked.is_new() {
+            let Some(blocking) = self.pipeline.blocking_command(position) else {
+                return SendResult::Sent;
+            };
+            if is_leaving && !blocking.is_new() {
                 // As in Redis, the connection closes without a reply, and later commands never run.
                 self.connection.discard_input();
                 self.stop_waiting(ctx.worker);
                 self.complete(position, Bytes::new());
-                return Attempt::Advanced;
+                return SendResult::Advanced;
             }
             if self.thread.is_restoring.get() {
                 break Reply::Error(RESTORING.into());
             }
             let (clients, id) = (&self.thread.metrics.blocked_clients, self.session.id());
-            if blocked.has_waited()
+            if blocking.has_waited()
                 && let Some(reply) = clients.poll(id, &ctx.client.waker.borrow())
             {
                 break reply;
             }
-            match blocked.next_step(ctx.now, self.thread.retry_timeout()) {
+            match blocking.next_step(ctx.now, self.thread.retry_timeout()) {
                 Step::TimeOut => break Reply::NullArray,
                 Step::Fail(error) => break Reply::Error(error.into()),
                 Step::Sleep(until) => {
                     self.retry.pause_until(Some(until));
-                    return Attempt::Blocked;
+                    return SendResult::Stalled;
                 }
                 Step::Send(mode) => match self.send_attempt(position, mode, ctx) {
-                    Ok(()) => return Attempt::Blocked,
-                    Err(reason) => self.pipeline.blocked(position).map(|it| it.on_failure(reason)),
+                    Ok(()) => return SendResult::Stalled,
+                    Err(reason) => {
+                        self.pipeline.blocking_command(position).map(|it| it.on_failure(reason))
+                    }
                 },
             };
         };
         self.stop_waiting(ctx.worker);
         self.complete_with(position, &reply);
-        Attempt::Advanced
+        SendResult::Advanced
     }
 
     fn send_attempt(
@@ -70,16 +74,16 @@ impl ClientState {
         let register = || Waiter { id: worker.messaging.add_waiter(client), shard: None };
         let waiter = self.waiter.get_or_insert_with(register);
         let sequence = self.pipeline.sequence_of(position);
-        let Some(blocked) = self.pipeline.blocked(position) else { return Ok(()) };
-        let writes = blocked.writes(mode);
+        let Some(blocking) = self.pipeline.blocking_command(position) else { return Ok(()) };
+        let writes = blocking.writes(mode);
         let for_reads = self.in_flight.choose_read_connections(writes);
-        let upstream = worker.owner(blocked.point, false)?.upstream.connection_for(for_reads);
+        let upstream = worker.owner(blocking.point, false)?.upstream.connection_for(for_reads);
         // An attempt that waited for a connection could pop an element long after its client left.
         if !upstream.is_connected() {
             return Err(WaitReason::ConnectionLost);
         }
-        upstream.check(blocked.point, false)?;
-        let mut frame = attempt::frame(waiter.id, mode, &blocked.command);
+        upstream.check(blocking.point, false)?;
+        let mut frame = attempt::frame(waiter.id, mode, &blocking.command);
         tag_with_database(&mut frame, self.session.database());
         upstream.send(
             &frame,

@@ -7,7 +7,7 @@ use resp::commands::CommandSpec;
 use resp::redis::{Reply, Subscriptions};
 use shard_api::router_protocol::feed::{NOT_UPGRADED, point_of};
 
-use super::{Attempt, DispatchContext};
+use super::{DispatchContext, SendResult};
 use crate::client::{ClientState, Work};
 use crate::upstream::Destination;
 use crate::wait_reason::WaitReason;
@@ -52,18 +52,18 @@ impl ClientState {
         &mut self,
         position: usize,
         ctx: &DispatchContext,
-    ) -> Result<Attempt, WaitReason> {
+    ) -> Result<SendResult, WaitReason> {
         if !ctx.worker.knows_shards() {
             return Err(WaitReason::Unowned(None));
         }
         if let Err(reply) = self.check_messaging(ctx.worker) {
             self.complete_with(position, &reply);
-            return Ok(Attempt::Advanced);
+            return Ok(SendResult::Advanced);
         }
         let sequence = self.pipeline.sequence_of(position);
-        let Some(slot) = self.pipeline.slot(position) else { return Ok(Attempt::Sent) };
-        let Work::Subscription(id, command) = &mut slot.work else { return Ok(Attempt::Sent) };
-        let (id, Some(command)) = (*id, command.take()) else { return Ok(Attempt::Sent) };
+        let Some(slot) = self.pipeline.slot(position) else { return Ok(SendResult::Sent) };
+        let Work::Subscription(id, command) = &mut slot.work else { return Ok(SendResult::Sent) };
+        let (id, Some(command)) = (*id, command.take()) else { return Ok(SendResult::Sent) };
         match self.session.subscriptions.execute(id, &command, slot.protocol) {
             Err(error) => self.complete_with(position, &Reply::Error(error.into())),
             Ok(change) if change.topics.is_empty() => self.complete(position, change.reply),
@@ -72,10 +72,10 @@ impl ClientState {
                 ctx.worker.messaging.change(self.session.id(), change, to);
                 self.pipeline.hold_messages_behind(position);
                 self.in_flight.add();
-                return Ok(Attempt::Blocked);
+                return Ok(SendResult::Stalled);
             }
         }
-        Ok(Attempt::Advanced)
+        Ok(SendResult::Advanced)
     }
 
     /// Removes all of the client's subscriptions.

@@ -29,11 +29,11 @@ impl ClientState {
             wait.last_sent_at = now;
         }
         match work {
-            Work::Done(_) | Work::Blocked(_) | Work::Subscription(..) => Ok(()),
+            Work::Done(_) | Work::Blocking(_) | Work::Subscription(..) => Ok(()),
             Work::One { frame, point, writes, sent, .. } => {
                 let upstream =
                     worker.owner(*point, trust_table)?.upstream.connection_for(for_reads);
-                upstream.check(*point, self.bypasses_blocks)?;
+                upstream.check(*point, self.bypasses_refusals)?;
                 if is_independent {
                     upstream.mark_independent();
                 }

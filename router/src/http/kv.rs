@@ -13,8 +13,8 @@ use super::{Api, HttpError};
 /// The TTL in seconds, in PUT requests and GET responses.
 const TTL_HEADER: &str = "ringkv-ttl";
 
-/// Maximum attempts at a conditional write that keeps racing with other writers.
-const MAX_WRITE_ATTEMPTS: usize = 16;
+/// How often to try a conditional write that keeps racing with other writers.
+const MAX_WRITE_TRIES: usize = 16;
 /// A version that no value ever has.
 const NO_VERSION: &str = "0";
 
@@ -101,9 +101,9 @@ async fn conditional_write(
 ) -> Result<WriteResult, HttpError> {
     let is_put = args.first().is_some_and(|name| *name == b"RINGKV.PUT");
     let exact_guard = conditions.guard().filter(|guard| is_put || *guard != Guard::Absent);
-    // Without an exact guard, the first attempt fails on purpose to fetch the current version.
+    // Without an exact guard, the first try fails on purpose to fetch the current version.
     let mut guard = exact_guard.clone().unwrap_or_else(|| Guard::Version(NO_VERSION.to_owned()));
-    for _ in 0..MAX_WRITE_ATTEMPTS {
+    for _ in 0..MAX_WRITE_TRIES {
         let reply = match &guard {
             Guard::Nothing if is_put => put_unconditional(api, args).await?,
             Guard::Nothing => execute(api, args).await?,

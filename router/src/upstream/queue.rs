@@ -2,7 +2,7 @@
 //! the ranges that the shard refuses on this connection until the router sends RINGKV.RESUME.
 //!
 //! To preserve order, a shard that refuses a range keeps refusing it, so a later command cannot
-//! overtake a refused one. When a refusal arrives, the queue blocks that range and waits for the
+//! overtake a refused one. When a refusal arrives, the queue refuses that range too, and awaits the
 //! replies to all requests then pending (the barrier). Only then does it tell the shard to resume.
 //! Each client therefore sees all its refusals before it can send another command to the range.
 
@@ -43,7 +43,7 @@ pub(crate) struct PendingRequest {
 
 /// A refused range.
 #[derive(Debug)]
-struct BlockedRange {
+struct RefusedRange {
     range: RingRange,
     /// The number of requests queued when the refusal arrived. All of them must get replies first.
     barrier: u64,
@@ -83,11 +83,11 @@ impl LostRequests {
     }
 }
 
-/// The pending requests and blocked ranges of one connection.
+/// The pending requests and refused ranges of one connection.
 pub(crate) struct Queue {
     output: Output,
     pending: VecDeque<PendingRequest>,
-    blocks: Vec<BlockedRange>,
+    refused: Vec<RefusedRange>,
     /// Bytes queued and bytes written since the connection opened.
     queued_bytes: u64,
     written_bytes: u64,
@@ -107,7 +107,7 @@ impl Queue {
         Self {
             output: Output::default(),
             pending: VecDeque::new(),
-            blocks: Vec::new(),
+            refused: Vec::new(),
             queued_bytes: 0,
             written_bytes: 0,
             n_queued: 0,
@@ -119,13 +119,13 @@ impl Queue {
 
     /// Whether the point is in a refused range.
     #[inline]
-    pub(crate) fn blocks_point(&self, point: Point) -> bool {
-        !self.blocks.is_empty() && self.blocks.iter().any(|block| block.range.contains(point))
+    pub(crate) fn refuses_point(&self, point: Point) -> bool {
+        !self.refused.is_empty() && self.refused.iter().any(|refused| refused.range.contains(point))
     }
 
     /// Whether the range overlaps a refused range.
-    pub(crate) fn blocks_range(&self, range: &RingRange) -> bool {
-        self.blocks.iter().any(|block| block.range.intersection(range).is_some())
+    pub(crate) fn refuses_range(&self, range: &RingRange) -> bool {
+        self.refused.iter().any(|refused| refused.range.intersection(range).is_some())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -198,27 +198,27 @@ impl Queue {
         }
     }
 
-    /// Blocks a range that the shard has refused in its reply to request `number`.
+    /// Records a range that the shard has refused in its reply to request `number`.
     pub(crate) fn refused(&mut self, range: RingRange, number: u64) {
-        let known = self.blocks.iter().any(|block| {
-            number < block.barrier
-                && block.range.start() <= range.start()
-                && range.last() <= block.range.last()
+        let known = self.refused.iter().any(|refused| {
+            number < refused.barrier
+                && refused.range.start() <= range.start()
+                && range.last() <= refused.range.last()
         });
         if !known {
-            self.blocks.push(BlockedRange { range, barrier: self.n_queued });
+            self.refused.push(RefusedRange { range, barrier: self.n_queued });
         }
     }
 
-    /// Blocks all new requests because the shard is ending the connection, to shut down or to
+    /// Refuses all new requests because the shard is ending the connection, to shut down or to
     /// require TLS. Pending ones still get replies.
     pub(crate) fn on_leaving(&mut self) {
-        self.blocks.push(BlockedRange { range: RingRange::FULL, barrier: NEVER });
+        self.refused.push(RefusedRange { range: RingRange::FULL, barrier: NEVER });
     }
 
     /// Whether the shard has announced the end of the connection.
     pub(crate) fn is_leaving(&self) -> bool {
-        self.blocks.iter().any(|block| block.barrier == NEVER)
+        self.refused.iter().any(|refused| refused.barrier == NEVER)
     }
 
     /// Records that the shard has replied to everything it executed and accepts nothing more.
@@ -230,17 +230,17 @@ impl Queue {
         self.has_received_bye
     }
 
-    /// Unblocks the ranges whose barrier has been reached, and tells the shard to resume them.
+    /// Reopens the ranges whose barrier has been reached, and tells the shard to resume them.
     pub(crate) fn resume(&mut self, now: Instant) {
-        if self.blocks.is_empty() {
+        if self.refused.is_empty() {
             return;
         }
         let mut resumed = Vec::new();
         let oldest = self.pending.front().map_or(self.n_queued, |request| request.number);
-        self.blocks.retain(|block| {
-            let reached = block.barrier <= oldest;
+        self.refused.retain(|refused| {
+            let reached = refused.barrier <= oldest;
             if reached {
-                resumed.push(block.range);
+                resumed.push(refused.range);
             }
             !reached
         });

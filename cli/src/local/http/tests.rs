@@ -11,7 +11,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::routes;
 use crate::cluster_client::{ClusterClient, block_on};
-use crate::console::Console;
 use crate::local::certificates::Certificates;
 use crate::local::cluster_file::ClusterFile;
 use crate::local::controller::Controller;
@@ -19,6 +18,7 @@ use crate::local::data_dir::DataDir;
 use crate::local::fleet::{Connectivity, Fleet};
 use crate::local::secrets::Secrets;
 use crate::local::supervised::ProcessMode;
+use crate::terminal::Terminal;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -45,7 +45,7 @@ fn check(requests: &[(&str, &str, &str, u16, &str)]) -> Vec<String> {
         let fleet = Arc::new(Fleet::new(
             data,
             cluster,
-            Console::new(),
+            Terminal::new(),
             connectivity,
             ProcessMode::ChildProcesses,
         ));

@@ -46,13 +46,13 @@ impl Case {
 }
 
 #[test]
-fn a_refused_range_is_blocked_until_earlier_requests_have_replies() {
+fn a_range_stays_refused_until_earlier_requests_have_replies() {
     let mut case = Case::new();
     case.push(3);
     case.on_reply(Some(range(10, 20)));
-    assert!(case.queue.blocks_point(Point(10)) && case.queue.blocks_point(Point(20)));
-    assert!(!case.queue.blocks_point(Point(9)) && !case.queue.blocks_point(Point(21)));
-    assert!(case.queue.blocks_range(&range(0, 10)) && !case.queue.blocks_range(&range(21, 30)));
+    assert!(case.queue.refuses_point(Point(10)) && case.queue.refuses_point(Point(20)));
+    assert!(!case.queue.refuses_point(Point(9)) && !case.queue.refuses_point(Point(21)));
+    assert!(case.queue.refuses_range(&range(0, 10)) && !case.queue.refuses_range(&range(21, 30)));
     assert_eq!(case.resumed(), 0);
     // This request predates the refusal, so its own refusal adds no barrier.
     case.on_reply(Some(range(10, 20)));
@@ -61,12 +61,12 @@ fn a_refused_range_is_blocked_until_earlier_requests_have_replies() {
     assert_eq!(case.resumed(), 0);
     case.on_reply(None);
     assert_eq!(case.resumed(), 1);
-    assert!(!case.queue.blocks_point(Point(10)));
+    assert!(!case.queue.refuses_point(Point(10)));
     assert_eq!(case.resumed(), 0);
 }
 
 #[test]
-fn a_refusal_after_resuming_blocks_again() {
+fn a_refusal_after_resuming_applies_again() {
     let mut case = Case::new();
     case.push(1);
     case.on_reply(Some(range(10, 20)));
@@ -74,7 +74,7 @@ fn a_refusal_after_resuming_blocks_again() {
     case.push(1);
     case.on_reply(None);
     case.on_reply(Some(range(10, 20)));
-    assert!(case.queue.blocks_point(Point(15)));
+    assert!(case.queue.refuses_point(Point(15)));
     assert_eq!(case.resumed(), 1);
 }
 
@@ -86,10 +86,10 @@ fn each_refused_range_has_its_own_barrier() {
     case.push(1);
     case.on_reply(Some(range(10, 30)));
     assert_eq!(case.resumed(), 1, "only the first range must be resumed");
-    assert!(case.queue.blocks_point(Point(15)), "the second range still blocks it");
+    assert!(case.queue.refuses_point(Point(15)), "the second range still covers it");
     case.on_reply(None);
     assert_eq!(case.resumed(), 1);
-    assert!(!case.queue.blocks_point(Point(15)));
+    assert!(!case.queue.refuses_point(Point(15)));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Shell. Console output. Shows rebalance progress as bars on a terminal, or as lines otherwise.
+//! Shell. Terminal output. Shows rebalance progress as bars on a terminal, or as lines otherwise.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -22,21 +22,24 @@ const LINE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Standard error, shared by progress bars, messages and logs so that they do not interleave.
 #[derive(Clone, Debug)]
-pub(crate) struct Console {
+pub(crate) struct Terminal {
     bars: MultiProgress,
-    terminal: bool,
+    is_interactive: bool,
 }
 
-impl Console {
+impl Terminal {
     pub(crate) fn new() -> Self {
-        let terminal = io::stderr().is_terminal();
-        let target =
-            if terminal { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
-        Self { bars: MultiProgress::with_draw_target(target), terminal }
+        let is_interactive = io::stderr().is_terminal();
+        let target = if is_interactive {
+            ProgressDrawTarget::stderr()
+        } else {
+            ProgressDrawTarget::hidden()
+        };
+        Self { bars: MultiProgress::with_draw_target(target), is_interactive }
     }
 
-    pub(crate) const fn is_terminal(&self) -> bool {
-        self.terminal
+    pub(crate) const fn is_interactive(&self) -> bool {
+        self.is_interactive
     }
 
     /// Adds a progress bar below the existing ones.
@@ -67,7 +70,7 @@ impl Console {
 }
 
 /// Writes log lines above the progress bars.
-impl Write for Console {
+impl Write for Terminal {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.bars.suspend(|| io::stderr().write_all(bytes))?;
         Ok(bytes.len())
@@ -81,7 +84,7 @@ impl Write for Console {
 /// Displays the progress of successive rebalances.
 #[derive(Debug)]
 pub(crate) struct ProgressView {
-    console: Console,
+    terminal: Terminal,
     clock: SystemClock,
     active: Option<ActiveRebalance>,
     /// The epoch of the last finished rebalance, or `None` before the first poll.
@@ -97,13 +100,13 @@ struct ActiveRebalance {
 }
 
 impl ProgressView {
-    pub(crate) fn new(console: Console) -> Self {
-        Self { console, clock: SystemClock::new(), active: None, last_epoch: None }
+    pub(crate) fn new(terminal: Terminal) -> Self {
+        Self { terminal, clock: SystemClock::new(), active: None, last_epoch: None }
     }
 
     /// Writes one line above the bars.
     pub(crate) fn eprintln(&self, line: &str) {
-        self.console.eprintln(line);
+        self.terminal.eprintln(line);
     }
 
     /// Updates the display from the latest status, and prints a summary when a rebalance finishes.
@@ -116,10 +119,10 @@ impl ProgressView {
             last_line: None,
         });
         active.tracker.observe(now, rebalance);
-        if self.console.terminal {
-            draw(&self.console.bars, active);
+        if self.terminal.is_interactive {
+            draw(&self.terminal.bars, active);
         } else {
-            print_line(&self.console, active, now);
+            print_line(&self.terminal, active, now);
         }
     }
 
@@ -134,7 +137,7 @@ impl ProgressView {
             && (is_new || was_active)
         {
             for line in Tracker::new(now, last).summary() {
-                self.console.eprintln(&line);
+                self.terminal.eprintln(&line);
             }
         }
     }
@@ -166,7 +169,7 @@ fn new_bar(template: &str) -> ProgressBar {
     bar.with_finish(ProgressFinish::AndClear)
 }
 
-fn print_line(console: &Console, active: &mut ActiveRebalance, now: Duration) {
+fn print_line(terminal: &Terminal, active: &mut ActiveRebalance, now: Duration) {
     let overall = active.tracker.overall();
     if overall.keys.1 == 0 {
         return; // The keys have not been counted yet, or there are none to move.
@@ -177,7 +180,7 @@ fn print_line(console: &Console, active: &mut ActiveRebalance, now: Duration) {
         None => true,
     };
     if should_print {
-        console.eprintln(&line);
+        terminal.eprintln(&line);
         active.last_line = Some((now, line));
     }
 }
