@@ -7,7 +7,7 @@ use rebalance::{LostVolume, SurvivingReplica};
 use shard_api::Accepted;
 use shell::clock::{Clock as _, SystemClock};
 
-use crate::cluster_api::AcceptLostReplicasRequest;
+use crate::cluster_api::{ACCEPT_LOST_REPLICAS_PATH, AcceptLostReplicasRequest};
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::failure::Failure;
 use crate::humanize;
@@ -33,7 +33,7 @@ Examples:
   ringkv accept-loss kv-1 --yes
 
 HTTP API:
-  curl -X POST localhost:5000/accept-lost-copies -d '{\"name\": \"kv-1\", \"host\": \"kv-2\"}'";
+  curl -X POST localhost:5000/accept-lost-replicas -d '{\"name\": \"kv-1\", \"host\": \"kv-2\"}'";
 
 pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
     block_on(async {
@@ -56,7 +56,7 @@ pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
         let Accepted {} = if let Some(survivor) = survivor {
             confirm(quorum_loss_warning(name, &survivor, SystemClock::new().unix_ms()))?;
             let request = AcceptLostReplicasRequest { name: name.clone(), host: survivor.host };
-            client.post("/accept-lost-copies", &request).await?
+            client.post(ACCEPT_LOST_REPLICAS_PATH, &request).await?
         } else if let Some(lost) = lost {
             confirm(volume_loss_warning(&lost))?;
             client.post("/accept-data-loss", &lost.shard).await?

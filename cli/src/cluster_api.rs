@@ -1,14 +1,19 @@
 //! Pure. Request bodies and status queries for the cluster's HTTP API. The response types are in
 //! the `rebalance` crate.
+//!
+//! Where a route or a field has two names, subcommands send the one that every release accepts.
 
 use rebalance::{ClusterState, ShardRole, Status};
 use router::WritePause;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::humanize;
+/// The alias of `/replication-factor` that every release accepts.
+pub(crate) const REPLICATION_FACTOR_PATH: &str = "/copies";
+/// The alias of `/accept-lost-replicas` that every release accepts.
+pub(crate) const ACCEPT_LOST_REPLICAS_PATH: &str = "/accept-lost-copies";
 
-/// The body of `POST /add-server` and `POST /remove-server`. An empty body adds one shard, or
+/// The body of `POST /add-shard` and `POST /remove-shard`. An empty body adds one shard, or
 /// removes the newest.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -24,19 +29,19 @@ pub(crate) struct ShardSelector {
 #[serde(deny_unknown_fields)]
 pub(crate) struct ScaleRequest {
     /// The desired number of shards. The newest shards are removed first.
-    #[serde(rename = "servers")]
+    #[serde(rename(serialize = "servers"), alias = "servers")]
     pub(crate) shards: u16,
 }
 
-/// The body of `POST /copies`.
+/// The body of `POST /replication-factor`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ReplicationRequest {
-    #[serde(rename = "copies")]
+    #[serde(rename(serialize = "copies"), alias = "copies")]
     pub(crate) replication_factor: u16,
 }
 
-/// The body of `POST /accept-lost-copies`.
+/// The body of `POST /accept-lost-replicas`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct AcceptLostReplicasRequest {
@@ -89,16 +94,6 @@ fn has_desired_shards(status: &Status) -> bool {
     status.rebalance.is_none() && status.shards.iter().all(|shard| shard.role == ShardRole::Member)
 }
 
-/// Describes a change in shard count, as in `from 2 to 3 shards, add kv-2`. `names` pairs each verb
-/// with the shards that it applies to.
-pub(crate) fn change_text(from: usize, to: usize, names: [(&str, &Vec<String>); 2]) -> String {
-    let mut text = format!("from {from} to {}", humanize::plural(to as u64, "shard"));
-    for (verb, names) in names.into_iter().filter(|(_, names)| !names.is_empty()) {
-        text.push_str(&format!(", {verb} {}", names.join(", ")));
-    }
-    text + "\n"
-}
-
 /// Serializes a document as indented JSON.
 pub(crate) fn to_json(document: &impl Serialize) -> String {
     serde_json::to_string_pretty(document).unwrap_or_default()
@@ -107,4 +102,17 @@ pub(crate) fn to_json(document: &impl Serialize) -> String {
 /// The name of a state or role as it appears in JSON.
 pub(crate) fn name_of(state: &impl Serialize) -> String {
     to_json(state).trim_matches('"').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_use_the_fields_that_older_releases_accept() {
+        let scale = serde_json::to_string(&ScaleRequest { shards: 5 });
+        assert_eq!(scale.unwrap(), r#"{"servers":5}"#);
+        let replication = serde_json::to_string(&ReplicationRequest { replication_factor: 3 });
+        assert_eq!(replication.unwrap(), r#"{"copies":3}"#);
+    }
 }

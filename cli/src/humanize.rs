@@ -92,6 +92,16 @@ pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     text
 }
 
+/// Describes a change in shard count, as in `from 2 to 3 shards, add kv-2`. `names` pairs each verb
+/// with the shards that it applies to.
+pub(crate) fn shard_change(from: usize, to: usize, names: [(&str, &Vec<String>); 2]) -> String {
+    let mut text = format!("from {from} to {}", plural(to as u64, "shard"));
+    for (verb, names) in names.into_iter().filter(|(_, names)| !names.is_empty()) {
+        text.push_str(&format!(", {verb} {}", names.join(", ")));
+    }
+    text + "\n"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -113,11 +113,11 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     max_bytes_per_second: Option<u64>,
     /// Run the router and each shard in separate, supervised processes, at some cost in throughput
-    #[arg(long)]
-    apart: bool,
+    #[arg(long, visible_alias = "apart")]
+    separate_processes: bool,
     /// Replication factor, 1 or 3; with 3, each replica runs in its own process [default: 1; saved]
-    #[arg(long, value_name = "N", value_parser = copies)]
-    copies: Option<u16>,
+    #[arg(long, visible_alias = "copies", value_name = "N", value_parser = replication_factor)]
+    replication_factor: Option<u16>,
     /// How long a replica may be missing before it is replaced on another host
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     #[arg(value_parser = clap::value_parser!(u32).range(3..))]
@@ -144,7 +144,7 @@ const EXAMPLES: &str = "\
 Examples:
   ringkv local                                     three shards, data in ./ringkv-data
   ringkv local --shards 5 --data /var/lib/ringkv
-  ringkv local --copies 3                          survive the loss of any one replica
+  ringkv local --replication-factor 3              survive the loss of any one replica
   ringkv local --colocate-db 2                     put database 2 on one shard, for a job queue
   ringkv local --resp-port 7379 --http-port 7500   run next to Redis or another cluster
   ringkv local --durability everysec               faster writes; a power failure can lose 1 s
@@ -177,7 +177,7 @@ fn absolute(text: &str) -> std::io::Result<PathBuf> {
     std::path::absolute(text)
 }
 
-pub(crate) fn copies(text: &str) -> Result<u16, String> {
+pub(crate) fn replication_factor(text: &str) -> Result<u16, String> {
     match text {
         "1" => Ok(1),
         "3" => Ok(3),
@@ -216,7 +216,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
         let remedy = if is_new {
             "use --shards 3"
         } else {
-            "start without --copies, and run `ringkv scale 3` first"
+            "start without --replication-factor, and run `ringkv scale 3` first"
         };
         Failure::usage(format!("{reason}; {remedy}"))
     })?;
@@ -246,7 +246,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     let certificates = Certificates::open(public_tls, &data, cluster.cluster_id, &terminal)?;
 
     scheduling::use_batch_scheduling();
-    let mode = match args.apart || cluster.replication_factor > 1 {
+    let mode = match args.separate_processes || cluster.replication_factor > 1 {
         true => ProcessMode::ChildProcesses,
         false => ProcessMode::InProcess(SharedResources::new(scheduling::router_threads())),
     };

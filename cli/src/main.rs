@@ -12,7 +12,6 @@ mod client_tls;
 mod cluster_api;
 mod cluster_client;
 mod completions;
-mod copies;
 #[cfg(feature = "kubernetes")]
 mod crd;
 mod export;
@@ -34,6 +33,7 @@ mod plugin;
 mod progress;
 mod reasons;
 mod replica_report;
+mod replication_factor;
 mod restore;
 mod ring;
 mod router;
@@ -93,7 +93,8 @@ enum Command {
     Local(local::LocalArgs),
     Status(status::StatusArgs),
     Scale(scale::ScaleArgs),
-    Copies(copies::CopiesArgs),
+    #[command(visible_alias = "copies")]
+    ReplicationFactor(replication_factor::ReplicationFactorArgs),
     AcceptLoss(accept_loss::AcceptLossArgs),
     Plan(plan::PlanArgs),
     HashTags(hash_tags::HashTagsArgs),
@@ -142,7 +143,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Local(args) => local::run(&args),
         Command::Status(args) => status::run(&args),
         Command::Scale(args) => scale::run(&args),
-        Command::Copies(args) => copies::run(&args),
+        Command::ReplicationFactor(args) => replication_factor::run(&args),
         Command::AcceptLoss(args) => accept_loss::run(&args),
         Command::Plan(args) => plan::run(&args),
         Command::HashTags(args) => hash_tags::run(&args),
@@ -159,5 +160,29 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Crd(args) => crd::run(&args),
         Command::Completions(args) => completions::run(&args),
         Command::HelpMarkdown(args) => help_markdown::run(&args),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alias_means_the_same_as_the_standard_name() {
+        let parse = |line: &str| {
+            let words = ["ringkv"].into_iter().chain(line.split(' '));
+            format!("{:?}", Cli::try_parse_from(words).expect(line))
+        };
+        for (standard, alias) in [
+            ("replication-factor 3", "copies 3"),
+            ("local --replication-factor 3", "local --copies 3"),
+            ("local --separate-processes", "local --apart"),
+            (
+                "router --coordinator http://localhost:1 --shard-timeout-ms 7",
+                "router --coordinator http://localhost:1 --server-wait-ms 7",
+            ),
+        ] {
+            assert_eq!(parse(standard), parse(alias));
+        }
     }
 }

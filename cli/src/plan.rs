@@ -3,7 +3,6 @@
 use clap::Args;
 use rebalance::Preview;
 
-use crate::cluster_api;
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::failure::Failure;
 use crate::humanize;
@@ -41,7 +40,7 @@ pub(crate) fn run(args: &PlanArgs) -> Result<(), Failure> {
 /// Renders a plan, ending with the command that applies it, if it has one.
 pub(crate) fn text(plan: &Preview) -> String {
     let names = [("add", &plan.joining), ("remove", &plan.leaving)];
-    let mut text = cluster_api::change_text(plan.from, plan.to, names);
+    let mut text = humanize::shard_change(plan.from, plan.to, names);
     if plan.moves.is_empty() {
         text.push_str("nothing would move\n");
     } else {

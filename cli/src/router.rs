@@ -45,8 +45,8 @@ pub(crate) struct RouterArgs {
     #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
     max_value_bytes: usize,
     /// Timeout for connecting to a shard and for its replies
-    #[arg(long, value_name = "MS", default_value_t = 5_000)]
-    server_wait_ms: u64,
+    #[arg(long, visible_alias = "server-wait-ms", value_name = "MS", default_value_t = 5_000)]
+    shard_timeout_ms: u64,
     /// How long a command may wait while its key is being moved
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     refusal_wait_ms: u64,
@@ -111,7 +111,7 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         threads: args.threads.map_or(defaults.threads, usize::from),
         clients_max: args.max_clients,
         clients_bytes_max: args.max_clients_bytes.unwrap_or(defaults.clients_bytes_max),
-        shard_timeout: Duration::from_millis(args.server_wait_ms),
+        shard_timeout: Duration::from_millis(args.shard_timeout_ms),
         retry_timeout: Duration::from_millis(args.refusal_wait_ms),
         ..defaults
     })

@@ -3,7 +3,7 @@
 use clap::Args;
 use rebalance::{MemberChange, Status};
 
-use crate::cluster_api::{self, ScaleRequest};
+use crate::cluster_api::ScaleRequest;
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::failure::Failure;
 use crate::follow::follow;
@@ -36,9 +36,9 @@ Examples:
 The rebalance continues if you interrupt this command.
 
 HTTP API:
-  curl -X POST localhost:5000/scale -d '{\"servers\": 5}'
-  curl -X POST localhost:5000/add-server
-  curl -X POST localhost:5000/remove-server -d '{\"name\": \"kv-1\"}'";
+  curl -X POST localhost:5000/scale -d '{\"shards\": 5}'
+  curl -X POST localhost:5000/add-shard
+  curl -X POST localhost:5000/remove-shard -d '{\"name\": \"kv-1\"}'";
 
 pub(crate) fn run(args: &ScaleArgs) -> Result<(), Failure> {
     block_on(scale(args))
@@ -68,5 +68,5 @@ fn text(change: &MemberChange) -> String {
         return format!("the cluster already has, or is scaling to, {shards}\n");
     }
     let names = [("adding", &change.joining), ("removing", &change.leaving)];
-    cluster_api::change_text(change.from.len(), change.to.len(), names)
+    humanize::shard_change(change.from.len(), change.to.len(), names)
 }

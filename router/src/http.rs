@@ -44,8 +44,8 @@ const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 const NO_PATH: &str = "there is nothing at this path; the console is at /, values at /kv/{key}, \
     RESP commands at /pipeline, snapshots at /snapshots, admin routes at /status, /overview, \
-    /locate, /plan, /scale, /copies, /add-server, /remove-server, /accept-data-loss, /hash-tags, \
-    /accept-lost-copies, and health and metrics at /healthz, /readyz, /metrics";
+    /locate, /plan, /scale, /replication-factor, /add-shard, /remove-shard, /accept-data-loss, \
+    /hash-tags, /accept-lost-replicas, and health and metrics at /healthz, /readyz, /metrics";
 const NO_METHOD: &str = "use GET, PUT or DELETE for values, POST to change the cluster, \
     and GET for everything else";
 

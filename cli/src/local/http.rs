@@ -39,22 +39,28 @@ type ApiResult<T> = Result<(StatusCode, Json<T>), ApiError>;
 pub(super) fn routes(api: Api, token: Option<Secret>) -> Router {
     Router::new()
         .route("/status", get(status))
-        .route("/add-server", post(add_shard))
-        .route("/remove-server", post(remove_shard))
+        .route("/add-shard", post(add_shard))
+        .route("/remove-shard", post(remove_shard))
         .route("/scale", post(scale))
-        .route("/copies", post(set_replication_factor))
+        .route("/replication-factor", post(set_replication_factor))
         .route("/plan", get(plan))
         .route("/membership", get(membership))
         .route("/hosts", post(hosts))
         .route("/replica-ports", post(replica_ports))
         .route("/accept-data-loss", post(accept_data_loss))
-        .route("/accept-lost-copies", post(accept_lost_replicas))
+        .route("/accept-lost-replicas", post(accept_lost_replicas))
         .route("/hash-tags", post(add_hash_tags))
+        // Aliases from earlier releases.
+        .route("/add-server", post(add_shard))
+        .route("/remove-server", post(remove_shard))
+        .route("/copies", post(set_replication_factor))
+        .route("/accept-lost-copies", post(accept_lost_replicas))
         .fallback(async || {
             ApiError::new(
                 404,
                 "no such path",
-                "see /status, /plan, /scale, /copies, /add-server, /remove-server, /hash-tags",
+                "see /status, /plan, /scale, /replication-factor, /add-shard, /remove-shard, \
+                 /hash-tags",
             )
         })
         .method_not_allowed_fallback(async || {
@@ -150,7 +156,7 @@ async fn scale(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
 ) -> ApiResult<MemberChange> {
-    let ScaleRequest { shards } = parse_json(&body?, "\"servers\", the number of shards")?;
+    let ScaleRequest { shards } = parse_json(&body?, "\"shards\", the number of shards")?;
     api.check_shard_count(shards.into())?;
     api.change(|coordinator, _| Ok(coordinator.set_shard_count(check_max_shards(shards.into())?)?))
 }
@@ -160,8 +166,9 @@ async fn set_replication_factor(
     body: Result<Bytes, BytesRejection>,
 ) -> ApiResult<Accepted> {
     let ReplicationRequest { replication_factor } =
-        parse_json(&body?, "\"copies\", the replication factor")?;
-    let factor = super::copies(&replication_factor.to_string()).map_err(ApiError::bad_request)?;
+        parse_json(&body?, "\"replication_factor\", the replication factor")?;
+    let factor = super::replication_factor(&replication_factor.to_string())
+        .map_err(ApiError::bad_request)?;
     check_hosts(api.fleet.cluster().desired.len(), factor).map_err(|reason| {
         ApiError::new(409, TOO_FEW, format!("{reason}; run `ringkv scale 3` first"))
     })?;
@@ -258,7 +265,11 @@ impl Controller {
     /// Rejects a shard count below the replication factor.
     fn check_shard_count(&self, n_shards: usize) -> Result<(), ApiError> {
         check_hosts(n_shards, self.fleet.cluster().replication_factor).map_err(|reason| {
-            ApiError::new(409, TOO_FEW, format!("{reason}; run `ringkv copies 1` first"))
+            ApiError::new(
+                409,
+                TOO_FEW,
+                format!("{reason}; run `ringkv replication-factor 1` first"),
+            )
         })
     }
 

@@ -55,7 +55,7 @@ pub(super) fn text(
     }
     let (redis_cli, curl) = (redis_cli(resp, access), curl(http, access));
     text + &format!(
-        "try:\n  {redis_cli} set greeting hello\n  {curl}/add-server\n  {}\n",
+        "try:\n  {redis_cli} set greeting hello\n  {curl}/add-shard\n  {}\n",
         ringkv_status(http, access)
     )
 }
@@ -218,7 +218,7 @@ ringkv is ready: 2 shards, data in /data
   kv-1           127.0.0.1:10001
 try:
   redis-cli -p 6379 set greeting hello
-  curl -X POST localhost:5000/add-server
+  curl -X POST localhost:5000/add-shard
   ringkv status
 "
         );
@@ -248,7 +248,7 @@ try:
         assert!(banner.contains("Console        https://localhost:5000/\n"), "{banner}");
         let commands = "
   redis-cli -p 6379 --tls --cacert certs/ca.crt set greeting hello
-  curl --cacert certs/ca.crt -X POST https://localhost:5000/add-server
+  curl --cacert certs/ca.crt -X POST https://localhost:5000/add-shard
   ringkv status --ca-file certs/ca.crt
 ";
         assert!(banner.ends_with(commands), "{banner}");
@@ -267,7 +267,7 @@ try:
   redis-cli -p 6379 --tls --cacert CA --cert CLIENT.crt --key CLIENT.key --user USER --askpass \
             set greeting hello
   curl -u USER --cacert CA --cert CLIENT.crt --key CLIENT.key --connect-to ::localhost: \
-            -X POST https://kv.example:5000/add-server
+            -X POST https://kv.example:5000/add-shard
   ringkv status --ca-file CA --client-cert-file CLIENT.crt --client-key-file CLIENT.key \
             --server-name kv.example --user USER --password-file FILE
 ";

@@ -44,7 +44,7 @@ fn new_cluster(args: &LocalArgs, id: ClusterId) -> ClusterFile {
         virtual_nodes: args.virtual_nodes.unwrap_or(DEFAULT_VIRTUAL_NODES),
         max_bytes_per_second: args.max_bytes_per_second.filter(|rate| *rate > 0),
         colocated_databases: colocated(args, DatabaseSet::EMPTY),
-        replication_factor: args.copies.unwrap_or(1),
+        replication_factor: args.replication_factor.unwrap_or(1),
         no_leases: args.leases == Some(false),
         highest_group_id: None,
         limits: args.limits,
@@ -86,7 +86,7 @@ fn existing_cluster(args: &LocalArgs, stored: ClusterFile) -> Settings {
             .or(stored.max_bytes_per_second)
             .filter(|rate| *rate > 0),
         colocated_databases: colocated(args, stored.colocated_databases),
-        replication_factor: args.copies.unwrap_or(stored.replication_factor),
+        replication_factor: args.replication_factor.unwrap_or(stored.replication_factor),
         no_leases: args.leases.map_or(stored.no_leases, |leases| !leases),
         limits: args.limits.or(stored.limits),
         users_file: users_file.filter(|_| !args.no_users),

@@ -367,7 +367,7 @@ pub struct PreviewMove {
     pub bytes: u64,
 }
 
-/// The response to an accepted `POST /add-server`, `POST /remove-server` or `POST /scale`.
+/// The response to an accepted `POST /add-shard`, `POST /remove-shard` or `POST /scale`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberChange {
     /// The previous members, in join order.

@@ -23,13 +23,18 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route(Method::POST, "/add-server", Role::Admin, forward)
-        .route(Method::POST, "/remove-server", Role::Admin, forward)
+        .route(Method::POST, "/add-shard", Role::Admin, forward)
+        .route(Method::POST, "/remove-shard", Role::Admin, forward)
         .route(Method::POST, "/scale", Role::Admin, forward)
-        .route(Method::POST, "/copies", Role::Admin, forward)
-        .route(Method::POST, "/accept-lost-copies", Role::Admin, forward)
+        .route(Method::POST, "/replication-factor", Role::Admin, forward)
+        .route(Method::POST, "/accept-lost-replicas", Role::Admin, forward)
         .route(Method::POST, "/accept-data-loss", Role::Admin, forward)
         .route(Method::POST, "/hash-tags", Role::Admin, forward)
+        // Aliases from earlier releases.
+        .route(Method::POST, "/add-server", Role::Admin, forward)
+        .route(Method::POST, "/remove-server", Role::Admin, forward)
+        .route(Method::POST, "/copies", Role::Admin, forward)
+        .route(Method::POST, "/accept-lost-copies", Role::Admin, forward)
         .limit_bodies(MAX_BODY_BYTES)
 }
 

@@ -10,9 +10,11 @@ use super::ObservedState;
 /// The fields that the body of an admin request may contain.
 #[derive(Debug, Default, Deserialize)]
 struct AdminRequest {
-    servers: Option<i64>,
+    #[serde(alias = "servers")]
+    shards: Option<i64>,
     count: Option<i64>,
-    copies: Option<i64>,
+    #[serde(alias = "copies")]
+    replication_factor: Option<i64>,
     name: Option<String>,
     incarnation: Option<String>,
 }
@@ -41,8 +43,12 @@ pub(crate) fn advice(
     let specified = specified.and_then(serde_json::Value::as_i64);
     let count = request.count.unwrap_or(1);
     let command = match path {
-        "/add-server" => scale(specified.map(|replicas| replicas.saturating_add(count))),
-        "/remove-server" => scale(specified.map(|replicas| replicas.saturating_sub(count))),
+        "/add-shard" | "/add-server" => {
+            scale(specified.map(|replicas| replicas.saturating_add(count)))
+        }
+        "/remove-shard" | "/remove-server" => {
+            scale(specified.map(|replicas| replicas.saturating_sub(count)))
+        }
         "/accept-data-loss" => {
             let shard =
                 request.name.as_deref().filter(|name| is_shell_safe(name)).unwrap_or("<shard>");
@@ -51,16 +57,16 @@ pub(crate) fn advice(
             accept_loss_command(cluster, shard, &incarnation)
         }
         // The annotation's value identifies the quorum loss, and only the operator computes it.
-        "/accept-lost-copies" => format!(
+        "/accept-lost-replicas" | "/accept-lost-copies" => format!(
             "run the `kubectl annotate` command in the Available condition, shown by \
              kubectl describe kvcluster/{name} -n {namespace}"
         ),
-        "/copies" => {
-            let factor = request.copies.filter(|factor| matches!(factor, 1 | 3));
+        "/replication-factor" | "/copies" => {
+            let factor = request.replication_factor.filter(|factor| matches!(factor, 1 | 3));
             patch("copies", &factor.map_or("<1 or 3>".to_owned(), |factor| factor.to_string()))
         }
         "/hash-tags" => patch("hashTags", "true"),
-        _ => scale(request.servers),
+        _ => scale(request.shards),
     };
     format!("the operator manages this cluster; change the KvCluster instead: {command}")
 }
@@ -104,11 +110,11 @@ mod tests {
         let accept = "kubectl annotate kvcluster/demo -n apps --overwrite \
                       ringkv.dev/accept-data-loss=";
         for (path, body, command) in [
-            ("/scale", r#"{"servers":5}"#, format!("{scale}5")),
+            ("/scale", r#"{"shards":5}"#, format!("{scale}5")),
             ("/scale", "odd", format!("{scale}<N>")),
-            ("/add-server", "", format!("{scale}4")),
-            ("/add-server", r#"{"count":2}"#, format!("{scale}5")),
-            ("/remove-server", r#"{"count":7}"#, format!("{scale}1")),
+            ("/add-shard", "", format!("{scale}4")),
+            ("/add-shard", r#"{"count":2}"#, format!("{scale}5")),
+            ("/remove-shard", r#"{"count":7}"#, format!("{scale}1")),
             ("/hash-tags", "{}", r#"--type=merge -p '{"spec":{"hashTags":true}}'"#.to_owned()),
             ("/accept-data-loss", "{}", format!("{accept}<shard>/<incarnation>")),
             ("/accept-data-loss", r#"{"name":"kv-1","incarnation":"0a"}"#, {
@@ -119,7 +125,7 @@ mod tests {
             let text = advice(&cluster, &observed, path, body.as_bytes());
             assert!(text.ends_with(&command), "{path} {body}: {text}");
         }
-        let unseen = advice(&cluster, &ObservedState::default(), "/add-server", b"");
+        let unseen = advice(&cluster, &ObservedState::default(), "/add-shard", b"");
         assert!(unseen.ends_with("--replicas=<N>"), "{unseen}");
     }
 
@@ -130,15 +136,35 @@ mod tests {
         let copies = |value: &str| format!(r#"{patch} '{{"spec":{{"copies":{value}}}}}'"#);
         let describe = "Available condition, shown by kubectl describe kvcluster/demo -n apps";
         for (path, body, command) in [
-            ("/copies", r#"{"copies":3}"#, copies("3")),
-            ("/copies", r#"{"copies":1}"#, copies("1")),
-            ("/copies", r#"{"copies":2}"#, copies("<1 or 3>")),
-            ("/copies", "", copies("<1 or 3>")),
-            ("/accept-lost-copies", r#"{"name":"demo-1","host":"demo-2"}"#, describe.to_owned()),
+            ("/replication-factor", r#"{"replication_factor":3}"#, copies("3")),
+            ("/replication-factor", r#"{"replication_factor":1}"#, copies("1")),
+            ("/replication-factor", r#"{"replication_factor":2}"#, copies("<1 or 3>")),
+            ("/replication-factor", "", copies("<1 or 3>")),
+            ("/accept-lost-replicas", r#"{"name":"demo-1","host":"demo-2"}"#, describe.to_owned()),
         ] {
             let text = advice(&cluster, &ObservedState::default(), path, body.as_bytes());
             assert!(text.ends_with(&command), "{path} {body}: {text}");
             assert!(!text.contains("kubectl scale"), "{path} {body}: {text}");
+        }
+    }
+
+    #[test]
+    fn an_alias_gets_the_same_advice() {
+        let cluster = "apps/demo".parse().expect("a name");
+        let object = DynamicObject::new("demo", &crd::api::api_resource());
+        let object = Some(Arc::new(object.data(json!({ "spec": { "replicas": 3 } }))));
+        let observed = ObservedState { object, ..ObservedState::default() };
+        for (path, alias) in [
+            ("/add-shard", "/add-server"),
+            ("/remove-shard", "/remove-server"),
+            ("/replication-factor", "/copies"),
+            ("/accept-lost-replicas", "/accept-lost-copies"),
+            ("/scale", "/scale"),
+        ] {
+            assert_eq!(
+                advice(&cluster, &observed, path, br#"{"shards":5,"replication_factor":3}"#),
+                advice(&cluster, &observed, alias, br#"{"servers":5,"copies":3}"#)
+            );
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::terminal::Terminal;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 const CROSS_ORIGIN_REQUEST: &[u8] =
-    b"POST /add-server HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+    b"POST /add-shard HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
     origin: http://example.org\r\ncontent-length: 0\r\n\r\n";
 
 /// Sends the requests in order to a coordinator whose two shards are not running, and checks the
@@ -82,29 +82,29 @@ fn check(requests: &[(&str, &str, &str, u16, &str)]) -> Vec<String> {
 #[test]
 fn rejected_requests_explain_why_and_change_nothing() {
     let desired = check(&[
-        ("POST", "/remove-server", r#"{"name": "kv-77"}"#, 404, "kv-0, kv-1"),
-        ("POST", "/remove-server", r#"{"count": 2}"#, 409, "last shard"),
+        ("POST", "/remove-shard", r#"{"name": "kv-77"}"#, 404, "kv-0, kv-1"),
+        ("POST", "/remove-shard", r#"{"count": 2}"#, 409, "last shard"),
         // Clients may match the titles, so these keep the wording that was released.
-        ("POST", "/remove-server", r#"{"name": "kv-77"}"#, 404, "unknown server"),
-        ("POST", "/remove-server", r#"{"count": 2}"#, 409, "the last server stays"),
-        ("POST", "/add-server", r#"{"name": "no good"}"#, 400, "impossible ring"),
-        ("POST", "/add-server", r#"{"name": "ring.json"}"#, 400, "impossible name"),
-        ("POST", "/scale", r#"{"servers": 0}"#, 400, "impossible number of servers"),
-        ("POST", "/scale", r#"{"servers": 65}"#, 400, "too many servers for one machine"),
-        ("POST", "/remove-server", "{", 400, "not a JSON object"),
-        ("POST", "/remove-server", "[1, 2]", 400, "not a JSON object"),
-        ("POST", "/remove-server", r#"{"name": 5}"#, 400, r#"expected a \"name\" (string)"#),
-        ("POST", "/remove-server", r#"{"nmae": "kv-1"}"#, 400, "unknown field `nmae`"),
-        ("POST", "/remove-server", r#"{"count": -1}"#, 400, "expected u16"),
-        ("POST", "/remove-server", r#"{"name": "kv-1", "count": 1}"#, 400, "not both"),
-        ("POST", "/add-server", r#"{"name": "kv-1"}"#, 409, "already"),
-        ("POST", "/add-server", r#"{"name": "no good"}"#, 400, "no good"),
-        ("POST", "/add-server", r#"{"name": "ring.json"}"#, 400, "a file of the cluster"),
-        ("POST", "/add-server", r#"{"count": 5000}"#, 400, "at most 64"),
-        ("POST", "/scale", r#"{"servers": 65}"#, 400, "at most 64"),
+        ("POST", "/remove-shard", r#"{"name": "kv-77"}"#, 404, "unknown server"),
+        ("POST", "/remove-shard", r#"{"count": 2}"#, 409, "the last server stays"),
+        ("POST", "/add-shard", r#"{"name": "no good"}"#, 400, "impossible ring"),
+        ("POST", "/add-shard", r#"{"name": "ring.json"}"#, 400, "impossible name"),
+        ("POST", "/scale", r#"{"shards": 0}"#, 400, "impossible number of servers"),
+        ("POST", "/scale", r#"{"shards": 65}"#, 400, "too many servers for one machine"),
+        ("POST", "/remove-shard", "{", 400, "not a JSON object"),
+        ("POST", "/remove-shard", "[1, 2]", 400, "not a JSON object"),
+        ("POST", "/remove-shard", r#"{"name": 5}"#, 400, r#"expected a \"name\" (string)"#),
+        ("POST", "/remove-shard", r#"{"nmae": "kv-1"}"#, 400, "unknown field `nmae`"),
+        ("POST", "/remove-shard", r#"{"count": -1}"#, 400, "expected u16"),
+        ("POST", "/remove-shard", r#"{"name": "kv-1", "count": 1}"#, 400, "not both"),
+        ("POST", "/add-shard", r#"{"name": "kv-1"}"#, 409, "already"),
+        ("POST", "/add-shard", r#"{"name": "no good"}"#, 400, "no good"),
+        ("POST", "/add-shard", r#"{"name": "ring.json"}"#, 400, "a file of the cluster"),
+        ("POST", "/add-shard", r#"{"count": 5000}"#, 400, "at most 64"),
+        ("POST", "/scale", r#"{"shards": 65}"#, 400, "at most 64"),
         ("GET", "/plan?replicas=65", "", 400, "at most 64"),
-        ("POST", "/scale", "{}", 400, "servers"),
-        ("POST", "/scale", r#"{"servers": 0}"#, 400, "1 to"),
+        ("POST", "/scale", "{}", 400, "shards"),
+        ("POST", "/scale", r#"{"shards": 0}"#, 400, "1 to"),
         ("GET", "/plan?replicas=many", "", 400, "replicas"),
         ("GET", "/plan?replicas=3&estimate=1", "", 400, "estimate=true"),
         ("GET", "/plan?replicas=0", "", 400, "1 to"),
@@ -121,12 +121,12 @@ fn rejected_requests_explain_why_and_change_nothing() {
 #[test]
 fn each_accepted_change_builds_on_the_previous_one() {
     let desired = check(&[
-        ("POST", "/add-server", " \n", 202, r#""joining":["kv-2"]"#),
-        ("POST", "/add-server", r#"{"count": 2}"#, 202, r#""joining":["kv-3","kv-4"]"#),
-        ("POST", "/remove-server", r#"{"name": "kv-1"}"#, 202, r#""leaving":["kv-1"]"#),
-        ("POST", "/remove-server", "\u{feff}{}\r\n", 202, r#""leaving":["kv-4"]"#),
-        ("POST", "/scale", r#"{"servers": 2}"#, 202, r#""leaving":["kv-3"]"#),
-        ("POST", "/scale", r#"{"servers": 2}"#, 202, r#""leaving":[]"#),
+        ("POST", "/add-shard", " \n", 202, r#""joining":["kv-2"]"#),
+        ("POST", "/add-shard", r#"{"count": 2}"#, 202, r#""joining":["kv-3","kv-4"]"#),
+        ("POST", "/remove-shard", r#"{"name": "kv-1"}"#, 202, r#""leaving":["kv-1"]"#),
+        ("POST", "/remove-shard", "\u{feff}{}\r\n", 202, r#""leaving":["kv-4"]"#),
+        ("POST", "/scale", r#"{"shards": 2}"#, 202, r#""leaving":["kv-3"]"#),
+        ("POST", "/scale", r#"{"shards": 2}"#, 202, r#""leaving":[]"#),
     ]);
     assert_eq!(desired, ["kv-0", "kv-2"]);
 }
@@ -134,14 +134,33 @@ fn each_accepted_change_builds_on_the_previous_one() {
 #[test]
 fn replication_needs_three_shards() {
     let desired = check(&[
-        ("POST", "/copies", r#"{"copies": 2}"#, 400, "must be 1 or 3"),
-        ("POST", "/copies", r#"{"copies": 3}"#, 409, "`ringkv scale 3`"),
-        ("POST", "/add-server", "", 202, "kv-2"),
+        ("POST", "/replication-factor", r#"{"replication_factor": 2}"#, 400, "must be 1 or 3"),
+        ("POST", "/replication-factor", r#"{"replication_factor": 3}"#, 409, "`ringkv scale 3`"),
+        ("POST", "/add-shard", "", 202, "kv-2"),
+        ("POST", "/replication-factor", r#"{"replication_factor": 3}"#, 202, "{}"),
+        ("POST", "/remove-shard", "", 409, "at least 3 shards, not 2"),
+        ("POST", "/remove-shard", r#"{"name": "kv-0"}"#, 409, "`ringkv replication-factor 1`"),
+        ("POST", "/remove-shard", r#"{"count": 2}"#, 409, "not 1"),
+        ("POST", "/scale", r#"{"shards": 2}"#, 409, "`ringkv replication-factor 1`"),
+        (
+            "POST",
+            "/accept-lost-replicas",
+            r#"{"name": "kv-0", "host": "kv-1"}"#,
+            409,
+            "no surviving",
+        ),
+    ]);
+    assert_eq!(desired, ["kv-0", "kv-1", "kv-2"]);
+}
+
+#[test]
+fn the_routes_and_fields_of_earlier_releases_still_work() {
+    let desired = check(&[
+        ("POST", "/add-server", "", 202, r#""joining":["kv-2"]"#),
+        ("POST", "/scale", r#"{"servers": 4}"#, 202, r#""joining":["kv-3"]"#),
+        ("POST", "/scale", r#"{"servers": 4, "shards": 5}"#, 400, "duplicate field"),
+        ("POST", "/remove-server", "", 202, r#""leaving":["kv-3"]"#),
         ("POST", "/copies", r#"{"copies": 3}"#, 202, "{}"),
-        ("POST", "/remove-server", "", 409, "at least 3 shards, not 2"),
-        ("POST", "/remove-server", r#"{"name": "kv-0"}"#, 409, "`ringkv copies 1`"),
-        ("POST", "/remove-server", r#"{"count": 2}"#, 409, "not 1"),
-        ("POST", "/scale", r#"{"servers": 2}"#, 409, "`ringkv copies 1`"),
         ("POST", "/accept-lost-copies", r#"{"name": "kv-0", "host": "kv-1"}"#, 409, "no surviving"),
     ]);
     assert_eq!(desired, ["kv-0", "kv-1", "kv-2"]);

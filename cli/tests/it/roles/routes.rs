@@ -7,7 +7,7 @@ use super::{Client, Cluster, WRONGPASS, basic, request};
 
 /// Each route, the role that it needs, and its status if it is allowed. The body is never valid
 /// JSON, so the cluster stays as it is.
-const ROUTES: [(&str, Role, u16); 19] = [
+const ROUTES: [(&str, Role, u16); 23] = [
     ("PUT /kv/{*key}", Write, 201),
     ("DELETE /kv/{*key}", Write, 204),
     ("GET /kv/{*key}", Read, 404),
@@ -16,6 +16,10 @@ const ROUTES: [(&str, Role, u16); 19] = [
     ("GET /overview", Read, 200),
     ("GET /locate", Read, 400),
     ("GET /plan", Read, 400),
+    ("POST /add-shard", Admin, 400),
+    ("POST /remove-shard", Admin, 400),
+    ("POST /replication-factor", Admin, 400),
+    ("POST /accept-lost-replicas", Admin, 400),
     ("POST /add-server", Admin, 400),
     ("POST /remove-server", Admin, 400),
     ("POST /scale", Admin, 400),

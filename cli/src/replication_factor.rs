@@ -1,26 +1,26 @@
-//! Shell. `ringkv copies`: changes the replication factor and follows the change.
+//! Shell. `ringkv replication-factor`: changes the replication factor and follows the change.
 
 use clap::Args;
 use rebalance::Status;
 use shard_api::Accepted;
 
-use crate::cluster_api::ReplicationRequest;
+use crate::cluster_api::{REPLICATION_FACTOR_PATH, ReplicationRequest};
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::failure::Failure;
 use crate::follow::follow;
-use crate::local::copies;
+use crate::local::replication_factor;
 use crate::options::ClusterOptions;
 use crate::terminal::Terminal;
 
 /// Change the replication factor of a local cluster
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub(crate) struct CopiesArgs {
+pub(crate) struct ReplicationFactorArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Number of replicas per shard: 1 or 3
-    #[arg(value_name = "N", value_parser = copies)]
-    copies: u16,
+    #[arg(value_name = "N", value_parser = replication_factor)]
+    factor: u16,
     /// Return without waiting for the replicas to be in sync
     #[arg(long)]
     no_wait: bool,
@@ -28,21 +28,21 @@ pub(crate) struct CopiesArgs {
 
 const EXAMPLES: &str = "\
 Examples:
-  ringkv copies 3
-  ringkv copies 1 --no-wait && ringkv status
+  ringkv replication-factor 3
+  ringkv replication-factor 1 --no-wait && ringkv status
 
 Clients stay connected; requests wait while their shard restarts. The change continues if you
 interrupt this command. On Kubernetes, set spec.copies instead.
 
 HTTP API:
-  curl -X POST localhost:5000/copies -d '{\"copies\": 3}'";
+  curl -X POST localhost:5000/replication-factor -d '{\"replication_factor\": 3}'";
 
-pub(crate) fn run(args: &CopiesArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: &ReplicationFactorArgs) -> Result<(), Failure> {
     block_on(async {
         let client = ClusterClient::from_options(&args.cluster)?;
-        let factor = args.copies;
-        let Accepted {} =
-            client.post("/copies", &ReplicationRequest { replication_factor: factor }).await?;
+        let factor = args.factor;
+        let request = ReplicationRequest { replication_factor: factor };
+        let Accepted {} = client.post(REPLICATION_FACTOR_PATH, &request).await?;
         if args.no_wait {
             Terminal::print("the change has started; `ringkv status` shows its progress\n");
             return Ok(());
