@@ -14,10 +14,10 @@ mod control;
 mod data;
 mod dispatch;
 mod error_replies;
-#[doc(hidden)]
+#[cfg(feature = "testing")]
 pub mod fuzzing;
 mod history;
-#[doc(hidden)]
+#[cfg(feature = "testing")]
 pub mod hot_paths;
 mod http;
 #[cfg(feature = "kubernetes")]

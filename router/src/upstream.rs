@@ -421,7 +421,8 @@ impl Upstream {
         self.to_flush.replace(clients);
     }
 
-    /// Passes all queued bytes to `socket` and marks them as written. Used by [`crate::hot_paths`].
+    /// Passes all queued bytes to `socket` and marks them as written.
+    #[cfg(feature = "testing")]
     pub(crate) fn write(&self, now: Instant, socket: impl FnMut(&[u8])) {
         let mut queue = self.queue.borrow_mut();
         queue.output().chunks().for_each(socket);

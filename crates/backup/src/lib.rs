@@ -24,7 +24,9 @@ pub use crypto::Key;
 pub use error::{Defect, Error, StorageProblem};
 pub use layout::{BackupId, BackupPath};
 pub use location::{Location, Provider};
-pub use manifest::{Summary, fuzz_manifest};
+pub use manifest::Summary;
+#[cfg(feature = "testing")]
+pub use manifest::fuzz_manifest;
 pub use policy::{Listed, Retention, State};
 pub use read::verify;
 pub use restore::{RestoreOptions, Restored, restore};

@@ -243,7 +243,7 @@ fn without_checksum(file: &[u8]) -> Result<&[u8], Defect> {
 ///
 /// # Panics
 /// An accepted manifest does not survive a round trip, or names a file outside its directory.
-#[doc(hidden)]
+#[cfg(feature = "testing")]
 pub fn fuzz_manifest(input: &[u8]) {
     for file in [input, &with_checksum(input.trim_ascii_end().to_vec())] {
         let Ok(manifest) = Manifest::decode(file) else { continue };

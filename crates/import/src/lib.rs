@@ -12,7 +12,7 @@ mod cutover;
 mod error;
 mod file;
 mod finish;
-#[doc(hidden)]
+#[cfg(feature = "testing")]
 pub mod fuzzing;
 mod heartbeat;
 mod keyspec;
