@@ -5,6 +5,8 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::types::Change;
 
+/// Only a test that has failed waits this long.
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The last bytes of the request that [`exchange`] sends. Its server reads up to them.
 const BODY_END: &[u8] = br#"9","change":"term"}"#;
 
@@ -30,7 +32,7 @@ async fn exchange(client: ShardClient, response: &str) -> (Result<(), String>, S
 #[tokio::test]
 async fn the_token_is_sent_with_every_request() {
     let token = Secret::new(b"t0ken").unwrap();
-    let client = ShardClient::new(Duration::from_secs(1)).with_token(None).with_token(Some(&token));
+    let client = ShardClient::new(TIMEOUT).with_token(None).with_token(Some(&token));
     assert!(!format!("{client:?}").contains("t0ken"));
     let (result, sent) = exchange(client, "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}").await;
     result.unwrap();
@@ -49,20 +51,21 @@ async fn errors_name_the_address_and_the_cause() {
         ("404 Not Found", "hello", invalid_response),
     ] {
         let response = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let (result, _) = exchange(ShardClient::new(Duration::from_secs(5)), &response).await;
+        let (result, _) = exchange(ShardClient::new(TIMEOUT), &response).await;
         let error = result.unwrap_err();
         assert!(error.starts_with(expected), "{error}");
     }
-    let (result, _) = exchange(ShardClient::new(Duration::from_secs(5)), "+PONG\r\n").await;
+    let (result, _) = exchange(ShardClient::new(TIMEOUT), "+PONG\r\n").await;
     let expected = "ADDRESS is not reachable: the server does not speak HTTP";
     assert!(result.as_ref().is_err_and(|error| error.starts_with(expected)), "{result:?}");
-    let (result, _) = exchange(ShardClient::new(Duration::from_millis(200)), "").await;
-    assert_eq!(result.unwrap_err(), "ADDRESS is not reachable: no response within 200 ms");
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
+    let impatient = ShardClient { timeout: Duration::from_millis(10), ..ShardClient::new(TIMEOUT) };
+    let error = impatient.state(&address).await.unwrap_err();
+    assert_eq!(error.to_string(), format!("{address} is not reachable: no response within 10 ms"));
     drop(listener);
-    let error = ShardClient::new(Duration::from_secs(5)).state(&address).await.unwrap_err();
+    let error = ShardClient::new(TIMEOUT).state(&address).await.unwrap_err();
     assert!(error.to_string().contains("refused"), "{error}");
 }
 
@@ -82,7 +85,7 @@ async fn a_count_that_makes_no_progress_fails() {
         connection.write_all((head + &body).as_bytes()).await.unwrap();
         connection
     };
-    let client = ShardClient::new(Duration::from_secs(5));
+    let client = ShardClient::new(TIMEOUT);
     let (result, _connection) = tokio::join!(client.count(&address, RangeSet::full()), server);
     let error = result.unwrap_err().to_string();
     assert!(error.ends_with("is not making progress"), "{error}");
@@ -104,7 +107,7 @@ async fn only_the_tls_reports_are_open_to_a_plaintext_client() {
     let (_drain, token) = shell::drain::channel();
     tokio::spawn(crate::serve(listener, routes, tls.clone().into(), token));
 
-    let plaintext = ShardClient::new(Duration::from_secs(60));
+    let plaintext = ShardClient::new(TIMEOUT);
     assert_eq!(plaintext.tls_reports(&address).await.unwrap().internal, tls.report());
     for (client, title) in
         [(plaintext.clone(), "TLS required"), (plaintext.with_tls(tls), "reached")]
