@@ -17,16 +17,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::LocalSet;
 use tokio_util::task::LocalPoolHandle;
 
+use crate::commands::scripts::SharedScripts;
+use crate::control::membership::MembershipSource;
 use crate::data::DataThread;
+use crate::data::thread::Thread;
 use crate::http::{self, Administration, Api};
 #[cfg(feature = "kubernetes")]
 use crate::kubernetes::{Inspector, KubernetesSource};
-use crate::membership::MembershipSource;
 use crate::metrics::Metrics;
-use crate::readiness::Readiness;
-use crate::scripts::SharedScripts;
-use crate::table::Table;
-use crate::thread::Thread;
+use crate::routing::readiness::Readiness;
+use crate::routing::table::Table;
 use crate::{Config, Source};
 
 /// Capacity of each data thread's queue of HTTP requests.

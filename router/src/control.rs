@@ -15,13 +15,14 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::membership::MembershipSource;
 use crate::Config;
-use crate::history::{History, SAMPLE_INTERVAL, Sample};
-use crate::membership::MembershipSource;
+use crate::console::history::{History, SAMPLE_INTERVAL, Sample};
+use crate::console::statistics::{self, Reports};
 use crate::metrics::Metrics;
-use crate::statistics::{self, Reports};
-use crate::table::{ShardInfo, Table};
+use crate::routing::table::{ShardInfo, Table};
 
+pub(crate) mod membership;
 mod watcher;
 
 /// The delay before retrying the membership source or a shard watch.

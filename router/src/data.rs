@@ -14,15 +14,28 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
-use crate::admission::Admission;
-use crate::client::SubmittedPipeline;
-use crate::client_task;
-use crate::rename;
-use crate::script_store;
-use crate::stall_clock::TICK_INTERVAL;
-use crate::table::Table;
-use crate::thread::Thread;
-use crate::worker::Worker;
+use self::admission::Admission;
+use self::client::SubmittedPipeline;
+use self::stall_clock::TICK_INTERVAL;
+use self::thread::Thread;
+use self::worker::Worker;
+use crate::routing::table::Table;
+
+mod admission;
+mod busy_poll;
+pub(crate) mod client;
+mod client_task;
+mod dispatch;
+#[cfg(feature = "testing")]
+pub mod hot_paths;
+mod messaging;
+mod output;
+mod rename;
+mod script_store;
+mod stall_clock;
+pub(crate) mod thread;
+mod upstream;
+mod worker;
 
 /// Work from the HTTP server.
 pub(crate) enum Request {
@@ -41,7 +54,7 @@ pub(crate) struct DataThread {
     /// New scripts to store in the cluster. Set only on the thread that runs background work.
     pub(crate) new_scripts: Option<mpsc::Receiver<Bytes>>,
     pub(crate) drain: DrainToken,
-    /// Enables busy polling ([`crate::busy_poll`]). Requires a dedicated thread and a real clock.
+    /// Enables busy polling ([`busy_poll`]). Requires a dedicated thread and a real clock.
     pub(crate) busy_polls: bool,
 }
 

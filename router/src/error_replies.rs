@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use resp::Value;
 use resp::redis::{ErrorKind, OUTCOME_UNKNOWN};
 
-use crate::table::ShardInfo;
+use crate::routing::table::ShardInfo;
 
 /// Encodes an error reply. `text` must start with the error code.
 pub(crate) fn error_reply(text: &str) -> Bytes {

@@ -10,7 +10,7 @@ use shard_api::{RingMembership, ShardView};
 
 use crate::http::conditions::Conditions;
 use crate::http::kv::{key, ttl_ms};
-use crate::table::{Owner, Table};
+use crate::routing::table::{Owner, Table};
 
 /// Parses an HTTP request given as a path line, header lines, an empty line, and a body.
 pub fn http(request: &[u8]) {

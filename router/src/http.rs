@@ -21,11 +21,11 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use self::routes::Routes;
 use crate::accounts::Accounts;
+use crate::console::statistics::Statistics;
 use crate::data::Request as DataRequest;
 use crate::metrics::Metrics;
-use crate::readiness::Readiness;
-use crate::statistics::Statistics;
-use crate::table::Table;
+use crate::routing::readiness::Readiness;
+use crate::routing::table::Table;
 use crate::{Access, Config};
 
 pub(crate) mod conditions;

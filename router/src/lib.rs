@@ -2,53 +2,28 @@
 //! to the shard that owns its key.
 
 mod accounts;
-mod admission;
 mod app;
-mod blocked_clients;
-mod blocking;
-mod busy_poll;
-mod client;
-mod client_task;
+mod commands;
 mod config;
+mod console;
 mod control;
 mod data;
-mod dispatch;
 mod error_replies;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
-mod history;
-#[cfg(feature = "testing")]
-pub mod hot_paths;
 mod http;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
-mod membership;
-mod merge;
-mod messaging;
 mod metrics;
-mod output;
-mod problems;
-mod readiness;
-mod rename;
-mod ring_layout;
-mod route;
-mod script_store;
-mod scripts;
+mod routing;
 mod shard_connection;
 #[cfg(feature = "simulation")]
 pub mod simulated;
-mod stall_clock;
-mod statistics;
-mod table;
-mod thread;
-mod transaction;
-mod upstream;
-mod wait_reason;
-mod walk;
-mod worker;
 
 pub use app::{Router, run, run_on_pool};
 pub use config::{Config, Source};
+#[cfg(feature = "testing")]
+pub use data::hot_paths;
 #[doc(hidden)]
 pub use http::guarded_route_list;
 pub use metrics::WritePause;

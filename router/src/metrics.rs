@@ -19,10 +19,10 @@ use shell::budget::Budget;
 use shell::rng::{OsRng, Rng as _};
 
 use self::latency::{ByCommand, CommandLatencies, Distribution};
-use crate::blocked_clients::BlockedClients;
-use crate::history::History;
-use crate::statistics::Statistics;
-use crate::table::Table;
+use crate::commands::blocked_clients::BlockedClients;
+use crate::console::history::History;
+use crate::console::statistics::Statistics;
+use crate::routing::table::Table;
 
 mod latency;
 

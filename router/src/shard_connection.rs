@@ -11,7 +11,7 @@ use shard_api::router_protocol::{Hello, Welcome};
 use shard_api::{Access, Secret};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::table::ShardInfo;
+use crate::routing::table::ShardInfo;
 
 /// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 * 1024;

@@ -1,7 +1,7 @@
 use handoff::Incarnation;
 
 use super::*;
-use crate::table::tests::{membership, view};
+use crate::routing::table::tests::{membership, view};
 
 /// A view of shard `index` that stores `bytes` and serves as many commands per second.
 fn busy(index: usize, bytes: u64) -> ShardView {

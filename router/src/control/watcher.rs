@@ -12,8 +12,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{BACKOFF, Update};
 use crate::Config;
+use crate::routing::table::ShardInfo;
 use crate::shard_connection::{LoggedFailures, ShardConnection, unexpected_reply};
-use crate::table::ShardInfo;
 
 /// Forwards the shard's views until the channel closes, reconnecting as needed. The last view stays
 /// in effect while the shard is unreachable.

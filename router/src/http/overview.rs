@@ -21,10 +21,10 @@ use tokio::time::{Instant, timeout};
 use super::kv::percent_decode;
 use super::routes::Routes;
 use super::{Administration, Api, HttpError, status};
-use crate::history::{Event, Sample};
-use crate::problems::{Certificate, Problem};
-use crate::ring_layout::{RingLayout, position};
-use crate::table::Table;
+use crate::console::history::{Event, Sample};
+use crate::console::problems::{Certificate, Problem};
+use crate::console::ring_layout::{RingLayout, position};
+use crate::routing::table::Table;
 
 /// How long all consoles share one response of the coordinator.
 const MAX_STATUS_AGE: Duration = Duration::from_millis(500);

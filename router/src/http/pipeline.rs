@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Api, HttpError, stopping};
-use crate::client::{RepliesTooLarge, SubmittedPipeline};
 use crate::data::Request;
+use crate::data::client::{RepliesTooLarge, SubmittedPipeline};
 
 /// The maximum number of pipelines that are read or run at a time. Further requests wait.
 pub(super) const MAX_PIPELINES: usize = 16;

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 use super::routes::Routes;
 use super::{Administration, Api};
-use crate::table::{Owner, Table};
+use crate::routing::table::{Owner, Table};
 
 const MAX_BODY_BYTES: usize = 1_024;
 

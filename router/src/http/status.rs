@@ -25,7 +25,7 @@ use super::forward::{call_coordinator, relay};
 use super::routes::Routes;
 use super::{Administration, Api, HttpError};
 use crate::Config;
-use crate::problems::{Certificate, Credentials, Facts, Onsets, Problem};
+use crate::console::problems::{Certificate, Credentials, Facts, Onsets, Problem};
 
 mod figures;
 
@@ -233,5 +233,5 @@ pub(super) fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem> {
         uptime: memory.started_at.elapsed(),
         now_ms: SystemClock::new().unix_ms(),
     };
-    memory.onsets.lock().lasting(facts.uptime, crate::problems::problems(&facts))
+    memory.onsets.lock().lasting(facts.uptime, crate::console::problems::problems(&facts))
 }

@@ -12,8 +12,8 @@ use rebalance::Status;
 
 use super::advice::accept_loss_command;
 use super::resource::Resource;
-use crate::problems::Severity::{Critical, Warning};
-use crate::problems::{Kubernetes, Problem, sentence};
+use crate::console::problems::Severity::{Critical, Warning};
+use crate::console::problems::{Kubernetes, Problem, sentence};
 
 /// How long the operator may take to react to a change of the spec.
 const RECONCILE_GRACE: Duration = Duration::from_secs(30);

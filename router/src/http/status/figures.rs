@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use rebalance::{ListedKey, Status};
 use shard_api::MAX_LISTED_KEYS;
 
-use crate::statistics::{ShardStatistics, Statistics};
+use crate::console::statistics::{ShardStatistics, Statistics};
 
 /// Fills in load, lag, hot keys and large keys. Also fills in keys and bytes, except for the shards
 /// that have just counted them, which all reachable ones have if `is_counted` is set.

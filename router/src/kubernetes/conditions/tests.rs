@@ -3,9 +3,9 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::console::problems::tests::check_wording;
 use crate::kubernetes::status::tests::{cluster, condition, hosts, observed};
 use crate::kubernetes::watch_state::ObservedState;
-use crate::problems::tests::check_wording;
 
 fn facts(observed: &ObservedState) -> Kubernetes {
     let facts = Resource::new(&cluster(), observed).facts(None);

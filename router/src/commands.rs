@@ -1,0 +1,9 @@
+//! Shell. What each kind of command needs from the shards, and how their replies combine. The data
+//! threads do the sending.
+
+pub(crate) mod blocked_clients;
+pub(crate) mod blocking;
+pub(crate) mod merge;
+pub(crate) mod route;
+pub(crate) mod scripts;
+pub(crate) mod walk;

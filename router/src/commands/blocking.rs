@@ -1,0 +1,185 @@
+//! Pure. A blocking command in progress: decides when to send which attempt, and when to give up.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use resp::Command;
+use resp::commands::{CommandSpec, Kind};
+use resp::redis::{ErrorKind, latest_id_arguments};
+use ring::Point;
+use shard_api::router_protocol::attempt::{Mode, POLL_INTERVAL, Unfinished};
+use shell::backoff::Backoff;
+use tokio::time::Instant;
+
+use crate::routing::wait_reason::WaitReason;
+
+/// The delay after an attempt that was not executed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
+
+/// A reason to send an attempt before the next poll, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Hint {
+    /// The waiter may no longer be registered where its key is.
+    Rerouted,
+    /// The shard says that there is something to take.
+    Woken,
+}
+
+/// What the client must do next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Send(Mode),
+    /// Nothing, until this time or a [`Hint`].
+    Sleep(Instant),
+    /// Reply with a null.
+    TimeOut,
+    /// Reply with this error, because no attempt was ever executed.
+    Fail(String),
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// No attempt has been sent, or the result of the last one is yet to come.
+    Attempting,
+    FoundNothing,
+    NotExecuted,
+    Sleeping(Instant),
+}
+
+/// A blocking command that has no reply yet.
+#[derive(Debug)]
+pub(crate) struct BlockingCommand {
+    spec: &'static CommandSpec,
+    pub(crate) command: Command,
+    pub(crate) point: Point,
+    started_at: Instant,
+    /// `None` waits forever.
+    deadline: Option<Instant>,
+    phase: Phase,
+    hint: Option<Hint>,
+    /// Whether an attempt has found nothing.
+    has_waited: bool,
+    /// Why the latest attempts were not executed, and their number.
+    failures: Option<(WaitReason, u32)>,
+}
+
+impl BlockingCommand {
+    pub(crate) fn new(
+        spec: &'static CommandSpec,
+        command: &Command,
+        point: Point,
+        timeout: Option<Duration>,
+        now: Instant,
+    ) -> Self {
+        Self {
+            spec,
+            command: command.detached(),
+            point,
+            started_at: now,
+            deadline: timeout.and_then(|timeout| now.checked_add(timeout)),
+            phase: Phase::Attempting,
+            hint: None,
+            has_waited: false,
+            failures: None,
+        }
+    }
+
+    /// Whether an attempt in this mode may modify data, and so must never be repeated blindly.
+    pub(crate) fn writes(&self, mode: Mode) -> bool {
+        self.spec.kind == Kind::Write && mode != Mode::Peek
+    }
+
+    /// Whether a shard has found nothing for the command.
+    pub(crate) const fn has_waited(&self) -> bool {
+        self.has_waited
+    }
+
+    /// Whether the first attempt is still to be made.
+    pub(crate) const fn is_new(&self) -> bool {
+        !self.has_waited && self.failures.is_none()
+    }
+
+    pub(crate) fn hint(&mut self, hint: Hint) {
+        self.hint = self.hint.max(Some(hint));
+    }
+
+    /// Records the reply to an attempt. Returns it if it is the client's reply.
+    pub(crate) fn on_reply(&mut self, reply: Bytes) -> Option<Bytes> {
+        match Unfinished::parse(&reply) {
+            Some(Unfinished::Waiting(ids)) => {
+                self.fix_ids(&ids);
+                (self.phase, self.has_waited, self.failures) = (Phase::FoundNothing, true, None);
+            }
+            Some(Unfinished::Ready) => self.hint(Hint::Woken),
+            None if ErrorKind::of_frame(&reply) == Some(ErrorKind::TryAgain) => {
+                self.on_failure(WaitReason::ConnectionLost);
+            }
+            None => return Some(reply),
+        }
+        None
+    }
+
+    /// Records that an attempt was refused, or could not be sent.
+    pub(crate) fn on_failure(&mut self, reason: WaitReason) {
+        let count = self.failures.as_ref().map_or(0, |(_, count)| *count);
+        (self.phase, self.failures) = (Phase::NotExecuted, Some((reason, count.saturating_add(1))));
+    }
+
+    /// Decides the next step. It must not be called while an attempt is in flight, so a timeout
+    /// never hides a pop. `retry_timeout` is how long other commands wait for their shard.
+    pub(crate) fn next_step(&mut self, now: Instant, retry_timeout: Duration) -> Step {
+        let mut deadline = self.deadline;
+        if !self.has_waited {
+            // A null would claim that the keys are empty, which no shard has said yet.
+            deadline = deadline.map(|deadline| deadline.max(self.started_at + retry_timeout));
+        }
+        if deadline.is_some_and(|deadline| deadline <= now) {
+            match &self.failures {
+                _ if self.has_waited => return Step::TimeOut,
+                Some((reason, _)) => return Step::Fail(reason.error(now - self.started_at)),
+                None => {}
+            }
+        }
+        let due_at = match self.phase {
+            Phase::Attempting => now,
+            Phase::FoundNothing => now + POLL_INTERVAL,
+            Phase::NotExecuted => now + self.backoff(),
+            Phase::Sleeping(until) => until,
+        };
+        let hint = self.hint.take();
+        if hint.is_none() && now < due_at {
+            self.phase = Phase::Sleeping(due_at);
+            return Step::Sleep(deadline.map_or(due_at, |deadline| deadline.min(due_at)));
+        }
+        self.phase = Phase::Attempting;
+        Step::Send(match hint {
+            _ if !self.has_waited => Mode::First,
+            Some(Hint::Woken) => Mode::Retry,
+            // If the shard fails during a peek, no outcome is in doubt.
+            _ if self.spec.kind == Kind::Write => Mode::Peek,
+            _ => Mode::Retry,
+        })
+    }
+
+    fn backoff(&self) -> Duration {
+        let retries = self.failures.as_ref().map_or(0, |(_, count)| count - 1);
+        BACKOFF.delay(retries)
+    }
+
+    /// Replaces each `$` with an ID, so that later attempts find what was added since this one.
+    fn fix_ids(&mut self, ids: &[String]) {
+        if ids.is_empty() {
+            return;
+        }
+        let mut args: Vec<&[u8]> = self.command.args().collect();
+        for ((_, position), id) in latest_id_arguments(self.spec, &self.command).iter().zip(ids) {
+            if let Some(arg) = args.get_mut(*position) {
+                *arg = id.as_bytes();
+            }
+        }
+        self.command = Command::new(&args);
+    }
+}
+
+#[cfg(test)]
+mod tests;

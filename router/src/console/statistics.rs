@@ -1,0 +1,82 @@
+//! Pure. The statistics that shards report in their views. They are kept apart from the routing
+//! table, because they change every few seconds and do not affect routing.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use handoff::Incarnation;
+use shard_api::router_protocol::{Lookups, Stored};
+use shard_api::{Activity, LargeKey, ShardView};
+
+use crate::routing::table::Table;
+
+/// The statistics of the cluster's current shards, by name.
+pub(crate) type Statistics = BTreeMap<String, ShardStatistics>;
+
+/// The latest statistics of one shard.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ShardStatistics {
+    pub(crate) stored: Stored,
+    pub(crate) lookups: Lookups,
+    /// Empty while the shard is unreachable or not serving.
+    pub(crate) activity: Activity,
+    pub(crate) large_keys: Vec<LargeKey>,
+}
+
+/// Sums the stored data and the lookup counters of all shards.
+pub(crate) fn totals(statistics: &Statistics) -> (Stored, Lookups) {
+    let (mut stored, mut lookups) = (Stored::default(), Lookups::default());
+    for shard in statistics.values() {
+        stored += &shard.stored;
+        lookups += shard.lookups;
+    }
+    (stored, lookups)
+}
+
+/// Sums one figure over all shards.
+pub(crate) fn sum(statistics: &Statistics, of: impl Fn(&ShardStatistics) -> u64) -> u64 {
+    statistics.values().map(of).fold(0, u64::saturating_add)
+}
+
+/// The statistics that each shard last reported, and the incarnation that reported them.
+#[derive(Default)]
+pub(crate) struct Reports(BTreeMap<String, (Incarnation, ShardStatistics)>);
+
+impl Reports {
+    /// Moves the statistics out of `view` and clears its number, which leaves only what the routing
+    /// table depends on.
+    pub(crate) fn extract(&mut self, view: &mut ShardView) {
+        view.view = 0;
+        let statistics = ShardStatistics {
+            stored: take(&mut view.stored),
+            lookups: take(&mut view.lookups),
+            activity: take(&mut view.activity),
+            large_keys: take(&mut view.large_keys),
+        };
+        if view.admitted {
+            self.0.insert(view.shard.name.clone(), (view.shard.incarnation, statistics));
+        } else {
+            // A shard that is starting has not counted its keys yet.
+            self.lapse(&view.shard.name);
+        }
+    }
+
+    /// Forgets the activity of a shard that is not serving. Its data still exists, so counts stay.
+    pub(crate) fn lapse(&mut self, name: &str) {
+        if let Some((_, statistics)) = self.0.get_mut(name) {
+            statistics.activity = Activity::default();
+        }
+    }
+
+    /// Drops the shards that have left or been replaced, and returns the statistics of the others.
+    pub(crate) fn current(&mut self, table: &Table) -> Statistics {
+        self.0.retain(|name, (incarnation, statistics)| {
+            // Nothing watches a shard without an address, so nothing else reports it unreachable.
+            if !table.admin_addresses.contains_key(name) {
+                statistics.activity = Activity::default();
+            }
+            table.includes(name, *incarnation)
+        });
+        self.0.iter().map(|(name, (_, statistics))| (name.clone(), statistics.clone())).collect()
+    }
+}

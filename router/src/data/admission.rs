@@ -1,0 +1,96 @@
+//! Shell. Admits RESP connections: enforces the client limit, performs the TLS handshake, and
+//! refuses plaintext where TLS is required.
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use net::{ClientRejector, Refused, Stream, close};
+use resp::redis::{TLS_REQUIRED, TOO_MANY_CLIENTS, limits_before_auth};
+use resp::{CommandDecoder, Limits};
+use shell::drain::DrainToken;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
+use tokio_util::task::TaskTracker;
+
+use crate::data::client_task;
+use crate::data::worker::Worker;
+
+/// How long a refused plaintext connection stays open to get error replies.
+const MAX_REFUSAL_TIME: Duration = Duration::from_secs(2);
+/// Buffer space reserved for each read from a refused connection.
+const READ_BYTES: usize = 4 * 1024;
+
+/// Starts a task for each connection that a data thread accepts.
+pub(crate) struct Admission {
+    worker: Rc<Worker>,
+    drain: DrainToken,
+    rejector: ClientRejector,
+    tasks: TaskTracker,
+}
+
+impl Admission {
+    pub(crate) fn new(worker: Rc<Worker>, drain: DrainToken) -> Self {
+        let rejector = ClientRejector::new(worker.thread.config.client_tls.clone());
+        Self { worker, drain, rejector, tasks: TaskTracker::new() }
+    }
+
+    /// Serves or rejects a connection. It counts against the client limit from now on, even before
+    /// its handshake.
+    pub(crate) fn admit(&mut self, stream: Stream) {
+        if !self.worker.thread.register_client() {
+            let limit = self.worker.thread.config.clients_max;
+            return self.rejector.reject(stream, limit, TOO_MANY_CLIENTS);
+        }
+        let (worker, drain) = (Rc::clone(&self.worker), self.drain.clone());
+        self.tasks.spawn_local(async move {
+            // Boxed, so that the state of the handshake is freed when it ends.
+            if let Some(stream) = Box::pin(negotiate(stream, &worker, drain)).await {
+                client_task::serve(stream, &worker).await;
+            }
+            worker.thread.unregister_client();
+        });
+    }
+
+    /// Waits until all admitted connections have closed.
+    pub(crate) async fn finish(self) {
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}
+
+/// Returns the stream that carries the client's commands, or `None` if it is not to be served. A
+/// drain closes a connection that has not got this far, as it closes any other idle one.
+async fn negotiate(stream: Stream, worker: &Worker, drain: DrainToken) -> Option<Stream> {
+    let accept = async {
+        match worker.thread.config.client_tls.accept(stream).await {
+            Ok(stream) => Some(stream),
+            Err(Refused::Plaintext(mut stream)) => {
+                // The connection is closed whether it fails, ends or times out.
+                let _ = timeout(MAX_REFUSAL_TIME, refuse_commands(&mut stream)).await;
+                close(stream, TLS_REQUIRED).await;
+                None
+            }
+            Err(Refused::Failed) => None,
+        }
+    };
+    drain.until_signaled(accept).await
+}
+
+/// Answers every command with [`TLS_REQUIRED`]. One reply would not reach the user: clients start
+/// with commands such as COMMAND DOCS or CLIENT SETINFO, and ignore their errors.
+async fn refuse_commands(stream: &mut Stream) -> io::Result<()> {
+    let mut decoder = CommandDecoder::new(limits_before_auth(Limits::default()));
+    let mut input = BytesMut::new();
+    loop {
+        while decoder.decode(&mut input).map_err(io::Error::other)?.is_some() {
+            stream.write_all(TLS_REQUIRED).await?;
+        }
+        stream.flush().await?;
+        input.reserve(READ_BYTES);
+        if stream.read_buf(&mut input).await? == 0 {
+            return Ok(());
+        }
+    }
+}

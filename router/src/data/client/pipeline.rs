@@ -1,0 +1,172 @@
+//! Pure. The queue of a client's commands, which releases their replies in command order.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use resp::Protocol;
+use resp::commands::Id;
+use ring::KeyHash;
+
+use super::slot::{PipelineSlot, Timing, Work};
+use crate::commands::blocking::BlockingCommand;
+use crate::data::output::Output;
+
+/// The commands whose replies have not reached the output buffer. A command's *sequence* number
+/// never changes; its *position* is its index from the front of the queue.
+#[derive(Default)]
+pub(crate) struct Pipeline {
+    slots: VecDeque<PipelineSlot>,
+    /// The sequence number of the first slot.
+    first_sequence: u64,
+    command_bytes: usize,
+    reply_bytes: usize,
+    /// The sequence number of the last slot that published messages must not overtake.
+    messages_behind: Option<u64>,
+}
+
+impl Pipeline {
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// Total size of the queued commands, in bytes.
+    pub(super) fn command_bytes(&self) -> usize {
+        self.command_bytes
+    }
+
+    /// Total size of the replies that are waiting for an earlier command, in bytes.
+    pub(super) fn reply_bytes(&self) -> usize {
+        self.reply_bytes
+    }
+
+    pub(super) fn position_of(&self, sequence: u64) -> usize {
+        usize::try_from(sequence - self.first_sequence).unwrap_or(usize::MAX)
+    }
+
+    pub(crate) fn sequence_of(&self, position: usize) -> u64 {
+        self.first_sequence + position as u64
+    }
+
+    pub(crate) fn slot(&mut self, position: usize) -> Option<&mut PipelineSlot> {
+        self.slots.get_mut(position)
+    }
+
+    /// The command at this position, if it is a blocking one.
+    pub(crate) fn blocking_command(&mut self, position: usize) -> Option<&mut BlockingCommand> {
+        if let Work::Blocking(blocking) = &mut self.slot(position)?.work {
+            Some(blocking)
+        } else {
+            None
+        }
+    }
+
+    /// Whether the command at this position may publish, and must first wait for the requests in
+    /// flight. It need not wait behind a publishing command for the same slot of the ring, which
+    /// the shard executes first. The exception is a plain PUBLISH behind a script or transaction:
+    /// the shard sends its message at once, without waiting for their writes to be committed.
+    pub(crate) fn delays_publishing(&self, position: usize) -> bool {
+        let publisher = |position: usize| {
+            let slot = self.slots.get(position)?;
+            let is_plain = matches!(slot.timing.command, Some(Id::Publish | Id::SPublish));
+            Some((slot.publishing_point()?.slot(), is_plain))
+        };
+        let Some((slot, is_plain)) = publisher(position) else { return false };
+        let previous = position.checked_sub(1).and_then(publisher);
+        previous.is_none_or(|(other, was_plain)| other != slot || is_plain && !was_plain)
+    }
+
+    /// Keeps messages from overtaking the reply at this position.
+    pub(crate) fn hold_messages_behind(&mut self, position: usize) {
+        self.messages_behind = Some(self.sequence_of(position));
+    }
+
+    /// Moves a published message to `output`, or queues it behind the reply that it must follow.
+    pub(super) fn push_message(
+        &mut self,
+        protocol: Protocol,
+        message: &Bytes,
+        output: &mut Output,
+    ) {
+        if self.messages_behind.is_none_or(|sequence| sequence < self.first_sequence) {
+            return output.push(message);
+        }
+        self.hold_messages_behind(self.len());
+        self.push_reply(protocol, message.clone());
+    }
+
+    pub(crate) fn rehash(&mut self, hash: KeyHash) {
+        self.slots.iter_mut().for_each(|slot| slot.rehash(hash));
+    }
+
+    /// Appends a command of `len` bytes.
+    pub(crate) fn push(
+        &mut self,
+        protocol: Protocol,
+        database: u8,
+        len: usize,
+        work: Work,
+        timing: Timing,
+    ) {
+        self.command_bytes += len;
+        self.slots.push_back(PipelineSlot { protocol, database, len, work, timing, wait: None });
+    }
+
+    /// Appends a reply that is already known. The queue must not be empty.
+    pub(super) fn push_reply(&mut self, protocol: Protocol, reply: Bytes) {
+        self.reply_bytes += reply.len();
+        self.push(protocol, 0, 0, Work::Done(reply), Timing::default());
+    }
+
+    /// Records a command's reply, and moves the replies that are now in order to `output`.
+    pub(super) fn complete(&mut self, position: usize, reply: Bytes, output: &mut Output) {
+        if position > 0 {
+            self.reply_bytes += reply.len();
+            if let Some(slot) = self.slots.get_mut(position) {
+                slot.work = Work::Done(reply);
+            }
+            return;
+        }
+        if let Some(slot) = self.slots.pop_front() {
+            self.first_sequence += 1;
+            self.command_bytes -= slot.len;
+        }
+        output.push(&reply);
+        while let Some(PipelineSlot { work: Work::Done(reply), len, .. }) = self.slots.front() {
+            self.reply_bytes -= reply.len();
+            self.command_bytes -= len;
+            output.push(reply);
+            self.slots.pop_front();
+            self.first_sequence += 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ring::Point;
+
+    use super::*;
+
+    /// Whether the second of two commands that may publish in one slot waits for the first.
+    fn waits(commands: [Id; 2]) -> bool {
+        let mut pipeline = Pipeline::default();
+        for id in commands {
+            let (frame, point) = ("publish".into(), Point(1));
+            let work = Work::One { frame, point, writes: true, multi_key: true, sent: true };
+            let timing = Timing { command: Some(id), read_at_micros: 0 };
+            pipeline.push(Protocol::Resp2, 0, 0, work, timing);
+        }
+        pipeline.delays_publishing(1)
+    }
+
+    #[test]
+    fn a_plain_publish_waits_for_a_script_or_transaction_in_its_slot() {
+        assert!(waits([Id::Eval, Id::SPublish]) && waits([Id::Exec, Id::Publish]));
+        assert!(!waits([Id::SPublish, Id::SPublish]) && !waits([Id::Publish, Id::Eval]));
+        assert!(!waits([Id::Eval, Id::Eval]));
+    }
+}

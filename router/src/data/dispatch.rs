@@ -1,0 +1,398 @@
+//! Shell. Dispatches a client's commands in order: executes them locally or sends them to shards.
+//! A client is *stalled* while it has a command that must be sent or finish before any new one.
+
+use std::rc::Rc;
+
+use renaming::Request;
+use resp::commands::{CommandSpec, Id, Kind, Role, Spread, lookup};
+use resp::redis::{
+    Blocking, CommandResult, DATABASES, RESTORING, Reply, SCRIPT_DATABASE, Unlisted, execute_acl,
+    execute_server_command,
+};
+use resp::{Command, Decoded, encode};
+use ring::{KeyHash, Point};
+use shell::rng::{OsRng, Rng as _};
+use tokio::time::Instant;
+
+use self::transaction::plan;
+use crate::commands::blocking::BlockingCommand;
+use crate::commands::merge::Gather;
+use crate::commands::route::{Route, route};
+use crate::commands::scripts::ScriptRequest;
+use crate::commands::walk::Walk;
+use crate::data::client::{Client, ClientState, PipelineSlot, Timing, Work, tag_with_database};
+use crate::data::thread::Thread;
+use crate::data::worker::Worker;
+
+mod blocking;
+mod pubsub;
+mod send;
+mod transaction;
+
+const ONE_DATABASE: &str = "ERR only database 0 is available until every shard has been upgraded";
+
+/// The arguments that stay the same while a batch of one client's commands is dispatched.
+pub(crate) struct DispatchContext<'a> {
+    pub(crate) client: &'a Rc<Client>,
+    pub(crate) worker: &'a Rc<Worker>,
+    pub(crate) now: Instant,
+}
+
+impl ClientState {
+    /// Sends everything that can be sent now.
+    pub(crate) fn pump(&mut self, ctx: &DispatchContext) {
+        while !self.connection.is_closed() && self.retry_waiting(ctx) && !self.is_full() {
+            match self.connection.decode() {
+                Ok(None) => break,
+                Ok(Some(Decoded::Command(command))) => self.accept(command, ctx),
+                Ok(Some(Decoded::Rejected(refusal))) => {
+                    self.session.reject_command();
+                    self.push_reply(|out| refusal.encode(out));
+                }
+                Err(error) => {
+                    self.push_reply(|out| error.encode(out));
+                    self.connection.discard_input();
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Queues one step of a rename, which may overtake the commands that wait for that rename.
+    pub(crate) fn accept_step(&mut self, request: &Request, ctx: &DispatchContext) {
+        self.bypasses_refusals = true;
+        let (hash, [key, _]) = (self.key_hash(), request.keys());
+        let (frame, point) = (request.command().into_raw(), hash.point(key));
+        let work = Work::One { frame, point, writes: true, multi_key: false, sent: false };
+        self.enqueue(None, hash.database, 0, work, ctx);
+    }
+
+    /// Resends waiting commands if a retry is due. Returns whether new commands may be sent.
+    fn retry_waiting(&mut self, ctx: &DispatchContext) -> bool {
+        let routing_changed = self.generation != self.thread.routing_generation();
+        if (self.retry.is_stalled() || routing_changed) && self.in_flight.count() > 0 {
+            self.retry.stall();
+            return false;
+        }
+        self.generation = self.thread.routing_generation();
+        if routing_changed {
+            self.retry.reset_backoff();
+            let hash = self.thread.key_hash.get();
+            if std::mem::replace(&mut self.key_hash, hash) != hash {
+                self.pipeline.rehash(hash);
+            }
+        }
+        if !self.retry.is_stalled() {
+            return true;
+        }
+        // A blocking command keeps its own schedule, and also reacts to other events.
+        let is_due = self.retry.retry_at().is_none_or(|at| at <= ctx.now) || self.waiter.is_some();
+        if !is_due && !routing_changed {
+            return false;
+        }
+        let mut position = 0;
+        while position < self.pipeline.len() {
+            match self.try_send(position, ctx) {
+                SendResult::Sent => position += 1,
+                // Completing a command may have shifted the queue, so start over.
+                SendResult::Advanced => position = 0,
+                SendResult::Stalled => return false,
+            }
+        }
+        self.stop_waiting(ctx.worker);
+        self.retry.resume();
+        true
+    }
+
+    /// Sends the unsent parts of the command at this position, if ordering allows it. Fails the
+    /// command instead if it has waited too long, or if the cluster is being restored.
+    fn try_send(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
+        let Some(slot) = self.pipeline.slot(position) else { return SendResult::Sent };
+        let is_exclusive = slot.is_exclusive();
+        // An exclusive command runs alone, so it stalls later commands even after it is sent.
+        let once_sent = if is_exclusive { SendResult::Stalled } else { SendResult::Sent };
+        if !slot.has_unsent_parts() {
+            return once_sent;
+        }
+        if let Work::Blocking(_) = slot.work {
+            return self.step_blocking(position, ctx);
+        }
+        // Checking here also covers a command that arrived before the first routing table. The
+        // restore itself writes through `POST /pipeline`.
+        let error = if self.thread.is_restoring.get() && !self.connection.is_pipeline() {
+            Some(RESTORING.to_owned())
+        } else if let Some(wait) = &slot.wait
+            && wait.since + slot.timeout(self.thread.retry_timeout()) <= ctx.now
+        {
+            Some(wait.reason.error(ctx.now - wait.since))
+        } else {
+            None
+        };
+        if let Some(error) = error {
+            let failed = slot.fail(error, &mut self.session);
+            self.retry.reset_backoff();
+            if self.connection.write_failed() && failed.is_some() {
+                // The client is gone, and each of its remaining commands could wait just as long.
+                self.connection.discard_input();
+            }
+            match failed {
+                Some(reply) => self.complete(position, reply),
+                None if self.continue_after_lookup(position) => {}
+                None => return SendResult::Sent,
+            }
+            return SendResult::Advanced;
+        }
+        let is_subscription = matches!(slot.work, Work::Subscription(..));
+        let may_publish = matches!(slot.work, Work::One { multi_key: true, .. });
+        if self.in_flight.count() > 0
+            && (is_exclusive
+                || slot.has_conflict(&self.in_flight)
+                || may_publish && self.pipeline.delays_publishing(position))
+        {
+            return SendResult::Stalled;
+        }
+        let sent = if is_subscription {
+            self.change_subscriptions(position, ctx)
+        } else {
+            self.send(position, ctx).map(|()| once_sent)
+        };
+        let reason = match sent {
+            Ok(result) => return result,
+            Err(reason) => reason,
+        };
+        if let Some(slot) = self.pipeline.slot(position) {
+            slot.record_wait(reason, ctx.now);
+        }
+        self.retry.not_sent(ctx.now);
+        SendResult::Stalled
+    }
+
+    pub(crate) fn accept(&mut self, command: Command, ctx: &DispatchContext) {
+        self.thread.counters.commands.add(1);
+        if self.session.is_restricted() {
+            if let Some(transaction) = self.session.end_transaction(&command) {
+                let is_pubsub =
+                    |it: &Command| lookup(it.name()).is_some_and(|it| it.kind == Kind::PubSub);
+                if let Err(reply) = self.check_messaging(ctx.worker)
+                    && transaction.commands.iter().any(is_pubsub)
+                {
+                    return self.reply_with(&reply, false);
+                }
+                self.accept_script_request(Id::Exec, ScriptRequest::Transaction(transaction), ctx);
+                self.connection.awaits_exec = self.in_flight.count() > 0;
+                return;
+            }
+            if let Some(reply) = self.session.intercept(&command) {
+                return self.reply_with(&reply, false);
+            }
+        }
+        let (len, hash) = (command.raw().len(), self.key_hash());
+        let needs_databases =
+            |spec: &CommandSpec| matches!(spec.id, Id::Select | Id::Move | Id::Copy);
+        let (id, work) = match self.route(&command) {
+            Route::Local(spec) | Route::One { spec, .. }
+                if needs_databases(spec)
+                    && !self.thread.supports_databases.get()
+                    && !command.arg_is(1, "0") =>
+            {
+                return self.push_reply(|out| encode::error(out, ONE_DATABASE));
+            }
+            Route::Local(spec) if spec.kind == Kind::PubSub => {
+                return self.accept_pubsub(spec, command, ctx);
+            }
+            Route::Local(spec) if spec.id != Id::Script => {
+                return self.execute_locally(spec, &command, ctx.worker);
+            }
+            Route::Refuse(error) => return self.push_reply(|out| encode::error(out, &error)),
+            Route::Unlisted => return self.handle_unlisted(&command),
+            Route::One { point, writes, spec } if !spec.is_script() => {
+                let multi_key = spec.spread == Spread::Together || spec.id == Id::Move;
+                // Over HTTP, a blocking command is a single attempt, as inside MULTI.
+                if multi_key
+                    && let Some(Blocking { timeout, .. }) = Blocking::of(spec.id, &command)
+                    && self.connection.is_stream()
+                {
+                    let blocking = BlockingCommand::new(spec, &command, point, timeout, ctx.now);
+                    // Its latency is not recorded, because it is mostly waiting.
+                    let work = Work::Blocking(Box::new(blocking));
+                    return self.enqueue(None, hash.database, len, work, ctx);
+                }
+                let frame = command.into_raw();
+                (spec.id, Work::One { frame, point, writes, multi_key, sent: false })
+            }
+            Route::Local(spec) | Route::One { spec, .. } => {
+                return self.accept_script_request(spec.id, ScriptRequest::Command(command), ctx);
+            }
+            Route::Gather(spec) => {
+                (spec.id, Work::Gather(Box::new(Gather::new(spec, command, hash))))
+            }
+            Route::Rename => (Id::Rename, Work::Rename(Some(Box::new(command)))),
+            Route::Walk(id, mut walk) => {
+                if !self.thread.supports_databases.get() {
+                    walk.restrict_to_one_database();
+                }
+                (id, Work::Walk(walk))
+            }
+        };
+        self.enqueue(Some(id), hash.database, len, work, ctx);
+    }
+
+    fn route(&self, command: &Command) -> Route {
+        let max_keys_bytes = self.thread.config.keys_reply_bytes_max;
+        let role = self.session.role();
+        route(command, role, self.key_hash(), || Point(OsRng.next_u128()), max_keys_bytes)
+    }
+
+    /// The hash function for the keys of the next command.
+    fn key_hash(&self) -> KeyHash {
+        KeyHash { database: self.session.database(), ..self.key_hash }
+    }
+
+    /// Accepts a request that may refer to scripts, and first looks up any that are not cached.
+    fn accept_script_request(&mut self, id: Id, request: ScriptRequest, ctx: &DispatchContext) {
+        let (len, hash) = (request.n_bytes(), self.key_hash());
+        let lookups = self.thread.scripts.lookups(&request, self.session.role());
+        if !lookups.is_empty() && self.thread.supports_databases.get() {
+            let hash = KeyHash { database: SCRIPT_DATABASE, ..hash };
+            let gather = Box::new(Gather::of_transaction(&lookups, hash));
+            let work = Work::Lookup { gather, then: Box::new(request) };
+            return self.enqueue(Some(id), hash.database, len, work, ctx);
+        }
+        match self.plan(request) {
+            Ok((database, work)) => self.enqueue(Some(id), database, len, work, ctx),
+            Err(reply) => self.reply_with(&reply, false),
+        }
+    }
+
+    /// Returns the database and the work for the shards, or `Err` with an immediate reply.
+    fn plan(&self, request: ScriptRequest) -> Result<(u8, Work), Reply> {
+        let (Thread { scripts, supports_databases, .. }, hash) = (&*self.thread, self.key_hash());
+        let role = self.session.role();
+        match request {
+            ScriptRequest::Transaction(mut transaction) => {
+                let resolved = scripts.resolve_all(&mut transaction.commands, role);
+                let work = resolved.map_err(str::to_owned).and_then(|()| plan(transaction, hash));
+                work.map(|work| (hash.database, work)).map_err(|error| Reply::Error(error.into()))
+            }
+            ScriptRequest::Command(command) => match self.route(&command) {
+                Route::One { point, writes, .. } => {
+                    let frame = scripts.resolve(command, role).into_raw();
+                    let writes = writes && role >= Role::Write;
+                    let work = Work::One { frame, point, writes, multi_key: true, sent: false };
+                    Ok((hash.database, work))
+                }
+                Route::Refuse(error) => Err(Reply::Error(error.into())),
+                _ => match scripts.execute(&command).unwrap_or_else(Reply::Error) {
+                    Reply::Ok if command.arg_is(1, "FLUSH") && supports_databases.get() => {
+                        Ok((SCRIPT_DATABASE, Work::Walk(Box::new(Walk::flush(false)))))
+                    }
+                    reply => Err(reply),
+                },
+            },
+        }
+    }
+
+    /// If the script lookup at this position has finished, replaces it with the original command or
+    /// that command's reply, and returns true.
+    pub(crate) fn continue_after_lookup(&mut self, position: usize) -> bool {
+        let lookup = self.pipeline.slot(position).and_then(PipelineSlot::take_lookup);
+        let Some((gather, then)) = lookup else { return false };
+        self.thread.scripts.cache_fetched(gather.finish(&mut self.session));
+        let work = self.plan(then);
+        let Some(slot) = self.pipeline.slot(position) else { return true };
+        slot.wait = None;
+        match work {
+            Ok((database, mut work)) => {
+                if let Work::One { frame, .. } = &mut work {
+                    tag_with_database(frame, database);
+                }
+                (slot.database, slot.work) = (database, work);
+            }
+            Err(reply) => self.complete_with(position, &reply),
+        }
+        true
+    }
+
+    /// Appends work to the pipeline and tries to send it. Its latency counts for `command`.
+    fn enqueue(
+        &mut self,
+        command: Option<Id>,
+        database: u8,
+        mut len: usize,
+        mut work: Work,
+        ctx: &DispatchContext,
+    ) {
+        if let Work::One { frame, .. } = &mut work {
+            tag_with_database(frame, database);
+            // Resolving a script may make the frame longer than what the client sent.
+            len = frame.len();
+        }
+        // Commands in the reserved databases are the cluster's own, not its clients'.
+        let command = command.filter(|_| self.session.database() < DATABASES);
+        let timing = Timing { command, read_at_micros: self.thread.stall_clock.elapsed_micros() };
+        self.pipeline.push(self.session.protocol(), database, len, work, timing);
+        if let SendResult::Stalled | SendResult::Advanced =
+            self.try_send(self.pipeline.len() - 1, ctx)
+        {
+            self.retry.stall();
+        }
+    }
+
+    fn execute_locally(&mut self, spec: &'static CommandSpec, command: &Command, worker: &Worker) {
+        if spec.id == Id::Reset {
+            self.unsubscribe_all(worker);
+        }
+        let outcome = match spec.kind {
+            Kind::Connection if spec.id == Id::Client && command.arg_is(1, "UNBLOCK") => {
+                self.thread.metrics.blocked_clients.unblock(command)
+            }
+            Kind::Server if spec.id == Id::SlowLog => {
+                self.thread.metrics.slow_log.lock().execute(command)
+            }
+            Kind::Server if spec.id == Id::Acl => execute_acl(command, self.session.user_name()),
+            Kind::Server => execute_server_command(spec.id, command, &worker.server_info()),
+            _ => self.execute_connection_command(spec.id, command),
+        };
+        self.reply_with(&outcome.unwrap_or_else(Reply::Error), spec.id == Id::Quit);
+    }
+
+    fn handle_unlisted(&mut self, command: &Command) {
+        match self.session.handle_unlisted(command) {
+            Unlisted::Reply(reply) => self.reply_with(&reply, false),
+            Unlisted::Close(reply) => {
+                let client = self.session.client_address();
+                tracing::warn!(client, "closing a connection that sent HTTP to the RESP port");
+                self.reply_with(&reply, true);
+            }
+        }
+    }
+
+    /// Queues a reply. If `closes` is set, accepts no further commands from the client.
+    fn reply_with(&mut self, reply: &Reply, closes: bool) {
+        let protocol = self.session.protocol();
+        self.push_reply(|out| reply.encode(out, protocol));
+        if closes {
+            self.connection.discard_input();
+        }
+    }
+
+    fn execute_connection_command(&mut self, id: Id, command: &Command) -> CommandResult {
+        let was_locked = self.session.is_locked();
+        let check = |name: &[u8], given: &[u8]| self.thread.accounts.check(name, given);
+        let outcome = self.session.execute(id, command, self.thread.clock.unix_ms(), check);
+        if self.session.is_locked() != was_locked {
+            self.connection.set_limits(self.thread.limits_for(&self.session));
+        }
+        outcome
+    }
+}
+
+/// The result of trying to send one command of a pipeline.
+enum SendResult {
+    /// The command has nothing left to send.
+    Sent,
+    /// The command failed or finished its script lookup, so the pipeline has changed.
+    Advanced,
+    /// The command, or the commands behind it, cannot be sent yet.
+    Stalled,
+}

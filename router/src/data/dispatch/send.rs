@@ -1,0 +1,118 @@
+//! Shell. Sends a client's command, or its parts, to the shards that own the keys.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::DispatchContext;
+use crate::commands::merge::Gather;
+use crate::data::client::{ClientState, PipelineSlot, Work, tag_with_database};
+use crate::data::upstream::{Destination, Upstream};
+use crate::data::worker::{ResolvedOwner, Worker};
+use crate::routing::wait_reason::WaitReason;
+
+impl ClientState {
+    /// Sends as many unsent parts of the command at this position as possible.
+    pub(super) fn send(
+        &mut self,
+        position: usize,
+        ctx: &DispatchContext,
+    ) -> Result<(), WaitReason> {
+        let &DispatchContext { client, worker, now } = ctx;
+        let trust_table = self.retry.trusts_table();
+        let sequence = self.pipeline.sequence_of(position);
+        let Some(slot) = self.pipeline.slot(position) else { return Ok(()) };
+        let for_reads = self.in_flight.choose_read_connections(slot.writes());
+        let is_independent = self.in_flight.count() == 0;
+        let to = |part| Destination { client: Rc::clone(client), sequence, part };
+        let PipelineSlot { work, wait, database, .. } = slot;
+        if let Some(wait) = wait {
+            wait.last_sent_at = now;
+        }
+        match work {
+            Work::Done(_) | Work::Blocking(_) | Work::Subscription(..) => Ok(()),
+            Work::One { frame, point, writes, sent, .. } => {
+                let upstream =
+                    worker.owner(*point, trust_table)?.upstream.connection_for(for_reads);
+                upstream.check(*point, self.bypasses_refusals)?;
+                if is_independent {
+                    upstream.mark_independent();
+                }
+                upstream.send(frame, to(0), *writes, now);
+                *sent = true;
+                self.in_flight.add();
+                Ok(())
+            }
+            Work::Rename(command) => {
+                if let Some(command) = command.take() {
+                    (worker.spawn_rename)(*command, *database, to(0), Rc::clone(worker));
+                    self.in_flight.add();
+                }
+                Ok(())
+            }
+            Work::Gather(gather) | Work::Lookup { gather, .. } => {
+                let (groups, result) = group_by_shard(gather, worker, trust_table, for_reads);
+                for (upstream, keys) in groups.into_values() {
+                    if keys.len() > 1 {
+                        let points = keys.iter().map(|key| gather.point(*key));
+                        points.for_each(|at| self.in_flight.add_key(at, gather.writes()));
+                    }
+                    let mut frame = gather.frame(&keys);
+                    tag_with_database(&mut frame, *database);
+                    if is_independent {
+                        upstream.mark_independent();
+                    }
+                    upstream.send(&frame, to(gather.record_sent(keys)), gather.writes(), now);
+                    self.in_flight.add();
+                }
+                result
+            }
+            Work::Walk(walk) => {
+                while let Some(start) = walk.next_start() {
+                    let ResolvedOwner { upstream, range, .. } = worker.owner(start, trust_table)?;
+                    let upstream = upstream.connection_for(for_reads);
+                    upstream.check_range(&range)?;
+                    if let Some((part, mut frame)) = walk.take_chunk(range.last()) {
+                        tag_with_database(&mut frame, *database);
+                        upstream.send(&frame, to(part), walk.writes(), now);
+                        self.in_flight.add();
+                    }
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+type Groups = BTreeMap<u32, (Rc<Upstream>, Vec<u32>)>;
+
+/// Takes the unsent keys and groups them by shard. Keys that must wait stay in `gather`, and the
+/// first reason is returned.
+fn group_by_shard(
+    gather: &mut Gather,
+    worker: &Worker,
+    trust_table: bool,
+    for_reads: bool,
+) -> (Groups, Result<(), WaitReason>) {
+    let (mut groups, mut waiting, mut result) = (Groups::new(), Vec::new(), Ok(()));
+    for key in gather.take_unsent() {
+        let point = gather.point(key);
+        let found = worker.owner(point, trust_table).and_then(
+            |ResolvedOwner { shard, upstream, .. }| {
+                let upstream = upstream.connection_for(for_reads);
+                upstream.check(point, false)?;
+                groups.entry(shard).or_insert_with(|| (upstream, Vec::new())).1.push(key);
+                Ok(())
+            },
+        );
+        if found.is_err() {
+            waiting.push(key);
+            result = result.and(found);
+        }
+    }
+    if result.is_err() && gather.is_transaction() {
+        // A shard applies its part of a transaction atomically, so it needs the whole part at once.
+        waiting.extend(std::mem::take(&mut groups).into_values().flat_map(|(_, keys)| keys));
+    }
+    gather.put_back(waiting);
+    (groups, result)
+}

@@ -1,0 +1,309 @@
+//! Shell. A worker's subscribers and waiters, and the feeds on which shards reach them.
+//!
+//! A worker opens a feed to every shard when a client first subscribes or blocks. It tells each
+//! shard its topics, and disconnects all its subscribers whenever they may have missed a message.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use planted::Bug;
+use resp::Protocol;
+use resp::redis::{Message, SubscriberIndex, SubscriptionChange, Topic, TopicKind};
+use shard_api::router_protocol::attempt::WaiterId;
+use shard_api::router_protocol::feed::{Event, Request};
+use shell::rng::{OsRng, Rng as _};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::commands::blocking::Hint;
+use crate::data::client::{Client, RequestOutcome};
+use crate::data::thread::Thread;
+use crate::data::upstream::Destination;
+use crate::routing::table::Table;
+
+mod coverage;
+mod feed;
+
+use coverage::{Coverage, Delivery};
+use feed::Feed;
+
+/// A feed and its task.
+type RunningFeed = (Rc<Feed>, AbortOnDropHandle<()>);
+
+/// The reply to a change of subscriptions, which waits until the shards have answered `sync`.
+struct Confirmation {
+    sync: u64,
+    to: Destination,
+    reply: Bytes,
+}
+
+/// The pub/sub and blocking state of one worker. The methods that take a client's ID or a
+/// [`Destination`] are called while that client is borrowed, and touch no client.
+pub(crate) struct Messaging {
+    thread: Rc<Thread>,
+    table: RefCell<Arc<Table>>,
+    /// Identifies this worker's feeds. `None` until they are needed.
+    feed_id: Cell<Option<u64>>,
+    /// By the name of the shard.
+    feeds: RefCell<BTreeMap<Arc<str>, RunningFeed>>,
+    subscribers: RefCell<SubscriberIndex<Rc<Client>>>,
+    /// Those that unsubscribe and those that subscribe, each in the order of their syncs.
+    confirmations: RefCell<[VecDeque<Confirmation>; 2]>,
+    last_sync: Cell<u64>,
+    waiters: RefCell<BTreeMap<u64, Rc<Client>>>,
+    last_waiter: Cell<u64>,
+    /// When to give up on the owner of a range that no known shard claims.
+    unclaimed_until: Cell<Option<Instant>>,
+}
+
+impl Messaging {
+    pub(crate) fn new(thread: Rc<Thread>) -> Rc<Self> {
+        Rc::new(Self {
+            thread,
+            table: RefCell::default(),
+            feed_id: Cell::default(),
+            feeds: RefCell::default(),
+            subscribers: RefCell::default(),
+            confirmations: RefCell::default(),
+            last_sync: Cell::default(),
+            waiters: RefCell::default(),
+            last_waiter: Cell::default(),
+            unclaimed_until: Cell::default(),
+        })
+    }
+
+    /// False while some shard or router may be too old for pub/sub and blocking.
+    pub(crate) fn is_supported(&self) -> bool {
+        self.table.borrow().document.as_ref().is_none_or(|ring| ring.supports_collections())
+    }
+
+    /// Follows a new table.
+    pub(crate) fn install(self: &Rc<Self>, table: &Arc<Table>) {
+        let was_supported = self.is_supported();
+        let previous = self.table.replace(Arc::clone(table));
+        if previous.has_same_routes(table) && was_supported {
+            return;
+        }
+        let was_complete = previous.is_complete();
+        if was_complete != table.is_complete() {
+            self.unclaimed_until.set(was_complete.then(|| self.deadline()));
+        }
+        let Some(id) = self.feed_id.get().filter(|_| self.is_supported()) else { return };
+        self.open_feeds(id);
+        for feed in self.feeds() {
+            let is_listed = table.shards.iter().any(|shard| shard.name == feed.name());
+            // A shard that has left may still have messages on their way.
+            let last_sync = feed.last_sync.get().unwrap_or_else(|| self.last_sync.get() + 1);
+            feed.last_sync.set((!is_listed).then_some(last_sync));
+        }
+        self.sync();
+        self.hint_waiters();
+        self.settle();
+    }
+
+    /// Closes the feeds, because the router is stopping.
+    pub(crate) fn stop(&self) {
+        self.feeds.take();
+    }
+
+    /// Enforces the deadlines for unreachable shards.
+    pub(crate) fn tick(&self, now: Instant) {
+        for feed in self.feeds() {
+            let delivery = feed.coverage.borrow_mut().on_tick(now);
+            self.enforce(delivery, &feed.name());
+        }
+        if self.unclaimed_until.get().is_some_and(|until| until <= now) {
+            self.unclaimed_until.set(None);
+            self.enforce(Delivery::InDoubt, "unknown");
+        }
+        self.settle();
+    }
+
+    /// Applies a change of a client's subscriptions, and replies once the shards know of it.
+    pub(crate) fn change(self: &Rc<Self>, id: u64, change: SubscriptionChange, to: Destination) {
+        let SubscriptionChange { subscribes, topics, reply } = change;
+        self.start();
+        self.update(id, topics, subscribes.then_some(&to.client));
+        let sync = self.sync();
+        let [unsubscribing, subscribing] = &mut *self.confirmations.borrow_mut();
+        let queue = if subscribes { subscribing } else { unsubscribing };
+        queue.push_back(Confirmation { sync, to, reply });
+    }
+
+    /// Adds `client` to the topics, or removes the client with this ID if it is `None`.
+    pub(crate) fn update(&self, id: u64, topics: Vec<Topic>, client: Option<&Rc<Client>>) {
+        let mut subscribers = self.subscribers.borrow_mut();
+        for topic in topics {
+            let count = subscribers.set(&topic, id, client.cloned());
+            self.broadcast(&Request::Count(topic, count as u64));
+        }
+        for (kind, gauge) in TopicKind::ALL.into_iter().zip(&self.thread.counters.topics) {
+            gauge.set(subscribers.topics(kind).len());
+        }
+    }
+
+    /// Registers a client that is about to send its first attempt.
+    pub(crate) fn add_waiter(self: &Rc<Self>, client: &Rc<Client>) -> WaiterId {
+        let number = self.last_waiter.get() + 1;
+        self.last_waiter.set(number);
+        self.waiters.borrow_mut().insert(number, Rc::clone(client));
+        WaiterId { feed: self.start(), number }
+    }
+
+    pub(crate) fn remove_waiter(&self, waiter: WaiterId) {
+        self.waiters.borrow_mut().remove(&waiter.number);
+    }
+
+    /// Removes a waiter from a shard, so that the next wake-up there is not spent on it.
+    pub(crate) fn cancel(&self, waiter: WaiterId, shard: &str) {
+        if let Some((feed, _)) = self.feeds.borrow().get(shard) {
+            feed.send(&Request::Cancel(waiter.number).encode());
+        }
+    }
+
+    /// Opens the feeds unless they are open, and returns their ID.
+    fn start(self: &Rc<Self>) -> u64 {
+        self.feed_id.get().unwrap_or_else(|| {
+            let id = OsRng.next_u64();
+            self.feed_id.set(Some(id));
+            self.open_feeds(id);
+            id
+        })
+    }
+
+    /// Gives every shard of the table a feed with its current address.
+    fn open_feeds(self: &Rc<Self>, id: u64) {
+        let (table, mut feeds) = (self.table.borrow(), self.feeds.borrow_mut());
+        for shard in &table.shards {
+            let (feed, _) = feeds.entry(Arc::clone(&shard.name)).or_insert_with(|| {
+                let has_subscribers = !self.subscribers.borrow().is_empty();
+                let coverage = Coverage::new(has_subscribers, self.deadline());
+                let feed = Rc::new(Feed::new(id, shard.clone(), coverage));
+                let task = tokio::task::spawn_local(Rc::clone(&feed).run(Rc::clone(self)));
+                (feed, AbortOnDropHandle::new(task))
+            });
+            feed.set_shard(shard);
+        }
+    }
+
+    fn feeds(&self) -> Vec<Rc<Feed>> {
+        self.feeds.borrow().values().map(|(feed, _)| Rc::clone(feed)).collect()
+    }
+
+    /// Until when to wait for a shard that is not reachable now.
+    fn deadline(&self) -> Instant {
+        self.thread.now() + self.thread.config.retry_timeout
+    }
+
+    fn broadcast(&self, request: &Request) {
+        let frame = request.encode();
+        self.feeds.borrow().values().for_each(|(feed, _)| feed.send(&frame));
+    }
+
+    /// Asks every shard to confirm all requests so far, and returns the number of that sync.
+    fn sync(&self) -> u64 {
+        let number = self.last_sync.get() + 1;
+        self.last_sync.set(number);
+        self.broadcast(&Request::Sync(number));
+        number
+    }
+
+    /// Sends the first requests on a new connection.
+    fn on_connected(&self, feed: &Feed) {
+        for kind in TopicKind::ALL {
+            for (name, clients) in self.subscribers.borrow().topics(kind) {
+                let topic = Topic { kind, name: name.clone() };
+                feed.send(&Request::Count(topic, clients.len() as u64).encode());
+            }
+        }
+        feed.send(&Request::Start(feed.coverage.borrow().predecessor()).encode());
+        feed.send(&Request::Sync(self.last_sync.get()).encode());
+    }
+
+    fn on_event(&self, feed: &Feed, event: Event) {
+        match event {
+            Event::Message(message) => self.deliver(&message),
+            Event::Wake(number) => match self.waiters.borrow().get(&number) {
+                Some(client) => client.hint(Hint::Woken),
+                None => feed.send(&Request::Cancel(number).encode()),
+            },
+            Event::Started { is_continuous } => {
+                let delivery = feed.coverage.borrow_mut().on_started(is_continuous);
+                self.enforce(delivery, &feed.name());
+                self.hint_waiters();
+            }
+            Event::Synced { number, owns_ranges } => {
+                feed.coverage.borrow_mut().on_synced(number, owns_ranges);
+                self.settle();
+            }
+            Event::Ended(predecessor) => {
+                feed.coverage.borrow_mut().on_ended(predecessor, self.deadline());
+            }
+        }
+    }
+
+    fn on_closed(&self, feed: &Feed) {
+        let delivery = feed.coverage.borrow_mut().on_closed(self.deadline());
+        self.enforce(delivery, &feed.name());
+        self.settle();
+    }
+
+    fn deliver(&self, message: &Message) {
+        for (pattern, clients) in self.subscribers.borrow().matching(message) {
+            let (mut resp2, mut resp3) = (None, None);
+            // A closed client is still listed, and would cost a copy for each of its patterns.
+            for client in clients.values().filter(|it| it.state.borrow().connection.is_open()) {
+                let protocol = client.state.borrow().session.protocol();
+                let encoded = if protocol == Protocol::Resp3 { &mut resp3 } else { &mut resp2 };
+                client.deliver(encoded.get_or_insert_with(|| message.encode(pattern, protocol)));
+                self.thread.counters.messages_delivered.add(1);
+            }
+        }
+    }
+
+    fn hint_waiters(&self) {
+        self.waiters.borrow().values().for_each(|client| client.hint(Hint::Rerouted));
+    }
+
+    /// Drops the finished feeds of shards that have left, and sends the confirmations that are due.
+    fn settle(&self) {
+        for feed in self.feeds().iter().filter(|feed| feed.is_finished()) {
+            self.feeds.borrow_mut().remove(&feed.name());
+            self.enforce(feed.coverage.borrow().if_dropped(), &feed.name());
+        }
+        let (feeds, mut due) = (self.feeds(), Vec::new());
+        for (queue, subscribes) in self.confirmations.borrow_mut().iter_mut().zip([false, true]) {
+            let n_due = queue.partition_point(|it| {
+                !feeds.iter().any(|feed| feed.coverage.borrow().delays(it.sync, subscribes))
+            });
+            due.extend(queue.drain(..n_due));
+        }
+        for Confirmation { to, reply, .. } in due {
+            if to.client.complete(to.sequence, to.part, RequestOutcome::Reply(reply)) {
+                to.client.flush();
+            }
+        }
+    }
+
+    /// Disconnects all subscribers if they may have missed a message from `shard`.
+    fn enforce(&self, delivery: Delivery, shard: &str) {
+        if delivery == Delivery::Complete || planted::is(Bug::GapKeepsSubscribers) {
+            return;
+        }
+        let subscribers = self.subscribers.borrow();
+        let topics = TopicKind::ALL.into_iter().flat_map(|kind| subscribers.topics(kind).values());
+        let clients =
+            topics.flat_map(BTreeMap::values).filter(|client| client.disconnect()).count();
+        if clients > 0 {
+            tracing::warn!(
+                shard,
+                clients,
+                "disconnected subscribers that may have missed messages"
+            );
+            self.thread.counters.subscribers_disconnected.add(clients);
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Shell. A worker's feed from one shard: connects, reconnects, and passes on the shard's events.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use shard_api::router_protocol::feed::{self, Event, Request};
+use shell::backoff::Backoff;
+use shell::rng::OsRng;
+use tokio::io::AsyncWrite as _;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::Messaging;
+use super::coverage::Coverage;
+use crate::data::output::Output;
+use crate::routing::table::ShardInfo;
+use crate::shard_connection::{ShardConnection, unexpected_reply};
+
+/// The delay between connection attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
+/// How often the feed checks that its shard responds.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The feed from one shard, across the shard's processes and addresses.
+pub(super) struct Feed {
+    id: u64,
+    shard: watch::Sender<ShardInfo>,
+    pub(super) coverage: RefCell<Coverage>,
+    /// Set once the shard has left the table: the sync after which nothing more can arrive.
+    pub(super) last_sync: Cell<Option<u64>>,
+    /// The unsent requests. `None` while there is no connection.
+    output: RefCell<Option<Output>>,
+    waker: Cell<Option<Waker>>,
+}
+
+impl Feed {
+    pub(super) fn new(id: u64, shard: ShardInfo, coverage: Coverage) -> Self {
+        Self {
+            id,
+            shard: watch::Sender::new(shard),
+            coverage: RefCell::new(coverage),
+            last_sync: Cell::default(),
+            output: RefCell::default(),
+            waker: Cell::default(),
+        }
+    }
+
+    pub(super) fn name(&self) -> Arc<str> {
+        Arc::clone(&self.shard.borrow().name)
+    }
+
+    /// Sets the address for the next connection. An open one stays, to receive the last messages.
+    pub(super) fn set_shard(&self, shard: &ShardInfo) {
+        if *self.shard.borrow() != *shard {
+            self.shard.send_replace(shard.clone());
+        }
+    }
+
+    /// Whether the shard has left, and nothing more will arrive from it.
+    pub(super) fn is_finished(&self) -> bool {
+        self.last_sync.get().is_some_and(|sync| !self.coverage.borrow().delays(sync, false))
+    }
+
+    /// Queues a request. Without a connection it is dropped, because the next one starts afresh.
+    pub(super) fn send(&self, frame: &Bytes) {
+        if let Some(output) = &mut *self.output.borrow_mut() {
+            output.push(frame);
+            self.waker.take().into_iter().for_each(Waker::wake);
+        }
+    }
+
+    /// Connects and reconnects until the task is aborted.
+    pub(super) async fn run(self: Rc<Self>, messaging: Rc<Messaging>) {
+        let mut moves = self.shard.subscribe();
+        let mut backoff = BACKOFF;
+        loop {
+            let shard = moves.borrow_and_update().clone();
+            let opened = tokio::select! {
+                biased;
+                _ = moves.changed() => continue,
+                opened = connect(&shard, &messaging) => opened,
+            };
+            // The worker's other connections to the shard report a failure to connect.
+            if let Ok(mut connection) = opened {
+                self.output.replace(Some(Output::default()));
+                self.send(feed::open(self.id).raw());
+                messaging.on_connected(&self);
+                let error = self.drive(&mut connection, &messaging).await;
+                tracing::debug!(%shard, %error, "a feed has closed");
+                if self.coverage.borrow().is_started() {
+                    backoff.reset();
+                }
+                self.output.take();
+                messaging.on_closed(&self);
+            }
+            tokio::select! {
+                biased;
+                _ = moves.changed() => backoff.reset(),
+                () = sleep(backoff.next_jittered(&OsRng)) => {}
+            }
+        }
+    }
+
+    /// Exchanges requests and events until the connection fails.
+    async fn drive(&self, connection: &mut ShardConnection, messaging: &Messaging) -> io::Error {
+        let thread = &messaging.thread;
+        let heard_at = Cell::new(thread.now());
+        let heartbeats = async {
+            while thread.now() < heard_at.get() + HEARTBEAT_INTERVAL + thread.config.shard_timeout {
+                sleep(HEARTBEAT_INTERVAL).await;
+                self.send(&Request::Sync(messaging.last_sync.get()).encode());
+            }
+        };
+        let events = poll_fn(|cx| match self.poll(connection, messaging, cx) {
+            Poll::Ready(Err(error)) => Poll::Ready(error),
+            Poll::Ready(Ok(())) => {
+                heard_at.set(thread.now());
+                // Yield, so that subscribers write their messages before more are read.
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
+            Poll::Pending => Poll::Pending,
+        });
+        tokio::select! {
+            biased;
+            error = events => error,
+            () = heartbeats => io::ErrorKind::TimedOut.into(),
+        }
+    }
+
+    /// Writes requests, and handles the events of one read.
+    fn poll(
+        &self,
+        connection: &mut ShardConnection,
+        messaging: &Messaging,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.waker.set(Some(cx.waker().clone()));
+        // A failed write is ignored: the last events may still be unread, and reading fails next.
+        if let Some(output) = &mut *self.output.borrow_mut() {
+            while !output.is_empty()
+                && let Poll::Ready(written) = output.poll_write(&mut connection.stream, cx)
+            {
+                output.advance(written.unwrap_or(output.len()));
+            }
+        }
+        if connection.stream.needs_flush() {
+            let _ = Pin::new(&mut connection.stream).poll_flush(cx);
+        }
+        std::task::ready!(connection.poll_read(cx))?;
+        let ShardConnection { decoder, input, .. } = connection;
+        while let Some(frame) = decoder.decode(input).map_err(io::Error::other)? {
+            messaging.on_event(self, Event::parse(&frame).ok_or_else(|| unexpected_reply(&frame))?);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+async fn connect(shard: &ShardInfo, messaging: &Messaging) -> io::Result<ShardConnection> {
+    let (config, limits) = (&messaging.thread.config, messaging.thread.reply_limits());
+    let cluster = Arc::clone(&messaging.table.borrow().cluster_id);
+    let opening = ShardConnection::open(shard, &cluster, &config.access, limits);
+    timeout(config.shard_timeout, opening).await?
+}

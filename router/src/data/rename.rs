@@ -1,0 +1,120 @@
+//! Shell. Sends the steps of a RENAME whose keys have no common hash tag, and finishes the renames
+//! that other routers have abandoned. The crate `renaming` decides which step is next.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use renaming::{Attempt, Rename, RenameOutcome, Request, StepError, StepReply};
+use resp::redis::{ErrorKind, NO_SUCH_KEY, OUTCOME_UNKNOWN};
+use resp::{Command, Protocol, Value};
+use shell::rng::{OsRng, Rng as _};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use crate::commands::merge::{OK, encoded};
+use crate::data::client;
+use crate::data::client_task::submit_step;
+use crate::data::upstream::Destination;
+use crate::data::worker::Worker;
+use crate::error_replies::UNEXPECTED_REPLY;
+
+/// Maximum delay after an aborted attempt. The delay is random, so that two renames that need each
+/// other's keys do not collide again.
+const MAX_BACKOFF_MS: u64 = 50;
+/// Interval between checks for abandoned renames.
+const RECOVERY_INTERVAL: Duration = Duration::from_millis(250);
+
+const CONTENDED: &str = "TRYAGAIN the rename was interrupted repeatedly by other renames or \
+    by slow shards; nothing was renamed; try again";
+const NOT_UPGRADED: &str = "TRYAGAIN a shard is not upgraded yet and cannot rename keys without \
+    a common hash tag; nothing was renamed; try again when the upgrade is done";
+
+/// Executes a RENAME in a task of its own, which delivers the reply to the client.
+pub(crate) fn spawn(command: Command, database: u8, to: Destination, worker: Rc<Worker>) {
+    tokio::task::spawn_local(execute(command, database, to, worker));
+}
+
+async fn execute(command: Command, database: u8, to: Destination, worker: Rc<Worker>) {
+    let [source, target] =
+        [1, 2].map(|position| command.arg(position).unwrap_or_default().to_vec());
+    let (thread, rename) = (&worker.thread, Rename { id: 0, database, source, target });
+    let started_at = thread.now();
+    let value = loop {
+        let attempt = Attempt::new(Rename { id: OsRng.next_u64(), ..rename.clone() });
+        match run(attempt, &worker).await {
+            RenameOutcome::Renamed => break OK,
+            RenameOutcome::NoSuchKey => break Value::Error(NO_SUCH_KEY.into()),
+            RenameOutcome::Failed(StepError::Refused(text) | StepError::Unknown(text)) => {
+                break Value::Error(text);
+            }
+            RenameOutcome::Aborted if started_at + thread.retry_timeout() <= thread.now() => {
+                break Value::Error(CONTENDED.into());
+            }
+            RenameOutcome::Aborted => {
+                sleep(Duration::from_millis(OsRng.next_u64() % MAX_BACKOFF_MS)).await;
+            }
+        }
+    };
+    let reply = encoded(&value, Protocol::Resp2);
+    if to.client.complete(to.sequence, to.part, client::RequestOutcome::Reply(reply)) {
+        to.client.flush();
+    }
+}
+
+/// Finishes the renames that shards report as abandoned, until dropped. Several routers may safely
+/// finish the same rename.
+pub(crate) async fn recover_all(worker: Rc<Worker>) {
+    let in_flight = Rc::new(RefCell::new(BTreeSet::new()));
+    loop {
+        sleep(RECOVERY_INTERVAL).await;
+        for rename in worker.abandoned_renames() {
+            let id = rename.id;
+            if in_flight.borrow_mut().insert(id) {
+                let (worker, in_flight) = (Rc::clone(&worker), Rc::clone(&in_flight));
+                spawn_local(async move {
+                    let outcome = run(Attempt::recover(rename), &worker).await;
+                    tracing::debug!(id, ?outcome, "tried to finish an abandoned rename");
+                    in_flight.borrow_mut().remove(&id);
+                });
+            }
+        }
+    }
+}
+
+/// Runs an attempt until its outcome is known. The last step continues in the background.
+async fn run(mut attempt: Attempt, worker: &Rc<Worker>) -> RenameOutcome {
+    loop {
+        match (attempt.outcome(), attempt.request()) {
+            (None, Some(request)) => attempt = attempt.advance(send(&request, worker).await),
+            (outcome, last) => {
+                if let Some(request) = last {
+                    let worker = Rc::clone(worker);
+                    spawn_local(async move { send(&request, &worker).await });
+                }
+                return outcome.cloned().unwrap_or(RenameOutcome::Aborted);
+            }
+        }
+    }
+}
+
+async fn send(request: &Request, worker: &Rc<Worker>) -> Result<StepReply, StepError> {
+    let stopping =
+        || StepError::Unknown(format!("{OUTCOME_UNKNOWN}: the router is stopping").into());
+    let reply = submit_step(request, worker).await.ok_or_else(stopping)?;
+    match Value::parse(&reply) {
+        Ok(Value::Error(text)) => Err(failure(text)),
+        Ok(value) => StepReply::parse(&value).ok_or(StepError::Unknown(UNEXPECTED_REPLY)),
+        Err(_) => Err(StepError::Unknown(UNEXPECTED_REPLY)),
+    }
+}
+
+fn failure(text: Bytes) -> StepError {
+    match ErrorKind::of(&text) {
+        ErrorKind::OutcomeUnknown => StepError::Unknown(text),
+        ErrorKind::UnknownCommand => StepError::Refused(NOT_UPGRADED.into()),
+        _ => StepError::Refused(text),
+    }
+}

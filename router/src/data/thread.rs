@@ -1,0 +1,139 @@
+//! Shell. The context shared by all tasks on one data thread. Only this thread writes its counters,
+//! though other threads read them.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use resp::Limits;
+use resp::redis::{Session, limits_before_auth};
+use ring::{HashTags, KeyHash};
+use shell::clock::Clock;
+use tokio::time::Instant;
+
+use crate::Config;
+use crate::accounts::Accounts;
+use crate::commands::scripts::SharedScripts;
+use crate::data::busy_poll::BusyPoll;
+use crate::data::stall_clock::StallClock;
+use crate::metrics::{Counters, Metrics};
+
+/// During shutdown, a command may wait for a table change for the drain timeout divided by this, so
+/// that its client gets a reply before the router exits.
+const DRAIN_RETRY_DIVISOR: u32 = 8;
+
+/// The state of a data thread, excluding its clients and shard connections.
+pub(crate) struct Thread {
+    number: usize,
+    pub(crate) config: Arc<Config>,
+    pub(crate) accounts: Accounts,
+    /// Metrics of the whole router.
+    pub(crate) metrics: Arc<Metrics>,
+    /// Counters of this thread.
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// Shared by all threads, because a client may load a script on one and run it on another.
+    pub(crate) scripts: SharedScripts,
+    pub(crate) busy_poll: BusyPoll,
+    pub(crate) stall_clock: StallClock,
+    routing_generation: Cell<u64>,
+    /// The hash function of the newest table, for database 0.
+    pub(crate) key_hash: Cell<KeyHash>,
+    /// Whether all shards support databases other than 0, which older releases do not.
+    pub(crate) supports_databases: Cell<bool>,
+    /// Whether the newest table says that the cluster is being restored.
+    pub(crate) is_restoring: Cell<bool>,
+    next_client: Cell<u64>,
+    pub(crate) is_draining: Cell<bool>,
+}
+
+impl Thread {
+    /// `number` is the thread's index among the data threads.
+    pub(crate) fn new(
+        number: usize,
+        config: Arc<Config>,
+        metrics: Arc<Metrics>,
+        clock: Arc<dyn Clock>,
+        scripts: SharedScripts,
+    ) -> Self {
+        Self {
+            number,
+            accounts: Accounts::new(&config),
+            config,
+            counters: metrics.threads.get(number).cloned().unwrap_or_default(),
+            metrics,
+            clock,
+            scripts,
+            busy_poll: BusyPoll::default(),
+            stall_clock: StallClock::start_at(Instant::now()),
+            routing_generation: Cell::new(0),
+            key_hash: Cell::new(KeyHash { hash_tags: HashTags::On, ..KeyHash::default() }),
+            supports_databases: Cell::new(true),
+            is_restoring: Cell::new(false),
+            next_client: Cell::new(0),
+            is_draining: Cell::new(false),
+        }
+    }
+
+    /// The current time on the [`StallClock`], which measures all timeouts of this thread.
+    pub(crate) fn now(&self) -> Instant {
+        self.stall_clock.now()
+    }
+
+    /// A counter that increases whenever routing changes.
+    pub(crate) fn routing_generation(&self) -> u64 {
+        self.routing_generation.get()
+    }
+
+    /// Signals a routing change. Each client then waits for its requests in flight before it sends
+    /// more.
+    pub(crate) fn reroute(&self) {
+        self.routing_generation.set(self.routing_generation.get() + 1);
+    }
+
+    /// The decoder limits for a client, which are tighter before it authenticates.
+    pub(crate) fn limits_for(&self, session: &Session) -> Limits {
+        let limits = Limits::for_values(self.config.value_bytes_max);
+        if session.is_locked() { limits_before_auth(limits) } else { limits }
+    }
+
+    /// The decoder limits for shard replies.
+    pub(crate) fn reply_limits(&self) -> Limits {
+        Limits { max_reply_bytes: self.config.reply_bytes_max, ..Limits::default() }
+    }
+
+    pub(crate) fn next_client_id(&self) -> u64 {
+        let id = self.next_client.get();
+        self.next_client.set(id + 1);
+        // Striding keeps IDs unique across threads without synchronization.
+        id * self.config.threads as u64 + self.number as u64 + 1
+    }
+
+    /// Counts a new client. Returns false if the client limit has been reached.
+    pub(crate) fn register_client(&self) -> bool {
+        let has_room = self.metrics.clients.fetch_add(1, Relaxed) < self.config.clients_max as u64;
+        if has_room {
+            self.counters.clients_accepted.add(1);
+        } else {
+            self.counters.clients_refused.add(1);
+            self.unregister_client();
+        }
+        has_room
+    }
+
+    /// Releases a client's share of the client limit.
+    pub(crate) fn unregister_client(&self) {
+        self.metrics.clients.fetch_sub(1, Relaxed);
+    }
+
+    /// How long a command may wait for a table change.
+    pub(crate) fn retry_timeout(&self) -> Duration {
+        let Config { retry_timeout, drain_timeout, .. } = *self.config;
+        if self.is_draining.get() {
+            retry_timeout.min(drain_timeout / DRAIN_RETRY_DIVISOR)
+        } else {
+            retry_timeout
+        }
+    }
+}

@@ -1,0 +1,432 @@
+//! Shell. A data thread's connection to one shard. A single task connects, batches queued commands
+//! into as few writes as possible, and delivers each reply to its client.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use resp::ReplyDecoder;
+use resp::redis::SLOW_THRESHOLD;
+use ring::{Point, RingRange};
+use shard_api::router_protocol::{BYE, RangeRefusal, overtaking};
+use shell::backoff::Backoff;
+use shell::rng::OsRng;
+use tokio::io::AsyncWrite as _;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::Config;
+use crate::data::client::{Client, RequestOutcome};
+use crate::data::thread::Thread;
+use crate::error_replies;
+use crate::routing::table::ShardInfo;
+use crate::routing::wait_reason::WaitReason;
+use crate::shard_connection::{LoggedFailures, ShardConnection, is_tls_failure};
+
+mod queue;
+
+pub(crate) use queue::Destination;
+use queue::{PendingRequest, Queue};
+
+/// The delay between connection attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+/// Timeout for replies from a shard's old address after the shard has moved.
+const MOVED_TIMEOUT: Duration = Duration::from_millis(200);
+/// Maximum rounds of reading and writing before the task yields.
+const MAX_ROUNDS: usize = 8;
+
+/// A connection from one data thread to one shard, which reconnects when it fails.
+pub(crate) struct Upstream {
+    shard: ShardInfo,
+    cluster_id: Arc<str>,
+    thread: Rc<Thread>,
+    queue: RefCell<Queue>,
+    waker: RefCell<Option<Waker>>,
+    connected: Cell<bool>,
+    /// Why the latest connection attempt failed, if TLS was the cause.
+    tls_failure: RefCell<Option<String>>,
+    retired: Cell<bool>,
+    /// Whether the shard has moved to another address. The process at this address has then either
+    /// stopped or not yet noticed that it was replaced.
+    has_moved: Cell<bool>,
+    /// Set by the worker's tick when a reply has timed out and the connection must be closed.
+    timed_out: Cell<bool>,
+    /// Clients with new replies to flush.
+    to_flush: RefCell<Vec<Rc<Client>>>,
+    /// A second connection, opened if the shard acknowledges writes only after fsync. Replies
+    /// arrive in command order, so a read behind another client's write would also wait for the
+    /// disk. Clients with only reads in flight use this connection instead.
+    read_connection: RefCell<Option<Rc<Self>>>,
+    /// Whether this is the read connection of another `Upstream`.
+    is_for_reads: bool,
+}
+
+impl Upstream {
+    /// Spawns the connection task. Must be called inside a `LocalSet`.
+    pub(crate) fn start(
+        shard: ShardInfo,
+        cluster_id: Arc<str>,
+        thread: Rc<Thread>,
+        is_for_reads: bool,
+    ) -> Rc<Self> {
+        let upstream = Rc::new(Self {
+            shard,
+            cluster_id,
+            queue: RefCell::new(Queue::new(thread.now())),
+            thread,
+            waker: RefCell::default(),
+            connected: Cell::new(false),
+            tls_failure: RefCell::default(),
+            retired: Cell::new(false),
+            has_moved: Cell::new(false),
+            timed_out: Cell::new(false),
+            to_flush: RefCell::default(),
+            read_connection: RefCell::default(),
+            is_for_reads,
+        });
+        tokio::task::spawn_local(Rc::clone(&upstream).run());
+        upstream
+    }
+
+    pub(crate) fn shard(&self) -> &ShardInfo {
+        &self.shard
+    }
+
+    /// Whether the handshake has completed and the connection is still open.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.connected.get()
+    }
+
+    /// Why the latest connection attempt failed, if TLS was the cause.
+    pub(crate) fn tls_failure(&self) -> Option<String> {
+        self.tls_failure.borrow().clone()
+    }
+
+    /// Whether the connection is retired and has no pending requests.
+    pub(crate) fn is_finished(&self) -> bool {
+        let is_finished =
+            self.retired.get() && !self.connected.get() && self.queue.borrow().is_empty();
+        is_finished
+            && self.read_connection.borrow().as_ref().is_none_or(|reads| reads.is_finished())
+    }
+
+    /// Returns the read connection if `for_reads` is set and that connection is up. Otherwise
+    /// returns this one.
+    pub(crate) fn connection_for(self: Rc<Self>, for_reads: bool) -> Rc<Self> {
+        if !for_reads {
+            return self;
+        }
+        let reads = self.read_connection.borrow().clone();
+        reads.filter(|reads| reads.is_connected()).unwrap_or(self)
+    }
+
+    /// Fails if a command on this point must wait. A rename step may bypass refused ranges.
+    #[inline]
+    pub(crate) fn check(&self, point: Point, bypasses_refusals: bool) -> Result<(), WaitReason> {
+        self.admit(|queue| queue.refuses_point(point) && (!bypasses_refusals || queue.is_leaving()))
+    }
+
+    /// Fails if a command on this range must wait.
+    pub(crate) fn check_range(&self, range: &RingRange) -> Result<(), WaitReason> {
+        self.admit(|queue| queue.refuses_range(range))
+    }
+
+    #[inline]
+    fn admit(&self, is_refused: impl FnOnce(&Queue) -> bool) -> Result<(), WaitReason> {
+        let queue = self.queue.borrow();
+        if is_refused(&queue) {
+            return Err(if queue.is_leaving() {
+                WaitReason::ConnectionLost
+            } else {
+                WaitReason::Frozen
+            });
+        }
+        if queue.output().len() >= self.thread.config.upstream_queue_bytes_max {
+            return Err(WaitReason::Busy(self.shard.name.to_string()));
+        }
+        Ok(())
+    }
+
+    /// Queues a command. The connection task runs after the other ready tasks, so commands from
+    /// many clients share one write.
+    pub(crate) fn send(&self, frame: &Bytes, to: Destination, writes: bool, now: Instant) {
+        self.queue.borrow_mut().push(frame, Some(to), writes, now);
+        self.wake();
+    }
+
+    /// Allows the next command to overtake those that wait for the shard's disk. Its client must
+    /// have nothing else in flight on this connection.
+    pub(crate) fn mark_independent(&self) {
+        self.queue.borrow_mut().mark_independent();
+    }
+
+    /// Stops reconnecting because the shard has moved or left. Requests already sent may finish.
+    pub(crate) fn retire(&self, has_moved: bool) {
+        if let Some(reads) = &*self.read_connection.borrow() {
+            reads.retire(has_moved);
+        }
+        self.retired.set(true);
+        self.has_moved.set(has_moved);
+        if !self.connected.get() {
+            self.on_disconnected();
+        }
+        self.wake();
+    }
+
+    /// Fails requests that waited too long for a connection, and closes an unresponsive connection.
+    pub(crate) fn check_timeouts(&self, now: Instant) {
+        if let Some(reads) = &*self.read_connection.borrow() {
+            reads.check_timeouts(now);
+        }
+        let wait =
+            if self.has_moved.get() { MOVED_TIMEOUT } else { self.thread.config.shard_timeout };
+        if self.connected.get() {
+            let silent = self.queue.borrow().silent_since();
+            if silent.is_some_and(|since| since + wait <= now) {
+                self.timed_out.set(true);
+                self.wake();
+            }
+            return;
+        }
+        let Some(limit) = now.checked_sub(wait) else { return };
+        let expired = self.queue.borrow_mut().expire(limit);
+        if expired.is_empty() {
+            return;
+        }
+        let error = error_replies::unreachable(&self.shard, self.tls_failure().as_deref());
+        for request in expired {
+            self.finish(request, RequestOutcome::Reply(error.clone()));
+        }
+        self.flush_clients();
+    }
+
+    fn wake(&self) {
+        if let Some(waker) = self.waker.borrow_mut().take() {
+            waker.wake();
+        }
+    }
+
+    /// Connects and reconnects until the upstream is retired and has no pending requests.
+    async fn run(self: Rc<Self>) {
+        let Config { access, shard_timeout, .. } = &*self.thread.config;
+        let mut backoff = BACKOFF;
+        let mut logged = LoggedFailures::default();
+        while !self.retired.get() {
+            let limits = self.thread.reply_limits();
+            let connecting = ShardConnection::open(&self.shard, &self.cluster_id, access, limits);
+            let opened = timeout(*shard_timeout, connecting).await;
+            match opened.unwrap_or_else(|_| Err(io::Error::other("timed out"))) {
+                // Retiring has already handed the queued requests back to their clients.
+                Ok(_) if self.retired.get() => break,
+                Ok(mut connection) => {
+                    backoff.reset();
+                    logged = LoggedFailures::default();
+                    self.on_connected(&connection);
+                    let end = self.drive(&mut connection).await;
+                    self.connected.set(false);
+                    if let Err(error) = &end
+                        && !self.retired.get()
+                    {
+                        let shard = &*self.shard.name;
+                        tracing::warn!(shard, %error, "lost the connection to a shard");
+                    }
+                    self.on_disconnected();
+                    if end.is_ok() && connection.awaits_upgrade(&access.tls) {
+                        continue;
+                    }
+                }
+                Err(error) => {
+                    self.tls_failure.replace(is_tls_failure(&error).then(|| error.to_string()));
+                    if logged.insert(&error) {
+                        tracing::warn!(shard = %self.shard, %error, "cannot reach a shard");
+                    }
+                }
+            }
+            if !self.retired.get() {
+                sleep(backoff.next_jittered(&OsRng)).await;
+            }
+        }
+        self.on_disconnected();
+    }
+
+    fn on_connected(&self, connection: &ShardConnection) {
+        self.connected.set(true);
+        self.tls_failure.take();
+        self.timed_out.set(false);
+        self.queue.borrow_mut().made_progress(self.thread.now());
+        if self.is_for_reads {
+            self.thread.reroute();
+        } else if connection.welcome.replies_after_fsync && self.read_connection.borrow().is_none()
+        {
+            let (cluster, thread) = (Arc::clone(&self.cluster_id), Rc::clone(&self.thread));
+            self.read_connection.replace(Some(Self::start(
+                self.shard.clone(),
+                cluster,
+                thread,
+                true,
+            )));
+        }
+    }
+
+    /// Whether the connection has no more work and can be closed.
+    fn is_done(&self) -> bool {
+        let queue = self.queue.borrow();
+        queue.has_received_bye() || (queue.is_empty() && (self.retired.get() || queue.is_leaving()))
+    }
+
+    async fn drive(&self, connection: &mut ShardConnection) -> io::Result<()> {
+        // More input may have arrived together with the handshake reply.
+        self.process_replies(&mut connection.decoder, &mut connection.input)?;
+        // Opt out of tokio's cooperative budget, which would cut reads short while many clients are
+        // being flushed. `poll` yields on its own.
+        tokio::task::unconstrained(poll_fn(|cx| self.poll(connection, cx))).await
+    }
+
+    fn poll(&self, connection: &mut ShardConnection, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        for _ in 0..MAX_ROUNDS {
+            if self.timed_out.take() {
+                return Poll::Ready(Err(io::Error::other("timed out")));
+            }
+            let now = self.thread.now();
+            // Read before writing: the shard may have announced that it accepts no more commands.
+            let reading = match connection.poll_read(cx) {
+                Poll::Ready(read) => {
+                    read?;
+                    self.queue.borrow_mut().made_progress(now);
+                    let ShardConnection { decoder, input, .. } = connection;
+                    self.process_replies(decoder, input)?;
+                    self.queue.borrow_mut().resume(now);
+                    true
+                }
+                Poll::Pending => false,
+            };
+            if self.is_done() {
+                return Poll::Ready(Ok(()));
+            }
+            let mut queue = self.queue.borrow_mut();
+            while !queue.output().is_empty() {
+                match queue.output().poll_write(&mut connection.stream, cx)? {
+                    Poll::Ready(n) => queue.wrote(n, now),
+                    Poll::Pending => break,
+                }
+            }
+            if connection.stream.needs_flush() && queue.output().is_empty() {
+                // If the flush is pending, the task is woken to continue it.
+                let _ = Pin::new(&mut connection.stream).poll_flush(cx)?;
+            }
+            if !reading {
+                self.register_waker(cx);
+                return Poll::Pending;
+            }
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    fn register_waker(&self, cx: &Context<'_>) {
+        let mut waker = self.waker.borrow_mut();
+        if !waker.as_ref().is_some_and(|known| known.will_wake(cx.waker())) {
+            *waker = Some(cx.waker().clone());
+        }
+    }
+
+    /// Decodes the buffered replies, delivers them to their clients, and flushes those clients.
+    pub(crate) fn process_replies(
+        &self,
+        decoder: &mut ReplyDecoder,
+        input: &mut BytesMut,
+    ) -> io::Result<()> {
+        while let Some(reply) = decoder.decode(input).map_err(io::Error::other)? {
+            if reply.starts_with(b">") {
+                let mut queue = self.queue.borrow_mut();
+                if let Some(n_overtaken) = overtaking::parse_notice(&reply) {
+                    queue.on_overtaking(n_overtaken);
+                } else if &reply[..] == BYE {
+                    queue.on_bye();
+                } else {
+                    queue.on_leaving();
+                }
+                continue;
+            }
+            let Some(request) = self.queue.borrow_mut().pop() else {
+                return Err(io::Error::other("the shard sent an unsolicited reply"));
+            };
+            if request.destination.is_none() {
+                if !reply.starts_with(b"+") {
+                    return Err(io::Error::other("the shard failed to resume a range"));
+                }
+                continue;
+            }
+            let refusal = if reply.starts_with(b"-") { RangeRefusal::parse(&reply) } else { None };
+            let outcome = match refusal {
+                None => {
+                    let took = self.queue.borrow().latency(&request);
+                    if let Some(to) =
+                        request.destination.as_ref().filter(|_| took >= SLOW_THRESHOLD)
+                    {
+                        to.client.record_slow(to.sequence, took);
+                    }
+                    RequestOutcome::Reply(reply)
+                }
+                Some(refusal) => {
+                    self.queue.borrow_mut().refused(refusal.range(), request.number);
+                    self.thread.counters.refusals(&refusal).add(1);
+                    RequestOutcome::Retry(refusal.into())
+                }
+            };
+            self.finish(request, outcome);
+        }
+        self.flush_clients();
+        Ok(())
+    }
+
+    /// Handles a lost connection by retrying each pending request if that is safe, and failing it
+    /// otherwise.
+    fn on_disconnected(&self) {
+        let lost = self.queue.borrow_mut().take_lost(self.thread.now());
+        let retryable = lost.retryable_reads();
+        for (request, retryable) in lost.sent.into_iter().zip(retryable) {
+            let outcome = if request.writes {
+                self.thread.counters.outcomes_unknown.add(1);
+                RequestOutcome::Reply(error_replies::outcome_unknown(&self.shard.name))
+            } else if retryable {
+                RequestOutcome::Retry(WaitReason::ConnectionLost)
+            } else {
+                RequestOutcome::Reply(error_replies::reply_lost(&self.shard.name))
+            };
+            self.finish(request, outcome);
+        }
+        for request in lost.unsent {
+            self.finish(request, RequestOutcome::Retry(WaitReason::ConnectionLost));
+        }
+        self.flush_clients();
+    }
+
+    fn finish(&self, request: PendingRequest, outcome: RequestOutcome) {
+        let Some(Destination { client, sequence, part }) = request.destination else { return };
+        if client.complete(sequence, part, outcome) {
+            self.to_flush.borrow_mut().push(client);
+        }
+    }
+
+    fn flush_clients(&self) {
+        let mut clients = self.to_flush.take();
+        clients.drain(..).for_each(|client| client.flush());
+        // Reuse the allocation.
+        self.to_flush.replace(clients);
+    }
+
+    /// Passes all queued bytes to `socket` and marks them as written.
+    #[cfg(feature = "testing")]
+    pub(crate) fn write(&self, now: Instant, socket: impl FnMut(&[u8])) {
+        let mut queue = self.queue.borrow_mut();
+        queue.output().chunks().for_each(socket);
+        let n_bytes = queue.output().len();
+        queue.wrote(n_bytes, now);
+    }
+}

@@ -1,0 +1,286 @@
+//! Pure. The request queue of one shard connection: unsent bytes, requests awaiting replies, and
+//! the ranges that the shard refuses on this connection until the router sends RINGKV.RESUME.
+//!
+//! To preserve order, a shard that refuses a range keeps refusing it, so a later command cannot
+//! overtake a refused one. When a refusal arrives, the queue refuses that range too, and awaits the
+//! replies to all requests then pending (the barrier). Only then does it tell the shard to resume.
+//! Each client therefore sees all its refusals before it can send another command to the range.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ring::{Point, RingRange};
+use shard_api::router_protocol::{self, overtaking};
+use tokio::time::Instant;
+
+use crate::data::client::Client;
+use crate::data::output::Output;
+
+/// Identifies the client command that a reply belongs to.
+#[derive(Clone)]
+pub(crate) struct Destination {
+    pub(crate) client: Rc<Client>,
+    /// The command's sequence number in the client's pipeline.
+    pub(crate) sequence: u64,
+    /// The part number within a multi-part command.
+    pub(crate) part: u32,
+}
+
+/// A queued or sent request that has no reply yet.
+pub(crate) struct PendingRequest {
+    /// `None` for the router's own requests.
+    pub(crate) destination: Option<Destination>,
+    /// Whether the request may modify data.
+    pub(crate) writes: bool,
+    queued_at: Instant,
+    /// How many requests were queued before this one.
+    pub(crate) number: u64,
+    /// The offset in the connection's byte stream at which the request ends.
+    end_offset: u64,
+}
+
+/// A refused range.
+#[derive(Debug)]
+struct RefusedRange {
+    range: RingRange,
+    /// The number of requests queued when the refusal arrived. All of them must get replies first.
+    barrier: u64,
+}
+
+/// A barrier that is never reached, which marks a connection that the shard is ending.
+const NEVER: u64 = u64::MAX;
+
+/// The requests that were pending when a connection was lost.
+pub(crate) struct LostRequests {
+    /// Requests written to the stream in full, which may have been applied.
+    pub(crate) sent: Vec<PendingRequest>,
+    /// Requests that were not applied: not fully written, or still pending at `BYE`.
+    pub(crate) unsent: Vec<PendingRequest>,
+}
+
+impl LostRequests {
+    /// Returns whether each sent request may be retried. Only reads may, and only if their client
+    /// sent no later write: that write may have been applied, and the read must not observe it.
+    pub(crate) fn retryable_reads(&self) -> Vec<bool> {
+        let mut writers = BTreeSet::new();
+        let mut retryable: Vec<bool> = self
+            .sent
+            .iter()
+            .rev()
+            .map(|request| {
+                let Some(destination) = &request.destination else { return false };
+                let client = Rc::as_ptr(&destination.client);
+                if request.writes {
+                    writers.insert(client);
+                }
+                !writers.contains(&client)
+            })
+            .collect();
+        retryable.reverse();
+        retryable
+    }
+}
+
+/// The pending requests and refused ranges of one connection.
+pub(crate) struct Queue {
+    output: Output,
+    pending: VecDeque<PendingRequest>,
+    refused: Vec<RefusedRange>,
+    /// Bytes queued and bytes written since the connection opened.
+    queued_bytes: u64,
+    written_bytes: u64,
+    /// Requests queued since the connection opened.
+    n_queued: u64,
+    /// How many of the pending requests the next reply overtakes.
+    n_overtaken: usize,
+    /// The start of the reply timeout. It restarts when input arrives, when a request enters an
+    /// empty queue, and when bytes of the oldest pending request are written.
+    last_progress_at: Instant,
+    /// Whether the shard has sent `BYE`, which means it executed none of the pending requests.
+    has_received_bye: bool,
+}
+
+impl Queue {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            output: Output::default(),
+            pending: VecDeque::new(),
+            refused: Vec::new(),
+            queued_bytes: 0,
+            written_bytes: 0,
+            n_queued: 0,
+            n_overtaken: 0,
+            last_progress_at: now,
+            has_received_bye: false,
+        }
+    }
+
+    /// Whether the point is in a refused range.
+    #[inline]
+    pub(crate) fn refuses_point(&self, point: Point) -> bool {
+        !self.refused.is_empty() && self.refused.iter().any(|refused| refused.range.contains(point))
+    }
+
+    /// Whether the range overlaps a refused range.
+    pub(crate) fn refuses_range(&self, range: &RingRange) -> bool {
+        self.refused.iter().any(|refused| refused.range.intersection(range).is_some())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Allows the next request to overtake earlier ones.
+    pub(crate) fn mark_independent(&mut self) {
+        if !self.pending.is_empty() {
+            self.output.write(|out| out.extend_from_slice(overtaking::INDEPENDENT));
+            self.queued_bytes += overtaking::INDEPENDENT.len() as u64;
+        }
+    }
+
+    pub(crate) fn push(
+        &mut self,
+        frame: &Bytes,
+        destination: Option<Destination>,
+        writes: bool,
+        now: Instant,
+    ) {
+        if self.pending.is_empty() {
+            self.last_progress_at = now;
+        }
+        self.output.push(frame);
+        self.queued_bytes += frame.len() as u64;
+        self.pending.push_back(PendingRequest {
+            destination,
+            writes,
+            queued_at: now,
+            number: self.n_queued,
+            end_offset: self.queued_bytes,
+        });
+        self.n_queued += 1;
+    }
+
+    pub(crate) fn output(&self) -> &Output {
+        &self.output
+    }
+
+    /// Records that `n` bytes were written. The reply timeout starts at the last byte of the oldest
+    /// request, and writing later requests does not extend it.
+    pub(crate) fn wrote(&mut self, n: usize, now: Instant) {
+        if self.pending.front().is_some_and(|first| first.end_offset > self.written_bytes) {
+            self.last_progress_at = now;
+        }
+        self.advance(n);
+    }
+
+    fn advance(&mut self, n: usize) {
+        self.output.advance(n);
+        self.written_bytes += n as u64;
+    }
+
+    /// The latency of a request whose reply arrived in the latest read.
+    pub(crate) fn latency(&self, request: &PendingRequest) -> Duration {
+        self.last_progress_at.saturating_duration_since(request.queued_at)
+    }
+
+    /// Records that the next reply overtakes this many requests.
+    pub(crate) fn on_overtaking(&mut self, n_overtaken: usize) {
+        self.n_overtaken = n_overtaken;
+    }
+
+    /// Removes the request that the next reply belongs to.
+    pub(crate) fn pop(&mut self) -> Option<PendingRequest> {
+        match std::mem::take(&mut self.n_overtaken) {
+            0 => self.pending.pop_front(),
+            position => self.pending.remove(position),
+        }
+    }
+
+    /// Records a range that the shard has refused in its reply to request `number`.
+    pub(crate) fn refused(&mut self, range: RingRange, number: u64) {
+        let known = self.refused.iter().any(|refused| {
+            number < refused.barrier
+                && refused.range.start() <= range.start()
+                && range.last() <= refused.range.last()
+        });
+        if !known {
+            self.refused.push(RefusedRange { range, barrier: self.n_queued });
+        }
+    }
+
+    /// Refuses all new requests because the shard is ending the connection, to shut down or to
+    /// require TLS. Pending ones still get replies.
+    pub(crate) fn on_leaving(&mut self) {
+        self.refused.push(RefusedRange { range: RingRange::FULL, barrier: NEVER });
+    }
+
+    /// Whether the shard has announced the end of the connection.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.refused.iter().any(|refused| refused.barrier == NEVER)
+    }
+
+    /// Records that the shard has replied to everything it executed and accepts nothing more.
+    pub(crate) fn on_bye(&mut self) {
+        self.has_received_bye = true;
+    }
+
+    pub(crate) fn has_received_bye(&self) -> bool {
+        self.has_received_bye
+    }
+
+    /// Reopens the ranges whose barrier has been reached, and tells the shard to resume them.
+    pub(crate) fn resume(&mut self, now: Instant) {
+        if self.refused.is_empty() {
+            return;
+        }
+        let mut resumed = Vec::new();
+        let oldest = self.pending.front().map_or(self.n_queued, |request| request.number);
+        self.refused.retain(|refused| {
+            let reached = refused.barrier <= oldest;
+            if reached {
+                resumed.push(refused.range);
+            }
+            !reached
+        });
+        for range in &resumed {
+            self.push(router_protocol::resume(*range).raw(), None, false, now);
+        }
+    }
+
+    /// Restarts the reply timeout, after connecting or receiving input.
+    pub(crate) fn made_progress(&mut self, now: Instant) {
+        self.last_progress_at = now;
+    }
+
+    /// The start of the reply timeout, or `None` if no request is pending.
+    pub(crate) fn silent_since(&self) -> Option<Instant> {
+        (!self.pending.is_empty()).then_some(self.last_progress_at)
+    }
+
+    /// Removes the requests queued at or before `limit`. Must only be called while disconnected.
+    pub(crate) fn expire(&mut self, limit: Instant) -> Vec<PendingRequest> {
+        let mut expired = Vec::new();
+        while self.pending.front().is_some_and(|request| request.queued_at <= limit) {
+            let Some(request) = self.pending.pop_front() else { break };
+            let len = request.end_offset - self.written_bytes;
+            self.advance(usize::try_from(len).unwrap_or(usize::MAX));
+            expired.push(request);
+        }
+        expired
+    }
+
+    /// Removes all pending requests after the connection was lost, and resets the queue.
+    pub(crate) fn take_lost(&mut self, now: Instant) -> LostRequests {
+        let old = std::mem::replace(self, Self::new(now));
+        let may_be_applied = |request: &PendingRequest| {
+            !old.has_received_bye && request.end_offset <= old.written_bytes
+        };
+        let (sent, unsent) = old.pending.into_iter().partition(may_be_applied);
+        LostRequests { sent, unsent }
+    }
+}
+
+#[cfg(test)]
+mod tests;

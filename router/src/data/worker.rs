@@ -1,0 +1,265 @@
+//! Shell. A data thread's worker, which installs routing tables and resolves keys to connections.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use renaming::Rename;
+use resp::Command;
+use resp::redis::{Sampler, ServerInfo, TopicKind};
+use ring::{Point, RingRange};
+use shard_api::Users;
+use tokio::sync::Notify;
+
+use crate::console::statistics;
+use crate::data::client::Client;
+use crate::data::messaging::Messaging;
+use crate::data::thread::Thread;
+use crate::data::upstream::{Destination, Upstream};
+use crate::error_replies::tls_cause;
+use crate::routing::table::{Owner, ShardIndex, ShardInfo, Table};
+use crate::routing::wait_reason::WaitReason;
+
+pub(crate) struct ResolvedOwner {
+    /// The shard's index in the table.
+    pub(crate) shard: ShardIndex,
+    pub(crate) upstream: Rc<Upstream>,
+    /// The range of the table that contains the point.
+    pub(crate) range: RingRange,
+}
+
+/// Starts a RENAME in a database. A function pointer avoids a module cycle: a rename submits its
+/// steps to the worker as a client does.
+pub(crate) type SpawnRename = fn(Command, u8, Destination, Rc<Worker>);
+
+/// The clients, shard connections and routing table of one data thread.
+pub(crate) struct Worker {
+    pub(crate) thread: Rc<Thread>,
+    pub(crate) spawn_rename: SpawnRename,
+    pub(crate) messaging: Rc<Messaging>,
+    table: RefCell<Arc<Table>>,
+    upstreams: RefCell<Vec<Rc<Upstream>>>,
+    /// Connections to shards that have moved or left, kept until their pending requests finish.
+    retired: RefCell<Vec<Rc<Upstream>>>,
+    clients: RefCell<BTreeMap<u64, Rc<Client>>>,
+    client_gone: Notify,
+    sampler: RefCell<Sampler>,
+    /// The users that were last applied to the clients.
+    users: RefCell<Arc<Users>>,
+}
+
+impl Worker {
+    pub(crate) fn new(thread: Thread, spawn_rename: SpawnRename) -> Rc<Self> {
+        let thread = Rc::new(thread);
+        Rc::new(Self {
+            messaging: Messaging::new(Rc::clone(&thread)),
+            thread,
+            spawn_rename,
+            table: RefCell::default(),
+            upstreams: RefCell::default(),
+            retired: RefCell::default(),
+            clients: RefCell::default(),
+            client_gone: Notify::new(),
+            sampler: RefCell::default(),
+            users: RefCell::default(),
+        })
+    }
+
+    /// Looks up the owner of `point`. With `trust_table`, fails if its range is marked frozen.
+    pub(crate) fn owner(
+        &self,
+        point: Point,
+        trust_table: bool,
+    ) -> Result<ResolvedOwner, WaitReason> {
+        let table = self.table.borrow();
+        let expected = match table.owners.entry(point) {
+            Some((_, Owner::Claimed { frozen: true, .. })) if trust_table => {
+                return Err(WaitReason::Frozen);
+            }
+            Some((range, Owner::Claimed { shard, .. })) => {
+                let upstream = self.upstreams.borrow().get(*shard as usize).cloned();
+                let owned =
+                    upstream.map(|upstream| ResolvedOwner { shard: *shard, upstream, range });
+                return owned.ok_or(WaitReason::Unowned(None));
+            }
+            Some((_, Owner::Expected(shard))) => self.describe(*shard),
+            None => None,
+        };
+        Err(WaitReason::Unowned(expected))
+    }
+
+    /// Names a shard in an error, and says so if TLS keeps the router from reaching it.
+    #[cold]
+    fn describe(&self, shard: ShardIndex) -> Option<String> {
+        let upstream = Rc::clone(self.upstreams.borrow().get(shard as usize)?);
+        Some(format!("{}{}", upstream.shard(), tls_cause(upstream.tls_failure().as_deref())))
+    }
+
+    pub(crate) fn knows_shards(&self) -> bool {
+        !self.table.borrow().shards.is_empty()
+    }
+
+    pub(crate) fn abandoned_renames(&self) -> Vec<Rename> {
+        self.table.borrow().abandoned_renames.clone()
+    }
+
+    /// Switches to a new routing table, keeping the connections to unchanged shards.
+    pub(crate) fn install(&self, table: Arc<Table>) {
+        self.thread.supports_databases.set(!table.one_database);
+        self.thread.is_restoring.set(table.is_restoring);
+        self.messaging.install(&table);
+        if self.table.borrow().has_same_routes(&table) {
+            self.table.replace(table);
+            return;
+        }
+        let mut old = self.upstreams.take();
+        let same_cluster = self.table.borrow().cluster_id == table.cluster_id;
+        let upstreams = table.shards.iter().map(|shard| {
+            let known = old.iter().position(|upstream| same_cluster && upstream.shard() == shard);
+            match known {
+                Some(position) => old.swap_remove(position),
+                None => {
+                    let (cluster, thread) =
+                        (Arc::clone(&table.cluster_id), Rc::clone(&self.thread));
+                    Upstream::start(shard.clone(), cluster, thread, false)
+                }
+            }
+        });
+        let upstreams = upstreams.collect();
+        self.upstreams.replace(upstreams);
+        self.thread.key_hash.set(table.key_hash());
+        self.table.replace(table);
+        self.thread.reroute();
+        self.retire(old);
+        let is_stalled = |client: &&Rc<Client>| client.state.borrow().retry.is_stalled();
+        self.clients.borrow().values().filter(is_stalled).for_each(|client| client.wake());
+    }
+
+    /// Closes each shard connection once it has no pending requests.
+    pub(crate) fn close_upstreams(&self) {
+        self.messaging.stop();
+        self.retire(self.upstreams.take());
+    }
+
+    fn retire(&self, upstreams: Vec<Rc<Upstream>>) {
+        let table = self.table.borrow();
+        for upstream in &upstreams {
+            let ShardInfo { name, incarnation, .. } = upstream.shard();
+            let has_moved =
+                |shard: &ShardInfo| (&shard.name, &shard.incarnation) == (name, incarnation);
+            upstream.retire(!self.thread.is_draining.get() && table.shards.iter().any(has_moved));
+        }
+        drop(table);
+        self.retired.borrow_mut().extend(upstreams);
+    }
+
+    /// Whether the router is shutting down and all shard connections have closed.
+    pub(crate) fn is_stopped(&self) -> bool {
+        let is_disconnected =
+            self.upstreams.borrow().is_empty() && self.retired.borrow().is_empty();
+        self.thread.is_draining.get() && is_disconnected
+    }
+
+    /// The shard connections, in table order.
+    pub(crate) fn upstreams(&self) -> Vec<Rc<Upstream>> {
+        self.upstreams.borrow().clone()
+    }
+
+    /// Enforces the timeouts of all shard connections, applies changed users to the clients, and
+    /// samples statistics for INFO.
+    pub(crate) fn tick(&self) {
+        if let Some(users) = self.thread.accounts.users()
+            && !Arc::ptr_eq(&self.users.replace(Arc::clone(&users)), &users)
+        {
+            self.clients.borrow().values().for_each(|client| client.apply_users(&users));
+        }
+        self.retired.borrow_mut().retain(|upstream| !upstream.is_finished());
+        let mut upstreams = self.upstreams();
+        upstreams.extend(self.retired.borrow().iter().cloned());
+        let now = self.thread.now();
+        upstreams.iter().for_each(|upstream| upstream.check_timeouts(now));
+        self.messaging.tick(now);
+        let Thread { metrics, clock, .. } = &*self.thread;
+        let commands = metrics.sum(|of| &of.commands);
+        let bytes = statistics::sum(&metrics.statistics(), |shard| shard.stored.bytes);
+        self.sampler.borrow_mut().record(clock.monotonic(), commands, bytes);
+    }
+
+    /// Registers a client, so that it is woken on table changes and at shutdown.
+    pub(crate) fn register_client(&self, id: u64, client: &Rc<Client>) {
+        self.clients.borrow_mut().insert(id, Rc::clone(client));
+    }
+
+    pub(crate) fn unregister_client(&self, id: u64) {
+        self.clients.borrow_mut().remove(&id);
+        self.client_gone.notify_one();
+    }
+
+    pub(crate) async fn wait_for_clients(&self) {
+        while !self.clients.borrow().is_empty() {
+            self.client_gone.notified().await;
+        }
+    }
+
+    /// Starts the drain: each client is closed as soon as it is idle.
+    pub(crate) fn drain_clients(&self) {
+        self.thread.is_draining.set(true);
+        self.clients.borrow().values().for_each(|client| client.wake());
+    }
+
+    /// Stops reading from all clients, including busy ones.
+    pub(crate) fn stop_reading_clients(&self) {
+        for client in self.clients.borrow().values() {
+            client.state.borrow_mut().connection.stop_reading();
+            client.wake();
+        }
+    }
+
+    /// Collects the data that INFO and TIME report.
+    pub(crate) fn server_info(&self) -> ServerInfo {
+        let table = self.table.borrow();
+        let connected = self.upstreams.borrow().iter().filter(|up| up.is_connected()).count();
+        let Thread { config, metrics, clock, .. } = &*self.thread;
+        let (stored, lookups) = statistics::totals(&metrics.statistics());
+        let run_id = format!("{:040x}", metrics.run_id);
+        let server = vec![("run_id", run_id), ("ringkv_role", "router".to_owned())];
+        let stats = vec![
+            ("total_net_input_bytes", metrics.sum(|of| &of.input_bytes).to_string()),
+            ("total_net_output_bytes", metrics.sum(|of| &of.output_bytes).to_string()),
+        ];
+        let cluster = vec![
+            ("ringkv_servers", table.shards.len().to_string()),
+            ("ringkv_servers_connected", connected.to_string()),
+            ("ringkv_ring_epoch", table.ring_epoch.to_string()),
+        ];
+        ServerInfo {
+            unix_micros: clock.unix_ms().saturating_mul(1_000),
+            process_id: std::process::id(),
+            port: config.resp_address.port(),
+            uptime_seconds: clock.monotonic().as_secs(),
+            connected_clients: metrics.clients.load(Relaxed),
+            blocked_clients: metrics.blocked_clients.count(),
+            topics: TopicKind::ALL.map(|kind| metrics.sum(|of| &of.topics[kind as usize])),
+            max_clients: config.clients_max as u64,
+            total_connections: metrics.sum(|of| &of.clients_accepted),
+            total_commands: metrics.sum(|of| &of.commands),
+            max_value_bytes: config.value_bytes_max as u64,
+            keyspace: stored.databases,
+            is_loading: table.is_restoring,
+            stored_bytes: stored.bytes,
+            rejected_connections: metrics.sum(|of| &of.clients_refused),
+            evicted_clients: metrics.sum(|of| &of.clients_disconnected),
+            keyspace_hits: lookups.hits,
+            keyspace_misses: lookups.misses,
+            expired_keys: lookups.expired,
+            followers: table.replication.followers,
+            quorum_followers: table.replication.quorum_followers,
+            sampler: *self.sampler.borrow(),
+            process_usage: Some(shard_api::process_usage),
+            extra_fields: vec![("server", server), ("stats", stats), ("cluster", cluster)],
+            ..ServerInfo::default()
+        }
+    }
+}
