@@ -179,7 +179,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client_tls::TlsOptions;
+    use crate::options::tls::TlsOptions;
 
     #[test]
     fn a_tls_option_changes_the_default_url_and_contradicts_plaintext() {

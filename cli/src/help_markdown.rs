@@ -4,7 +4,7 @@ use clap::{Args, Command, CommandFactory};
 
 use crate::Cli;
 use crate::failure::Failure;
-use crate::terminal::Terminal;
+use crate::output::terminal::Terminal;
 
 /// Print the command line reference as Markdown
 #[derive(Debug, Args)]

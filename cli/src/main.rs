@@ -3,44 +3,15 @@
 
 #[cfg(not(all(feature = "kubernetes", feature = "plot")))]
 mod absent;
-mod accept_loss;
-mod backup;
-mod backup_options;
-mod bench;
-mod certs;
-mod client_tls;
 mod cluster_api;
 mod cluster_client;
-mod completions;
-#[cfg(feature = "kubernetes")]
-mod crd;
-mod export;
+mod commands;
 mod failure;
-mod follow;
-mod hash_tags;
 mod help_markdown;
-mod humanize;
-mod import;
-mod local;
-mod logging;
-mod node;
-#[cfg(feature = "kubernetes")]
-mod operator;
 mod options;
-mod plan;
+mod output;
 #[cfg(feature = "kubernetes")]
 mod plugin;
-mod progress;
-mod reasons;
-mod replica_report;
-mod replication_factor;
-mod restore;
-mod ring;
-mod router;
-mod scale;
-mod status;
-mod terminal;
-mod transfer_progress;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -49,6 +20,12 @@ use std::process::ExitCode;
 #[cfg(not(feature = "kubernetes"))]
 use absent::{self as crd, self as operator, self as plugin};
 use clap::{Parser, Subcommand};
+use commands::{
+    accept_loss, backup, bench, certs, completions, export, hash_tags, import, local, node, plan,
+    replication_factor, restore, ring, router, scale, status,
+};
+#[cfg(feature = "kubernetes")]
+use commands::{crd, operator};
 use failure::Failure;
 use mimalloc::MiMalloc;
 

@@ -10,10 +10,13 @@ use ring::Placement;
 use serde::{Deserialize, Serialize};
 use shard_api::{Secret, SecretFile};
 
+use self::tls::TlsOptions;
 #[cfg(not(feature = "kubernetes"))]
 pub(crate) use crate::absent::ClusterName;
-use crate::client_tls::TlsOptions;
 use crate::failure::Failure;
+
+pub(crate) mod backup;
+pub(crate) mod tls;
 
 /// When a write is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]

@@ -28,9 +28,9 @@ use shell::exit;
 use shell::signal::{Reason, Shutdown};
 
 use self::kubectl::KubectlOptions;
-use crate::backup_options::run_to_end;
 use crate::failure::Failure;
-use crate::terminal::Terminal;
+use crate::options::backup::run_to_end;
+use crate::output::terminal::Terminal;
 use crate::{COMPLETER_NAME, PLUGIN_NAME, VERSION, parse_arguments};
 
 /// Inspect and operate ringkv clusters on Kubernetes

@@ -18,8 +18,8 @@ use super::cluster::{Cluster, Target};
 use super::kubectl::{Kubectl, KubectlOptions};
 use super::resource::{self, condition, text};
 use crate::failure::Failure;
-use crate::humanize;
-use crate::terminal::Terminal;
+use crate::output::humanize;
+use crate::output::terminal::Terminal;
 
 /// Back up the cluster now, to the location in its spec, and wait for the result
 #[derive(Debug, Args)]

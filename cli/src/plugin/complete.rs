@@ -14,7 +14,7 @@ use super::Plugin;
 use super::kubectl::{Kubectl, KubectlOptions};
 use super::resource::KVCLUSTERS;
 use crate::failure::Failure;
-use crate::terminal::Terminal;
+use crate::output::terminal::Terminal;
 
 /// The directives that do and do not let the shell complete file names.
 const FILES: &str = ":0\n";

@@ -27,7 +27,7 @@ use super::kubectl::KubectlOptions;
 use super::login::LoginOptions;
 use super::routers::Routers;
 use crate::failure::Failure;
-use crate::terminal::Terminal;
+use crate::output::terminal::Terminal;
 
 /// Serve the cluster's console on this machine, and print its URL
 #[derive(Debug, Args)]

@@ -16,8 +16,8 @@ use tls::{CA_FILE, CERTIFICATE_FILE};
 
 use super::cluster::Cluster;
 use super::resource::{entries, text};
-use crate::client_tls::TlsOptions;
 use crate::failure::Failure;
+use crate::options::tls::TlsOptions;
 
 /// Options for logging in to a router.
 #[derive(Debug, Args)]

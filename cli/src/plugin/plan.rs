@@ -38,5 +38,5 @@ pub(super) async fn run(args: &PlanArgs, options: KubectlOptions) -> Result<(), 
     // The router's own command lacks the context.
     let scale = format!("scale kvcluster/{} --replicas={}", cluster.name(), args.replicas);
     plan.command = Some(cluster.kubectl.command_line(&scale));
-    args.output.print(&plan, crate::plan::text(&plan))
+    args.output.print(&plan, crate::commands::plan::text(&plan))
 }

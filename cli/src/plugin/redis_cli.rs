@@ -25,9 +25,9 @@ use super::forward::Forward;
 use super::kubectl::KubectlOptions;
 use super::login::{Login, LoginOptions};
 use super::{child, routers, signal_of};
-use crate::client_tls::TlsOptions;
 use crate::failure::Failure;
-use crate::terminal::Terminal;
+use crate::options::tls::TlsOptions;
+use crate::output::terminal::Terminal;
 
 /// Run redis-cli or valkey-cli, with the password and the CA filled in
 #[derive(Debug, Args)]

@@ -25,8 +25,8 @@ use super::resource::{self, entries, text};
 use super::routers::{CONNECT_TIMEOUT, Routers};
 use crate::VERSION;
 use crate::failure::Failure;
-use crate::humanize;
-use crate::terminal::Terminal;
+use crate::output::humanize;
+use crate::output::terminal::Terminal;
 
 /// Collect one archive for a bug report, without secrets, keys or values
 #[derive(Debug, Args)]

@@ -1,0 +1,291 @@
+//! Shell. `ringkv backup`: creates, lists, verifies and prunes backups.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use backup::{Created, Creation, CreationOptions, Listed, Retention, Selector, State, Summary};
+use bulk::Progress;
+use clap::{Args, Subcommand, value_parser};
+use serde_json::{Value, json};
+use shard_api::{DEFAULT_PAUSE_MS, MAX_PAUSE_MS};
+use shell::clock::{Clock, SystemClock};
+
+use crate::cluster_client::ClusterClient;
+use crate::failure::Failure;
+use crate::options::ClusterOptions;
+use crate::options::backup::{JobArgs, KeyArgs, LOCATION_HELP, StorageArgs, run_to_end};
+use crate::output::humanize;
+use crate::output::terminal::Terminal;
+use crate::output::transfer_progress::with_progress;
+
+/// How long to keep trying to record a successful backup in the cluster.
+const MAX_RECORD_TIME: Duration = Duration::from_secs(5);
+
+/// Back up a running cluster to a directory or to object storage
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct BackupArgs {
+    #[command(subcommand)]
+    command: Option<BackupCommand>,
+    #[arg(required = true, help = LOCATION_HELP)]
+    location: Option<PathBuf>,
+    #[command(flatten)]
+    key: KeyArgs,
+    #[command(flatten)]
+    retention: RetentionArgs,
+    /// Do not read the backup back before completing it
+    #[arg(long)]
+    no_verify: bool,
+    /// Longest pause for clients; if the snapshot needs longer, it is tried again
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_PAUSE_MS)]
+    #[arg(value_parser = value_parser!(u64).range(1..=MAX_PAUSE_MS))]
+    max_pause_ms: u64,
+    #[command(flatten)]
+    cluster: ClusterOptions,
+    #[command(flatten)]
+    storage: StorageArgs,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  ringkv backup /mnt/backups
+  openssl rand -hex 32 > backup.key
+  ringkv backup s3://bucket/demo --key-file backup.key --keep-last 7 --keep-days 30
+  ringkv backup list s3://bucket/demo
+
+A backup holds the whole cluster as it was at one instant. Clients can keep writing meanwhile.
+Older backups of the same cluster are deleted only if neither --keep-last nor --keep-days keeps
+them, and never without one of these options. Store the key elsewhere: it cannot be recovered.
+
+Object storage is configured by environment variables:
+  s3://  AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL, AWS_ALLOW_HTTP
+  gs://  GOOGLE_SERVICE_ACCOUNT_KEY or GOOGLE_APPLICATION_CREDENTIALS
+  az://  AZURE_STORAGE_ACCOUNT_NAME, AZURE_STORAGE_ACCOUNT_KEY";
+
+#[derive(Debug, Subcommand)]
+enum BackupCommand {
+    /// List the backups in a location, oldest first
+    #[command(after_help = "Examples:\n  ringkv backup list s3://bucket/demo")]
+    List(CatalogArgs),
+    /// Read a backup completely and check it, without a cluster
+    #[command(after_help = VERIFY_EXAMPLES)]
+    Verify {
+        /// ID of the backup, or `latest`
+        #[arg(long, default_value = "latest")]
+        id: Selector,
+        #[command(flatten)]
+        key: KeyArgs,
+        #[command(flatten)]
+        catalog: CatalogArgs,
+    },
+    /// Delete old backups of one cluster
+    #[command(after_help = PRUNE_EXAMPLES)]
+    Prune {
+        #[command(flatten)]
+        retention: RetentionArgs,
+        /// Cluster whose backups to prune, if the location has several
+        #[arg(long, value_name = "ID")]
+        cluster_id: Option<String>,
+        /// Only show what would be deleted
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        catalog: CatalogArgs,
+    },
+}
+
+const VERIFY_EXAMPLES: &str = "\
+Examples:
+  ringkv backup verify /mnt/backups
+  ringkv backup verify s3://bucket/demo --id 20260314T030000.120Z-5f0c91ab --key-file backup.key";
+
+const PRUNE_EXAMPLES: &str = "\
+Examples:
+  ringkv backup prune s3://bucket/demo --keep-last 7 --keep-days 30 --dry-run
+
+A backup stays if either option keeps it, and the newest complete one always stays. Unfinished
+backups are deleted after a week, also without these options. Pruning needs no encryption key.";
+
+#[derive(Debug, Args)]
+struct CatalogArgs {
+    #[arg(help = LOCATION_HELP)]
+    location: PathBuf,
+    #[command(flatten)]
+    storage: StorageArgs,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Clone, Copy, Debug, Args)]
+struct RetentionArgs {
+    /// Keep this many of the cluster's newest backups
+    #[arg(long, value_name = "N")]
+    keep_last: Option<u32>,
+    /// Keep the cluster's backups for this many days
+    #[arg(long, value_name = "N")]
+    keep_days: Option<u32>,
+}
+
+impl From<RetentionArgs> for Retention {
+    fn from(RetentionArgs { keep_last, keep_days }: RetentionArgs) -> Self {
+        Self { keep_last, keep_days }
+    }
+}
+
+/// A result as JSON and as text.
+type Report = (Value, String);
+
+pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
+    let (catalog, (document, text)) = match &args.command {
+        None => return args.job.report(run_to_end(create(args))),
+        Some(BackupCommand::List(catalog)) => (catalog, run_to_end(list(catalog))?),
+        Some(BackupCommand::Verify { id, key, catalog }) => {
+            (catalog, run_to_end(verify(catalog, *id, key))?)
+        }
+        Some(BackupCommand::Prune { retention, cluster_id, dry_run, catalog }) => {
+            let pruning = prune(catalog, cluster_id.as_deref(), (*retention).into(), *dry_run);
+            (catalog, run_to_end(pruning)?)
+        }
+    };
+    Terminal::print_document(catalog.json, &document, |_| text);
+    Ok(())
+}
+
+async fn create(args: &BackupArgs) -> Result<Report, Failure> {
+    let started = Instant::now();
+    let storage = args.storage.open(&args.location.clone().unwrap_or_default())?;
+    let cluster = ClusterClient::from_options(&args.cluster)?.bulk();
+    let options = CreationOptions {
+        key: args.key.read()?,
+        retention: args.retention.into(),
+        verify: !args.no_verify,
+        max_pause: Duration::from_millis(args.max_pause_ms),
+    };
+    let progress = Progress::new();
+    let mut creation = Creation::new(&storage, &options, &progress);
+    let work = args.job.with_timeout(&storage, Box::pin(creation.run(&cluster)));
+    let result = with_progress(&progress, work).await;
+    creation.clean_up().await;
+    let Created { path, summary, pause, pruned } = result?;
+    record(&cluster, summary.bytes).await;
+
+    let (elapsed, pause_ms) = (started.elapsed(), pause.as_micros() as f64 / 1000.0);
+    let mut text = format!(
+        "created backup {} in {}: {}\ntook {}; clients paused for {pause_ms:.1} ms\n",
+        path.id,
+        storage.location(),
+        describe(&summary),
+        humanize::duration(elapsed),
+    );
+    text.extend(pruned.iter().map(|id| format!("pruned backup {id}\n")));
+    let document = json!({
+        "id": path.id,
+        "cluster_id": path.cluster_id,
+        "cluster_name": summary.cluster_name,
+        "created_at": path.id.created_at(),
+        "keys": summary.keys,
+        "bytes": summary.bytes,
+        "chunks": summary.chunks,
+        "encrypted": summary.encrypted,
+        "pause_ms": pause_ms,
+        "seconds": elapsed.as_secs_f64(),
+        "pruned": pruned,
+    });
+    Ok((document, text))
+}
+
+/// Tells the cluster about the backup, for the console. The backup is valid even if this fails.
+async fn record(cluster: &bulk::Cluster, bytes: u64) {
+    let cause = match tokio::time::timeout(MAX_RECORD_TIME, cluster.record_backup(bytes)).await {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the cluster did not respond in time".to_owned(),
+    };
+    Terminal::new()
+        .eprintln(&format!("the backup succeeded, but the console may not show it: {cause}"));
+}
+
+fn describe(summary: &Summary) -> String {
+    let (keys, size) = (humanize::plural(summary.keys, "key"), humanize::bytes(summary.bytes));
+    format!("{keys}, {size}{}", if summary.encrypted { ", encrypted" } else { "" })
+}
+
+async fn list(args: &CatalogArgs) -> Result<Report, Failure> {
+    let storage = args.storage.open(&args.location)?;
+    let backups = backup::list(&storage).await?;
+    for Listed { path, state } in &backups {
+        if let State::Unreadable(defect) = state {
+            Terminal::new().eprintln(&format!("the manifest of backup {} {defect}", path.id));
+        }
+    }
+    let documents = backups.iter().map(|backup| {
+        let summary = backup.summary();
+        json!({
+            "id": backup.path.id,
+            "cluster_id": backup.path.cluster_id,
+            "cluster_name": summary.and_then(|summary| summary.cluster_name.as_ref()),
+            "created_at": backup.path.id.created_at(),
+            "keys": summary.map(|summary| summary.keys),
+            "bytes": summary.map(|summary| summary.bytes),
+            "encrypted": summary.map(|summary| summary.encrypted),
+            "complete": summary.is_some(),
+        })
+    });
+    let rows: Vec<_> = backups.iter().map(row).collect();
+    let text = if rows.is_empty() {
+        format!("no backups in {}\n", storage.location())
+    } else {
+        humanize::table(&["backup", "cluster ID", "cluster", "keys", "size", "state"], &rows)
+    };
+    Ok((json!({"backups": documents.collect::<Value>()}), text))
+}
+
+fn row(backup: &Listed) -> Vec<String> {
+    let summary = backup.summary();
+    let name = summary.and_then(|summary| summary.cluster_name.as_ref());
+    let state = match &backup.state {
+        State::Complete(summary) if summary.encrypted => "complete, encrypted",
+        State::Complete(_) => "complete",
+        State::Unfinished => "unfinished",
+        State::Unreadable(_) => "unreadable",
+    };
+    let cells = [
+        Some(backup.path.id.to_string()),
+        Some(backup.path.cluster_id.clone()),
+        name.map(|name| name.escape_debug().to_string()),
+        summary.map(|summary| humanize::count(summary.keys)),
+        summary.map(|summary| humanize::bytes(summary.bytes)),
+        Some(state.to_owned()),
+    ];
+    cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())).into()
+}
+
+async fn verify(args: &CatalogArgs, selector: Selector, key: &KeyArgs) -> Result<Report, Failure> {
+    let (storage, key, progress) =
+        (args.storage.open(&args.location)?, key.read()?, Progress::new());
+    let work = backup::verify(&storage, selector, key.as_ref(), &progress);
+    let (id, summary) = with_progress(&progress, work).await?;
+    let Summary { keys, bytes, chunks, .. } = summary;
+    let document = json!({"id": id, "keys": keys, "bytes": bytes, "chunks": chunks});
+    Ok((document, format!("backup {id} is intact: {}\n", describe(&summary))))
+}
+
+async fn prune(
+    args: &CatalogArgs,
+    cluster_id: Option<&str>,
+    retention: Retention,
+    is_dry_run: bool,
+) -> Result<Report, Failure> {
+    let (storage, now_ms) = (args.storage.open(&args.location)?, SystemClock::new().unix_ms());
+    let pruning = backup::prune(&storage, cluster_id, retention, now_ms, is_dry_run).await?;
+    let ids = |backups: Vec<Listed>| backups.into_iter().map(|backup| backup.path.id).collect();
+    let (pruned, kept): (Vec<_>, Vec<_>) = (ids(pruning.pruned), ids(pruning.kept));
+    let (prune, keep) = if is_dry_run { ("would prune", "would keep") } else { ("pruned", "kept") };
+    let mut lines: Vec<_> = pruned.iter().map(|id| format!("{prune} backup {id}\n")).collect();
+    lines.push(format!("{keep} {}\n", humanize::plural(kept.len() as u64, "backup")));
+    Ok((json!({"pruned": pruned, "kept": kept}), lines.concat()))
+}

@@ -1,0 +1,252 @@
+//! Shell. `ringkv import`: copies an RDB file or a running Redis into the cluster.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use bulk::Progress;
+use clap::{Args, value_parser};
+use import::{Checked, Error, Options, SourceUrl, Summary};
+use net::ClientTls;
+use serde::Serialize;
+use shard_api::Secret;
+
+use crate::cluster_client::{ClusterClient, block_on};
+use crate::failure::Failure;
+use crate::options::ClusterOptions;
+use crate::options::tls::TlsOptions;
+use crate::output::humanize::{count, duration, plural};
+use crate::output::terminal::Terminal;
+use crate::output::transfer_progress::with_progress;
+
+const FINISH_TIMEOUT_SECONDS: u64 = 60;
+
+/// Copy an RDB file, or a running Redis, Valkey or Redis Cluster, into an empty cluster
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ImportArgs {
+    #[arg(
+        required_unless_present = "finish",
+        help = "An RDB file, or redis://[USER@]HOST[:PORT] of a server or any node of a cluster; \
+                rediss:// uses TLS"
+    )]
+    source: Option<PathBuf>,
+    /// List what does not fit, without writing. Needs no cluster
+    #[arg(long, conflicts_with = "follow")]
+    check: bool,
+    /// Keep copying the server's changes until `ringkv import --finish`
+    #[arg(long)]
+    follow: bool,
+    /// Leave out what does not fit, and list it in this file as JSON lines
+    #[arg(long, value_name = "FILE")]
+    skip_unsupported: Option<PathBuf>,
+    /// File with the source server's password
+    #[arg(long, value_name = "FILE")]
+    source_password_file: Option<PathBuf>,
+    /// File with the CAs to trust for a rediss:// source [default: the public CAs]
+    #[arg(long, value_name = "FILE", conflicts_with = "finish")]
+    source_ca_file: Option<PathBuf>,
+    /// File with a client certificate, if the source requires one
+    #[arg(long, value_name = "FILE", conflicts_with = "finish")]
+    #[arg(requires = "source_client_key_file")]
+    source_client_cert_file: Option<PathBuf>,
+    /// File with the key of the client certificate for the source
+    #[arg(long, value_name = "FILE", requires = "source_client_cert_file")]
+    source_client_key_file: Option<PathBuf>,
+    /// Name to expect in the source's certificates [default: the host in its URL]
+    #[arg(long, value_name = "NAME", conflicts_with = "finish")]
+    source_server_name: Option<String>,
+    /// The cluster's limit on the size of a value [default: 16 MiB]
+    #[arg(long, value_name = "BYTES", value_parser = value_parser!(u32).range(1..))]
+    max_value_bytes: Option<u32>,
+    /// Cut over: wait until the following importer has copied everything, and end it
+    #[arg(long, conflicts_with_all = [
+        "source", "check", "follow", "skip_unsupported", "source_password_file", "max_value_bytes",
+    ])]
+    finish: bool,
+    /// How long --finish waits [default: 60]
+    #[arg(long, value_name = "N", conflicts_with = "source")]
+    timeout_seconds: Option<u64>,
+    #[command(flatten)]
+    cluster: ClusterOptions,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  ringkv import dump.rdb --check             list what would not fit
+  ringkv import dump.rdb
+  ringkv import redis://old:6379 --follow    copy a server, and keep up with its changes
+  ringkv import --finish                     cut over, once the writers have stopped
+  ringkv import rediss://old:6380 --source-ca-file old-ca.crt
+
+An import stops at the first key that does not fit, unless --skip-unsupported is given. If it is
+interrupted, run the same command again.";
+
+enum Source<'a> {
+    File(&'a Path),
+    Server(SourceUrl),
+}
+
+#[derive(Serialize)]
+struct Timed<T> {
+    #[serde(flatten)]
+    result: T,
+    seconds: f64,
+}
+
+pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
+    let source = args.source.as_deref().map(|source| parse_source(source, args)).transpose()?;
+    let (options, progress, started) =
+        (options(args, source.as_ref())?, Progress::new(), Instant::now());
+    if let Some(source) = source.as_ref().filter(|_| args.check) {
+        let checked = block_on(with_progress(&progress, async {
+            match source {
+                Source::File(path) => import::check_file(path, &options, &progress).await,
+                Source::Server(url) => import::check_server(url, &options, &progress).await,
+            }
+        }))?;
+        return report_check(args, checked, started.elapsed());
+    }
+    let cluster = ClusterClient::from_options(&args.cluster)?.bulk();
+    let work = async {
+        match &source {
+            Some(Source::File(path)) => {
+                import::import_file(&cluster, path, &options, &progress).await
+            }
+            Some(Source::Server(url)) => {
+                import::import_server(&cluster, url, &options, &progress).await
+            }
+            None => {
+                let limit = args.timeout_seconds.unwrap_or(FINISH_TIMEOUT_SECONDS);
+                import::finish(&cluster, Duration::from_secs(limit), &progress).await
+            }
+        }
+    };
+    let result = block_on(with_progress(&progress, Box::pin(work)))?;
+    let elapsed = started.elapsed();
+    let document = Timed { result, seconds: elapsed.as_secs_f64() };
+    Terminal::print_document(args.json, &document, |_| describe(args, &result, elapsed));
+    if result.recopied > 0 && !args.follow && !args.finish {
+        Terminal::new().eprintln(&format!(
+            "warning: {} changed or expired during the copy; if clients were writing, the cluster \
+             may lack some of their writes, so run FLUSHALL on it and import with --follow",
+            plural(result.recopied, "key")
+        ));
+    }
+    Ok(())
+}
+
+fn parse_source<'a>(source: &'a Path, args: &ImportArgs) -> Result<Source<'a>, Failure> {
+    match source.to_str().filter(|source| source.contains("://")) {
+        Some(url) => url.parse().map(Source::Server).map_err(Failure::usage),
+        None if args.follow || args.source_password_file.is_some() => Err(Failure::usage(
+            "--follow and --source-password-file need a server, such as redis://HOST:PORT",
+        )),
+        None if source == Path::new("-") => Err(Failure::usage(
+            "standard input cannot be imported, because the data is read twice; save it to a file",
+        )),
+        // A mistyped URL may contain a password, so it is not repeated.
+        None if !source.exists() && source.to_string_lossy().contains(':') => {
+            Err(Failure::usage("there is no such file; for a server, use redis://HOST:PORT"))
+        }
+        None => Ok(Source::File(source)),
+    }
+}
+
+fn options(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Options, Failure> {
+    let password = args.source_password_file.as_deref().map(Secret::read).transpose();
+    let mut options = Options {
+        password: password.map_err(Failure::unavailable)?,
+        tls: source_tls(args, source)?,
+        skip_file: args.skip_unsupported.clone(),
+        follow: args.follow,
+        ..Options::default()
+    };
+    if let Some(bytes) = args.max_value_bytes {
+        options.limits.string_bytes = bytes as usize;
+        options.limits.part_bytes = options.limits.part_bytes.min(bytes as usize);
+    }
+    Ok(options)
+}
+
+/// The nodes of a Redis Cluster usually announce IP addresses. Their certificate is either a shared
+/// one for the name in the URL, or their own for that address.
+fn source_tls(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Vec<ClientTls>, Failure> {
+    let options = TlsOptions {
+        ca_file: args.source_ca_file.clone(),
+        client_cert_file: args.source_client_cert_file.clone(),
+        client_key_file: args.source_client_key_file.clone(),
+        server_name: args.source_server_name.clone(),
+    };
+    match (source, options.any_given()) {
+        (Some(Source::Server(url)), _) if url.is_tls => {
+            let name = options.server_name.clone().unwrap_or_else(|| url.host().to_owned());
+            Ok(options.load_for("--source-", [Some(name), None])?.into())
+        }
+        (_, Some(option)) => Err(Failure::usage(format!(
+            "--source-{option} has no effect without TLS; use a rediss:// URL"
+        ))),
+        (_, None) => Ok(Vec::new()),
+    }
+}
+
+fn report_check(args: &ImportArgs, checked: Checked, elapsed: Duration) -> Result<(), Failure> {
+    let (unsupported, listed) = (checked.unsupported, checked.listed.len() as u64);
+    let document = Timed { result: checked, seconds: elapsed.as_secs_f64() };
+    Terminal::print_document(args.json, &document, |Timed { result, .. }| match unsupported {
+        0 => format!("everything fits ({})\n", plural(result.keys, "key")),
+        _ => result.listed.iter().map(|item| item.to_string() + "\n").collect(),
+    });
+    if unsupported == 0 {
+        return Ok(());
+    }
+    let rest = match &args.skip_unsupported {
+        Some(path) => format!("the full list is in {}", path.display()),
+        None if listed < unsupported => format!(
+            "the first {} are listed; add --skip-unsupported FILE for the full list",
+            count(listed)
+        ),
+        None => "remove what is listed from the source, or import with --skip-unsupported FILE"
+            .to_owned(),
+    };
+    Err(Failure::other(format!("found {}; {rest}", plural(unsupported, "unsupported item"))))
+}
+
+fn describe(args: &ImportArgs, summary: &Summary, elapsed: Duration) -> String {
+    if summary.already_finished {
+        return "the import had already finished; nothing was written\n".to_owned();
+    }
+    let (keys, time) = (plural(summary.keys, "key"), duration(elapsed));
+    let mut text = if args.follow || args.finish {
+        format!("cut over with {keys} at the source; start the writers against ringkv\n")
+    } else {
+        format!("import finished in {time}; the source has {keys}\n")
+    };
+    if summary.expired > 0 {
+        text += &format!("{} had expired\n", plural(summary.expired, "key"));
+    }
+    if summary.existing > 0 {
+        text += &format!("the cluster already had {}\n", plural(summary.existing, "key"));
+    }
+    if summary.skipped > 0 {
+        let file = args.skip_unsupported.as_ref().map(|path| path.display().to_string());
+        let file = file.unwrap_or_else(|| "the importer's --skip-unsupported file".to_owned());
+        text += &format!("skipped {}; see {file}\n", plural(summary.skipped, "unsupported item"));
+    }
+    text
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Target(error) => error.into(),
+            Error::File { .. } | Error::SkipFile { .. } => Self::storage(error.into()),
+            Error::SourceUnavailable { .. } | Error::SourceTls { .. } | Error::NoImporter(_) => {
+                Self::unavailable(error)
+            }
+            _ => Self::other(error),
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! Shell. `ringkv local`: runs a whole cluster on one machine, in one process or several.
+
+mod certificates;
+mod cluster_file;
+mod component;
+mod controller;
+mod conversion;
+mod data_dir;
+mod environment;
+mod fleet;
+mod http;
+mod in_process;
+mod limits;
+mod log_file;
+mod ports;
+mod process;
+mod ready;
+mod scheduling;
+mod secrets;
+mod settings;
+mod supervised;
+mod supervisor;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use handoff::ClusterId;
+use rebalance::{FileRingStore, RingStore as _};
+use ring::{DatabaseSet, Placement};
+use shell::open_files::{self, Purpose};
+use shell::rng::{OsRng, Rng};
+
+use self::certificates::{Certificates, PublicTls};
+use self::cluster_file::{ClusterFile, check_hosts};
+use self::data_dir::DataDir;
+pub(crate) use self::environment::USERS_VARIABLE;
+use self::in_process::SharedResources;
+use self::limits::Limits;
+use self::ports::PublicPort;
+pub(crate) use self::ports::free_ports;
+use self::secrets::{SecretPaths, Secrets};
+use self::settings::Settings;
+use self::supervised::ProcessMode;
+use self::supervisor::RunOptions;
+use crate::cluster_client::block_on;
+use crate::failure::Failure;
+use crate::options::{Durability, placement, virtual_nodes};
+use crate::output::logging;
+use crate::output::terminal::Terminal;
+
+/// Run a cluster on this machine
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct LocalArgs {
+    /// Number of shards in a new cluster [default: 3]
+    #[arg(long = "shards", visible_alias = "nodes", value_name = "N")]
+    #[arg(value_parser = local_shard_count())]
+    nodes: Option<u16>,
+    /// Data directory; if it already holds a cluster, that cluster is restarted
+    #[arg(long, value_name = "DIR", default_value = "./ringkv-data")]
+    data: PathBuf,
+    /// Port for Redis clients [default: 6379; saved]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    resp_port: Option<u16>,
+    /// Port for the HTTP API [default: 5000; saved]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    http_port: Option<u16>,
+    /// Listen address for both ports; unless the network is trusted, also use --tls-dir and a
+    /// password
+    #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
+    bind: IpAddr,
+    /// Require TLS on both ports, with tls.crt and tls.key from this directory, and client
+    /// certificates if it has client-ca.crt; the files are reloaded when they change
+    #[arg(long, value_name = "DIR")]
+    tls_dir: Option<PathBuf>,
+    /// File with the client password, reread at each login [default: no password; saved]
+    #[arg(long, value_name = "FILE", value_parser = absolute)]
+    password_file: Option<PathBuf>,
+    /// Remove the saved password requirement
+    #[arg(long, conflicts_with = "password_file")]
+    no_password: bool,
+    /// File with lines of NAME ROLE PASSWORD, where ROLE is read, write or admin; it is reloaded
+    /// when it changes [default: $RINGKV_USERS_FILE; saved]
+    #[arg(long, value_name = "FILE", value_parser = absolute)]
+    users_file: Option<PathBuf>,
+    /// Stop using the saved users file
+    #[arg(long, conflicts_with = "users_file")]
+    no_users: bool,
+    /// File with the token that authenticates internal traffic [default: generated in
+    /// DIR/cluster.token if clients must authenticate]
+    #[arg(long, value_name = "FILE", value_parser = absolute)]
+    token_file: Option<PathBuf>,
+    /// When to fsync writes: always (before replying) or everysec [default: always; saved]
+    #[arg(long, value_enum, hide_possible_values = true)]
+    durability: Option<Durability>,
+    /// Token placement in a new cluster: balanced (even shares) or classic (plain MD5) [default:
+    /// balanced]
+    #[arg(long, value_parser = placement)]
+    placement: Option<Placement>,
+    /// Number of tokens (virtual nodes) per shard in a new cluster [default: 100]
+    #[arg(long, value_name = "N", value_parser = virtual_nodes())]
+    virtual_nodes: Option<u16>,
+    /// Keep all keys of database N on one shard, so that any command, script or transaction can
+    /// combine them; repeatable; in an existing cluster, the database must be empty [saved]
+    #[arg(long, value_name = "N", value_parser = database())]
+    colocate_db: Vec<u8>,
+    /// Spread the keys of database N over all shards again, once it is empty; repeatable
+    #[arg(long, value_name = "N", value_parser = database())]
+    no_colocate_db: Vec<u8>,
+    /// Rate limit for each shard's outgoing data transfers, or 0 for none [default: 0; saved]
+    #[arg(long, value_name = "BYTES", value_parser = rate)]
+    max_bytes_per_second: Option<u64>,
+    /// Run the router and each shard in separate, supervised processes, at some cost in throughput
+    #[arg(long, visible_alias = "apart")]
+    separate_processes: bool,
+    /// Replication factor, 1 or 3; with 3, each replica runs in its own process [default: 1; saved]
+    #[arg(long, visible_alias = "copies", value_name = "N", value_parser = replication_factor)]
+    replication_factor: Option<u16>,
+    /// How long a replica may be missing before it is replaced on another host
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    #[arg(value_parser = clap::value_parser!(u32).range(3..))]
+    replace_after: u32,
+    /// Use leader leases; set to false if the clock can stop while the machine is paused, and every
+    /// command waits for a quorum instead [default: true; saved]
+    #[arg(long, value_name = "BOOL", hide_possible_values = true)]
+    leases: Option<bool>,
+    #[command(flatten)]
+    limits: Limits,
+    /// Create the cluster without hash tags, to test compatibility with older clusters
+    #[arg(long, hide = true)]
+    without_hash_tags: bool,
+    /// Internal address of the shards and the coordinator, for tests that inject network faults
+    /// with a proxy that forwards to 127.0.0.1
+    #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), hide = true)]
+    reached_at: IpAddr,
+    /// Port of the coordinator, for tests that query it directly [default: any free port]
+    #[arg(long, value_name = "PORT", default_value_t = 0, hide = true)]
+    coordinator_port: u16,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  ringkv local                                     three shards, data in ./ringkv-data
+  ringkv local --shards 5 --data /var/lib/ringkv
+  ringkv local --replication-factor 3              survive the loss of any one replica
+  ringkv local --colocate-db 2                     put database 2 on one shard, for a job queue
+  ringkv local --resp-port 7379 --http-port 7500   run next to Redis or another cluster
+  ringkv local --durability everysec               faster writes; a power failure can lose 1 s
+  ringkv local --password-file password.txt        require AUTH, now and after restarts
+  ringkv local --tls-dir tls                       require TLS; see `ringkv certs`
+
+Options marked \"saved\" are stored in the data directory, and apply until a later start overrides
+them. Press Ctrl-C to stop the cluster. Set RUST_LOG=info or debug for more detailed logs.";
+
+/// Maximum number of shards on one machine. Each shard does background work even when idle.
+const MAX_SHARDS: usize = 64;
+
+/// Default client limit of the router. It is lowered if the open-file limit requires it.
+const MAX_CLIENTS: usize = 10_000;
+
+/// Minimum transfer rate in bytes per second. A slower rebalance would take impractically long.
+const MIN_RATE: u64 = 1_024;
+
+fn rate(text: &str) -> Result<u64, String> {
+    match text.parse() {
+        Ok(rate) if rate == 0 || rate >= MIN_RATE => Ok(rate),
+        Ok(_) => Err(format!("must be at least {MIN_RATE}, or 0 for no limit")),
+        Err(error) => Err(format!("{error}")),
+    }
+}
+
+/// Makes a path independent of the working directory, which may differ at the next start. Symlinks
+/// are not resolved, because their targets may change.
+fn absolute(text: &str) -> std::io::Result<PathBuf> {
+    std::path::absolute(text)
+}
+
+pub(crate) fn replication_factor(text: &str) -> Result<u16, String> {
+    match text {
+        "1" => Ok(1),
+        "3" => Ok(3),
+        _ => Err("must be 1 or 3 (two replicas cannot tolerate a failure)".to_owned()),
+    }
+}
+
+fn database() -> clap::builder::RangedI64ValueParser<u8> {
+    clap::value_parser!(u8).range(0..i64::from(DatabaseSet::CAPACITY))
+}
+
+fn local_shard_count() -> clap::builder::RangedI64ValueParser<u16> {
+    clap::value_parser!(u16).range(1..=MAX_SHARDS as i64)
+}
+
+/// Hides the coordinator's warnings, because lasting problems are printed as `waiting:` lines.
+const LOG_FILTER: &str = "warn,rebalance=error";
+/// How long to wait for the processes of a previous run to exit and release their ports.
+const PREVIOUS_RUN_TIMEOUT: Duration = Duration::from_secs(12);
+
+pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
+    let terminal = Terminal::new();
+    environment::drop_pod_variables(args.users_file.is_some() || args.no_users, &terminal)?;
+    logging::start(LOG_FILTER, &terminal)?;
+
+    check_databases(args)?;
+    let public_tls = args.tls_dir.as_deref().map(PublicTls::open).transpose()?;
+    let data = DataDir::open(&args.data)?;
+    let new_id = ClusterId(OsRng.next_u128());
+    let Settings { mut cluster, is_new, notes } =
+        settings::resolve(args, data.load().map_err(Failure::storage)?, new_id);
+    for note in notes {
+        terminal.eprintln(&format!("note: {note}"));
+    }
+    check_hosts(cluster.desired.len(), cluster.replication_factor).map_err(|reason| {
+        let remedy = if is_new {
+            "use --shards 3"
+        } else {
+            "start without --replication-factor, and run `ringkv scale 3` first"
+        };
+        Failure::usage(format!("{reason}; {remedy}"))
+    })?;
+    let (resp, http) = (cluster.resp_port, cluster.http_port);
+    if resp == http {
+        return Err(Failure::usage("--resp-port and --http-port must differ"));
+    }
+    let wait = if is_new { Duration::ZERO } else { PREVIOUS_RUN_TIMEOUT };
+    let resp = PublicPort {
+        address: SocketAddr::new(args.bind, resp),
+        option: "--resp-port",
+        usual_owner: "a Redis server",
+    };
+    let http = PublicPort {
+        address: SocketAddr::new(args.bind, http),
+        option: "--http-port",
+        usual_owner: "another program (on macOS: AirPlay)",
+    };
+    resp.wait_until_free(wait, &terminal)?;
+    http.wait_until_free(wait, &terminal)?;
+    ports::wait_until_all_free(&cluster.internal_ports(), wait);
+    let secrets = open_secrets(args, &data, &cluster)?;
+    let ring = FileRingStore::new(data.ring_document());
+    let document = block_on(async { ring.load().await.map_err(|it| Failure::storage(it.into())) })?;
+    conversion::convert(&data, &mut cluster, document.as_ref()).map_err(Failure::storage)?;
+    data.store(&cluster).map_err(Failure::storage)?;
+    let certificates = Certificates::open(public_tls, &data, cluster.cluster_id, &terminal)?;
+
+    scheduling::use_batch_scheduling();
+    let mode = match args.separate_processes || cluster.replication_factor > 1 {
+        true => ProcessMode::ChildProcesses,
+        false => ProcessMode::InProcess(SharedResources::new(scheduling::router_threads())),
+    };
+    let max_clients = cluster.limits.max_clients.map_or(MAX_CLIENTS, |n| n as usize);
+    let options = RunOptions {
+        public: http.address,
+        coordinator_port: args.coordinator_port,
+        advertised_ip: args.reached_at,
+        max_clients: open_files::cap_to_quota(max_clients, Purpose::Clients),
+        secrets,
+        certificates,
+        mode,
+        hash_tags: !args.without_hash_tags,
+        replace_after: Duration::from_secs(args.replace_after.into()),
+        terminal,
+    };
+    block_on(supervisor::run(data, cluster, options))
+}
+
+fn check_databases(args: &LocalArgs) -> Result<(), Failure> {
+    if let Some(both) = args.colocate_db.iter().find(|it| args.no_colocate_db.contains(it)) {
+        return Err(Failure::usage(format!(
+            "use only one of --colocate-db {both} and --no-colocate-db {both}"
+        )));
+    }
+    Ok(())
+}
+
+fn open_secrets(
+    args: &LocalArgs,
+    data: &DataDir,
+    cluster: &ClusterFile,
+) -> Result<Secrets, Failure> {
+    let paths = SecretPaths {
+        password: cluster.password_file.clone(),
+        users: cluster.users_file.clone(),
+        token: args.token_file.clone(),
+    };
+    Secrets::open(paths, data.token())
+}

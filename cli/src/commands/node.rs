@@ -1,0 +1,206 @@
+//! Shell. `ringkv node`: runs a storage process, which serves a shard or hosts replicas.
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use handoff::ClusterId;
+use kvnode::{
+    Access, Addresses, Config, HandoffLimits, ReplicaAssignment, ReplicaConfig, RingSource,
+    RunError, ScanPauses, StoreConfig,
+};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::LocalPoolHandle;
+
+use crate::failure::Failure;
+use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions};
+use crate::output::logging;
+use crate::output::terminal::Terminal;
+
+/// Run a storage process, which serves a shard or hosts replicas
+#[derive(Debug, Args)]
+// A host starts each replica with the host's own arguments, followed by overrides.
+#[command(after_help = EXAMPLES, args_override_self = true)]
+pub(crate) struct NodeArgs {
+    /// Name of the shard, such as kv-1
+    #[arg(long)]
+    name: String,
+    /// Cluster ID, as 32 hexadecimal digits
+    #[arg(long, value_name = "ID")]
+    cluster: ClusterId,
+    /// Data directory, which must not be shared with another process
+    #[arg(long, value_name = "DIR")]
+    data: PathBuf,
+    /// Listen address for routers and Redis clients
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6400")]
+    resp: SocketAddr,
+    /// Listen address for health checks, metrics and the admin API
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6401")]
+    http: SocketAddr,
+    /// Listen address for handoffs from other shards
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6402")]
+    peer: SocketAddr,
+    /// Listen address for a port that serves only /metrics, in plaintext [env:
+    /// RINGKV_METRICS_ADDRESS]
+    #[arg(long, value_name = "IP:PORT")]
+    metrics: Option<SocketAddr>,
+    /// Listen address for replication; runs this process as one replica of the shard
+    #[arg(long, value_name = "IP:PORT", requires_all = ["host", "group"])]
+    copy: Option<SocketAddr>,
+    /// Name of the host that runs this replica
+    #[arg(long, value_name = "NAME", requires = "copy")]
+    host: Option<String>,
+    /// ID of the replica group, which must match the ID in the data directory
+    #[arg(long, value_name = "ID", requires = "copy")]
+    group: Option<u64>,
+    /// Confirm leadership with a quorum for every command instead of using leases
+    #[arg(long)]
+    no_leases: bool,
+    /// Run as a host of `ringkv local`, and write the replicas' logs to this directory
+    #[arg(long, value_name = "DIR", requires = "coordinator", hide = true)]
+    replica_logs: Option<PathBuf>,
+    /// Coordinator that provides the hash ring
+    #[arg(long, value_name = "URL", required_unless_present = "kubernetes")]
+    coordinator: Option<String>,
+    /// KvCluster to read the hash ring from, instead of a coordinator
+    #[arg(long, value_name = "NAMESPACE/NAME", conflicts_with = "coordinator")]
+    kubernetes: Option<ClusterName>,
+    /// When to fsync writes: always (before replying) or everysec (a power failure can lose the
+    /// last second)
+    #[arg(long, value_enum, default_value_t, hide_possible_values = true)]
+    durability: Durability,
+    /// Maximum size of a value
+    #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
+    max_value_bytes: usize,
+    /// Maximum number of connections
+    #[arg(long, value_name = "N", default_value_t = 10_000)]
+    max_clients: usize,
+    /// Memory limit for all client buffers; above it, the client that uses the most is disconnected
+    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
+    max_clients_bytes: usize,
+    /// Memory for this process and its replicas, from which caches and write buffers are sized
+    /// [default: the limit of the container or cgroup]
+    #[arg(long, value_name = "BYTES")]
+    memory_bytes: Option<u64>,
+    /// Size of the read cache [default: a quarter of the shard's memory, or 32 MiB without a limit]
+    #[arg(long, value_name = "BYTES")]
+    cache_bytes: Option<u64>,
+    /// Disk space to reserve so that deletes still work when the disk is full
+    #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
+    disk_reserve_bytes: u64,
+    /// How long to keep data on disk after it has moved to another shard
+    #[arg(long, value_name = "SECONDS", default_value_t = DELETE_AFTER)]
+    delete_after: u64,
+    #[command(flatten)]
+    access: AccessOptions,
+    #[command(flatten)]
+    process: ProcessOptions,
+}
+
+/// Stands in for `--metrics` in pods, because older images would reject the flag.
+const METRICS_VARIABLE: &str = "RINGKV_METRICS_ADDRESS";
+
+/// The default of `--delete-after`, in seconds.
+const DELETE_AFTER: u64 = HandoffLimits::DEFAULT.trim_delay.as_secs();
+
+const EXAMPLES: &str = "\
+Examples:
+  ringkv node --name kv-0 --cluster 0123456789abcdef0123456789abcdef --data /var/lib/kv-0 \\
+      --coordinator http://127.0.0.1:31000
+  ringkv node --name demo-0 --cluster 0123456789abcdef0123456789abcdef --data /data \\
+      --resp 0.0.0.0:6400 --http 0.0.0.0:6401 --peer 0.0.0.0:6402 --kubernetes default/demo \\
+      --token-file /etc/ringkv/token";
+
+pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
+    logging::start(logging::FILTER, &Terminal::new())?;
+    let arguments = std::env::args_os().skip(1).collect();
+    kvnode::run(&Config { arguments, ..configure(args)? }).map_err(failure)
+}
+
+/// Runs a host inside this process until `stop` is cancelled. `arguments` is the raw command line
+/// from which `args` was parsed. The host passes it on to the replicas that it starts.
+pub(crate) fn run_in_process(
+    args: NodeArgs,
+    arguments: Vec<OsString>,
+    scan_pauses: ScanPauses,
+    threads: &LocalPoolHandle,
+    stop: &CancellationToken,
+) -> Result<(), Failure> {
+    let config = Config { arguments, scan_pauses, ..configure(args)? };
+    kvnode::run_on_pool(&config, threads, stop).map_err(failure)
+}
+
+fn failure(error: RunError) -> Failure {
+    Failure::with_code(error.exit_code(), error.into())
+}
+
+fn configure(args: NodeArgs) -> Result<Config, Failure> {
+    let (token, password) = args.access.read()?;
+    if password.is_some() && token.is_none() {
+        let text = "--password-file requires --token-file, or routers could not connect; use the \
+                    same token for all shards and routers";
+        return Err(Failure::usage(text));
+    }
+    let tls = args.access.internal_tls()?;
+    let metrics_address = metrics_address(&args)?;
+    Ok(Config { access: Access { token, password, tls }, metrics_address, ..config(args) })
+}
+
+fn metrics_address(args: &NodeArgs) -> Result<Option<SocketAddr>, Failure> {
+    let variable = std::env::var_os(METRICS_VARIABLE).filter(|it| !it.is_empty());
+    let address = match (args.metrics, variable) {
+        (None, Some(text)) => Some(text.to_string_lossy().parse().map_err(|_| {
+            Failure::usage(format!("{METRICS_VARIABLE} must be an address such as [::]:6403"))
+        })?),
+        (given, _) => given,
+    };
+    if address.is_some() && args.http.port() == 0 {
+        return Err(Failure::usage("the metrics port needs a fixed port in --http instead of 0"));
+    }
+    Ok(address)
+}
+
+fn config(args: NodeArgs) -> Config {
+    let addresses = Addresses {
+        resp: args.resp,
+        http: args.http,
+        peer: args.peer,
+        ring_source: match args.kubernetes {
+            Some(cluster) => cluster.into(),
+            None => RingSource::Coordinator(args.coordinator.unwrap_or_default()),
+        },
+    };
+    let replication = args.copy.map(|address| ReplicaConfig {
+        address,
+        assignment: ReplicaAssignment {
+            group: args.group.unwrap_or_default(),
+            host: args.host.unwrap_or_default(),
+        },
+        uses_leases: !args.no_leases,
+    });
+    let defaults = Config::new(args.name, args.cluster, args.data, addresses);
+    let mut defaults = Config { replication, ..defaults };
+    if let Some(n_bytes) = args.memory_bytes.or_else(shell::memory::limit_bytes) {
+        defaults = defaults.fit_into(n_bytes);
+    }
+    Config {
+        replica_logs: args.replica_logs,
+        exit_with_stdin: args.process.exit_with_stdin,
+        store: StoreConfig {
+            durability: args.durability.into(),
+            cache_bytes: args.cache_bytes.unwrap_or(defaults.store.cache_bytes),
+            disk_reserve_bytes: args.disk_reserve_bytes,
+            ..defaults.store
+        },
+        value_bytes_max: args.max_value_bytes,
+        clients_max: args.max_clients,
+        clients_bytes_max: args.max_clients_bytes,
+        handoff: HandoffLimits {
+            trim_delay: Duration::from_secs(args.delete_after),
+            ..HandoffLimits::DEFAULT
+        },
+        ..defaults
+    }
+}

@@ -1,0 +1,142 @@
+//! Shell. `ringkv router`: runs a router, which forwards client commands to the shards.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use net::{Scope, Tls};
+use router::{Access, Config, Source};
+use shard_api::UsersFile;
+use tokio_util::task::LocalPoolHandle;
+
+use crate::failure::Failure;
+use crate::options::{AccessOptions, ClusterName, ProcessOptions};
+use crate::output::logging;
+use crate::output::terminal::Terminal;
+
+/// Run a router, which forwards client commands to the shards
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct RouterArgs {
+    /// Listen address for Redis clients
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6379")]
+    resp: SocketAddr,
+    /// Listen address for the HTTP API, health checks and metrics
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:5000")]
+    http: SocketAddr,
+    /// Coordinator that provides the hash ring and the shard addresses
+    #[arg(long, value_name = "URL", required_unless_present = "kubernetes")]
+    coordinator: Option<String>,
+    /// KvCluster to read the hash ring from, instead of a coordinator
+    #[arg(long, value_name = "NAMESPACE/NAME", conflicts_with = "coordinator")]
+    kubernetes: Option<ClusterName>,
+    /// Number of worker threads [default: one per CPU]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    threads: Option<u16>,
+    /// Maximum number of connected Redis clients
+    #[arg(long, value_name = "N", default_value_t = 10_000)]
+    max_clients: usize,
+    /// Memory limit for all client buffers; above it, the client that uses the most is disconnected
+    /// [default: half of the memory limit, between 64 MiB and 1 GiB]
+    #[arg(long, value_name = "BYTES")]
+    max_clients_bytes: Option<usize>,
+    /// Maximum size of a value; shards enforce their own limit too
+    #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
+    max_value_bytes: usize,
+    /// Timeout for connecting to a shard and for its replies
+    #[arg(long, visible_alias = "server-wait-ms", value_name = "MS", default_value_t = 5_000)]
+    shard_timeout_ms: u64,
+    /// How long a command may wait while its key is being moved
+    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    refusal_wait_ms: u64,
+    /// How long to keep accepting clients after SIGTERM while /readyz fails; a second SIGTERM ends
+    /// the delay
+    #[arg(long, value_name = "MS", default_value_t = 0)]
+    drain_delay_ms: u64,
+    /// Directory with tls.crt and tls.key for TLS on both ports, reread every second; a
+    /// client-ca.crt in it makes client certificates mandatory [env: RINGKV_TLS_DIR]
+    #[arg(long, value_name = "DIR")]
+    tls_dir: Option<PathBuf>,
+    #[command(flatten)]
+    access: AccessOptions,
+    /// File with lines of NAME ROLE PASSWORD, where ROLE is read, write or admin; it is reloaded
+    /// when it changes [env: RINGKV_USERS_FILE]
+    #[arg(long, value_name = "FILE")]
+    users_file: Option<PathBuf>,
+    #[command(flatten)]
+    process: ProcessOptions,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  ringkv router --coordinator http://127.0.0.1:31000
+  ringkv router --resp 0.0.0.0:6379 --http 0.0.0.0:5000 --kubernetes default/demo \\
+      --token-file /etc/ringkv/token --password-file /etc/ringkv/password \\
+      --drain-delay-ms 5000";
+
+pub(crate) fn run(args: RouterArgs) -> Result<(), Failure> {
+    let exit_with_stdin = args.process.exit_with_stdin;
+    // Loading the certificates may log warnings.
+    logging::start(logging::FILTER, &Terminal::new())?;
+    let config = configure(args)?;
+    router::run(config, exit_with_stdin).map_err(Failure::from_process)
+}
+
+/// Runs a router inside this process until `stopped` completes.
+pub(crate) fn run_in_process(
+    args: RouterArgs,
+    threads: &LocalPoolHandle,
+    stopped: impl Future<Output = ()>,
+) -> Result<(), Failure> {
+    let config = configure(args)?;
+    router::run_on_pool(config, threads, stopped).map_err(Failure::from_process)
+}
+
+fn configure(args: RouterArgs) -> Result<Config, Failure> {
+    let source = match args.kubernetes {
+        Some(cluster) => cluster.into(),
+        None => Source::Coordinator(args.coordinator.unwrap_or_default()),
+    };
+    let memory_bytes = shell::memory::limit_bytes().unwrap_or(u64::MAX);
+    let defaults = Config::new(args.resp, args.http, source);
+    let defaults =
+        Config { value_bytes_max: args.max_value_bytes, ..defaults }.fit_into(memory_bytes);
+    let (token, password) = args.access.read()?;
+    Ok(Config {
+        users: open_users(args.users_file, token.is_some())?,
+        access: Access { token, password, tls: args.access.internal_tls()? },
+        client_tls: watch_tls(args.tls_dir)?,
+        drain_delay: Duration::from_millis(args.drain_delay_ms),
+        threads: args.threads.map_or(defaults.threads, usize::from),
+        clients_max: args.max_clients,
+        clients_bytes_max: args.max_clients_bytes.unwrap_or(defaults.clients_bytes_max),
+        shard_timeout: Duration::from_millis(args.shard_timeout_ms),
+        retry_timeout: Duration::from_millis(args.refusal_wait_ms),
+        ..defaults
+    })
+}
+
+/// Watches the TLS directory that the option or else the environment names.
+fn watch_tls(option: Option<PathBuf>) -> Result<Tls, Failure> {
+    let Some(dir) = path_or_variable(option, "RINGKV_TLS_DIR") else { return Ok(Tls::default()) };
+    Tls::watch(&dir, Scope::Clients)
+        .map_err(|error| Failure::unavailable(format!("--tls-dir: {error}")))
+}
+
+fn path_or_variable(option: Option<PathBuf>, variable: &str) -> Option<PathBuf> {
+    option.or_else(|| std::env::var_os(variable).filter(|path| !path.is_empty()).map(PathBuf::from))
+}
+
+/// Opens the users file that the option or else the environment names.
+fn open_users(option: Option<PathBuf>, has_token: bool) -> Result<Option<UsersFile>, Failure> {
+    let Some(path) = path_or_variable(option, "RINGKV_USERS_FILE") else { return Ok(None) };
+    if !has_token {
+        return Err(Failure::usage(
+            "--users-file requires --token-file, because shards without a token serve anyone; \
+             give the shards the same token, and a --password-file",
+        ));
+    }
+    let users = UsersFile::open(path);
+    users.map(Some).map_err(|error| Failure::unavailable(format!("--users-file: {error}")))
+}

@@ -1,0 +1,255 @@
+//! Shell. `ringkv status`: shows the shards, their data, and any rebalance in progress.
+
+use std::time::Duration;
+
+use clap::Args;
+use rebalance::{ColocatedDatabase, ListedKey, ShardStatus, Status};
+
+use crate::cluster_api;
+use crate::cluster_client::{ClusterClient, block_on};
+use crate::failure::Failure;
+use crate::options::ClusterOptions;
+use crate::output::humanize;
+use crate::output::progress::Tracker;
+use crate::output::reasons;
+use crate::output::replica_report;
+use crate::output::terminal::Terminal;
+
+/// Show the shards, their data, and any rebalance in progress
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    cluster: ClusterOptions,
+    /// Print JSON with the fields epoch, state, reasons, servers, rebalance, last_rebalance, lost,
+    /// colocated_databases, hot_keys, large_keys and router
+    #[arg(long)]
+    json: bool,
+}
+
+/// Minimum lag that is reported. A follower with less counts as in sync.
+const MIN_REPORTED_LAG: Duration = Duration::from_secs(1);
+
+const EXAMPLES: &str = "\
+Examples:
+  ringkv status
+  ringkv status --url http://localhost:5001
+  ringkv status --url https://kv.example.org:5000 --ca-file ca.crt --user ops --password-file pw
+  ringkv status --json | jq '.servers[].keys'";
+
+pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
+    let response =
+        block_on(async { ClusterClient::from_options(&args.cluster)?.status("/status").await })?;
+    let pauses = response.router.and_then(|router| humanize::write_pause(&router.write_pause));
+    let pauses = pauses.map_or_else(String::new, |pauses| pauses + "\n");
+    Terminal::print_document(args.json, &response.json, |_| text(&response.status) + &pauses);
+    Ok(())
+}
+
+fn shard_table(status: &Status) -> String {
+    let mut header = vec!["shard", "address", "role", "ready", "keys", "bytes", "ring share"];
+    let is_replicated = status.shards.iter().any(|shard| shard.replication.is_some());
+    if is_replicated {
+        header.extend(["replicas", "leader", "hosts"]);
+    }
+    let rows: Vec<Vec<String>> = status
+        .shards
+        .iter()
+        .map(|shard| {
+            let replication = shard.replication.iter().flat_map(|it| {
+                [
+                    format!("{}/{}", it.in_sync, it.desired),
+                    it.leader.clone().unwrap_or_else(|| "-".into()),
+                    it.hosts.keys().cloned().collect::<Vec<_>>().join(","),
+                ]
+            });
+            let mut row = vec![
+                shard.name.clone(),
+                shard.address.clone().unwrap_or_else(|| "-".into()),
+                cluster_api::name_of(&shard.role),
+                if shard.ready { "yes" } else { "no" }.into(),
+                humanize::count(shard.keys),
+                humanize::bytes(shard.bytes),
+                humanize::percent(shard.ring_share),
+            ];
+            row.extend(replication);
+            row.resize(header.len(), "-".to_owned());
+            row.push(humanize::count(shard.commands_per_second));
+            row
+        })
+        .collect();
+    header.push("commands/s");
+    humanize::table(&header, &rows)
+}
+
+/// Renders a status as `ringkv status` prints it.
+pub(crate) fn text(status: &Status) -> String {
+    let keys = status.shards.iter().map(|shard| shard.keys).sum();
+    let mut text = format!(
+        "{}\nepoch {}, {}, {}{}\n",
+        shard_table(status),
+        status.epoch,
+        humanize::plural(status.shards.len() as u64, "shard"),
+        humanize::plural(keys, "key"),
+        if status.rebalance.is_some() { " (estimated during the rebalance)" } else { "" },
+    );
+    for ColocatedDatabase { database, shard } in &status.colocated_databases {
+        let shard = shard.as_deref().unwrap_or("an unreachable shard");
+        text.push_str(&format!("database {database} is colocated on {shard}\n"));
+    }
+    if let Some(rebalance) = &status.rebalance {
+        let tracker = Tracker::new(Duration::ZERO, rebalance);
+        text.push_str(&format!("{}: {}\n", tracker.title(), tracker.overall().text()));
+        for pair in tracker.pairs() {
+            text.push_str(&format!("  {}  {}\n", pair.title, pair.text()));
+        }
+    }
+    for shard in &status.shards {
+        if let Some(replication) =
+            shard.replication.as_ref().filter(|replication| !replication.settled)
+        {
+            text.push_str(&format!("{}: {}\n", shard.name, replica_report::text(replication)));
+        }
+        text.extend(lag_lines(shard));
+        if let Some(error) = shard.error.as_ref().filter(|_| shard.ready) {
+            text.push_str(&format!("{}: {error}\n", shard.name));
+        }
+    }
+    for reason in reasons::collect(status) {
+        text.push_str(&reason);
+        text.push('\n');
+    }
+    text + &key_tables(status)
+}
+
+fn lag_lines(shard: &ShardStatus) -> impl Iterator<Item = String> {
+    let lags = shard.replication.iter().flat_map(|replication| &replication.lag_ms);
+    lags.filter_map(|(host, lag_ms)| {
+        let lag = Some(Duration::from_millis(*lag_ms)).filter(|lag| *lag >= MIN_REPORTED_LAG)?;
+        let (name, lag) = (&shard.name, humanize::duration(lag));
+        Some(format!("{name}: the replica on {host} is {lag} behind the leader\n"))
+    })
+}
+
+/// Renders the hot keys and the large keys, omitting an empty table.
+fn key_tables(status: &Status) -> String {
+    let hot = status.hot_keys.iter().map(|ListedKey { key, shard }| {
+        let (rate, share) = (humanize::count(key.commands_per_second), key.share * 100.0);
+        let share = format!("{share:.0} %");
+        vec![key.name.to_string(), key.name.database.to_string(), shard.clone(), rate, share]
+    });
+    let large = status.large_keys.iter().map(|ListedKey { key, shard }| {
+        let bytes = humanize::bytes(key.bytes);
+        vec![key.name.to_string(), key.name.database.to_string(), shard.clone(), bytes]
+    });
+    let tables: [(&[&str], Vec<_>); 2] = [
+        (&["hot key", "database", "shard", "commands/s", "of its shard"], hot.collect()),
+        (&["large key", "database", "shard", "bytes"], large.collect()),
+    ];
+    let tables = tables.iter().filter(|(_, rows)| !rows.is_empty());
+    tables.flat_map(|(header, rows)| ["\n".to_owned(), humanize::table(header, rows)]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use handoff::{Incarnation, Shard};
+    use rebalance::{LostVolume, PairProgress, Rebalance, ReplicationStatus, ShardRole};
+    use shard_api::{HotKey, KeyName, LargeKey, SyncState};
+
+    use super::*;
+
+    #[test]
+    fn the_output_shows_shards_progress_and_reasons_for_waiting() {
+        let shard = |name: &str, role, keys| ShardStatus {
+            name: name.into(),
+            address: (role == ShardRole::Member).then(|| "127.0.0.1:7001".into()),
+            ready: role == ShardRole::Member,
+            role,
+            keys,
+            bytes: keys * 1_024,
+            commands_per_second: keys * 2,
+            ring_share: 0.5,
+            error: Some("a file cannot be read".into()),
+            ..ShardStatus::default()
+        };
+        let (source, target) = ("kv-0".into(), "kv-1".into());
+        let (keys_moved, keys_total, bytes_moved) = (10, 40, 10);
+        let pairs = vec![PairProgress { source, target, keys_moved, keys_total, bytes_moved }];
+        let rebalance = Rebalance {
+            from: 1,
+            to: 2,
+            pairs,
+            keys_moved,
+            keys_total,
+            bytes_moved,
+            ..Rebalance::default()
+        };
+        let status = Status {
+            epoch: 7,
+            shards: vec![
+                shard("kv-0", ShardRole::Member, 1_200),
+                shard("kv-1", ShardRole::Joining, 0),
+            ],
+            rebalance: Some(rebalance),
+            reasons: vec!["kv-1 is unreachable".into()],
+            lost: vec![LostVolume {
+                shard: Shard { name: "kv-2".into(), incarnation: Incarnation(10) },
+                share: 0.25,
+                ranges: ring::RangeSet::default(),
+            }],
+            ..Status::default()
+        };
+        assert_eq!(
+            text(&status),
+            "\
+shard         address     role  ready   keys    bytes  ring share  commands/s
+kv-0   127.0.0.1:7001   member    yes  1,200  1.2 MiB     50.00 %       2,400
+kv-1                -  joining     no      0      0 B     50.00 %           0
+
+epoch 7, 2 shards, 1,200 keys (estimated during the rebalance)
+rebalance 1 -> 2 shards: 10/40 keys  10 B  handoffs 0/0
+  kv-0 -> kv-1  10/40 keys  10 B  done
+kv-0: a file cannot be read
+waiting: kv-1 is unreachable
+lost: the volume of kv-2 is missing, with 25.00 % of the keys; \
+restore it, or accept the loss with `ringkv accept-loss kv-2`
+"
+        );
+    }
+
+    #[test]
+    fn the_output_shows_lagging_replicas_and_hot_and_large_keys() {
+        let replication = ReplicationStatus {
+            desired: 3,
+            in_sync: 2,
+            leader: Some("a".into()),
+            hosts: [("a", SyncState::InSync), ("b", SyncState::InSync), ("c", SyncState::Lagging)]
+                .map(|(host, state)| (host.to_owned(), state))
+                .into(),
+            lag_ms: [("b".into(), 999), ("c".into(), 3_200)].into(),
+            settled: false,
+            survivor: None,
+            errors: [].into(),
+        };
+        let (name, replication) = ("kv-0".to_owned(), Some(replication));
+        let hot =
+            HotKey { name: KeyName::new(0, b"a\n"), commands_per_second: 1_500, share: 0.252 };
+        let large = LargeKey { name: KeyName::new(3, b"report:\xff"), bytes: 2 << 20 };
+        let text = text(&Status {
+            hot_keys: vec![ListedKey { key: hot, shard: name.clone() }],
+            large_keys: vec![ListedKey { key: large, shard: name.clone() }],
+            shards: vec![ShardStatus { name, replication, ..ShardStatus::default() }],
+            ..Status::default()
+        });
+        let expected = r#"c lagging
+kv-0: the replica on c is 3.2 s behind the leader
+
+hot key  database  shard  commands/s  of its shard
+"a\n"           0   kv-0       1,500          25 %
+
+large key      database  shard    bytes
+"report:\xff"         3   kv-0  2.0 MiB
+"#;
+        assert!(text.ends_with(expected), "{text}");
+    }
+}

@@ -1,0 +1,199 @@
+//! Shell. The options and the error handling that `ringkv backup` and `ringkv restore` share.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context;
+use backup::{Environment, Error, Key, Location, Storage, StorageOptions, StorageProblem};
+use clap::{Args, value_parser};
+use serde::Serialize;
+use serde_json::json;
+use shell::exit;
+
+use crate::failure::Failure;
+use crate::output::terminal::Terminal;
+
+/// Applies to key files and CA files. A bundle of all public CAs has about 200 KiB.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+/// Kubernetes truncates a longer termination message, which would make it invalid JSON.
+const MAX_RESULT_BYTES: usize = 4 << 10;
+
+/// The help text of the positional argument.
+pub(crate) const LOCATION_HELP: &str =
+    "A directory, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH";
+
+/// Options for connecting to object storage.
+#[derive(Debug, Args)]
+pub(crate) struct StorageArgs {
+    /// PEM file with additional CA certificates for the object storage
+    #[arg(long, value_name = "FILE")]
+    storage_ca_file: Option<PathBuf>,
+    /// Use the cloud identity of this machine or pod, which may contact a metadata service
+    #[arg(long)]
+    ambient_credentials: bool,
+}
+
+impl StorageArgs {
+    pub(crate) fn open(&self, location: &Path) -> Result<Storage, Failure> {
+        let variables = std::env::vars_os();
+        let variables = variables
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let options = StorageOptions {
+            ca_certificates: read("--storage-ca-file", self.storage_ca_file.as_deref())?,
+            ambient_credentials: self.ambient_credentials,
+            environment: Environment(variables.collect()),
+        };
+        Ok(Storage::new(Location::parse(location)?, &options)?)
+    }
+}
+
+/// The encryption key of a backup.
+#[derive(Debug, Args)]
+pub(crate) struct KeyArgs {
+    /// File with the encryption key: 32 random bytes, raw or as hexadecimal or base64 text
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+}
+
+impl KeyArgs {
+    pub(crate) fn read(&self) -> Result<Option<Key>, Failure> {
+        let file = read("--key-file", self.key_file.as_deref())?;
+        Ok(file.map(|file| Key::parse(&file)).transpose()?)
+    }
+}
+
+fn read(option: &str, path: Option<&Path>) -> Result<Option<Vec<u8>>, Failure> {
+    let Some(path) = path else { return Ok(None) };
+    let mut contents = Vec::new();
+    let problem = match File::open(path)
+        .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut contents))
+    {
+        Ok(bytes) if bytes as u64 <= MAX_FILE_BYTES => return Ok(Some(contents)),
+        Ok(_) => "the file is too large".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(Failure::unavailable(format!("{option} {}: {problem}; check the path", path.display())))
+}
+
+/// Options for running unattended, for example as a Kubernetes Job.
+#[derive(Debug, Args)]
+pub(crate) struct JobArgs {
+    /// Fail if the command has not finished after this time
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    timeout_seconds: Option<u32>,
+    /// Also write the result or the error to this file, as JSON of at most 4 KiB
+    #[arg(long, value_name = "FILE")]
+    result_file: Option<PathBuf>,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl JobArgs {
+    /// Runs `work`, and drops it when the timeout has passed.
+    pub(crate) async fn with_timeout<T>(
+        &self,
+        storage: &Storage,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Failure> {
+        let Some(seconds) = self.timeout_seconds else { return Ok(work.await?) };
+        let result = tokio::time::timeout(Duration::from_secs(seconds.into()), work).await;
+        Ok(result.map_err(|_| {
+            Failure::unavailable(format!(
+                "timed out after {seconds} s; check that the cluster and the storage at {} \
+                 respond, or raise --timeout-seconds",
+                storage.location()
+            ))
+        })??)
+    }
+
+    /// Prints a result, and writes it or the error to the result file.
+    pub(crate) fn report<T: Serialize>(
+        &self,
+        result: Result<(T, String), Failure>,
+    ) -> Result<(), Failure> {
+        let document = match &result {
+            Ok((document, text)) => {
+                Terminal::print_document(self.json, document, |_| text.clone());
+                serde_json::to_value(document).context("cannot encode the result")?
+            }
+            Err(failure) => json!({"error": failure.to_string()}),
+        };
+        let written = self.result_file.as_ref().map_or(Ok(()), |path| {
+            fs::write(path, shorten(document))
+                .with_context(|| format!("cannot write --result-file {}", path.display()))
+        });
+        result.and(written.map_err(Failure::storage))
+    }
+}
+
+/// Encodes a result within [`MAX_RESULT_BYTES`]. Only an error message and the list of pruned
+/// backups can be long, so their ends are dropped.
+fn shorten(mut result: serde_json::Value) -> String {
+    use serde_json::Value::{Array, String};
+    loop {
+        let json = result.to_string();
+        let field = if result.get("error").is_some() { "error" } else { "pruned" };
+        match result.get_mut(field).filter(|_| json.len() > MAX_RESULT_BYTES) {
+            Some(String(text)) if !text.is_empty() => {
+                *text = text.chars().take(text.chars().count() * 3 / 4).collect();
+            }
+            Some(Array(ids)) if !ids.is_empty() => ids.truncate(ids.len() * 3 / 4),
+            _ => return json,
+        }
+    }
+}
+
+/// Runs a command to completion. It does not wait for blocking threads afterwards, so that a hung
+/// network file system cannot defeat a timeout or Ctrl-C.
+pub(crate) fn run_to_end<T>(
+    command: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.context("cannot start the runtime")?;
+    let result = runtime.block_on(command);
+    runtime.shutdown_background();
+    result
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let code = match error {
+            Error::Cluster(error) => return error.into(),
+            Error::Usage(_) => exit::USAGE,
+            Error::Storage { problem: StorageProblem::Unavailable(_), .. } => exit::UNAVAILABLE,
+            Error::Storage { .. } | Error::Unusable { .. } | Error::NotPruned { .. } => {
+                exit::STORAGE
+            }
+            _ => exit::FAILURE,
+        };
+        Self::with_code(code, error.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_result_is_shortened_to_valid_json() {
+        let small = json!({"id": "new", "pruned": ["old"]});
+        assert_eq!(shorten(small.clone()), small.to_string());
+        for long in [
+            json!({"id": "new", "pruned": vec!["old"; 9_000]}),
+            json!({"error": "é\n".repeat(9_000)}),
+        ] {
+            let text = shorten(long.clone());
+            assert!((MAX_RESULT_BYTES / 2..=MAX_RESULT_BYTES).contains(&text.len()));
+            assert_eq!(serde_json::from_str::<serde_json::Value>(&text).unwrap()["id"], long["id"]);
+        }
+    }
+
+    #[test]
+    fn an_endless_key_file_is_refused() {
+        let failure = read("--key-file", Some(Path::new("/dev/zero"))).unwrap_err();
+        assert!(failure.to_string().contains("too large"), "{failure}");
+    }
+}

@@ -1,0 +1,9 @@
+//! Shell. What subcommands print: messages, tables, progress and logs.
+
+pub(crate) mod humanize;
+pub(crate) mod logging;
+pub(crate) mod progress;
+pub(crate) mod reasons;
+pub(crate) mod replica_report;
+pub(crate) mod terminal;
+pub(crate) mod transfer_progress;
