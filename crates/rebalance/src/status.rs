@@ -314,7 +314,7 @@ pub struct LostVolume {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub struct PreviewRequest {
     /// The number of shards after the change.
-    #[serde(rename = "replicas")]
+    #[serde(alias = "replicas")]
     pub shards: usize,
     /// Whether to extrapolate from a sample instead of counting every key that would move.
     #[serde(default)]
@@ -324,10 +324,10 @@ pub struct PreviewRequest {
 impl PreviewRequest {
     /// Describes the valid queries, for error messages.
     pub const USAGE: &str =
-        "expected a number of shards, as in /plan?replicas=5 or /plan?replicas=5&estimate=true";
+        "expected a number of shards, as in /plan?shards=5 or /plan?shards=5&estimate=true";
 }
 
-/// A dry run of a scaling request, as shown by `ringkv plan --replicas N`.
+/// A dry run of a scaling request, as shown by `ringkv plan --shards N`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Preview {
     /// The current number of shards.

@@ -201,8 +201,8 @@ fn a_plan_counts_or_samples_the_moves_and_names_the_command() {
     }
     assert_eq!(world.get("/plan?replicas=4").json()["joining"], json!(["kv-2", "kv-3"]));
     for (path, expected) in [
-        ("/plan", "/plan?replicas=5"),
-        ("/plan?replicas=-1", "/plan?replicas=5"),
+        ("/plan", "/plan?shards=5"),
+        ("/plan?replicas=-1", "/plan?shards=5"),
         ("/plan?replicas=3&estimate=maybe", "estimate=true"),
         ("/plan?replicas=0", "1 to 256 shards, not 0"),
         ("/plan?replicas=257", "1 to 256 shards, not 257"),

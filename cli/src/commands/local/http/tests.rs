@@ -102,6 +102,7 @@ fn rejected_requests_explain_why_and_change_nothing() {
         ("POST", "/add-shard", r#"{"name": "ring.json"}"#, 400, "a file of the cluster"),
         ("POST", "/add-shard", r#"{"count": 5000}"#, 400, "at most 64"),
         ("POST", "/scale", r#"{"shards": 65}"#, 400, "at most 64"),
+        ("GET", "/plan?shards=65", "", 400, "at most 64"),
         ("GET", "/plan?replicas=65", "", 400, "at most 64"),
         ("POST", "/scale", "{}", 400, "shards"),
         ("POST", "/scale", r#"{"shards": 0}"#, 400, "1 to"),
