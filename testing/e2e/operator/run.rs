@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use anyhow::{Context, bail, ensure};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use serde_json::json;
 
@@ -72,8 +73,11 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
             .map(PathBuf::from)
             .with_context(|| format!("{name} is not set: run this test with xtask"))
     };
-    let (kubeconfig, binary) = (variable("KUBECONFIG")?, variable("RINGKV_BIN")?);
-    let mut config = Config::infer().await.context("read KUBECONFIG")?;
+    // `KUBECONFIG` is ignored, because it may name a cluster that these tests must not damage.
+    let kubeconfig = variable("RINGKV_KUBECONFIG")?;
+    let binary = variable("RINGKV_BIN")?;
+    let file = Kubeconfig::read_from(&kubeconfig).context("read RINGKV_KUBECONFIG")?;
+    let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
     // The proxy must forward error responses instead of retrying.
     config.default_retry = false;
     let client = Client::try_from(config).context("create a client")?;

@@ -1,6 +1,7 @@
 //! Shell. Runs commands to completion, and reads process statistics from /proc.
 
 use std::fs;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
@@ -22,6 +23,17 @@ pub fn output_of(command: &mut Command) -> anyhow::Result<String> {
         stderr.trim()
     );
     Ok(stdout)
+}
+
+/// Points kubectl and Helm at the cluster of `kubeconfig`, whatever the inherited environment says.
+pub fn select_cluster<'a>(command: &'a mut Command, kubeconfig: &Path) -> &'a mut Command {
+    // Variables such as `HELM_KUBEAPISERVER` take precedence over the kubeconfig.
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("HELM_KUBE") {
+            command.env_remove(name);
+        }
+    }
+    command.env_remove("HELM_NAMESPACE").env("KUBECONFIG", kubeconfig)
 }
 
 /// Statistics of a running process.

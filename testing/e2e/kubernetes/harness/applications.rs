@@ -3,6 +3,7 @@
 //! `ok`, `error: …` or `wrong: …`. When its stdin closes, it verifies all its keys again.
 
 use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
@@ -40,10 +41,11 @@ pub(crate) struct Lap {
 
 impl Applications {
     /// Starts the applications and waits until they make progress.
-    pub(crate) fn start(settings: &Settings, host: &str, port: &str) -> anyhow::Result<Self> {
+    pub(crate) fn start(settings: &Settings, address: SocketAddr) -> anyhow::Result<Self> {
         let start = |(name, program, arguments): (_, &str, &[&str])| {
             let mut command = Command::new(settings.applications.join(program));
-            command.args(arguments).args([host, port]).current_dir(&settings.applications);
+            command.args(arguments).current_dir(&settings.applications);
+            command.args([address.ip().to_string(), address.port().to_string()]);
             command.stdin(Stdio::piped()).stdout(Stdio::piped());
             let mut process = command.spawn().context("`cargo xtask e2e` builds the apps")?;
             let (output, (sender, lines)) = (process.stdout.take().context("output")?, channel());

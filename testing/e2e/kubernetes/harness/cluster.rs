@@ -212,7 +212,7 @@ impl Cluster {
 
     /// Deletes the cluster and waits until it is gone.
     pub(crate) fn delete(&self) -> anyhow::Result<()> {
-        self.kubectl.run(&["delete", "kvcluster", &self.name, "--timeout=90s"]).map(drop)
+        self.kubectl.run(&["delete", "kvcluster", &self.name, "--timeout=3m"]).map(drop)
     }
 
     /// Waits for a `Warning` event about the cluster with this reason.

@@ -1,7 +1,5 @@
 //! Shell. Runs the Helm CLI.
 
-use std::process::Command;
-
 use anyhow::ensure;
 
 use super::kubectl::{CommandOutput, run};
@@ -9,7 +7,7 @@ use super::settings::{Settings, root};
 
 /// Runs Helm in the repository root and returns its output, even if it fails.
 pub(crate) fn output(settings: &Settings, arguments: &[&str]) -> anyhow::Result<CommandOutput> {
-    run(Command::new(&settings.helm).args(arguments).current_dir(root()), None)
+    run(settings.command(&settings.helm).args(arguments).current_dir(root()), None)
 }
 
 /// Runs Helm and returns its stdout. Fails if Helm does.

@@ -41,7 +41,7 @@ impl Kubectl {
 
     /// Builds the command without running it.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.settings.kubectl);
+        let mut command = self.settings.command(&self.settings.kubectl);
         if let Some(namespace) = &self.namespace {
             command.arg("--namespace").arg(namespace);
         }

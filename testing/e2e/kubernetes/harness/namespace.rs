@@ -13,7 +13,7 @@ use super::nodes;
 use super::operator;
 use super::pod;
 use super::settings::{Settings, settings};
-use super::wait;
+use super::{wait, watchdog};
 
 /// Time for everything in a namespace to be deleted.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
@@ -40,7 +40,7 @@ pub(crate) fn scenario(
     body: impl FnOnce(&Namespace) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let _shared = CLUSTER.read().unwrap_or_else(PoisonError::into_inner);
-    run_scenario(name, body)
+    watchdog::within(watchdog::default_limit(), || run_scenario(name, body))
 }
 
 /// Like [`scenario`], but runs exclusively. Use it for scenarios that change shared state (the
@@ -49,8 +49,24 @@ pub(crate) fn exclusive_scenario(
     name: &str,
     body: impl FnOnce(&Namespace) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
+    exclusive_scenario_within(name, watchdog::default_limit(), body)
+}
+
+/// Like [`exclusive_scenario`], with its own time limit.
+pub(crate) fn exclusive_scenario_within(
+    name: &str,
+    limit: Duration,
+    body: impl FnOnce(&Namespace) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let _exclusive = CLUSTER.write().unwrap_or_else(PoisonError::into_inner);
-    run_scenario(name, body)
+    watchdog::within(limit, || run_scenario(name, body))
+}
+
+/// Runs a scenario that needs the tools, but neither a namespace nor the operator.
+pub(crate) fn offline_scenario(
+    body: impl FnOnce(&'static Settings) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    watchdog::within(watchdog::default_limit(), || settings()?.map_or(Ok(()), body))
 }
 
 fn run_scenario(
@@ -60,14 +76,15 @@ fn run_scenario(
     let Some(settings) = settings()? else { return Ok(()) };
     nodes::wait_all_ready(settings)?;
     operator::ensure(settings)?;
-    let namespace = Namespace::create(settings, name)?;
+    let mut namespace = Namespace::create(settings, name)?;
     let started_at = Instant::now();
     let result = body(&namespace);
     let took = started_at.elapsed();
     if result.is_err() {
         diagnosis::print(settings, &namespace.name);
     }
-    let deleted = namespace.delete();
+    // Finalizing a namespace takes at least five seconds, and its name is never used again.
+    let deleted = namespace.remove();
     println!("    {name}: {took:.1?}, plus {:.1?} of cleanup", started_at.elapsed() - took);
     result.and(deleted)
 }
@@ -90,13 +107,18 @@ impl Namespace {
 
     /// Deletes the namespace and waits until everything in it is gone.
     pub(crate) fn delete(mut self) -> anyhow::Result<()> {
-        self.is_gone = true;
-        self.remove()
+        self.remove()?;
+        wait::until("the namespace is gone", DELETION_TIMEOUT, || {
+            let found = Kubectl::cluster(self.settings).find(&["namespace", &self.name])?;
+            ensure!(found.is_none(), "{found:?}");
+            Ok(())
+        })
     }
 
     /// Deletes the KvClusters first, while the operator can still see them, and then the pods. The
-    /// namespace controller backs off for a long time if it finds pods.
-    fn remove(&self) -> anyhow::Result<()> {
+    /// namespace controller backs off for a long time if it finds pods. Does not wait for it.
+    fn remove(&mut self) -> anyhow::Result<()> {
+        self.is_gone = true;
         let timeout = format!("--timeout={}s", DELETION_TIMEOUT.as_secs());
         let kubectl = &self.kubectl;
         let definition = ["customresourcedefinition", CRD_NAME];
@@ -120,9 +142,9 @@ impl Namespace {
             Ok(())
         })?;
         let kubectl = Kubectl::cluster(self.settings);
-        let flags = ["--ignore-not-found", &timeout];
-        kubectl.run(&[&["delete", "namespace", &self.name], &flags[..]].concat())?;
-        Ok(())
+        kubectl
+            .run(&["delete", "namespace", &self.name, "--ignore-not-found", "--wait=false"])
+            .map(drop)
     }
 }
 

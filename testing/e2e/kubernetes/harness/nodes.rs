@@ -1,11 +1,11 @@
 //! Shell. Disconnects, drains, powers off, adds and removes Kubernetes nodes.
 
 use std::env;
+use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
-use stages::processes::output_of;
 
 use super::kubectl::{Kubectl, run};
 use super::pod::{has_condition, name};
@@ -38,16 +38,9 @@ pub(crate) fn disconnect(node: &str) -> anyhow::Result<Undo> {
 /// Powers off a node, or the API server for `control-plane`, until the guard is dropped.
 pub(crate) fn power_off(settings: &'static Settings, node: &str) -> anyhow::Result<Undo> {
     let node = node.to_owned();
-    let switch = move |is_on: bool| {
-        let Some(kind) = &settings.kind_cluster else {
-            return xtask(&["cluster", if is_on { "power-on" } else { "power-off" }, &node]);
-        };
-        // Pause the control plane: two stopped containers might swap addresses on restart.
-        let (verbs, container) = match &*node {
-            "control-plane" => (["pause", "unpause"], format!("{kind}-control-plane")),
-            _ => (["kill", "start"], node.clone()),
-        };
-        output_of(Command::new("docker").args([verbs[usize::from(is_on)], &container])).map(drop)
+    let switch = move |is_on: bool| match &settings.kind {
+        Some(kind) => kind.set_power(&node, is_on),
+        None => xtask(&["cluster", if is_on { "power-on" } else { "power-off" }, &node]),
     };
     switch(false)?;
     Ok(Undo::new("cannot power the node on", move || switch(true)))
@@ -83,6 +76,18 @@ pub(crate) fn address(settings: &'static Settings, node: &str) -> anyhow::Result
     Kubectl::cluster(settings).run(&["get", "node", node, path])
 }
 
+/// Returns the address at which this machine reaches a NodePort of a node.
+pub(crate) fn node_port(
+    settings: &'static Settings,
+    node: &str,
+    port: u16,
+) -> anyhow::Result<SocketAddr> {
+    match &settings.kind {
+        Some(kind) => kind.published(node, port),
+        None => Ok(SocketAddr::new(address(settings, node)?.parse()?, port)),
+    }
+}
+
 /// Cordons a node until the guard is dropped.
 pub(crate) fn cordon(settings: &'static Settings, node: &str) -> anyhow::Result<Undo> {
     let (kubectl, name) = (Kubectl::cluster(settings), node.to_owned());
@@ -93,7 +98,7 @@ pub(crate) fn cordon(settings: &'static Settings, node: &str) -> anyhow::Result<
 /// Runs `kubectl drain`, which respects disruption budgets. Dropping the guard uncordons the node.
 pub(crate) fn drain(settings: &'static Settings, node: &str) -> anyhow::Result<Undo> {
     let drained = cordon(settings, node)?;
-    let flags = ["--ignore-daemonsets", "--delete-emptydir-data", "--force", "--timeout=150s"];
+    let flags = ["--ignore-daemonsets", "--delete-emptydir-data", "--force", "--timeout=5m"];
     Kubectl::cluster(settings)
         .run(&[&["drain", node, "--pod-selector=app!=load"], &flags[..]].concat())?;
     Ok(drained)

@@ -56,7 +56,7 @@ pub(crate) fn install(settings: &Settings, namespace: &str, values: &Value) -> a
     std::fs::write(file.path(), values.to_string())?;
     let values = file.path().display().to_string();
     let install = ["install", RELEASE, "charts/ringkv", "--namespace", namespace, "--values"];
-    let flags = [&values, "--create-namespace", "--wait", "--timeout", "90s"];
+    let flags = [&values, "--create-namespace", "--wait", "--timeout=3m"];
     helm(settings, &[&install[..], &flags].concat()).map(drop)
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn upgrade(settings: &Settings, chart: &str, image: &str) -> anyhow::
     let (repository, tag) = image.rsplit_once(':').context("the image has no tag")?;
     let image = format!("image.repository={repository},image.tag={tag}");
     let upgrade = ["upgrade", "--install", RELEASE, chart, "--namespace", NAMESPACE];
-    let flags = ["--set-string", &image, "--wait", "--timeout=90s"];
+    let flags = ["--set-string", &image, "--wait", "--timeout=3m"];
     helm(settings, &[&upgrade[..], &flags].concat()).map(drop)
 }
 

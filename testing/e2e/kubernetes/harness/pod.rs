@@ -95,9 +95,9 @@ fn run_on_node(
     script: &str,
     arguments: &[&str],
 ) -> anyhow::Result<Vec<String>> {
-    let (program, prefix) = match pod["spec"]["nodeName"].as_str() {
-        Some(node) if settings.kind_cluster.is_some() => ("docker", vec!["exec", node, "sh"]),
-        Some(_) if settings.own_cluster => ("sh", Vec::new()),
+    let (program, prefix) = match (pod["spec"]["nodeName"].as_str(), &settings.kind) {
+        (Some(node), Some(kind)) => (kind.engine.as_str(), vec!["exec", node, "sh"]),
+        (Some(_), None) if settings.own_cluster => ("sh", Vec::new()),
         _ => return Ok(Vec::new()),
     };
     let mut command = Command::new(program);

@@ -1,29 +1,37 @@
 //! Shell. Test settings from environment variables: the cluster, the tools and the images.
+//! `KUBECONFIG` is ignored, because it may name a cluster that the scenarios must not damage.
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `KUBECONFIG` | the cluster; without it these tests are skipped |
-//! | `RINGKV_REQUIRE_KUBERNETES` | `1`: fail instead of skipping if there is no cluster |
+//! | `RINGKV_KUBECONFIG` | the cluster; without it these tests are skipped |
 //! | `KUBECTL`, `HELM` | the binaries to use instead of those on `PATH` |
 //! | `RINGKV_IMAGE` | the ringkv image to use instead of the chart's default |
 //! | `RINGKV_NEXT_IMAGE` | the same image under another name, for rolling updates |
 //! | `RINGKV_LOAD_IMAGE` | the image of `ringkv-load` |
 //! | `RINGKV_TEST_CLUSTER` | `1`: `cargo xtask cluster` runs the cluster; nodes may be broken |
-//! | `RINGKV_KIND_CLUSTER` | the name of the kind cluster, if any; nodes may be killed |
+//! | `RINGKV_KIND_CLUSTER`, `RINGKV_KIND_ENGINE` | set by `cargo xtask kind`; nodes may be killed |
 //! | `RINGKV_FIRST_IMAGE`, `RINGKV_FIRST_CHART` | the build of commit dfd6aa0, to upgrade from |
 //! | `RINGKV_PREVIOUS_IMAGE`, `RINGKV_PREVIOUS_CHART` | the same for commit 6987668 |
 //! | `RINGKV_LONG` | `1`: run the replication tests at full size, and fail on long pauses |
 
 use std::env;
+use std::ffi::OsStr;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::OnceLock;
 
 use anyhow::{Context, ensure};
+use stages::processes::select_cluster;
 pub(crate) use stages::root;
+use stages::skips;
+
+use super::kind::Kind;
 
 /// The settings read from the environment.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
+    /// An absolute path.
+    pub(crate) kubeconfig: PathBuf,
     pub(crate) kubectl: PathBuf,
     pub(crate) helm: PathBuf,
     /// The image under test, as `repository:tag`.
@@ -32,7 +40,7 @@ pub(crate) struct Settings {
     pub(crate) load_image: String,
     /// Whether nodes may be cut off and processes killed.
     pub(crate) own_cluster: bool,
-    pub(crate) kind_cluster: Option<String>,
+    pub(crate) kind: Option<Kind>,
     /// The image and chart directory of each earlier release to upgrade from.
     pub(crate) first_release: Option<(String, String)>,
     pub(crate) previous_release: Option<(String, String)>,
@@ -41,35 +49,42 @@ pub(crate) struct Settings {
     pub(crate) applications: PathBuf,
 }
 
-/// Returns the settings, or `None` if there is no cluster and tests may be skipped.
+/// Returns the settings, or records a skip and returns `None` if there is no cluster.
 pub(crate) fn settings() -> anyhow::Result<Option<&'static Settings>> {
     static SETTINGS: OnceLock<Settings> = OnceLock::new();
-    if env::var_os("KUBECONFIG").is_none_or(|value| value.is_empty()) {
-        let required = is_set("RINGKV_REQUIRE_KUBERNETES");
-        ensure!(!required, "RINGKV_REQUIRE_KUBERNETES is set, but KUBECONFIG is not");
-        println!("    skipped: no Kubernetes; set KUBECONFIG, or run `cargo xtask e2e`");
+    let Some(kubeconfig) = env::var_os("RINGKV_KUBECONFIG") else {
+        skips::record("no Kubernetes cluster; run `cargo xtask kind`");
         return Ok(None);
-    }
-    Ok(Some(SETTINGS.get_or_init(read)))
+    };
+    // If the file were missing, kubectl would fall back to a default cluster.
+    let kubeconfig = std::fs::canonicalize(kubeconfig).context("RINGKV_KUBECONFIG")?;
+    Ok(Some(SETTINGS.get_or_init(|| read(kubeconfig))))
 }
 
-fn read() -> Settings {
+/// Whether this is a long run, the only kind in which a scenario fails for being slow.
+pub(super) fn is_long() -> bool {
+    is_set("RINGKV_LONG")
+}
+
+fn read(kubeconfig: PathBuf) -> Settings {
     let text = |name: &str, default: String| env::var(name).unwrap_or(default);
     let image = text("RINGKV_IMAGE", chart_image());
     let release = |name: &str| {
         let variable = |suffix: &str| env::var(format!("RINGKV_{name}_{suffix}")).ok();
         variable("IMAGE").zip(variable("CHART"))
     };
+    let kind = env::var("RINGKV_KIND_CLUSTER").ok().zip(env::var("RINGKV_KIND_ENGINE").ok());
     Settings {
+        kubeconfig,
         kubectl: text("KUBECTL", "kubectl".to_owned()).into(),
         helm: text("HELM", "helm".to_owned()).into(),
         next_image: text("RINGKV_NEXT_IMAGE", format!("{image}-next")),
         load_image: text("RINGKV_LOAD_IMAGE", "localhost/ringkv-load:e2e".to_owned()),
         own_cluster: is_set("RINGKV_TEST_CLUSTER"),
-        kind_cluster: env::var("RINGKV_KIND_CLUSTER").ok(),
+        kind: kind.map(|(name, engine)| Kind { name, engine }),
         first_release: release("FIRST"),
         previous_release: release("PREVIOUS"),
-        is_long: is_set("RINGKV_LONG"),
+        is_long: is_long(),
         applications: root().join("target/applications"),
         image,
     }
@@ -85,17 +100,24 @@ fn chart_image() -> String {
 }
 
 impl Settings {
+    /// Returns a command whose environment selects the cluster under test, and no other.
+    pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new(program);
+        select_cluster(&mut command, &self.kubeconfig);
+        command
+    }
+
     /// Whether this is our own test cluster, whose nodes may be broken. Reports a skip if not.
     pub(crate) fn can_break_nodes(&self, what: &str) -> bool {
         if !self.own_cluster {
-            println!("    skipped: {what}; only on the cluster of `cargo xtask cluster`");
+            skips::record(format!("{what}; only on the cluster of `cargo xtask cluster`"));
         }
         self.own_cluster
     }
 
     /// Whether nodes and processes can be killed, which kind allows too. Reports a skip if not.
     pub(crate) fn can_kill(&self, what: &str) -> bool {
-        self.kind_cluster.is_some() || self.can_break_nodes(what)
+        self.kind.is_some() || self.can_break_nodes(what)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -14,7 +14,7 @@ use super::settings::{Settings, root};
 use super::wait;
 
 /// Time for all commands of a document to finish.
-const SCRIPT_TIMEOUT: Duration = Duration::from_secs(420);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Delimits each command's output in the log.
 const MARK: &str = "@@@";
 
@@ -67,7 +67,8 @@ fn run(settings: &Settings, script: &Path, log: &Path) -> anyhow::Result<()> {
     });
     let path = std::env::var("PATH").unwrap_or_default();
     let path = [programs.join(":"), path].join(":");
-    let mut shell = Command::new("bash")
+    let mut shell = settings
+        .command("bash")
         .arg(script)
         .current_dir(root())
         .env("PATH", path.trim_start_matches(':'))

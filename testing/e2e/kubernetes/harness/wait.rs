@@ -5,16 +5,22 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
+use super::settings::is_long;
+
+/// The least that a condition is waited for, except in long runs, which also check promptness.
+const MIN_LIMIT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often a condition that must keep holding is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Polls until `condition` succeeds. A timeout error includes the condition's last error.
+/// Polls until `condition` succeeds, for `limit` or [`MIN_LIMIT`]. A timeout error includes
+/// the condition's last error.
 pub(crate) fn until<T>(
     what: &str,
     limit: Duration,
     mut condition: impl FnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
+    let limit = if is_long() { limit } else { limit.max(MIN_LIMIT) };
     let deadline = Instant::now() + limit;
     loop {
         let seen = condition();

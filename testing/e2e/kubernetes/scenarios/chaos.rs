@@ -15,8 +15,8 @@ use e2e::random::Random;
 use super::small;
 use crate::harness::cluster::Cluster;
 use crate::harness::load::{Load, Settings};
-use crate::harness::namespace::exclusive_scenario;
-use crate::harness::operator;
+use crate::harness::namespace::exclusive_scenario_within;
+use crate::harness::{operator, watchdog};
 
 const MAX_SHARDS: u32 = 9;
 /// A loop starts no further change after this time, or after `MAX_CHANGES` changes.
@@ -28,7 +28,8 @@ const LOAD: Settings = Settings { keys: 6_000, value_bytes: 200, rate: 400 };
 fn random_scaling_under_load() -> anyhow::Result<()> {
     let seed = number("RINGKV_CHAOS_SEED")?.unwrap_or_else(unix_ms);
     let loops = number("RINGKV_CHAOS_LOOPS")?.unwrap_or(1);
-    exclusive_scenario("chaos", |namespace| {
+    let limit = watchdog::default_limit() * u32::try_from(loops.max(1))?;
+    exclusive_scenario_within("chaos", limit, |namespace| {
         println!("    seed {seed}; rerun: RINGKV_CHAOS_SEED={seed} RINGKV_CHAOS_LOOPS={loops}");
         let mut random = Random::new(seed);
         let cluster = Cluster::start(namespace, "demo", &small(3))?;

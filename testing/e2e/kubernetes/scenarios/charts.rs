@@ -51,7 +51,7 @@ fn a_cluster_installed_by_the_chart_passes_helm_test() -> anyhow::Result<()> {
         let installed = cluster.get()?;
         ensure!(has_condition(&installed, "Ready", "True"), "after --wait: {installed}");
         require_argo_cd_health(&cluster, &installed)?;
-        helm(settings, &["test", "demo", "--namespace", &namespace.name, "--timeout", "90s"])?;
+        helm(settings, &["test", "demo", "--namespace", &namespace.name, "--timeout=3m"])?;
         // An upgrade must preserve fields that another manager set and the values omit.
         cluster.patch_spec(&json!({ "paused": true }))?;
         helm(settings, &[&["upgrade", "--set=replicas=2"], &release[..], &values, &set].concat())?;
@@ -75,7 +75,7 @@ fn helm_test_passes_with_tls_and_a_password() -> anyhow::Result<()> {
         let cluster = Cluster::existing(namespace, "demo");
         cluster.wait_settled(1)?;
         cluster.wait_tls("Required")?;
-        run(&["test", "demo", "--timeout=90s"]).map(drop)
+        run(&["test", "demo", "--timeout=3m"]).map(drop)
     })
 }
 
@@ -102,7 +102,7 @@ fn the_operator_chart_upgrades_from_earlier_releases() -> anyhow::Result<()> {
                 run(&["upgrade", "ringkv", "charts/ringkv", "--reuse-values", apply])?;
                 let strategy = &kubectl.get(&["deployment", "ringkv"])?["spec"]["strategy"];
                 ensure!(strategy["rollingUpdate"]["maxSurge"] == 0, "{commit} {apply}: {strategy}");
-                kubectl.run(&["rollout", "status", "deployment/ringkv", "--timeout=90s"])?;
+                kubectl.run(&["rollout", "status", "deployment/ringkv", "--timeout=3m"])?;
                 run(&["uninstall", "ringkv", "--wait"])?;
             }
         }

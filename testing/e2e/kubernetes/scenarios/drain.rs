@@ -20,7 +20,7 @@ fn a_node_is_drained_under_load() -> anyhow::Result<()> {
     exclusive_scenario("drain", |namespace| {
         let nodes = nodes::names(namespace.settings)?;
         let [client_node, drained, ..] = nodes.as_slice() else {
-            println!("    skipped: a drain needs two nodes");
+            stages::skips::record("a drain needs two nodes");
             return Ok(());
         };
         let shards = nodes.len().min(3);

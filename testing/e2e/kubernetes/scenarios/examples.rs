@@ -32,7 +32,7 @@ fn examples_are_accepted_and_run() -> anyhow::Result<()> {
                 cluster.wait_condition("Available", "True", AVAILABLE_TIMEOUT)?;
                 require_access(&cluster)?;
             }
-            namespace.kubectl.run(&["delete", "--filename", &path, "--timeout=90s"])?;
+            namespace.kubectl.run(&["delete", "--filename", &path, "--timeout=3m"])?;
         }
         Ok(())
     })

@@ -72,7 +72,7 @@ pub(super) fn spec(namespace: &Namespace) -> Value {
 fn healing_spec(namespace: &Namespace, volumes: Volumes) -> anyhow::Result<Option<Value>> {
     let settings = namespace.settings;
     let class = match volumes {
-        Volumes::NodeBound if settings.kind_cluster.is_some() => "standard",
+        Volumes::NodeBound if settings.kind.is_some() => "standard",
         _ if !settings.can_break_nodes("volumes of this kind") => return Ok(None),
         Volumes::NodeBound => "local",
         Volumes::Networked => "memory",
@@ -96,13 +96,21 @@ impl Fixture {
         cluster.wait_routers()?;
         let client_node = node_of(&operator::wait_ready(settings)?).to_owned();
         let service = cluster.kubectl.get(&["service", "demo"])?;
-        let port = service["spec"]["ports"][0]["nodePort"].to_string();
-        let host = nodes::address(settings, &client_node)?;
+        let port = service["spec"]["ports"][0]["nodePort"].to_string().parse()?;
+        let address = nodes::node_port(settings, &client_node, port)?;
         let pace = load::Settings { keys: 3_000, rate, ..load::Settings::default() };
         let load = Load::start(&cluster, pace, Some(&client_node))?;
-        let applications = Applications::start(settings, &host, &port)?;
-        let (address, since_ms, missed) = (format!("{host}:{port}"), unix_ms(), Vec::new());
-        Ok(Self { cluster, applications, load, client_node, address, shards, since_ms, missed })
+        let applications = Applications::start(settings, address)?;
+        Ok(Self {
+            cluster,
+            applications,
+            load,
+            client_node,
+            address: address.to_string(),
+            shards,
+            since_ms: unix_ms(),
+            missed: Vec::new(),
+        })
     }
 
     /// Scales from three shards to four, or back.

@@ -13,7 +13,7 @@ use crate::harness::wait;
 fn volumes_expand_if_the_storage_class_allows_it() -> anyhow::Result<()> {
     scenario("growth", |namespace| {
         if !can_grow(namespace)? {
-            println!("    skipped: the default storage class does not allow volume expansion");
+            stages::skips::record("the default storage class does not allow volume expansion");
             return Ok(());
         }
         let cluster = Cluster::start(namespace, "demo", &small(2))?;

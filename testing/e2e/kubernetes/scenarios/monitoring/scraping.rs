@@ -57,7 +57,7 @@ fn prometheus_has_data_for_every_query() -> anyhow::Result<()> {
 /// The example, with a short interval and only this scenario's pods and the operator.
 fn configuration(namespace: &Namespace) -> anyhow::Result<Value> {
     let mut example: Value = serde_saphyr::from_str(&read("examples/prometheus/prometheus.yml")?)?;
-    let kubeconfig = std::path::absolute(std::env::var("KUBECONFIG")?)?;
+    let kubeconfig = &namespace.settings.kubeconfig;
     example["global"] = json!({ "scrape_interval": "2s" });
     for job in example["scrape_configs"].as_array_mut().context("there are no jobs")? {
         let discovery = &mut job["kubernetes_sd_configs"][0];

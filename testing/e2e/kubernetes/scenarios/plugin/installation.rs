@@ -53,8 +53,8 @@ impl Plugin {
         let kubectl = namespace.settings.kubectl.clone();
         let programs = [Some(directory.path()), kubectl.parent()].into_iter().flatten();
         let environment = [
-            ("PATH", prepend("PATH", programs)?),
-            ("KUBECONFIG", prepend("KUBECONFIG", [kubeconfig.as_path()])?),
+            ("PATH", prepend_to_path(programs)?),
+            ("KUBECONFIG", env::join_paths([&kubeconfig, &namespace.settings.kubeconfig])?),
         ];
         Ok(Self { directory, kubectl, environment })
     }
@@ -111,12 +111,9 @@ impl Plugin {
     }
 }
 
-/// The list of paths in an environment variable, with `first` in front.
-fn prepend<'a>(
-    variable: &str,
-    first: impl IntoIterator<Item = &'a Path>,
-) -> anyhow::Result<OsString> {
-    let rest = env::var_os(variable).unwrap_or_default();
+/// The value of `PATH`, with `first` in front.
+fn prepend_to_path<'a>(first: impl IntoIterator<Item = &'a Path>) -> anyhow::Result<OsString> {
+    let rest = env::var_os("PATH").unwrap_or_default();
     let paths = first.into_iter().map(Path::to_owned).chain(env::split_paths(&rest));
     Ok(env::join_paths(paths.filter_map(|path| std::path::absolute(path).ok()))?)
 }

@@ -42,7 +42,7 @@ fn heal(namespace: &Namespace, volumes: Volumes) -> anyhow::Result<()> {
     let (pvc, uid) = pvc_on(&fixture, &node)?;
     let dead = power_off_without_a_free_node(&mut fixture, &node)?;
     require_eviction_refused(namespace, &fixture, &node)?;
-    if !settings.own_cluster {
+    if !settings.can_break_nodes("a spare node joins") {
         drop(dead);
         require_healed(&mut fixture, "the node returns")?;
         audit.require_none()?;

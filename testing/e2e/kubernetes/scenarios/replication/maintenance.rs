@@ -25,7 +25,7 @@ fn drains_and_updates_fail_no_request() -> anyhow::Result<()> {
     exclusive_scenario("copies-drains", |namespace| {
         let (settings, nodes) = (namespace.settings, nodes::names(namespace.settings)?);
         if nodes.len() < 3 {
-            println!("    skipped: spreading three replicas needs three nodes");
+            stages::skips::record("spreading three replicas needs three nodes");
             return Ok(());
         }
         let mut fixture = Fixture::start(namespace, &spec(namespace))?;
@@ -85,7 +85,7 @@ fn the_first_release_is_upgraded_and_replicated() -> anyhow::Result<()> {
     exclusive_scenario("copies-upgrade", |namespace| {
         let settings = namespace.settings;
         let Some((image, chart)) = &settings.first_release else {
-            println!("    skipped: `cargo xtask e2e --long` builds the first release");
+            stages::skips::record("`cargo xtask e2e --long` builds the first release");
             return Ok(());
         };
         let upgrade = move |image| operator::upgrade(settings, "charts/ringkv", image);
@@ -112,7 +112,7 @@ fn the_previous_release_is_upgraded_with_three_replicas() -> anyhow::Result<()> 
     exclusive_scenario("copies-previous", |namespace| {
         let settings = namespace.settings;
         let Some((image, chart)) = &settings.previous_release else {
-            println!("    skipped: RINGKV_PREVIOUS_IMAGE and RINGKV_PREVIOUS_CHART are not set");
+            stages::skips::record("RINGKV_PREVIOUS_IMAGE and RINGKV_PREVIOUS_CHART are not set");
             return Ok(());
         };
         let _restore = install_release(settings, image, chart)?;
