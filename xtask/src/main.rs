@@ -51,12 +51,10 @@ enum Task {
     Tidy,
     /// Regenerate the CRD and the pages in docs/reference
     Generate,
-    /// Run the scenarios on Kubernetes
     #[command(alias = "e2e")]
-    Kubernetes(Forwarded),
-    /// Manage a multi-node Kubernetes cluster on this machine
-    #[command(disable_help_flag = true)]
-    Cluster(Forwarded),
+    Kubernetes(kubernetes::Arguments),
+    Kind(kubernetes::KindArguments),
+    Cluster(cluster::Arguments),
     /// Test the operator while its requests to the API server fail
     OperatorFaults(Forwarded),
     Simulate(simulation::Campaign),
@@ -106,8 +104,9 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Task::Stage(arguments) => suite::run_stage(&arguments, cli.install),
         Task::Tidy => tidy::run(),
         Task::Generate => generate::run(),
-        Task::Kubernetes(Forwarded { arguments }) => kubernetes::run(&arguments, options),
-        Task::Cluster(Forwarded { arguments }) => cluster::run(&arguments),
+        Task::Kubernetes(arguments) => kubernetes::run(arguments, options),
+        Task::Kind(arguments) => kubernetes::run_on_kind(arguments, options),
+        Task::Cluster(arguments) => cluster::run(arguments, options.install),
         Task::OperatorFaults(Forwarded { arguments }) => operator_faults::run(&arguments, options),
         Task::Simulate(campaign) => simulation::run(campaign),
         Task::Model(Forwarded { arguments }) => model::run(&arguments, options),
@@ -119,7 +118,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Task::Fuzz(arguments) => fuzz::run(arguments, options),
         Task::Instructions(arguments) => instructions::run(&arguments, options),
         Task::Bench(Forwarded { arguments }) => bench::run(&arguments, options),
-        Task::Release(arguments) => release::run(arguments),
+        Task::Release(arguments) => release::run(arguments, options),
     }
 }
 
@@ -133,7 +132,7 @@ mod tests {
     #[test]
     fn help_never_starts_a_task() {
         Cli::command().debug_assert();
-        for task in Cli::command().get_subcommands().filter(|it| !it.is_disable_help_flag_set()) {
+        for task in Cli::command().get_subcommands() {
             let error = Cli::try_parse_from(["xtask", task.get_name(), "--help"]).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{task}");
         }

@@ -40,8 +40,8 @@ pub(crate) fn run(args: &[String], options: Options) -> anyhow::Result<()> {
 }
 
 /// Checks that a control plane can start.
-pub(crate) fn prepare(_: Options) -> anyhow::Result<()> {
-    cluster::can_run_without_nodes()
+pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
+    cluster::prepare_without_nodes(options.install)
 }
 
 /// Runs these tests as part of the test suite, using the existing build.
@@ -80,7 +80,7 @@ fn on_control_plane(
 
 fn test(options: Options, plane: &ControlPlane, args: &[String]) -> Command {
     let mut command = options.build().tests(options, &["--test", "operator"]);
-    command.arg("--").args(args).env("KUBECONFIG", plane.kubeconfig());
+    command.arg("--").args(args).env("RINGKV_KUBECONFIG", plane.kubeconfig());
     command.envs(env::var_os(PROGRAM_VARIABLE).map(|program| (PROGRAM_VARIABLE, program)));
     command
 }

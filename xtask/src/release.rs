@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use clap::Parser;
 use cluster::Image;
 use stages::processes::output_of;
-use stages::{Report, root};
+use stages::{Options, Report, root};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The image that the charts use by default.
@@ -43,11 +43,14 @@ pub(crate) struct Arguments {
 }
 
 /// Builds the release files, or checks them.
-pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
+pub(crate) fn run(arguments: Arguments, options: Options) -> anyhow::Result<()> {
     let Arguments { dir, program, check, install_options } = arguments;
     let dir = std::path::absolute(dir.unwrap_or_else(|| root().join("target/release-files")))?;
     if check.is_empty() {
         return build(&dir, program.as_deref());
+    }
+    if check.contains(&check::Installation::Charts) {
+        cluster::prepare(options.install)?;
     }
     let mut report = Report::default();
     for installation in check {
@@ -106,13 +109,9 @@ fn chart_archive(chart: &str) -> String {
     format!("{chart}-{VERSION}.tgz")
 }
 
-fn test_cluster() -> PathBuf {
-    root().join("target/cluster")
-}
-
 /// A command for the test cluster's Helm or kubectl if it is installed, or else the one in PATH.
 fn tool(name: &str) -> Command {
-    let own = test_cluster().join("bin").join(name);
+    let own = cluster::directory().join("bin").join(name);
     if own.exists() { Command::new(own) } else { Command::new(name) }
 }
 

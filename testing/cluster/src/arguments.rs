@@ -6,10 +6,11 @@ use clap::{Parser, Subcommand, value_parser};
 
 use crate::layout::MAX_NODES;
 
+pub(crate) const DEFAULT_NODES: u8 = 3;
+
 /// Run a multi-node Kubernetes cluster on this machine
 #[derive(Clone, Debug, PartialEq, Eq, Parser)]
-#[command(bin_name = "cargo xtask cluster", no_binary_name = true)]
-pub(crate) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     pub(crate) action: Action,
     /// The cluster's directory [default: target/cluster]
@@ -19,14 +20,11 @@ pub(crate) struct Arguments {
 
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub(crate) enum Action {
-    /// Start the cluster, installing missing dependencies
+    /// Start the cluster
     Up {
-        #[arg(long, value_name = "N", default_value_t = 3)]
+        #[arg(long, value_name = "N", default_value_t = DEFAULT_NODES)]
         #[arg(value_parser = value_parser!(u8).range(1..=i64::from(MAX_NODES)))]
         nodes: u8,
-        /// Fail instead of installing what is missing
-        #[arg(long)]
-        no_install: bool,
     },
     /// Stop the cluster and remove everything it created
     Down,

@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 
 use crate::layout::Layout;
 use crate::wait::{self, Poll};
-use crate::{NODES_FILE, daemons, install, packages, up};
+use crate::{NODES_FILE, daemons, install, up};
 
 const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -19,14 +19,13 @@ pub struct ControlPlane {
 }
 
 impl ControlPlane {
-    /// Starts an empty control plane in `directory`.
+    /// Starts an empty control plane in `directory`. Call [`crate::prepare_without_nodes`] first.
     ///
     /// # Errors
     /// Fails if a dependency is missing, the directory is not a test cluster's, or a component does
     /// not start.
     pub fn start(directory: &Path) -> anyhow::Result<Self> {
-        packages::ensure_installed_without_nodes()?;
-        let installed = install::install(true)?;
+        let installed = install::install(false)?;
         let layout = Layout::without_nodes(directory);
         // Stop any processes left over from a killed test run.
         daemons::stop(&daemons::records(&layout))?;

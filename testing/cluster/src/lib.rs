@@ -29,10 +29,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Context, anyhow, bail};
-use clap::Parser as _;
+use anyhow::{Context, anyhow, bail, ensure};
 
-use arguments::{Action, Arguments};
+pub use arguments::Arguments;
+use arguments::{Action, DEFAULT_NODES};
 pub use control_plane::ControlPlane;
 pub use image::Image;
 use layout::Layout;
@@ -45,14 +45,13 @@ const NODES_FILE: &str = "nodes";
 ///
 /// # Errors
 /// Fails if the subcommand fails.
-pub fn run(arguments: &[String]) -> anyhow::Result<()> {
-    let arguments = Arguments::parse_from(arguments);
+pub fn run(arguments: Arguments, may_install: bool) -> anyhow::Result<()> {
     let directory = match arguments.directory {
         Some(directory) => std::path::absolute(directory).context("cannot resolve --dir")?,
-        None => stages::root().join("target/cluster"),
+        None => directory(),
     };
     match arguments.action {
-        Action::Up { nodes, no_install } => up(&Layout::new(&directory, nodes), !no_install),
+        Action::Up { nodes } => up(&Layout::new(&directory, nodes), may_install),
         Action::Down => down(&directory),
         Action::Status => status(&existing(&directory)?),
         Action::ProvideVolumes => volumes::run_provisioner(&existing(&directory)?),
@@ -68,37 +67,66 @@ pub fn run(arguments: &[String]) -> anyhow::Result<()> {
     }
 }
 
-/// Checks that a test cluster can run on this machine.
-///
-/// # Errors
-/// Names the first unmet requirement.
-pub fn can_run() -> anyhow::Result<()> {
-    check_requirements(probe_requirements())
+/// The cluster's default directory. It holds the `kubeconfig`, and kubectl and Helm in `bin`.
+#[must_use]
+pub fn directory() -> PathBuf {
+    stages::root().join("target/cluster")
 }
 
-fn probe_requirements() -> [bool; 5] {
-    [
+/// Starts the cluster in [`directory`], loads the image archives, and calls `work`. Stops the
+/// cluster afterwards, unless it was running already. Installs nothing; see [`prepare`].
+///
+/// # Errors
+/// Fails if any of these steps does.
+pub fn with_running(
+    images: &[PathBuf],
+    work: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let layout = Layout::new(&directory(), DEFAULT_NODES);
+    let was_running = is_running(&layout.directory);
+    up(&layout, false)?;
+    let loaded = images.iter().try_for_each(|archive| up::load_image(&layout, archive));
+    let result = loaded.and_then(|()| work());
+    if was_running {
+        println!("\nthe test cluster was already running, so it stays up");
+        return result;
+    }
+    result.and(down(&layout.directory))
+}
+
+/// Checks that a test cluster can start, after installing its programs if `may_install` is set.
+///
+/// # Errors
+/// Names what is missing.
+pub fn prepare(may_install: bool) -> anyhow::Result<()> {
+    can_run()?;
+    packages::ensure_installed(may_install)?;
+    install::install(may_install).map(drop)
+}
+
+/// Fails with the first requirement that this machine does not meet.
+fn can_run() -> anyhow::Result<()> {
+    check_requirements([
         cfg!(target_os = "linux"),
         rustix::process::geteuid().is_root(),
         Path::new("/etc/debian_version").exists(),
         host::mounts().is_ok_and(|mounts| records::has_memory_hierarchy(&mounts)),
         stages::packages::exists("micromamba"),
-    ]
+    ])
 }
 
-/// Checks that a control plane without nodes can run on this machine.
+/// Like [`prepare`], for a [`ControlPlane`], which needs neither root nor cgroups.
 ///
 /// # Errors
-/// Names the first unmet requirement.
-pub fn can_run_without_nodes() -> anyhow::Result<()> {
-    let [linux, root, debian, _, micromamba] = probe_requirements();
-    let has_packages = packages::has_all_without_nodes();
-    check_requirements([linux, root || has_packages, debian || has_packages, true, micromamba])
+/// Names what is missing.
+pub fn prepare_without_nodes(may_install: bool) -> anyhow::Result<()> {
+    ensure!(cfg!(target_os = "linux"), "a control plane needs Linux");
+    packages::ensure_installed_without_nodes(may_install)?;
+    install::install(may_install).map(drop)
 }
 
 /// Whether a cluster is running in `directory`.
-#[must_use]
-pub fn is_running(directory: &Path) -> bool {
+fn is_running(directory: &Path) -> bool {
     existing(directory).is_ok_and(|layout| daemons::records(&layout).iter().any(daemons::is_alive))
 }
 

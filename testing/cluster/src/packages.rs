@@ -29,16 +29,8 @@ pub(crate) fn ensure_installed(may_install: bool) -> anyhow::Result<()> {
     packages::ensure_installed(&FILES, may_install)
 }
 
-/// Whether all packages for a control plane without nodes are installed.
-pub(crate) fn has_all_without_nodes() -> bool {
-    without_nodes().iter().all(|(file, _)| packages::exists(file))
-}
-
 /// Installs the missing packages for a control plane without nodes.
-pub(crate) fn ensure_installed_without_nodes() -> anyhow::Result<()> {
-    packages::ensure_installed(&without_nodes(), true)
-}
-
-fn without_nodes() -> Vec<(&'static str, &'static str)> {
-    FILES.into_iter().filter(|(_, package)| WITHOUT_NODES.contains(package)).collect()
+pub(crate) fn ensure_installed_without_nodes(may_install: bool) -> anyhow::Result<()> {
+    let files = FILES.into_iter().filter(|(_, package)| WITHOUT_NODES.contains(package));
+    packages::ensure_installed(&files.collect::<Vec<_>>(), may_install)
 }

@@ -5,8 +5,7 @@ const REQUIREMENTS: [&str; 5] = [
     "Linux",
     "root, to create network namespaces and mounts",
     "Debian, to install etcd, containerd and other packages",
-    "cgroups v1; on a machine with cgroups v2, use kind and pass its kubeconfig to the \
-     tests",
+    "cgroups v1",
     "micromamba, which installs Kubernetes: \
      https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html",
 ];

@@ -19,14 +19,14 @@ fn layout() -> Layout {
 
 #[test]
 fn parses_the_command_line() {
-    let parse = |line: &str| Arguments::try_parse_from(line.split_whitespace()).ok();
+    let parse =
+        |line: &str| Arguments::try_parse_from(format!("cluster {line}").split_whitespace()).ok();
     let is = |action, directory: Option<&str>| {
         Some(Arguments { action, directory: directory.map(PathBuf::from) })
     };
-    let up = |nodes, no_install| Action::Up { nodes, no_install };
-    assert_eq!(parse("up"), is(up(3, false), None));
-    assert_eq!(parse("up --nodes 9 --dir x"), is(up(9, false), Some("x")));
-    assert_eq!(parse("up --no-install"), is(up(3, true), None));
+    let up = |nodes| Action::Up { nodes };
+    assert_eq!(parse("up"), is(up(3), None));
+    assert_eq!(parse("up --nodes 9 --dir x"), is(up(9), Some("x")));
     assert_eq!(parse("remove a"), is(Action::Remove { node: "a".to_owned() }, None));
     assert_eq!(parse("--dir x down"), is(Action::Down, Some("x")));
     assert_eq!(parse("status"), is(Action::Status, None));

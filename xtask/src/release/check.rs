@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum;
-use stages::processes::output_of;
+use stages::processes::{output_of, select_cluster};
 use stages::{Options, Report, cargo, root};
 
 use super::{
     CHARTS, CHECKSUMS, PLUGIN_LINKS, VERSION, binary_archive, binary_directory, chart_archive,
-    image_archive, test_cluster, tool,
+    image_archive, tool,
 };
 
 /// How long `ringkv local` may take to start serving.
@@ -55,10 +55,7 @@ pub(super) fn run(
         }),
         Installation::Charts => report.call("the charts and the image", || {
             download(files, dir)?;
-            let was_running = cluster::is_running(&test_cluster());
-            cluster::run(&["up".into()])?;
-            let result = run_charts(dir);
-            if was_running { result } else { result.and(cluster::run(&["down".into()])) }
+            cluster::with_running(&[dir.join(image_archive())], || run_charts(dir))
         }),
         Installation::CargoInstall => report.call("cargo install", || {
             let mut install = cargo(Options::default(), "install");
@@ -125,11 +122,11 @@ fn write_and_read(address: SocketAddr) -> anyhow::Result<()> {
 
 /// Installs both charts with their default image, waits for `Ready`, and uninstalls them.
 fn run_charts(dir: &Path) -> anyhow::Result<()> {
-    cluster::run(&["load-image".into(), dir.join(image_archive()).display().to_string()])?;
     let run = |program: &str, line: &str| {
         println!("{program} {line}");
         let mut command = tool(program);
-        command.args(line.split(' ')).env("KUBECONFIG", test_cluster().join("kubeconfig"));
+        select_cluster(&mut command, &cluster::directory().join("kubeconfig"))
+            .args(line.split(' '));
         output_of(command.current_dir(dir)).map(drop)
     };
     let [operator, kvcluster] = CHARTS.map(chart_archive);

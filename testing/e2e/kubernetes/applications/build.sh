@@ -1,8 +1,10 @@
 #!/bin/sh
 # Builds the applications into the present directory. Tools that are missing come from conda-forge.
+# With --check, only tells whether they are up to date.
 set -eu
 sources=$(dirname "$0")
 ! cat "$sources"/* | cmp -s - built || exit 0
+[ "${1-}" != --check ] || exit 1
 if ! { command -v go && command -v javac && command -v mvn && python3 -m ensurepip --version; }; then
     micromamba create --yes --quiet --override-channels --channel conda-forge --prefix "$PWD/tools" \
         go-nocgo maven openjdk python

@@ -47,7 +47,8 @@ impl Applications {
             command.args(arguments).current_dir(&settings.applications);
             command.args([address.ip().to_string(), address.port().to_string()]);
             command.stdin(Stdio::piped()).stdout(Stdio::piped());
-            let mut process = command.spawn().context("`cargo xtask e2e` builds the apps")?;
+            let mut process =
+                command.spawn().context("`cargo xtask kubernetes` builds the apps")?;
             let (output, (sender, lines)) = (process.stdout.take().context("output")?, channel());
             let mut read = BufReader::new(output).lines().map_while(Result::ok);
             std::thread::spawn(move || read.try_for_each(|it| sender.send((Instant::now(), it))));

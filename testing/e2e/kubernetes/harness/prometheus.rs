@@ -27,7 +27,7 @@ impl Prometheus {
             .stdin(Stdio::null())
             .stderr(fs::File::create(directory.path().join("log"))?)
             .spawn()
-            .context("cannot start prometheus; `cargo xtask e2e` installs it")?;
+            .context("cannot start prometheus; `cargo xtask kubernetes` installs it")?;
         Ok(Self { address, process, directory })
     }
 

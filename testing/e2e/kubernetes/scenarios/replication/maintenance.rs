@@ -85,7 +85,7 @@ fn the_first_release_is_upgraded_and_replicated() -> anyhow::Result<()> {
     exclusive_scenario("copies-upgrade", |namespace| {
         let settings = namespace.settings;
         let Some((image, chart)) = &settings.first_release else {
-            stages::skips::record("`cargo xtask e2e --long` builds the first release");
+            stages::skips::record("`cargo xtask kubernetes --long` builds the first release");
             return Ok(());
         };
         let upgrade = move |image| operator::upgrade(settings, "charts/ringkv", image);
