@@ -44,7 +44,7 @@ use resp::redis::{ScriptCache, ServerInfo, SlowLog, Unlisted, execute_server_com
 use ring::{DatabaseSet, RangeSet};
 use shard_api::router_protocol::{RangeRefusal, parse_in};
 use shell::clock::since_boot;
-use shell::rng::{OsRng, Rng as _};
+use shell::rng::{OsRng, Rng as _, SplitMix64};
 use tokio::sync::watch;
 
 pub(crate) use broker::Succession;
@@ -146,7 +146,7 @@ impl Executor {
                 waiters: Waiters::default(),
                 supports_collections: false,
                 colocated: DatabaseSet::EMPTY,
-                random_state: OsRng.next_u64(),
+                random: SplitMix64::new(OsRng.next_u64()),
             },
             identity,
             access: Access::default(),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use resp::redis::DATABASES;
 use shard_api::{HotKey, KeyName, MAX_LISTED_KEYS};
+use shell::rng::SplitMix64;
 use store::RecordKey;
 
 /// Minimum length of an interval. A shorter one would give a noisy rate.
@@ -67,7 +68,7 @@ pub(super) struct Traffic {
     countdown: usize,
     /// The mean number of accesses per sample.
     stride: usize,
-    random: Random,
+    random: SplitMix64,
     n_samples: usize,
     counters: Vec<Counter>,
     /// The hot keys of the previous interval.
@@ -97,7 +98,7 @@ impl Traffic {
             n_accesses: 0,
             countdown: 0,
             stride: 1,
-            random: Random(0x9e37_79b9_7f4a_7c15),
+            random: SplitMix64::new(0),
             n_samples: 0,
             counters: Vec::new(),
             listed: Vec::new(),
@@ -138,7 +139,7 @@ impl Traffic {
     }
 
     fn restart_countdown(&mut self) {
-        self.countdown = self.random.below(2 * self.stride - 1);
+        self.countdown = self.random.below(2 * self.stride as u64 - 1) as usize;
     }
 
     fn count(&mut self, key: &RecordKey) {
@@ -188,7 +189,7 @@ impl Traffic {
         let n_accesses = self.n_accesses;
         *self = Self {
             started: Some(now),
-            random: self.random,
+            random: self.random.clone(),
             listed: hot.into_iter().map(|(key, _)| key).collect(),
             ..Self::new()
         };
@@ -210,19 +211,6 @@ impl Traffic {
             is_hot.then_some((key, n_accesses))
         });
         hot.take(MAX_LISTED_KEYS).collect()
-    }
-}
-
-/// A xorshift generator (Marsaglia, 2003). Its state must not be 0.
-#[derive(Clone, Copy, Debug)]
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 % bound as u64) as usize
     }
 }
 

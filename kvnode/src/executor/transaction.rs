@@ -16,6 +16,7 @@ use handoff::{HandoffId, Version};
 use planted::Bug;
 use ring::{DatabaseSet, RangeSet, RingRange};
 use shard_api::router_protocol::Lookups;
+use shell::rng::SplitMix64;
 use store::{
     BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, ReadMode, Record, RecordHeader,
     RecordKey, StoreError, Writer, key_range, next_overlaid,
@@ -60,8 +61,8 @@ pub(super) struct ShardData {
     pub(super) supports_collections: bool,
     /// Follows the range table.
     pub(super) colocated: DatabaseSet,
-    /// The state of the generator behind commands such as SPOP.
-    pub(super) random_state: u64,
+    /// The generator behind commands such as SPOP.
+    pub(super) random: SplitMix64,
 }
 
 /// One command's reads and writes.
@@ -372,13 +373,9 @@ impl Keyspace for Transaction<'_> {
         self.data.colocated
     }
 
-    /// SplitMix64. The operating system's generator would cost a system call for each element.
+    /// The operating system's generator would cost a system call for each element.
     fn random(&mut self) -> u64 {
-        self.data.random_state = self.data.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let bits = self.data.random_state;
-        let bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bits ^ bits >> 31
+        self.data.random.next_u64()
     }
 
     fn watch(&mut self, key: &RecordKey) -> Result<i64, CommandError> {

@@ -12,6 +12,7 @@ use shard_api::{
     Access, HostedReplica, Hosts, MAX_UNRESPONSIVE, Membership, ReplicaPorts, ReplicaState,
     ShardClient, Watchdog,
 };
+use shell::backoff::Backoff;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::sync::{Notify, watch};
@@ -28,7 +29,7 @@ use crate::config::Config;
 pub(super) const MAX_RESPONSE_TIME: Duration = Duration::from_secs(2);
 /// The initial and maximum restart delay. The delay is reset once a process has run for as long as
 /// the maximum.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 /// Delay before polling an unreachable replica again.
 const POLL_RETRY_DELAY: Duration = Duration::from_millis(20);
 
@@ -46,23 +47,26 @@ pub(super) struct Process {
 impl Process {
     /// Keeps the process running until `stop` is cancelled. Dropping the future kills the process.
     pub(super) async fn supervise(self) {
-        let (mut backoff, mut ports) = (Duration::ZERO, None);
+        let mut backoff = BACKOFF;
+        let mut ports = None;
         while !self.stop.is_cancelled() {
             let started = Instant::now();
             let reason = self.run_once(&mut ports).await;
             // Either an I/O error or an exit status.
             let reason = reason.map_or_else(|it| it.to_string(), |it| it.to_string());
             self.set_state(None);
-            let doubled = if started.elapsed() < BACKOFF.1 { backoff * 2 } else { Duration::ZERO };
-            backoff = doubled.clamp(BACKOFF.0, BACKOFF.1);
+            if started.elapsed() >= BACKOFF.max() {
+                backoff.reset();
+            }
+            let delay = backoff.next_delay();
             if !self.stop.is_cancelled() {
                 tracing::warn!(
                     shard = self.shard,
                     reason,
-                    ?backoff,
+                    backoff = ?delay,
                     "replica is down; restarting it"
                 );
-                self.stop.run_until_cancelled(sleep(backoff)).await;
+                self.stop.run_until_cancelled(sleep(delay)).await;
             }
         }
     }

@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use shell::backoff::Backoff;
 use shell::drain::DrainToken;
 use tokio::sync::Notify;
 
 use super::{Message, Ownership, RingReader};
 use crate::executor::Admission;
 
-/// Initial delay between reads. It doubles up to [`MAX_PAUSE`].
-const MIN_PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_secs(2);
+/// The delays between reads.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 /// Runs until shutdown. Notifying `reread` triggers an immediate read.
 pub(crate) async fn run(
@@ -22,7 +22,7 @@ pub(crate) async fn run(
     drain: DrainToken,
 ) {
     let mut admission = ownership.admission.clone();
-    let mut pause = MIN_PAUSE;
+    let mut retries = 0;
     while !drain.is_draining() {
         let read = tokio::select! {
             read = source.read() => read,
@@ -33,22 +33,19 @@ pub(crate) async fn run(
         ownership.notify(Message::RingRead(read)).await;
         let is_done = *admission.borrow_and_update() == Admission::Admitted && is_read;
         tokio::select! {
-            () = reread.notified() => pause = MIN_PAUSE,
+            () = reread.notified() => retries = 0,
             () = drain.signaled() => return,
-            () = tokio::time::sleep(pause), if !is_done => pause = next_backoff(pause),
+            () = tokio::time::sleep(BACKOFF.delay(retries)), if !is_done => retries += 1,
             changed = admission.changed(), if is_done => if changed.is_err() { return },
         }
     }
-}
-
-fn next_backoff(pause: Duration) -> Duration {
-    (pause * 2).min(MAX_PAUSE)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::ownership::RingSource;
+    use crate::tests::cluster::TEST_TIMEOUT;
 
     #[tokio::test]
     async fn admitted_shard_polls_until_a_read_succeeds() {
@@ -59,15 +56,8 @@ mod tests {
         let (_drain, token) = shell::drain::channel();
         tokio::spawn(run(ownership, nowhere, Arc::default(), token));
         for _ in 0..2 {
-            let message = tokio::time::timeout(10 * MAX_PAUSE, mailbox.messages.recv()).await;
+            let message = tokio::time::timeout(TEST_TIMEOUT, mailbox.messages.recv()).await;
             assert!(matches!(message, Ok(Some(Message::RingRead(Err(_))))));
         }
-    }
-
-    #[test]
-    fn backoff_is_capped() {
-        let pauses = std::iter::successors(Some(MIN_PAUSE), |pause| Some(next_backoff(*pause)));
-        let pauses: Vec<u128> = pauses.take(8).map(|pause| pause.as_millis()).collect();
-        assert_eq!(pauses, [50, 100, 200, 400, 800, 1_600, 2_000, 2_000]);
     }
 }

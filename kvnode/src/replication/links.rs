@@ -12,7 +12,9 @@ use net::link::{Link, LinkError};
 use net::{BoundedListener, Stream, StreamListener};
 use parking_lot::Mutex;
 use shard_api::{Access, Secret};
+use shell::backoff::Backoff;
 use shell::blocking::{self, Interrupted};
+use shell::rng::OsRng;
 use store::StoreError;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -29,7 +31,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout during a snapshot transfer, in which both sides wait for their disks.
 pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The initial and the maximum delay between connection attempts.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
 
 /// An input to the Raft loop.
 pub(super) enum Event {
@@ -139,7 +141,9 @@ impl Links {
 
     /// Maintains the outbound connection to a host's replica, reconnecting with backoff.
     pub(super) async fn maintain_connection(self: Arc<Self>, host: String, address: String) {
-        let (mut backoff, mut is_logged, mut is_replacing) = (BACKOFF.0, false, false);
+        let mut backoff = BACKOFF;
+        let mut is_logged = false;
+        let mut is_replacing = false;
         loop {
             let connected = self.connect(&host, &address).await;
             if std::mem::take(&mut is_replacing) && connected.is_err() {
@@ -147,7 +151,8 @@ impl Links {
             }
             match connected {
                 Ok((mut link, replica)) => {
-                    (backoff, is_logged) = (BACKOFF.0, false);
+                    backoff.reset();
+                    is_logged = false;
                     self.notify(Event::Connected(host.clone(), replica, link.sender()));
                     is_replacing = self.forward_reports(&host, &mut link).await;
                     if !is_replacing {
@@ -161,8 +166,7 @@ impl Links {
                 // A briefly unreachable replica is not worth logging.
                 Err(_) => {}
             }
-            let _ = timeout(backoff, self.peer_connected.notified()).await;
-            backoff = (backoff * 2).min(BACKOFF.1);
+            let _ = timeout(backoff.next_jittered(&OsRng), self.peer_connected.notified()).await;
         }
     }
 

@@ -17,6 +17,7 @@ use net::Tls;
 use net::link::Link;
 use parking_lot::Mutex;
 use shard_api::{Count, Peers, SAMPLED_RECORDS};
+use shell::backoff::Backoff;
 use store::BatchNo;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -27,9 +28,8 @@ use crate::ownership::{ChangeError, DriverCommand, Message, Progress, SourceOutc
 use crate::store_work;
 use capture::Capture;
 
-/// Initial delay between connection attempts. It doubles after each failure.
-const MIN_BACKOFF: Duration = Duration::from_millis(10);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The delays between connection attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 /// Writes to frozen ranges are blocked, so retries stay frequent.
 const MAX_FROZEN_BACKOFF: Duration = Duration::from_millis(50);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,8 +50,7 @@ pub(crate) struct Driver {
     wants_decision: bool,
     /// Number of END frames sent.
     n_end_frames: u32,
-    /// Delay after the next failure.
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Driver {
@@ -76,7 +75,7 @@ impl Driver {
             frozen_batch: 0,
             wants_decision: false,
             n_end_frames: 0,
-            backoff: MIN_BACKOFF,
+            backoff: BACKOFF,
         }
     }
 
@@ -93,13 +92,11 @@ impl Driver {
             if self.progress.lock().record_error(text.clone(), Instant::now()) {
                 tracing::warn!(%id, peer, error = text, "handoff failed; retrying");
             }
-            let max_backoff = match self.state {
-                SourceState::Frozen => MAX_FROZEN_BACKOFF,
-                _ => MAX_BACKOFF,
-            };
-            let backoff = self.backoff.min(max_backoff);
-            self.backoff = backoff * 2;
-            self.wait(backoff).await;
+            let mut delay = self.backoff.next_delay();
+            if self.state == SourceState::Frozen {
+                delay = delay.min(MAX_FROZEN_BACKOFF);
+            }
+            self.wait(delay).await;
         }
         self.progress.lock().error = None;
         tracing::info!(%id, peer, state = ?self.state, "handoff source stopped");

@@ -1,4 +1,5 @@
 use mlua::Lua;
+use shell::rng::SplitMix64;
 
 use super::check;
 
@@ -8,12 +9,6 @@ const PARTS: [&str; 24] = [
     "()", "^", "$", "%1", "%b()", "%f[a]", "%", "[",
 ];
 const LETTERS: &[u8] = b"aab1() c";
-
-/// A simple deterministic generator, so that every run tests the same cases.
-fn next(state: &mut u64) -> usize {
-    *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-    usize::try_from(*state >> 40).expect("24 bits")
-}
 
 #[test]
 fn patterns_match_like_the_builtin_matcher() {
@@ -28,12 +23,13 @@ fn patterns_match_like_the_builtin_matcher() {
         s = s .. describe(pcall(function() local s = '' \
         for a, b in string.gmatch(text, pattern) do \
         s = s .. describe(a, b) end return s end)) return s end ";
-    let mut state = 1;
+    let mut random = SplitMix64::new(1);
+    let mut below = |bound: usize| random.below(bound as u64) as usize;
     for _ in 0..3_000 {
-        let n_parts = 1 + next(&mut state) % 5;
-        let pattern: String = (0..n_parts).map(|_| PARTS[next(&mut state) % PARTS.len()]).collect();
-        let n_letters = next(&mut state) % 8;
-        let letter = |_| char::from(LETTERS[next(&mut state) % LETTERS.len()]);
+        let n_parts = 1 + below(5);
+        let pattern: String = (0..n_parts).map(|_| PARTS[below(PARTS.len())]).collect();
+        let n_letters = below(8);
+        let letter = |_| char::from(LETTERS[below(LETTERS.len())]);
         let text: String = (0..n_letters).map(letter).collect();
         let call = format!("{function} return all('{text}', '{pattern}')");
         let expected: String = lua.load(&call).eval().expect("a result");

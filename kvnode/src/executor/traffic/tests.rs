@@ -11,7 +11,7 @@ const N_KEYS: usize = 5_000;
 struct Workload {
     traffic: Traffic,
     keys: Vec<RecordKey>,
-    random: Random,
+    random: SplitMix64,
     now: Duration,
 }
 
@@ -20,12 +20,12 @@ impl Workload {
         let mut traffic = Traffic::new();
         assert_eq!(traffic.end_interval(Duration::ZERO), None);
         let keys = (0..N_KEYS).map(|key| RecordKey::new(key.to_string().as_bytes())).collect();
-        let random = Random(seed.wrapping_mul(0xbf58_476d_1ce4_e5b9));
+        let random = SplitMix64::new(seed);
         Self { traffic, keys, random, now: Duration::ZERO }
     }
 
     /// Sends `n_commands` commands. `choose` maps a command's index to its key.
-    fn send(&mut self, n_commands: usize, choose: impl Fn(usize, &mut Random) -> usize) {
+    fn send(&mut self, n_commands: usize, choose: impl Fn(usize, &mut SplitMix64) -> usize) {
         for index in 0..n_commands {
             self.traffic.record(0, slice::from_ref(&self.keys[choose(index, &mut self.random)]));
         }
@@ -37,15 +37,19 @@ impl Workload {
     }
 
     /// Runs an interval, and returns the names of its hot keys.
-    fn run(&mut self, n: usize, choose: impl Fn(usize, &mut Random) -> usize) -> Vec<String> {
+    fn run(&mut self, n: usize, choose: impl Fn(usize, &mut SplitMix64) -> usize) -> Vec<String> {
         self.send(n, choose);
         self.end_interval().hot_keys.into_iter().map(|hot| hot.name.key).collect()
     }
 }
 
+fn below(random: &mut SplitMix64, bound: usize) -> usize {
+    random.below(bound as u64) as usize
+}
+
 /// Chooses key 0 for `percent` of the commands, and otherwise any key.
-fn skewed(percent: usize) -> impl Fn(usize, &mut Random) -> usize {
-    move |_, random| if random.below(100) < percent { 0 } else { random.below(N_KEYS) }
+fn skewed(percent: usize) -> impl Fn(usize, &mut SplitMix64) -> usize {
+    move |_, random| if below(random, 100) < percent { 0 } else { below(random, N_KEYS) }
 }
 
 #[test]
@@ -53,7 +57,7 @@ fn uniform_load_has_no_hot_keys() {
     let mut workload = Workload::new(1);
     for n_keys in [4, 10, 20, 50, 100, 150, 300, N_KEYS] {
         for n_commands in [100, 300, 1_000, 20_000, 20_000, 20_000, 3_000] {
-            let hot = workload.run(n_commands, |_, random| random.below(n_keys));
+            let hot = workload.run(n_commands, |_, random| below(random, n_keys));
             assert!(hot.is_empty(), "{n_commands} commands on {n_keys} keys: {hot:?}");
         }
     }
@@ -125,7 +129,7 @@ fn only_the_hottest_keys_are_listed() {
     let hot = workload.run(10_000, |index, random| match index % 20 {
         0..4 => 0,
         key @ 4..18 => key,
-        _ => random.below(N_KEYS),
+        _ => below(random, N_KEYS),
     });
     assert_eq!((hot.len(), hot[0].as_str()), (MAX_LISTED_KEYS, "0"));
 }
@@ -134,7 +138,7 @@ fn only_the_hottest_keys_are_listed() {
 fn every_key_of_a_command_can_be_sampled() {
     let mut workload = Workload::new(10);
     for _ in 0..10_000 {
-        let mut any = || workload.random.below(N_KEYS);
+        let mut any = || below(&mut workload.random, N_KEYS);
         let keys = [any(), any(), any(), 0].map(|key| workload.keys[key].clone());
         workload.traffic.record(0, &keys);
     }

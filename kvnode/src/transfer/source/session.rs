@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::window::Window;
-use super::{Driver, MIN_BACKOFF, capture};
+use super::{Driver, capture};
 use crate::executor::CaptureQueue;
 use crate::ownership::{ChangeError, SourceOutcome};
 use crate::store_work;
@@ -223,7 +223,7 @@ impl Driver {
         if let ToSource::NotYet(cursor) = frame {
             return self.start_stream(session, cursor).await;
         }
-        self.backoff = MIN_BACKOFF;
+        self.backoff.reset();
         Ok(())
     }
 
