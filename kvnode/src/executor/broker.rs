@@ -138,6 +138,10 @@ impl Broker {
     /// The messages in `backlog` that a feed has subscribers for, or `None` if finding them takes
     /// too long. PUBLISH has not checked them against the patterns of a feed that came later.
     fn missed_by<'a>(&self, id: u64, backlog: &'a Backlog) -> Option<Vec<&'a (BatchNo, Message)>> {
+        // Restricting the index visits the subscriptions of all feeds.
+        if backlog.messages.is_empty() {
+            return Some(Vec::new());
+        }
         let topics = self.index.restricted_to(id);
         let (budget, mut missed) = (MatchBudget::default(), Vec::new());
         for published @ (_, message) in &backlog.messages {
