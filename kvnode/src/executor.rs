@@ -29,6 +29,7 @@ mod script;
 mod tag_migration;
 mod time_limit;
 mod traffic;
+mod transact;
 mod transaction;
 mod waiters;
 
@@ -54,14 +55,14 @@ pub(crate) use limits::{ExecutorLimits, MAX_TRANSACTION_TIME};
 pub(crate) use outcome::{CommandOutcome, Hold};
 pub(crate) use range::ChunkResult;
 pub(crate) use range_table::{Admission, PublishedView, RangeTable};
-pub(crate) use rehearsal::{Attempt, Rehearsal};
+pub(crate) use rehearsal::Rehearsal;
 pub(crate) use rename::INTENTS_EXPIRY_MS;
 pub(crate) use requests::{
     BarrierRequest, BegunHold, ControlRequest, ControlSender, OpenedCapture, ReplicaSample,
 };
+pub(crate) use transact::Prefetch;
 
-use commands::collection::Work;
-use commands::{CommandError, Context, Keyspace, Session};
+use commands::{CommandError, Session};
 use resp::redis::Reply;
 use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
 
@@ -69,13 +70,14 @@ use crate::Access;
 use crate::metrics::Metrics;
 use broker::Broker;
 use clock_step::ProvisionalTtls;
-use keys::{Guards, collect_keys};
+use keys::collect_keys;
 use missing_keys::MissingKeys;
-use outcome::Blocked;
+use outcome::NotRun;
 use range_table::{Claims, Stats};
 use rename_index::Renames;
 use script::ScriptRunner;
 use traffic::Traffic;
+use transact::{Effects, Finished, Invocation};
 use transaction::{Capture, OnCold, ShardData, Transaction};
 use waiters::Waiters;
 
@@ -114,9 +116,6 @@ pub(crate) struct Executor {
     scripts: ScriptRunner,
     /// Scripts cached for directly connected clients.
     script_cache: ScriptCache,
-    /// The database of the current command.
-    database: u8,
-    attempt: Attempt,
     /// Whether the last command was of a kind that can be slow.
     may_have_been_slow: bool,
     /// The keys of the current command. A field, so that its allocation is reused.
@@ -162,8 +161,6 @@ impl Executor {
             sampled_batch: 0,
             scripts: ScriptRunner::default(),
             script_cache: ScriptCache::default(),
-            database: 0,
-            attempt: Attempt::First,
             may_have_been_slow: false,
             keys: Vec::new(),
         }
@@ -174,10 +171,11 @@ impl Executor {
         &mut self,
         session: &mut Session,
         command: &Command,
+        prefetch: Prefetch,
         server_info: impl FnOnce() -> ServerInfo,
     ) -> CommandOutcome {
         let spec = lookup(command.name());
-        if self.attempt != Attempt::Repeated {
+        if prefetch != Prefetch::AfterMiss {
             self.metrics.count_command(spec.map(|spec| spec.kind));
         }
         if session.client.is_restricted()
@@ -187,16 +185,14 @@ impl Executor {
             return CommandOutcome::Reply(reply, 0);
         }
         let Some(spec) = spec else { return run_unlisted(session, command) };
-        self.database = session.client.database();
+        let mut invocation = Invocation { database: session.client.database(), prefetch };
         let inner;
         let (command, spec) = if spec.id == Id::RingkvIn {
-            let found = parse_in(command).and_then(|(database, command)| {
-                let spec = lookup(command.name())?;
-                let is_allowed = matches!(spec.kind, Kind::Read | Kind::Write | Kind::Internal);
-                (is_allowed && spec.id != Id::RingkvIn).then_some((database, command, spec))
-            });
-            let Some((database, found, spec)) = found else { return error_reply(NO_COMMAND_IN) };
-            (self.database, inner) = (database, found);
+            let Some((database, found, spec)) = command_within(command) else {
+                return error_reply(NO_COMMAND_IN);
+            };
+            invocation.database = database;
+            inner = found;
             (&inner, spec)
         } else {
             (command, spec)
@@ -206,14 +202,16 @@ impl Executor {
             return error_reply(spec.arity_error());
         }
         let outcome = match spec.kind {
-            _ if !session.is_router && spec.id == Id::Watch => self.watch(session, command, spec),
+            _ if !session.is_router && spec.id == Id::Watch => {
+                self.watch(session, invocation, command, spec)
+            }
             _ if !session.is_router && spec.is_script() => {
                 let (command, _) =
                     self.script_cache.resolve(command.clone(), session.client.role());
                 let spec = lookup(command.name()).unwrap_or(spec);
-                self.run_keyed(session, &command, spec)
+                self.run_keyed(session, invocation, &command, spec)
             }
-            Kind::Read | Kind::Write => self.run_keyed(session, command, spec),
+            Kind::Read | Kind::Write => self.run_keyed(session, invocation, command, spec),
             Kind::Connection => {
                 let check = |name: &[u8], given: &[u8]| self.access.check_password(name, given);
                 match session.execute(spec.id, command, self.data.clock.expiry_now(), check) {
@@ -234,9 +232,9 @@ impl Executor {
             }
             Kind::Range => Ok(CommandOutcome::RunInChunks(spec.id)),
             Kind::PubSub => self.run_pubsub(session, command, spec),
-            Kind::Internal => self.run_internal(session, command, spec.id),
+            Kind::Internal => self.run_internal(session, invocation, command, spec.id),
         };
-        outcome.unwrap_or_else(|blocked| self.resolve_blocked(session, blocked))
+        outcome.unwrap_or_else(|reason| self.resolve_not_run(session, reason))
     }
 
     /// Whether the last command may have been slow enough that the connection should yield.
@@ -247,11 +245,12 @@ impl Executor {
     fn run_keyed(
         &mut self,
         session: &Session,
+        invocation: Invocation,
         command: &Command,
         spec: &CommandSpec,
-    ) -> Result<CommandOutcome, Blocked> {
+    ) -> Result<CommandOutcome, NotRun> {
         let mut keys = std::mem::take(&mut self.keys);
-        let outcome = self.run_with_key_buffer(&mut keys, session, command, spec);
+        let outcome = self.run_with_key_buffer(&mut keys, session, invocation, command, spec);
         keys.clear();
         keys.shrink_to(MAX_RETAINED_KEYS);
         self.keys = keys;
@@ -262,93 +261,70 @@ impl Executor {
         &mut self,
         keys: &mut Vec<RecordKey>,
         session: &Session,
+        invocation: Invocation,
         command: &Command,
         spec: &CommandSpec,
-    ) -> Result<CommandOutcome, Blocked> {
+    ) -> Result<CommandOutcome, NotRun> {
         self.check_admission(session)?;
-        let hash = self.key_hash();
-        collect_keys(command, spec, hash, keys)?;
-        self.check_keys(session, spec, keys)?;
-        let (limits, on_cold) = (self.limits, self.attempt.on_cold());
-        let (mut space, guards, scripts) = self.begin_transaction(session.blocked_ranges());
-        space.set_on_cold(on_cold);
-        space.counts_hits = spec.kind == Kind::Read;
-        let outcome = if spec.is_script() {
-            space.stage(limits.max_atomic_bytes);
-            let outcome = scripts.run(command, spec, keys, &mut space, guards, limits);
-            space.check_warm().and(outcome).inspect(|_| space.commit())
-        } else {
-            let outcome = run_one(command, spec, keys, &mut space, limits);
-            space.check_warm()?;
-            outcome.map_err(Blocked::Failed)
-        };
-        let batch = space.depends_on();
-        if spec.is_script() {
-            self.finish_publishing(outcome.is_ok());
-        }
-        if !matches!(outcome, Err(Blocked::Cold)) {
-            self.traffic.record(self.database, keys);
-        }
-        match outcome {
-            Ok(reply) => Ok(CommandOutcome::Reply(reply, batch)),
-            // An error can reveal uncommitted data, so it waits for the commit like any reply.
-            Err(Blocked::Failed(error)) => {
-                Ok(CommandOutcome::Reply(Reply::Error(error.into_text()), batch))
-            }
-            Err(blocked) => Err(blocked),
-        }
+        collect_keys(command, spec, self.range_table.key_hash(invocation.database), keys)?;
+        let keys = keys.as_slice();
+        self.check_keys(session, invocation.database, spec, keys)?;
+        let limits = self.limits;
+        let effects = if spec.is_script() { Effects::Staged } else { Effects::Direct };
+        let Finished { result, depends_on } = self.transact(
+            effects,
+            invocation,
+            session.blocked_ranges(),
+            Some(keys),
+            |transaction, guards, scripts| {
+                if spec.is_script() {
+                    scripts.run(command, spec, keys, transaction, guards, limits)
+                } else {
+                    Ok(transaction.run(command, spec, keys, limits)?)
+                }
+            },
+        )?;
+        Ok(CommandOutcome::Reply(result.unwrap_or_else(CommandError::into_reply), depends_on))
     }
 
-    /// Starts a transaction for the shard's internal work at the given time.
+    /// Starts a transaction for the shard's internal work at the given time. It writes directly and
+    /// waits for the disk, so it needs no commit.
     fn transaction(&mut self, now_ms: u64) -> Transaction<'_> {
-        Transaction::new(&mut self.data, &self.captures, now_ms, self.limits.max_transaction_time)
+        let max_time = self.limits.max_transaction_time;
+        Transaction::new(&mut self.data, &self.captures, now_ms, max_time, OnCold::Wait)
     }
 
-    /// Starts a transaction for a client, along with the guards and the runner that scripts need.
-    fn begin_transaction<'a>(
-        &'a mut self,
-        blocked_ranges: &'a RangeSet,
-    ) -> (Transaction<'a>, Guards<'a>, &'a mut ScriptRunner) {
-        let (now_ms, hash) = (self.now_ms(), self.key_hash());
-        let Self { data, range_table, captures, renames, scripts, limits, .. } = self;
-        let space = Transaction::new(data, captures, now_ms, limits.max_transaction_time);
-        (
-            space,
-            Guards { hash, range_table, captures, renames, blocked_ranges: Some(blocked_ranges) },
-            scripts,
-        )
-    }
-
-    /// Runs every check that can block a command, before any of it is applied.
+    /// Runs every check that can stop a command, before any of it is applied.
     fn check_keys(
         &mut self,
         session: &Session,
+        database: u8,
         spec: &CommandSpec,
         keys: &[RecordKey],
-    ) -> Result<(), Blocked> {
+    ) -> Result<(), NotRun> {
         let is_write = spec.kind == Kind::Write;
         let n_checked = if planted::is(Bug::ScriptChecksFirstKey) { 1 } else { keys.len() };
-        let guards = self.guards(session);
+        let guards = self.guards(session, database);
         for key in keys.iter().take(n_checked) {
             guards.check(key, is_write)?;
         }
         self.check_capacity(is_write && commands::may_grow_data(spec.id))
     }
 
-    fn check_capacity(&mut self, grows: bool) -> Result<(), Blocked> {
+    fn check_capacity(&mut self, grows: bool) -> Result<(), NotRun> {
         if grows && self.data.writer.store().is_disk_full() {
             return Err(DISK_FULL.into());
         }
         self.check_backlog()
     }
 
-    /// Blocks a command during a barrier, or while too many writes are uncommitted. Every command
+    /// Holds a command during a barrier, or while too many writes are uncommitted. Every command
     /// that writes passes through here.
-    fn check_backlog(&mut self) -> Result<(), Blocked> {
+    fn check_backlog(&mut self) -> Result<(), NotRun> {
         if let Some(deadline) = self.gate.held_until(since_boot) {
-            return Err(Blocked::Barrier(deadline));
+            return Err(NotRun::Barrier(deadline));
         }
-        if self.has_backlog() { Err(Blocked::Backlog) } else { Ok(()) }
+        if self.has_backlog() { Err(NotRun::Backlog) } else { Ok(()) }
     }
 
     /// Whether the uncommitted writes exceed their limit, so that commands must wait.
@@ -356,21 +332,21 @@ impl Executor {
         self.data.writer.pending_bytes() > self.limits.max_pending_bytes
     }
 
-    /// Decides what happens to a blocked command. If its range is unavailable, a router gets an
-    /// immediate refusal and the range is blocked on its connection. Other clients are held if the
-    /// range is only frozen.
-    fn resolve_blocked(&self, session: &mut Session, blocked: Blocked) -> CommandOutcome {
-        let refusal = match blocked {
-            Blocked::Failed(error) => return error_reply(error.into_text()),
-            Blocked::Backlog => return CommandOutcome::Hold(Hold::Backlog),
-            Blocked::Cold => return CommandOutcome::Hold(Hold::Read),
-            Blocked::Barrier(deadline) => return CommandOutcome::Hold(Hold::Barrier(deadline)),
-            Blocked::NoLease(lease, at) => return CommandOutcome::Hold(Hold::Lease(lease, at)),
-            Blocked::CaptureFull(_, queue) if !session.is_router => {
+    /// Decides what happens to a command that did not run. If its range is unavailable, a router
+    /// gets an immediate refusal and the range is blocked on its connection. Other clients are held
+    /// if the range is only frozen.
+    fn resolve_not_run(&self, session: &mut Session, reason: NotRun) -> CommandOutcome {
+        let refusal = match reason {
+            NotRun::Failed(error) => return error_reply(error.into_text()),
+            NotRun::Backlog => return CommandOutcome::Hold(Hold::Backlog),
+            NotRun::Cold(_) => return CommandOutcome::Hold(Hold::Read),
+            NotRun::Barrier(deadline) => return CommandOutcome::Hold(Hold::Barrier(deadline)),
+            NotRun::NoLease(lease, at) => return CommandOutcome::Hold(Hold::Lease(lease, at)),
+            NotRun::CaptureFull(_, queue) if !session.is_router => {
                 return CommandOutcome::Hold(Hold::CaptureFull(queue));
             }
-            Blocked::CaptureFull(range, _) => RangeRefusal::Frozen(range),
-            Blocked::Refused(refusal) => refusal,
+            NotRun::CaptureFull(range, _) => RangeRefusal::Frozen(range),
+            NotRun::Refused(refusal) => refusal,
         };
         if !session.is_router {
             let text = refusal.text_for_client();
@@ -450,24 +426,17 @@ fn run_unlisted(session: &Session, command: &Command) -> CommandOutcome {
     }
 }
 
-/// Runs a key command that has passed all checks.
-fn run_one(
-    command: &Command,
-    spec: &CommandSpec,
-    keys: &[RecordKey],
-    keyspace: &mut dyn Keyspace,
-    limits: ExecutorLimits,
-) -> Result<Reply, CommandError> {
-    let Some(key) = keys.first() else { return Err(spec.arity_error().into()) };
-    let ExecutorLimits { max_value_bytes, max_reply_bytes, .. } = limits;
-    let work = Work::default();
-    let mut ctx = Context { command, key, keys, keyspace, max_value_bytes, max_reply_bytes, work };
-    commands::run(spec.id, &mut ctx)
+/// Returns the database and the command within a RINGKV.IN, if that command is allowed there.
+fn command_within(command: &Command) -> Option<(u8, Command, &'static CommandSpec)> {
+    let (database, command) = parse_in(command)?;
+    let spec = lookup(command.name())?;
+    let is_allowed = matches!(spec.kind, Kind::Read | Kind::Write | Kind::Internal);
+    (is_allowed && spec.id != Id::RingkvIn).then_some((database, command, spec))
 }
 
 fn immediate_reply(
     outcome: Result<Reply, impl Into<CommandError>>,
-) -> Result<CommandOutcome, Blocked> {
+) -> Result<CommandOutcome, NotRun> {
     Ok(CommandOutcome::Reply(outcome?, 0))
 }
 

@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 
 use crate::executor::{
     Admission, CommandOutcome, ControlRequest, Executor, ExecutorLimits, Identity,
-    MAX_TRANSACTION_TIME, RangeTable,
+    MAX_TRANSACTION_TIME, Prefetch, RangeTable,
 };
 use crate::metrics::Metrics;
 use crate::transfer::ToTarget;
@@ -74,9 +74,12 @@ impl BenchShard {
 
     /// Runs a command and encodes its reply. Returns `false` for an error, a null or no reply.
     pub fn run(&mut self, command: &Command) -> bool {
-        let CommandOutcome::Reply(reply, _) =
-            self.executor.execute(&mut self.session, command, ServerInfo::default)
-        else {
+        let CommandOutcome::Reply(reply, _) = self.executor.execute(
+            &mut self.session,
+            command,
+            Prefetch::NotStarted,
+            ServerInfo::default,
+        ) else {
             return false;
         };
         self.output.clear();

@@ -5,9 +5,7 @@ use std::ops::Range;
 
 use resp::is_keyword;
 
-use super::{
-    CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR, WRONG_TYPE, parse_integer,
-};
+use super::{CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR, parse_integer};
 
 /// Limits the bytes that one BITOP processes, to keep it within tens of milliseconds.
 const MAX_OPERATION_BYTES: usize = 64 << 20;
@@ -163,7 +161,7 @@ pub(super) fn bit_op(ctx: &mut Context<'_>) -> CommandResult {
     let (mut result, mut n_processed_bytes) = (Vec::new(), 0);
     for (number, key) in sources.iter().enumerate() {
         let value = match ctx.keyspace.get(key)? {
-            Some(entry) if entry.kind != Kind::String => return Err(WRONG_TYPE.into()),
+            Some(entry) if entry.kind != Kind::String => return Err(CommandError::WrongType),
             entry => entry.map(|entry| entry.value).unwrap_or_default(),
         };
         n_processed_bytes += value.len().max(result.len());

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use ring::PageRange;
 use store::{Kind, OWNER_EXPIRY_MS, OWNER_PAGE, RecordKey};
 
-use super::{CommandError, Context, Entry, Keyspace, Value, WRONG_TYPE};
+use super::{CommandError, Context, Entry, Keyspace, Value};
 
 pub use btree::{Builder, Direction, Found};
 pub use head::Head;
@@ -63,7 +63,7 @@ impl Collection {
                 ctx.work.hold_head(entry.value.len())?;
                 Self::of(key, &entry)
             }
-            Some(_) => Err(WRONG_TYPE.into()),
+            Some(_) => Err(CommandError::WrongType),
             None => Ok(Self { is_changed: false, ..Self::new(key, kind, Builder::default()) }),
         }
     }

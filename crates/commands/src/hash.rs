@@ -12,10 +12,7 @@ use super::collection::{Builder, Collection, Direction, member_key, member_of, s
 use super::list::{bulks, check_elements, length};
 use super::number::Decimal;
 use super::set::{random_count, random_entries, random_items, remove_named};
-use super::{
-    CommandError, CommandResult, Context, Entry, Glob, Kind, Reply, Value, WRONG_TYPE,
-    parse_integer,
-};
+use super::{CommandError, CommandResult, Context, Entry, Glob, Kind, Reply, Value, parse_integer};
 use small::{Changed, Changes, MIN_FIELDS_FOR_MAP};
 
 #[cfg(test)]
@@ -43,7 +40,7 @@ impl Hash {
     fn read(ctx: &mut Context<'_>) -> Result<Self, CommandError> {
         match ctx.entry()? {
             None => Ok(Self::Small { bytes: Bytes::new(), expiry_ms: None }),
-            Some(entry) => Ok(Self::of(ctx.key, entry)?.ok_or(WRONG_TYPE)?),
+            Some(entry) => Ok(Self::of(ctx.key, entry)?.ok_or(CommandError::WrongType)?),
         }
     }
 

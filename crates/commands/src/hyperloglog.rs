@@ -7,7 +7,7 @@ mod sketch;
 use resp::commands::Id;
 use store::{Kind, RecordKey};
 
-use crate::{CommandError, CommandResult, Context, Reply, WRONG_TYPE, not_a_command};
+use crate::{CommandError, CommandResult, Context, Reply, not_a_command};
 use format::{Encoding, Stored};
 use sketch::Sketch;
 
@@ -26,7 +26,7 @@ pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
 fn load(ctx: &mut Context<'_>, key: &RecordKey) -> Result<Option<Stored>, CommandError> {
     match ctx.keyspace.get(key)? {
         Some(entry) if entry.kind == Kind::String => Ok(Some(Stored::parse(&entry.value)?)),
-        Some(_) => Err(WRONG_TYPE.into()),
+        Some(_) => Err(CommandError::WrongType),
         None => Ok(None),
     }
 }

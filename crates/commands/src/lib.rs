@@ -107,10 +107,12 @@ pub struct Entry {
 /// Why a command failed. A failed command has applied nothing.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    /// An error that Redis would also return, as reply text starting with the error code. A script
-    /// or transaction continues after this error; the other variants abort it.
+    /// An error that Redis would also return, as reply text starting with the error code.
     #[error("{0}")]
     Redis(Cow<'static, str>),
+    /// The key holds another data type. Redis would also return this error.
+    #[error("{WRONG_TYPE}")]
+    WrongType,
     /// Redis would have succeeded, but the command hit a ringkv limit or an unsupported feature.
     #[error("{0}")]
     Limit(Cow<'static, str>),
@@ -125,10 +127,22 @@ impl CommandError {
         Self::Limit(text.into())
     }
 
+    /// Whether the error aborts the enclosing script or transaction. These continue after an error
+    /// that Redis would also return.
+    pub const fn aborts(&self) -> bool {
+        matches!(self, Self::Limit(_) | Self::Store(_))
+    }
+
+    /// Converts the error into an error reply.
+    pub fn into_reply(self) -> Reply {
+        Reply::Error(self.into_text())
+    }
+
     /// Converts the error into the text of an error reply.
     pub fn into_text(self) -> Cow<'static, str> {
         match self {
             Self::Redis(text) | Self::Limit(text) => text,
+            Self::WrongType => WRONG_TYPE.into(),
             Self::Store(error) => {
                 let error = error.or_fatal();
                 tracing::debug!(%error, "a command read damaged data");
@@ -252,7 +266,7 @@ impl<'a> Context<'a> {
 
     fn entry_of(&mut self, kind: Kind) -> Result<Option<Entry>, CommandError> {
         match self.entry()? {
-            Some(entry) if entry.kind != kind => Err(WRONG_TYPE.into()),
+            Some(entry) if entry.kind != kind => Err(CommandError::WrongType),
             entry => Ok(entry),
         }
     }

@@ -12,7 +12,7 @@ use store::{Kind, MAX_KEY_BYTES, RecordKey};
 
 use super::collection::{Builder, Collection, Direction, member_of};
 use super::sorted_set::{self, layout::n_members, parse_score};
-use super::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR, WRONG_TYPE, hash};
+use super::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR, hash};
 
 const NOT_COLOCATED: &str = "CROSSSLOT the BY and GET patterns of SORT read other keys, so they \
     need a colocated database; use `ringkv local --colocate-db N` or spec.colocatedDatabases";
@@ -109,7 +109,7 @@ pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
 fn read_elements(ctx: &mut Context<'_>) -> Result<(Kind, Vec<Bytes>), CommandError> {
     let Some(entry) = ctx.entry()? else { return Ok((Kind::List, Vec::new())) };
     if !matches!(entry.kind, Kind::List | Kind::Set | Kind::SortedSet) {
-        return Err(WRONG_TYPE.into());
+        return Err(CommandError::WrongType);
     }
     let (source, all, forward) =
         (Collection::of(ctx.key, &entry)?, 0..u64::MAX, Direction::Forward);

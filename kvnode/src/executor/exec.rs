@@ -7,13 +7,14 @@ use commands::{CommandError, Keyspace as _, Session};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
-use resp::redis::{PasswordCheck, Reply, Transaction, WatchedKey, may_be_queued, time_reply};
+use resp::redis::{PasswordCheck, Reply, WatchedKey, may_be_queued, time_reply};
 use shard_api::router_protocol::parse_exec;
 use store::RecordKey;
 
-use super::{
-    Blocked, CommandOutcome, Executor, ExecutorLimits, collect_keys, listing, pubsub, run_one,
-};
+use super::keys::{Guards, collect_keys};
+use super::script::ScriptRunner;
+use super::transact::{Effects, Finished, Invocation};
+use super::{CommandOutcome, Executor, ExecutorLimits, NotRun, Transaction, listing, pubsub};
 
 const MALFORMED: &str = "ERR RINGKV.EXEC takes keys and versions, then commands on keys";
 
@@ -25,10 +26,11 @@ impl Executor {
     pub(super) fn watch(
         &mut self,
         session: &mut Session,
+        invocation: Invocation,
         command: &Command,
         spec: &CommandSpec,
-    ) -> Result<CommandOutcome, Blocked> {
-        let outcome = self.run_keyed(session, command, spec)?;
+    ) -> Result<CommandOutcome, NotRun> {
+        let outcome = self.run_keyed(session, invocation, command, spec)?;
         let CommandOutcome::Reply(Reply::Array(versions), batch) = outcome else {
             return Ok(outcome);
         };
@@ -39,21 +41,23 @@ impl Executor {
         Ok(CommandOutcome::Reply(session.client.watch(watched), batch))
     }
 
-    /// Runs RINGKV.EXEC. If any of its commands is blocked, none is applied.
+    /// Runs RINGKV.EXEC. If any of its commands cannot run, none is applied.
     pub(super) fn exec(
         &mut self,
         session: &mut Session,
+        invocation: Invocation,
         command: &Command,
-    ) -> Result<CommandOutcome, Blocked> {
-        let Transaction { watched, mut commands, .. } = parse_exec(command).ok_or(MALFORMED)?;
+    ) -> Result<CommandOutcome, NotRun> {
+        let resp::redis::Transaction { watched, mut commands, .. } =
+            parse_exec(command).ok_or(MALFORMED)?;
         if !session.is_router {
             self.script_cache.resolve_all(&mut commands, session.client.role())?;
         }
         self.check_admission(session)?;
-        let hash = self.key_hash();
+        let hash = self.range_table.key_hash(invocation.database);
         let versions: Vec<_> =
             watched.iter().map(|key| (RecordKey::of(hash, &key.key), key.version)).collect();
-        let guards = self.guards(session);
+        let guards = self.guards(session, invocation.database);
         for (key, _) in &versions {
             guards.check(key, false)?;
         }
@@ -73,73 +77,85 @@ impl Executor {
             queued.push((command, spec, keys));
         }
         self.check_capacity(grows)?;
-        let outcome = self.run_queued(session, &versions, &queued)?;
-        for (.., keys) in queued.iter().filter(|(_, spec, _)| spec.keys.first > 0) {
-            self.traffic.record(self.database, keys);
-        }
-        Ok(outcome)
+        self.run_unless_changed(session, invocation, &versions, &queued)
     }
 
-    fn run_queued(
+    fn run_unless_changed(
         &mut self,
         session: &mut Session,
+        invocation: Invocation,
         watched: &[(RecordKey, i64)],
         queued: &[Queued<'_>],
-    ) -> Result<CommandOutcome, Blocked> {
-        let (limits, blocked_ranges) = (self.limits, session.blocked_ranges().clone());
-        let on_cold = self.attempt.on_cold();
-        let (mut space, guards, scripts) = self.begin_transaction(&blocked_ranges);
-        space.set_on_cold(on_cold);
-        for (key, version) in watched {
-            let found =
-                space.watch(key).map_err(|error| space.check_warm().err().unwrap_or(error.into()));
-            if found? != *version && !planted::is(Bug::ExecIgnoresWatch) {
-                return Ok(CommandOutcome::Reply(Reply::NullArray, space.depends_on()));
-            }
-        }
-        space.stage(limits.max_atomic_bytes);
-        let mut reply_bytes_left = limits.max_reply_bytes;
-        let replies = queued.iter().map(|(command, spec, keys)| {
-            let remaining = ExecutorLimits { max_reply_bytes: reply_bytes_left, ..limits };
-            space.counts_hits = spec.kind == Kind::Read;
-            let outcome = if spec.is_script() {
-                scripts.run(command, spec, keys, &mut space, guards, remaining)
-            } else if spec.kind == Kind::PubSub {
-                pubsub::stage(spec.id, command, space.broker(), guards.range_table, limits)
-            } else if spec.lists_keys() {
-                listing::run(spec.id, command, &mut space, guards)
-            } else if spec.id == Id::Time {
-                Ok(time_reply(Duration::from_millis(space.now_ms())))
-            } else if keys.is_empty() {
-                let check = |_: &[u8], _: &[u8]| PasswordCheck::Unavailable;
-                session.execute(spec.id, command, space.now_ms(), check).map_err(Into::into)
-            } else {
-                run_one(command, spec, keys, &mut space, remaining).map_err(Blocked::Failed)
-            };
-            let reply = match outcome {
-                Err(Blocked::Failed(CommandError::Redis(text))) => Reply::Error(text),
-                outcome => outcome?,
-            };
-            reply_bytes_left = reply_bytes_left.checked_sub(reply.n_bytes()).ok_or_else(|| {
-                let limit = limits.max_reply_bytes;
-                CommandError::limit(format!(
-                    "ERR reply is over the limit of {limit} bytes; read less"
-                ))
-            })?;
-            space.check_limits()?;
-            Ok(reply)
-        });
-        let replies: Result<_, _> = replies.collect();
-        let replies = space.check_warm().and(replies).inspect(|_| space.commit());
-        let batch = space.depends_on();
-        self.finish_publishing(replies.is_ok());
-        let reply = match replies {
-            Ok(replies) => Reply::Array(replies),
-            Err(Blocked::Failed(error)) => Reply::Error(exec_abort_text(&error.into_text()).into()),
-            Err(blocked) => return Err(blocked),
+    ) -> Result<CommandOutcome, NotRun> {
+        let limits = self.limits;
+        let blocked_ranges = session.blocked_ranges().clone();
+        let keyed = queued.iter().filter(|(_, spec, _)| spec.keys.first > 0);
+        let mut has_started = false;
+        let Finished { result, depends_on } = self.transact(
+            Effects::Staged,
+            invocation,
+            &blocked_ranges,
+            keyed.map(|(.., keys)| keys.as_slice()),
+            |transaction, guards, scripts| {
+                for (key, version) in watched {
+                    if transaction.has_changed(key, *version)?
+                        && !planted::is(Bug::ExecIgnoresWatch)
+                    {
+                        return Ok(Reply::NullArray);
+                    }
+                }
+                has_started = true;
+                run_queued(queued, session, transaction, guards, scripts, limits)
+            },
+        )?;
+        let reply = match result {
+            Ok(reply) => reply,
+            Err(error) if has_started => Reply::Error(exec_abort_text(&error.into_text()).into()),
+            Err(error) => error.into_reply(),
         };
-        Ok(CommandOutcome::Reply(reply, batch))
+        Ok(CommandOutcome::Reply(reply, depends_on))
     }
+}
+
+/// Runs the commands of an EXEC, and returns the array of their replies.
+fn run_queued(
+    queued: &[Queued<'_>],
+    session: &mut Session,
+    transaction: &mut Transaction<'_>,
+    guards: Guards<'_>,
+    scripts: &mut ScriptRunner,
+    limits: ExecutorLimits,
+) -> Result<Reply, NotRun> {
+    let mut replies = Vec::with_capacity(queued.len());
+    let mut reply_bytes_left = limits.max_reply_bytes;
+    for (command, spec, keys) in queued {
+        let remaining = ExecutorLimits { max_reply_bytes: reply_bytes_left, ..limits };
+        let outcome = if spec.is_script() {
+            scripts.run(command, spec, keys, transaction, guards, remaining)
+        } else if spec.kind == Kind::PubSub {
+            pubsub::stage(spec.id, command, transaction.broker(), guards.range_table, limits)
+        } else if spec.lists_keys() {
+            listing::run(spec.id, command, transaction, guards)
+        } else if spec.id == Id::Time {
+            Ok(time_reply(Duration::from_millis(transaction.now_ms())))
+        } else if keys.is_empty() {
+            let check = |_: &[u8], _: &[u8]| PasswordCheck::Unavailable;
+            session.execute(spec.id, command, transaction.now_ms(), check).map_err(Into::into)
+        } else {
+            transaction.run(command, spec, keys, remaining).map_err(NotRun::Failed)
+        };
+        let reply = match outcome {
+            Err(NotRun::Failed(error)) if !error.aborts() => error.into_reply(),
+            outcome => outcome?,
+        };
+        reply_bytes_left = reply_bytes_left.checked_sub(reply.n_bytes()).ok_or_else(|| {
+            let limit = limits.max_reply_bytes;
+            CommandError::limit(format!("ERR reply is over the limit of {limit} bytes; read less"))
+        })?;
+        transaction.check_limits()?;
+        replies.push(reply);
+    }
+    Ok(Reply::Array(replies))
 }
 
 /// Formats the reply to a transaction that was aborted by `error`.

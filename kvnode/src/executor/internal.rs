@@ -6,24 +6,26 @@ use resp::commands::Id;
 use resp::redis::Reply;
 use shard_api::router_protocol::{feed, next_reply, parse_range, parse_watch};
 
-use super::{Blocked, ChunkResult, CommandOutcome, Executor, immediate_reply};
+use super::transact::Invocation;
+use super::{ChunkResult, CommandOutcome, Executor, NotRun, immediate_reply};
 
 impl Executor {
     pub(super) fn run_internal(
         &mut self,
         session: &mut Session,
+        invocation: Invocation,
         command: &Command,
         id: Id,
-    ) -> Result<CommandOutcome, Blocked> {
+    ) -> Result<CommandOutcome, NotRun> {
         match id {
-            Id::RingkvAttempt => self.attempt(session, command),
+            Id::RingkvAttempt => self.attempt(session, invocation, command),
             Id::RingkvFeed => {
                 let id = feed::parse_open(command).filter(|_| session.is_router);
                 Ok(CommandOutcome::OpenFeed(id.ok_or("ERR only a router can open a feed")?))
             }
-            Id::RingkvExec => self.exec(session, command),
+            Id::RingkvExec => self.exec(session, invocation, command),
             Id::RingkvHello => immediate_reply(self.hello(session, command)),
-            Id::RingkvRename => self.rename(session, command),
+            Id::RingkvRename => self.rename(session, invocation.database, command),
             Id::RingkvResume => {
                 session.resume(parse_range(command)?);
                 Ok(CommandOutcome::Reply(Reply::Ok, 0))
@@ -32,7 +34,8 @@ impl Executor {
                 parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?,
             )),
             _ => {
-                let done = self.try_chunk(session, &Chunk::parse(id, command)?)?;
+                let done =
+                    self.try_chunk(session, invocation.database, &Chunk::parse(id, command)?)?;
                 let batch = done.depends_on;
                 Ok(CommandOutcome::Reply(done.into_reply(id), batch))
             }

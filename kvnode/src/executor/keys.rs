@@ -15,7 +15,7 @@ use store::RecordKey;
 use super::check::{check_point, check_unblocked};
 use super::rename_index::Renames;
 use super::transaction::Capture;
-use super::{Admission, Blocked, Executor, RangeTable};
+use super::{Admission, Executor, NotRun, RangeTable};
 
 const OTHER_DATABASE: &str = "CROSSSLOT a colocated database has a slot of its own, so MOVE and \
     COPY cannot cross between it and another database; use DUMP and RESTORE instead";
@@ -35,23 +35,23 @@ pub(super) struct Guards<'a> {
 impl Guards<'_> {
     /// Checks that the key is served and not locked by a rename.
     #[inline]
-    pub(super) fn check(&self, key: &RecordKey, is_write: bool) -> Result<(), Blocked> {
+    pub(super) fn check(&self, key: &RecordKey, is_write: bool) -> Result<(), NotRun> {
         self.check_served(key, is_write)?;
         if self.renames.is_locked(key) { Err(self.lock_refusal(key.point())) } else { Ok(()) }
     }
 
     /// Checks only that the key is served. The steps of a rename use this to access locked keys.
     #[inline]
-    pub(super) fn check_served(&self, key: &RecordKey, is_write: bool) -> Result<(), Blocked> {
+    pub(super) fn check_served(&self, key: &RecordKey, is_write: bool) -> Result<(), NotRun> {
         let point = key.point();
         let served_range = match self.blocked_ranges {
             Some(blocked_ranges) => check_unblocked(self.range_table, blocked_ranges, point),
             None => check_point(self.range_table, point),
         };
-        let served_range = served_range.map_err(Blocked::Refused)?;
+        let served_range = served_range.map_err(NotRun::Refused)?;
         if self.is_placement_changing(key) {
             let key_range = RingRange::new(point, point).unwrap_or(served_range);
-            return Err(Blocked::Refused(RangeRefusal::Frozen(key_range)));
+            return Err(NotRun::Refused(RangeRefusal::Frozen(key_range)));
         }
         if is_write {
             check_captures(self.captures, |ranges| {
@@ -75,10 +75,10 @@ impl Guards<'_> {
     /// Builds the refusal for a key that is being renamed. It covers the key's whole slot, so that
     /// no later command overtakes the rejected command on another key of that slot.
     #[cold]
-    pub(super) fn lock_refusal(&self, point: Point) -> Blocked {
+    pub(super) fn lock_refusal(&self, point: Point) -> NotRun {
         let (slot, served_range) = (point.slot(), check_point(self.range_table, point).ok());
         let range = served_range.and_then(|served_range| served_range.intersection(&slot));
-        Blocked::Refused(RangeRefusal::Frozen(range.unwrap_or(slot)))
+        NotRun::Refused(RangeRefusal::Frozen(range.unwrap_or(slot)))
     }
 }
 
@@ -87,27 +87,22 @@ impl Guards<'_> {
 pub(super) fn check_captures(
     captures: &[Capture],
     touched_range: impl Fn(&RangeSet) -> Option<RingRange>,
-) -> Result<(), Blocked> {
+) -> Result<(), NotRun> {
     for capture in captures {
         if let Some(range) = touched_range(&capture.ranges)
             && capture.queue.over_limit()
         {
-            return Err(Blocked::CaptureFull(range, Arc::clone(&capture.queue)));
+            return Err(NotRun::CaptureFull(range, Arc::clone(&capture.queue)));
         }
     }
     Ok(())
 }
 
 impl Executor {
-    /// The hash function for the keys of the current command.
-    pub(super) fn key_hash(&self) -> KeyHash {
-        self.range_table.key_hash(self.database)
-    }
-
-    pub(super) fn guards<'a>(&'a self, session: &'a Session) -> Guards<'a> {
+    pub(super) fn guards<'a>(&'a self, session: &'a Session, database: u8) -> Guards<'a> {
         let Self { range_table, captures, renames, .. } = self;
         Guards {
-            hash: self.key_hash(),
+            hash: range_table.key_hash(database),
             range_table,
             captures,
             renames,
@@ -117,17 +112,17 @@ impl Executor {
 
     /// Blocks commands in two cases. While the leader's lease is unconfirmed, another replica may
     /// be the leader. Until the shard is admitted, key placement is unknown.
-    pub(super) fn check_admission(&self, session: &Session) -> Result<(), Blocked> {
+    pub(super) fn check_admission(&self, session: &Session) -> Result<(), NotRun> {
         if let Some(lease) = self.data.writer.store().lease()
             && let Err(arrived) = lease.check(&session.arrived_by)
             && !planted::is(Bug::ServeWithoutLease)
         {
-            return Err(Blocked::NoLease(Arc::clone(lease), arrived));
+            return Err(NotRun::NoLease(Arc::clone(lease), arrived));
         }
         match &self.range_table.admission {
             Admission::Admitted => Ok(()),
             Admission::Waiting(reason) => {
-                Err(Blocked::Refused(RangeRefusal::Loading(reason.clone())))
+                Err(NotRun::Refused(RangeRefusal::Loading(reason.clone())))
             }
         }
     }

@@ -14,7 +14,7 @@ use store::RecordKey;
 
 use super::keys::Guards;
 use super::range::{MAX_CHUNK_RECORDS, scan_chunk};
-use super::{Blocked, Transaction};
+use super::{NotRun, Transaction};
 
 /// RANDOMKEY examines this many records at a time, because the nearest may have expired.
 const RANDOM_KEY_RECORDS: usize = 32;
@@ -23,7 +23,7 @@ const TOO_MANY_KEYS: &str = "ERR the database is too large to list or count in o
 
 /// The keys that a command has found so far.
 struct Listing<'a, 'data> {
-    space: &'a mut Transaction<'data>,
+    transaction: &'a mut Transaction<'data>,
     database: u8,
     /// Reused for each step, so that its pattern has one budget for the whole command.
     chunk: Chunk,
@@ -33,19 +33,19 @@ struct Listing<'a, 'data> {
     work: Work,
 }
 
-/// Runs one of these commands. It sees the writes that `space` has staged.
+/// Runs one of these commands. It sees the writes that `transaction` has staged.
 pub(super) fn run(
     id: Id,
     command: &Command,
-    space: &mut Transaction<'_>,
+    transaction: &mut Transaction<'_>,
     guards: Guards<'_>,
-) -> Result<Reply, Blocked> {
+) -> Result<Reply, NotRun> {
     let hash = guards.hash;
     let slot = hash.database_slot().ok_or_else(|| CommandError::limit(LISTING_NEEDS_COLOCATION))?;
     // Any key stands for the whole slot.
     guards.check_served(&RecordKey::of(hash, b""), false)?;
     let mut listing = Listing {
-        space,
+        transaction,
         database: hash.database,
         chunk: Chunk { range: slot, limit: 0, kind: ChunkKind::Keys(ScanOptions::default()) },
         keys: Vec::new(),
@@ -55,7 +55,7 @@ pub(super) fn run(
     Ok(match id {
         Id::Scan => listing.scan(slot, command)?,
         Id::RandomKey => {
-            let start = hash.confine(Point(u128::from(listing.space.random()) << 64));
+            let start = hash.confine(Point(u128::from(listing.transaction.random()) << 64));
             listing.first_key(slot, start)?
         }
         Id::DbSize => {
@@ -113,7 +113,7 @@ impl Listing<'_, '_> {
     ) -> Result<Option<Point>, CommandError> {
         let Some(range) = RingRange::new(from, last) else { return Ok(None) };
         (self.chunk.range, self.chunk.limit) = (range, limit);
-        let done = scan_chunk(self.space, self.database, range, &self.chunk)?;
+        let done = scan_chunk(self.transaction, self.database, range, &self.chunk)?;
         let (n_records, n_bytes) = done.examined;
         let counted = self.work.read(0, n_bytes).and_then(|()| self.work.look_up(n_records));
         counted.map_err(|_| CommandError::limit(TOO_MANY_KEYS))?;

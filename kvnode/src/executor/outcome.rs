@@ -10,7 +10,7 @@ use resp::commands::Id;
 use resp::redis::Reply;
 use ring::RingRange;
 use shard_api::router_protocol::RangeRefusal;
-use store::BatchNo;
+use store::{BatchNo, RecordKey};
 
 use super::CaptureQueue;
 
@@ -72,15 +72,15 @@ impl Hold {
 
 /// Why a command did not run. Nothing was applied.
 #[derive(Debug)]
-pub(super) enum Blocked {
+pub(super) enum NotRun {
     /// A key is not served by this shard, at least for now.
     Refused(RangeRefusal),
     /// A handoff that captures writes to this range has a full queue.
     CaptureFull(RingRange, Arc<CaptureQueue>),
     /// The uncommitted writes exceed their limit.
     Backlog,
-    /// A record is not in memory.
-    Cold,
+    /// These records are not in memory.
+    Cold(Vec<RecordKey>),
     /// A snapshot is being taken, until this deadline at the latest.
     Barrier(Duration),
     /// The lease is unconfirmed, so another replica may be the leader.
@@ -88,7 +88,7 @@ pub(super) enum Blocked {
     Failed(CommandError),
 }
 
-impl<T: Into<CommandError>> From<T> for Blocked {
+impl<T: Into<CommandError>> From<T> for NotRun {
     fn from(error: T) -> Self {
         Self::Failed(error.into())
     }

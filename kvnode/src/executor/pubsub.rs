@@ -1,4 +1,5 @@
-//! Shell. Executes pub/sub commands, and the requests that arrive on feeds.
+//! Shell. Executes pub/sub commands and the requests that arrive on feeds, and wakes the clients
+//! that wait for written keys.
 
 use commands::{CommandError, Session};
 use resp::Command;
@@ -13,7 +14,7 @@ use store::BatchNo;
 
 use super::broker::{Broker, FeedEvents, Succession};
 use super::check::check_unblocked;
-use super::{Admission, Blocked, CommandOutcome, Executor, ExecutorLimits, RangeTable};
+use super::{Admission, CommandOutcome, Executor, ExecutorLimits, NotRun, RangeTable};
 
 const ONLY_ROUTERS: &str = "ERR a shard has no subscribers of its own; connect to the router";
 
@@ -30,14 +31,14 @@ impl Executor {
         session: &Session,
         command: &Command,
         spec: &CommandSpec,
-    ) -> Result<CommandOutcome, Blocked> {
+    ) -> Result<CommandOutcome, NotRun> {
         if Subscriptions::are_changed_by(spec.id) {
             return Err(ONLY_ROUTERS.into());
         }
         self.check_admission(session)?;
         let point = point_of(spec.id, command);
         check_unblocked(&self.range_table, session.blocked_ranges(), point)
-            .map_err(Blocked::Refused)?;
+            .map_err(NotRun::Refused)?;
         let reply = stage(spec.id, command, &mut self.data.broker, &self.range_table, self.limits);
         self.send_messages(reply.is_ok().then_some(0));
         Ok(CommandOutcome::Reply(reply?, 0))
@@ -92,6 +93,19 @@ impl Executor {
         }
         self.wake_waiters();
     }
+
+    /// Sends the wake-ups for the writes so far. They leave once those writes are released.
+    #[inline]
+    pub(super) fn wake_waiters(&mut self) {
+        let waiters = &mut self.data.waiters;
+        if !waiters.has_writes() {
+            return;
+        }
+        let writer = &mut self.data.writer;
+        for waiter in waiters.take_wakeups(|key| !matches!(writer.get(key), Ok((None, _)))) {
+            self.data.broker.send(waiter.feed, writer.last_batch(), &Event::Wake(waiter.number));
+        }
+    }
 }
 
 /// Executes PUBLISH, SPUBLISH or PUBSUB, and stages its message.
@@ -101,18 +115,18 @@ pub(super) fn stage(
     broker: &mut Broker,
     range_table: &RangeTable,
     limits: ExecutorLimits,
-) -> Result<Reply, Blocked> {
+) -> Result<Reply, NotRun> {
     if !range_table.supports_collections {
         return Err(CommandError::limit(NOT_UPGRADED).into());
     }
     // In both cases, routers no longer expect messages from this process.
     if broker.has_ended() {
         let reason = "the shard is shutting down".to_owned();
-        return Err(Blocked::Refused(RangeRefusal::Loading(reason)));
+        return Err(NotRun::Refused(RangeRefusal::Loading(reason)));
     }
     if range_table.ranges.is_empty() {
         let moved = RangeRefusal::Moved { range: RingRange::FULL, epoch: 0, owner: None };
-        return Err(Blocked::Refused(moved));
+        return Err(NotRun::Refused(moved));
     }
     Ok(broker.execute(id, command, limits.max_atomic_bytes)?)
 }

@@ -9,7 +9,7 @@ use store::{BatchNo, RecordHeader, RecordKey, StoreError};
 
 use super::check::check_unblocked;
 use super::keys::check_captures;
-use super::{Blocked, CommandOutcome, Executor, Transaction};
+use super::{CommandOutcome, Executor, NotRun, Transaction};
 
 /// Maximum records examined per chunk, whatever limit was requested: a few milliseconds of work.
 pub(super) const MAX_CHUNK_RECORDS: usize = 2_048;
@@ -41,23 +41,25 @@ impl Executor {
         session: &mut Session,
         chunk: &Chunk,
     ) -> Result<ChunkResult, CommandOutcome> {
-        self.database = session.client.database();
-        self.try_chunk(session, chunk).map_err(|blocked| self.resolve_blocked(session, blocked))
+        let database = session.client.database();
+        self.try_chunk(session, database, chunk)
+            .map_err(|reason| self.resolve_not_run(session, reason))
     }
 
     pub(super) fn try_chunk(
         &mut self,
         session: &Session,
+        database: u8,
         chunk: &Chunk,
-    ) -> Result<ChunkResult, Blocked> {
+    ) -> Result<ChunkResult, NotRun> {
         self.check_admission(session)?;
         let start = chunk.range.start();
         let served_range = check_unblocked(&self.range_table, session.blocked_ranges(), start)
-            .map_err(Blocked::Refused)?;
+            .map_err(NotRun::Refused)?;
         if matches!(chunk.kind, ChunkKind::Flush { .. }) {
             // A migrating key could move to a part of the ring that has already been flushed.
             if let HashTags::Migrating(_) = self.range_table.hash_tags {
-                return Err(Blocked::Refused(RangeRefusal::Frozen(served_range)));
+                return Err(NotRun::Refused(RangeRefusal::Frozen(served_range)));
             }
             self.check_backlog()?;
             check_captures(&self.captures, |ranges| {
@@ -75,11 +77,11 @@ impl Executor {
         // A colocated database has no keys outside its slot.
         let slot = match chunk.kind {
             ChunkKind::Flush { all_databases: true } => None,
-            _ => self.key_hash().database_slot(),
+            _ => self.range_table.key_hash(database).database_slot(),
         };
         let mut done = match range.intersection(&slot.unwrap_or(range)) {
             Some(range) => {
-                let (now_ms, database) = (self.now_ms(), self.database);
+                let now_ms = self.now_ms();
                 scan_chunk(&mut self.transaction(now_ms), database, range, chunk)?
             }
             None => ChunkResult::default(),
@@ -95,12 +97,12 @@ impl Executor {
 
 /// Runs a chunk on the keys that the `selected` database has in `range`, which must be served.
 pub(super) fn scan_chunk(
-    space: &mut Transaction<'_>,
+    transaction: &mut Transaction<'_>,
     selected: u8,
     range: RingRange,
     chunk: &Chunk,
 ) -> Result<ChunkResult, CommandError> {
-    let now_ms = space.now_ms();
+    let now_ms = transaction.now_ms();
     let includes = |database: u8| match chunk.kind {
         // Without its marker, the emptied cluster can be the target of another restore.
         ChunkKind::Flush { all_databases: true } => {
@@ -112,7 +114,7 @@ pub(super) fn scan_chunk(
     let mut removals = Vec::new();
     let (mut n_seen, mut n_other_databases, mut last_upper_half) = (0, 0, None);
     let mut n_bytes = 0;
-    let mut scan = space.scan(range, None)?;
+    let mut scan = transaction.scan(range, None)?;
     while let Some(entry) = scan.next() {
         let (key, record) = entry?;
         // A SCAN cursor omits a point's lower half, so stop only when the upper half changes.
@@ -130,7 +132,7 @@ pub(super) fn scan_chunk(
         // A collection's pages share their upper half, so a chunk could not end among them.
         if let Some((pages, _)) = key.as_page() {
             drop(scan);
-            scan = space.scan(range, Some(&RecordKey::page(pages, u64::MAX)))?;
+            scan = transaction.scan(range, Some(&RecordKey::page(pages, u64::MAX)))?;
             n_other_databases += SEEK_RECORDS;
             n_seen += SEEK_RECORDS - 1;
             continue;
@@ -154,6 +156,6 @@ pub(super) fn scan_chunk(
         done.n_keys += 1;
     }
     drop(scan);
-    removals.iter().for_each(|key| space.remove(key));
-    Ok(ChunkResult { examined: (n_seen, n_bytes), depends_on: space.depends_on(), ..done })
+    removals.iter().for_each(|key| transaction.remove(key));
+    Ok(ChunkResult { examined: (n_seen, n_bytes), depends_on: transaction.depends_on(), ..done })
 }

@@ -11,28 +11,10 @@ use ring::RangeSet;
 use shard_api::router_protocol::{attempt, parse_exec, parse_in};
 use store::{BatchNo, RecordKey, Store};
 
-use super::{Blocked, CommandOutcome, Executor, OnCold, collect_keys, run_one};
-
-/// Whether a command's records have been read for it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Attempt {
-    /// They have not. The command is held if it needs the disk.
-    First,
-    /// They have, before its turn came. It waits for any that are still missing, so that it makes
-    /// progress however small the caches are.
-    Prefetched,
-    /// Like `Prefetched`, after a first attempt that has been counted.
-    Repeated,
-}
-
-impl Attempt {
-    pub(super) const fn on_cold(self) -> OnCold {
-        match self {
-            Self::First => OnCold::Abandon,
-            Self::Prefetched | Self::Repeated => OnCold::Wait,
-        }
-    }
-}
+use super::keys::{Guards, collect_keys};
+use super::script::ScriptRunner;
+use super::transact::{Effects, Invocation, Prefetch};
+use super::{CommandOutcome, Executor, ExecutorLimits, NotRun, Transaction};
 
 /// The records that a command needs next.
 #[derive(Debug, Default)]
@@ -44,11 +26,6 @@ pub(crate) struct Rehearsal {
 }
 
 impl Executor {
-    /// Applies to all later calls of [`Self::execute`].
-    pub(crate) const fn set_attempt(&mut self, attempt: Attempt) {
-        self.attempt = attempt;
-    }
-
     pub(crate) const fn store(&self) -> &Store {
         self.data.writer.store()
     }
@@ -78,15 +55,15 @@ impl Executor {
     ) -> Option<(Reply, BatchNo)> {
         let (database, inner) = unwrap_database(session.client.database(), command);
         let spec = valid_spec(&inner)?;
-        (self.database, self.attempt) = (database, Attempt::First);
+        let invocation = Invocation { database, prefetch: Prefetch::NotStarted };
         let outcome = match spec.kind {
-            Kind::Read | Kind::Write => self.run_keyed(session, &inner, spec),
-            _ if spec.id == Id::RingkvExec => self.exec(session, &inner),
+            Kind::Read | Kind::Write => self.run_keyed(session, invocation, &inner, spec),
+            _ if spec.id == Id::RingkvExec => self.exec(session, invocation, &inner),
             _ => return None,
         };
         let finished = match outcome {
             Ok(CommandOutcome::Reply(reply, batch)) => (reply, batch),
-            Err(Blocked::Failed(error)) => (Reply::Error(error.into_text()), 0),
+            Err(NotRun::Failed(error)) => (error.into_reply(), 0),
             _ => return None,
         };
         self.metrics.count_command(lookup(command.name()).map(|spec| spec.kind));
@@ -105,39 +82,56 @@ impl Executor {
             Some(Id::RingkvAttempt) => Vec::from_iter(attempt::parse(&command).map(|it| it.2)),
             _ => vec![command],
         };
-        self.database = database;
-        let (limits, blocked_ranges, mut may_need_more) = (self.limits, RangeSet::default(), false);
-        let (mut space, guards, scripts) = self.begin_transaction(&blocked_ranges);
-        space.set_on_cold(OnCold::Fail);
-        space.stage(limits.max_atomic_bytes);
-        space.discard_writes();
-        for command in &commands {
-            let spec =
-                valid_spec(command).filter(|spec| matches!(spec.kind, Kind::Read | Kind::Write));
-            let (Some(spec), mut keys) = (spec, Vec::new()) else { continue };
-            if space.check_limits().is_err()
-                || collect_keys(command, spec, guards.hash, &mut keys).is_err()
-            {
-                break;
-            }
-            let n_cold_keys = space.n_cold_keys();
-            if spec.is_script() {
-                let _ = scripts.run(command, spec, &keys, &mut space, guards, limits);
-            } else {
-                let _ = run_one(command, spec, &keys, &mut space, limits);
-            }
-            // The command has stopped at its first cold record, but will need its other keys too.
-            if keys.len() > 1 && space.n_cold_keys() > n_cold_keys {
-                keys.iter().for_each(|key| drop(space.load(key)));
-            }
-            may_need_more |= !reads_only_its_keys(spec.id);
-        }
-        let mut cold_keys = space.into_cold_keys();
-        self.finish_publishing(false);
+        let limits = self.limits;
+        let mut may_need_more = false;
+        let outcome = self.transact(
+            Effects::Discarded,
+            Invocation { database, prefetch: Prefetch::NotStarted },
+            &RangeSet::default(),
+            None,
+            |transaction, guards, scripts| {
+                may_need_more = touch_records(&commands, transaction, guards, scripts, limits);
+                Ok(())
+            },
+        );
+        let mut cold_keys = if let Err(NotRun::Cold(keys)) = outcome { keys } else { Vec::new() };
         cold_keys.sort_unstable();
         cold_keys.dedup();
         Rehearsal { cold_keys, may_need_more }
     }
+}
+
+/// Runs commands only for their lookups. Returns whether their records can lead to others.
+fn touch_records(
+    commands: &[Command],
+    transaction: &mut Transaction<'_>,
+    guards: Guards<'_>,
+    scripts: &mut ScriptRunner,
+    limits: ExecutorLimits,
+) -> bool {
+    let mut may_need_more = false;
+    for command in commands {
+        let spec = valid_spec(command).filter(|spec| matches!(spec.kind, Kind::Read | Kind::Write));
+        let Some(spec) = spec else { continue };
+        let mut keys = Vec::new();
+        if transaction.check_limits().is_err()
+            || collect_keys(command, spec, guards.hash, &mut keys).is_err()
+        {
+            break;
+        }
+        let n_cold_keys = transaction.cold_keys().len();
+        if spec.is_script() {
+            let _ = scripts.run(command, spec, &keys, transaction, guards, limits);
+        } else {
+            let _ = transaction.run(command, spec, &keys, limits);
+        }
+        // The command has stopped at its first cold record, but will need its other keys too.
+        if keys.len() > 1 && transaction.cold_keys().len() > n_cold_keys {
+            keys.iter().for_each(|key| drop(transaction.load(key)));
+        }
+        may_need_more |= !reads_only_its_keys(spec.id);
+    }
+    may_need_more
 }
 
 /// Returns the database and the command within a RINGKV.IN, or else the arguments.

@@ -15,7 +15,7 @@ use store::{Record, RecordKey, StoreError};
 
 use super::keys::Guards;
 use super::rename_index::INTENTS_DATABASE;
-use super::{Blocked, CommandOutcome, Executor, Transaction};
+use super::{CommandOutcome, Executor, NotRun, Transaction};
 
 /// The expiry time of intent records. It is never reached, and no client can set it.
 pub(crate) const INTENTS_EXPIRY_MS: u64 = u64::MAX;
@@ -25,15 +25,17 @@ impl Executor {
     pub(super) fn rename(
         &mut self,
         session: &Session,
+        database: u8,
         command: &Command,
-    ) -> Result<CommandOutcome, Blocked> {
-        let request = Request::parse(command, self.database).ok_or(MALFORMED)?;
+    ) -> Result<CommandOutcome, NotRun> {
+        let request = Request::parse(command, database).ok_or(MALFORMED)?;
         self.check_admission(session)?;
         request.keys().into_iter().try_for_each(check_key_length).map_err(CommandError::limit)?;
-        let ([name, other], hash) = (request.keys(), self.key_hash());
+        let [name, other] = request.keys();
+        let hash = self.range_table.key_hash(database);
         let key = RecordKey::of(hash, name);
         if request.step == Step::Try {
-            return self.rename_locally(session, &key, &RecordKey::of(hash, other));
+            return self.rename_locally(session, database, &key, &RecordKey::of(hash, other));
         }
         if hash.is_colocated() {
             // The attempt began before the database was colocated. The next one needs no intents.
@@ -41,41 +43,42 @@ impl Executor {
         }
         let record_key = RecordKey::of(KeyHash { database: INTENTS_DATABASE, ..hash }, name);
         // Ignore blocked ranges: the commands rejected there may need this step to unlock the key.
-        let guards = Guards { blocked_ranges: None, ..self.guards(session) };
+        let guards = Guards { blocked_ranges: None, ..self.guards(session, database) };
         guards.check_served(&key, true)?;
         guards.check_served(&record_key, true)?;
         self.check_capacity(request.step.adds_data())?;
 
         let (now_ms, max_bytes) =
             (self.now_ms(), self.limits.max_value_bytes.min(MAX_COPIED_BYTES));
-        let mut space = self.transaction(now_ms);
-        let before = load_intents(&mut space, &record_key)?;
+        let mut transaction = self.transaction(now_ms);
+        let before = load_intents(&mut transaction, &record_key)?;
         let mut intents = before.clone();
         let needs_key = matches!(request.step, Step::Lock | Step::Delete);
-        let entry = if needs_key { space.load(&key)? } else { None };
+        let entry = if needs_key { transaction.load(&key)? } else { None };
         // The migration to hash tags changes versions, so use them only once it is complete.
         let is_stable = hash.hash_tags == HashTags::On;
         let version = entry.as_ref().filter(|_| is_stable).map_or(0, |entry| entry.version);
         let entry = entry.filter(|_| request.step == Step::Lock);
-        let entry = entry.map(|entry| flatten(&mut space, &key, entry, max_bytes)).transpose()?;
+        let entry =
+            entry.map(|entry| flatten(&mut transaction, &key, entry, max_bytes)).transpose()?;
         let record = entry.map(encode);
         let reply = match intents.apply(&request, CurrentRecord { record, version }, now_ms) {
-            Effect::Wait => return Err(self.guards(session).lock_refusal(key.point())),
+            Effect::Wait => return Err(self.guards(session, database).lock_refusal(key.point())),
             Effect::Reply(reply) => reply,
             Effect::Write(record) => {
-                store_flat(&mut space, &key, decode(record).ok_or(MALFORMED)?)?;
+                store_flat(&mut transaction, &key, decode(record).ok_or(MALFORMED)?)?;
                 StepReply::Yes
             }
             Effect::Delete => {
-                space.remove(&key);
+                transaction.remove(&key);
                 StepReply::Yes
             }
         };
         if intents != before {
             if intents.is_empty() {
-                space.remove(&record_key);
+                transaction.remove(&record_key);
             } else {
-                space.put(&record_key, intents.encode().into(), Some(INTENTS_EXPIRY_MS));
+                transaction.put(&record_key, intents.encode().into(), Some(INTENTS_EXPIRY_MS));
             }
             self.renames.set(&record_key, intents);
         }
@@ -86,27 +89,28 @@ impl Executor {
     fn rename_locally(
         &mut self,
         session: &Session,
+        database: u8,
         source: &RecordKey,
         target: &RecordKey,
-    ) -> Result<CommandOutcome, Blocked> {
+    ) -> Result<CommandOutcome, NotRun> {
         let is_local = self.range_table.ranges.get(target.point()).is_some();
-        self.guards(session).check(source, true)?;
+        self.guards(session, database).check(source, true)?;
         if is_local {
-            self.guards(session).check(target, true)?;
+            self.guards(session, database).check(target, true)?;
         }
         self.check_capacity(true)?;
-        self.traffic.record(self.database, std::slice::from_ref(source));
+        self.traffic.record(database, std::slice::from_ref(source));
         let now_ms = self.now_ms();
-        let mut space = self.transaction(now_ms);
-        let reply = match space.load(source)? {
+        let mut transaction = self.transaction(now_ms);
+        let reply = match transaction.load(source)? {
             None => StepReply::Missing,
             Some(_) if !is_local => StepReply::No,
             Some(entry) => {
-                relocate(&mut space, source, entry, target)?;
+                relocate(&mut transaction, source, entry, target)?;
                 StepReply::Yes
             }
         };
-        Ok(CommandOutcome::Reply(reply.into_reply(), space.depends_on()))
+        Ok(CommandOutcome::Reply(reply.into_reply(), transaction.depends_on()))
     }
 
     /// Rebuilds the intent index after the owned ranges or the key placement have changed.
@@ -146,8 +150,8 @@ impl Executor {
     }
 }
 
-fn load_intents(space: &mut Transaction<'_>, key: &RecordKey) -> Result<Intents, StoreError> {
-    let Some(entry) = space.load(key)? else { return Ok(Intents::default()) };
+fn load_intents(transaction: &mut Transaction<'_>, key: &RecordKey) -> Result<Intents, StoreError> {
+    let Some(entry) = transaction.load(key)? else { return Ok(Intents::default()) };
     let damaged = || StoreError::Corrupt(format!("the renames of {key:?} are damaged"));
     Intents::decode(&entry.value).ok_or_else(damaged)
 }

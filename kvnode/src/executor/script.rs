@@ -12,9 +12,7 @@ use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
 
 use super::keys::Guards;
-use super::{
-    Blocked, DISK_FULL, ExecutorLimits, Transaction, collect_keys, listing, pubsub, run_one,
-};
+use super::{DISK_FULL, ExecutorLimits, NotRun, Transaction, collect_keys, listing, pubsub};
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
@@ -29,14 +27,14 @@ pub(super) struct ScriptRunner(Option<Interpreter>);
 
 /// The state of one script invocation.
 struct Run<'a, 'data> {
-    space: &'a mut Transaction<'data>,
+    transaction: &'a mut Transaction<'data>,
     guards: Guards<'a>,
     /// The script's first key, which determines the slot of all other keys.
     first_key: Option<&'a RecordKey>,
     limits: ExecutorLimits,
     read_only: bool,
     /// Why the script was aborted, if the cause lies outside the interpreter.
-    aborted: Option<Blocked>,
+    aborted: Option<NotRun>,
 }
 
 impl ScriptRunner {
@@ -47,16 +45,16 @@ impl ScriptRunner {
         }
     }
 
-    /// Runs an EVAL. After any error but [`CommandError::Redis`], staged writes must be dropped.
+    /// Runs an EVAL. If an error [aborts](CommandError::aborts), staged writes must be dropped.
     pub(super) fn run(
         &mut self,
         command: &Command,
         spec: &CommandSpec,
         keys: &[RecordKey],
-        space: &mut Transaction<'_>,
+        transaction: &mut Transaction<'_>,
         guards: Guards<'_>,
         limits: ExecutorLimits,
-    ) -> Result<Reply, Blocked> {
+    ) -> Result<Reply, NotRun> {
         if matches!(spec.id, Id::EvalSha | Id::EvalShaRo) {
             return Err(NO_SCRIPT.into());
         }
@@ -77,7 +75,7 @@ impl ScriptRunner {
             arguments: args.collect(),
         };
         let mut run = Run {
-            space,
+            transaction,
             guards,
             first_key: keys.first(),
             // Replies to calls become Lua values, so the script's memory limit applies.
@@ -101,10 +99,10 @@ impl Host for Run<'_, '_> {
     fn call(&mut self, command: Command) -> Result<Reply, String> {
         match self.try_call(&command) {
             Ok(reply) => Ok(reply),
-            Err(Blocked::Failed(CommandError::Redis(text))) => Ok(Reply::Error(text)),
-            Err(blocked) => {
+            Err(NotRun::Failed(error)) if !error.aborts() => Ok(error.into_reply()),
+            Err(reason) => {
                 // `ScriptRunner::run` returns this reason instead of the empty error below.
-                self.aborted = Some(blocked);
+                self.aborted = Some(reason);
                 Err(String::new())
             }
         }
@@ -112,18 +110,18 @@ impl Host for Run<'_, '_> {
 }
 
 impl Run<'_, '_> {
-    fn try_call(&mut self, command: &Command) -> Result<Reply, Blocked> {
+    fn try_call(&mut self, command: &Command) -> Result<Reply, NotRun> {
         let spec = lookup(command.name()).ok_or_else(|| unknown(command))?;
         if !spec.accepts_arg_count(command.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
         match spec.id {
-            Id::Time => return Ok(time_reply(Duration::from_millis(self.space.now_ms()))),
+            Id::Time => return Ok(time_reply(Duration::from_millis(self.transaction.now_ms()))),
             Id::Ping if command.len() == 1 => return Ok(Reply::Simple("PONG")),
             Id::Ping | Id::Echo => return Ok(Reply::value(command.arg_bytes(1))),
             _ if spec.lists_keys() => {
-                self.space.check_limits()?;
-                return listing::run(spec.id, command, self.space, self.guards);
+                self.transaction.check_limits()?;
+                return listing::run(spec.id, command, self.transaction, self.guards);
             }
             _ => check_allowed(spec)?,
         }
@@ -132,12 +130,12 @@ impl Run<'_, '_> {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
         if spec.kind == Kind::PubSub {
-            let (broker, range_table) = (self.space.broker(), self.guards.range_table);
+            let (broker, range_table) = (self.transaction.broker(), self.guards.range_table);
             let reply = pubsub::stage(spec.id, command, broker, range_table, self.limits);
-            self.space.check_limits()?;
+            self.transaction.check_limits()?;
             return reply;
         }
-        if is_write && commands::may_grow_data(spec.id) && self.space.is_disk_full() {
+        if is_write && commands::may_grow_data(spec.id) && self.transaction.is_disk_full() {
             return Err(CommandError::limit(DISK_FULL).into());
         }
         let keys = self.keys_of(command, spec)?;
@@ -145,9 +143,8 @@ impl Run<'_, '_> {
             self.check_slot(key.point())?;
             self.guards.check(key, is_write)?;
         }
-        self.space.counts_hits = !is_write;
-        let reply = run_one(command, spec, &keys, self.space, self.limits);
-        self.space.check_limits()?;
+        let reply = self.transaction.run(command, spec, &keys, self.limits);
+        self.transaction.check_limits()?;
         Ok(reply?)
     }
 

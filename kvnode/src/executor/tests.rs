@@ -1,3 +1,4 @@
+mod attempt;
 mod barrier;
 mod capture;
 mod check;
@@ -118,11 +119,16 @@ impl Fixture {
         let command = command(line);
         let transaction = self.client.client.end_transaction(&command);
         let command = transaction.map_or(command, |transaction| exec(&transaction));
-        self.executor.execute(&mut self.client, &command, ServerInfo::default)
+        self.executor.execute(&mut self.client, &command, Prefetch::NotStarted, ServerInfo::default)
     }
 
     fn run_as_router(&mut self, line: &str) -> CommandOutcome {
-        self.executor.execute(&mut self.router, &command(line), ServerInfo::default)
+        self.executor.execute(
+            &mut self.router,
+            &command(line),
+            Prefetch::NotStarted,
+            ServerInfo::default,
+        )
     }
 
     /// Overwrites a stored record with raw bytes; see [`FaultyEngine::corrupt`].
@@ -140,7 +146,15 @@ impl Fixture {
     }
 
     fn call_command(&mut self, command: &Command) -> String {
-        show(&reply_of(self.executor.execute(&mut self.client, command, ServerInfo::default)).0)
+        show(
+            &reply_of(self.executor.execute(
+                &mut self.client,
+                command,
+                Prefetch::NotStarted,
+                ServerInfo::default,
+            ))
+            .0,
+        )
     }
 
     fn call_as_router(&mut self, line: &str) -> String {

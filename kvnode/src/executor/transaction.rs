@@ -11,9 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::{CommandError, Entry, Keyspace, Value};
+use commands::collection::Work;
+use commands::{CommandError, Context, Entry, Keyspace, Value};
 use handoff::{HandoffId, Version};
 use planted::Bug;
+use resp::Command;
+use resp::commands::{CommandSpec, Kind};
+use resp::redis::Reply;
 use ring::{DatabaseSet, RangeSet, RingRange};
 use shard_api::router_protocol::Lookups;
 use shell::rng::SplitMix64;
@@ -28,7 +32,7 @@ use super::missing_keys::MissingKeys;
 use super::range_table::Stats;
 use super::time_limit::TimeLimit;
 use super::waiters::Waiters;
-use super::{Blocked, CaptureQueue, CapturedWrite};
+use super::{CaptureQueue, CapturedWrite, ExecutorLimits};
 
 /// The time limit is checked each time about this many bytes have been loaded.
 const BYTES_PER_TIME_CHECK: usize = 64 << 10;
@@ -70,7 +74,7 @@ pub(super) struct Transaction<'a> {
     data: &'a mut ShardData,
     captures: &'a [Capture],
     /// Whether lookups count as keyspace hits and misses. As in Redis, lookups by writes do not.
-    pub(super) counts_hits: bool,
+    counts_hits: bool,
     now_ms: u64,
     depends_on: BatchNo,
     /// Whether the command sets a TTL relative to the current time.
@@ -110,6 +114,7 @@ impl<'a> Transaction<'a> {
         captures: &'a [Capture],
         now_ms: u64,
         max_time: Duration,
+        on_cold: OnCold,
     ) -> Self {
         Self {
             lookups_before: data.stats.lookups,
@@ -122,7 +127,7 @@ impl<'a> Transaction<'a> {
             time_limit: TimeLimit::new(max_time),
             n_unchecked_bytes: 0,
             staged: None,
-            on_cold: OnCold::Wait,
+            on_cold,
             n_lookups: 0,
             cold_keys: Vec::new(),
         }
@@ -131,41 +136,83 @@ impl<'a> Transaction<'a> {
     /// Stages all further writes, up to `max_bytes`. They are lost without [`Self::commit`].
     pub(super) fn stage(&mut self, max_bytes: usize) {
         self.time_limit.start();
-        if !planted::is(Bug::LimitKeepsWrites) {
+        if !planted::is(Bug::LimitKeepsWrites) || self.on_cold == OnCold::Fail {
             self.staged = Some(Staged { writes: BTreeMap::new(), n_bytes: 0, max_bytes });
         }
     }
 
-    /// Unless this is [`OnCold::Wait`], the caller must use [`Self::check_warm`] before it commits
-    /// or replies.
-    pub(super) const fn set_on_cold(&mut self, on_cold: OnCold) {
-        self.on_cold = on_cold;
-    }
-
-    /// Fails if the transaction was abandoned, whatever the command made of the failed lookup.
-    /// Later lookups wait for the disk.
+    /// Runs a key command that has passed all checks.
     #[inline]
-    pub(super) fn check_warm(&mut self) -> Result<(), Blocked> {
+    pub(super) fn run(
+        &mut self,
+        command: &Command,
+        spec: &CommandSpec,
+        keys: &[RecordKey],
+        limits: ExecutorLimits,
+    ) -> Result<Reply, CommandError> {
+        self.counts_hits = spec.kind == Kind::Read;
+        let result = self.run_uncounted(command, spec, keys, limits);
+        self.counts_hits = false;
+        result
+    }
+
+    /// Like [`Self::run`], for a command that no client has sent. It counts no hits or misses.
+    pub(super) fn run_uncounted(
+        &mut self,
+        command: &Command,
+        spec: &CommandSpec,
+        keys: &[RecordKey],
+        limits: ExecutorLimits,
+    ) -> Result<Reply, CommandError> {
+        let Some(key) = keys.first() else { return Err(spec.arity_error().into()) };
+        let ExecutorLimits { max_value_bytes, max_reply_bytes, .. } = limits;
+        let work = Work::default();
+        let mut ctx =
+            Context { command, key, keys, keyspace: self, max_value_bytes, max_reply_bytes, work };
+        commands::run(spec.id, &mut ctx)
+    }
+
+    /// Whether a key has changed since WATCH returned `version`. Call this before the first write.
+    pub(super) fn has_changed(
+        &mut self,
+        key: &RecordKey,
+        version: i64,
+    ) -> Result<bool, CommandError> {
+        // If the key has expired, its removal must not be staged: only an applied removal reveals
+        // that a missing key has existed in the meantime.
+        let staged = self.staged.take();
+        let current = self.watch(key);
+        self.staged = staged;
+        Ok(current? != version)
+    }
+
+    /// Makes all later lookups wait for the disk.
+    pub(super) const fn wait_for_disk(&mut self) {
         self.on_cold = OnCold::Wait;
-        if self.cold_keys.is_empty() {
-            return Ok(());
+    }
+
+    pub(super) fn cold_keys(&self) -> &[RecordKey] {
+        &self.cold_keys
+    }
+
+    /// Forgets the staged writes and the counted lookups so far.
+    pub(super) fn roll_back(&mut self) {
+        self.data.stats.lookups = self.lookups_before;
+        if let Some(staged) = &mut self.staged {
+            staged.writes.clear();
+            staged.n_bytes = 0;
         }
-        self.data.stats.lookups = self.lookups_before;
-        Err(Blocked::Cold)
     }
 
-    pub(super) const fn n_cold_keys(&self) -> usize {
-        self.cold_keys.len()
-    }
-
-    /// Ends a transaction without a trace, and returns the records that were not in memory.
-    pub(super) fn into_cold_keys(self) -> Vec<RecordKey> {
-        self.data.stats.lookups = self.lookups_before;
-        self.cold_keys
+    /// Rolls back, and returns the records that were not in memory.
+    #[cold]
+    pub(super) fn abandon(&mut self) -> Vec<RecordKey> {
+        self.roll_back();
+        std::mem::take(&mut self.cold_keys)
     }
 
     /// Drops all writes from now on, until the transaction ends.
-    pub(super) fn discard_writes(&mut self) {
+    fn discard_writes(&mut self) {
         let discarded = || Staged { writes: BTreeMap::new(), n_bytes: 0, max_bytes: usize::MAX };
         self.staged.get_or_insert_with(discarded);
     }
@@ -235,7 +282,7 @@ impl<'a> Transaction<'a> {
         if self.on_cold == OnCold::Fail {
             return Err(StoreError::WouldBlock);
         }
-        self.on_cold = OnCold::Wait;
+        self.wait_for_disk();
         let staged = self.staged.as_ref().zip(key_range(range, after));
         let staged = staged.map(|(staged, bounds)| staged.writes.range(bounds));
         let mut staged = staged.unwrap_or_default().peekable();
@@ -316,7 +363,7 @@ impl<'a> Transaction<'a> {
 
     /// Passes a write to the writer, the handoffs that capture it and the clients that wait for it.
     fn apply(&mut self, version: Version, op: Op) {
-        self.on_cold = OnCold::Wait;
+        self.wait_for_disk();
         let writer = &mut self.data.writer;
         if planted::is(Bug::NonAtomicWrites) {
             writer.seal(BlockingLimit::None);

@@ -5,23 +5,23 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::data_thread::DataThread;
-use super::prefetch::Prefetch;
-use crate::executor::{Attempt, Hold};
+use super::prefetch::PrefetchTask;
+use crate::executor::{Hold, Prefetch};
 
 pub(super) struct Held {
     pub(super) command: Command,
     pub(super) hold: Hold,
     pub(super) deadline: Instant,
     /// Reads the command's records, if that is what it waits for.
-    pub(super) prefetch: Option<Prefetch>,
-    /// How the command is retried.
-    pub(super) attempt: Attempt,
+    pub(super) prefetch_task: Option<PrefetchTask>,
+    /// The state of the prefetch when the command is retried.
+    pub(super) prefetch: Prefetch,
 }
 
 impl Held {
     /// Whether the command has waited for records that have now been read.
     pub(super) fn is_prefetched(&self) -> bool {
-        self.prefetch.as_ref().is_some_and(Prefetch::is_finished)
+        self.prefetch_task.as_ref().is_some_and(PrefetchTask::is_finished)
     }
 }
 
@@ -37,9 +37,9 @@ pub(super) async fn wait_held(
     changed: &mut watch::Receiver<()>,
 ) {
     match held {
-        Some(Held { prefetch: Some(prefetch), deadline, .. }) => {
+        Some(Held { prefetch_task: Some(prefetch_task), deadline, .. }) => {
             // The retry tells a timeout from the deadline.
-            let _ = timeout_at(*deadline, prefetch).await;
+            let _ = timeout_at(*deadline, prefetch_task).await;
         }
         Some(Held { hold, deadline, .. }) => thread.wait_for_retry(hold, changed, *deadline).await,
         None => {}

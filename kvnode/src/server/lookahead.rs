@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use resp::{Decoded, ProtocolError};
 use tokio::time::Instant;
 
-use super::prefetch::Prefetch;
+use super::prefetch::PrefetchTask;
 
 /// Limits the records that are read ahead, which must stay cached until their turn.
 pub(super) const MAX_LOOKAHEAD_COMMANDS: usize = 256;
@@ -20,7 +20,7 @@ type Input = Result<Decoded, ProtocolError>;
 /// A command that awaits its turn.
 pub(super) struct Queued {
     pub(super) input: Input,
-    pub(super) prefetch: Option<Prefetch>,
+    pub(super) prefetch_task: Option<PrefetchTask>,
     /// When it stops waiting for the disk.
     pub(super) deadline: Instant,
 }

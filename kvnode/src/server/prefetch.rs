@@ -16,10 +16,14 @@ use crate::executor::Rehearsal;
 pub(super) const MAX_ROUNDS: usize = 16;
 
 /// A task that ends when a command's records have been read.
-pub(super) type Prefetch = AbortOnDropHandle<()>;
+pub(super) type PrefetchTask = AbortOnDropHandle<()>;
 
 /// Starts to read the records that a command needs, unless they are in memory.
-pub(super) fn start(thread: &Rc<DataThread>, database: u8, command: &Command) -> Option<Prefetch> {
+pub(super) fn start(
+    thread: &Rc<DataThread>,
+    database: u8,
+    command: &Command,
+) -> Option<PrefetchTask> {
     let rehearsal = thread.executor.borrow_mut().rehearse(database, command);
     (!rehearsal.cold_keys.is_empty()).then(|| spawn(thread, database, command, rehearsal))
 }
@@ -29,20 +33,25 @@ pub(super) fn start_after_miss(
     thread: &Rc<DataThread>,
     database: u8,
     command: &Command,
-) -> Prefetch {
+) -> PrefetchTask {
     let mut cold_keys = Vec::new();
     if thread.executor.borrow().list_records(database, command, &mut cold_keys)
         && cold_keys.len() == 1
     {
         return spawn(thread, database, command, Rehearsal { cold_keys, may_need_more: false });
     }
-    start(thread, database, command).unwrap_or_else(|| Prefetch::new(spawn_local(async {})))
+    start(thread, database, command).unwrap_or_else(|| PrefetchTask::new(spawn_local(async {})))
 }
 
-fn spawn(thread: &Rc<DataThread>, database: u8, command: &Command, first: Rehearsal) -> Prefetch {
+fn spawn(
+    thread: &Rc<DataThread>,
+    database: u8,
+    command: &Command,
+    first: Rehearsal,
+) -> PrefetchTask {
     thread.metrics.cold_commands.inc();
     let (thread, command, mut rehearsal) = (Rc::clone(thread), command.clone(), first);
-    Prefetch::new(spawn_local(async move {
+    PrefetchTask::new(spawn_local(async move {
         for round in 1..=MAX_ROUNDS {
             join_all(rehearsal.cold_keys.iter().map(|key| thread.readers.read(key.clone()))).await;
             if !rehearsal.may_need_more || round == MAX_ROUNDS {

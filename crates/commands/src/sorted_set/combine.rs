@@ -14,7 +14,7 @@ use super::layout::{self, BY_NAME, Member, decode_score, n_members};
 use super::{members_reply, parse_score, store};
 use crate::collection::{Collection, Direction, member_of};
 use crate::list::at_least;
-use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR, WRONG_TYPE};
+use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
 
 /// An input is merged if it has at most this many members for each one that would be looked up.
 const MAX_MERGE_RATIO: u64 = 5;
@@ -144,7 +144,7 @@ impl Input {
                 ctx.work.hold_head(entry.value.len())?;
                 (Collection::of(key, &entry)?, entry.kind == Kind::SortedSet)
             }
-            Some(_) => return Err(WRONG_TYPE.into()),
+            Some(_) => return Err(CommandError::WrongType),
             None => (Collection::new(key, Kind::Set, Default::default()), false),
         };
         Ok(Self { collection, has_scores, weight: 1.0 })

@@ -36,6 +36,7 @@ fn every_kind_of_write_is_held_until_the_release() {
         assert!(is_held(fixture.executor.execute(
             &mut fixture.router,
             &command,
+            Prefetch::NotStarted,
             ServerInfo::default
         )));
     }

@@ -20,7 +20,12 @@ impl Fixture {
         loop {
             let cold_keys =
                 self.executor.rehearse(self.client.client.database(), &command).cold_keys;
-            match self.executor.execute(&mut self.client, &command, ServerInfo::default) {
+            match self.executor.execute(
+                &mut self.client,
+                &command,
+                Prefetch::NotStarted,
+                ServerInfo::default,
+            ) {
                 CommandOutcome::Hold(Hold::Read) => assert!(!self.executor.has_open_writes()),
                 outcome => return show(&reply_of(outcome).0),
             }

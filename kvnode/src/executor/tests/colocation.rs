@@ -111,7 +111,8 @@ fn a_transaction_counts_its_own_writes() {
     let commands = [&["SET", "a", "1"][..], &["DBSIZE"], &["DEL", "a"], &["KEYS", "*"]];
     let transaction = resp::redis::Transaction::new(Vec::new(), commands.map(Command::new).into());
     let Fixture { executor, client, .. } = &mut fixture();
-    let outcome = executor.execute(client, &exec(&transaction), ServerInfo::default);
+    let outcome =
+        executor.execute(client, &exec(&transaction), Prefetch::NotStarted, ServerInfo::default);
     let CommandOutcome::Reply(Reply::Array(replies), _) = outcome else { panic!("{outcome:?}") };
     assert_eq!(replies, [Reply::Ok, Reply::Integer(1), Reply::Integer(1), Reply::Array(vec![])]);
 }

@@ -4,7 +4,12 @@ use super::*;
 fn eval(fixture: &mut Fixture, text: &str, arguments: &[&str]) -> String {
     let args = ["EVAL", text, "1", "k"].into_iter().chain(arguments.iter().copied());
     let command = Command::new(&args.collect::<Vec<_>>());
-    let outcome = fixture.executor.execute(&mut fixture.client, &command, ServerInfo::default);
+    let outcome = fixture.executor.execute(
+        &mut fixture.client,
+        &command,
+        Prefetch::NotStarted,
+        ServerInfo::default,
+    );
     show(&reply_of(outcome).0)
 }
 

@@ -41,6 +41,12 @@ pub(super) fn show(reply: &Reply) -> String {
         Reply::Array(values) => {
             format!("[{}]", values.iter().map(show).collect::<Vec<_>>().join(", "))
         }
+        Reply::Status(text) => String::from_utf8_lossy(text).into_owned(),
+        Reply::PairMap(pairs) => {
+            let pair = |(key, value)| Reply::Array(vec![key, value]);
+            show(&Reply::Array(pairs.iter().cloned().map(pair).collect()))
+        }
+        Reply::NullArray => "(nil array)".to_owned(),
         other => panic!("unexpected reply to a key command: {other:?}"),
     }
 }

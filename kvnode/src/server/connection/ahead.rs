@@ -13,7 +13,7 @@ impl Connection {
     /// Whether further commands should be examined before their turn. Bytes in `read_ahead` come
     /// between `input` and the socket.
     pub(super) fn should_look_ahead(&self) -> bool {
-        self.held.as_ref().map_or(!self.lookahead.is_empty(), |held| held.prefetch.is_some())
+        self.held.as_ref().map_or(!self.lookahead.is_empty(), |held| held.prefetch_task.is_some())
             && self.lookahead.has_room()
             && self.read_ahead.is_empty()
             && self.has_output_room()
@@ -32,7 +32,7 @@ impl Connection {
             let is_independent =
                 self.session.is_router && self.input.starts_with(overtaking::INDEPENDENT);
             let Some(input) = self.decoder.decode(&mut self.input).transpose() else { break };
-            let mut prefetch = None;
+            let mut prefetch_task = None;
             if let Ok(Decoded::Command(command)) = &input {
                 let (database, n_hints) = (self.session.client.database(), hints.len());
                 let is_listed =
@@ -45,11 +45,11 @@ impl Connection {
                     continue;
                 }
                 if !is_listed {
-                    prefetch = prefetch::start(&self.thread, database, command);
+                    prefetch_task = prefetch::start(&self.thread, database, command);
                 }
             }
             let deadline = now + self.thread.config.hold_wait;
-            self.lookahead.push(Queued { input, prefetch, deadline });
+            self.lookahead.push(Queued { input, prefetch_task, deadline });
         }
         if !hints.is_empty() {
             self.thread.readers.hint(hints);

@@ -14,7 +14,7 @@ use super::super::lookahead::{Lookahead, Queued};
 use super::super::prefetch;
 use super::super::walk::walk;
 use super::{Connection, Turn, limits};
-use crate::executor::{Attempt, CommandOutcome, Hold};
+use crate::executor::{CommandOutcome, Hold, Prefetch};
 
 /// Maximum number of commands that a connection runs before it yields.
 const MAX_COMMANDS_PER_TURN: usize = 1_024;
@@ -45,10 +45,12 @@ impl Connection {
             if !self.has_output_room() {
                 return Turn::Full;
             }
-            let (decoded, prefetch, read_deadline) = match self.lookahead.pop() {
-                Some(Queued { input, prefetch, deadline }) => {
-                    (input.map(Some), prefetch, Some(deadline.max(Instant::now() + MIN_READ_WAIT)))
-                }
+            let (decoded, prefetch_task, read_deadline) = match self.lookahead.pop() {
+                Some(Queued { input, prefetch_task, deadline }) => (
+                    input.map(Some),
+                    prefetch_task,
+                    Some(deadline.max(Instant::now() + MIN_READ_WAIT)),
+                ),
                 None => (self.decoder.decode(&mut self.input), None, None),
             };
             let command = match decoded {
@@ -75,17 +77,19 @@ impl Connection {
             }
             let transaction = self.session.client.end_transaction(&command);
             let command = transaction.map_or(command, |transaction| exec(&transaction));
-            let attempt = if prefetch.is_some() { Attempt::Prefetched } else { Attempt::First };
+            let prefetch =
+                if prefetch_task.is_some() { Prefetch::Ahead } else { Prefetch::NotStarted };
             if let Some(deadline) = read_deadline
-                && prefetch.as_ref().is_some_and(|prefetch| !prefetch.is_finished())
+                && prefetch_task.as_ref().is_some_and(|task| !task.is_finished())
             {
-                self.held = Some(Held { command, hold: Hold::Read, deadline, prefetch, attempt });
+                self.held =
+                    Some(Held { command, hold: Hold::Read, deadline, prefetch_task, prefetch });
                 return Turn::Done;
             }
-            let outcome = self.execute(&command, attempt);
+            let outcome = self.execute(&command, prefetch);
             let deadline =
                 read_deadline.filter(|_| matches!(outcome, CommandOutcome::Hold(Hold::Read)));
-            self.handle_outcome(outcome, command, attempt, deadline).await;
+            self.handle_outcome(outcome, command, prefetch, deadline).await;
             let has_queued = !self.lookahead.is_empty() && self.held.is_none();
             if has_queued && started.elapsed() > MAX_QUEUED_TURN_TIME {
                 break;
@@ -105,13 +109,13 @@ impl Connection {
         self.read_ahead = ReadAhead::default();
     }
 
-    fn execute(&mut self, command: &Command, attempt: Attempt) -> CommandOutcome {
+    fn execute(&mut self, command: &Command, prefetch: Prefetch) -> CommandOutcome {
         self.retry_rx.mark_unchanged();
         let was_locked = self.session.is_locked();
         let thread = &self.thread;
         let mut executor = thread.executor.borrow_mut();
-        executor.set_attempt(attempt);
-        let outcome = executor.execute(&mut self.session, command, || thread.server_info());
+        let outcome =
+            executor.execute(&mut self.session, command, prefetch, || thread.server_info());
         if executor.has_open_writes() {
             thread.seal_soon();
         }
@@ -125,7 +129,7 @@ impl Connection {
         &mut self,
         outcome: CommandOutcome,
         command: Command,
-        attempt: Attempt,
+        prefetch: Prefetch,
         deadline: Option<Instant>,
     ) {
         match outcome {
@@ -149,16 +153,17 @@ impl Connection {
                 let wait = self.thread.config.hold_wait;
                 let deadline = deadline.unwrap_or_else(|| Instant::now() + wait);
                 let database = self.session.client.database();
-                let prefetch = Some(prefetch::start_after_miss(&self.thread, database, &command));
-                let attempt = Attempt::Repeated;
-                self.held = Some(Held { command, hold, deadline, prefetch, attempt });
+                let prefetch_task =
+                    Some(prefetch::start_after_miss(&self.thread, database, &command));
+                let prefetch = Prefetch::AfterMiss;
+                self.held = Some(Held { command, hold, deadline, prefetch_task, prefetch });
             }
             CommandOutcome::Hold(hold) => {
                 let deadline = deadline.unwrap_or_else(|| {
                     self.thread.metrics.held.inc();
                     Instant::now() + self.thread.config.hold_wait
                 });
-                self.held = Some(Held { command, hold, deadline, prefetch: None, attempt });
+                self.held = Some(Held { command, hold, deadline, prefetch_task: None, prefetch });
             }
             CommandOutcome::RunInChunks(id) => {
                 let thread = Rc::clone(&self.thread);
@@ -189,12 +194,12 @@ impl Connection {
 
     /// Retries the held command, or fails it if its deadline has passed.
     pub(super) async fn retry_held(&mut self) {
-        let Some(Held { command, hold, deadline, attempt, .. }) = self.held.take() else { return };
+        let Some(Held { command, hold, deadline, prefetch, .. }) = self.held.take() else { return };
         if Instant::now() >= deadline {
             return self.push_reply(&Reply::Error(hold.timeout_error()), 0);
         }
-        let outcome = self.execute(&command, attempt);
-        self.handle_outcome(outcome, command, attempt, Some(deadline)).await;
+        let outcome = self.execute(&command, prefetch);
+        self.handle_outcome(outcome, command, prefetch, Some(deadline)).await;
     }
 
     async fn reply_with_view(&mut self, number: u64) {

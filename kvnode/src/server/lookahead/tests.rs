@@ -8,7 +8,7 @@ fn the_number_and_the_size_of_the_commands_are_limited() {
         let mut lookahead = Lookahead::default();
         while lookahead.has_room() {
             let input = Ok(Decoded::Command(Command::new(&[vec![0; n_bytes]])));
-            lookahead.push(Queued { input, prefetch: None, deadline: Instant::now() });
+            lookahead.push(Queued { input, prefetch_task: None, deadline: Instant::now() });
         }
         assert_eq!(std::iter::from_fn(|| lookahead.pop()).count(), n_expected);
         assert_eq!(lookahead.n_bytes(), 0);
