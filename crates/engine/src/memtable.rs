@@ -8,9 +8,9 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
-use super::frame::Position;
 use super::merge::Entry;
 use super::{Change, ColumnFamily};
+use crate::position::Position;
 
 /// Approximate memory overhead of an entry: its B-tree slot and two allocations.
 const ENTRY_BYTES: usize = 100;

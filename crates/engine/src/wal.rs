@@ -4,6 +4,10 @@
 //! hole or past the end allocates blocks, which makes the next fsync wait for the file system's
 //! journal. Overwriting allocated blocks avoids that wait.
 
+pub(crate) mod frame;
+pub(crate) mod last_sync;
+pub(crate) mod recovery;
+
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -15,10 +19,9 @@ use shell::durable_file::sync_dir;
 use shell::rng::{OsRng, Rng as _};
 
 use super::Change;
-use super::frame::{
-    FORMAT, Frame, HEADER_BYTES, Position, PreviousFile, WalHeader, encode_changes, encode_frame,
-};
 use crate::error::is_no_space;
+use crate::position::Position;
+use frame::{FORMAT, Frame, HEADER_BYTES, PreviousFile, WalHeader, encode_changes, encode_frame};
 
 const EXTENSION: &str = ".jnl";
 /// Size of the zero padding that is written at a time.

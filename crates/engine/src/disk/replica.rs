@@ -9,8 +9,8 @@ use bytes::Bytes;
 use planted::Bug;
 
 use super::{DiskEngine, MAX_IMMUTABLE, read_flushed_position};
-use crate::frame::Position;
-use crate::recovery::recover_log;
+use crate::position::Position;
+use crate::wal::recovery::recover_log;
 use crate::wal::{FrameLocation, read_body};
 use crate::{Change, Checkpoint, OnFailure, OpenError, StoreConfig, StoreError};
 

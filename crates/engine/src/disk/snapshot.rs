@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use super::Shared;
 use crate::memtable::{Key, Memtable, UndoLog};
 use crate::merge::{Source, merge_with_tombstones};
-use crate::table_list::TableList;
+use crate::read::table_list::TableList;
 use crate::{ColumnFamily, ReadFailures, Snapshot, SnapshotScan, StoreError};
 
 /// Limits the memory that snapshots pin, and the number of undo logs that a commit updates.

@@ -5,8 +5,8 @@
 use super::Tables;
 use crate::garbage::Garbage;
 use crate::packing::parse_blob_key;
-use crate::row_cache::Lookup;
-use crate::table_reader::TableReader;
+use crate::read::row_cache::Lookup;
+use crate::read::table_reader::TableReader;
 use crate::{ColumnFamily, ReadMode, StoreError};
 
 /// Number of samples across all trees. The standard error is below 5 percentage points.

@@ -13,9 +13,9 @@ use shell::open_files::{self, Purpose};
 
 use super::{HAS_BLOBS_KEY, Tables};
 use crate::packing::parse_blob_key;
-use crate::read_cache::ReadCache;
-use crate::row_cache::Lookup;
-use crate::table_list::Tree;
+use crate::read::cache::ReadCache;
+use crate::read::row_cache::Lookup;
+use crate::read::table_list::Tree;
 use crate::tree_files::{BLOBS_DIR, TreeFiles, require_tree};
 use crate::{ColumnFamily, OpenError, ReadMode, StoreConfig};
 

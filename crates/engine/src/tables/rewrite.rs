@@ -12,7 +12,7 @@ use lsm_tree::compaction::MoveDown;
 use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, KeyRange, Table, UserKey};
 
 use super::{NEWEST, Tables, Tree};
-use crate::table_reader::data_blocks;
+use crate::read::table_reader::data_blocks;
 use crate::{ColumnFamily, StoreError};
 
 /// An SST is rewritten if at least one in this many bytes is dead.

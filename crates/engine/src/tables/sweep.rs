@@ -18,9 +18,9 @@ use lsm_tree::{AbstractTree as _, UserKey};
 use super::flush::{entry, write_tables};
 use super::{NEWEST, Tables, path_of};
 use crate::packing::{key_after_blob, parse_blob_key};
-use crate::row_cache::Lookup;
-use crate::table_list::TableList;
-use crate::table_reader::TableReader;
+use crate::read::row_cache::Lookup;
+use crate::read::table_list::TableList;
+use crate::read::table_reader::TableReader;
 use crate::{ColumnFamily, ReadMode, StoreError};
 
 /// Limits how long one step keeps the thread from compacting.

@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 
-use super::super::frame::*;
 use super::*;
+use crate::wal::frame::*;
 
 const HEADER: WalHeader = WalHeader {
     format: FORMAT,

@@ -2,12 +2,13 @@
 
 use std::time::SystemTime;
 
-use super::super::frame::{HEADER_BYTES, Position, PreviousFile};
-use super::super::last_sync::LastSync;
-use super::super::recovery::{Recovered, WalReader, recover};
-use super::super::wal::Wal;
 use super::*;
 use crate::StoreError;
+use crate::position::Position;
+use crate::wal::Wal;
+use crate::wal::frame::{HEADER_BYTES, PreviousFile};
+use crate::wal::last_sync::LastSync;
+use crate::wal::recovery::{Recovered, WalReader, recover};
 
 /// Recovers as the engine does at startup, assuming that nothing has been flushed.
 fn recover_in(dir: &Path) -> Result<Recovered, OpenError> {

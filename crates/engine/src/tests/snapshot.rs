@@ -6,8 +6,8 @@ use std::thread;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::super::frame::Position;
 use super::*;
+use crate::position::Position;
 
 type Model = BTreeMap<Bytes, Bytes>;
 

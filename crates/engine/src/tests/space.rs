@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt as _;
 
 use proptest::prelude::*;
 
-use super::super::frame::Position;
 use super::super::reserve::Reserve;
 use super::super::tables::ReclaimPass;
 use super::*;
+use crate::position::Position;
 
 const RESERVE_BYTES: u64 = 1 << 20;
 

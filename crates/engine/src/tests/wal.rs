@@ -1,9 +1,10 @@
 //! Tests of writing, rotating and syncing WAL files.
 
-use super::super::frame::{Position, PreviousFile};
-use super::super::recovery::WalReader;
-use super::super::wal::Wal;
 use super::*;
+use crate::position::Position;
+use crate::wal::Wal;
+use crate::wal::frame::PreviousFile;
+use crate::wal::recovery::WalReader;
 
 fn read(dir: &Path, number: u64) -> WalReader {
     WalReader::new(fs::read(wal_path(dir, number)).unwrap().into(), Position::default()).unwrap()

@@ -18,9 +18,9 @@ use lsm_tree::table::{Block, BlockHandle, DataBlock, IndexBlock, KeyedBlockHandl
 use lsm_tree::{CompressionType, GlobalTableId, InternalValue, KeyRange, SeqNo, Table, TreeId};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::lsm_error::describe;
-use super::read_cache::ReadCache;
+use super::cache::ReadCache;
 use super::row_cache::Lookup;
+use crate::lsm_error::describe;
 use crate::{ReadMode, StoreError};
 use fences::Fences;
 
@@ -28,8 +28,8 @@ use fences::Fences;
 const INDEX_BYTES_PER_BLOCK: u64 = 12;
 
 /// An SST, and its index once that has been loaded.
-pub(super) struct TableReader {
-    pub(super) table: Table,
+pub(crate) struct TableReader {
+    pub(crate) table: Table,
     id: GlobalTableId,
     /// Whether the index is loaded even if the cache has no room for it.
     is_pinned: bool,
@@ -49,22 +49,22 @@ struct Index {
 }
 
 impl TableReader {
-    pub(super) fn new(tree: TreeId, table: Table, is_pinned: bool, cache: &Arc<ReadCache>) -> Self {
+    pub(crate) fn new(tree: TreeId, table: Table, is_pinned: bool, cache: &Arc<ReadCache>) -> Self {
         let (id, cache) = ((tree, table.id()).into(), Arc::clone(cache));
         Self { table, id, is_pinned, index: OnceLock::new(), cache }
     }
 
-    pub(super) fn keys(&self) -> &KeyRange {
+    pub(crate) fn keys(&self) -> &KeyRange {
         &self.table.metadata.key_range
     }
 
-    pub(super) fn n_bytes(&self) -> u64 {
+    pub(crate) fn n_bytes(&self) -> u64 {
         self.table.metadata.file_size
     }
 
     /// Returns the SST's entry for a key, in which `None` is a tombstone.
     #[inline]
-    pub(super) fn get(
+    pub(crate) fn get(
         &self,
         lookup: Lookup<'_>,
         mode: ReadMode,
@@ -105,12 +105,12 @@ impl TableReader {
     }
 
     /// Whether non-blocking reads can succeed.
-    pub(super) fn has_index(&self) -> bool {
+    pub(crate) fn has_index(&self) -> bool {
         matches!(self.index.get(), Some(Some(_)))
     }
 
     /// Loads the index if there is room for it. Returns whether it is in memory.
-    pub(super) fn load_index(&self) -> bool {
+    pub(crate) fn load_index(&self) -> bool {
         let n_bytes = self.table.metadata.data_block_count * INDEX_BYTES_PER_BLOCK
             + u64::from(self.table.filter_size());
         let load = || {
@@ -142,15 +142,15 @@ impl TableReader {
     ///
     /// A block ends with the entry that fills it. The last keys are therefore a size-weighted
     /// sample of the entries, which includes every large value.
-    pub(super) fn data_blocks(&self) -> Result<Vec<KeyedBlockHandle>, StoreError> {
+    pub(crate) fn data_blocks(&self) -> Result<Vec<KeyedBlockHandle>, StoreError> {
         data_blocks(&self.table).map_err(|error| self.error(&error))
     }
 
-    pub(super) fn error(&self, error: &lsm_tree::Error) -> StoreError {
+    pub(crate) fn error(&self, error: &lsm_tree::Error) -> StoreError {
         self.unreadable(describe(error))
     }
 
-    pub(super) fn unreadable(&self, detail: String) -> StoreError {
+    pub(crate) fn unreadable(&self, detail: String) -> StoreError {
         StoreError::Unreadable { path: self.table.path.to_path_buf(), detail }
     }
 }
@@ -204,7 +204,7 @@ impl Index {
 }
 
 /// See [`TableReader::data_blocks`].
-pub(super) fn data_blocks(table: &Table) -> lsm_tree::Result<Vec<KeyedBlockHandle>> {
+pub(crate) fn data_blocks(table: &Table) -> lsm_tree::Result<Vec<KeyedBlockHandle>> {
     let file = File::open(&*table.path)?;
     let top_level = read_index(&file, table.regions.tli)?;
     let is_partitioned = table.regions.index.is_some();

@@ -15,65 +15,38 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::{Change, ColumnFamily};
+use crate::position::Position;
+use crate::{Change, ColumnFamily};
 
-pub(super) const HEADER_BYTES: usize = 41;
+pub(crate) const HEADER_BYTES: usize = 41;
 
 const MAGIC: &[u8; 7] = b"rkv-jnl";
-pub(super) const FORMAT: u8 = 2;
+pub(crate) const FORMAT: u8 = 2;
 const FORMAT_WITHOUT_POSITIONS: u8 = 1;
 const MARKER: [u8; 4] = *b"\xf7cmt";
 const REMOVED: u8 = 0x80;
 const CHECKSUM_BYTES: usize = 4;
 
-/// The position of a commit in the log. Commits in WAL format 1 have the default position, which
-/// sorts before all others.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
-    /// The index of the entry in the log.
-    pub index: u64,
-    /// The term of the leader that created the entry, or 0 in an unreplicated shard.
-    pub term: u64,
-}
-
-impl Position {
-    pub(super) const BYTES: usize = 16;
-
-    /// Returns the next position in the same term.
-    pub const fn next(self) -> Self {
-        Self { term: self.term, index: self.index + 1 }
-    }
-
-    pub(crate) fn encode(self) -> [u8; Self::BYTES] {
-        (u128::from(self.term) << 64 | u128::from(self.index)).to_be_bytes()
-    }
-
-    pub(crate) fn decode(bytes: [u8; Self::BYTES]) -> Self {
-        let both = u128::from_be_bytes(bytes);
-        Self { term: (both >> 64) as u64, index: both as u64 }
-    }
-}
-
 /// What a WAL header records about the previous file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct PreviousFile {
-    pub(super) number: u64,
-    pub(super) end: u64,
+pub(crate) struct PreviousFile {
+    pub(crate) number: u64,
+    pub(crate) end: u64,
     /// Whether it was fully synced when the next file was created.
-    pub(super) is_synced: bool,
+    pub(crate) is_synced: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct WalHeader {
-    pub(super) format: u8,
-    pub(super) number: u64,
-    pub(super) previous: PreviousFile,
-    pub(super) salt: u32,
+pub(crate) struct WalHeader {
+    pub(crate) format: u8,
+    pub(crate) number: u64,
+    pub(crate) previous: PreviousFile,
+    pub(crate) salt: u32,
 }
 
 /// Why a WAL file has no valid header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum WalHeaderError {
+pub(crate) enum WalHeaderError {
     /// The header was never written, or was lost before it was synced.
     #[error("the WAL header is missing")]
     Missing,
@@ -84,7 +57,7 @@ pub(super) enum WalHeaderError {
 }
 
 impl WalHeader {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEADER_BYTES);
         bytes.put_slice(MAGIC);
         bytes.put_u8(self.format);
@@ -98,7 +71,7 @@ impl WalHeader {
     }
 
     /// Decodes the header at the start of a WAL file's contents.
-    pub(super) fn decode(wal: &[u8]) -> Result<Self, WalHeaderError> {
+    pub(crate) fn decode(wal: &[u8]) -> Result<Self, WalHeaderError> {
         let Some(bytes) =
             wal.first_chunk::<HEADER_BYTES>().filter(|bytes| **bytes != [0; HEADER_BYTES])
         else {
@@ -125,7 +98,7 @@ impl WalHeader {
 
 /// Replaces the contents of `frame` with a new frame. `put_body` appends the body in the format of
 /// [`encode_changes`].
-pub(super) fn encode_frame(
+pub(crate) fn encode_frame(
     put_body: impl FnOnce(&mut Vec<u8>),
     position: Position,
     synced_bytes: u64,
@@ -166,18 +139,18 @@ const fn frame_header_bytes(format: u8) -> usize {
 
 /// A WAL frame whose body has not been decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Frame<'a> {
+pub(crate) struct Frame<'a> {
     header: &'a [u8],
-    pub(super) body: &'a [u8],
-    pub(super) position: Position,
+    pub(crate) body: &'a [u8],
+    pub(crate) position: Position,
     /// The file's synced length when this frame was written. If nonzero, all earlier files were
     /// synced too.
-    pub(super) synced_bytes: u64,
+    pub(crate) synced_bytes: u64,
 }
 
 impl<'a> Frame<'a> {
     /// Reads the frame at the start of `bytes`. Returns `None` if it is truncated or corrupt.
-    pub(super) fn read(bytes: &'a [u8], wal: &WalHeader) -> Option<Self> {
+    pub(crate) fn read(bytes: &'a [u8], wal: &WalHeader) -> Option<Self> {
         let frame = Self::parse(bytes, wal.format)?;
         let (header, header_crc) = frame.header.split_last_chunk::<CHECKSUM_BYTES>()?;
         let (_, body_crc) = header.split_last_chunk::<CHECKSUM_BYTES>()?;
@@ -198,13 +171,13 @@ impl<'a> Frame<'a> {
         Some(Self { header, body: rest.get(..length as usize)?, position, synced_bytes })
     }
 
-    pub(super) const fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.header.len() + self.body.len()
     }
 }
 
 /// Returns the highest [`Frame::synced_bytes`] of any valid frame in `bytes`, at any offset.
-pub(super) fn max_synced_bytes(bytes: &[u8], wal: &WalHeader) -> u64 {
+pub(crate) fn max_synced_bytes(bytes: &[u8], wal: &WalHeader) -> u64 {
     let frames = frame_candidates(bytes).filter_map(|rest| Frame::read(rest, wal));
     frames.map(|frame| frame.synced_bytes).max().unwrap_or(0)
 }
@@ -212,7 +185,7 @@ pub(super) fn max_synced_bytes(bytes: &[u8], wal: &WalHeader) -> u64 {
 /// For a file without a header: whether a frame shows that the header had been synced, in which
 /// case the file is corrupt. This is a guess, because frames cannot be verified without the
 /// header's salt.
-pub(super) fn seems_synced(wal: &[u8]) -> bool {
+pub(crate) fn seems_synced(wal: &[u8]) -> bool {
     let synced = HEADER_BYTES as u64..=wal.len() as u64;
     let mut frames = frame_candidates(wal).flat_map(|rest| {
         (FORMAT_WITHOUT_POSITIONS..=FORMAT).filter_map(|it| Frame::parse(rest, it))

@@ -16,23 +16,23 @@ use bytes::Bytes;
 use lsm_tree::{AbstractTree as _, AnyTree, SeqNo, Slice, TableId};
 use parking_lot::{Mutex, RwLock};
 
-use super::memtable::prefix;
-use super::merge::{Entry, Source, merge_with_tombstones};
-use super::packing::{BlobId, blob_key, referenced_blob, unpack};
-use super::read_cache::ReadCache;
+use super::cache::ReadCache;
 use super::row_cache::{Lookup, Origin};
 use super::table_reader::TableReader;
+use crate::memtable::prefix;
+use crate::merge::{Entry, Source, merge_with_tombstones};
+use crate::packing::{BlobId, blob_key, referenced_blob, unpack};
 use crate::{ColumnFamily, ReadMode, StoreError};
 
 /// Reads see all entries, and lsm-tree need not retain old versions: scans pin their own SSTs.
-pub(super) const NEWEST: SeqNo = SeqNo::MAX;
+pub(crate) const NEWEST: SeqNo = SeqNo::MAX;
 /// Poll interval while waiting for readers to release an old snapshot.
 const READER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// An LSM tree and the snapshot of its SSTs taken at the last [`Tree::refresh`].
-pub(super) struct Tree {
-    pub(super) lsm: AnyTree,
-    /// The blob tree, if this tree's values are [packed](super::packing).
+pub(crate) struct Tree {
+    pub(crate) lsm: AnyTree,
+    /// The blob tree, if this tree's values are [packed](crate::packing).
     blobs: Option<AnyTree>,
     cache: Arc<ReadCache>,
     tables: RwLock<Arc<TableList>>,
@@ -41,17 +41,17 @@ pub(super) struct Tree {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct TableList {
+pub(crate) struct TableList {
     /// The manifest number, which increases with each change.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// Newest first.
     runs: Vec<Run>,
     /// `None` if values are not packed.
     blobs: Option<Arc<[Run]>>,
-    pub(super) n_l0_runs: usize,
+    pub(crate) n_l0_runs: usize,
     /// The size of the SSTs in `runs`.
-    pub(super) n_bytes: u64,
-    pub(super) blob_bytes: u64,
+    pub(crate) n_bytes: u64,
+    pub(crate) blob_bytes: u64,
 }
 
 /// SSTs that do not overlap, in key order, each with the [`prefix`] of its last key.
@@ -60,7 +60,7 @@ struct Run(Vec<([u64; 2], Arc<TableReader>)>);
 
 impl Tree {
     /// Loads no index, so that the time to start does not depend on the amount of data.
-    pub(super) fn new(lsm: AnyTree, blobs: Option<AnyTree>, cache: &Arc<ReadCache>) -> Self {
+    pub(crate) fn new(lsm: AnyTree, blobs: Option<AnyTree>, cache: &Arc<ReadCache>) -> Self {
         let (tables, refreshing) = (RwLock::default(), Mutex::default());
         let tree = Self { lsm, blobs, cache: Arc::clone(cache), tables, refreshing };
         *tree.tables.write() = Arc::new(tree.snapshot(&TableList::default(), false));
@@ -68,7 +68,7 @@ impl Tree {
     }
 
     /// Updates the snapshot after the tree or its blob tree has changed.
-    pub(super) fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         let refreshing = self.refreshing.lock();
         let next = Arc::new(self.snapshot(&self.tables(), true));
         let previous = std::mem::replace(&mut *self.tables.write(), next);
@@ -80,7 +80,7 @@ impl Tree {
         }
     }
 
-    pub(super) fn tables(&self) -> Arc<TableList> {
+    pub(crate) fn tables(&self) -> Arc<TableList> {
         Arc::clone(&self.tables.read())
     }
 
@@ -117,12 +117,12 @@ impl Tree {
 
 impl TableList {
     /// The SSTs of the tree itself, newest first.
-    pub(super) fn tables(&self) -> impl Iterator<Item = &Arc<TableReader>> {
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &Arc<TableReader>> {
         tables_of(&self.runs)
     }
 
     /// The SSTs of the blob tree, in no particular order.
-    pub(super) fn blob_tables(&self) -> impl Iterator<Item = &Arc<TableReader>> {
+    pub(crate) fn blob_tables(&self) -> impl Iterator<Item = &Arc<TableReader>> {
         tables_of(self.blob_runs())
     }
 
@@ -132,14 +132,14 @@ impl TableList {
 
     /// Returns the size of the listed SSTs that compactions have since replaced. Their files are
     /// deleted when the last handle is dropped.
-    pub(super) fn obsolete_bytes(&self) -> u64 {
+    pub(crate) fn obsolete_bytes(&self) -> u64 {
         let tables = self.tables().chain(self.blob_tables());
         let obsolete = tables.filter(|it| it.table.is_deleted.load(Ordering::Acquire));
         obsolete.map(|it| it.n_bytes()).sum()
     }
 
     /// Returns the newest value of a key, or `None` if the key is absent or deleted.
-    pub(super) fn get(
+    pub(crate) fn get(
         &self,
         lookup: Lookup<'_>,
         cache: &ReadCache,
@@ -176,13 +176,13 @@ impl TableList {
     }
 
     /// Returns the blob that the newest entry of a record refers to, if any.
-    pub(super) fn blob_of(&self, key: &[u8]) -> Result<Option<BlobId>, StoreError> {
+    pub(crate) fn blob_of(&self, key: &[u8]) -> Result<Option<BlobId>, StoreError> {
         Ok(newest(&self.runs, key, ReadMode::Blocking)?.and_then(|it| referenced_blob(&it)))
     }
 
     /// Returns iterators that cover the range, newest first. Keys are copied, but a value may pin
     /// the block that it was read from.
-    pub(super) fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Vec<Source> {
+    pub(crate) fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Vec<Source> {
         let runs: Vec<_> = self.runs.iter().filter_map(|run| run.scan(from, to)).collect();
         let Some(blobs) = self.blobs.clone() else { return runs };
         // Merge first: the blob of a shadowed reference may be gone.

@@ -12,29 +12,30 @@ use std::path::Path;
 use bytes::Bytes;
 use shell::durable_file::sync_dir;
 
-use super::Change;
 use super::frame::{
-    Frame, HEADER_BYTES, Position, PreviousFile, WalHeader, WalHeaderError, decode_changes,
-    max_synced_bytes, seems_synced,
+    Frame, HEADER_BYTES, PreviousFile, WalHeader, WalHeaderError, decode_changes, max_synced_bytes,
+    seems_synced,
 };
-use super::memtable::Memtable;
-use super::wal::{FrameLocation, list_wal_numbers, wal_path};
+use super::{FrameLocation, list_wal_numbers, wal_path};
+use crate::Change;
 use crate::OpenError;
+use crate::memtable::Memtable;
+use crate::position::Position;
 
 #[derive(Debug, Default)]
-pub(super) struct Recovered {
+pub(crate) struct Recovered {
     /// One memtable per non-empty WAL file, oldest first.
-    pub(super) memtables: Vec<Memtable>,
+    pub(crate) memtables: Vec<Memtable>,
     /// The newest non-empty WAL file.
-    pub(super) previous_file: PreviousFile,
-    pub(super) last: Position,
+    pub(crate) previous_file: PreviousFile,
+    pub(crate) last: Position,
     /// The number for the next WAL file.
-    pub(super) next_wal_number: u64,
+    pub(crate) next_wal_number: u64,
 }
 
 /// Replays the WAL into memtables, deletes unneeded files, and syncs the rest. Commits up to
 /// `flushed_position` have been flushed, and commits up to `synced` are known to have been synced.
-pub(super) fn recover(
+pub(crate) fn recover(
     dir: &Path,
     flushed_position: Position,
     synced: Position,
@@ -58,7 +59,7 @@ pub(super) fn recover(
 }
 
 /// Like [`recover`], but passes each commit to a callback in write order instead of applying it.
-pub(super) fn recover_log(
+pub(crate) fn recover_log(
     dir: &Path,
     flushed_position: Position,
     synced: Position,
@@ -101,10 +102,10 @@ pub(super) fn recover_log(
     Ok(recovered)
 }
 
-pub(super) struct Commit {
-    pub(super) position: Position,
-    pub(super) location: FrameLocation,
-    pub(super) changes: Vec<Change>,
+pub(crate) struct Commit {
+    pub(crate) position: Position,
+    pub(crate) location: FrameLocation,
+    pub(crate) changes: Vec<Change>,
 }
 
 struct RecoveredFile {
@@ -189,8 +190,8 @@ fn remove(dir: &Path, numbers: &[u64]) -> io::Result<()> {
 }
 
 /// Iterates over the commits of a WAL file, up to the first invalid frame.
-pub(super) struct WalReader {
-    pub(super) header: WalHeader,
+pub(crate) struct WalReader {
+    pub(crate) header: WalHeader,
     wal: Bytes,
     /// Offset of the next frame.
     at: usize,
@@ -204,14 +205,14 @@ pub(super) struct WalReader {
 }
 
 impl WalReader {
-    pub(super) fn new(wal: Bytes, synced: Position) -> Result<Self, WalHeaderError> {
+    pub(crate) fn new(wal: Bytes, synced: Position) -> Result<Self, WalHeaderError> {
         let (header, at) = (WalHeader::decode(&wal)?, HEADER_BYTES);
         let last = Position::default();
         Ok(Self { header, wal, at, changes_end: at, last, synced_bytes: 0, synced })
     }
 
     /// Whether this file proves that all earlier files were synced.
-    pub(super) const fn proves_earlier_files_synced(&self) -> bool {
+    pub(crate) const fn proves_earlier_files_synced(&self) -> bool {
         self.header.previous.is_synced || self.synced_bytes > 0
     }
 

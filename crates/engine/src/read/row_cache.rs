@@ -14,7 +14,7 @@ use lsm_tree::table::filter::standard_bloom::Builder as Filter;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
-use super::ColumnFamily;
+use crate::ColumnFamily;
 
 /// Approximate memory overhead of a row: its slots in the cache and its allocation.
 const ROW_BYTES: u64 = 200;
@@ -29,15 +29,15 @@ const ADMISSION_INTERVAL: u64 = 16;
 
 /// A key to look up in a column family.
 #[derive(Clone, Copy)]
-pub(super) struct Lookup<'a> {
+pub(crate) struct Lookup<'a> {
     cf: ColumnFamily,
-    pub(super) key: &'a [u8],
+    pub(crate) key: &'a [u8],
     /// The key's hash for the Bloom filters of SSTs.
-    pub(super) hash: u64,
+    pub(crate) hash: u64,
 }
 
 impl<'a> Lookup<'a> {
-    pub(super) fn new(cf: ColumnFamily, key: &'a [u8]) -> Self {
+    pub(crate) fn new(cf: ColumnFamily, key: &'a [u8]) -> Self {
         Self { cf, key, hash: Filter::get_hash(key) }
     }
 
@@ -48,14 +48,14 @@ impl<'a> Lookup<'a> {
 
 /// Where a row was read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Origin {
-    pub(super) table: TableId,
+pub(crate) struct Origin {
+    pub(crate) table: TableId,
     /// The manifest number of the last list of SSTs in which no newer one had the key. While that
     /// list is current, a read need not check their filters again.
-    pub(super) list: u64,
+    pub(crate) list: u64,
 }
 
-pub(super) struct RowCache {
+pub(crate) struct RowCache {
     rows: Cache<CacheKey, Row, ByBytes, RandomState>,
     /// Number of new keys offered while the cache was full.
     n_candidates: AtomicU64,
@@ -83,7 +83,7 @@ impl Weighter<CacheKey, Row> for ByBytes {
 }
 
 impl RowCache {
-    pub(super) fn new(max_bytes: u64) -> Self {
+    pub(crate) fn new(max_bytes: u64) -> Self {
         let options = OptionsBuilder::new()
             .weight_capacity(max_bytes)
             .estimated_items_capacity(usize::try_from(max_bytes / TYPICAL_ROW_BYTES).unwrap_or(0))
@@ -96,11 +96,11 @@ impl RowCache {
         Self { rows, n_candidates: AtomicU64::new(0) }
     }
 
-    pub(super) fn resize(&self, max_bytes: u64) {
+    pub(crate) fn resize(&self, max_bytes: u64) {
         self.rows.set_capacity(max_bytes);
     }
 
-    pub(super) fn get(&self, lookup: Lookup<'_>) -> Option<(Origin, Bytes)> {
+    pub(crate) fn get(&self, lookup: Lookup<'_>) -> Option<(Origin, Bytes)> {
         let Row { origin, n_key_bytes, bytes } = self.rows.get(&lookup.cache_key())?;
         (bytes.get(..n_key_bytes) == Some(lookup.key)).then(|| {
             let mut bytes = Bytes::from_owner(bytes);
@@ -110,7 +110,7 @@ impl RowCache {
     }
 
     /// Records that the row from `origin.table` is also the newest in `origin.list`.
-    pub(super) fn confirm(&self, lookup: Lookup<'_>, origin: Origin) {
+    pub(crate) fn confirm(&self, lookup: Lookup<'_>, origin: Origin) {
         let row = self.rows.peek(&lookup.cache_key()).filter(|row| {
             row.origin.table == origin.table && row.bytes.get(..row.n_key_bytes) == Some(lookup.key)
         });
@@ -122,7 +122,7 @@ impl RowCache {
 
     /// Offers a value to the cache, and returns it. If `is_costly` to read again, it is admitted
     /// even when the cache is full.
-    pub(super) fn offer(
+    pub(crate) fn offer(
         &self,
         lookup: Lookup<'_>,
         origin: Origin,

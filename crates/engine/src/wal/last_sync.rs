@@ -10,19 +10,19 @@ use std::path::Path;
 
 use shell::durable_file::if_exists;
 
-use super::frame::Position;
 use crate::error::is_no_space;
+use crate::position::Position;
 
 const FILE: &str = "SYNCED";
 
-pub(super) struct LastSync {
+pub(crate) struct LastSync {
     file: File,
     last: Position,
 }
 
 impl LastSync {
     /// Opens the file. If it is missing or corrupt, no commit is known to have been synced.
-    pub(super) fn open(dir: &Path) -> io::Result<Self> {
+    pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let path = dir.join(FILE);
         let found = if_exists(std::fs::read(&path))?.unwrap_or_default();
         let last = decode(&found);
@@ -33,13 +33,13 @@ impl LastSync {
         Ok(Self { file, last: last.unwrap_or_default() })
     }
 
-    pub(super) const fn last(&self) -> Position {
+    pub(crate) const fn last(&self) -> Position {
         self.last
     }
 
     /// Durably lowers the position below index `first`, so that recovery does not report superseded
     /// entries as lost.
-    pub(super) fn supersede_from(&mut self, first: u64) -> io::Result<()> {
+    pub(crate) fn supersede_from(&mut self, first: u64) -> io::Result<()> {
         let before = Position { index: first.saturating_sub(1), term: 0 };
         if self.last.index >= first {
             self.write(before)?;
@@ -50,7 +50,7 @@ impl LastSync {
 
     /// Records that commits up to `synced` are durable. The file only helps to detect corruption,
     /// so it is not synced, and the update is skipped if the volume is full.
-    pub(super) fn record(&mut self, synced: Position) -> io::Result<()> {
+    pub(crate) fn record(&mut self, synced: Position) -> io::Result<()> {
         if synced <= self.last {
             return Ok(());
         }
