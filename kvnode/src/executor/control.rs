@@ -1,5 +1,10 @@
 //! Shell. Handles the control thread's requests on the data thread.
 
+mod barrier;
+pub(super) mod garbage;
+pub(super) mod requests;
+mod tag_migration;
+
 use std::time::Duration;
 
 use shard_api::ShardView;

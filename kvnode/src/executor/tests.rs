@@ -20,11 +20,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::handoff::{ClusterId, HandoffId, Incarnation, Shard};
-use commands::Chunk;
+use commands::{Chunk, Session};
 use engine::{FaultyEngine, Lease};
 use prometheus_client::registry::Registry;
 use resp::Command;
-use resp::redis::ServerInfo;
+use resp::redis::{Reply, ServerInfo};
 use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
 use shard_api::RangeClaim;
 use shard_api::router_protocol::exec;

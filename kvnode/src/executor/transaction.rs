@@ -6,6 +6,9 @@
 //!
 //! Either can therefore be abandoned at a record that is not in memory, and run again later.
 
+pub(super) mod missing_keys;
+mod time_limit;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,13 +29,13 @@ use store::{
     RecordKey, StoreError, Writer, key_range, next_overlaid,
 };
 
-use super::broker::Broker;
 use super::clock_step::ProvisionalTtls;
-use super::missing_keys::MissingKeys;
+use super::messaging::broker::Broker;
+use super::messaging::waiters::Waiters;
 use super::range_table::Stats;
-use super::time_limit::TimeLimit;
-use super::waiters::Waiters;
 use super::{CaptureQueue, CapturedWrite, ExecutorLimits};
+use missing_keys::MissingKeys;
+use time_limit::TimeLimit;
 
 /// The time limit is checked each time about this many bytes have been loaded.
 const BYTES_PER_TIME_CHECK: usize = 64 << 10;

@@ -2,7 +2,7 @@ use ring::{DatabaseSet, colocated_slot};
 use shard_api::{TagRequest, TagStep};
 
 use super::*;
-use crate::executor::range::MAX_CHUNK_RECORDS;
+use crate::executor::handlers::range::MAX_CHUNK_RECORDS;
 
 fn set(databases: &[u8]) -> DatabaseSet {
     databases.iter().copied().collect()
@@ -187,7 +187,7 @@ fn a_probe_finds_the_live_keys_of_the_given_databases_in_bounded_steps() {
     for line in ["SET a 1", "SELECT 3", "SET a 1 PX 5", "SELECT 4", "SET a 1", "SELECT 0"] {
         fixture.call(line);
     }
-    for number in 0..crate::executor::range::MAX_CHUNK_RECORDS {
+    for number in 0..crate::executor::handlers::range::MAX_CHUNK_RECORDS {
         fixture.call(&format!("SET {number} 1"));
     }
     assert_eq!(fixture.probe(&[1, 2, 3]), (set(&[2, 3]), 2));

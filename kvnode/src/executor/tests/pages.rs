@@ -3,8 +3,8 @@
 use commands::collection::MAX_COPIED_BYTES;
 use ring::PageRange;
 
-use super::super::garbage::MAX_BATCH_PAGES;
 use super::*;
+use crate::executor::control::garbage::MAX_BATCH_PAGES;
 
 /// Each element has a page of its own.
 const ELEMENT_BYTES: usize = 1_000;
@@ -125,7 +125,7 @@ fn a_copy_over_the_limit_changes_nothing() {
 #[test]
 fn a_scan_passes_any_number_of_pages_in_one_chunk() {
     let mut shard = Fixture::new();
-    shard.fill("q", 2 * super::super::range::MAX_CHUNK_RECORDS);
+    shard.fill("q", 2 * crate::executor::handlers::range::MAX_CHUNK_RECORDS);
     let count = format!("RINGKV.COUNT {} {} 10", Point::MIN, Point::MAX);
     let expected = Reply::Array(vec![Reply::Null, Reply::Integer(1)]);
     assert_eq!(reply_of(shard.run_as_router(&count)).0, expected);

@@ -11,10 +11,10 @@ use ring::RangeSet;
 use shard_api::router_protocol::{attempt, parse_exec, parse_in};
 use store::{BatchNo, RecordKey, Store};
 
-use super::keys::{Guards, collect_keys};
 use super::script::ScriptRunner;
 use super::transact::{Effects, Invocation, Prefetch};
-use super::{CommandOutcome, Executor, ExecutorLimits, NotRun, Transaction};
+use crate::executor::keys::{Guards, collect_keys};
+use crate::executor::{CommandOutcome, Executor, ExecutorLimits, NotRun, Transaction};
 
 /// The records that a command needs next.
 #[derive(Debug, Default)]

@@ -9,9 +9,9 @@ use shard_api::router_protocol::attempt::{self, Mode, Unfinished};
 use shell::clock::since_boot;
 use store::RecordKey;
 
-use super::keys::collect_keys;
 use super::transact::{Effects, Finished, Invocation};
-use super::{CommandOutcome, Executor, ExecutorLimits, NotRun, Transaction};
+use crate::executor::keys::collect_keys;
+use crate::executor::{CommandOutcome, Executor, ExecutorLimits, NotRun, Transaction};
 
 const MALFORMED: &str = "ERR RINGKV.ATTEMPT takes a waiter, a mode and a blocking command";
 

@@ -11,10 +11,11 @@ use resp::redis::{PasswordCheck, Reply, WatchedKey, may_be_queued, time_reply};
 use shard_api::router_protocol::parse_exec;
 use store::RecordKey;
 
-use super::keys::{Guards, collect_keys};
+use super::listing;
 use super::script::ScriptRunner;
 use super::transact::{Effects, Finished, Invocation};
-use super::{CommandOutcome, Executor, ExecutorLimits, NotRun, Transaction, listing, pubsub};
+use crate::executor::keys::{Guards, collect_keys};
+use crate::executor::{CommandOutcome, Executor, ExecutorLimits, NotRun, Transaction, messaging};
 
 const MALFORMED: &str = "ERR RINGKV.EXEC takes keys and versions, then commands on keys";
 
@@ -133,7 +134,7 @@ fn run_queued(
         let outcome = if spec.is_script() {
             scripts.run(command, spec, keys, transaction, guards, remaining)
         } else if spec.kind == Kind::PubSub {
-            pubsub::stage(spec.id, command, transaction.broker(), guards.range_table, limits)
+            messaging::stage(spec.id, command, transaction.broker(), guards.range_table, limits)
         } else if spec.lists_keys() {
             listing::run(spec.id, command, transaction, guards)
         } else if spec.id == Id::Time {

@@ -8,9 +8,9 @@ use ring::{DatabaseSet, KeyHash, Point, RingRange, database_of};
 use shard_api::{TagRequest, TagResponse, TagStep, TaggedRecord};
 use store::{BatchNo, Record, RecordHeader, RecordKey, StoreError};
 
-use super::check::check_point;
-use super::range::MAX_CHUNK_RECORDS;
-use super::{DISK_FULL, Executor};
+use crate::executor::check::check_point;
+use crate::executor::handlers::range::MAX_CHUNK_RECORDS;
+use crate::executor::{DISK_FULL, Executor};
 
 /// A step stops collecting records once it has this many bytes.
 const MAX_STEP_BYTES: usize = 1 << 20;

@@ -5,10 +5,10 @@ use commands::CommandError;
 use ring::RangeSet;
 use store::{BatchNo, RecordKey};
 
-use super::keys::Guards;
 use super::script::ScriptRunner;
-use super::transaction::{OnCold, Transaction};
-use super::{Executor, NotRun};
+use crate::executor::keys::Guards;
+use crate::executor::transaction::{OnCold, Transaction};
+use crate::executor::{Executor, NotRun};
 
 /// Whether a command's records have been read from disk for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,8 +14,8 @@ use shard_api::{LargeKey, Problem, SnapshotId, TagRequest, TagResponse};
 use store::{BatchNo, RecordKey, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
-use super::range_table::Claims;
-use super::{CaptureQueue, Collected, RangeTable};
+use crate::executor::range_table::Claims;
+use crate::executor::{CaptureQueue, Collected, RangeTable};
 
 /// The control thread's handle for sending requests to the data thread.
 pub(crate) type ControlSender = mpsc::UnboundedSender<ControlRequest>;

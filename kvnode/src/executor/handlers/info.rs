@@ -3,8 +3,8 @@
 use handoff::Shard;
 use resp::redis::ServerInfo;
 
-use super::range_table::Stats;
-use super::{Admission, Executor};
+use crate::executor::range_table::Stats;
+use crate::executor::{Admission, Executor};
 
 impl Executor {
     pub(super) fn add_shard_info(&self, mut server_info: ServerInfo) -> ServerInfo {

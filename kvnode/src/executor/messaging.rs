@@ -1,6 +1,9 @@
 //! Shell. Executes pub/sub commands and the requests that arrive on feeds, and wakes the clients
 //! that wait for written keys.
 
+pub(super) mod broker;
+pub(super) mod waiters;
+
 use commands::{CommandError, Session};
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
@@ -12,9 +15,9 @@ use shard_api::router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
 use shell::clock::since_boot;
 use store::BatchNo;
 
-use super::broker::{Broker, FeedEvents, Succession};
 use super::check::check_unblocked;
 use super::{Admission, CommandOutcome, Executor, ExecutorLimits, NotRun, RangeTable};
+use broker::{Broker, FeedEvents, Succession};
 
 const ONLY_ROUTERS: &str = "ERR a shard has no subscribers of its own; connect to the router";
 

@@ -13,9 +13,9 @@ use resp::commands::check_key_length;
 use ring::{HashTags, KeyHash};
 use store::{Record, RecordKey, StoreError};
 
-use super::keys::Guards;
-use super::rename_index::INTENTS_DATABASE;
-use super::{CommandOutcome, Executor, NotRun, Transaction};
+use crate::executor::keys::Guards;
+use crate::executor::rename_index::INTENTS_DATABASE;
+use crate::executor::{CommandOutcome, Executor, NotRun, Transaction};
 
 /// The expiry time of intent records. It is never reached, and no client can set it.
 pub(crate) const INTENTS_EXPIRY_MS: u64 = u64::MAX;
@@ -114,7 +114,7 @@ impl Executor {
     }
 
     /// Rebuilds the intent index after the owned ranges or the key placement have changed.
-    pub(super) fn load_renames(&mut self) {
+    pub(crate) fn load_renames(&mut self) {
         let indexed_keys = std::mem::take(&mut self.renames).into_record_keys();
         let stored = self.data.writer.store().indexed_from(INTENTS_EXPIRY_MS);
         // The expiry index may contain entries for deleted records.
@@ -139,7 +139,7 @@ impl Executor {
 
     /// Publishes the abandoned renames for routers to finish. Returns whether the expiry index may
     /// contain entries for deleted intents.
-    pub(super) fn report_renames(&mut self) -> bool {
+    pub(crate) fn report_renames(&mut self) -> bool {
         let now_ms = self.now_ms();
         let reported = self.renames.next_report(now_ms);
         if reported != self.data.stats.abandoned_renames {

@@ -70,8 +70,8 @@ struct Backlog {
 }
 
 /// The feeds of one shard, and their subscriptions.
-pub(super) struct Broker {
-    pub(super) succession: Succession,
+pub(crate) struct Broker {
+    pub(crate) succession: Succession,
     feeds: BTreeMap<u64, Feed>,
     /// For each topic, the number of subscribers behind each feed.
     index: SubscriberIndex<u64>,
@@ -96,12 +96,12 @@ impl Default for Broker {
 }
 
 impl Broker {
-    pub(super) const fn has_ended(&self) -> bool {
+    pub(crate) const fn has_ended(&self) -> bool {
         self.has_ended
     }
 
     /// Opens a feed. Returns `None` while an earlier connection still has the ID.
-    pub(super) fn open(&mut self, id: u64) -> Option<FeedEvents> {
+    pub(crate) fn open(&mut self, id: u64) -> Option<FeedEvents> {
         if self.feeds.contains_key(&id) {
             return None;
         }
@@ -110,7 +110,7 @@ impl Broker {
         Some(receiver)
     }
 
-    pub(super) fn close(&mut self, id: u64) {
+    pub(crate) fn close(&mut self, id: u64) {
         if self.feeds.remove(&id).is_some_and(|feed| feed.is_started)
             && let Some(backlog) = self.backlog.as_mut().filter(|it| !it.messages.is_empty())
         {
@@ -119,12 +119,12 @@ impl Broker {
         self.index.remove_all(id);
     }
 
-    pub(super) fn set_count(&mut self, id: u64, topic: &Topic, count: u64) {
+    pub(crate) fn set_count(&mut self, id: u64, topic: &Topic, count: u64) {
         self.index.set(topic, id, (count > 0).then_some(count));
     }
 
     /// Starts a feed's messages, and replays the backlog if that leaves no gap after `predecessor`.
-    pub(super) fn start(&mut self, id: u64, predecessor: Option<Predecessor>) {
+    pub(crate) fn start(&mut self, id: u64, predecessor: Option<Predecessor>) {
         self.feeds.entry(id).and_modify(|feed| feed.is_started = true);
         let follows = predecessor.is_some_and(|it| self.succession.follows(it));
         let backlog = self.backlog.as_ref().filter(|it| follows && !it.former_feeds.contains(&id));
@@ -156,7 +156,7 @@ impl Broker {
 
     /// Stops publishing, and tells the feed what the next process must follow. An unreplicated
     /// shard that owns ranges has nothing to say, because its restarts are not numbered.
-    pub(super) fn end(&mut self, id: u64, owns_ranges: bool) {
+    pub(crate) fn end(&mut self, id: u64, owns_ranges: bool) {
         self.has_ended = true;
         let leader = self.succession.term.map(Predecessor::Leader);
         if let Some(predecessor) = if owns_ranges { leader } else { Some(Predecessor::Empty) } {
@@ -165,7 +165,7 @@ impl Broker {
     }
 
     /// Sends an event once `batch` is released, unless the feed has not started.
-    pub(super) fn send(&self, id: u64, batch: BatchNo, event: &Event) {
+    pub(crate) fn send(&self, id: u64, batch: BatchNo, event: &Event) {
         self.send_frame(id, batch, event.encode());
     }
 
@@ -178,7 +178,7 @@ impl Broker {
 
     /// Executes PUBLISH, SPUBLISH or PUBSUB. Messages are staged, up to `max_bytes` in total, until
     /// [`Self::commit`] or [`Self::discard`].
-    pub(super) fn execute(
+    pub(crate) fn execute(
         &mut self,
         id: Id,
         command: &Command,
@@ -204,12 +204,12 @@ impl Broker {
         Ok(Reply::count(receivers))
     }
 
-    pub(super) fn discard(&mut self) {
+    pub(crate) fn discard(&mut self) {
         self.staged = Default::default();
     }
 
     /// Sends the staged messages once `batch` is released, and returns their number.
-    pub(super) fn commit(&mut self, batch: BatchNo, now: impl Fn() -> Duration) -> usize {
+    pub(crate) fn commit(&mut self, batch: BatchNo, now: impl Fn() -> Duration) -> usize {
         let (messages, _) = std::mem::take(&mut self.staged);
         for message in &messages {
             let feeds = self.index.matching(message).flat_map(|(_, feeds)| feeds.keys().copied());
@@ -226,7 +226,7 @@ impl Broker {
         messages.len()
     }
 
-    pub(super) fn expire_backlog(&mut self, now: Duration) {
+    pub(crate) fn expire_backlog(&mut self, now: Duration) {
         self.backlog.take_if(|backlog| {
             backlog.n_bytes > MAX_BACKLOG_BYTES
                 || backlog.first_at.is_some_and(|first_at| first_at + MAX_BACKLOG_AGE <= now)

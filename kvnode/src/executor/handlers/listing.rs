@@ -12,9 +12,9 @@ use resp::redis::{
 use ring::{Point, RingRange};
 use store::RecordKey;
 
-use super::keys::Guards;
 use super::range::{MAX_CHUNK_RECORDS, scan_chunk};
-use super::{NotRun, Transaction};
+use crate::executor::keys::Guards;
+use crate::executor::{NotRun, Transaction};
 
 /// RANDOMKEY examines this many records at a time, because the nearest may have expired.
 const RANDOM_KEY_RECORDS: usize = 32;

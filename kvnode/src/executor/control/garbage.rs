@@ -6,12 +6,12 @@ use planted::Bug;
 use ring::PageRange;
 use store::{OWNER_PAGE, Record, RecordHeader, RecordKey, StoreError};
 
-use super::Executor;
-use super::check::check_point;
-use super::keys::check_captures;
+use crate::executor::Executor;
+use crate::executor::check::check_point;
+use crate::executor::keys::check_captures;
 
 /// Maximum number of pages examined between two commands.
-pub(super) const MAX_BATCH_PAGES: usize = 256;
+pub(crate) const MAX_BATCH_PAGES: usize = 256;
 /// A batch also ends after this many bytes of pages.
 const MAX_BATCH_BYTES: usize = 4 << 20;
 

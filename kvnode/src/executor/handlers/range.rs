@@ -7,12 +7,12 @@ use ring::{HashTags, Point, RingRange};
 use shard_api::router_protocol::{MARKER_DATABASE, RangeRefusal};
 use store::{BatchNo, RecordHeader, RecordKey, StoreError};
 
-use super::check::check_unblocked;
-use super::keys::check_captures;
-use super::{CommandOutcome, Executor, NotRun, Transaction};
+use crate::executor::check::check_unblocked;
+use crate::executor::keys::check_captures;
+use crate::executor::{CommandOutcome, Executor, NotRun, Transaction};
 
 /// Maximum records examined per chunk, whatever limit was requested: a few milliseconds of work.
-pub(super) const MAX_CHUNK_RECORDS: usize = 2_048;
+pub(crate) const MAX_CHUNK_RECORDS: usize = 2_048;
 /// A chunk also ends after examining this many bytes of records.
 const MAX_CHUNK_BYTES: usize = 16 << 20;
 /// Seeking past the pages of a collection takes about as long as examining this many records.

@@ -28,7 +28,7 @@ struct Waiter {
 
 /// The waiters of one shard.
 #[derive(Default)]
-pub(super) struct Waiters {
+pub(crate) struct Waiters {
     all: BTreeMap<WaiterId, Waiter>,
     /// The waiters that have not been woken.
     queues: BTreeMap<RecordKey, BTreeMap<Awaited, Queue>>,
@@ -41,19 +41,19 @@ pub(super) struct Waiters {
 impl Waiters {
     /// Records a write, for [`Self::take_wakeups`].
     #[inline]
-    pub(super) fn on_write(&mut self, key: &RecordKey) {
+    pub(crate) fn on_write(&mut self, key: &RecordKey) {
         if !self.queues.is_empty() && self.queues.contains_key(key) {
             self.written.push(key.clone());
         }
     }
 
     #[inline]
-    pub(super) fn has_writes(&self) -> bool {
+    pub(crate) fn has_writes(&self) -> bool {
         !self.written.is_empty()
     }
 
     /// Registers a waiter that has found nothing. A known waiter keeps its place in the queues.
-    pub(super) fn register(
+    pub(crate) fn register(
         &mut self,
         id: WaiterId,
         keys: Vec<RecordKey>,
@@ -71,7 +71,7 @@ impl Waiters {
     }
 
     /// Removes a waiter. If it was woken, it may have left the element, so the wake-up passes on.
-    pub(super) fn remove(&mut self, id: WaiterId) {
+    pub(crate) fn remove(&mut self, id: WaiterId) {
         self.dequeue(id);
         if let Some(key) = self.all.remove(&id).and_then(|waiter| waiter.woken_by)
             && !self.written.contains(&key)
@@ -81,7 +81,7 @@ impl Waiters {
     }
 
     /// Removes the waiters that routers have stopped polling for.
-    pub(super) fn expire(&mut self, now: Duration) {
+    pub(crate) fn expire(&mut self, now: Duration) {
         if now < self.next_expiry_at {
             return;
         }
@@ -92,7 +92,7 @@ impl Waiters {
     }
 
     /// Returns the waiters to wake for the recorded writes to keys that still exist.
-    pub(super) fn take_wakeups(
+    pub(crate) fn take_wakeups(
         &mut self,
         mut exists: impl FnMut(&RecordKey) -> bool,
     ) -> Vec<WaiterId> {

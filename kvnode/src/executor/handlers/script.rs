@@ -11,8 +11,9 @@ use scripting::{Host, Interpreter, Script};
 use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
 
-use super::keys::Guards;
-use super::{DISK_FULL, ExecutorLimits, NotRun, Transaction, collect_keys, listing, pubsub};
+use super::listing;
+use crate::executor::keys::{Guards, collect_keys};
+use crate::executor::{DISK_FULL, ExecutorLimits, NotRun, Transaction, messaging};
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
@@ -23,7 +24,7 @@ const OTHER_SLOT: &str = "ERR a script may only use its KEYS and keys with the h
 
 /// Runs scripts, creating the interpreter on first use.
 #[derive(Debug, Default)]
-pub(super) struct ScriptRunner(Option<Interpreter>);
+pub(crate) struct ScriptRunner(Option<Interpreter>);
 
 /// The state of one script invocation.
 struct Run<'a, 'data> {
@@ -131,7 +132,7 @@ impl Run<'_, '_> {
         }
         if spec.kind == Kind::PubSub {
             let (broker, range_table) = (self.transaction.broker(), self.guards.range_table);
-            let reply = pubsub::stage(spec.id, command, broker, range_table, self.limits);
+            let reply = messaging::stage(spec.id, command, broker, range_table, self.limits);
             self.transaction.check_limits()?;
             return reply;
         }

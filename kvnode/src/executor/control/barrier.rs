@@ -8,9 +8,9 @@ use std::time::Duration;
 use shard_api::{Problem, SnapshotId};
 use shell::clock::since_boot;
 
-use super::Executor;
-use super::range_table::Admission;
 use super::requests::{BarrierRequest, BegunHold};
+use crate::executor::Executor;
+use crate::executor::range_table::Admission;
 
 impl Executor {
     /// Handles one step of a barrier. Returns whether held commands should be retried.

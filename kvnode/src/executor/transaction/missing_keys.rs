@@ -12,25 +12,25 @@ use ring::Point;
 use shell::rng::{OsRng, Rng as _};
 
 /// A token stays valid until at least this many other missing keys have been watched.
-pub(super) const MAX_RECENT_TOKENS: usize = 1 << 16;
+pub(crate) const MAX_RECENT_TOKENS: usize = 1 << 16;
 
 /// The tokens of the missing keys that were watched most recently.
 #[derive(Debug)]
-pub(super) struct MissingKeys {
+pub(crate) struct MissingKeys {
     recent: HashMap<Point, i64>,
     older: HashMap<Point, i64>,
     last_token: i64,
 }
 
 impl MissingKeys {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         // Negative, so that no token equals a version; random, so that processes do not share any.
         let last_token = -(OsRng.next_u64() >> 2).cast_signed();
         Self { recent: HashMap::new(), older: HashMap::new(), last_token }
     }
 
     /// Returns the token of a currently missing key.
-    pub(super) fn token(&mut self, point: Point) -> i64 {
+    pub(crate) fn token(&mut self, point: Point) -> i64 {
         if let Some(token) = self.recent.get(&point) {
             return *token;
         }
@@ -46,7 +46,7 @@ impl MissingKeys {
     }
 
     /// Invalidates the token of a key that is being removed, and so has existed in the meantime.
-    pub(super) fn removed(&mut self, point: Point) {
+    pub(crate) fn removed(&mut self, point: Point) {
         if !self.recent.is_empty() && !planted::is(Bug::WatchMissesRecreation) {
             self.recent.remove(&point);
         }
@@ -56,7 +56,7 @@ impl MissingKeys {
     }
 
     /// Drops the tokens of keys that another shard may change from now on.
-    pub(super) fn retain(&mut self, is_owned: impl Fn(Point) -> bool) {
+    pub(crate) fn retain(&mut self, is_owned: impl Fn(Point) -> bool) {
         self.recent.retain(|point, _| is_owned(*point));
         self.older.retain(|point, _| is_owned(*point));
     }

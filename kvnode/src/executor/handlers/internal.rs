@@ -6,8 +6,9 @@ use resp::commands::Id;
 use resp::redis::Reply;
 use shard_api::router_protocol::{feed, next_reply, parse_range, parse_watch};
 
+use super::immediate_reply;
 use super::transact::Invocation;
-use super::{ChunkResult, CommandOutcome, Executor, NotRun, immediate_reply};
+use crate::executor::{ChunkResult, CommandOutcome, Executor, NotRun};
 
 impl Executor {
     pub(super) fn run_internal(

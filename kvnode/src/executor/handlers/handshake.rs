@@ -7,8 +7,8 @@ use resp::redis::Reply;
 use shard_api::router_protocol::{Hello, Welcome};
 use store::Durability;
 
-use super::{Executor, Identity};
 use crate::Access;
+use crate::executor::{Executor, Identity};
 
 impl Executor {
     /// Sets the password and token that connections must present.

@@ -1,0 +1,230 @@
+//! Shell. Dispatches the commands of clients and routers to their handlers.
+
+mod attempt;
+mod exec;
+mod handshake;
+mod info;
+mod internal;
+mod listing;
+pub(super) mod range;
+pub(super) mod rehearsal;
+pub(super) mod rename;
+pub(super) mod script;
+pub(super) mod transact;
+
+use std::borrow::Cow;
+
+use commands::{CommandError, Session};
+use planted::Bug;
+use resp::Command;
+use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
+use resp::redis::{Reply, ServerInfo, SlowLog, Unlisted, execute_server_command};
+use shard_api::router_protocol::{RangeRefusal, parse_in};
+use store::RecordKey;
+
+use super::keys::collect_keys;
+use super::{CommandOutcome, Executor, Hold, NotRun};
+use transact::{Effects, Finished, Invocation, Prefetch};
+
+/// Capacity of the key buffer that is retained between commands.
+const MAX_RETAINED_KEYS: usize = 1_024;
+const NO_COMMAND_IN: &str = "ERR RINGKV.IN takes a database, then a command on keys";
+
+impl Executor {
+    /// Executes one command, or returns what the connection must do or wait for instead.
+    pub(crate) fn execute(
+        &mut self,
+        session: &mut Session,
+        command: &Command,
+        prefetch: Prefetch,
+        server_info: impl FnOnce() -> ServerInfo,
+    ) -> CommandOutcome {
+        let spec = lookup(command.name());
+        if prefetch != Prefetch::AfterMiss {
+            self.metrics.count_command(spec.map(|spec| spec.kind));
+        }
+        if session.client.is_restricted()
+            && !self.is_handshake(spec)
+            && let Some(reply) = session.client.intercept(command)
+        {
+            return CommandOutcome::Reply(reply, 0);
+        }
+        let Some(spec) = spec else { return run_unlisted(session, command) };
+        let mut invocation = Invocation { database: session.client.database(), prefetch };
+        let inner;
+        let (command, spec) = if spec.id == Id::RingkvIn {
+            let Some((database, found, spec)) = command_within(command) else {
+                return error_reply(NO_COMMAND_IN);
+            };
+            invocation.database = database;
+            inner = found;
+            (&inner, spec)
+        } else {
+            (command, spec)
+        };
+        self.may_have_been_slow = spec.spread != Spread::One || spec.kind == Kind::Internal;
+        if !spec.accepts_arg_count(command.len()) {
+            return error_reply(spec.arity_error());
+        }
+        let outcome = match spec.kind {
+            _ if !session.is_router && spec.id == Id::Watch => {
+                self.watch(session, invocation, command, spec)
+            }
+            _ if !session.is_router && spec.is_script() => {
+                let (command, _) =
+                    self.script_cache.resolve(command.clone(), session.client.role());
+                let spec = lookup(command.name()).unwrap_or(spec);
+                self.run_keyed(session, invocation, &command, spec)
+            }
+            Kind::Read | Kind::Write => self.run_keyed(session, invocation, command, spec),
+            Kind::Connection => {
+                let check = |name: &[u8], given: &[u8]| self.access.check_password(name, given);
+                match session.execute(spec.id, command, self.data.clock.expiry_now(), check) {
+                    Ok(reply) if spec.id == Id::Quit => Ok(CommandOutcome::Close(reply)),
+                    outcome => immediate_reply(outcome),
+                }
+            }
+            Kind::Server if spec.id == Id::Script => {
+                immediate_reply(self.script_cache.execute(command, scripting::check))
+            }
+            // Only routers keep a slow log.
+            Kind::Server if spec.id == Id::SlowLog => {
+                immediate_reply(SlowLog::default().execute(command))
+            }
+            Kind::Server => {
+                let info = self.add_shard_info(server_info());
+                immediate_reply(execute_server_command(spec.id, command, &info))
+            }
+            Kind::Range => Ok(CommandOutcome::RunInChunks(spec.id)),
+            Kind::PubSub => self.run_pubsub(session, command, spec),
+            Kind::Internal => self.run_internal(session, invocation, command, spec.id),
+        };
+        outcome.unwrap_or_else(|reason| self.resolve_not_run(session, reason))
+    }
+
+    /// Whether the last command may have been slow enough that the connection should yield.
+    pub(crate) const fn may_have_been_slow(&self) -> bool {
+        self.may_have_been_slow
+    }
+
+    fn run_keyed(
+        &mut self,
+        session: &Session,
+        invocation: Invocation,
+        command: &Command,
+        spec: &CommandSpec,
+    ) -> Result<CommandOutcome, NotRun> {
+        let mut keys = std::mem::take(&mut self.keys);
+        let outcome = self.run_with_key_buffer(&mut keys, session, invocation, command, spec);
+        keys.clear();
+        keys.shrink_to(MAX_RETAINED_KEYS);
+        self.keys = keys;
+        outcome
+    }
+
+    fn run_with_key_buffer(
+        &mut self,
+        keys: &mut Vec<RecordKey>,
+        session: &Session,
+        invocation: Invocation,
+        command: &Command,
+        spec: &CommandSpec,
+    ) -> Result<CommandOutcome, NotRun> {
+        self.check_admission(session)?;
+        collect_keys(command, spec, self.range_table.key_hash(invocation.database), keys)?;
+        let keys = keys.as_slice();
+        self.check_keys(session, invocation.database, spec, keys)?;
+        let limits = self.limits;
+        let effects = if spec.is_script() { Effects::Staged } else { Effects::Direct };
+        let Finished { result, depends_on } = self.transact(
+            effects,
+            invocation,
+            session.blocked_ranges(),
+            Some(keys),
+            |transaction, guards, scripts| {
+                if spec.is_script() {
+                    scripts.run(command, spec, keys, transaction, guards, limits)
+                } else {
+                    Ok(transaction.run(command, spec, keys, limits)?)
+                }
+            },
+        )?;
+        Ok(CommandOutcome::Reply(result.unwrap_or_else(CommandError::into_reply), depends_on))
+    }
+
+    /// Runs every check that can stop a command, before any of it is applied.
+    fn check_keys(
+        &mut self,
+        session: &Session,
+        database: u8,
+        spec: &CommandSpec,
+        keys: &[RecordKey],
+    ) -> Result<(), NotRun> {
+        let is_write = spec.kind == Kind::Write;
+        let n_checked = if planted::is(Bug::ScriptChecksFirstKey) { 1 } else { keys.len() };
+        let guards = self.guards(session, database);
+        for key in keys.iter().take(n_checked) {
+            guards.check(key, is_write)?;
+        }
+        self.check_capacity(is_write && commands::may_grow_data(spec.id))
+    }
+
+    /// Decides what happens to a command that did not run. If its range is unavailable, a router
+    /// gets an immediate refusal and the range is blocked on its connection. Other clients are held
+    /// if the range is only frozen.
+    fn resolve_not_run(&self, session: &mut Session, reason: NotRun) -> CommandOutcome {
+        let refusal = match reason {
+            NotRun::Failed(error) => return error_reply(error.into_text()),
+            NotRun::Backlog => return CommandOutcome::Hold(Hold::Backlog),
+            NotRun::Cold(_) => return CommandOutcome::Hold(Hold::Read),
+            NotRun::Barrier(deadline) => return CommandOutcome::Hold(Hold::Barrier(deadline)),
+            NotRun::NoLease(lease, at) => return CommandOutcome::Hold(Hold::Lease(lease, at)),
+            NotRun::CaptureFull(_, queue) if !session.is_router => {
+                return CommandOutcome::Hold(Hold::CaptureFull(queue));
+            }
+            NotRun::CaptureFull(range, _) => RangeRefusal::Frozen(range),
+            NotRun::Refused(refusal) => refusal,
+        };
+        if !session.is_router {
+            let text = refusal.text_for_client();
+            if matches!(refusal, RangeRefusal::Frozen(_)) {
+                return CommandOutcome::Hold(Hold::RangeTable(text));
+            }
+            self.metrics.refused.inc();
+            return error_reply(text);
+        }
+        self.metrics.refused.inc();
+        session.block(refusal.range());
+        error_reply(refusal.text_for_router())
+    }
+}
+
+/// Handles a command that is not in the command table.
+fn run_unlisted(session: &Session, command: &Command) -> CommandOutcome {
+    match session.client.handle_unlisted(command) {
+        Unlisted::Reply(reply) => CommandOutcome::Reply(reply, 0),
+        Unlisted::Close(reply) => {
+            let client = session.client.client_address();
+            tracing::warn!(client, "closing connection: HTTP request on the RESP port");
+            CommandOutcome::Close(reply)
+        }
+    }
+}
+
+/// Returns the database and the command within a RINGKV.IN, if that command is allowed there.
+fn command_within(command: &Command) -> Option<(u8, Command, &'static CommandSpec)> {
+    let (database, command) = parse_in(command)?;
+    let spec = lookup(command.name())?;
+    let is_allowed = matches!(spec.kind, Kind::Read | Kind::Write | Kind::Internal);
+    (is_allowed && spec.id != Id::RingkvIn).then_some((database, command, spec))
+}
+
+fn immediate_reply(
+    outcome: Result<Reply, impl Into<CommandError>>,
+) -> Result<CommandOutcome, NotRun> {
+    Ok(CommandOutcome::Reply(outcome?, 0))
+}
+
+fn error_reply(text: impl Into<Cow<'static, str>>) -> CommandOutcome {
+    CommandOutcome::Reply(Reply::Error(text.into()), 0)
+}
