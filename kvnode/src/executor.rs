@@ -38,7 +38,9 @@ pub(crate) use handlers::range::ChunkResult;
 pub(crate) use handlers::rehearsal::Rehearsal;
 pub(crate) use handlers::rename::INTENTS_EXPIRY_MS;
 pub(crate) use handlers::transact::Prefetch;
-pub(crate) use limits::{ExecutorLimits, MAX_TRANSACTION_TIME};
+pub(crate) use limits::ExecutorLimits;
+#[cfg(feature = "testing")]
+pub(crate) use limits::MAX_TRANSACTION_TIME;
 pub(crate) use messaging::broker::Succession;
 pub(crate) use outcome::{CommandOutcome, Hold};
 pub(crate) use range_table::{Admission, PublishedView, RangeTable};
@@ -214,6 +216,7 @@ impl Executor {
     }
 
     /// Samples keys as sparsely as after an interval with this many key accesses.
+    #[cfg(feature = "testing")]
     pub(crate) fn expect_accesses(&mut self, n_accesses: usize) {
         self.traffic.expect_accesses(n_accesses);
     }

@@ -4,18 +4,18 @@
 mod admin;
 mod app;
 mod config;
-#[doc(hidden)]
+#[cfg(feature = "testing")]
 pub mod contents;
 mod control;
 mod counting;
 mod disk_metrics;
 mod encryption;
 mod executor;
-#[doc(hidden)]
+#[cfg(feature = "testing")]
 pub mod fuzzing;
 mod garbage;
 mod host;
-#[doc(hidden)]
+#[cfg(feature = "testing")]
 pub mod hot_paths;
 mod maintenance;
 mod memory;

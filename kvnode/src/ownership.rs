@@ -23,6 +23,7 @@ use crate::executor::Admission;
 pub(crate) use actor::{Environment, start};
 pub(crate) use admission::run as run_admission;
 pub(crate) use drivers::{DriverCommand, Drivers, TrimJob};
+#[cfg(feature = "testing")]
 pub(crate) use legacy_files::fuzz as fuzz_decisions;
 pub(crate) use messages::{ChangeError, Message, Reply, SourceOutcome, TargetOutcome};
 pub(crate) use persistence::open as open_decisions;
@@ -32,6 +33,7 @@ pub(crate) use persistence::read as read_decisions;
 pub(crate) use progress::Progress;
 pub(crate) use ring_source::RingReader;
 pub use ring_source::RingSource;
+#[cfg(feature = "testing")]
 pub(crate) use views::range_table as fuzz_range_table;
 pub(crate) use volume::{VolumeError, VolumeLock};
 

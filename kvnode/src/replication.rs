@@ -39,6 +39,7 @@ pub(crate) use offline::convert_to_unreplicated;
 pub use offline::{bootstrap_group, discard_replica};
 use raft_loop::{RaftLoop, ShutdownTokens};
 use storage::ReplicaStorage;
+#[cfg(feature = "testing")]
 pub(crate) use wire::fuzz as fuzz_frame;
 
 /// Runs the replica. Returns only on error; otherwise the process exits or re-executes itself.

@@ -36,6 +36,7 @@ pub(crate) use pauses::PauseDeadline;
 pub use pauses::ScanPauses;
 pub(crate) use rate_limit::RateLimit;
 pub(crate) use throttle::{Activity, Throttle};
+#[cfg(feature = "testing")]
 pub(crate) use wire::{ToTarget, check_round_trip as fuzz_frames};
 
 /// Size, time and rate limits for handoffs.

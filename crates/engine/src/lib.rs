@@ -2,18 +2,20 @@
 //! (WAL) and checkpoints. It does not interpret keys or values.
 //!
 //! [`Engine`] is the interface. [`DiskEngine`] has its own WAL and memtables, and flushes them to
-//! the sorted tables (SSTs) of lsm-tree (docs/adr/0007-storage-engine.md). [`MemoryEngine`] and
-//! [`FaultyEngine`] let simulations and tests inject crashes and disk faults.
+//! the sorted tables (SSTs) of lsm-tree (docs/adr/0007-storage-engine.md). With the feature
+//! `testing`, `MemoryEngine` and `FaultyEngine` let tests inject crashes and disk faults.
 
 mod checkpoint;
 mod config;
 mod disk;
 mod error;
+#[cfg(feature = "testing")]
 mod faulty;
 pub mod format;
 mod garbage;
 mod lease;
 mod lsm_error;
+#[cfg(feature = "testing")]
 mod memory;
 mod memtable;
 mod merge;
@@ -38,8 +40,10 @@ pub use checkpoint::{Checkpoint, CheckpointChunk, CheckpointStaging};
 pub use config::{Durability, StoreConfig};
 pub use disk::{DiskEngine, RecoveredLog};
 pub use error::{OnFailure, OpenError, StoreError, exit_on_failure, fatal, is_no_space};
+#[cfg(feature = "testing")]
 pub use faulty::{Faults, FaultyEngine};
 pub use lease::Lease;
+#[cfg(feature = "testing")]
 pub use memory::MemoryEngine;
 pub use position::Position;
 pub use read::failures::ReadFailures;

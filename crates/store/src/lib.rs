@@ -10,7 +10,7 @@ mod commit_queue;
 mod count;
 mod delete;
 mod disk_watch;
-#[doc(hidden)]
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzzing;
 mod group_commit;
 mod meta;

@@ -104,6 +104,7 @@ fn decode(bytes: &[u8]) -> Result<DecisionsFile, String> {
 }
 
 /// Decodes arbitrary bytes both as a file and as its JSON payload, and returns what decoded.
+#[cfg(feature = "testing")]
 pub(crate) fn fuzz(bytes: &[u8]) -> Vec<Decisions> {
     let mut with_header = vec![FORMAT];
     with_header.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());

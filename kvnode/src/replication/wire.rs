@@ -139,6 +139,7 @@ fn decode_chunk(mut bytes: Bytes) -> Option<CheckpointChunk> {
 }
 
 /// Checks that any frame that decodes survives a round trip. Used by [`crate::fuzzing`].
+#[cfg(feature = "testing")]
 pub(crate) fn fuzz(frame: Bytes) {
     if let Ok(frame) = Frame::decode(frame) {
         assert_eq!(Frame::decode(frame.encode().slice(4..)), Ok(frame));

@@ -6,7 +6,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use handoff::{ClusterId, Cursor, Epoch, HandoffId, Moved, Shard, Version};
-use net::link::{LENGTH_BYTES, LinkError, MAX_SHORT_FRAME_BYTES, frame_len, set_frame_len};
+use net::link::{LENGTH_BYTES, LinkError, MAX_SHORT_FRAME_BYTES, set_frame_len};
 use ring::{MAX_NAME_BYTES, Point, RangeSet};
 use serde::{Deserialize, Serialize};
 use shard_api::Secret;
@@ -367,9 +367,10 @@ impl Received {
 }
 
 /// Fuzz check: every frame that decodes from `stream` must survive a round trip.
+#[cfg(feature = "testing")]
 pub(crate) fn check_round_trip(stream: &[u8]) {
     let mut stream = Bytes::copy_from_slice(stream);
-    while let Ok(Some(length)) = frame_len(&stream, MAX_SHORT_FRAME_BYTES) {
+    while let Ok(Some(length)) = net::link::frame_len(&stream, MAX_SHORT_FRAME_BYTES) {
         stream.advance(4);
         let frame = stream.split_to(length.min(stream.len()));
         if let Ok(message) = ToTarget::decode(frame.clone()) {

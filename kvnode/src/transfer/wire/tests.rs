@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use handoff::{Incarnation, Shard};
-use net::link::MAX_FRAME_BYTES;
+use net::link::{MAX_FRAME_BYTES, frame_len};
 use proptest::prelude::*;
 use ring::RingRange;
 
