@@ -108,9 +108,12 @@ fn disk_bytes(dir: &Path) -> u64 {
     files.map(|file| file.len()).sum()
 }
 
-/// Polls a condition for up to ten seconds. Returns whether it became true.
+/// Only a test that hangs waits this long.
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Polls a condition for up to [`TEST_TIMEOUT`]. Returns whether it became true.
 fn eventually(mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while !condition() {
         if Instant::now() > deadline {
             return false;

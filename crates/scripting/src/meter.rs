@@ -18,9 +18,9 @@ use crate::limits::{MAX_BUFFER_BYTES, MAX_MEMORY_BYTES};
 const MAX_INSTRUCTIONS: usize = 20_000_000;
 
 /// Limit on CPU time, which does not advance while the process is paused or descheduled.
-const MAX_CPU_TIME: Duration = Duration::from_millis(500);
-/// Limit on elapsed time, which includes waiting for the disk.
-const MAX_ELAPSED_TIME: Duration = Duration::from_secs(2);
+pub(crate) const MAX_CPU_TIME: Duration = Duration::from_millis(500);
+/// Limit on elapsed time, which includes waiting for the disk, as a multiple of the CPU limit.
+const ELAPSED_TIME_FACTOR: u32 = 4;
 /// A gap between two clock readings counts as at most this much elapsed time, because a longer one
 /// may mean that the process was paused.
 const MAX_COUNTED_GAP: Duration = Duration::from_millis(100);
@@ -37,6 +37,7 @@ const BYTES_PER_STEP: usize = 16;
 /// Decides when a script is out of time.
 #[derive(Debug)]
 pub(crate) struct Timer {
+    max_cpu_time: Duration,
     last_sample: Instant,
     elapsed: Duration,
     /// The thread's CPU time at the first sample.
@@ -44,8 +45,8 @@ pub(crate) struct Timer {
 }
 
 impl Timer {
-    pub(crate) const fn new(now: Instant) -> Self {
-        Self { last_sample: now, elapsed: Duration::ZERO, first_cpu_time: None }
+    pub(crate) const fn new(max_cpu_time: Duration, now: Instant) -> Self {
+        Self { max_cpu_time, last_sample: now, elapsed: Duration::ZERO, first_cpu_time: None }
     }
 
     pub(crate) fn is_expired(&mut self, now: Instant, cpu_time: impl FnOnce() -> Duration) -> bool {
@@ -57,7 +58,7 @@ impl Timer {
         self.elapsed += gap.min(MAX_COUNTED_GAP);
         let cpu_time = cpu_time();
         let used = cpu_time.saturating_sub(*self.first_cpu_time.get_or_insert(cpu_time));
-        used > MAX_CPU_TIME || self.elapsed > MAX_ELAPSED_TIME
+        used > self.max_cpu_time || self.elapsed > self.max_cpu_time * ELAPSED_TIME_FACTOR
     }
 }
 
@@ -73,7 +74,7 @@ pub(crate) struct Meter {
 impl Meter {
     pub(crate) fn new() -> Self {
         Self {
-            timer: Mutex::new(Timer::new(Instant::now())),
+            timer: Mutex::new(Timer::new(MAX_CPU_TIME, Instant::now())),
             n_instructions: AtomicUsize::new(0),
             n_unchecked_steps: AtomicUsize::new(0),
             hook_interval: AtomicUsize::new(0),
@@ -82,7 +83,8 @@ impl Meter {
 
     /// Resets the timer and the instruction count for the next script.
     pub(crate) fn reset(&self) {
-        *self.timer.lock() = Timer::new(Instant::now());
+        let mut timer = self.timer.lock();
+        *timer = Timer::new(timer.max_cpu_time, Instant::now());
         self.n_instructions.store(0, Ordering::Relaxed);
     }
 
@@ -174,6 +176,10 @@ fn thread_cpu_time() -> Duration {
 
 #[cfg(test)]
 impl Meter {
+    pub(crate) fn set_max_cpu_time(&self, max_cpu_time: Duration) {
+        self.timer.lock().max_cpu_time = max_cpu_time;
+    }
+
     pub(crate) fn hook_interval(&self) -> usize {
         self.hook_interval.load(Ordering::Relaxed)
     }

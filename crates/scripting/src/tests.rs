@@ -2,6 +2,8 @@ mod libraries;
 mod limits;
 mod patterns;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use resp::Command;
 use resp::redis::Reply;
@@ -29,8 +31,11 @@ impl Host for RecordingHost {
     }
 }
 
+/// An interpreter with ample time, so that a slow machine reaches the other limits first.
 fn scripts() -> Interpreter {
-    Interpreter::new().expect("an interpreter")
+    let scripts = Interpreter::new().expect("an interpreter");
+    scripts.meter.set_max_cpu_time(Duration::from_secs(60));
+    scripts
 }
 
 /// Runs a script with the keys `k1` and `k2` and the arguments `a1` and 7. Formats the result.

@@ -299,7 +299,7 @@ mod tests {
             let (sender, answer) = mpsc::channel();
             let reader = Arc::clone(&tree);
             thread::spawn(move || sender.send(found(&reader)));
-            assert_eq!(answer.recv_timeout(Duration::from_secs(10)), Ok(newest));
+            assert_eq!(answer.recv_timeout(crate::tests::TEST_TIMEOUT), Ok(newest));
             drop(locked);
         }
     }

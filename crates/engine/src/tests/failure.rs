@@ -15,7 +15,7 @@ fn a_background_failure_is_reported_before_the_next_commit() {
     while is_first_memtable() {
         engine.commit(&[put("key", &"x".repeat(1_000))], false).unwrap();
     }
-    let failure = failures.recv_timeout(Duration::from_secs(10)).unwrap();
+    let failure = failures.recv_timeout(TEST_TIMEOUT).unwrap();
     assert!(failure.contains("No such file"), "{failure}");
     let refused = engine.commit(&[put("key", "value")], false).unwrap_err();
     assert_eq!(refused.to_string(), failure);
