@@ -19,6 +19,7 @@ use kube::Resource;
 use kube::core::{ApiResource, DynamicObject, TypeMeta};
 use serde_json::{Value, json};
 
+pub(crate) use self::pod::resources;
 pub(crate) use self::secrets::{PASSWORD, TOKEN, USERS, managed_secret, secret};
 use crate::observed::ObservedState;
 use crate::validate::ValidCluster;

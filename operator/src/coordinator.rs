@@ -1,5 +1,7 @@
 //! Shell. Runs the coordinator of one cluster's ring while this operator is the leader.
 
+mod ring_store;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -11,9 +13,9 @@ use rebalance::{ClusterState, Coordinator, CoordinatorConfig, RingStoreError};
 use shard_api::{Secret, ShardAddresses};
 use tokio::sync::{mpsc, watch};
 
-use crate::ring_store::ResourceRingStore;
+use self::ring_store::ResourceRingStore;
+use crate::kubernetes::watches::Cluster;
 use crate::validate::ValidCluster;
-use crate::watches::Cluster;
 
 /// Interval between polls of the shards while no rebalance is in progress.
 const POLL_IDLE: Duration = Duration::from_secs(2);

@@ -1,10 +1,12 @@
 //! Pure. The errors that stop a reconcile, and how they appear in the status.
 
+pub(crate) mod api;
+
 use crd::{ConditionType, KvClusterStatus, condition_reasons as reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Error;
 
-use crate::api_error::error_message;
+use self::api::error_message;
 use crate::condition::{ConditionState, summarize};
 
 /// The remedy for a volume that cannot be expanded.

@@ -1,6 +1,8 @@
 //! Shell. The operator's Prometheus metrics, and the health checks that share their data.
 
+pub(crate) mod backlog;
 mod backup;
+mod reachability;
 mod replication;
 mod status;
 mod tls;
@@ -16,9 +18,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use self::backlog::Backlog;
+use self::reachability::Reachability;
 use self::replication::{Labels, labels};
-use crate::backlog::Backlog;
-use crate::reachability::Reachability;
 
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {

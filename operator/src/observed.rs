@@ -26,7 +26,7 @@ use crate::quantity::bytes;
 
 /// The annotation on the PVC of a retired shard, which has left the ring and holds no data.
 /// Its value is the shard's incarnation (the ID of its volume), or `unused` if the shard never
-/// joined. Other PVCs are deleted only by the rule in [`crate::healing`].
+/// joined. Other PVCs are deleted only by the rule in [`crate::replicas::healing`].
 pub(crate) const RETIRED: &str = "ringkv.dev/retired";
 
 /// A container counts as crash-looping after this many restarts.

@@ -48,7 +48,7 @@ pub(crate) enum Step<'a> {
     DeletePvc { pod_name: &'a str, pvc: &'a ObservedPvc },
     /// Delete the pod, so that the StatefulSet recreates it from the current template.
     ReplacePod { pod_name: &'a str, pod: &'a ObservedPod, why: PodReplacement },
-    /// Delete a PVC by the rule in [`crate::healing`]. Other pods have all of its data.
+    /// Delete a PVC by the rule in [`crate::replicas::healing`]. Other pods have all of its data.
     DiscardPvc { pod_name: &'a str, pvc: &'a ObservedPvc, cause: &'a ReplacementCause },
 }
 

@@ -1,6 +1,7 @@
 //! Shell. One reconcile of one cluster. [`Reconcile::run`] lists its steps in order.
 
 mod act;
+pub(crate) mod context;
 mod jobs;
 mod observe;
 mod report;
@@ -18,14 +19,15 @@ use kube::runtime::events::Event;
 use rebalance::Rebalance;
 use shell::clock::since_boot;
 
-use crate::apply::apply;
+use self::context::{ClusterMemory, Context, name_of};
 use crate::build::objects;
-use crate::context::{ClusterMemory, Context, name_of};
 use crate::error::ReconcileError;
-use crate::hosting::new_group_id;
+use crate::events;
+use crate::kubernetes::apply::apply;
+use crate::kubernetes::watches::Cluster;
+use crate::replicas::hosting::new_group_id;
+use crate::security::credentials;
 use crate::view::View;
-use crate::watches::Cluster;
-use crate::{events, secrets};
 
 /// The delay before the next reconcile if the observed state turned out to be outdated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -86,7 +88,7 @@ impl Reconcile<'_> {
 
         // Write the Secrets, which needs no pod.
         Box::pin(self.secure(resource, &cluster)).await?;
-        let token = secrets::ensure(client, watched, &cluster).await?;
+        let token = credentials::ensure(client, watched, &cluster).await?;
 
         // Observe the hosts (storage pods) and the ring. A failure drops `hosting`, which
         // restarts the replacement timers.

@@ -6,12 +6,18 @@
 //! Pods load a change at different times. Any two of them can still connect, because a change is
 //! either compatible with everything that a pod may still use, or waits until every pod has
 //! confirmed the previous one.
+//!
+//! [`secret_store`] and [`prober`] do the I/O for these decisions. [`credentials`] creates the
+//! token and the password, which never change.
 
 mod authority;
 mod clients;
+pub(crate) mod credentials;
 mod internal;
+pub(crate) mod prober;
 mod record;
 mod rollout;
+pub(crate) mod secret_store;
 mod summary;
 mod supplied;
 #[cfg(test)]

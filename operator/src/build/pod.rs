@@ -5,13 +5,14 @@ use std::iter;
 
 use crd::PodSettings;
 use crd::names::Component;
+use k8s_openapi::api::core::v1::ResourceRequirements;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::secrets::{PASSWORD, TOKEN, USERS};
 use super::{labels, selector};
 use crate::observed::ZONE;
-use crate::scheduling::resources;
 use crate::validate::ValidCluster;
 
 /// Port names, used in pods and Services.
@@ -120,6 +121,16 @@ pub(super) fn wildcard_address(port: u16) -> String {
 
 pub(super) fn port(name: &str, number: u16) -> Value {
     json!({ "name": name, "containerPort": number, "protocol": "TCP" })
+}
+
+/// The resources of a container. There are no limits by default, because an OOM kill makes a
+/// shard's keys unavailable.
+pub(crate) fn resources(settings: &PodSettings) -> ResourceRequirements {
+    settings.resources.clone().unwrap_or_else(|| {
+        let requests = [("cpu", "100m"), ("memory", "128Mi")];
+        let requests = requests.map(|(kind, amount)| (kind.into(), Quantity(amount.into())));
+        ResourceRequirements { requests: Some(requests.into()), ..ResourceRequirements::default() }
+    })
 }
 
 /// Builds an HTTP probe that runs every `period` seconds, with a threshold of `failures`.

@@ -8,7 +8,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use super::replication::{Labels, labels};
-use crate::backup::due_at;
+use crate::jobs::backup::due_at;
 
 const GAUGES: [(&str, &str); 4] = [
     ("backup_last_success_timestamp_seconds", "When the last backup succeeded; 0 if none has"),

@@ -9,11 +9,12 @@ use shell::clock::since_boot;
 
 use super::Reconcile;
 use crate::error::ReconcileError;
-use crate::healing::Healer;
+use crate::events;
+use crate::kubernetes::steps;
 use crate::plan::{Plan, Step};
+use crate::replicas::healing::Healer;
 use crate::validate::ValidCluster;
 use crate::view::View;
-use crate::{events, steps};
 
 /// The result of executing the steps of a plan.
 #[derive(Default)]
@@ -120,12 +121,12 @@ mod tests {
 
     use super::*;
     use crate::config::Config;
-    use crate::context::{ClusterMemory, Context};
-    use crate::infrastructure::Infrastructure;
+    use crate::kubernetes::watches::Watched;
     use crate::metrics::Metrics;
     use crate::observed::ReplacementCause;
+    use crate::reconcile::context::{ClusterMemory, Context};
+    use crate::replicas::infrastructure::Infrastructure;
     use crate::tests::{client, error_response, replicated_cluster};
-    use crate::watches::Watched;
 
     fn context(client: kube::Client) -> Context {
         let (image, namespaces, identity, own_namespace) = Default::default();

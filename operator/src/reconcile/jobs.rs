@@ -11,18 +11,18 @@ use kube::api::{DeleteParams, Preconditions};
 use rebalance::Coordinator;
 use serde::de::DeserializeOwned;
 
+use super::context::Context;
 use super::{Reconcile, now};
-use crate::api_error::is_conflict_or_gone;
-use crate::apply::apply;
 use crate::build::{Manifest, jobs};
-use crate::context::Context;
 use crate::error::ReconcileError;
+use crate::error::api::is_conflict_or_gone;
+use crate::jobs::restore::RestoreStep;
+use crate::kubernetes::apply::apply;
+use crate::kubernetes::watches::api;
 use crate::observed::ObservedJobs;
-use crate::restore::RestoreStep;
-use crate::secrets;
+use crate::security::credentials;
 use crate::validate::{check_backup, check_job};
 use crate::view::View;
-use crate::watches::api;
 
 const NOT_LISTED: &str = "the operator cannot list Jobs and CronJobs; upgrade its RBAC rules to \
     those of the ringkv chart";
@@ -63,7 +63,7 @@ impl Reconcile<'_> {
         if let Some(routers) = jobs.routers.filter(|_| view.may_back_up()) {
             self.apply_job(jobs::backup(cluster, backup, routers)).await?;
         }
-        secrets::require_for_job(&self.context.client, cluster, "backup", &backup.job).await
+        credentials::require_for_job(&self.context.client, cluster, "backup", &backup.job).await
     }
 
     async fn restore(
@@ -86,7 +86,8 @@ impl Reconcile<'_> {
         };
         require_listed(jobs)?;
         check_job("restore", &restore.job).map_err(ReconcileError::InvalidSpec)?;
-        secrets::require_for_job(&self.context.client, cluster, "restore", &restore.job).await?;
+        credentials::require_for_job(&self.context.client, cluster, "restore", &restore.job)
+            .await?;
         match step {
             RestoreStep::Create(job) => self.apply_job(*job).await,
             _ => Ok(()),

@@ -12,16 +12,17 @@ use shard_api::Secret;
 use shell::clock::since_boot;
 
 use super::Reconcile;
-use crate::context::{ClusterMemory, name_of};
+use super::context::{ClusterMemory, name_of};
 use crate::coordinator::RunningCoordinator;
 use crate::error::ReconcileError;
-use crate::hosting::Hosting;
-use crate::infrastructure::Capacity;
+use crate::events;
+use crate::kubernetes::cluster_id;
+use crate::kubernetes::watches::api;
 use crate::observed::ObservedState;
+use crate::replicas::hosting::Hosting;
+use crate::replicas::infrastructure::Capacity;
 use crate::validate::{ValidCluster, validate};
 use crate::view::View;
-use crate::watches::api;
-use crate::{cluster_id, events};
 
 impl<'a> Reconcile<'a> {
     /// Returns the resource. If it is paused or unreadable, stops the cluster's background tasks.
@@ -148,7 +149,7 @@ impl<'a> Reconcile<'a> {
     }
 
     /// Returns the nodes that have room for another storage pod, and when the last
-    /// [`Turn`](crate::healing::Turn) started or ended. The result is valid until the next turn.
+    /// [`Turn`](crate::replicas::healing::Turn) started or ended. The result is valid until the next turn.
     pub(super) async fn measure_capacity(
         &self,
         view: &View<'_>,

@@ -10,14 +10,14 @@ use kube::api::{Patch, PatchParams};
 use rebalance::Rebalance;
 use serde_json::{Value, json};
 
+use super::context::{name_of, revision_of};
 use super::{RETRY_DELAY, Reconcile, Reconciled, now};
-use crate::api_error::is_conflict_or_gone;
-use crate::backup::{Backups, due_in, with_backups};
-use crate::context::{name_of, revision_of};
 use crate::error::ReconcileError;
+use crate::error::api::is_conflict_or_gone;
 use crate::events;
+use crate::jobs::backup::{Backups, due_in, with_backups};
+use crate::kubernetes::watches::{Cluster, api};
 use crate::status::{rebalance_status, without_announcements};
-use crate::watches::{Cluster, api};
 
 /// The status fields except the ring document, which is written only by compare-and-swap. The first
 /// six are written even if the reconcile fails.

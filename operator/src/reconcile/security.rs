@@ -14,17 +14,18 @@ use kube::runtime::reflector::ObjectRef;
 use kube::{Resource as _, ResourceExt};
 use tls::Mode;
 
+use super::context::name_of;
 use super::{BLOCKED_INTERVAL, Reconcile, now};
 use crate::condition::ConditionState;
-use crate::context::name_of;
 use crate::error::ReconcileError;
+use crate::events;
+use crate::kubernetes::owner;
+use crate::kubernetes::watches::api;
 use crate::observed::Peer;
-use crate::prober::Prober;
-use crate::secret_store::{self, FoundSecrets};
+use crate::security::prober::Prober;
+use crate::security::secret_store::{self, FoundSecrets};
 use crate::security::{Data, Decision, Input, Kind, Lag, decide, supplied_names, with_security};
 use crate::validate::ValidCluster;
-use crate::watches::api;
-use crate::{events, owner};
 
 /// The delay before the next reconcile while pods are loading a change.
 const ROLLOUT_INTERVAL: Duration = Duration::from_secs(1);

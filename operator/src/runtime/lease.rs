@@ -13,9 +13,9 @@ use kube::{Client, Error, ResourceExt};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::api_error::{error_message, is_conflict_or_gone};
+use super::election::Election;
 use crate::config::Config;
-use crate::election::Election;
+use crate::error::api::{error_message, is_conflict_or_gone};
 
 const LEASE: &str = "ringkv-operator";
 /// Interval between polls of the Lease, and the timeout of each. A leader gets several attempts to

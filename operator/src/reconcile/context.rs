@@ -14,18 +14,18 @@ use ring::RingDocument;
 use tls::{Scope, Settings};
 use tokio::sync::mpsc;
 
-use crate::apply::WrittenObjects;
-use crate::backlog::Revision;
 use crate::config::Config;
 use crate::coordinator::RunningCoordinator;
-use crate::hosting::Hosting;
-use crate::infrastructure::Infrastructure;
+use crate::kubernetes::apply::WrittenObjects;
+use crate::kubernetes::watches::{Cluster, Watched};
 use crate::metrics::Metrics;
+use crate::metrics::backlog::Revision;
 use crate::observed::ObservedState;
-use crate::prober::{Prober, Refresher};
+use crate::replicas::hosting::Hosting;
+use crate::replicas::infrastructure::Infrastructure;
+use crate::security::prober::{Prober, Refresher};
 use crate::security::{Data, Summary};
 use crate::validate::ValidCluster;
-use crate::watches::{Cluster, Watched};
 
 /// The clients, caches and metrics that all reconciles of one controller share.
 pub(crate) struct Context {

@@ -13,7 +13,7 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 use super::world::{Power, World};
 use crate::observed::NodeHealth;
 use crate::plan::Step;
-use crate::planner::Planner;
+use crate::replicas::planner::Planner;
 use crate::tests::{Case, pod_name};
 
 /// `replaceAfterSeconds`; a tick is a second.

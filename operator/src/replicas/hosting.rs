@@ -16,12 +16,12 @@ use shell::rng::{OsRng, Rng as _};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::infrastructure::Capacity;
+use super::planner::Planner;
 use crate::coordinator::trigger_on_change;
-use crate::infrastructure::Capacity;
+use crate::kubernetes::watches::Cluster;
 use crate::observed::ObservedState;
-use crate::planner::Planner;
 use crate::validate::ValidCluster;
-use crate::watches::Cluster;
 
 /// How long a reconcile waits for a host.
 const MAX_WAIT: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use rebalance::{RingStore, RingStoreError};
 use ring::RingDocument;
 use serde_json::{Value, json};
 
-use crate::api_error::error_message;
+use crate::error::api::error_message;
 use crate::validate::ValidCluster;
 
 /// Maximum attempts at a swap, which fails when another field is written concurrently.

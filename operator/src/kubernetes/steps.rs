@@ -9,14 +9,14 @@ use kube::{Client, Error};
 use planted::Bug;
 use serde_json::{Value, json};
 
-use crate::api_error::is_conflict_or_gone;
+use super::watches::api;
 use crate::error::ReconcileError;
+use crate::error::api::is_conflict_or_gone;
 use crate::observed::{
     NodeHealth, ObservedNode, ObservedPod, ObservedPvc, RETIRED, ReplacementCause,
 };
 use crate::plan::{PodReplacement, Step};
 use crate::validate::ValidCluster;
-use crate::watches::api;
 
 /// Executes one step. Returns false if it was skipped because the observed state was outdated or an
 /// eviction was refused, so that it must be planned again.

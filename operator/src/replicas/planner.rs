@@ -9,8 +9,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use ring::RingDocument;
 use shard_api::{HostCommand, Hosts};
 
-use crate::groups::Groups;
-use crate::healing::Healer;
+use super::groups::Groups;
+use super::healing::Healer;
 use crate::observed::{ObservedReplication, ObservedState};
 use crate::plan::{Plan, Step};
 use crate::status::Pending;

@@ -10,10 +10,10 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::runtime::reflector::{ObjectRef, Store};
 use serde_json::{Value, json};
 
+use super::{Data, Kind, Secrets, supplied_names};
 use crate::build::managed_secret;
 use crate::error::ReconcileError;
-use crate::owner;
-use crate::security::{Data, Kind, Secrets, supplied_names};
+use crate::kubernetes::owner;
 use crate::validate::ValidCluster;
 
 /// The Secrets that were found under the operator's names.

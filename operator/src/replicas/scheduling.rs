@@ -11,18 +11,9 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+use crate::build::resources;
 use crate::observed::{NodeHealth, ObservedNode, ObservedState};
 use crate::quantity::millis;
-
-/// The resources of a container. There are no limits by default, because an OOM kill makes a
-/// shard's keys unavailable.
-pub(crate) fn resources(settings: &PodSettings) -> ResourceRequirements {
-    settings.resources.clone().unwrap_or_else(|| {
-        let requests = [("cpu", "100m"), ("memory", "128Mi")];
-        let requests = requests.map(|(kind, amount)| (kind.into(), Quantity(amount.into())));
-        ResourceRequirements { requests: Some(requests.into()), ..ResourceRequirements::default() }
-    })
-}
 
 /// Whether a node that runs these pods has room for one more with these settings.
 pub(crate) fn has_room(node: &ObservedNode, pods: &[Pod], settings: &PodSettings) -> bool {

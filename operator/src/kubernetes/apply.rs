@@ -15,11 +15,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use kube::{Client, Resource, ResourceExt};
 
-use crate::api_error::is_conflict_or_gone;
+use super::owner;
+use super::watches::Watched;
 use crate::build::Manifest;
 use crate::error::ReconcileError;
-use crate::owner;
-use crate::watches::Watched;
+use crate::error::api::is_conflict_or_gone;
 
 /// The field manager of every object that the operator owns.
 pub(crate) const FIELD_MANAGER: &str = "ringkv-operator";

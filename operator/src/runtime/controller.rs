@@ -15,14 +15,14 @@ use shell::clock::since_boot;
 use shell::drain::DrainToken;
 use tokio::sync::mpsc;
 
-use crate::apply::FIELD_MANAGER;
 use crate::config::Config;
-use crate::context::{Context, name_of, revision_of};
 use crate::error::ReconcileError;
-use crate::infrastructure::Infrastructure;
+use crate::kubernetes::apply::FIELD_MANAGER;
+use crate::kubernetes::watches::{Cluster, Watched, api};
 use crate::metrics::{Metrics, OutcomeLabels};
+use crate::reconcile::context::{Context, name_of, revision_of};
 use crate::reconcile::reconcile;
-use crate::watches::{Cluster, Watched, api};
+use crate::replicas::infrastructure::Infrastructure;
 
 /// Capacity of the queue of reconciles that coordinators and hosts have triggered.
 const MAX_QUEUED_TRIGGERS: usize = 1_024;

@@ -13,7 +13,7 @@ use kube::{Api, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use crate::api_error::is_forbidden;
+use crate::error::api::is_forbidden;
 
 /// The summaries of all objects of one kind.
 pub(super) struct Cache<T> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::observed::{NodeHealth, ObservedNode, ReplacementCause, ZONE};
-use crate::scheduling::{feasible_nodes, selects};
+use crate::replicas::scheduling::{feasible_nodes, selects};
 use crate::view::View;
 
 type Nodes<'a> = Vec<(&'a String, &'a ObservedNode)>;

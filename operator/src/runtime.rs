@@ -1,5 +1,10 @@
 //! Shell. The operator process: leader election, the controller, and graceful shutdown.
 
+mod controller;
+mod election;
+mod http;
+mod lease;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,12 +19,11 @@ use shell::drain;
 use tower::BoxError;
 use tower::util::{MapRequestLayer, MapResultLayer};
 
-use crate::api_error::{error_message, is_forbidden};
+use self::lease::Candidate;
 use crate::config::Config;
-use crate::lease::Candidate;
+use crate::error::api::{error_message, is_forbidden};
+use crate::kubernetes::watches::api;
 use crate::metrics::Metrics;
-use crate::watches::api;
-use crate::{controller, http};
 
 /// Interval between checks for the CRD at startup.
 const CRD_POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -12,9 +12,9 @@ use shell::rng::{OsRng, Rng as _};
 use crate::build::jobs::{CA_CERTIFICATE, ENCRYPTION_KEY};
 use crate::build::{PASSWORD, TOKEN, secret};
 use crate::error::ReconcileError;
-use crate::owner;
+use crate::kubernetes::owner;
+use crate::kubernetes::watches::Watched;
 use crate::validate::ValidCluster;
-use crate::watches::Watched;
 
 /// Creates the Secrets that do not exist yet, and returns the internal token.
 pub(crate) async fn ensure(

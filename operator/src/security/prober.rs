@@ -17,10 +17,10 @@ use shell::clock::since_boot;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::api_error::is_conflict_or_gone;
+use super::Answer;
+use crate::error::api::is_conflict_or_gone;
+use crate::kubernetes::watches::Cluster;
 use crate::observed::{Activity, Peer};
-use crate::security::Answer;
-use crate::watches::Cluster;
 
 /// Any change to a pod makes its kubelet refresh the pod's volumes, which otherwise takes a minute.
 const REFRESHED: &str = "ringkv.dev/secrets-refreshed";

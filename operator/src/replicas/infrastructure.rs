@@ -18,10 +18,10 @@ use shell::clock::since_boot;
 use tokio::sync::watch;
 
 use self::cache::{Cache, State};
-use crate::api_error::is_forbidden;
-use crate::healing::Turn;
+use super::healing::Turn;
+use super::scheduling::has_room;
+use crate::error::api::is_forbidden;
 use crate::observed::{ObservedNode, ObservedState, ObservedVolume};
-use crate::scheduling::has_room;
 use crate::view::View;
 
 /// Maximum number of nodes whose pods one reconcile lists.

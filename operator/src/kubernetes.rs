@@ -1,0 +1,7 @@
+//! Shell. Reads and writes a cluster's objects through the Kubernetes API.
+
+pub(crate) mod apply;
+pub(crate) mod cluster_id;
+pub(crate) mod owner;
+pub(crate) mod steps;
+pub(crate) mod watches;
