@@ -106,14 +106,14 @@ impl Reconcile<'_> {
         };
 
         // Place replicas (pure), and measure the free capacity of the nodes they might move to.
-        let (placed, commands) = hosting.planner.place_replicas(base, &accepted, new_group_id);
+        let (placed, commands) = hosting.replicas.place_replicas(base, &accepted, new_group_id);
         let placed = base.with(&placed);
         self.publish(events::of_last_replicas(placed.observed, &accepted)).await;
         let (room, valid_since) = self.measure_capacity(&placed, &mut hosting.capacity).await;
 
         // Decide on volumes, plan, and build the objects (all pure).
         let before = self.stored_status();
-        let reviewed = hosting.planner.review_volumes(placed, room, &before, since_boot(), &now());
+        let reviewed = hosting.replicas.review_volumes(placed, room, &before, since_boot(), &now());
         let view = base.with(&reviewed);
         let plan = view.plan();
         let manifests = objects(&cluster, view.observed, plan.n_pods, &config.own_namespace);
@@ -125,13 +125,13 @@ impl Reconcile<'_> {
         self.publish(events::of_scaling(view.observed, &plan, applied.is_stateful_set_written))
             .await;
         let executed =
-            self.execute_steps(&cluster, &plan, &mut hosting.planner.healer, valid_since).await;
+            self.execute_steps(&cluster, &plan, &mut hosting.replicas.healer, valid_since).await;
 
         // Derive the status (pure) and the metrics.
         let is_stale = applied.is_workload_stale || applied.has_conflict;
-        let status = hosting.planner.status(view, &plan, is_stale, self.stored_status(), &now());
+        let status = hosting.replicas.status(view, &plan, is_stale, self.stored_status(), &now());
         self.context.metrics.replication.set(&name_of(self.object), &view);
-        let poll = (has_commands || hosting.planner.is_waiting(view)).then_some(POLL_INTERVAL);
+        let poll = (has_commands || hosting.replicas.is_waiting(view)).then_some(POLL_INTERVAL);
         self.memory.hosting = Some(hosting);
 
         // Act on the backup CronJob and the restore Job, and add the restore to the status.

@@ -7,5 +7,5 @@ mod groups;
 pub(crate) mod healing;
 pub(crate) mod hosting;
 pub(crate) mod infrastructure;
-mod planner;
 mod scheduling;
+mod state;

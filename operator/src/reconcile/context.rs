@@ -104,7 +104,7 @@ impl ClusterMemory {
             && let Some(hosting) = &mut self.hosting
         {
             hosting.observe(observed, Some(&document));
-            coordinator.set_addresses(hosting.planner.groups.addresses(cluster, observed));
+            coordinator.set_addresses(hosting.replicas.groups.addresses(cluster, observed));
         }
     }
 }

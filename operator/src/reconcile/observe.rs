@@ -95,7 +95,7 @@ impl<'a> Reconcile<'a> {
     ) -> Result<ValidCluster, ReconcileError> {
         let before = self.stored_status();
         let is_replicated =
-            before.is_replicated() || hosting.planner.groups.has_replicated_shards();
+            before.is_replicated() || hosting.replicas.groups.has_replicated_shards();
         cluster.keep_replication_factor(is_replicated).map_err(ReconcileError::InvalidSpec)?;
         self.publish(events::of_replication_factor(&cluster, &before)).await;
         Ok(cluster)
@@ -127,7 +127,7 @@ impl<'a> Reconcile<'a> {
         // Any volume may hold the latest ring document, so rebuilding it must wait for all of them.
         let may_contact_shards =
             has_ring(resource) || knows_ring(self.memory) || observed.all_volumes_have_address();
-        let groups = &hosting.planner.groups;
+        let groups = &hosting.replicas.groups;
         let addresses =
             if may_contact_shards { groups.addresses(cluster, observed) } else { BTreeMap::new() };
         let usable = self.memory.coordinator.take().filter(|it| it.is_usable(cluster, &token));

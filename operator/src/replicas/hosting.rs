@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::infrastructure::Capacity;
-use super::planner::Planner;
+use super::state::ReplicaState;
 use crate::coordinator::trigger_on_change;
 use crate::kubernetes::watches::Cluster;
 use crate::observed::ObservedState;
@@ -30,9 +30,9 @@ const MIN_TRIGGER_INTERVAL: Duration = Duration::from_millis(250);
 /// The HTTP status with which a host rejects a command because of its volume.
 const INSUFFICIENT_STORAGE: u16 = 507;
 
-/// The connections to one cluster's hosts, and the planning state that depends on their reports.
+/// The connections to one cluster's hosts, and the state that depends on their reports.
 pub(crate) struct Hosting {
-    pub(crate) planner: Planner,
+    pub(crate) replicas: ReplicaState,
     pub(crate) capacity: Capacity,
     /// The settings it was started with. Changing them requires a restart.
     settings: (ClusterId, Secret),
@@ -62,20 +62,20 @@ impl Hosting {
         let object = ObjectRef::new(&cluster.name).within(&cluster.namespace);
         tokio::spawn(trigger_on_change(reports, MIN_TRIGGER_INTERVAL, object, triggers));
         let client = ShardClient::new(MAX_WAIT).with_token(Some(token)).with_tls(tls.clone());
-        let (planner, capacity) = (Planner::new(status), Capacity::default());
+        let (replicas, capacity) = (ReplicaState::new(status), Capacity::default());
         let settings = (cluster.id, token.clone());
-        Self { planner, capacity, settings, watch, client }
+        Self { replicas, capacity, settings, watch, client }
     }
 
     pub(crate) fn is_usable(&self, cluster: &ValidCluster, token: &Secret) -> bool {
         self.settings == (cluster.id, token.clone())
     }
 
-    /// Updates the set of watched pods, and passes their latest reports to the planner.
+    /// Updates the set of watched pods, and records their latest reports.
     pub(crate) fn observe(&mut self, observed: &ObservedState, document: Option<&RingDocument>) {
         self.watch.follow(&pods(observed));
         let hosts = self.watch.subscribe().borrow().clone();
-        self.planner.observe_hosts(hosts, observed, document, since_boot());
+        self.replicas.observe_hosts(hosts, observed, document, since_boot());
     }
 
     /// Sends the commands, and returns whether there were any. A failed command is planned again.
@@ -103,7 +103,7 @@ impl Hosting {
             }
             None
         });
-        self.planner.rejections = join_all(rejections).await.into_iter().flatten().collect();
+        self.replicas.rejections = join_all(rejections).await.into_iter().flatten().collect();
         !commands.is_empty()
     }
 }

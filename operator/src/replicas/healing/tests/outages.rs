@@ -1,4 +1,4 @@
-//! Runs the planner through random outages. Each PVC deletion is checked against the true state of
+//! Heals a cluster through random outages. Each PVC deletion is checked against the true state of
 //! the simulation, and in the end the cluster must be ready with its replicas spread.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 use super::world::{Power, World};
 use crate::observed::NodeHealth;
 use crate::plan::Step;
-use crate::replicas::planner::Planner;
+use crate::replicas::state::ReplicaState;
 use crate::tests::{Case, pod_name};
 
 /// `replaceAfterSeconds`; a tick is a second.
@@ -48,7 +48,7 @@ struct Run {
     world: World,
     /// A stable cluster. Each tick overwrites a copy of it with the state of the world.
     case: Case,
-    planner: Planner,
+    replicas: ReplicaState,
     status: KvClusterStatus,
     /// The last tick at which some shard had no quorum.
     last_outage: u64,
@@ -64,8 +64,8 @@ impl Run {
         case.cluster.spec.replace_after_seconds = AFTER.try_into().unwrap();
         case.cluster.spec.pvc_retention_policy.when_replaced = policy;
         let (status, last_reachable, deletions) = Default::default();
-        let planner = Planner::new(&status);
-        Self { world, case, planner, status, last_outage: 0, last_reachable, deletions }
+        let replicas = ReplicaState::new(&status);
+        Self { world, case, replicas, status, last_outage: 0, last_reachable, deletions }
     }
 
     fn inject(&mut self, fault: Fault) {
@@ -88,7 +88,7 @@ impl Run {
             Fault::BreakPod(pod) => {
                 self.world.slots.get_mut(&pod_name(pod)).unwrap().is_broken ^= true;
             }
-            Fault::RestartOperator => self.planner = Planner::new(&self.status),
+            Fault::RestartOperator => self.replicas = ReplicaState::new(&self.status),
         }
     }
 
@@ -101,17 +101,17 @@ impl Run {
         let mut case = self.case.clone();
         self.world.describe(&mut case);
         case.view(|base| {
-            let planner = &mut self.planner;
-            planner.observe_hosts(self.world.hosts(), base.observed, base.document, now);
-            let (placed, commands) = planner.place_replicas(base, &[], || 1);
+            let replicas = &mut self.replicas;
+            replicas.observe_hosts(self.world.hosts(), base.observed, base.document, now);
+            let (placed, commands) = replicas.place_replicas(base, &[], || 1);
             let room = base.observed.nodes_with_room.clone();
             let observed =
-                planner.review_volumes(base.with(&placed), room, &self.status, now, &wall);
+                replicas.review_volumes(base.with(&placed), room, &self.status, now, &wall);
             let view = base.with(&observed);
             let plan = view.plan();
             plan.steps.iter().for_each(|step| self.take(step, &wall));
             commands.into_iter().for_each(|command| self.world.execute(command));
-            self.status = self.planner.status(view, &plan, false, self.status.clone(), &wall);
+            self.status = self.replicas.status(view, &plan, false, self.status.clone(), &wall);
         });
     }
 
@@ -121,7 +121,7 @@ impl Run {
             self.deletions.insert(cause.reason());
         }
         self.world.execute_step(step);
-        self.planner.healer.tried_moves.extend(step.moves());
+        self.replicas.healer.tried_moves.extend(step.moves());
     }
 
     fn record_history(&mut self) {

@@ -1,4 +1,4 @@
-//! The simulated environment of the planner: nodes, a scheduler, volumes, and replicas.
+//! The simulated environment of the operator: nodes, a scheduler, volumes, and replicas.
 
 use std::collections::BTreeMap;
 

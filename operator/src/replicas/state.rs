@@ -18,14 +18,14 @@ use crate::view::View;
 
 /// The replica groups and replacement timers of one cluster. `now` is always monotonic time, and
 /// `wall` wall-clock time.
-pub(crate) struct Planner {
+pub(crate) struct ReplicaState {
     pub(crate) groups: Groups,
     pub(crate) healer: Healer,
     /// Why hosts rejected the commands of the previous reconcile.
     pub(crate) rejections: Vec<String>,
 }
 
-impl Planner {
+impl ReplicaState {
     /// Starts from the stored status.
     pub(crate) fn new(status: &KvClusterStatus) -> Self {
         Self { groups: Groups::default(), healer: Healer::new(status), rejections: Vec::new() }
