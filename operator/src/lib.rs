@@ -1,7 +1,7 @@
 //! Shell. The Kubernetes operator: reconciles `KvCluster` resources and coordinates their rings.
 //!
-//! `reconcile.rs` lists the steps of a reconcile. Pure modules make the decisions, and a thin shell
-//! carries them out.
+//! `reconcile.rs` lists the phases of a reconcile. Pure modules make the decisions, and a thin
+//! shell carries them out.
 
 mod build;
 mod condition;

@@ -1,7 +1,8 @@
-//! Shell. One reconcile of one cluster. [`Reconcile::run`] lists its steps in order.
+//! Shell. One reconcile of one cluster. [`Reconcile::run`] lists its phases in order.
 
 mod act;
 pub(crate) mod context;
+mod decide;
 mod jobs;
 mod observe;
 mod report;
@@ -17,17 +18,10 @@ use kube::Resource as _;
 use kube::runtime::controller::Action;
 use kube::runtime::events::Event;
 use rebalance::Rebalance;
-use shell::clock::since_boot;
 
 use self::context::{ClusterMemory, Context, name_of};
-use crate::build::objects;
 use crate::error::ReconcileError;
-use crate::events;
-use crate::kubernetes::apply::apply;
 use crate::kubernetes::watches::Cluster;
-use crate::replicas::hosting::new_group_id;
-use crate::security::credentials;
-use crate::view::View;
 
 /// The delay before the next reconcile if the observed state turned out to be outdated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -46,8 +40,8 @@ struct Reconcile<'a> {
     memory: &'a mut ClusterMemory,
 }
 
-/// The result of a reconcile that ran all of its steps.
-struct Reconciled {
+/// What a reconcile has to report.
+struct Report {
     status: KvClusterStatus,
     last_rebalance: Option<Rebalance>,
     /// When to reconcile again even if nothing changes.
@@ -70,79 +64,23 @@ pub(crate) async fn reconcile(
     }
     let mut reconcile = Reconcile { context: &context, object: &object, memory: &mut memory };
     let result = within(MAX_RECONCILE, Box::pin(reconcile.run())).await;
-    let result = within(MAX_RECONCILE, Box::pin(reconcile.report_status(result))).await;
+    let result = within(MAX_RECONCILE, Box::pin(reconcile.write_report(result))).await;
     memory.failures = if result.is_ok() { 0 } else { memory.failures.saturating_add(1) };
     context.memories().insert(name_of(&object), memory);
     Ok(result?.map_or_else(Action::await_change, Action::requeue))
 }
 
 impl Reconcile<'_> {
-    /// Runs the steps. Each one reads the results of earlier steps without changing them.
-    async fn run(&mut self) -> Result<Reconciled, ReconcileError> {
-        let Context { client, config, watched, .. } = self.context;
-
-        // Observe Kubernetes and validate the spec.
-        let resource = self.active_resource()?;
-        let (id, observed) = self.observe_kubernetes(resource).await?;
-        let cluster = self.validate(resource, id, &observed)?;
-
-        // Write the Secrets, which needs no pod.
-        Box::pin(self.secure(resource, &cluster)).await?;
-        let token = credentials::ensure(client, watched, &cluster).await?;
-
-        // Observe the hosts (storage pods) and the ring. A failure drops `hosting`, which
-        // restarts the replacement timers.
-        let mut hosting = self.observe_hosts(resource, &cluster, &observed, &token).await;
-        let cluster = self.resolve_replication_factor(cluster, &hosting).await?;
-        let coordinator =
-            self.run_coordinator(resource, &cluster, &observed, &hosting, token).await?;
-        let accepted = self.accept_losses(resource, &coordinator).await;
-        let (ring, document) = (coordinator.status(), self.memory.document());
-        let base = View {
-            cluster: &cluster,
-            observed: &observed,
-            document: document.as_ref(),
-            ring: &ring,
-        };
-
-        // Place replicas (pure), and measure the free capacity of the nodes they might move to.
-        let (placed, commands) = hosting.replicas.place_replicas(base, &accepted, new_group_id);
-        let placed = base.with(&placed);
-        self.publish(events::of_last_replicas(placed.observed, &accepted)).await;
-        let (room, valid_since) = self.measure_capacity(&placed, &mut hosting.capacity).await;
-
-        // Decide on volumes, plan, and build the objects (all pure).
-        let before = self.stored_status();
-        let reviewed = hosting.replicas.review_volumes(placed, room, &before, since_boot(), &now());
-        let view = base.with(&reviewed);
-        let plan = view.plan();
-        let manifests = objects(&cluster, view.observed, plan.n_pods, &config.own_namespace);
-
-        // Act on the ring, the objects, the hosts, and single pods and PVCs.
-        act::update_ring(&coordinator, &view, &plan);
-        let applied = apply(client, watched, &mut self.memory.written, manifests).await;
-        let has_commands = hosting.send(view.observed, commands, applied.lacks_access).await;
-        self.publish(events::of_scaling(view.observed, &plan, applied.is_stateful_set_written))
-            .await;
-        let executed =
-            self.execute_steps(&cluster, &plan, &mut hosting.replicas.healer, valid_since).await;
-
-        // Derive the status (pure) and the metrics.
-        let is_stale = applied.is_workload_stale || applied.has_conflict;
-        let status = hosting.replicas.status(view, &plan, is_stale, self.stored_status(), &now());
-        self.context.metrics.replication.set(&name_of(self.object), &view);
-        let poll = (has_commands || hosting.replicas.is_waiting(view)).then_some(POLL_INTERVAL);
+    /// Runs the phases. A failure drops `hosting`, which restarts the replacement timers.
+    async fn run(&mut self) -> Result<Report, ReconcileError> {
+        let (mut observation, coordinator, mut hosting) = Box::pin(self.observe()).await?;
+        let decisions = self.decide(&mut observation, &mut hosting).await;
+        let outcome = self.act(&decisions, &coordinator, &mut hosting).await;
+        let report = self.report(&decisions, outcome, &hosting);
         self.memory.hosting = Some(hosting);
 
-        // Act on the backup CronJob and the restore Job, and add the restore to the status.
-        let (status, is_blocked) = self.run_jobs(view, &coordinator, status).await;
-        let poll = poll.or(is_blocked.then_some(BLOCKED_INTERVAL));
-        Ok(Reconciled {
-            status,
-            last_rebalance: ring.last_rebalance.clone(),
-            requeue: (applied.has_conflict || executed.needs_retry).then_some(RETRY_DELAY).or(poll),
-            error: applied.error.or(executed.error),
-        })
+        // The Jobs come last, so that a request that hangs there leaves the timers running.
+        Ok(self.run_jobs(decisions.view, &coordinator, report).await)
     }
 
     /// The status as it was last written, without the ring document.

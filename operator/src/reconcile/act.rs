@@ -1,32 +1,39 @@
-//! Shell. The steps that act on the ring, on pods and on PVCs.
+//! Shell. The third phase of a reconcile: acts on the ring, the objects, the hosts, and single pods
+//! and PVCs.
 
 use std::time::Duration;
 
-use crd::{AcceptedLoss, KvCluster};
-use handoff::Shard;
 use rebalance::Coordinator;
 use shell::clock::since_boot;
 
 use super::Reconcile;
+use super::context::Context;
+use super::decide::Decisions;
+use crate::build::objects;
 use crate::error::ReconcileError;
 use crate::events;
+use crate::kubernetes::apply::apply;
 use crate::kubernetes::steps;
 use crate::plan::{Plan, Step};
 use crate::replicas::healing::Healer;
+use crate::replicas::hosting::Hosting;
 use crate::validate::ValidCluster;
 use crate::view::View;
 
-/// The result of executing the steps of a plan.
-#[derive(Default)]
-pub(super) struct StepsOutcome {
-    /// Whether a step was skipped, and must be planned again.
+/// The result of acting on the decisions.
+pub(super) struct Outcome {
+    /// Whether any command was sent to a host.
+    pub(super) has_commands: bool,
+    /// Whether the observed StatefulSet or Deployment may be older than the live one.
+    pub(super) is_workload_stale: bool,
+    /// Whether a write conflicted or a step was skipped, and must be planned again.
     pub(super) needs_retry: bool,
     /// The first failure.
     pub(super) error: Option<ReconcileError>,
 }
 
 /// Sends the desired state of the ring to the coordinator.
-pub(super) fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Plan<'_>) {
+fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Plan<'_>) {
     if let Err(error) = coordinator.set_members(&plan.members) {
         tracing::debug!(%error, "cannot set the members of the ring yet");
     }
@@ -39,41 +46,32 @@ pub(super) fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Pla
 }
 
 impl Reconcile<'_> {
-    /// Passes the data losses that a user has accepted to the coordinator, and returns them. An
-    /// acceptance that matches no current loss has no effect.
-    pub(super) async fn accept_losses(
-        &self,
-        resource: &KvCluster,
-        coordinator: &Coordinator,
-    ) -> Vec<AcceptedLoss> {
-        let accepted = match resource.accepted_losses() {
-            Ok(accepted) => accepted,
-            Err(invalid) => {
-                self.publish([events::warning("NotAccepted", "Accept", &invalid.to_string())])
-                    .await;
-                Vec::new()
-            }
-        };
-        for AcceptedLoss { shard, incarnation } in accepted.clone() {
-            let note = format!("accepted the loss of volume {incarnation} of shard {shard}");
-            if coordinator.accept_data_loss(Shard { name: shard, incarnation }).is_ok() {
-                self.publish([events::normal("LossAccepted", "Accept", &note)]).await;
-            }
-        }
-        accepted
-    }
-
-    /// Executes the steps of the plan. They are independent, so a failure does not stop the others.
-    pub(super) async fn execute_steps(
+    /// Carries out the decisions. A request that fails does not prevent the others.
+    pub(super) async fn act(
         &mut self,
-        cluster: &ValidCluster,
-        plan: &Plan<'_>,
-        healer: &mut Healer,
-        valid_since: Duration,
-    ) -> StepsOutcome {
-        let mut outcome = StepsOutcome::default();
+        decisions: &Decisions<'_>,
+        coordinator: &Coordinator,
+        hosting: &mut Hosting,
+    ) -> Outcome {
+        let Context { client, config, watched, .. } = self.context;
+        let Decisions { view, plan, commands, valid_since } = decisions;
+        update_ring(coordinator, view, plan);
+
+        let manifests = objects(view.cluster, view.observed, plan.n_pods, &config.own_namespace);
+        let applied = apply(client, watched, &mut self.memory.written, manifests).await;
+        let has_commands = hosting.send(view.observed, commands, applied.lacks_access).await;
+        let scaled = events::of_scaling(view.observed, plan, applied.is_stateful_set_written);
+        self.publish(scaled).await;
+
+        let mut outcome = Outcome {
+            has_commands,
+            is_workload_stale: applied.is_workload_stale || applied.has_conflict,
+            needs_retry: applied.has_conflict,
+            error: applied.error,
+        };
+        let healer = &mut hosting.replicas.healer;
         for step in &plan.steps {
-            match self.execute_step(cluster, step, healer, valid_since).await {
+            match self.execute_step(view.cluster, step, healer, *valid_since).await {
                 Ok(is_executed) => outcome.needs_retry |= !is_executed,
                 Err(error) => outcome.error = outcome.error.or(Some(error)),
             }
@@ -124,7 +122,7 @@ mod tests {
     use crate::kubernetes::watches::Watched;
     use crate::metrics::Metrics;
     use crate::observed::ReplacementCause;
-    use crate::reconcile::context::{ClusterMemory, Context};
+    use crate::reconcile::context::ClusterMemory;
     use crate::replicas::infrastructure::Infrastructure;
     use crate::tests::{client, error_response, replicated_cluster};
 

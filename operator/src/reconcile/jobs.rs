@@ -3,7 +3,6 @@
 
 use std::fmt::Debug;
 
-use crd::KvClusterStatus;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use kube::Resource;
@@ -12,7 +11,7 @@ use rebalance::Coordinator;
 use serde::de::DeserializeOwned;
 
 use super::context::Context;
-use super::{Reconcile, now};
+use super::{BLOCKED_INTERVAL, Reconcile, Report, now};
 use crate::build::{Manifest, jobs};
 use crate::error::ReconcileError;
 use crate::error::api::is_conflict_or_gone;
@@ -28,13 +27,13 @@ const NOT_LISTED: &str = "the operator cannot list Jobs and CronJobs; upgrade it
     those of the ringkv chart";
 
 impl Reconcile<'_> {
-    /// Acts on the Jobs. Returns `status` with the restore added, and whether either is blocked.
+    /// Acts on the Jobs, and adds the restore to the report.
     pub(super) async fn run_jobs(
         &mut self,
         view: View<'_>,
         coordinator: &Coordinator,
-        status: KvClusterStatus,
-    ) -> (KvClusterStatus, bool) {
+        report: Report,
+    ) -> Report {
         let jobs = self.context.watched.jobs(&view.cluster.namespace, &view.cluster.name);
         let backup = self.schedule_backups(view, &jobs).await;
         let restore = self.restore(view, &jobs, coordinator).await;
@@ -42,7 +41,11 @@ impl Reconcile<'_> {
         self.memory.backup_problem = backup.err().map(|error| error.to_string());
         let problem = restore.err().map(|error| error.to_string());
         let before = self.stored_status();
-        (view.with_restore(status, &jobs, problem.as_deref(), &before, &now()), is_blocked)
+        Report {
+            status: view.with_restore(report.status, &jobs, problem.as_deref(), &before, &now()),
+            requeue: report.requeue.or(is_blocked.then_some(BLOCKED_INTERVAL)),
+            ..report
+        }
     }
 
     async fn schedule_backups(

@@ -1,18 +1,18 @@
-//! Shell. The steps that collect the observed state from Kubernetes, the hosts and the coordinator.
+//! Shell. The first phase of a reconcile: collects the state of Kubernetes, the hosts and the ring.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem::take;
-use std::time::Duration;
+use std::sync::Arc;
 
-use crd::KvCluster;
 use crd::api::ClusterName;
-use handoff::ClusterId;
+use crd::{AcceptedLoss, KvCluster};
+use handoff::{ClusterId, Shard};
 use rebalance::Coordinator;
+use ring::RingDocument;
 use shard_api::Secret;
-use shell::clock::since_boot;
 
 use super::Reconcile;
-use super::context::{ClusterMemory, name_of};
+use super::context::{ClusterMemory, Context, name_of};
 use crate::coordinator::RunningCoordinator;
 use crate::error::ReconcileError;
 use crate::events;
@@ -20,13 +20,54 @@ use crate::kubernetes::cluster_id;
 use crate::kubernetes::watches::api;
 use crate::observed::ObservedState;
 use crate::replicas::hosting::Hosting;
-use crate::replicas::infrastructure::Capacity;
+use crate::security::credentials;
 use crate::validate::{ValidCluster, validate};
 use crate::view::View;
 
+/// Everything that the decisions are based on.
+pub(super) struct Observation {
+    cluster: ValidCluster,
+    pub(super) observed: ObservedState,
+    document: Option<RingDocument>,
+    ring: Arc<rebalance::Status>,
+    pub(super) accepted_losses: Vec<AcceptedLoss>,
+}
+
+impl Observation {
+    pub(super) fn view(&self) -> View<'_> {
+        let Self { cluster, observed, document, ring, .. } = self;
+        View { cluster, observed, document: document.as_ref(), ring }
+    }
+}
+
 impl<'a> Reconcile<'a> {
+    /// Observes the cluster. Also returns the handles through which the later phases reach the ring
+    /// and the hosts (storage pods).
+    pub(super) async fn observe(
+        &mut self,
+    ) -> Result<(Observation, Coordinator, Hosting), ReconcileError> {
+        let Context { client, watched, .. } = self.context;
+        let resource = self.active_resource()?;
+        let (id, observed) = self.observe_kubernetes(resource).await?;
+        let cluster = self.validate(resource, id, &observed)?;
+
+        // The Secrets are written this early because no pod can be contacted without them.
+        Box::pin(self.secure(resource, &cluster)).await?;
+        let token = credentials::ensure(client, watched, &cluster).await?;
+
+        let hosting = self.observe_hosts(resource, &cluster, &observed, &token).await;
+        let cluster = self.resolve_replication_factor(cluster, &hosting).await?;
+        let coordinator =
+            self.run_coordinator(resource, &cluster, &observed, &hosting, token).await?;
+        let accepted_losses = self.accept_losses(resource, &coordinator).await;
+        let ring = coordinator.status();
+        let document = self.memory.document();
+        let observation = Observation { cluster, observed, document, ring, accepted_losses };
+        Ok((observation, coordinator, hosting))
+    }
+
     /// Returns the resource. If it is paused or unreadable, stops the cluster's background tasks.
-    pub(super) fn active_resource(&mut self) -> Result<&'a KvCluster, ReconcileError> {
+    fn active_resource(&mut self) -> Result<&'a KvCluster, ReconcileError> {
         let error = match &self.object.0 {
             Ok(resource) if !resource.spec.paused => return Ok(resource),
             Ok(_) => ReconcileError::Paused,
@@ -41,7 +82,7 @@ impl<'a> Reconcile<'a> {
     }
 
     /// Returns the cluster's ID, which is assigned on first use, and its objects from the caches.
-    pub(super) async fn observe_kubernetes(
+    async fn observe_kubernetes(
         &self,
         resource: &KvCluster,
     ) -> Result<(ClusterId, ObservedState), ReconcileError> {
@@ -54,7 +95,7 @@ impl<'a> Reconcile<'a> {
     }
 
     /// Validates the spec. While it is invalid, the coordinator still receives new pod addresses.
-    pub(super) fn validate(
+    fn validate(
         &mut self,
         resource: &KvCluster,
         id: ClusterId,
@@ -67,7 +108,7 @@ impl<'a> Reconcile<'a> {
     }
 
     /// Reads the latest reports of the hosts, and starts watching them if necessary.
-    pub(super) async fn observe_hosts(
+    async fn observe_hosts(
         &mut self,
         resource: &KvCluster,
         cluster: &ValidCluster,
@@ -88,7 +129,7 @@ impl<'a> Reconcile<'a> {
     }
 
     /// Keeps the current replication factor if the spec omits it, and warns if the spec lowers it.
-    pub(super) async fn resolve_replication_factor(
+    async fn resolve_replication_factor(
         &self,
         mut cluster: ValidCluster,
         hosting: &Hosting,
@@ -103,7 +144,7 @@ impl<'a> Reconcile<'a> {
 
     /// Starts the coordinator unless it already runs with these settings, and gives it the current
     /// addresses of the shards.
-    pub(super) async fn run_coordinator(
+    async fn run_coordinator(
         &mut self,
         resource: &KvCluster,
         cluster: &ValidCluster,
@@ -148,16 +189,27 @@ impl<'a> Reconcile<'a> {
         Ok(self.memory.coordinator.insert(running).coordinator.clone())
     }
 
-    /// Returns the nodes that have room for another storage pod, and when the last
-    /// [`Turn`](crate::replicas::healing::Turn) started or ended. The result is valid until the next turn.
-    pub(super) async fn measure_capacity(
+    /// Passes the data losses that a user has accepted to the coordinator, and returns them. An
+    /// acceptance that matches no current loss has no effect.
+    async fn accept_losses(
         &self,
-        view: &View<'_>,
-        capacity: &mut Capacity,
-    ) -> (BTreeSet<String>, Duration) {
-        let infrastructure = &self.context.infrastructure;
-        let valid_since =
-            infrastructure.turn().observe(&view.cluster.uid, view.observed, since_boot());
-        (capacity.measure(&self.context.client, view, valid_since).await, valid_since)
+        resource: &KvCluster,
+        coordinator: &Coordinator,
+    ) -> Vec<AcceptedLoss> {
+        let accepted = match resource.accepted_losses() {
+            Ok(accepted) => accepted,
+            Err(invalid) => {
+                self.publish([events::warning("NotAccepted", "Accept", &invalid.to_string())])
+                    .await;
+                Vec::new()
+            }
+        };
+        for AcceptedLoss { shard, incarnation } in accepted.clone() {
+            let note = format!("accepted the loss of volume {incarnation} of shard {shard}");
+            if coordinator.accept_data_loss(Shard { name: shard, incarnation }).is_ok() {
+                self.publish([events::normal("LossAccepted", "Accept", &note)]).await;
+            }
+        }
+        accepted
     }
 }

@@ -1,4 +1,5 @@
-//! Shell. The last step of a reconcile: writes the status if it has changed, and publishes events.
+//! Shell. The last phase of a reconcile: derives the status, writes it if it has changed, and
+//! publishes events.
 
 use std::time::Duration;
 
@@ -10,13 +11,16 @@ use kube::api::{Patch, PatchParams};
 use rebalance::Rebalance;
 use serde_json::{Value, json};
 
+use super::act::Outcome;
 use super::context::{name_of, revision_of};
-use super::{RETRY_DELAY, Reconcile, Reconciled, now};
+use super::decide::Decisions;
+use super::{POLL_INTERVAL, RETRY_DELAY, Reconcile, Report, now};
 use crate::error::ReconcileError;
 use crate::error::api::is_conflict_or_gone;
 use crate::events;
 use crate::jobs::backup::{Backups, due_in, with_backups};
 use crate::kubernetes::watches::{Cluster, api};
+use crate::replicas::hosting::Hosting;
 use crate::status::{rebalance_status, without_announcements};
 
 /// The status fields except the ring document, which is written only by compare-and-swap. The first
@@ -42,15 +46,35 @@ const FIELDS: [&str; 17] = [
 ];
 
 impl Reconcile<'_> {
-    /// Reports the result of the other steps, and returns when to reconcile again.
-    pub(super) async fn report_status(
+    /// Derives the status, and updates the replication metrics.
+    pub(super) fn report(
+        &self,
+        decisions: &Decisions<'_>,
+        outcome: Outcome,
+        hosting: &Hosting,
+    ) -> Report {
+        let Decisions { view, plan, .. } = decisions;
+        let Outcome { has_commands, is_workload_stale, needs_retry, error } = outcome;
+        let replicas = &hosting.replicas;
+        let status = replicas.status(*view, plan, is_workload_stale, self.stored_status(), &now());
+        self.context.metrics.replication.set(&name_of(self.object), view);
+        let requeue = if needs_retry {
+            Some(RETRY_DELAY)
+        } else {
+            (has_commands || replicas.is_waiting(*view)).then_some(POLL_INTERVAL)
+        };
+        Report { status, last_rebalance: view.ring.last_rebalance.clone(), requeue, error }
+    }
+
+    /// Writes the report, or the error that prevented one. Returns when to reconcile again.
+    pub(super) async fn write_report(
         &mut self,
-        result: Result<Reconciled, ReconcileError>,
+        result: Result<Report, ReconcileError>,
     ) -> Result<Option<Duration>, ReconcileError> {
         let (before, generation) = (self.stored_status(), self.object.meta().generation);
         let fields = if result.is_ok() { &FIELDS[..] } else { &FIELDS[..6] };
-        let Reconciled { status, last_rebalance, requeue, error } =
-            result.unwrap_or_else(|error| Reconciled {
+        let Report { status, last_rebalance, requeue, error } =
+            result.unwrap_or_else(|error| Report {
                 status: without_announcements(before.clone()),
                 last_rebalance: None,
                 requeue: None,

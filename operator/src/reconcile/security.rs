@@ -54,13 +54,13 @@ impl Reconcile<'_> {
         // The caches may be behind, so they are only trusted to say that there is nothing to write.
         let record = cached.secrets.contents().remove(&Kind::Record);
         if self.memory.security.record.as_ref() == Some(&record) {
-            let decision = self.decide(resource, cluster, &cached, &supplied)?;
+            let decision = self.decide_secrets(resource, cluster, &cached, &supplied)?;
             if decision.secrets.iter().all(|(kind, data)| cached.secrets.is_current(*kind, data)) {
                 return self.follow_up(cluster, &cached, decision, &[]).await;
             }
         }
         let live = self.live_snapshot(cluster).await?;
-        let mut decision = self.decide(resource, cluster, &live, &supplied)?;
+        let mut decision = self.decide_secrets(resource, cluster, &live, &supplied)?;
         let mut writes = Vec::new();
         for (kind, data) in &decision.secrets {
             match live.secrets.check_owner(*kind) {
@@ -120,7 +120,7 @@ impl Reconcile<'_> {
         Ok(Snapshot { secrets, peers, stateful_set: set.map(|it| it.metadata) })
     }
 
-    fn decide(
+    fn decide_secrets(
         &self,
         resource: &KvCluster,
         cluster: &ValidCluster,

@@ -83,10 +83,11 @@ impl Hosting {
     pub(crate) async fn send(
         &mut self,
         observed: &ObservedState,
-        mut commands: Vec<HostCommand>,
+        commands: &[HostCommand],
         lacks_access: bool,
     ) -> bool {
         // A replicated shard needs that access, so without it, leave unreplicated shards unchanged.
+        let mut commands: Vec<_> = commands.iter().collect();
         commands.retain(|command| !lacks_access || !matches!(command.expected, Some((_, None))));
         let (pods, client) = (&pods(observed), &self.client);
         let rejections = commands.iter().map(|command| async move {
