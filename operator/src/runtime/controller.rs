@@ -11,6 +11,7 @@ use kube::runtime::events::{Recorder, Reporter};
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::runtime::watcher;
 use kube::{Client, Resource as _};
+use shell::backoff::Backoff;
 use shell::clock::since_boot;
 use shell::drain::DrainToken;
 use tokio::sync::mpsc;
@@ -30,8 +31,8 @@ const MAX_QUEUED_TRIGGERS: usize = 1_024;
 const DEBOUNCE: Duration = Duration::from_millis(50);
 /// Maximum number of concurrent reconciles per controller.
 const CONCURRENCY: u16 = 16;
-/// The initial and the maximum delay after a failed reconcile.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
+/// The delays after consecutive failed reconciles.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(15));
 /// How often the backlog is compared with the clusters that exist.
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -107,8 +108,7 @@ fn controller(
 #[expect(clippy::needless_pass_by_value, reason = "the controller requires this signature")]
 fn error_policy(cluster: Arc<Cluster>, _: &ReconcileError, context: Arc<Context>) -> Action {
     let failures = context.memories().get(&name_of(&cluster)).map_or(1, |memory| memory.failures);
-    let pause = BACKOFF.0.saturating_mul(1 << failures.saturating_sub(1).min(10));
-    Action::requeue(pause.min(BACKOFF.1))
+    Action::requeue(BACKOFF.delay(failures.saturating_sub(1)))
 }
 
 type ControllerResult<E> =
