@@ -9,7 +9,7 @@ mod config;
 mod coordinator;
 mod error;
 mod events;
-#[doc(hidden)]
+#[cfg(feature = "testing")]
 pub mod fuzzing;
 mod jobs;
 mod kubernetes;
