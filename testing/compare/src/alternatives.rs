@@ -13,13 +13,11 @@ mod larger_than_memory;
 mod measurement;
 mod path;
 mod programs;
-pub(crate) mod rebalance;
+mod rebalance;
 mod redis_benchmark;
 mod replicated_writes;
 mod replication;
 mod results;
-mod ring_of_redis;
-mod router;
 mod transactions;
 
 use std::num::{NonZeroU32, NonZeroU64};
@@ -84,9 +82,6 @@ enum Comparison {
     /// End to end: ringkv with 5 shards, nutcracker with 5 redis-servers, and a single redis-server
     /// without a proxy; a full run takes about 45 minutes
     Path(path::EndToEndBenchmark),
-    /// Proxy only: ringkv's router and nutcracker in front of the same in-memory redis-servers, and
-    /// one of those servers without a proxy
-    Router(router::RouterBenchmark),
     /// Replication: ringkv with --copies 3, unreplicated ringkv, a three-member etcd, and Redis
     /// with two replicas per master; takes about three minutes
     Copies(replication::ReplicationBenchmark),
@@ -101,8 +96,6 @@ enum Comparison {
     /// Lists, sets, sorted sets and hashes of 100 and of --keys elements: one shard of ringkv
     /// against Kvrocks, how soon each wakes a blocked client, and how long huge commands stall it
     Collections(collections::CollectionsBenchmark),
-    /// Writes to collections with three replicas: pages against one record for each element
-    Layouts(collections::LayoutBenchmark),
     /// Data that fits in memory: one shard of ringkv against Kvrocks and Valkey, and the disk space
     /// that JSON takes
     Cached(cached::CachedBenchmark),
@@ -188,13 +181,11 @@ pub fn run(args: &[String]) -> anyhow::Result<()> {
     let mut report = Report::default();
     let result = match &options.comparison {
         Comparison::Path(path) => path.run(&setup, &mut report),
-        Comparison::Router(router) => router.run(&setup, &mut report),
         Comparison::Copies(copies) => copies.run(&setup, &mut report),
         Comparison::Moving(moving) => moving.run(&setup, &mut report),
         Comparison::Backup(_) => backup::run(&setup, &mut report),
         Comparison::Tls(tls) => tls.run(&setup, &mut report),
         Comparison::Collections(collections) => collections.run(&setup, &mut report),
-        Comparison::Layouts(layouts) => layouts.run(&setup, &mut report),
         Comparison::Cached(cached) => cached.run(&setup, &mut report),
         Comparison::Disk(disk) => disk.run(&setup, !options.no_install, &mut report),
     };

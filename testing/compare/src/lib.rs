@@ -1,7 +1,6 @@
 //! Shell. Benchmarks of ringkv against similar systems, and measurements of its resource usage.
 
 pub mod alternatives;
-pub mod busy_move;
 pub mod cost;
 pub mod figures;
 mod goals;

@@ -14,7 +14,7 @@ const VALUES: [u32; 3] = [16, 256, 1024];
 /// With at least this many connections, SETs benefit from group commit.
 const MANY_CONNECTIONS: u32 = 50;
 
-/// Names of the sides (the systems under test) that ringkv has goals against.
+/// Names of the sides (the systems under test) that ringkv is compared with.
 pub(crate) const NUTCRACKER: &str = "nutcracker";
 pub(crate) const DIRECT: &str = "direct";
 pub(crate) const BEFORE: &str = "before";
@@ -123,8 +123,13 @@ impl Cell {
     /// Returns the throughput ratio that ringkv must reach against `side`, if any.
     pub(crate) fn goal(&self, durability: Durability, side: &str) -> Option<f64> {
         match (side, durability, self.kind) {
-            (NUTCRACKER, ..) => self.goals(durability)[0],
-            (DIRECT, ..) => self.goals(durability)[1],
+            (NUTCRACKER, _, Kind::Multi | Kind::SafeSet)
+            | (NUTCRACKER, Durability::Everysec, Kind::GetBesideSet) => None,
+            (NUTCRACKER, Durability::Everysec, _) => Some(1.0),
+            (NUTCRACKER, Durability::Always, Kind::Set) => {
+                (self.connections >= MANY_CONNECTIONS).then_some(2.0)
+            }
+            (NUTCRACKER, Durability::Always, Kind::GetBesideSet) => Some(5.0),
             (BEFORE, ..) => Some(0.97),
             (KVROCKS, ..) => Some(1.2),
             (VALKEY, _, Kind::Get) if self.pipeline > 1 => Some(0.5),
@@ -132,25 +137,6 @@ impl Cell {
             (ETCD, Durability::Always, Kind::SafeSet) => Some(3.0),
             (REDIS | SHARDED_REDIS, Durability::Always, Kind::SafeSet) => Some(1.0),
             _ => None,
-        }
-    }
-
-    /// Returns the required ratios against nutcracker and against a single redis-server.
-    fn goals(&self, durability: Durability) -> [Option<f64>; 2] {
-        match (durability, self.kind) {
-            (_, Kind::Multi | Kind::SafeSet) => [None, None],
-            (Durability::Memory, _) => match self.pipeline {
-                1 => [Some(1.2), Some(0.88)],
-                2..16 => [Some(1.0), None],
-                _ => [Some(1.5), None],
-            },
-            (Durability::Everysec, Kind::GetBesideSet) => [None, None],
-            (Durability::Everysec, _) => [Some(1.0), None],
-            (Durability::Always, Kind::Set) if self.connections >= MANY_CONNECTIONS => {
-                [Some(2.0), None]
-            }
-            (Durability::Always, Kind::GetBesideSet) => [Some(5.0), None],
-            _ => [None, None],
         }
     }
 }
@@ -222,20 +208,17 @@ mod tests {
 
     #[test]
     fn goals_depend_on_durability_and_workload() {
-        use Durability::{Always, Everysec, Memory};
+        use Durability::{Always, Everysec};
         for (durability, cell, expected) in [
-            (Memory, "get,50,1,16", [Some(1.2), Some(0.88)]),
-            (Memory, "set,1,4,16", [Some(1.0), None]),
-            (Memory, "set,1,16,16", [Some(1.5), None]),
-            (Everysec, "set,1,1,16", [Some(1.0), None]),
-            (Everysec, "get,200,100,1024", [Some(1.0), None]),
-            (Always, "set,1,1,16", [None, None]),
-            (Always, "set,50,16,16", [Some(2.0), None]),
-            (Always, "get,50,1,16", [None, None]),
-            (Always, "get-beside-set,50,1,256", [Some(5.0), None]),
+            (Everysec, "set,1,1,16", Some(1.0)),
+            (Everysec, "get,200,100,1024", Some(1.0)),
+            (Always, "set,1,1,16", None),
+            (Always, "set,50,16,16", Some(2.0)),
+            (Always, "get,50,1,16", None),
+            (Always, "get-beside-set,50,1,256", Some(5.0)),
         ] {
-            let goals = cell.parse::<Cell>().unwrap().goals(durability);
-            assert_eq!(goals, expected, "{durability:?} {cell}");
+            let goal = cell.parse::<Cell>().unwrap().goal(durability, NUTCRACKER);
+            assert_eq!(goal, expected, "{durability:?} {cell}");
         }
     }
 }

@@ -2,7 +2,6 @@
 //! sets, sorted sets and hashes on disk.
 
 mod client;
-mod layouts;
 mod workload;
 
 use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
@@ -16,7 +15,6 @@ use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
 use crate::rounds::Rounds;
 use crate::table::number;
-pub(super) use layouts::LayoutBenchmark;
 use workload::{Commands, Type, Workload};
 
 /// The number of elements in the small collections. `--keys` sets that of the large ones.

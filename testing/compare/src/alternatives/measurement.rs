@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use clap::Args;
 
 use super::cell::{Cell, Durability, Kind, NUTCRACKER};
@@ -24,7 +24,6 @@ const PROGRAM: &str = "redis-benchmark";
 const TRIAL_SECONDS: f64 = 0.15;
 /// Timeout for one run, generous enough for a busy machine.
 const RUN_TIMEOUT: Duration = Duration::from_secs(1_800);
-const CONSOLE_TIMEOUT: Duration = Duration::from_secs(10);
 const SCRIPT_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of background SET connections, and their head start on the measured GETs.
 const BACKGROUND_CONNECTIONS: u32 = 8;
@@ -62,8 +61,6 @@ pub(crate) struct Side {
     pub(crate) storage_pids: Vec<u32>,
     /// Ports on which scripts must be loaded.
     pub(crate) script_ports: Vec<u16>,
-    /// URL of a console that is open while this side is measured.
-    pub(crate) console_url: Option<String>,
 }
 
 impl Side {
@@ -75,7 +72,6 @@ impl Side {
             proxy_pids: cluster.routers(),
             storage_pids: [cluster.shards(), vec![cluster.supervisor()]].concat(),
             script_ports: vec![cluster.port],
-            console_url: None,
         }
     }
 
@@ -88,7 +84,6 @@ impl Side {
             proxy_pids: Vec::new(),
             storage_pids: vec![server.process.id()],
             script_ports: vec![server.port],
-            console_url: None,
         }
     }
 
@@ -200,14 +195,10 @@ fn sample(
     let used = || -> anyhow::Result<[f64; 3]> {
         Ok([cpu_seconds(&side.proxy_pids)?, cpu_seconds(&side.storage_pids)?, cpu_seconds(&idle)?])
     };
-    let console = side.console_url.as_deref().map(|url| poll_console(url, setup)).transpose()?;
     let (before, started) = (used()?, Instant::now());
     let (BenchmarkResult { per_second, p50_ms, p99_ms }, client) =
         benchmark(cell, side, requests, setup)?;
     let (seconds, after) = (started.elapsed().as_secs_f64(), used()?);
-    if let Some(mut console) = console {
-        ensure!(console.is_running()?, "a request of the console failed: {}", console.output());
-    }
     Ok(Sample {
         side: side.name,
         per_second,
@@ -218,21 +209,6 @@ fn sample(
         idle_share: (after[2] - before[2]) / seconds,
         client_share: client * per_second / requests as f64,
     })
-}
-
-/// Polls like an open console: once a second, on one connection. Each request fetches the whole
-/// ring and history, whereas the page fetches only what has changed, so this overstates the cost.
-/// The process exits if a request fails.
-fn poll_console(url: &str, setup: &Setup<'_>) -> anyhow::Result<Process> {
-    // curl repeats the request for each number in the range, and does not send the fragment.
-    let args = format!(
-        "--silent --show-error --fail --fail-early --noproxy * --rate 1/s --output /dev/null \
-         --write-out %{{stderr}}%{{response_code}}\\n {url}/overview#[1-{}]",
-        RUN_TIMEOUT.as_secs()
-    );
-    let mut curl = Process::start("console", setup.directory, "curl", args.split(' '))?;
-    curl.wait_ready(CONSOLE_TIMEOUT, |curl| curl.output().starts_with("200"))?;
-    Ok(curl)
 }
 
 /// Loads a script on a side and returns its SHA-1.

@@ -10,12 +10,10 @@ use super::cell::{BEFORE, DIRECT, Durability, NUTCRACKER};
 use super::measurement::{MeasureOptions, Side};
 use super::programs::{nutcracker, pids, redis_servers};
 use super::replicated_writes::Protocol;
+use super::results::Row;
 use super::{Report, Setup};
-use crate::goals::Goal;
 
 const SHARDS: usize = 5;
-/// The percentage of throughput that an open console and its statistics may cost.
-const CONSOLE_GOAL: Goal = Goal::AtMost(2.0);
 
 #[derive(Debug, Args)]
 pub(crate) struct EndToEndBenchmark {
@@ -30,9 +28,6 @@ pub(crate) struct EndToEndBenchmark {
     /// Compare against this ringkv binary instead of nutcracker and Redis
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
-    /// Poll ringkv like an open console during its rounds; requires curl 7.84 or later
-    #[arg(long, requires = "before")]
-    console: bool,
 }
 
 impl EndToEndBenchmark {
@@ -49,9 +44,7 @@ impl EndToEndBenchmark {
                 let program = &file.canonicalize().with_context(|| file.display().to_string())?;
                 let other = Setup { program, directory: &setup.directory.join(BEFORE), ..setup };
                 let before = other.cluster(SHARDS, durability, self.apart)?;
-                let console_url = self.console.then(|| cluster.url.clone());
-                let ours = Side { console_url, ..Side::of("ringkv", &cluster) };
-                let sides = [ours, Side::of(BEFORE, &before)];
+                let sides = [Side::of("ringkv", &cluster), Side::of(BEFORE, &before)];
                 self.measuring.run(&sides, durability, &setup, report)?;
                 continue;
             }
@@ -67,15 +60,13 @@ impl EndToEndBenchmark {
                     proxy_pids: vec![proxy.process.id()],
                     storage_pids: pids(servers),
                     script_ports: servers.iter().map(|server| server.port).collect(),
-                    console_url: None,
                 },
                 Side::direct(DIRECT, direct),
             ];
             self.measuring.run(&sides, durability, &setup, report)?;
         }
         if self.before.is_some() {
-            let goal = if self.console { CONSOLE_GOAL } else { Goal::Informational };
-            report.figures.extend(report.rows.iter().flat_map(|row| row.overhead(goal)));
+            report.figures.extend(report.rows.iter().flat_map(Row::overhead));
         }
         Ok(())
     }

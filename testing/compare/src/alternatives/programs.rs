@@ -92,7 +92,7 @@ pub(crate) fn kvrocks(program: &Path, directory: &Path, settings: &str) -> anyho
 }
 
 /// Waits until the process replies to PING.
-pub(crate) fn ready(mut process: Process, port: u16) -> anyhow::Result<Server> {
+fn ready(mut process: Process, port: u16) -> anyhow::Result<Server> {
     process.wait_ready(READY_TIMEOUT, |_| is_responding(port))?;
     Ok(Server { process, port })
 }

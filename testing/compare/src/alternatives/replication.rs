@@ -117,15 +117,7 @@ impl ReplicationBenchmark {
 
 fn side(name: &'static str, port: u16, servers: &[Server], protocol: Protocol) -> Side {
     let storage_pids = pids(servers);
-    Side {
-        name,
-        port,
-        protocol,
-        proxy_pids: Vec::new(),
-        storage_pids,
-        script_ports: Vec::new(),
-        console_url: None,
-    }
+    Side { name, port, protocol, proxy_pids: Vec::new(), storage_pids, script_ports: Vec::new() }
 }
 
 /// Makes the other servers replicas of the first, waits for them to sync, and returns the master's

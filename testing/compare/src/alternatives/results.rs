@@ -65,22 +65,19 @@ impl Row {
     }
 
     /// The median percentages of throughput that ringkv loses against the second side and of CPU
-    /// time that it adds, each with its confidence interval. The goal applies to the throughput.
-    pub(crate) fn overhead(&self, goal: Goal) -> [Figure; 2] {
-        let figure = |what: &str, percentages: Vec<f64>, goal| {
+    /// time that it adds, each with its confidence interval.
+    pub(crate) fn overhead(&self) -> [Figure; 2] {
+        let figure = |what: &str, percentages: Vec<f64>| {
             let [low, high] = median_interval(&percentages).map(number);
             let label = format!("{}, % {what} (95 % CI {low} to {high})", self.name());
-            Figure::new(label, Spread::of(percentages).median, goal)
+            Figure::new(label, Spread::of(percentages).median, Goal::Informational)
         };
         let throughput = self.rounds.ratios(1, |sample| sample.per_second);
         // All rounds have the same number of requests.
         let cpu = self.rounds.ratios(1, |it| it.proxy_cpu_seconds + it.storage_cpu_seconds);
         let lost = throughput.map(|ratio| 100.0 * (1.0 - ratio)).collect();
         let added = cpu.map(|ratio| 100.0 * (ratio - 1.0)).collect();
-        [
-            figure("less throughput", lost, goal),
-            figure("more CPU per request", added, Goal::Informational),
-        ]
+        [figure("less throughput", lost), figure("more CPU per request", added)]
     }
 
     /// Lists the sides on which the client may have been the bottleneck.
@@ -170,10 +167,10 @@ mod tests {
 
     #[test]
     fn overhead_is_a_percentage_of_the_other_side() {
-        let figures = row("get,1,1,16", 97.0, 100.0).overhead(Goal::AtMost(2.0));
-        let expected =
-            "everysec get,1,1,16, % less throughput (95 % CI - to -): 3.00, goal at most 2.00";
-        assert_eq!(missed(&figures), [expected]);
+        let figures = row("get,1,1,16", 97.0, 100.0).overhead();
+        let text = crate::goals::table(&figures);
+        let lost = text.lines().find(|line| line.contains("% less throughput (95 % CI - to -)"));
+        assert!(lost.unwrap().contains("| 3.00 "), "{text}");
     }
 
     #[test]

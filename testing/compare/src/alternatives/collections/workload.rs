@@ -38,16 +38,6 @@ pub(super) enum Workload {
     Hset,
 }
 
-/// How the elements of a collection are stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Layout {
-    /// As the server stores them.
-    Native,
-    /// As strings. An MSET writes the records that the command would change if each element had
-    /// its own. It reads none, so its throughput is an upper bound for that layout.
-    RecordPerElement,
-}
-
 /// The reply that shows that a command did what its workload intends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expected {
@@ -59,7 +49,6 @@ pub(super) enum Expected {
 /// The endless sequence of commands of one connection.
 pub(super) struct Commands {
     workload: Workload,
-    layout: Layout,
     size: u64,
     connection: u32,
     random: Random,
@@ -151,11 +140,7 @@ impl Commands {
     /// Runs on the same server need different seeds, or they would write what is already there.
     pub(super) fn new(workload: Workload, size: u64, connection: u32, seed: u64) -> Self {
         let random = Random(seed << 32 | u64::from(connection));
-        Self { workload, layout: Layout::Native, size, connection, random, undo: None }
-    }
-
-    pub(super) fn with_layout(self, layout: Layout) -> Self {
-        Self { layout, ..self }
+        Self { workload, size, connection, random, undo: None }
     }
 
     /// Whether the collection has its original size after the commands so far.
@@ -173,16 +158,6 @@ impl Commands {
         let key = self.workload.data_type().key(self.size);
         let name = name(self.random.next() % self.size);
         let score = self.random.next() % MAX_SCORE;
-        if self.layout == Layout::RecordPerElement {
-            let element = format!("{{{key}}}{name} {}", value(&mut self.random));
-            let others = match self.workload {
-                Workload::Hset => String::new(),
-                // The index by score loses one record and gains another.
-                Workload::Zadd => format!(" {{{key}}}old:{name} - {{{key}}}new:{name} -"),
-                _ => format!(" {{{key}}}length {}", self.size),
-            };
-            return (format!("MSET {element}{others}"), Expected::NotNull);
-        }
         match self.workload {
             Workload::Zrange => (format!("ZRANGE {key} 0 9"), Expected::Array),
             Workload::ZrangeByscore => {

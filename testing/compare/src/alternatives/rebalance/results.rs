@@ -12,7 +12,7 @@ const MIN_RATIO: f64 = 5.0;
 const MIN_RETAINED_THROUGHPUT: f64 = 0.8;
 const MAX_P99_GROWTH: f64 = 2.0;
 /// Limits on the p99 and the maximum write pause, in milliseconds.
-pub(crate) const MAX_PAUSE_MS: [f64; 2] = [20.0, 50.0];
+const MAX_PAUSE_MS: [f64; 2] = [20.0, 50.0];
 
 /// Measurements of one rebalance.
 #[derive(Clone, Debug, Default)]
