@@ -3,7 +3,6 @@
 
 mod backup;
 mod cached;
-mod cell;
 mod collections;
 mod dataset;
 mod disk;
@@ -19,6 +18,7 @@ mod replicated_writes;
 mod replication;
 mod results;
 mod transactions;
+mod workload;
 
 use std::num::{NonZeroU32, NonZeroU64};
 use std::path::{Path, PathBuf};
@@ -31,10 +31,10 @@ use stages::{conda, packages, release};
 use crate::goals::{self, Figure, missed};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{command, data_directory, output_of};
-use cell::Durability;
 use rebalance::results::Moves;
 use replication::cost::Cost;
 use results::Row;
+use workload::Durability;
 
 /// Required programs, each with the Debian package that provides it.
 const PROGRAMS: [(&str, &str); 5] = [

@@ -14,9 +14,9 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use serde_json::Value;
 
-use super::cell::Durability;
 use super::dataset::{Dataset, VALUE_BYTES};
 use super::programs::redis_servers;
+use super::workload::Durability;
 use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
 use crate::local_cluster::LocalCluster;

@@ -4,10 +4,10 @@
 use clap::Args;
 
 use super::backup::pipe;
-use super::cell::{Cell, Durability, KVROCKS, Kind, VALKEY};
 use super::dataset::Dataset;
 use super::measurement::{MeasureOptions, Side};
 use super::programs::{Server, kvrocks, kvrocks_environment, valkey};
+use super::workload::{Durability, KVROCKS, Kind, VALKEY, Workload};
 use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
 use crate::local_cluster::LocalCluster;
@@ -30,7 +30,7 @@ pub(crate) struct CachedBenchmark {
 }
 
 impl CachedBenchmark {
-    /// Measures the disk space, and then every cell on new servers.
+    /// Measures the disk space, and then every workload on new servers.
     pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
         if self.json_values > 0 {
             let directory = tempfile::tempdir_in(setup.directory)?;
@@ -43,15 +43,15 @@ impl CachedBenchmark {
             Side::direct(KVROCKS, &kvrocks),
             Side::direct(VALKEY, &valkey),
         ];
-        let cells = [Kind::Get, Kind::Set].map(|kind| {
-            [1, 16].map(|pipeline| Cell {
+        let workloads = [Kind::Get, Kind::Set].map(|kind| {
+            [1, 16].map(|pipeline| Workload {
                 kind,
                 connections: CONNECTIONS,
                 pipeline,
                 value_bytes: VALUE_BYTES,
             })
         });
-        let measuring = self.measuring.with_default_cells(cells.as_flattened());
+        let measuring = self.measuring.with_default_workloads(workloads.as_flattened());
         measuring.run(&sides, Durability::Everysec, setup, report)
     }
 

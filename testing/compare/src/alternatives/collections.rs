@@ -103,7 +103,7 @@ impl CollectionsBenchmark {
         let (duration, mut seed) = (Duration::from_millis(self.milliseconds.get()), 0);
         for workload in workloads {
             for pipeline in &self.pipeline {
-                let cell = format!("{}, {size} elements, pipeline {pipeline}", workload.name());
+                let case = format!("{}, {size} elements, pipeline {pipeline}", workload.name());
                 let rounds = Rounds::measure(self.rounds, sides, |side| {
                     seed += 1;
                     let sequences = (0..self.connections.get())
@@ -112,12 +112,12 @@ impl CollectionsBenchmark {
                         .and_then(|rate| {
                             client::check_size(side.port, data_type, size).map(|()| rate)
                         })
-                        .with_context(|| format!("{cell}, {}", side.name))
+                        .with_context(|| format!("{case}, {}", side.name))
                 })?;
                 let [ours, theirs] = [0, 1].map(|side| number(rounds.median(side, |rate| *rate)));
                 let ratio = rounds.ratio(1, |rate| *rate);
-                println!("{cell}: ringkv {ours}/s, Kvrocks {theirs}/s, ratio {ratio}");
-                let label = format!("{cell}, ringkv ÷ Kvrocks");
+                println!("{case}: ringkv {ours}/s, Kvrocks {theirs}/s, ratio {ratio}");
+                let label = format!("{case}, ringkv ÷ Kvrocks");
                 report.figures.push(Figure::new(label, ratio.median, Goal::AtLeast(MIN_RATIO)));
             }
         }

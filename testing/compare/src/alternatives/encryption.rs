@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::cell::{Cell, Durability, Kind};
 use super::measurement::{MeasureOptions, Side};
 use super::programs::valkey;
 use super::replicated_writes::Protocol;
 use super::results::Row;
+use super::workload::{Durability, Kind, Workload};
 use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
 use crate::local_cluster::LocalCluster;
@@ -20,7 +20,7 @@ use crate::rounds::Spread;
 const SHARDS: usize = 3;
 const DURABILITY: Durability = Durability::Everysec;
 const CERTS_TIMEOUT: Duration = Duration::from_secs(10);
-/// Connections, pipeline depth and value size of the default cells, each measured for GET and SET.
+/// Connections, pipeline depth and value size of the default workloads of GET and SET.
 const SHAPES: [(u32, u32, u32); 4] = [(1, 1, 256), (50, 1, 256), (50, 16, 256), (50, 1, 4_096)];
 
 #[derive(Debug, Args)]
@@ -33,7 +33,7 @@ pub(crate) struct TlsBenchmark {
 }
 
 impl TlsBenchmark {
-    /// Measures every cell on four sides: each system with and without TLS.
+    /// Measures every workload on four sides: each system with and without TLS.
     pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
         let certificates = setup.directory.join("certificates");
         output_of(command(setup.program, CERTS_TIMEOUT).arg("certs").arg(&certificates))?;
@@ -56,10 +56,10 @@ impl TlsBenchmark {
             Side { protocol: tls(tls_port), ..Side::direct("Valkey with TLS", &valkey) },
             Side::direct("Valkey", &valkey),
         ];
-        let cells = SHAPES.map(|(connections, pipeline, value_bytes)| {
-            [Kind::Get, Kind::Set].map(|kind| Cell { kind, connections, pipeline, value_bytes })
+        let workloads = SHAPES.map(|(connections, pipeline, value_bytes)| {
+            [Kind::Get, Kind::Set].map(|kind| Workload { kind, connections, pipeline, value_bytes })
         });
-        let measuring = self.measuring.with_default_cells(cells.as_flattened());
+        let measuring = self.measuring.with_default_workloads(workloads.as_flattened());
         measuring.run(&sides, DURABILITY, setup, report)?;
         report.figures.extend(report.rows.iter().flat_map(figures));
         Ok(())
@@ -72,7 +72,7 @@ fn figures(row: &Row) -> [Figure; 2] {
         let pairs = row.rounds.of_side(side).zip(row.rounds.of_side(side + 1));
         Spread::of(pairs.map(|(tls, plain)| tls.per_second / plain.per_second)).median
     };
-    let label = |system| format!("{}, {system}, TLS ÷ plaintext", row.cell);
+    let label = |system| format!("{}, {system}, TLS ÷ plaintext", row.workload);
     [
         Figure::new(label("ringkv"), kept(0), Goal::AtLeast(kept(2))),
         Figure::new(label("Valkey"), kept(2), Goal::Informational),

@@ -1,4 +1,4 @@
-//! Shell. Measures each cell on all sides of a comparison in turn, mostly with redis-benchmark.
+//! Shell. Measures each workload on all sides of a comparison in turn, mostly with redis-benchmark.
 
 use std::num::NonZeroU32;
 use std::thread::sleep;
@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use clap::Args;
 
-use super::cell::{Cell, Durability, Kind, NUTCRACKER};
 use super::programs::Server;
 use super::redis_benchmark::{BenchmarkResult, arguments, parse, requests_for};
 use super::replicated_writes::Protocol;
 use super::results::{Row, Sample};
+use super::workload::{Durability, Kind, NUTCRACKER, Workload};
 use super::{Report, Setup, replicated_writes, transactions};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{Process, command, cpu_seconds, cpu_seconds_of_children, output_of};
@@ -31,23 +31,23 @@ const BACKGROUND_HEAD_START: Duration = Duration::from_millis(300);
 /// Number of keys sampled to verify the preload.
 const KEYS_READ: u64 = 1_000;
 
-/// Options that select the cells and how long to measure them.
+/// Options that select the workloads and how long to measure them.
 #[derive(Debug, Args)]
 pub(crate) struct MeasureOptions {
-    /// Rounds per cell
+    /// Rounds per workload
     #[arg(long, value_name = "N", default_value = "5")]
     rounds: NonZeroU32,
     /// Approximate duration of a round; a trial run on each side sets the number of requests
     #[arg(long, value_name = "S", default_value = "2")]
     seconds: NonZeroU32,
-    /// Measure only this cell: KIND,CONNECTIONS,PIPELINE,BYTES, e.g. set,50,16,256
+    /// Measure only this workload: KIND,CONNECTIONS,PIPELINE,BYTES, e.g. set,50,16,256
     ///
     /// The kinds are set, get, get-beside-set (GET while 8 more connections SET), release (a lock
     /// release script), bucket (a token bucket script), multi (a transaction of SET and GET, which
     /// nutcracker does not support) and safe-set (a SET acknowledged by a second replica). May be
     /// repeated.
-    #[arg(long = "cell", value_name = "CELL")]
-    cells: Vec<Cell>,
+    #[arg(long = "workload", alias = "cell", value_name = "WORKLOAD")]
+    workloads: Vec<Workload>,
 }
 
 /// A system under test: how to reach it, and which processes belong to it.
@@ -101,13 +101,13 @@ impl Side {
 }
 
 impl MeasureOptions {
-    /// Returns these options with `cells` as the default selection.
-    pub(crate) fn with_default_cells(&self, cells: &[Cell]) -> Self {
-        let cells = if self.cells.is_empty() { cells } else { &self.cells };
-        Self { cells: cells.to_vec(), ..*self }
+    /// Returns these options with `workloads` as the default selection.
+    pub(crate) fn with_default_workloads(&self, workloads: &[Workload]) -> Self {
+        let workloads = if self.workloads.is_empty() { workloads } else { &self.workloads };
+        Self { workloads: workloads.to_vec(), ..*self }
     }
 
-    /// Measures the cells, reloading all keys for each value size. A failed cell is recorded and
+    /// Measures the workloads, reloading all keys for each value size. A failure is recorded and
     /// does not stop the run.
     pub(crate) fn run(
         &self,
@@ -116,18 +116,18 @@ impl MeasureOptions {
         setup: &Setup<'_>,
         report: &mut Report,
     ) -> anyhow::Result<()> {
-        let mut cells = self.cells.clone();
-        if cells.is_empty() {
-            cells = Cell::all(durability);
+        let mut workloads = self.workloads.clone();
+        if workloads.is_empty() {
+            workloads = Workload::all(durability);
         }
-        cells.sort_by_key(|cell| cell.value_bytes);
-        for cells in cells.chunk_by(|one, other| one.value_bytes == other.value_bytes) {
-            let [Cell { value_bytes, .. }, ..] = cells else { continue };
+        workloads.sort_by_key(|workload| workload.value_bytes);
+        for workloads in workloads.chunk_by(|one, other| one.value_bytes == other.value_bytes) {
+            let [Workload { value_bytes, .. }, ..] = workloads else { continue };
             for side in sides {
                 let owners = match &side.protocol {
                     Protocol::Plain | Protocol::Tls { .. } => Owners::of(&[side.port]),
                     Protocol::Wait { masters } => Owners::of(masters),
-                    // etcd needs no preload: no cell reads from it, and a Put adds a revision
+                    // etcd needs no preload: no workload reads from it, and a Put adds a revision
                     // whether or not the key exists.
                     Protocol::Etcd { .. } => continue,
                 };
@@ -135,14 +135,14 @@ impl MeasureOptions {
                 let some = (0..setup.keys).step_by(setup.keys.div_ceil(KEYS_READ) as usize);
                 read(&owners, &some, *value_bytes).context(side.name)?;
             }
-            for cell in cells {
-                match self.measure(cell, sides, durability, setup) {
+            for workload in workloads {
+                match self.measure(workload, sides, durability, setup) {
                     Ok(row) => {
                         println!("{}: {}", row.name(), row.ratio(1));
                         report.rows.push(row);
                     }
                     Err(error) => {
-                        let why = format!("{} {cell}: {error:#}", durability.name());
+                        let why = format!("{} {workload}: {error:#}", durability.name());
                         println!("{why}");
                         report.failures.push(why);
                     }
@@ -154,27 +154,28 @@ impl MeasureOptions {
 
     fn measure(
         &self,
-        cell: &Cell,
+        workload: &Workload,
         sides: &[Side],
         durability: Durability,
         setup: &Setup<'_>,
     ) -> anyhow::Result<Row> {
-        let is_supported = |side: &&Side| side.supports(cell.kind);
+        let is_supported = |side: &&Side| side.supports(workload.kind);
         let sides: &[Side] = &sides.iter().filter(is_supported).cloned().collect::<Vec<_>>();
-        let rates = sides.iter().map(|side| trial(cell, side, setup));
+        let rates = sides.iter().map(|side| trial(workload, side, setup));
         let rates: Vec<f64> = rates.collect::<anyhow::Result<_>>()?;
-        let requests = requests_for(self.seconds.get().into(), &rates, cell);
-        let rounds =
-            Rounds::measure(self.rounds, sides, |side| sample(cell, side, sides, requests, setup))?;
-        Ok(Row { durability, cell: *cell, shards: None, requests, rounds })
+        let requests = requests_for(self.seconds.get().into(), &rates, workload);
+        let rounds = Rounds::measure(self.rounds, sides, |side| {
+            sample(workload, side, sides, requests, setup)
+        })?;
+        Ok(Row { durability, workload: *workload, shards: None, requests, rounds })
     }
 }
 
 /// Estimates a side's throughput in requests per second.
-fn trial(cell: &Cell, side: &Side, setup: &Setup<'_>) -> anyhow::Result<f64> {
-    let mut requests = (4 * cell.in_flight()).max(1_000);
+fn trial(workload: &Workload, side: &Side, setup: &Setup<'_>) -> anyhow::Result<f64> {
+    let mut requests = (4 * workload.in_flight()).max(1_000);
     loop {
-        let rate = benchmark(cell, side, requests, setup)?.0.per_second.max(1.0);
+        let rate = benchmark(workload, side, requests, setup)?.0.per_second.max(1.0);
         if requests as f64 / rate >= TRIAL_SECONDS {
             return Ok(rate);
         }
@@ -184,7 +185,7 @@ fn trial(cell: &Cell, side: &Side, setup: &Setup<'_>) -> anyhow::Result<f64> {
 
 /// Measures one round on `side`, including the CPU that the other sides use while they idle.
 fn sample(
-    cell: &Cell,
+    workload: &Workload,
     side: &Side,
     sides: &[Side],
     requests: u64,
@@ -197,7 +198,7 @@ fn sample(
     };
     let (before, started) = (used()?, Instant::now());
     let (BenchmarkResult { per_second, p50_ms, p99_ms }, client) =
-        benchmark(cell, side, requests, setup)?;
+        benchmark(workload, side, requests, setup)?;
     let (seconds, after) = (started.elapsed().as_secs_f64(), used()?);
     Ok(Sample {
         side: side.name,
@@ -230,16 +231,16 @@ fn needs_builtin_client(kind: Kind) -> bool {
 
 /// Runs the benchmark client. Returns its results and its CPU time in seconds.
 fn benchmark(
-    cell: &Cell,
+    workload: &Workload,
     side: &Side,
     requests: u64,
     setup: &Setup<'_>,
 ) -> anyhow::Result<(BenchmarkResult, f64)> {
-    match cell.kind {
-        Kind::Multi => return transactions::benchmark(cell, side.port, requests, setup.keys),
+    match workload.kind {
+        Kind::Multi => return transactions::benchmark(workload, side.port, requests, setup.keys),
         Kind::SafeSet => {
             return replicated_writes::benchmark(
-                cell,
+                workload,
                 side.port,
                 &side.protocol,
                 requests,
@@ -248,8 +249,8 @@ fn benchmark(
         }
         _ => {}
     }
-    let _background = if cell.kind == Kind::GetBesideSet {
-        let sets = Cell { kind: Kind::Set, connections: BACKGROUND_CONNECTIONS, ..*cell };
+    let _background = if workload.kind == Kind::GetBesideSet {
+        let sets = Workload { kind: Kind::Set, connections: BACKGROUND_CONNECTIONS, ..*workload };
         // `-l` restarts the benchmark when it reaches its maximum request count.
         let args = "-l ".to_owned() + &arguments(&sets, side.port, i32::MAX as u64, setup.keys, "");
         let sets = Process::start("beside", setup.directory, PROGRAM, args.split(' '))?;
@@ -259,7 +260,7 @@ fn benchmark(
         None
     };
     let before = cpu_seconds_of_children()?;
-    let name = match cell.kind.script() {
+    let name = match workload.kind.script() {
         Some((text, _)) => load(side, text)?,
         None => String::new(),
     };
@@ -268,7 +269,7 @@ fn benchmark(
         client.args(["--tls", "--cacert"]).arg(ca_file);
         port = *tls_port;
     }
-    let args = arguments(cell, port, requests, setup.keys, &name);
+    let args = arguments(workload, port, requests, setup.keys, &name);
     let printed = output_of(client.args(args.split(' ')))?;
     let outcome = parse(&printed).with_context(|| format!("on {}", side.name))?;
     Ok((outcome, cpu_seconds_of_children()? - before))

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 
-use super::cell::{BEFORE, DIRECT, Durability, NUTCRACKER};
 use super::measurement::{MeasureOptions, Side};
 use super::programs::{nutcracker, pids, redis_servers};
 use super::replicated_writes::Protocol;
 use super::results::Row;
+use super::workload::{BEFORE, DIRECT, Durability, NUTCRACKER};
 use super::{Report, Setup};
 
 const SHARDS: usize = 5;
@@ -31,7 +31,7 @@ pub(crate) struct EndToEndBenchmark {
 }
 
 impl EndToEndBenchmark {
-    /// Measures every cell in each selected durability mode.
+    /// Measures every workload in each selected durability mode.
     pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
         for durability in [Durability::Everysec, Durability::Always] {
             if self.durability.is_some_and(|only| only != durability) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use stages::conda::{self, Environment};
 
-use super::cell::Durability;
+use super::workload::Durability;
 use crate::processes::{Process, free_ports};
 use crate::redis_client::is_responding;
 

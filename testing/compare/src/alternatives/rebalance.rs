@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use clap::Args;
 
-use super::cell::Durability;
 use super::programs::{pids, redis_servers};
+use super::workload::Durability;
 use super::{Report, Setup};
 use crate::processes::{command, cpu_seconds, output_of, wait_until};
 use crate::redis_client::protocol::{KEY_BYTES, Owners, SLOTS};

@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use serde::Deserialize;
 
-use super::cell::{Cell, Kind};
+use super::workload::{Kind, Workload};
 
 const MIN_REQUESTS: u64 = 100;
 const MAX_REQUESTS: u64 = 50_000_000;
@@ -19,9 +19,15 @@ pub(crate) struct BenchmarkResult {
     pub(crate) p99_ms: f64,
 }
 
-/// Builds the arguments for a cell. `name` is the SHA-1 of the cell's script, if any.
-pub(crate) fn arguments(cell: &Cell, port: u16, requests: u64, keys: u64, name: &str) -> String {
-    let Cell { kind, connections, pipeline, value_bytes } = cell;
+/// Builds the arguments for a workload. `name` is the SHA-1 of the workload's script, if any.
+pub(crate) fn arguments(
+    workload: &Workload,
+    port: u16,
+    requests: u64,
+    keys: u64,
+    name: &str,
+) -> String {
+    let Workload { kind, connections, pipeline, value_bytes } = workload;
     let test = match kind.script() {
         Some((_, args)) => format!("EVALSHA {name} 1 {args}"),
         None => format!("-t {}", if *kind == Kind::Set { "set" } else { "get" }),
@@ -46,10 +52,12 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<BenchmarkResult> {
 
 /// Returns how many requests take about `seconds`, rounded up to a multiple of the requests in
 /// flight. All sides get the same count, so it is based on the geometric mean of their rates.
-pub(crate) fn requests_for(seconds: f64, per_second: &[f64], cell: &Cell) -> u64 {
+pub(crate) fn requests_for(seconds: f64, per_second: &[f64], workload: &Workload) -> u64 {
     let sum: f64 = per_second.iter().map(|rate| rate.ln()).sum();
     let requests = (sum / per_second.len() as f64).exp() * seconds;
-    (requests.round() as u64).clamp(MIN_REQUESTS, MAX_REQUESTS).next_multiple_of(cell.in_flight())
+    (requests.round() as u64)
+        .clamp(MIN_REQUESTS, MAX_REQUESTS)
+        .next_multiple_of(workload.in_flight())
 }
 
 #[cfg(test)]
@@ -78,19 +86,23 @@ mod tests {
 
     #[test]
     fn the_number_of_requests_follows_from_the_rates() {
-        for (cell, seconds, rates, expected) in [
+        for (workload, seconds, rates, expected) in [
             ("set,1,1,16", 2.0, &[10_000.0][..], 20_000),
             ("set,1,1,16", 1.0, &[40_000.0, 90_000.0], 60_000),
             ("set,1,1,16", 1.0, &[7.0], MIN_REQUESTS),
             ("set,1,1,16", 1e9, &[1e9], MAX_REQUESTS),
             ("set,200,100,16", 1.0, &[50_000.0], 60_000),
         ] {
-            assert_eq!(requests_for(seconds, rates, &cell.parse().unwrap()), expected, "{cell}");
+            assert_eq!(
+                requests_for(seconds, rates, &workload.parse().unwrap()),
+                expected,
+                "{workload}"
+            );
         }
     }
 
     #[test]
-    fn builds_the_command_line_for_a_cell() {
+    fn builds_the_command_line_for_a_workload() {
         let args = arguments(&"get-beside-set,1,16,256".parse().unwrap(), 7, 1_000, 99, "");
         assert!(args.ends_with("-c 1 -P 16 -d 256 -r 99 -n 1000 -t get"), "{args}");
         let args = arguments(&"release,1,1,16".parse().unwrap(), 7, 1_000, 99, "5e");

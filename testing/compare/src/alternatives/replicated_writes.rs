@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
-use super::cell::Cell;
 use super::etcd::{self, frames};
 use super::redis_benchmark::BenchmarkResult;
 use super::transactions::run_clients;
+use super::workload::Workload;
 use crate::redis_client::Connection;
 use crate::redis_client::protocol::{Owners, Random, command, key, value};
 
@@ -34,7 +34,7 @@ pub(crate) enum Protocol {
 }
 
 pub(crate) fn benchmark(
-    cell: &Cell,
+    workload: &Workload,
     port: u16,
     protocol: &Protocol,
     requests: u64,
@@ -43,11 +43,11 @@ pub(crate) fn benchmark(
     let mut random = Random(requests);
     let mut pair = || {
         let number = random.next() % keys;
-        (key(number), value(number, cell.value_bytes))
+        (key(number), value(number, workload.value_bytes))
     };
-    let mut batch = || (0..cell.pipeline).map(|_| pair()).collect::<Batch>();
-    let of_client = |_| (0..requests / cell.in_flight()).map(|_| batch()).collect::<Vec<_>>();
-    let all = (0..cell.connections).map(of_client);
+    let mut batch = || (0..workload.pipeline).map(|_| pair()).collect::<Batch>();
+    let of_client = |_| (0..requests / workload.in_flight()).map(|_| batch()).collect::<Vec<_>>();
+    let all = (0..workload.connections).map(of_client);
     let clients: anyhow::Result<Vec<Client>> = match protocol {
         Protocol::Plain => {
             let owners = Owners::of(&[port]);
@@ -60,10 +60,10 @@ pub(crate) fn benchmark(
         }
         Protocol::Etcd { members } => {
             let leader = etcd::leader(members)?;
-            all.map(|batches| etcd_client(leader, cell.pipeline, batches)).collect()
+            all.map(|batches| etcd_client(leader, workload.pipeline, batches)).collect()
         }
     };
-    run_clients(cell, clients?)
+    run_clients(workload, clients?)
 }
 
 /// Builds a RESP client. If `waits` is set, each master's part of a batch ends with one WAIT.
@@ -117,7 +117,10 @@ fn etcd_client(port: u16, pipeline: u32, batches: Vec<Batch>) -> anyhow::Result<
         let puts = batch.iter().zip(&mut calls);
         let puts = puts.map(|((key, value), call)| frames::put(call, key.as_bytes(), value));
         let (puts, max) = (puts.collect::<Vec<_>>().concat(), frames::MAX_BYTES);
-        ensure!(puts.len() <= max, "etcd batches are limited to {max} bytes; use a smaller cell");
+        ensure!(
+            puts.len() <= max,
+            "etcd batches are limited to {max} bytes; pipeline fewer writes"
+        );
         Ok(puts)
     };
     let batches = batches.into_iter().map(encode).collect::<anyhow::Result<Vec<_>>>()?;

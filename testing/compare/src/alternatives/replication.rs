@@ -8,10 +8,10 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 
-use super::cell::{Cell, Durability, ETCD, Kind, REDIS, SHARDED_REDIS, UNREPLICATED};
 use super::measurement::{MeasureOptions, Side};
 use super::programs::{Server, pids, redis_servers};
 use super::replicated_writes::Protocol;
+use super::workload::{Durability, ETCD, Kind, REDIS, SHARDED_REDIS, UNREPLICATED, Workload};
 use super::{COMMAND_TIMEOUT, Report, Setup, etcd};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{command, disk_bytes, output_of, proportional_mib, wait_until};
@@ -19,12 +19,12 @@ use crate::redis_client::Connection;
 use cost::Cost;
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
-/// Cells measured when `--cell` is not given.
-const CELLS: [Cell; 4] = [
-    Cell { kind: Kind::Get, connections: 50, pipeline: 1, value_bytes: 256 },
-    Cell { kind: Kind::SafeSet, connections: 1, pipeline: 1, value_bytes: 256 },
-    Cell { kind: Kind::SafeSet, connections: 50, pipeline: 1, value_bytes: 256 },
-    Cell { kind: Kind::SafeSet, connections: 200, pipeline: 1, value_bytes: 256 },
+/// Workloads measured when `--workload` is not given.
+const WORKLOADS: [Workload; 4] = [
+    Workload { kind: Kind::Get, connections: 50, pipeline: 1, value_bytes: 256 },
+    Workload { kind: Kind::SafeSet, connections: 1, pipeline: 1, value_bytes: 256 },
+    Workload { kind: Kind::SafeSet, connections: 50, pipeline: 1, value_bytes: 256 },
+    Workload { kind: Kind::SafeSet, connections: 200, pipeline: 1, value_bytes: 256 },
 ];
 
 #[derive(Debug, Args)]
@@ -47,7 +47,7 @@ impl ReplicationBenchmark {
         !self.cost_only && self.durability == Durability::Always
     }
 
-    /// Measures every cell at every shard count.
+    /// Measures every workload at every shard count.
     pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
         if self.has_etcd() {
             let version = output_of(command("etcd", COMMAND_TIMEOUT).arg("--version"))?;
@@ -105,7 +105,12 @@ impl ReplicationBenchmark {
         };
         report.costs.extend(space("when empty")?);
         let earlier = report.rows.len();
-        self.measuring.with_default_cells(&CELLS).run(&sides, self.durability, setup, report)?;
+        self.measuring.with_default_workloads(&WORKLOADS).run(
+            &sides,
+            self.durability,
+            setup,
+            report,
+        )?;
         report.costs.extend(space("at the end")?);
         for row in report.rows.iter_mut().skip(earlier) {
             row.shards = Some(shards);

@@ -1,6 +1,6 @@
-//! Pure. Per-cell results of a comparison, their goals, and the table that presents them.
+//! Pure. Per-workload results of a comparison, their goals, and the table that presents them.
 
-use super::cell::{Cell, Durability, Kind};
+use super::workload::{Durability, Kind, Workload};
 use crate::goals::{Figure, Goal};
 use crate::rounds::{Rounds, Spread, median_interval};
 use crate::table::{markdown, number};
@@ -25,11 +25,11 @@ pub(crate) struct Sample {
     pub(crate) client_share: f64,
 }
 
-/// A cell with all its rounds.
+/// A workload with all its rounds.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     pub(crate) durability: Durability,
-    pub(crate) cell: Cell,
+    pub(crate) workload: Workload,
     /// The shard count, if the comparison varies it.
     pub(crate) shards: Option<usize>,
     /// Requests per round.
@@ -41,7 +41,7 @@ impl Row {
     /// The row's display name.
     pub(crate) fn name(&self) -> String {
         let shards = self.shards.map(|shards| format!(", {shards} shards"));
-        format!("{} {}{}", self.durability.name(), self.cell, shards.unwrap_or_default())
+        format!("{} {}{}", self.durability.name(), self.workload, shards.unwrap_or_default())
     }
 
     /// Iterates over the index and name of each side, starting with ringkv.
@@ -57,7 +57,7 @@ impl Row {
     /// The ratios that have a goal.
     pub(crate) fn goals(&self) -> Vec<Figure> {
         let figures = self.sides().skip(1).filter_map(|(side, name)| {
-            let goal = self.cell.goal(self.durability, name)?;
+            let goal = self.workload.goal(self.durability, name)?;
             let label = format!("{}, ringkv ÷ {name}", self.name());
             Some(Figure::new(label, self.ratio(side).median, Goal::AtLeast(goal)))
         });
@@ -91,7 +91,7 @@ impl Row {
     fn line(&self, side: usize, name: &str) -> [String; 8] {
         let median = |figure: fn(&Sample) -> f64| self.rounds.median(side, figure);
         // The background SETs use CPU too but are not counted, so the cost per request is unknown.
-        let is_known = self.cell.kind != Kind::GetBesideSet;
+        let is_known = self.workload.kind != Kind::GetBesideSet;
         let millions = if is_known { self.requests as f64 / 1e6 } else { f64::NAN };
         [
             self.name(),
@@ -109,7 +109,7 @@ impl Row {
 /// Formats the results as a Markdown table with one row per side.
 pub(crate) fn table(rows: &[Row]) -> String {
     let headers = [
-        "cell",
+        "workload",
         "side",
         "ringkv ÷ side (min, max)",
         "requests/s",
@@ -136,7 +136,7 @@ mod tests {
     use crate::goals::missed;
 
     /// Builds a row with one round of two sides at the given rates.
-    fn row(cell: &str, ours: f64, theirs: f64) -> Row {
+    fn row(workload: &str, ours: f64, theirs: f64) -> Row {
         let sides = [("ringkv", ours, 0.4), ("nutcracker", theirs, 0.95)];
         let rounds =
             Rounds::measure(NonZeroU32::MIN, &sides, |(side, per_second, client_share)| {
@@ -151,8 +151,8 @@ mod tests {
                     client_share: *client_share,
                 })
             });
-        let (durability, cell) = (Durability::Everysec, cell.parse().unwrap());
-        Row { durability, cell, shards: None, requests: 500_000, rounds: rounds.unwrap() }
+        let (durability, workload) = (Durability::Everysec, workload.parse().unwrap());
+        Row { durability, workload, shards: None, requests: 500_000, rounds: rounds.unwrap() }
     }
 
     #[test]

@@ -6,28 +6,29 @@ use std::{process, thread};
 
 use anyhow::{anyhow, ensure};
 
-use super::cell::Cell;
 use super::redis_benchmark::BenchmarkResult;
+use super::workload::Workload;
 use crate::processes::cpu_seconds;
 use crate::redis_client::Connection;
 use crate::redis_client::protocol::{Random, command, key, value};
 use crate::traffic::percentile;
 
-/// Runs one pipelining client per connection of the cell.
+/// Runs one pipelining client per connection of the workload.
 pub(crate) fn benchmark(
-    cell: &Cell,
+    workload: &Workload,
     port: u16,
     requests: u64,
     keys: u64,
 ) -> anyhow::Result<(BenchmarkResult, f64)> {
-    let client = |seed| move || client(cell, port, requests / cell.in_flight(), keys, Random(seed));
-    run_clients(cell, (0..cell.connections.into()).map(client).collect())
+    let client =
+        |seed| move || client(workload, port, requests / workload.in_flight(), keys, Random(seed));
+    run_clients(workload, (0..workload.connections.into()).map(client).collect())
 }
 
 /// Runs the clients concurrently and aggregates the pipeline latencies that they return. Also
 /// returns their CPU time in seconds.
 pub(crate) fn run_clients(
-    cell: &Cell,
+    workload: &Workload,
     clients: Vec<impl FnOnce() -> anyhow::Result<Vec<Duration>> + Send>,
 ) -> anyhow::Result<(BenchmarkResult, f64)> {
     let (before, started) = (cpu_seconds(&[process::id()])?, Instant::now());
@@ -41,7 +42,7 @@ pub(crate) fn run_clients(
     });
     let (mut latencies, seconds) = (latencies?, started.elapsed().as_secs_f64());
     let used = cpu_seconds(&[process::id()])? - before;
-    let per_second = latencies.len() as f64 * f64::from(cell.pipeline) / seconds;
+    let per_second = latencies.len() as f64 * f64::from(workload.pipeline) / seconds;
     let mut milliseconds = |share| percentile(&mut latencies, share).as_secs_f64() * 1e3;
     Ok((
         BenchmarkResult { per_second, p50_ms: milliseconds(0.5), p99_ms: milliseconds(0.99) },
@@ -50,7 +51,7 @@ pub(crate) fn run_clients(
 }
 
 fn client(
-    cell: &Cell,
+    workload: &Workload,
     port: u16,
     times: u64,
     keys: u64,
@@ -58,9 +59,9 @@ fn client(
 ) -> anyhow::Result<Vec<Duration>> {
     let (mut connection, mut latencies) = (Connection::open(port)?, Vec::new());
     for _ in 0..times {
-        let chosen: Vec<_> = (0..cell.pipeline)
+        let chosen: Vec<_> = (0..workload.pipeline)
             .map(|_| random.next() % keys)
-            .map(|number| (key(number), value(number, cell.value_bytes)))
+            .map(|number| (key(number), value(number, workload.value_bytes)))
             .collect();
         let exchanges: Vec<_> = chosen.iter().map(|(key, value)| exchange(key, value)).collect();
         let commands: Vec<u8> = exchanges.iter().flat_map(|(sent, _)| sent).copied().collect();

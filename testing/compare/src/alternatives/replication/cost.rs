@@ -1,7 +1,7 @@
 //! Pure. Tabulates the cost of three replicas relative to one.
 
-use crate::alternatives::cell::UNREPLICATED;
 use crate::alternatives::results::{Row, Sample};
+use crate::alternatives::workload::UNREPLICATED;
 use crate::table::{markdown, number};
 
 /// One metric, measured with three replicas and with one, in that order.
@@ -12,14 +12,14 @@ pub(crate) struct Cost {
 }
 
 impl Cost {
-    /// Extracts a cell's throughput and latencies. Empty if the row has no unreplicated side.
+    /// Extracts a workload's throughput and latencies. Empty if the row has no unreplicated side.
     pub(super) fn of(shards: usize, row: &Row) -> Vec<Self> {
         let Some((one, _)) = row.sides().find(|(_, name)| *name == UNREPLICATED) else {
             return Vec::new();
         };
         let cost = |unit, figure: fn(&Sample) -> f64| Self {
             shards,
-            label: format!("{}: {unit}", row.cell),
+            label: format!("{}: {unit}", row.workload),
             figures: [0, one].map(|side| row.rounds.median(side, figure)),
         };
         vec![

@@ -1,5 +1,5 @@
-//! Pure. The benchmark matrix. A cell combines a workload, a connection count, a pipeline depth and
-//! a value size, and has speedup goals that depend on the durability mode.
+//! Pure. The benchmark matrix. A workload combines a kind of request, a connection count, a
+//! pipeline depth and a value size, and has speedup goals that depend on the durability mode.
 
 use std::fmt;
 use std::str::FromStr;
@@ -25,7 +25,7 @@ pub(crate) const VALKEY: &str = "Valkey, direct";
 pub(crate) const REDIS: &str = "redis";
 pub(crate) const SHARDED_REDIS: &str = "sharded redis";
 
-/// The workload that a cell measures.
+/// The kind of request that a workload sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
     Set,
@@ -88,7 +88,7 @@ impl Durability {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Cell {
+pub(crate) struct Workload {
     pub(crate) kind: Kind,
     pub(crate) connections: u32,
     /// Pipeline depth: commands per batch on each connection.
@@ -96,23 +96,23 @@ pub(crate) struct Cell {
     pub(crate) value_bytes: u32,
 }
 
-impl Cell {
-    /// Returns the cells of a full run.
+impl Workload {
+    /// Returns the workloads of a full run.
     pub(crate) fn all(durability: Durability) -> Vec<Self> {
-        let mut cells = Vec::new();
+        let mut workloads = Vec::new();
         for value_bytes in VALUES {
             for connections in CONNECTIONS {
                 for pipeline in PIPELINES {
-                    let cell = |kind| Self { kind, connections, pipeline, value_bytes };
-                    cells.extend([Kind::Get, Kind::Set].map(cell));
+                    let workload = |kind| Self { kind, connections, pipeline, value_bytes };
+                    workloads.extend([Kind::Get, Kind::Set].map(workload));
                 }
             }
         }
         if durability == Durability::Always {
             let kind = Kind::GetBesideSet;
-            cells.push(Self { kind, connections: 50, pipeline: 1, value_bytes: 256 });
+            workloads.push(Self { kind, connections: 50, pipeline: 1, value_bytes: 256 });
         }
-        cells
+        workloads
     }
 
     /// Number of requests in flight across all connections.
@@ -141,7 +141,7 @@ impl Cell {
     }
 }
 
-impl FromStr for Cell {
+impl FromStr for Workload {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
@@ -160,7 +160,7 @@ impl FromStr for Cell {
     }
 }
 
-impl fmt::Display for Cell {
+impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, connections, pipeline, value_bytes } = self;
         let name = kind.to_possible_value().ok_or(fmt::Error)?;
@@ -173,27 +173,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cells_round_trip_and_malformed_cells_are_rejected() {
+    fn workloads_round_trip_and_malformed_workloads_are_rejected() {
         for text in
             ["set,1,16,256", "get,5000,10000,1048576", "get-beside-set,50,1,256", "multi,1,1,1"]
         {
-            assert_eq!(text.parse::<Cell>().unwrap().to_string(), text);
+            assert_eq!(text.parse::<Workload>().unwrap().to_string(), text);
         }
         for text in ["", "set", "set,1,1", "set,1,1,1,1", "del,1,1,1", "set,0,1,1", "set,1,1,-1"] {
-            assert!(text.parse::<Cell>().is_err(), "{text}");
+            assert!(text.parse::<Workload>().is_err(), "{text}");
         }
     }
 
     #[test]
     fn a_full_run_has_each_combination_once() {
-        let cells = Cell::all(Durability::Always);
-        assert_eq!(cells.len(), 2 * 27 + 1);
-        assert!(cells.iter().enumerate().all(|(n, cell)| !cells[..n].contains(cell)));
+        let workloads = Workload::all(Durability::Always);
+        assert_eq!(workloads.len(), 2 * 27 + 1);
+        assert!(
+            workloads.iter().enumerate().all(|(n, workload)| !workloads[..n].contains(workload))
+        );
     }
 
     #[test]
     fn a_goal_depends_on_the_system_compared_with() {
-        for (cell, side, expected) in [
+        for (workload, side, expected) in [
             ("safe-set,50,1,16", ETCD, Some(3.0)),
             ("safe-set,50,1,16", REDIS, Some(1.0)),
             ("safe-set,1,1,16", SHARDED_REDIS, Some(1.0)),
@@ -201,15 +203,15 @@ mod tests {
             ("get,50,1,16", UNREPLICATED, Some(0.95)),
             ("multi,1,1,16", BEFORE, Some(0.97)),
         ] {
-            let goal = cell.parse::<Cell>().unwrap().goal(Durability::Always, side);
-            assert_eq!(goal, expected, "{cell} {side}");
+            let goal = workload.parse::<Workload>().unwrap().goal(Durability::Always, side);
+            assert_eq!(goal, expected, "{workload} {side}");
         }
     }
 
     #[test]
     fn goals_depend_on_durability_and_workload() {
         use Durability::{Always, Everysec};
-        for (durability, cell, expected) in [
+        for (durability, workload, expected) in [
             (Everysec, "set,1,1,16", Some(1.0)),
             (Everysec, "get,200,100,1024", Some(1.0)),
             (Always, "set,1,1,16", None),
@@ -217,8 +219,8 @@ mod tests {
             (Always, "get,50,1,16", None),
             (Always, "get-beside-set,50,1,256", Some(5.0)),
         ] {
-            let goal = cell.parse::<Cell>().unwrap().goal(durability, NUTCRACKER);
-            assert_eq!(goal, expected, "{durability:?} {cell}");
+            let goal = workload.parse::<Workload>().unwrap().goal(durability, NUTCRACKER);
+            assert_eq!(goal, expected, "{durability:?} {workload}");
         }
     }
 }
