@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use crate::tests::{client, error_response};
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn only_a_failed_list_makes_the_cache_stale() {
         let n_requests = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&n_requests);

@@ -47,7 +47,7 @@ impl FakeApiServer {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_of_two_candidates_leads_until_it_releases_the_lease() {
     let api_server = FakeApiServer::default();
     let (mut first, mut second) = (api_server.candidate("first"), api_server.candidate("second"));
