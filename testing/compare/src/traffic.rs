@@ -7,9 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::redis_client::protocol::{Owners, Random, Redirection, command, key, value};
-use crate::redis_client::{Connection, Reply};
 use anyhow::{anyhow, bail};
+use shell::rng::SplitMix64;
+
+use crate::redis_client::protocol::{Owners, Redirection, command, key, value};
+use crate::redis_client::{Connection, Reply};
 
 const CLIENTS: u64 = 8;
 /// Maximum number of redirections for one command.
@@ -37,7 +39,9 @@ pub(crate) fn during<T>(
         let clients: Vec<_> = (0..CLIENTS)
             .map(|seed| {
                 let client = Client { owners: owners.clone(), connections: BTreeMap::new() };
-                scope.spawn(move || client.run(Random(seed), keys, value_bytes, should_stop))
+                scope.spawn(move || {
+                    client.run(SplitMix64::new(seed), keys, value_bytes, should_stop)
+                })
             })
             .collect();
         let result = action();
@@ -71,14 +75,14 @@ impl Client {
     /// Sends commands until stopped. Returns their latencies and the error count.
     fn run(
         mut self,
-        mut random: Random,
+        mut random: SplitMix64,
         keys: u64,
         value_bytes: u32,
         should_stop: &AtomicBool,
     ) -> anyhow::Result<(Vec<Duration>, u64)> {
         let (mut latencies, mut errors) = (Vec::new(), 0);
         while !should_stop.load(Ordering::Relaxed) {
-            let (number, is_read) = (random.next() % keys, random.next().is_multiple_of(2));
+            let (number, is_read) = (random.next_u64() % keys, random.next_u64().is_multiple_of(2));
             let key = key(number);
             let command = if is_read {
                 command(&[b"GET", key.as_bytes()])

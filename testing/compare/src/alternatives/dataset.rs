@@ -2,7 +2,9 @@
 
 use std::io::{self, BufWriter, Write};
 
-use crate::redis_client::protocol::{KEY_BYTES, Random, key};
+use shell::rng::SplitMix64;
+
+use crate::redis_client::protocol::{KEY_BYTES, key};
 
 pub(super) const VALUE_BYTES: u32 = 1_000;
 /// Values are slices of one text, so that generating them costs no more than reading a file. The
@@ -22,12 +24,13 @@ pub(super) struct Dataset {
 impl Dataset {
     pub(super) fn new(keys: u64) -> Self {
         let length = keys.saturating_mul(VALUE_BYTES.into()).min(MAX_TEXT_BYTES) as usize;
-        let (mut random, mut text) = (Random(0), Vec::new());
+        let (mut random, mut text) = (SplitMix64::new(0), Vec::new());
         for field in FIELDS.iter().cycle() {
             if text.len() >= length {
                 break;
             }
-            let bytes = [random.next(), random.next()].into_iter().flat_map(u64::to_le_bytes);
+            let bytes =
+                [random.next_u64(), random.next_u64()].into_iter().flat_map(u64::to_le_bytes);
             text.extend(["\"", field, "\":\""].into_iter().flat_map(str::bytes));
             text.extend(bytes.map(|byte| ALPHABET[usize::from(byte) % ALPHABET.len()]));
             text.extend(b"\",");

@@ -7,13 +7,14 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use shell::rng::SplitMix64;
 
 use super::etcd::{self, frames};
 use super::redis_benchmark::BenchmarkResult;
 use super::transactions::run_clients;
 use super::workload::Workload;
 use crate::redis_client::Connection;
-use crate::redis_client::protocol::{Owners, Random, command, key, value};
+use crate::redis_client::protocol::{Owners, command, key, value};
 
 /// Key-value pairs that a client sends in one pipeline.
 type Batch = Vec<(String, Vec<u8>)>;
@@ -40,9 +41,9 @@ pub(crate) fn benchmark(
     requests: u64,
     keys: u64,
 ) -> anyhow::Result<(BenchmarkResult, f64)> {
-    let mut random = Random(requests);
+    let mut random = SplitMix64::new(requests);
     let mut pair = || {
-        let number = random.next() % keys;
+        let number = random.next_u64() % keys;
         (key(number), value(number, workload.value_bytes))
     };
     let mut batch = || (0..workload.pipeline).map(|_| pair()).collect::<Batch>();

@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 use std::{process, thread};
 
 use anyhow::{anyhow, ensure};
+use shell::rng::SplitMix64;
 
 use super::redis_benchmark::BenchmarkResult;
 use super::workload::Workload;
 use crate::processes::cpu_seconds;
 use crate::redis_client::Connection;
-use crate::redis_client::protocol::{Random, command, key, value};
+use crate::redis_client::protocol::{command, key, value};
 use crate::traffic::percentile;
 
 /// Runs one pipelining client per connection of the workload.
@@ -20,8 +21,9 @@ pub(crate) fn benchmark(
     requests: u64,
     keys: u64,
 ) -> anyhow::Result<(BenchmarkResult, f64)> {
-    let client =
-        |seed| move || client(workload, port, requests / workload.in_flight(), keys, Random(seed));
+    let client = |seed| {
+        move || client(workload, port, requests / workload.in_flight(), keys, SplitMix64::new(seed))
+    };
     run_clients(workload, (0..workload.connections.into()).map(client).collect())
 }
 
@@ -55,12 +57,12 @@ fn client(
     port: u16,
     times: u64,
     keys: u64,
-    mut random: Random,
+    mut random: SplitMix64,
 ) -> anyhow::Result<Vec<Duration>> {
     let (mut connection, mut latencies) = (Connection::open(port)?, Vec::new());
     for _ in 0..times {
         let chosen: Vec<_> = (0..workload.pipeline)
-            .map(|_| random.next() % keys)
+            .map(|_| random.next_u64() % keys)
             .map(|number| (key(number), value(number, workload.value_bytes)))
             .collect();
         let exchanges: Vec<_> = chosen.iter().map(|(key, value)| exchange(key, value)).collect();

@@ -1,6 +1,7 @@
 //! Pure. The subset of RESP and Redis Cluster that the load generators use, and their test data.
 
 use crc::{CRC_16_XMODEM, Crc};
+use shell::rng::SplitMix64;
 
 /// Number of hash slots in a Redis Cluster.
 pub(crate) const SLOTS: u16 = 16_384;
@@ -25,21 +26,9 @@ pub(crate) fn key(number: u64) -> String {
 
 /// Returns an incompressible value determined by `number`.
 pub(crate) fn value(number: u64, bytes: u32) -> Vec<u8> {
-    let mut random = Random(number);
-    let stream = (0..bytes.div_ceil(8)).flat_map(|_| random.next().to_le_bytes());
+    let mut random = SplitMix64::new(number);
+    let stream = (0..bytes.div_ceil(8)).flat_map(|_| random.next_u64().to_le_bytes());
     stream.take(bytes as usize).collect()
-}
-
-/// A seeded SplitMix64 pseudorandom number generator.
-pub(crate) struct Random(pub(crate) u64);
-
-impl Random {
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let bits = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bits ^ (bits >> 31)
-    }
 }
 
 /// Maps each hash slot to the port of its Redis Cluster master, or all slots to a single port.

@@ -1,8 +1,9 @@
 //! Pure. The commands of the collections benchmark. Each workload keeps the size of its collection.
 
 use clap::ValueEnum;
+use shell::rng::SplitMix64;
 
-use crate::redis_client::protocol::{Random, command};
+use crate::redis_client::protocol::command;
 
 /// Scores are uniformly distributed below this.
 const MAX_SCORE: u64 = 1_000_000_000;
@@ -51,7 +52,7 @@ pub(super) struct Commands {
     workload: Workload,
     size: u64,
     connection: u32,
-    random: Random,
+    random: SplitMix64,
     /// The command that restores the size of the collection after the previous one.
     undo: Option<(String, Expected)>,
 }
@@ -62,8 +63,8 @@ fn name(number: u64) -> String {
 }
 
 /// A value or a list element, of 32 bytes.
-fn value(random: &mut Random) -> String {
-    format!("{:016x}{:016x}", random.next(), random.next())
+fn value(random: &mut SplitMix64) -> String {
+    format!("{:016x}{:016x}", random.next_u64(), random.next_u64())
 }
 
 pub(super) fn encode(line: &str) -> Vec<u8> {
@@ -79,12 +80,12 @@ impl Type {
 
     /// The commands that create a collection of `size` elements.
     pub(super) fn fill(self, size: u64) -> impl Iterator<Item = Vec<u8>> {
-        let mut random = Random(size);
+        let mut random = SplitMix64::new(size);
         (0..size).step_by(FILL_BATCH as usize).map(move |start| {
             let elements = (start..size.min(start + FILL_BATCH)).map(|number| match self {
                 Self::List => value(&mut random),
                 Self::Set => name(number),
-                Self::SortedSet => format!("{} {}", random.next() % MAX_SCORE, name(number)),
+                Self::SortedSet => format!("{} {}", random.next_u64() % MAX_SCORE, name(number)),
                 Self::Hash => format!("{} {}", name(number), value(&mut random)),
             });
             let elements = elements.collect::<Vec<_>>().join(" ");
@@ -139,7 +140,7 @@ impl Workload {
 impl Commands {
     /// Runs on the same server need different seeds, or they would write what is already there.
     pub(super) fn new(workload: Workload, size: u64, connection: u32, seed: u64) -> Self {
-        let random = Random(seed << 32 | u64::from(connection));
+        let random = SplitMix64::new(seed << 32 | u64::from(connection));
         Self { workload, size, connection, random, undo: None }
     }
 
@@ -156,8 +157,8 @@ impl Commands {
 
     fn start(&mut self) -> (String, Expected) {
         let key = self.workload.data_type().key(self.size);
-        let name = name(self.random.next() % self.size);
-        let score = self.random.next() % MAX_SCORE;
+        let name = name(self.random.next_u64() % self.size);
+        let score = self.random.next_u64() % MAX_SCORE;
         match self.workload {
             Workload::Zrange => (format!("ZRANGE {key} 0 9"), Expected::Array),
             Workload::ZrangeByscore => {
