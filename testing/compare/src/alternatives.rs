@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask peers`: benchmarks ringkv against similar systems in one run, and lists the
-//! performance goals that it misses.
+//! Shell. Benchmarks ringkv against similar systems in one run, and lists the performance goals
+//! that it misses.
 
 mod backup;
 mod cached;
@@ -20,14 +20,15 @@ mod results;
 mod transactions;
 mod workload;
 
-use std::num::{NonZeroU32, NonZeroU64};
-use std::path::{Path, PathBuf};
+use std::ffi::OsStr;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
-use clap::{Parser, Subcommand};
+use clap::Subcommand;
 use stages::{conda, packages, release};
 
+use crate::GlobalOptions;
 use crate::goals::{self, Figure, missed};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{command, data_directory, output_of};
@@ -49,36 +50,8 @@ const ENVIRONMENT_SCRIPT: &str = "nproc; grep -m 1 'model name' /proc/cpuinfo; c
     redis-server --version; nutcracker --version 2>&1 | head -n 1; \"$0\" --version";
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Benchmark ringkv against similar systems on this machine.
-///
-/// Absolute numbers vary between machines, so compare the ratios. All systems stay up and are
-/// measured in turn. Missed goals are listed at the end, but do not fail the command.
-///
-/// Requires the Debian packages nutcracker, redis-server, redis-tools and util-linux; `copies` also
-/// requires etcd-server. Valkey and Kvrocks are installed with micromamba.
-#[derive(Debug, Parser)]
-#[command(bin_name = "cargo xtask peers", no_binary_name = true)]
-struct Options {
-    #[command(subcommand)]
-    comparison: Comparison,
-    /// Number of keys to preload and access [default: 1000000; for copies and tls 100000; for
-    /// cached 1500000]
-    #[arg(long, value_name = "N", global = true)]
-    keys: Option<NonZeroU64>,
-    /// Throttle the disk to N writes per second for all processes, like a cloud volume; requires
-    /// root and cgroup v1
-    #[arg(long, value_name = "N", global = true)]
-    disk_writes: Option<NonZeroU32>,
-    /// The ringkv binary [default: build one with the dist profile]
-    #[arg(long, value_name = "FILE", global = true)]
-    program: Option<PathBuf>,
-    /// Do not install system packages
-    #[arg(long, global = true)]
-    no_install: bool,
-}
-
 #[derive(Debug, Subcommand)]
-enum Comparison {
+pub(crate) enum Comparison {
     /// End to end: ringkv with 5 shards, nutcracker with 5 redis-servers, and a single redis-server
     /// without a proxy; a full run takes about 45 minutes
     Path(path::EndToEndBenchmark),
@@ -143,34 +116,34 @@ pub(crate) struct Report {
     failures: Vec<String>,
 }
 
-/// Runs the comparison selected by the arguments and prints its result tables.
+/// Runs a comparison and prints its result tables.
 ///
 /// # Errors
 /// Fails if setup or any measurement fails. A missed goal is not an error.
-pub fn run(args: &[String]) -> anyhow::Result<()> {
-    let options = Options::parse_from(args);
-    packages::ensure_installed(&PROGRAMS, !options.no_install)?;
+pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::Result<()> {
+    packages::ensure_installed(&PROGRAMS, options.install)?;
     if matches!(
-        &options.comparison,
+        comparison,
         Comparison::Collections(_) | Comparison::Cached(_) | Comparison::Disk(_)
     ) {
-        programs::kvrocks_environment().install(!options.no_install)?;
+        programs::kvrocks_environment().install(options.install)?;
     }
-    if matches!(&options.comparison, Comparison::Copies(copies) if copies.has_etcd()) {
-        packages::ensure_installed(&[("etcd", "etcd-server")], !options.no_install)?;
+    if matches!(comparison, Comparison::Copies(copies) if copies.has_etcd()) {
+        packages::ensure_installed(&[("etcd", "etcd-server")], options.install)?;
     }
-    if matches!(&options.comparison, Comparison::Tls(_) | Comparison::Cached(_)) {
-        conda::test_servers().install(!options.no_install)?;
+    if matches!(comparison, Comparison::Tls(_) | Comparison::Cached(_)) {
+        conda::test_servers().install(options.install)?;
     }
     let program = release::given_or_built(options.program.as_deref())?;
-    let directory = data_directory("peers")?;
+    let directory = data_directory("compare")?;
     let throttle =
         options.disk_writes.map(|writes| disk::DiskThrottle::new(writes, directory.path()));
     let _throttle = throttle.transpose()?;
     let conditions =
         output_of(command("sh", COMMAND_TIMEOUT).args(["-c", ENVIRONMENT_SCRIPT]).arg(&program))?;
-    println!("{conditions}cargo xtask peers {}", args.join(" "));
-    let keys = match (options.keys, &options.comparison) {
+    let args: Vec<_> = std::env::args_os().skip(1).collect();
+    println!("{conditions}cargo xtask bench {}", args.join(OsStr::new(" ")).display());
+    let keys = match (options.keys, comparison) {
         (Some(keys), _) => keys.get(),
         (None, Comparison::Copies(_) | Comparison::Tls(_)) => 100_000,
         (None, Comparison::Backup(backup)) => backup.keys(),
@@ -179,7 +152,7 @@ pub fn run(args: &[String]) -> anyhow::Result<()> {
     };
     let setup = Setup { program: &program, directory: directory.path(), keys };
     let mut report = Report::default();
-    let result = match &options.comparison {
+    let result = match comparison {
         Comparison::Path(path) => path.run(&setup, &mut report),
         Comparison::Copies(copies) => copies.run(&setup, &mut report),
         Comparison::Moving(moving) => moving.run(&setup, &mut report),
@@ -187,7 +160,7 @@ pub fn run(args: &[String]) -> anyhow::Result<()> {
         Comparison::Tls(tls) => tls.run(&setup, &mut report),
         Comparison::Collections(collections) => collections.run(&setup, &mut report),
         Comparison::Cached(cached) => cached.run(&setup, &mut report),
-        Comparison::Disk(disk) => disk.run(&setup, !options.no_install, &mut report),
+        Comparison::Disk(disk) => disk.run(&setup, options.install, &mut report),
     };
     report.print();
     result?;

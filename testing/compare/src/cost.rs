@@ -1,16 +1,17 @@
-//! Shell. `cargo xtask cost`: measures memory use when idle, with many connections, and with far
-//! more data than cache, as well as startup time with and without data.
+//! Shell. `cargo xtask bench cost`: measures memory use when idle, with many connections, and with
+//! far more data than cache, as well as startup time with and without data.
 
 use std::num::{NonZeroU32, NonZeroU64};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use clap::Parser;
+use clap::Args;
 use rustix::process::Signal;
 use stages::release;
 
+use crate::GlobalOptions;
 use crate::goals::{Figure, Goal, table};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{data_directory, memory_of, signal, wait_until};
@@ -18,6 +19,8 @@ use crate::redis_client::protocol::{KEY_BYTES, Owners};
 use crate::redis_client::{Connection, read, write_all};
 use crate::rounds::Spread;
 
+/// The number of keys that are loaded into one shard, unless `--keys` is given.
+const DEFAULT_KEYS: u64 = 5_000_000;
 const VALUE_BYTES: u32 = 100;
 const STARTS: usize = 3;
 /// Idle time before memory is sampled.
@@ -27,32 +30,24 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Flags that give the router and each shard its own process, so that each can be measured.
 const APART: &str = "--apart --durability everysec";
 
-/// Measure the memory use of shards, routers and connections, and startup time.
-#[derive(Debug, Parser)]
-#[command(bin_name = "cargo xtask cost", no_binary_name = true)]
-struct Options {
-    /// Number of keys, with 100-byte values, to load into one shard
-    #[arg(long, value_name = "N", default_value = "5000000")]
-    keys: NonZeroU64,
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// Number of idle connections to one router; the default is the router's limit
     #[arg(long, value_name = "N", default_value = "10000")]
     connections: NonZeroU32,
-    /// Use this ringkv binary instead of building one
-    #[arg(long, value_name = "FILE")]
-    program: Option<PathBuf>,
 }
 
 /// Runs the measurements and prints a table.
 ///
 /// # Errors
 /// Fails if setup or a measurement fails. A missed goal is not an error.
-pub fn run(args: &[String]) -> anyhow::Result<()> {
-    let options = Options::parse_from(args);
-    let program = release::given_or_built(options.program.as_deref())?;
+pub(crate) fn run(options: &Options, global: &GlobalOptions) -> anyhow::Result<()> {
+    let program = release::given_or_built(global.program.as_deref())?;
     let directory = data_directory("cost")?;
     let mut figures = vec![start(&program, directory.path())?];
     figures.extend(idle(&program, directory.path(), options.connections.get())?);
-    figures.extend(data(&program, directory.path(), options.keys.get())?);
+    let keys = global.keys.map_or(DEFAULT_KEYS, NonZeroU64::get);
+    figures.extend(data(&program, directory.path(), keys)?);
     println!("\n{}", table(&figures));
     Ok(())
 }

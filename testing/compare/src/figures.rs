@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask figures`: reproduces every figure of the project's original report as a CSV
-//! table and an SVG chart.
+//! Shell. `cargo xtask bench figures`: reproduces every figure of the project's original report as
+//! a CSV table and an SVG chart.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,9 +8,10 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use clap::{Parser, value_parser};
+use clap::{Args, value_parser};
 use stages::{release, root};
 
+use crate::GlobalOptions;
 use crate::local_cluster::LocalCluster;
 use crate::processes::{Process, command, data_directory, output_of, wait_until};
 use crate::redis_client::protocol::Owners;
@@ -29,19 +30,14 @@ const KEY_COUNT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the load runs before the cluster is scaled up.
 const BEFORE_GROWTH: Duration = Duration::from_secs(4);
 
-/// Reproduce the original report's figures as tables and charts.
-#[derive(Debug, Parser)]
-#[command(bin_name = "cargo xtask figures", no_binary_name = true)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// Only the figure with this number in the report; 7 is scaling under load
     #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(1..=7))]
     only: Option<u8>,
     /// Output directory, relative to the repository root
     #[arg(long, value_name = "DIR", default_value = "docs/figures")]
     out: PathBuf,
-    /// Use this ringkv binary instead of building one
-    #[arg(long, value_name = "FILE")]
-    program: Option<PathBuf>,
 }
 
 /// A figure's number in the report, file stem, title, and measurement function.
@@ -75,11 +71,11 @@ const FIGURES: [Figure; 9] = [
 ///
 /// # Errors
 /// Fails if a measurement fails or its output cannot be written.
-pub fn run(args: &[String]) -> anyhow::Result<()> {
-    let options = Options::parse_from(args);
-    let out = root().join(options.out);
+pub(crate) fn run(options: &Options, global: &GlobalOptions) -> anyhow::Result<()> {
+    ensure!(global.keys.is_none(), "each figure has a fixed number of keys; omit --keys");
+    let out = root().join(&options.out);
     fs::create_dir_all(&out).with_context(|| out.display().to_string())?;
-    let program = release::given_or_built(options.program.as_deref())?;
+    let program = release::given_or_built(global.program.as_deref())?;
     let directory = data_directory("figures")?;
     for (number, name, title, measure) in FIGURES {
         if options.only.is_some_and(|only| only != number) {

@@ -26,7 +26,7 @@ impl MemoryLimit {
         let memberships = fs::read_to_string("/proc/self/cgroup")?;
         let parent = memberships.lines().find_map(|line| line.split_once(":memory:"));
         let (_, parent) = parent.context("a memory limit needs cgroup v1")?;
-        let path = format!("/sys/fs/cgroup/memory{parent}/peers-{name}-{}", std::process::id());
+        let path = format!("/sys/fs/cgroup/memory{parent}/bench-{name}-{}", std::process::id());
         fs::create_dir(&path).with_context(|| format!("cannot create {path}; this needs root"))?;
         let limit = Self(path.into());
         fs::write(limit.0.join("memory.limit_in_bytes"), n_bytes.to_string())?;

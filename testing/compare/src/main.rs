@@ -1,0 +1,119 @@
+//! Shell. `cargo xtask bench`: benchmarks ringkv against similar systems, and measures its resource
+//! usage.
+
+mod alternatives;
+mod cost;
+mod figures;
+mod goals;
+mod local_cluster;
+mod processes;
+mod redis_client;
+mod rounds;
+mod table;
+mod traffic;
+
+use std::num::{NonZeroU32, NonZeroU64};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::ensure;
+use clap::{Args, Parser, Subcommand};
+
+/// Benchmark ringkv on this machine, alone or against similar systems.
+///
+/// Absolute numbers vary between machines, so compare the ratios. All systems stay up and are
+/// measured in turn. Missed goals are listed at the end, but do not fail the command.
+///
+/// The comparisons require the Debian packages nutcracker, redis-server, redis-tools and
+/// util-linux; `copies` also requires etcd-server. Valkey and Kvrocks come from conda-forge.
+/// Nothing is installed without --install.
+#[derive(Debug, Parser)]
+#[command(bin_name = "cargo xtask bench")]
+struct Cli {
+    #[command(subcommand)]
+    benchmark: Benchmark,
+    #[command(flatten)]
+    options: GlobalOptions,
+}
+
+#[derive(Debug, Subcommand)]
+enum Benchmark {
+    #[command(flatten)]
+    Comparison(alternatives::Comparison),
+    /// Key distribution, throughput and latency of ringkv alone, as tables and charts
+    Figures(figures::Options),
+    /// Memory use of shards, routers and connections, and startup time
+    Cost(cost::Options),
+}
+
+#[derive(Debug, Args)]
+struct GlobalOptions {
+    /// Number of keys to preload and access [default: 1000000; for copies and tls 100000; for
+    /// cached 1500000; for cost 5000000]
+    #[arg(long, value_name = "N", global = true)]
+    keys: Option<NonZeroU64>,
+    /// Throttle the disk to N writes per second for all processes of a comparison, like a cloud
+    /// volume; requires root and cgroup v1
+    #[arg(long, value_name = "N", global = true)]
+    disk_writes: Option<NonZeroU32>,
+    /// The ringkv binary [default: build one with the dist profile]
+    #[arg(long, value_name = "FILE", global = true)]
+    program: Option<PathBuf>,
+    /// Install missing programs with apt-get and micromamba
+    #[arg(long, global = true)]
+    install: bool,
+    /// The default; accepted so that existing scripts keep working
+    #[arg(long, global = true, hide = true, conflicts_with = "install")]
+    no_install: bool,
+}
+
+fn main() -> ExitCode {
+    match run(&Cli::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(Cli { benchmark, options: global }: &Cli) -> anyhow::Result<()> {
+    ensure!(
+        global.disk_writes.is_none() || matches!(benchmark, Benchmark::Comparison(_)),
+        "--disk-writes applies only to comparisons; omit it"
+    );
+    match benchmark {
+        Benchmark::Comparison(comparison) => alternatives::run(comparison, global),
+        Benchmark::Figures(options) => figures::run(options, global),
+        Benchmark::Cost(options) => cost::run(options, global),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    fn parse(args: &str) -> Cli {
+        Cli::try_parse_from(["compare"].into_iter().chain(args.split(' '))).unwrap()
+    }
+
+    #[test]
+    fn the_command_line_definition_is_consistent() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn packages_are_installed_only_on_request() {
+        assert!(!parse("path").options.install);
+        assert!(!parse("path --no-install").options.install);
+        assert!(parse("path --install").options.install);
+    }
+
+    #[test]
+    fn cell_is_an_alias_of_workload() {
+        let parsed = |flag| format!("{:?}", parse(&format!("path {flag} set,50,16,256")));
+        assert_eq!(parsed("--cell"), parsed("--workload"));
+    }
+}
