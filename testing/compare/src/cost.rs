@@ -10,11 +10,12 @@ use anyhow::{Context, bail};
 use clap::Args;
 use rustix::process::Signal;
 use stages::release;
+use testkit::try_until;
 
 use crate::GlobalOptions;
 use crate::goals::{Figure, Goal, table};
 use crate::local_cluster::LocalCluster;
-use crate::processes::{data_directory, memory_of, signal, wait_until};
+use crate::processes::{data_directory, memory_of, signal};
 use crate::redis_client::protocol::{KEY_BYTES, Owners};
 use crate::redis_client::{Connection, read, write_all};
 use crate::rounds::Spread;
@@ -136,7 +137,7 @@ fn data(program: &Path, directory: &Path, keys: u64) -> anyhow::Result<[Figure; 
 /// Polls until the last key can be read.
 fn wait_for_data(port: u16, keys: u64) -> anyhow::Result<()> {
     let last = std::iter::once(keys - 1);
-    wait_until("the last key to be readable", RECOVERY_TIMEOUT, || {
+    try_until("the last key is readable", RECOVERY_TIMEOUT, || {
         Ok(read(&Owners::of(&[port]), &last, VALUE_BYTES).is_ok())
     })
 }

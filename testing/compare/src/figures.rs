@@ -10,10 +10,11 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
 use stages::{release, root};
+use testkit::try_until;
 
 use crate::GlobalOptions;
 use crate::local_cluster::LocalCluster;
-use crate::processes::{Process, command, data_directory, output_of, wait_until};
+use crate::processes::{Process, command, data_directory, output_of};
 use crate::redis_client::protocol::Owners;
 use crate::redis_client::write_all;
 
@@ -191,7 +192,7 @@ impl FigureRun<'_> {
 /// until the total is [`KEYS`].
 fn keys_per_shard(cluster: &LocalCluster) -> anyhow::Result<BTreeMap<String, u64>> {
     let mut keys = BTreeMap::new();
-    wait_until("all written keys to be counted", KEY_COUNT_TIMEOUT, || {
+    try_until("all written keys are counted", KEY_COUNT_TIMEOUT, || {
         let shards = cluster.status()?.shards.into_iter();
         keys = shards.map(|shard| (shard.name, shard.keys)).collect();
         Ok(keys.values().sum::<u64>() == KEYS)

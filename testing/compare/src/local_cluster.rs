@@ -1,4 +1,4 @@
-//! Shell. Runs a `ringkv local` cluster on free ports for a measurement.
+//! Shell. Scales and inspects a `ringkv local` cluster for a measurement.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -6,12 +6,8 @@ use std::time::Duration;
 use anyhow::Context;
 use serde::Deserialize;
 
-use crate::processes::{Process, children_of, command, free_ports, output_of};
+use crate::processes::{bound_to_parent, children_of, command, output_of};
 
-/// Timeout from launch until clients can connect.
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// The output that signals readiness.
-const READY: &str = "ringkv is ready";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 const SCALE_TIMEOUT: Duration = Duration::from_secs(1_800);
 
@@ -22,7 +18,7 @@ pub(crate) struct LocalCluster {
     /// Base URL of the HTTP API.
     pub(crate) url: String,
     program: PathBuf,
-    process: Process,
+    process: testkit::LocalCluster,
 }
 
 /// The fields of `ringkv status --json` that the measurements use.
@@ -68,14 +64,10 @@ impl LocalCluster {
         shards: usize,
         extra_flags: &str,
     ) -> anyhow::Result<Self> {
-        let [port, http] = free_ports()?;
-        let args = format!(
-            "local --nodes {shards} --data data --resp-port {port} --http-port {http} {extra_flags}"
-        );
-        let mut process = Process::start(name, parent, program, args.split_whitespace())?;
-        process.wait_ready(READY_TIMEOUT, |local| local.output().contains(READY))?;
-        let url = format!("http://127.0.0.1:{http}");
-        Ok(Self { port, url, program: program.to_owned(), process })
+        let options = format!("--nodes {shards} {extra_flags}");
+        let command = bound_to_parent(program);
+        let process = testkit::LocalCluster::start_with(command, &parent.join(name), &options)?;
+        Ok(Self { port: process.resp, url: process.url(), program: program.to_owned(), process })
     }
 
     /// Changes the shard count and waits for the rebalance to finish.

@@ -4,12 +4,10 @@ mod proc_files;
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -17,12 +15,12 @@ use stages::processes::Stat;
 pub(crate) use stages::processes::output_of;
 use stages::{log_tail, release};
 use tempfile::TempDir;
+use testkit::try_until;
 
 pub(crate) use proc_files::Memory;
 
 /// Grace period between SIGTERM and SIGKILL.
 const GRACE_PERIOD: Duration = Duration::from_secs(15);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Creates an empty data directory on the same disk as the build output. It is removed on drop, or
 /// by the next run if this process is killed.
@@ -33,32 +31,11 @@ pub(crate) fn data_directory(task: &str) -> anyhow::Result<TempDir> {
     directory.with_context(|| format!("cannot create {task} in {}", parent.display()))
 }
 
-/// Returns ports that were free at the time of the call.
-pub(crate) fn free_ports<const N: usize>() -> io::Result<[u16; N]> {
-    let listeners = [(); N].map(|()| TcpListener::bind(("127.0.0.1", 0)));
-    let mut ports = [0; N];
-    for (port, listener) in ports.iter_mut().zip(listeners) {
-        *port = listener?.local_addr()?.port();
-    }
-    Ok(ports)
-}
-
-/// Polls until the condition holds. Fails on timeout or if the condition returns an error.
-pub(crate) fn wait_until(
-    label: &str,
-    timeout: Duration,
-    mut holds: impl FnMut() -> anyhow::Result<bool>,
-) -> anyhow::Result<()> {
-    let started = Instant::now();
-    while !holds()? {
-        ensure!(
-            started.elapsed() < timeout,
-            "timed out after {} s waiting for {label}",
-            timeout.as_secs()
-        );
-        sleep(POLL_INTERVAL);
-    }
-    Ok(())
+/// Builds a command that is killed if this process dies.
+pub(crate) fn bound_to_parent(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL", "--"]).arg(program);
+    command
 }
 
 /// Builds a command that is killed if it exceeds the timeout.
@@ -87,9 +64,8 @@ impl Process {
         fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let log = directory.join("log");
         let output = File::create(&log).with_context(|| log.display().to_string())?;
-        let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL", "--"]).arg(program).args(args);
-        command.current_dir(&directory).stdin(Stdio::null());
+        let mut command = bound_to_parent(program);
+        command.args(args).current_dir(&directory).stdin(Stdio::null());
         command.stdout(output.try_clone()?).stderr(output);
         let child = command.spawn().with_context(|| format!("cannot start {name}"))?;
         Ok(Self { name: name.to_owned(), child, log })
@@ -114,7 +90,7 @@ impl Process {
         timeout: Duration,
         is_ready: impl Fn(&Self) -> bool,
     ) -> anyhow::Result<()> {
-        let waited = wait_until("readiness", timeout, || {
+        let waited = try_until("it is ready", timeout, || {
             if let Some(status) = self.child.try_wait()? {
                 bail!("the process exited: {status}");
             }
@@ -125,7 +101,7 @@ impl Process {
 
     /// Waits for the process to exit, and fails unless it succeeds.
     pub(crate) fn wait_for_success(&mut self, timeout: Duration) -> anyhow::Result<()> {
-        wait_until(&format!("{} to exit", self.name), timeout, || Ok(!self.is_running()?))?;
+        try_until(&format!("{} has exited", self.name), timeout, || Ok(!self.is_running()?))?;
         let status = self.child.wait()?;
         ensure!(status.success(), "{}: {status}{}", self.name, log_tail(Some(&self.log)));
         Ok(())
@@ -137,7 +113,7 @@ impl Drop for Process {
         if matches!(self.is_running(), Ok(true)) {
             let _ = signal(self.id(), Signal::TERM);
         }
-        if wait_until("exit", GRACE_PERIOD, || Ok(!self.is_running()?)).is_err() {
+        if try_until("it has exited", GRACE_PERIOD, || Ok(!self.is_running()?)).is_err() {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
@@ -204,7 +180,7 @@ pub(crate) fn disk_bytes(directory: &Path) -> anyhow::Result<f64> {
 /// Waits until a server has finished its background work, and uses less than a tenth of a core.
 pub(crate) fn wait_until_idle(pid: u32) -> anyhow::Result<()> {
     const INTERVAL: Duration = Duration::from_millis(700);
-    wait_until(&format!("process {pid} to fall idle"), Duration::from_secs(3_600), || {
+    try_until(&format!("process {pid} is idle"), Duration::from_secs(3_600), || {
         let before = cpu_seconds(&[pid])?;
         sleep(INTERVAL);
         Ok(cpu_seconds(&[pid])? - before < INTERVAL.as_secs_f64() / 10.0)

@@ -1,17 +1,16 @@
-//! Shell. A minimal blocking RESP client for the measurements.
+//! Shell. The RESP client of the load generators, which must be faster than the servers they
+//! measure. [`testkit::Client`] is not used, because its decoder is built without optimization.
 
 pub(crate) mod protocol;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::thread;
-use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 
 use protocol::{Owners, command, key, value};
 
-const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Connections per server, and their pipeline depth, for bulk reads and writes.
 const CONNECTIONS: usize = 4;
 const PIPELINE_DEPTH: usize = 200;
@@ -29,11 +28,8 @@ pub(crate) struct Connection {
 impl Connection {
     /// Connects to a loopback port.
     pub(crate) fn open(port: u16) -> anyhow::Result<Self> {
-        let stream = TcpStream::connect(("127.0.0.1", port));
+        let stream = testkit::connect(port);
         let stream = stream.with_context(|| format!("cannot connect to port {port}"))?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
-        stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
         Ok(Self { port, stream: BufReader::new(stream) })
     }
 

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use clap::Args;
 use serde_json::Value;
+use testkit::try_until;
 
 use super::dataset::{Dataset, VALUE_BYTES};
 use super::programs::redis_servers;
@@ -20,7 +21,7 @@ use super::workload::Durability;
 use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
 use crate::local_cluster::LocalCluster;
-use crate::processes::{Process, command, cpu_seconds, memory_of, wait_until};
+use crate::processes::{Process, command, cpu_seconds, memory_of};
 use crate::redis_client::Connection;
 use crate::redis_client::protocol::Owners;
 use crate::traffic::{during, percentile};
@@ -148,7 +149,7 @@ fn bgsave(setup: &Setup<'_>, dataset: &Dataset) -> anyhow::Result<f64> {
     pipe(dataset, port)?;
     let (mut redis, started) = (Connection::open(port)?, Instant::now());
     redis.run("BGSAVE")?;
-    wait_until("BGSAVE", TRANSFER_TIMEOUT, || {
+    try_until("BGSAVE has finished", TRANSFER_TIMEOUT, || {
         let info = redis.run("INFO persistence")?;
         ensure!(info.contains("rdb_last_bgsave_status:ok"), "BGSAVE failed: {info}");
         Ok(info.contains("rdb_bgsave_in_progress:0"))
@@ -172,7 +173,7 @@ pub(super) fn pipe(dataset: &Dataset, port: u16) -> anyhow::Result<f64> {
 
 /// Waits for the compactions that follow a bulk load.
 fn wait_until_idle(cluster: &LocalCluster) -> anyhow::Result<()> {
-    wait_until("the cluster to become idle", TRANSFER_TIMEOUT, || {
+    try_until("the cluster is idle", TRANSFER_TIMEOUT, || {
         let before = cpu_seconds(&[cluster.supervisor()])?;
         sleep(IDLE_WINDOW);
         let used = cpu_seconds(&[cluster.supervisor()])? - before;
@@ -201,7 +202,7 @@ fn ringkv(
     let args = [words, &[location, "--url", &cluster.url, "--result-file", "result.json"]].concat();
     let (started, mut peak_mib) = (Instant::now(), f64::NAN);
     let mut process = Process::start("command", setup.directory, setup.program, args)?;
-    wait_until("the command to exit", TRANSFER_TIMEOUT, || {
+    try_until("the command has exited", TRANSFER_TIMEOUT, || {
         peak_mib = memory_of(process.id()).map_or(peak_mib, |memory| memory.peak_mib);
         Ok(!process.is_running()?)
     })?;

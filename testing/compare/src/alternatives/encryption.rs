@@ -5,6 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use clap::Args;
+use testkit::free_port;
 
 use super::measurement::{MeasureOptions, Side};
 use super::programs::valkey;
@@ -14,7 +15,7 @@ use super::workload::{Durability, Kind, Workload};
 use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
 use crate::local_cluster::LocalCluster;
-use crate::processes::{command, free_ports, output_of};
+use crate::processes::{command, output_of};
 use crate::rounds::Spread;
 
 const SHARDS: usize = 3;
@@ -43,7 +44,7 @@ impl TlsBenchmark {
         let apart = if self.apart { "--apart" } else { "" };
         let flags = format!("--durability {} --tls-dir ../certificates {apart}", DURABILITY.name());
         let secure = LocalCluster::start(setup.program, setup.directory, "tls", SHARDS, &flags)?;
-        let [tls_port] = free_ports()?;
+        let tls_port = free_port()?;
         let settings = format!(
             "--tls-port {tls_port} --tls-auth-clients no --tls-cert-file ../certificates/tls.crt \
              --tls-key-file ../certificates/tls.key"

@@ -8,9 +8,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use testkit::{free_port, try_until};
 
 use super::programs::Server;
-use crate::processes::{Process, free_ports, wait_until};
+use crate::processes::Process;
 use frames::FrameKind;
 
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -18,7 +19,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Starts three members with default settings.
 pub(crate) fn members(directory: &Path) -> anyhow::Result<Vec<Server>> {
-    let ports: [u16; 6] = free_ports()?;
+    let ports = (0..6).map(|_| free_port()).collect::<Result<Vec<_>, _>>()?;
     let (clients, peers) = ports.split_at(3);
     let url = |port| format!("http://127.0.0.1:{port}");
     let all: Vec<_> = peers.iter().map(|peer| format!("etcd-{peer}={}", url(peer))).collect();
@@ -41,7 +42,7 @@ pub(crate) fn members(directory: &Path) -> anyhow::Result<Vec<Server>> {
 /// extra hop.
 pub(crate) fn leader(ports: &[u16]) -> anyhow::Result<u16> {
     let mut leader = None;
-    wait_until("an etcd leader", ELECTION_TIMEOUT, || {
+    try_until("etcd has a leader", ELECTION_TIMEOUT, || {
         leader = ports.iter().copied().find(|port| is_leader(*port).unwrap_or(false));
         Ok(leader.is_some())
     })?;

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use stages::conda::{self, Environment};
+use testkit::free_port;
 
 use super::workload::Durability;
-use crate::processes::{Process, free_ports};
+use crate::processes::Process;
 use crate::redis_client::is_responding;
 
 const KVROCKS_PACKAGE: &str = "kvrocks=2.14.0";
@@ -34,7 +35,8 @@ pub(crate) fn redis_servers(
     extra_flags: &str,
 ) -> anyhow::Result<Vec<Server>> {
     let start = |index| {
-        let [port, bus] = free_ports()?;
+        let port = free_port()?;
+        let bus = free_port()?;
         let mut args = format!("--bind 127.0.0.1 --port {port} --cluster-port {bus} {extra_flags}");
         if durability != Durability::Memory {
             args.push_str(&format!(" --appendonly yes --appendfsync {}", durability.name()));
@@ -52,7 +54,8 @@ pub(crate) fn valkey(
     durability: Durability,
     settings: &str,
 ) -> anyhow::Result<Server> {
-    let ([port], fsync) = (free_ports()?, durability.name());
+    let port = free_port()?;
+    let fsync = durability.name();
     let args =
         format!("--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync {fsync} {settings}");
     let program = conda::test_servers().program("valkey-server");
@@ -63,7 +66,8 @@ pub(crate) fn valkey(
 /// Starts nutcracker in front of `servers`. They are given names so that key placement does not
 /// depend on their ports.
 pub(crate) fn nutcracker(directory: &Path, servers: &[Server]) -> anyhow::Result<Server> {
-    let [port, stats] = free_ports()?;
+    let port = free_port()?;
+    let stats = free_port()?;
     let mut config = format!(
         "ringkv:\n  listen: 127.0.0.1:{port}\n  hash: md5\n  distribution: ketama\n  \
          redis: true\n  preconnect: true\n  auto_eject_hosts: false\n  timeout: 20000\n  \
@@ -85,7 +89,8 @@ pub(crate) fn kvrocks_environment() -> Environment {
 /// Starts Kvrocks, and prints its settings. It cannot sync its log once a second, so it is left
 /// never to sync it.
 pub(crate) fn kvrocks(program: &Path, directory: &Path, settings: &str) -> anyhow::Result<Server> {
-    let ([port], settings) = (free_ports()?, format!("{settings} --rocksdb.write_options.sync no"));
+    let port = free_port()?;
+    let settings = format!("{settings} --rocksdb.write_options.sync no");
     println!("{KVROCKS_PACKAGE} {settings}");
     let args = format!("--bind 127.0.0.1 --port {port} --dir data --log-dir stdout {settings}");
     ready(Process::start("kvrocks", directory, program, args.split_whitespace())?, port)

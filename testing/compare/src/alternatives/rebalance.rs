@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use testkit::try_until;
 
 use super::programs::{pids, redis_servers};
 use super::workload::Durability;
 use super::{Report, Setup};
-use crate::processes::{command, cpu_seconds, output_of, wait_until};
+use crate::processes::{command, cpu_seconds, output_of};
 use crate::redis_client::protocol::{KEY_BYTES, Owners, SLOTS};
 use crate::redis_client::{Connection, write_all};
 use crate::rounds::Rounds;
@@ -158,7 +159,7 @@ fn redis_cluster(args: &str, timeout: Duration) -> anyhow::Result<()> {
 /// Waits until every master reports full slot coverage and sees all the others.
 fn wait_for_convergence(masters: &[u16]) -> anyhow::Result<()> {
     let known = format!("cluster_known_nodes:{}\r\n", masters.len());
-    wait_until("the Redis Cluster to converge", CONVERGENCE_TIMEOUT, || {
+    try_until("the Redis Cluster has converged", CONVERGENCE_TIMEOUT, || {
         for port in masters {
             let info = Connection::open(*port)?.run("CLUSTER INFO")?;
             if !info.contains("cluster_state:ok") || !info.contains(&known) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use testkit::try_until;
 
 use super::measurement::{MeasureOptions, Side};
 use super::programs::{Server, pids, redis_servers};
@@ -14,7 +15,7 @@ use super::replicated_writes::Protocol;
 use super::workload::{Durability, ETCD, Kind, REDIS, SHARDED_REDIS, UNREPLICATED, Workload};
 use super::{COMMAND_TIMEOUT, Report, Setup, etcd};
 use crate::local_cluster::LocalCluster;
-use crate::processes::{command, disk_bytes, output_of, proportional_mib, wait_until};
+use crate::processes::{command, disk_bytes, output_of, proportional_mib};
 use crate::redis_client::Connection;
 use cost::Cost;
 
@@ -133,7 +134,9 @@ fn replicate(servers: &[Server]) -> anyhow::Result<u16> {
         Connection::open(replica.port)?.run(&format!("REPLICAOF 127.0.0.1 {}", master.port))?;
     }
     let mut connection = Connection::open(master.port)?;
-    wait_until("replicas to sync", SYNC_TIMEOUT, || Ok(connection.run("WAIT 2 100")? == "2"))?;
+    try_until("the replicas are in sync", SYNC_TIMEOUT, || {
+        Ok(connection.run("WAIT 2 100")? == "2")
+    })?;
     Ok(master.port)
 }
 
