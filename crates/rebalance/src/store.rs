@@ -99,7 +99,10 @@ impl FileRingStore {
         if self.read()?.as_ref() != expected {
             return Err(RingStoreError::Conflict);
         }
-        durable_file::replace(&self.path, ring::with_checksum(&next.to_json()).as_bytes())
+        // A local cluster reserves this name. Any other may belong to the directory of a shard.
+        let temporary = self.path.with_extension("next");
+        let text = ring::with_checksum(&next.to_json());
+        durable_file::replace_through(&temporary, &self.path, text.as_bytes())
             .map_err(|error| self.io_error("write", &error))
     }
 

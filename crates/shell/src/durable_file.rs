@@ -6,12 +6,16 @@ use std::path::Path;
 
 /// Replaces a file atomically and durably, through a temporary file with the extension `new`.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
+    replace_through(&path.with_extension("new"), path, bytes)
+}
+
+/// Like [`replace`], through the given temporary file in the same directory.
+pub fn replace_through(temporary: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = File::create(temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     drop(file);
-    fs::rename(&new, path)?;
+    fs::rename(temporary, path)?;
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     sync_dir(parent.unwrap_or(Path::new(".")))
 }

@@ -216,7 +216,7 @@ impl ClusterFile {
 
 /// Names that are already used in DIR or DIR/logs. They are in lower case because some file systems
 /// are case-insensitive.
-const RESERVED_NAMES: [&str; 10] = [
+const RESERVED_NAMES: [&str; 9] = [
     "lock",
     "logs",
     "cluster.json",
@@ -224,8 +224,6 @@ const RESERVED_NAMES: [&str; 10] = [
     "cluster.token",
     "internal-tls",
     "ring.json",
-    "ring.new",
-    // The temporary file of older releases.
     "ring.next",
     "router",
 ];
