@@ -93,8 +93,9 @@ impl Driver {
                 tracing::warn!(%id, peer, error = text, "handoff failed; retrying");
             }
             let mut delay = self.backoff.next_delay();
-            if self.state == SourceState::Frozen {
-                delay = delay.min(MAX_FROZEN_BACKOFF);
+            if self.state == SourceState::Frozen && delay > MAX_FROZEN_BACKOFF {
+                self.backoff.reset();
+                delay = MAX_FROZEN_BACKOFF;
             }
             self.wait(delay).await;
         }
