@@ -8,8 +8,8 @@ use prometheus_client::registry::Registry;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-/// Why a plaintext connection is refused or ended. Replicas match on this text, and routers on the
-/// words "requires TLS".
+/// Why a plaintext connection is refused or ended. Replicas match on this text, and routers on its
+/// first words, through [`resp::redis::ErrorKind`].
 pub(crate) const TLS_REQUIRED: &str = "this cluster requires TLS on internal connections; connect \
                                        through a router, or with its --internal-tls-dir";
 /// How long a peer may take to send its first byte and complete the handshake. It exceeds the
@@ -53,4 +53,16 @@ pub(crate) fn registry(tls: &Tls) -> Registry {
     let mut registry = Registry::default();
     tls.register_metrics(registry.sub_registry_with_prefix("ringkv"));
     registry
+}
+
+#[cfg(test)]
+mod tests {
+    use resp::redis::ErrorKind;
+
+    use super::TLS_REQUIRED;
+
+    #[test]
+    fn routers_recognize_the_refusal() {
+        assert_eq!(ErrorKind::of(format!("ERR {TLS_REQUIRED}")), ErrorKind::TlsRequired);
+    }
 }
