@@ -116,10 +116,7 @@ pub(crate) fn run(arguments: &Arguments, install: Option<bool>) -> anyhow::Resul
     let lock = File::create(logs.join("lock"))?;
     lock.try_lock().context("another `cargo xtask test` is running here; wait for it to end")?;
 
-    let mut schedule = Schedule::new(&selected);
-    check_prerequisites(&selected, &mut schedule, options)?;
-    execute(&mut schedule, options, &logs)?;
-
+    let schedule = execute(&selected, options, &logs)?;
     let outcomes = schedule.outcomes();
     let omitted = STAGES.iter().map(|stage| stage.name);
     let omitted: Vec<&str> =
@@ -146,7 +143,7 @@ fn check_prerequisites(
 ) -> anyhow::Result<()> {
     println!("==> prerequisites");
     for stage in selected {
-        if let Err(missing) = (stage.prepare)(options) {
+        if let Some(Err(missing)) = stage.prepare.map(|prepare| prepare(options)) {
             println!("cannot run {}: {missing:#}", stage.name);
             schedule.finish(stage.name, Outcome::Skipped(format!("{missing:#}")));
         }
@@ -158,20 +155,30 @@ fn check_prerequisites(
     Ok(())
 }
 
-fn execute(schedule: &mut Schedule<'_>, options: Options, logs: &Path) -> anyhow::Result<()> {
+/// Runs the stages, and returns their schedule once all of them have ended.
+fn execute<'t>(
+    selected: &[&'t Stage],
+    options: Options,
+    logs: &Path,
+) -> anyhow::Result<Schedule<'t>> {
     let xtask = env::current_exe()?;
-    let mut running: Vec<(&Stage, StageProcess)> = Vec::new();
+    let start = |stage: &'t Stage| {
+        println!("\n==> stage {} ({}): {}", stage.name, stage.lane, stage.about);
+        let mut command = Command::new("nice");
+        command.args(["-n", stage.lane.niceness()]).arg(&xtask);
+        command.args(["stage", stage.name]).args(flags(options));
+        let log = logs.join(stage.name).with_extension("log");
+        StageProcess::start(command, &log, stage.timeout(options)).map(|process| (stage, process))
+    };
+    let mut schedule = Schedule::new(selected);
+    let mut running = Vec::from_iter(schedule.start_early().map(start).transpose()?);
+    check_prerequisites(selected, &mut schedule, options)?;
     loop {
         while let Some(stage) = schedule.start_next() {
-            println!("\n==> stage {} ({}): {}", stage.name, stage.lane, stage.about);
-            let mut command = Command::new("nice");
-            command.args(["-n", stage.lane.niceness()]).arg(&xtask);
-            command.args(["stage", stage.name]).args(flags(options));
-            let log = logs.join(stage.name).with_extension("log");
-            running.push((stage, StageProcess::start(command, &log, stage.timeout(options))?));
+            running.push(start(stage)?);
         }
         if running.is_empty() {
-            return Ok(());
+            return Ok(schedule);
         }
         thread::sleep(POLL_INTERVAL);
         let is_alone = running.len() == 1;

@@ -101,6 +101,13 @@ impl<'t> Schedule<'t> {
         Some(stage)
     }
 
+    /// Like [`Self::start_next`], for a stage that can run while prerequisites are being installed.
+    pub(super) fn start_early(&mut self) -> Option<&'t Stage> {
+        let stage = self.ready(Lane::Background).filter(|stage| stage.prepare.is_none())?;
+        self.set(stage.name, State::Running);
+        Some(stage)
+    }
+
     /// The first unfinished stage of a lane, unless it is running or waits for the other lane.
     fn ready(&self, lane: Lane) -> Option<&'t Stage> {
         let unfinished = || self.0.iter().filter(|(_, state)| !matches!(state, State::Ended(_)));

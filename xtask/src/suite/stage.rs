@@ -58,14 +58,13 @@ pub(super) struct Stage {
     /// The earlier stages that must have passed.
     pub(super) needs: &'static [&'static str],
     /// Checks the stage's prerequisites, and installs them if the options allow it.
-    pub(super) prepare: Prepare,
+    pub(super) prepare: Option<Prepare>,
     pub(super) run: Run,
 }
 
 impl Stage {
     pub(super) const fn new(name: &'static str, levels: &'static [Level], run: Run) -> Self {
-        let prepare: Prepare = |_| Ok(());
-        Self { name, about: "", levels, lane: Lane::Foreground, needs: &[], prepare, run }
+        Self { name, about: "", levels, lane: Lane::Foreground, needs: &[], prepare: None, run }
     }
 
     pub(super) const fn about(self, about: &'static str) -> Self {
@@ -77,7 +76,7 @@ impl Stage {
     }
 
     pub(super) const fn prepare(self, prepare: Prepare) -> Self {
-        Self { prepare, ..self }
+        Self { prepare: Some(prepare), ..self }
     }
 
     pub(super) const fn in_background(self) -> Self {

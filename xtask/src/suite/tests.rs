@@ -82,6 +82,15 @@ fn each_lane_runs_one_stage_and_continues_after_a_failure() {
 }
 
 #[test]
+fn only_a_background_stage_without_prerequisites_starts_early() {
+    let early = |flags| Schedule::new(&select(flags)).start_early().map(|stage| stage.name);
+    assert_eq!(
+        ["--all", "--only instructions", ""].map(early),
+        [Some("build-optimized"), None, None]
+    );
+}
+
+#[test]
 fn a_failed_build_blocks_only_the_stages_that_need_it() {
     let mut schedule = Schedule::new(&select("--only console,crash"));
     assert_eq!(start_all(&mut schedule), ["build-optimized", "build-tests"]);
