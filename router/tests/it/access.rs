@@ -1,7 +1,8 @@
 use shard_api::{Access, Secret, SecretFile};
 use tempfile::TempDir;
+use testkit::Client;
 
-use crate::world::{World, until};
+use crate::world::World;
 
 const NOAUTH: &str = "-NOAUTH Authentication required.";
 const WRONG: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
@@ -103,8 +104,7 @@ fn the_router_presents_its_token_to_shards() {
     let world =
         World::start_with(1, |config| config.access = Access { token, ..Access::default() });
     assert_eq!(world.client().call("SET a 1"), "OK");
-    world.shards[0].state().token = Some("t0ken");
-    let new = world.restart(0);
-    until("the router is at the new address", || new.state().handshakes > 2);
-    assert_eq!(world.client().call("GET a"), "1");
+    let mut direct = Client::connect(world.shards[0].shard.addresses.resp.port());
+    let refusal = direct.call("RINGKV.HELLO 1 ROUTER cluster incarnation");
+    assert!(refusal.starts_with("-WRONGTOKEN"), "the shard must require the token: {refusal}");
 }

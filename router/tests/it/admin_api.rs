@@ -14,7 +14,7 @@ use serde_json::json;
 use shard_api::{Count, CountRequest, ShardState};
 use tokio::runtime::Handle;
 
-use crate::fake::FakeShard;
+use crate::proxy::Proxy;
 use crate::world::serve_at;
 
 /// The number of keys on the whole ring. Each has ten bytes.
@@ -33,10 +33,11 @@ pub(crate) struct Script {
 
 impl AdminApi {
     /// Serves the state of a shard that owns what the document assigns to it.
-    pub(crate) fn start(background: &Handle, shard: &FakeShard, document: &RingDocument) -> Self {
+    pub(crate) fn start(background: &Handle, proxy: &Proxy, document: &RingDocument) -> Self {
+        let shard = &proxy.shard.id;
         let state = json!({
             "cluster": document.cluster,
-            "server": { "name": shard.name, "incarnation": shard.incarnation },
+            "server": shard,
             "term": 7, "ring_epoch": document.epoch, "highest_epoch": document.epoch,
             "admitted": true, "granted": true, "disk_free_bytes": u64::MAX,
             "owned": [], "given": [], "fences": [], "handoffs": [], "peers": { "kv-0": "a:1" },
@@ -50,7 +51,7 @@ impl AdminApi {
             .route("/admin/v1/state", get(report))
             .route("/admin/v1/count", post(count))
             .with_state(api.clone());
-        let address = SocketAddr::new(shard.address.ip(), STORAGE_HTTP_PORT);
+        let address = SocketAddr::new(proxy.address.ip(), STORAGE_HTTP_PORT);
         serve_at(background, address, routes, Tls::default());
         api
     }

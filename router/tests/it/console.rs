@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::{fs, thread};
 
 use axum::routing::get;
-use ring::{HashTags, KeyHash, RingRange};
-use router::{Config, Router, Source};
+use ring::{HashTags, KeyHash};
+use router::Source;
 use serde_json::{Value, json};
-use tokio::sync::watch;
+use testkit::until;
 
-use crate::world::{self, World, any_port, key_in, part, until};
+use crate::world::{self, World, any_port, key_in, keys_in, part};
 
 impl World {
     fn until_overview(&self, what: &str, mut condition: impl FnMut(&Value) -> bool) -> Value {
@@ -60,7 +60,7 @@ fn every_file_of_the_page_is_served_with_its_policy() {
 fn the_overview_omits_the_ring_and_the_samples_that_the_page_has() {
     let world = World::start(2);
     for shard in &world.shards {
-        shard.change(|state| state.activity.commands_per_second = 21);
+        shard.edit_view(|view| view.activity.commands_per_second = 21);
     }
     let mut client = world.client();
     let has_load = |it: &Value| it["commands_per_second"] == 42 && it["p99_ms"].is_f64();
@@ -95,10 +95,7 @@ fn consoles_share_one_request_to_a_coordinator_that_does_not_respond() {
     let background = world::background();
     let coordinator = world::serve(&background, axum::Router::new().route("/status", get(hang)));
     let source = Source::Coordinator(format!("http://{coordinator}"));
-    let config = Config { threads: 1, ..Config::new(any_port(), any_port(), source) };
-    let shards = world::start_shards(&background, &[any_port()]);
-    let memberships = watch::Sender::new(world::membership(&shards));
-    let world = World { shards, router: Router::start(config).expect("a router"), memberships };
+    let world = World::with_source(&background, &[any_port()], source);
     thread::scope(|scope| {
         for _ in 0..CONSOLES {
             scope.spawn(|| {
@@ -118,13 +115,14 @@ fn restarts_failovers_and_scaling_become_events() {
     world.shards[1] = world.restart(1);
     world.until_event(0, "Shard kv-1 restarted");
 
-    world.shards[0].change(|state| {
-        (state.activity.leader, state.stored.bytes) = (Some("kv-0".to_owned()), 77);
+    world.shards[0].edit_view(|view| {
+        view.activity.leader = Some("kv-0".to_owned());
+        view.stored.bytes = 77;
     });
     let mut client = world.client();
     until("the leader is known", || client.call("INFO memory").contains(":77\r\n"));
     world.shards[0] = world.shards[0].restart_at(any_port());
-    world.shards[0].change(|state| state.activity.leader = Some("kv-1".to_owned()));
+    world.shards[0].edit_view(|view| view.activity.leader = Some("kv-1".to_owned()));
     world.announce(&world.shards);
     world.until_event(1, "Shard kv-0 failed over to its replica on kv-1");
 
@@ -133,17 +131,17 @@ fn restarts_failovers_and_scaling_become_events() {
         membership.document = membership.document.with_member_removed("kv-1").expect("removed");
     });
     world.until_event(2, "Scaling from 2 to 1 shard");
-    world.hand_off(1, 0, RingRange::FULL, 2);
+    world.hand_off(1, 0, part(1, 2), 2);
     world.until_event(3, "Scaled to 1 shard");
 }
 
 #[test]
 fn info_counts_the_keys_of_the_current_shards() {
     let world = World::start(2);
-    for (shard, keys) in world.shards.iter().zip([3, 40]) {
-        shard.change(|state| state.stored.databases = [(0, (keys, 0))].into());
-    }
     let mut client = world.client();
+    let keys = keys_in(part(0, 2)).take(3).chain(keys_in(part(1, 2)).take(40));
+    client.send_all(keys.map(|key| format!("SET {key} x")));
+    client.expect(["OK"; 43]);
     until("both shards count", || client.call("INFO keyspace").contains("db0:keys=43,"));
     world.announce(&world.shards[..1]);
     until("one shard counts", || client.call("INFO keyspace").contains("db0:keys=3,"));

@@ -3,8 +3,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::client::Client;
-use crate::world::{World, hand_off, key_in, part, until};
+use router::Router;
+use testkit::{Client, until};
+
+use crate::world::{World, key_in, part};
 
 /// Commands pending at shutdown; enough that the router has not read all of them yet.
 const WAITING: usize = 2_000;
@@ -18,8 +20,8 @@ fn start(shard_count: usize) -> World {
 }
 
 /// Stops the router on another thread, which the caller should join.
-fn stop(world: World) -> thread::JoinHandle<()> {
-    thread::spawn(move || world.router.stop().expect("the router stopped cleanly"))
+fn stop(router: Router) -> thread::JoinHandle<()> {
+    thread::spawn(move || router.stop().expect("the router stopped cleanly"))
 }
 
 #[test]
@@ -42,15 +44,16 @@ fn a_connection_is_closed_once_it_is_idle() {
     let world = start(1);
     let (mut client, mut idle) = (world.client(), world.client());
     let (shard, address) = (world.shards[0].clone(), world.router.resp_address);
+    world.until_metrics("clients 2");
     shard.hold(true);
     client.send_all((0..WAITING).map(|n| format!("SET k{n} {}", "x".repeat(1_000))));
     world.until_metrics("commands_total 10");
-    let stopping = stop(world);
-    assert_eq!(idle.try_value(), None);
+    let stopping = stop(world.router);
+    idle.expect_closed();
     until("the listener is closed", || std::net::TcpStream::connect(address).is_err());
     shard.hold(false);
     client.expect(["OK"; WAITING]);
-    assert_eq!(client.try_value(), None);
+    client.expect_closed();
     stopping.join().expect("no panic");
 }
 
@@ -61,32 +64,34 @@ fn eof_and_shutdown_let_received_and_partial_commands_finish() {
     ended.send_all(["SET a 1", "SET b 2", "MGET a b"]);
     ended.end();
     ended.expect(["OK", "OK", "[1 2]"]);
-    assert_eq!(ended.try_value(), None);
+    ended.expect_closed();
 
     let (mut client, mut idle) = (world.client(), world.client());
-    client.send_raw(b"*2\r\n$3\r\nGET\r\n$1\r\n");
+    // The reply shows that the router has also read the partial command.
+    client.send_raw(b"PING\r\n*2\r\n$3\r\nGET\r\n$1\r\n");
+    client.expect(["PONG"]);
     assert_eq!(idle.call("PING"), "PONG");
-    let stopping = stop(world);
-    assert_eq!(idle.try_value(), None);
+    let stopping = stop(world.router);
+    idle.expect_closed();
     client.send_raw(b"a\r\n");
     client.expect(["1"]);
-    assert_eq!(client.try_value(), None);
+    client.expect_closed();
     stopping.join().expect("no panic");
 }
 
 #[test]
 fn a_stopping_router_fails_commands_that_it_cannot_send() {
-    let world = World::start(1);
+    let world = World::start_with(1, |config| config.drain_timeout = Duration::from_secs(10));
     let mut client = world.client();
     assert_eq!(client.call("SET a 1"), "OK");
     let shard = world.shards[0].clone();
     shard.freeze(ring::RingRange::FULL, true);
     client.send_all(["SET a 2"]);
     world.until_metrics("commands_total 2");
-    let stopping = stop(world);
+    let stopping = stop(world.router);
     let reply = client.reply();
     assert!(reply.ends_with("the command was not applied; try again"), "{reply}");
-    assert_eq!(client.try_value(), None);
+    client.expect_closed();
     stopping.join().expect("no panic");
     assert_eq!(shard.executed(), ["SET a 1"]);
 }
@@ -99,11 +104,11 @@ fn a_stopping_router_still_follows_a_handoff() {
     shards[0].freeze(range, true);
     client.send_all([format!("SET {} 1", key_in(range))]);
     world.until_metrics("commands_total 1");
-    let stopping = stop(world);
+    let stopping = stop(world.router);
     until("the HTTP server has stopped", || std::net::TcpStream::connect(http).is_err());
-    hand_off(&shards[0], &shards[1], range, 2);
+    shards[0].hand_off(&shards[1], range, 2);
     client.expect(["OK"]);
-    assert_eq!(client.try_value(), None);
+    client.expect_closed();
     stopping.join().expect("no panic");
 }
 

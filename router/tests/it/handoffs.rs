@@ -1,13 +1,16 @@
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use ring::{Point, RingRange};
+use testkit::until;
 
-use crate::fake::Records;
-use crate::world::{World, hand_off, key_in, keys_in, part, until};
+use crate::world::{World, key_in, keys_in, part};
 
-/// Number of pipelines that each client sends while the range moves.
-const ROUNDS: u64 = 30;
+/// The number of handoffs, and of the clients that write during them.
+const HANDOFFS: u64 = 10;
+const CLIENTS: usize = 3;
 
 /// Splits the first shard's initial range into halves.
 fn halves(shard_count: usize) -> [RingRange; 2] {
@@ -16,62 +19,62 @@ fn halves(shard_count: usize) -> [RingRange; 2] {
         .map(|(start, last)| RingRange::new(Point(start), Point(last)).expect("a range"))
 }
 
+/// Moves the first shard's range back and forth. The clients count their `pipelines`.
+fn move_back_and_forth(world: &World, pipelines: &AtomicUsize) {
+    let range = part(0, 2);
+    for epoch in 2..2 + HANDOFFS {
+        let from = usize::from(epoch % 2 == 1);
+        let before = pipelines.load(Relaxed);
+        until("a whole pipeline has run", || pipelines.load(Relaxed) > before + CLIENTS);
+        if epoch % 3 == 0 {
+            // To the router, this is an aborted handoff.
+            let source = world.shards[from].clone();
+            let (report, frozen) = mpsc::channel();
+            world.shards[from].hook("APPEND", move || {
+                source.freeze(RingRange::FULL, true);
+                report.send(source.state().refusals).expect("the test waits");
+            });
+            let before = frozen.recv_timeout(testkit::TIMEOUT).expect("a command arrives");
+            until("it is refused", || world.shards[from].state().refusals > before);
+            world.shards[from].freeze(RingRange::FULL, false);
+        }
+        world.hand_off(from, 1 - from, range, epoch);
+    }
+}
+
 #[test]
 fn commands_apply_once_and_in_order_while_a_range_moves_back_and_forth() {
     let world = World::start(2);
-    let range = part(0, 2);
-    let keys: Vec<String> = keys_in(range).take(4).chain(keys_in(part(1, 2)).take(4)).collect();
+    let pipelines = AtomicUsize::new(0);
+    let write = |number: usize, is_done: &dyn Fn() -> bool| {
+        let own = |index| keys_in(part(index, 2)).skip(4 * number).take(4);
+        let mut values: Vec<_> = own(0).chain(own(1)).map(|key| (key, String::new())).collect();
+        let mut client = world.client();
+        for round in (0..).take_while(|_| !is_done()) {
+            let append = |n: usize| {
+                let (key, value) = &mut values[n % 8];
+                let suffix = format!("{round}.{n},");
+                value.push_str(&suffix);
+                (format!("APPEND {key} {suffix}"), value.len().to_string())
+            };
+            let (commands, lengths): (Vec<_>, Vec<_>) = (0..64).map(append).unzip();
+            client.send_all(commands);
+            client.expect(lengths);
+            pipelines.fetch_add(1, Relaxed);
+        }
+        for (key, value) in values.iter().filter(|(_, value)| !value.is_empty()) {
+            assert_eq!(client.call(&format!("GET {key}")), *value, "{key}");
+        }
+    };
     thread::scope(|scope| {
-        let clients: Vec<_> = (0..3)
-            .map(|number| {
-                let (world, keys) = (&world, &keys);
-                scope.spawn(move || {
-                    let mut client = world.client();
-                    for round in 0..ROUNDS {
-                        let append =
-                            |n| format!("APPEND {}-{number} {round}.{n},", keys[n % keys.len()]);
-                        client.send_all((0..200).map(append));
-                        for _ in 0..200 {
-                            let reply = client.reply();
-                            assert!(reply.parse::<u64>().is_ok(), "{reply}");
-                        }
-                    }
-                })
-            })
-            .collect();
-        let mut epoch = 1;
-        let are_busy = || clients.iter().any(|client| !client.is_finished());
-        while are_busy() {
-            epoch += 1;
-            let (from, to) = if epoch % 2 == 0 { (0, 1) } else { (1, 0) };
-            if epoch % 5 == 0 {
-                // Simulate an aborted handoff.
-                world.shards[from].freeze(range, true);
-                world.shards[from].freeze(range, false);
-                epoch += 1;
-                continue;
+        let mover = scope.spawn(|| move_back_and_forth(&world, &pipelines));
+        let run_client = &|number| write(number, &|| mover.is_finished());
+        thread::scope(|clients| {
+            for number in 0..CLIENTS {
+                clients.spawn(move || run_client(number));
             }
-            world.hand_off(from, to, range, epoch);
-            // Real handoffs take time. If the range moved again before any command reached it, the
-            // router would never catch up.
-            let records = world.shards[to].records(range);
-            let is_reached = || world.shards[to].records(range) != records || !are_busy();
-            until("a command reaches the new owner", is_reached);
-        }
+        });
     });
-    let refused: usize = world.shards.iter().map(|shard| shard.state().refusals).sum();
-    assert!(refused > 0, "no command hit a moving range");
-    let mut client = world.client();
-    for number in 0..3 {
-        for (at, key) in keys.iter().enumerate() {
-            let expected: String = (0..ROUNDS)
-                .flat_map(|round| (0..200).map(move |n| (round, n)))
-                .filter(|(_, n)| n % keys.len() == at)
-                .map(|(round, n)| format!("{round}.{n},"))
-                .collect();
-            assert_eq!(client.call(&format!("GET {key}-{number}")), expected, "{key}-{number}");
-        }
-    }
 }
 
 #[test]
@@ -83,6 +86,7 @@ fn a_command_on_a_frozen_range_waits_and_goes_to_the_new_owner() {
     assert_eq!(client.call(&format!("SET {key} 1")), "OK");
     world.shards[0].freeze(range, true);
     client.send_all([format!("SET {key} 2"), format!("GET {key}")]);
+    world.until_metrics("commands_total 3");
     // Other clients can still use other ranges.
     assert_eq!(world.client().call(&format!("SET {other} 1")), "OK");
     world.hand_off(0, 1, range, 2);
@@ -97,23 +101,24 @@ fn a_command_on_a_frozen_range_waits_and_goes_to_the_new_owner() {
 fn a_command_on_a_frozen_range_times_out() {
     let world = World::start_with(1, |config| config.retry_timeout = Duration::from_millis(100));
     let mut client = world.client();
+    until("the range is served", || client.call("GET a") == "nil");
     world.shards[0].freeze(RingRange::FULL, true);
     let reply = client.call("SET a 1");
     assert!(reply.starts_with("-TRYAGAIN the key's range is being handed off"), "{reply}");
     assert!(reply.ends_with("the command was not applied; try again"), "{reply}");
     world.shards[0].freeze(RingRange::FULL, false);
-    assert_eq!(client.call("SET a 2"), "OK");
-    assert_eq!(world.shards[0].executed(), ["SET a 2"]);
+    until("the range is served again", || client.call("SET a 2") == "OK");
+    assert_eq!(world.shards[0].executed(), ["GET a", "SET a 2"]);
 }
 
 #[test]
 fn commands_wait_for_a_loading_shard() {
     let world = World::start(1);
-    world.shards[0].state().loading = Some("recovering");
+    world.shards[0].state().is_loading = true;
     let mut client = world.client();
     client.send_all(["SET a 1", "APPEND a 2", "GET a"]);
     until("the commands are retried", || world.shards[0].state().resumes > 2);
-    world.shards[0].state().loading = None;
+    world.shards[0].state().is_loading = false;
     client.expect(["OK", "2", "12"]);
 }
 
@@ -123,15 +128,17 @@ fn a_multi_key_command_is_split_again_when_some_keys_move() {
     let [half, _] = halves(3);
     let keys: Vec<String> = keys_in(part(0, 3)).take(20).collect();
     let mover = world.shards.clone();
-    world.shards[0].hook("MSET", move || hand_off(&mover[0], &mover[1], half, 2));
+    world.shards[0].hook("MSET", move || mover[0].hand_off(&mover[1], half, 2));
     let mut client = world.client();
     let pairs: Vec<String> = keys.iter().map(|key| format!("{key} of-{key}")).collect();
     assert_eq!(client.call(&format!("MSET {}", pairs.join(" "))), "OK");
     let values: Vec<String> = keys.iter().map(|key| format!("of-{key}")).collect();
     let expected = format!("[{}]", values.join(" "));
     assert_eq!(client.call(&format!("MGET {}", keys.join(" "))), expected);
-    assert!(!world.shards[1].records(half).is_empty());
-    assert_eq!(world.shards[0].records(half), Records::new());
+    let moved = keys.iter().filter(|key| half.contains(Point::of(key.as_bytes()))).count();
+    assert!(moved > 0);
+    assert_eq!(world.shards[1].shard.count(half), moved as u64);
+    assert_eq!(world.shards[0].shard.count(half), 0);
 }
 
 #[test]
@@ -159,7 +166,7 @@ fn the_router_follows_a_moved_shard_and_times_out_its_old_address() {
     assert_eq!(client.call(&format!("SET {key} 1")), "OK");
     world.shards[0].hold(true);
     client.send_all([format!("SET {key} 2")]);
-    world.until_metrics("commands_total 2");
+    until("the write has arrived", || world.shards[0].state().held == 1);
     // The shard restarts at another address.
     let moved = world.restart(0);
     until("every thread has reconnected", || moved.state().handshakes == 3);

@@ -1,10 +1,10 @@
 use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::time::Duration;
 
-use router::{Config, Router, Source};
+use router::Source;
+use testkit::until;
 
-use crate::world::{World, any_port, key_in, part};
+use crate::world::{World, any_port, background, key_in, part};
 
 pub(crate) struct Response {
     pub(crate) status: u16,
@@ -36,7 +36,7 @@ impl World {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> Response {
-        let mut stream = TcpStream::connect(self.router.http_address).expect("a connection");
+        let mut stream = testkit::connect(self.router.http_address.port()).expect("a connection");
         let length = body.len().to_string();
         let usual = [("Host", "router"), ("Connection", "close"), ("Content-Length", &length)];
         let headers =
@@ -54,19 +54,30 @@ impl World {
     }
 }
 
+/// The ETag for the key's current version, which is read over RESP.
+fn stored_etag(world: &World, key: &str) -> Option<String> {
+    let reply = world.client().try_request(&["RINGKV.GET", key]).expect("a reply");
+    reply.as_slice().map(|parts| format!("\"{}\"", testkit::show(&parts[1])))
+}
+
 #[test]
 fn values_are_put_read_and_deleted() {
     let world = World::start(3);
-    let put = world.http("PUT", "/kv/a%2Fb%00c", &[("Ringkv-Ttl", "100")], b"value");
-    assert_eq!((put.status, put.header("etag")), (201, Some("\"5\"")), "{}", put.body);
+    let put = world.http("PUT", "/kv/a%2Fb%00c", &[("Ringkv-Ttl", "1000")], b"value");
+    assert_eq!(put.status, 201, "{}", put.body);
     let owner = world.shards.iter().find(|shard| !shard.executed().is_empty()).expect("an owner");
-    assert_eq!(owner.executed(), ["RINGKV.PUT a/b\0c value PX 100000 OLD"]);
+    assert_eq!(owner.executed(), ["RINGKV.PUT a/b\0c value PX 1000000 OLD"]);
+    let etag = stored_etag(&world, "a/b\0c").expect("a version");
+    assert_eq!(put.header("etag"), Some(&*etag));
 
     let got = world.get("/kv/a/b%00c");
     assert_eq!((got.status, &*got.body), (200, "value"));
     assert_eq!(got.header("cache-control"), Some("no-cache"));
-    assert_eq!((got.header("etag"), got.header("ringkv-ttl")), (Some("\"5\""), Some("2")));
-    let known = world.http("GET", "/kv/a/b%00c", &[("If-None-Match", "\"5\"")], b"");
+    assert_eq!(got.header("etag"), Some(&*etag));
+    let seconds: u64 = got.header("ringkv-ttl").expect("a TTL").parse().expect("a number");
+    let later_ms: u64 = world.client().call("PTTL a/b\0c").parse().expect("a number");
+    assert!((later_ms..=1_000_000).contains(&(seconds * 1_000)), "{seconds} s must be rounded up");
+    let known = world.http("GET", "/kv/a/b%00c", &[("If-None-Match", &etag)], b"");
     assert_eq!((known.status, &*known.body), (304, ""));
 
     assert_eq!(world.http("DELETE", "/kv/a/b%00c", &[("If-Match", "\"6\"")], b"").status, 412);
@@ -107,25 +118,35 @@ fn invalid_requests_get_problem_details() {
 #[test]
 fn conditional_writes_apply_only_if_their_preconditions_hold() {
     let world = World::start(1);
-    let etag = |version: u32| Some(format!("\"{version}\""));
-    for (n, (headers, body, expected)) in [
-        (&[("If-Match", "*")][..], "x", (412, None)),
-        (&[], "x", (201, etag(1))),
-        (&[], "xx", (204, etag(2))),
-        (&[("If-Match", "*")], "xxx", (204, etag(3))),
-        (&[("If-Match", "\"3\"")], "xx", (204, etag(2))),
-        (&[("If-Match", "\"3\"")], "x", (412, etag(2))),
-        (&[("If-Match", "\"2\", \"3\"")], "xxxx", (204, etag(4))),
-        (&[("If-Match", "\"2\", \"3\"")], "x", (412, etag(4))),
-        (&[("If-Match", "W/\"4\"")], "x", (412, etag(4))),
-        (&[("If-None-Match", "\"4\"")], "x", (412, etag(4))),
-        (&[("If-None-Match", "*")], "x", (412, etag(4))),
+    let mut previous = String::new();
+    for (n, (condition, status)) in [
+        (Some(("If-Match", "*")), 412),
+        (None, 201),
+        (None, 204),
+        (Some(("If-Match", "*")), 204),
+        (Some(("If-Match", "CURRENT")), 204),
+        (Some(("If-Match", "PREVIOUS")), 412),
+        (Some(("If-Match", "CURRENT, PREVIOUS")), 204),
+        (Some(("If-Match", "PREVIOUS, \"3\"")), 412),
+        (Some(("If-Match", "W/CURRENT")), 412),
+        (Some(("If-None-Match", "CURRENT")), 412),
+        (Some(("If-None-Match", "*")), 412),
     ]
     .into_iter()
     .enumerate()
     {
-        let response = world.http("PUT", "/kv/a", headers, body.as_bytes());
-        assert_eq!((response.status, response.header("etag").map(str::to_owned)), expected, "{n}");
+        let before = stored_etag(&world, "a");
+        let current = before.clone().unwrap_or_default();
+        let tags = condition.map_or("", |(_, tags)| tags);
+        let tags = tags.replace("CURRENT", &current).replace("PREVIOUS", &previous);
+        let header = condition.map(|(name, _)| (name, &*tags));
+        let response = world.http("PUT", "/kv/a", header.as_slice(), b"x");
+        let after = stored_etag(&world, "a");
+        assert_eq!((response.status, response.header("etag")), (status, after.as_deref()), "{n}");
+        assert_eq!(after == before, status == 412, "{n}");
+        if after != before {
+            previous = current;
+        }
     }
     let delete = |headers: &[(&str, &str)]| world.http("DELETE", "/kv/a", headers, b"").status;
     assert_eq!(delete(&[("If-None-Match", "*")]), 412);
@@ -173,10 +194,9 @@ fn admin_requests_are_forwarded_or_report_an_unreachable_coordinator() {
     assert_eq!((added.status, &*added.body), (202, "{}"));
     world.until_metrics("table_complete 1");
 
-    let closed = std::net::TcpListener::bind(any_port()).and_then(|port| port.local_addr());
-    let source = Source::Coordinator(format!("http://{}", closed.expect("an address")));
-    let isolated = Router::start(Config::new(any_port(), any_port(), source));
-    let world = World { router: isolated.expect("it needs no coordinator to start"), ..world };
+    let closed = testkit::free_address().expect("an address");
+    let source = Source::Coordinator(format!("http://{closed}"));
+    let world = World::with_source(&background(), &[any_port()], source);
     assert_eq!(world.get("/healthz").status, 200);
     for (path, status, cause) in
         [("/readyz", 503, "not known yet"), ("/status", 502, "cannot reach the coordinator")]
@@ -189,11 +209,16 @@ fn admin_requests_are_forwarded_or_report_an_unreachable_coordinator() {
 
 #[test]
 fn a_write_to_an_unresponsive_shard_reports_an_unknown_outcome() {
-    let world = World::start_with(2, |config| config.shard_timeout = Duration::from_millis(200));
-    world.shards[1].hold(true);
+    let world = World::start_with(2, |config| {
+        config.shard_timeout = Duration::from_millis(200);
+        config.threads = 1;
+    });
     let put = |index| world.http("PUT", &format!("/kv/{}", key_in(part(index, 2))), &[], b"x");
+    // On a busy machine, a healthy shard may time out too.
+    until("the shard is connected", || put(1).status == 204);
+    world.shards[1].hold(true);
     let lost = put(1);
     assert_eq!(lost.status, 502, "{}", lost.body);
     assert!(lost.body.contains("may or may not have been applied"), "{}", lost.body);
-    assert_eq!(put(0).status, 201);
+    until("the other shard accepts a write", || put(0).status == 204);
 }

@@ -5,15 +5,15 @@ use std::net::SocketAddr;
 use crd::names::STORAGE_RESP_PORT;
 use handoff::{HandoffId, Incarnation, Shard};
 use rebalance::{ClusterState, HandoffState, Preview, Status};
-use router::{Config, Router, Source};
+use router::Source;
 use serde_json::{Value, json};
 use shard_api::{HandoffStatus, Phase, Role, SAMPLED_RECORDS};
-use tokio::sync::watch;
+use testkit::until;
 
 use crate::admin_api::{AdminApi, KEYS};
 use crate::api_server::ApiServer;
-use crate::fake::FakeShard;
-use crate::world::{World, any_port, background, key_in, membership, part, start_shards, until};
+use crate::proxy::Proxy;
+use crate::world::{World, background, key_in, membership, part};
 
 struct Kubernetes {
     api: ApiServer,
@@ -29,17 +29,14 @@ impl Kubernetes {
         let [first, second, elsewhere] =
             [1, 2, 9].map(|host| SocketAddr::from(([127, 77, net, host], STORAGE_RESP_PORT)));
         let (background, api) = (background(), ApiServer::default());
-        let shards = start_shards(&background, &[first, second]);
         let api_server = Some(format!("http://{}", api.start(&background)).parse().expect("a URL"));
         let cluster = "apps/kv".parse().expect("a name");
-        let mut config =
-            Config::new(any_port(), any_port(), Source::Kubernetes { cluster, api_server });
-        config.threads = 1;
-        let router = Router::start(config).expect("the router starts");
-        let memberships = watch::Sender::new(membership(&shards));
-        let document = membership(&shards).document;
-        let admins = shards.iter().map(|it| AdminApi::start(&background, it, &document)).collect();
-        Self { api, world: World { shards, router, memberships }, admins, elsewhere }
+        let source = Source::Kubernetes { cluster, api_server };
+        let world = World::with_source(&background, &[first, second], source);
+        let document = membership(&world.shards).document;
+        let admins =
+            world.shards.iter().map(|it| AdminApi::start(&background, it, &document)).collect();
+        Self { api, world, admins, elsewhere }
     }
 
     /// Waits until the response to `GET /status` with this query has the given state.
@@ -73,16 +70,16 @@ impl Kubernetes {
         until("the router is ready", || self.world.get("/readyz").status == 200);
     }
 
-    fn announce(&self, shards: &[FakeShard]) {
+    fn announce(&self, shards: &[Proxy]) {
         let endpoint =
-            |it: &FakeShard| json!({ "hostname": it.name, "addresses": [it.address.ip()] });
+            |it: &Proxy| json!({ "hostname": it.shard.id.name, "addresses": [it.address.ip()] });
         let endpoints: Vec<Value> = shards.iter().map(endpoint).collect();
         let slice = json!({ "addressType": "IPv4", "endpoints": endpoints });
         self.api.put("endpointslices", "kv-nodes-x", slice);
     }
 
     /// Restarts the second shard at another address.
-    fn move_second_shard(&self) -> FakeShard {
+    fn move_second_shard(&self) -> Proxy {
         let moved = self.world.shards[1].restart_at(self.elsewhere);
         self.announce(&[self.world.shards[0].clone(), moved.clone()]);
         moved
@@ -102,6 +99,7 @@ fn discovery_uses_watches_and_never_polls() {
         assert_eq!(client.call(&set), "OK");
         assert_eq!(world.shards[index].executed(), [set]);
     }
+    until("both watches are open", || kubernetes.api.script().requests.len() >= 4);
     let mut requests = kubernetes.api.script().requests.clone();
     requests.sort_unstable();
     let expected = [

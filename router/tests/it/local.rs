@@ -1,8 +1,9 @@
 //! Tests of commands that the router executes itself, and of input that closes a connection.
 
 use resp::Value;
+use testkit::until;
 
-use crate::world::{World, until};
+use crate::world::World;
 
 #[test]
 fn connection_commands_are_executed_by_the_router() {
@@ -19,8 +20,9 @@ fn connection_commands_are_executed_by_the_router() {
     ] {
         assert_eq!(client.call(command), reply, "{command}");
     }
+    until("the shard is connected", || client.call("INFO").contains("ringkv_servers_connected:1"));
     let info = client.call("INFO");
-    for line in ["redis_version:7.0.", "ringkv_role:router", "ringkv_servers_connected:1"] {
+    for line in ["redis_version:7.0.", "ringkv_role:router"] {
         assert!(info.contains(line), "{line}: {info}");
     }
     for unknown in ["RINGKV.WATCH 0", "NONSENSE a b"] {
@@ -56,13 +58,13 @@ fn malformed_requests_get_an_error_and_close_only_their_connection() {
         let mut client = world.client();
         client.send_raw(bytes);
         client.expect([error]);
-        assert_eq!(client.try_value(), None);
+        client.expect_closed();
         assert_eq!(witness.call("PING"), "PONG");
     }
     let mut half = world.client();
     half.send_raw(b"*2\r\n$3\r\nGET\r\n$100\r\nab");
     half.end();
-    assert_eq!(half.try_value(), None);
+    half.expect_closed();
     assert_eq!(witness.call("GET a"), "nil");
 }
 
@@ -73,7 +75,7 @@ fn http_on_the_resp_port_is_closed_without_executing_the_body() {
     for (first_line, replies) in [("POST / HTTP/1.1", 1), ("PUT / HTTP/1.1", 2)] {
         let mut browser = world.client();
         browser.send_raw(format!("{first_line}\r\nHost: x\r\n\r\nSET a b\r\n").as_bytes());
-        assert_eq!(std::iter::from_fn(|| browser.try_value()).count(), replies);
+        assert_eq!(std::iter::from_fn(|| browser.try_frame().unwrap()).count(), replies);
     }
     assert_eq!(world.client().call("GET a"), "nil");
     assert_eq!(world.shards[0].executed(), ["GET a"]);
@@ -100,9 +102,9 @@ fn clients_over_the_limit_get_an_error() {
     assert_eq!(first.call("PING"), "PONG");
     let mut second = world.client();
     second.expect(["-ERR max number of clients reached"]);
-    assert_eq!(second.try_value(), None);
+    second.expect_closed();
     assert_eq!(first.call("QUIT"), "OK");
-    assert_eq!(first.try_value(), None);
+    first.expect_closed();
     until("there is room again", || {
         let mut third = world.client();
         third.send_raw(b"PING\r\n");

@@ -1,14 +1,14 @@
-//! Integration tests that run a real router between clients and fake shards on loopback.
+//! Integration tests that run a router between clients and real shards on loopback.
 
 #![allow(clippy::panic, reason = "tests fail by panicking")]
 
-mod access;
-mod client;
-mod fake;
-mod world;
-
 mod admin_api;
 mod api_server;
+mod proxy;
+mod storage;
+mod world;
+
+mod access;
 mod console;
 mod drain;
 mod handoffs;

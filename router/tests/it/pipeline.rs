@@ -3,9 +3,10 @@ use std::net::{Shutdown, TcpStream};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use resp::Command;
+use testkit::until;
 
 use crate::http::Response;
-use crate::world::{World, key_in, part, until};
+use crate::world::{World, key_in, part};
 
 const MAX_BODY_BYTES: usize = 18 << 20;
 

@@ -5,8 +5,9 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
-use crate::client::Client;
-use crate::world::{World, until};
+use testkit::{Client, until};
+
+use crate::world::World;
 
 /// Enough commands, with long keys and values, to overflow the socket buffers in both directions.
 const N_COMMANDS: usize = 20_000;
@@ -34,7 +35,7 @@ fn a_client_may_send_everything_before_it_reads() {
     client.send_raw(&commands);
     client.end();
     client.expect(std::iter::repeat_n(&value, N_COMMANDS));
-    assert_eq!(client.try_value(), None);
+    client.expect_closed();
     world.until_metrics("clients_disconnected_total 0");
 }
 
@@ -45,7 +46,7 @@ fn a_client_that_keeps_sending_and_never_reads_is_disconnected() {
         config.unread_timeout = Duration::from_millis(100);
     });
     let (mut client, _, commands) = begin(&world);
-    while client.try_send_raw(&commands) {}
+    while client.try_send_raw(&commands).is_ok() {}
     world.until_metrics("clients_disconnected_total 1");
     assert_eq!(world.client().call("PING"), "PONG");
 }
@@ -57,7 +58,8 @@ fn a_client_whose_replies_exceed_the_limit_is_disconnected() {
         config.output_bytes_pause = usize::MAX;
     });
     let (mut client, _, commands) = begin(&world);
-    client.try_send_raw(&commands);
+    // The router may disconnect the client before it has sent everything.
+    let _ = client.try_send_raw(&commands);
     world.until_metrics("clients_disconnected_total 1");
     assert_eq!(world.client().call("PING"), "PONG");
 }
@@ -66,7 +68,7 @@ fn a_client_whose_replies_exceed_the_limit_is_disconnected() {
 fn a_slow_reader_is_not_disconnected() {
     let world = start(|config| config.ahead_bytes_max = 100_000);
     let (mut client, value, commands) = begin(&world);
-    let mut writer = client.sender();
+    let mut writer = client.stream().try_clone().expect("another descriptor");
     let writing = thread::spawn(move || writer.write_all(&commands));
     client.expect(std::iter::repeat_n(&value, N_COMMANDS));
     writing.join().expect("no panic").expect("all input was sent");
@@ -81,7 +83,7 @@ fn clients_share_one_memory_budget() {
     let few = &commands[..commands.len() / 4];
     modest.send_raw(few);
     // Each client stays below its read-ahead limit, but together they exceed the budget.
-    while greedy.try_send_raw(few) {}
+    while greedy.try_send_raw(few).is_ok() {}
     world.until_metrics("clients_disconnected_total 1");
     modest.expect(std::iter::repeat_n(&value, N_COMMANDS / 4));
     world.until_metrics("clients_memory_bytes 0");

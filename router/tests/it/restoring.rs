@@ -1,6 +1,7 @@
 use ring::{DEFAULT_FORMAT, RESTORING_FORMAT};
+use testkit::until;
 
-use crate::world::{World, until};
+use crate::world::World;
 
 /// Starts a router with one data thread, so that INFO speaks for every connection.
 fn restoring_world() -> World {

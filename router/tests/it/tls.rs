@@ -7,14 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
+use kvnode::Durability;
 use net::Tls;
 use router::Config;
-use rustls::ClientConnection;
+use rustls::{ClientConnection, StreamOwned};
+use testkit::{Client, until};
 use tls::{Authority, Files, Mode, Scope, Settings, Validity};
 
-use crate::client::Client;
-use crate::fake::Cut;
-use crate::world::{World, until};
+use crate::proxy::Cut;
+use crate::world::World;
 
 const TLS_REQUIRED: &str = "-ERR this port requires TLS; the command was not applied; connect \
     with a rediss:// URL, or with redis-cli --tls --cacert ca.crt";
@@ -58,9 +59,10 @@ impl Certificate {
         ClientConnection::new(config, "localhost".try_into().expect("a name")).expect("a session")
     }
 
-    fn client(&self, world: &World) -> Client {
+    fn client(&self, world: &World) -> Client<StreamOwned<ClientConnection, TcpStream>> {
         let session = self.session();
-        world.client().with_tls(session)
+        let socket = testkit::connect(world.router.resp_address.port()).expect("a connection");
+        Client::new(StreamOwned::new(session, socket))
     }
 }
 
@@ -68,7 +70,7 @@ impl Certificate {
 fn start(mode: Mode, configure: impl FnOnce(&mut Config)) -> (World, Certificate, Tls) {
     let certificate = Certificate::new(Scope::Clients);
     let (tls, internal) = (certificate.tls(mode), Certificate::new(Scope::Internal));
-    let world = World::launch(1, &internal.tls(Mode::Require), |config| {
+    let world = World::launch(1, &internal.tls(Mode::Require), Durability::EverySec, |config| {
         (config.client_tls, config.access.tls) = (tls.clone(), internal.tls(Mode::Require));
         configure(config);
     });
@@ -95,7 +97,7 @@ fn replies_that_tls_still_buffers_reach_a_slow_reader_even_during_a_drain() {
     let mut observer = certificate.client(&world);
     assert_eq!(observer.call(&format!("SET a {value}")), "OK");
     // Requests the value without reading it, and returns the bytes that have left the router.
-    let mut request = |client: &mut Client| {
+    let mut request = |client: &mut Client<_>| {
         let executed = shard.state().executed.len();
         client.send_all(["GET a"]);
         until("the shard has replied", || shard.state().executed.len() > executed);
@@ -119,11 +121,11 @@ fn replies_that_tls_still_buffers_reach_a_slow_reader_even_during_a_drain() {
         request(&mut client);
     }
     let stopping = thread::spawn(move || world.router.stop());
-    assert_eq!(observer.try_value(), None);
+    observer.expect_closed();
     // By then, the router would also have dropped the slow reader if it took that for idle.
-    until("an idle client is dropped", || !observer.try_send_raw(b"\r\n"));
+    until("an idle client is dropped", || observer.try_send_raw(b"\r\n").is_err());
     assert!((0..capacity).all(|_| client.reply() == value));
-    assert_eq!(client.try_value(), None);
+    client.expect_closed();
     stopping.join().expect("no panic").expect("the router stopped cleanly");
 }
 
@@ -135,7 +137,7 @@ fn every_plaintext_command_gets_an_error_that_names_the_remedy() {
     client.expect([TLS_REQUIRED; 2]);
     // One more error awaits the command that a user types after the connection has timed out.
     client.expect([TLS_REQUIRED]);
-    assert_eq!(client.try_value(), None);
+    client.expect_closed();
     assert!(world.shards[0].executed().is_empty());
     world.until_metrics("clients 0");
 }
@@ -153,11 +155,11 @@ fn plaintext_clients_get_their_outstanding_replies_when_tls_becomes_required() {
 
     tls.replace(certificate.settings(Mode::Require));
     idle.expect([TLS_REQUIRED]);
-    assert_eq!(idle.try_value(), None);
+    idle.expect_closed();
     assert_eq!(silent.call("PING"), TLS_REQUIRED);
     world.shards[0].hold(false);
     busy.expect(["OK", "1", TLS_REQUIRED]);
-    assert_eq!(busy.try_value(), None);
+    busy.expect_closed();
     assert_eq!(secure.call("GET a"), "1");
     world.until_metrics("plaintext_clients 0");
 
@@ -191,7 +193,7 @@ fn handshakes_count_against_the_client_limit_and_do_not_hold_up_a_drain() {
     assert_eq!(certificate.client(&world).call("PING"), TOO_MANY_CLIENTS);
     assert_eq!(world.client().call("PING"), TOO_MANY_CLIENTS);
     world.router.stop().expect("the router stopped cleanly");
-    assert_eq!(silent.try_value(), None);
+    silent.expect_closed();
 }
 
 #[test]
@@ -199,7 +201,7 @@ fn the_http_port_requires_tls_except_for_probes_and_metrics() {
     let (world, certificate, _) = start(Mode::Require, |_| {});
     let get = |path: &str| {
         let socket = TcpStream::connect(world.router.http_address).expect("a connection");
-        let mut stream = rustls::StreamOwned::new(certificate.session(), socket);
+        let mut stream = StreamOwned::new(certificate.session(), socket);
         let request = format!("GET {path} HTTP/1.1\r\nhost: here\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).expect("sent");
         let mut response = String::new();
@@ -226,7 +228,9 @@ fn the_http_port_requires_tls_except_for_probes_and_metrics() {
 fn clients_do_not_notice_when_a_shard_starts_to_require_tls() {
     let certificate = Certificate::new(Scope::Internal);
     let (at_shard, at_router) = (certificate.tls(Mode::Accept), certificate.tls(Mode::Accept));
-    let world = World::launch(1, &at_shard, |config| config.access.tls = at_router.clone());
+    let world = World::launch(1, &at_shard, Durability::EverySec, |config| {
+        config.access.tls = at_router.clone()
+    });
     let shard = &world.shards[0];
     until("every thread is connected", || shard.state().handshakes == 3);
     let stop = Arc::new(AtomicBool::new(false));
@@ -246,11 +250,9 @@ fn clients_do_not_notice_when_a_shard_starts_to_require_tls() {
     };
     await_progress();
     at_router.replace(certificate.settings(Mode::Use));
-    shard.change(|state| {
-        at_shard.replace(certificate.settings(Mode::Require));
-        // One connection ends in the middle of a pipeline, as if the shard's patience had run out.
-        state.cuts.push_back(("APPEND".to_owned(), Cut::Bye));
-    });
+    // One connection ends in the middle of a pipeline, as if the shard's patience had run out.
+    shard.cut_at("APPEND", Cut::Bye);
+    at_shard.replace(certificate.settings(Mode::Require));
     until("every thread has reconnected", || shard.state().handshakes >= 6);
     await_progress();
     stop.store(true, Relaxed);
@@ -264,7 +266,7 @@ fn clients_do_not_notice_when_a_shard_starts_to_require_tls() {
 fn errors_say_why_tls_with_a_shard_fails() {
     let [ours, foreign] = [Scope::Internal; 2].map(Certificate::new);
     let (at_shard, at_router) = (foreign.tls(Mode::Require), ours.tls(Mode::Use));
-    let world = World::launch(1, &at_shard, |config| {
+    let world = World::launch(1, &at_shard, Durability::EverySec, |config| {
         config.access.tls = at_router.clone();
         config.shard_timeout = Duration::from_millis(500);
         config.retry_timeout = Duration::from_millis(20);

@@ -1,6 +1,7 @@
 use ring::{Point, RingRange};
+use testkit::until;
 
-use crate::world::{World, key_in, part, until};
+use crate::world::{World, key_in, part};
 
 #[test]
 fn a_single_key_transaction_is_sent_as_one_command() {
@@ -46,7 +47,8 @@ fn a_watched_key_is_still_checked_after_a_handoff() {
 fn a_transaction_does_not_overtake_an_earlier_multi_key_command() {
     let world = World::start(1);
     let frozen = RingRange::new(Point::of(b"b"), Point::of(b"b")).expect("a point");
-    world.shards[0].freeze(frozen, true);
+    let shard = world.shards[0].clone();
+    world.shards[0].hook("MSET", move || shard.freeze(frozen, true));
     let mut client = world.client();
     client.send_all(["MSET {a}y 1 b 2", "MULTI", "SET {a}x 3", "SET {a}y 3", "EXEC"]);
     until("the MSET is refused", || world.shards[0].state().refusals > 0);
@@ -66,5 +68,6 @@ fn no_part_of_a_transaction_is_sent_while_one_of_its_keys_has_to_wait() {
     client.send_all(["MULTI", &sets[0], &sets[1], "EXEC"]);
     client.expect(["OK", "QUEUED", "QUEUED"]);
     assert!(client.reply().starts_with("-TRYAGAIN"));
-    assert_eq!(client.call(&format!("GET {}", key_in(free))), "nil");
+    assert_eq!(world.shards[0].executed(), [""; 0]);
+    until("the free key is served", || client.call(&format!("GET {}", key_in(free))) == "nil");
 }

@@ -1,12 +1,11 @@
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use resp::Value;
 use ring::{Point, RingRange};
+use testkit::{Client, show};
 
-use crate::client::{Client, show};
-use crate::fake::Cut;
-use crate::world::{World, hand_off, part};
+use crate::proxy::Cut;
+use crate::world::{World, part};
 
 const KEYS: usize = 300;
 
@@ -68,8 +67,8 @@ fn a_handoff_during_a_walk_neither_loses_nor_duplicates_keys() {
         let keys = fill(&mut client);
         // Just before each shard executes its first chunk, part of its range moves to the other.
         let (first, second) = (world.shards.clone(), world.shards.clone());
-        world.shards[0].hook("RINGKV.", move || hand_off(&first[0], &first[1], half, 2));
-        world.shards[1].hook("RINGKV.", move || hand_off(&second[1], &second[0], later, 2));
+        world.shards[0].hook("RINGKV.", move || first[0].hand_off(&first[1], half, 2));
+        world.shards[1].hook("RINGKV.", move || second[1].hand_off(&second[0], later, 2));
         match command {
             "DBSIZE" => assert_eq!(client.call(command), KEYS.to_string()),
             "FLUSHALL" => {
@@ -89,10 +88,7 @@ fn a_handoff_during_a_walk_neither_loses_nor_duplicates_keys() {
 
 #[test]
 fn limits_and_failures_end_a_walk_with_a_clear_error() {
-    let world = World::start_with(2, |config| {
-        config.keys_reply_bytes_max = 500;
-        config.shard_timeout = Duration::from_millis(200);
-    });
+    let world = World::start_with(2, |config| config.keys_reply_bytes_max = 500);
     let mut client = world.client();
     fill(&mut client);
     let reply = client.call("KEYS *");

@@ -1,33 +1,32 @@
-//! The test fixture: a real router with fake shards and a fake coordinator.
+//! The test fixture: a router, real shards behind proxies, and a scripted coordinator.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
-use handoff::Incarnation;
+use kvnode::Durability;
 use net::Tls;
 use net::http::Security;
-use ring::{Point, RangeMap, RingDocument, RingRange};
+use ring::{Point, RingRange};
 use router::{Config, Router, Source};
-use shard_api::{RangeClaim, RingMembership, ShardAddresses};
+use shard_api::{Access, RingMembership, ShardAddresses};
+use testkit::{Client, TIMEOUT, until};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 
-use crate::client::Client;
-use crate::fake::{self, FakeShard};
-
-/// Timeout for one condition.
-const TIMEOUT: Duration = Duration::from_secs(30);
+use crate::proxy::Proxy;
+use crate::storage::{Storage, initial_document};
 
 pub(crate) struct World {
-    pub(crate) shards: Vec<FakeShard>,
+    pub(crate) shards: Vec<Proxy>,
     pub(crate) router: Router,
     pub(crate) memberships: watch::Sender<RingMembership>,
+    _storage: Storage,
 }
 
 /// A loopback address with an ephemeral port.
@@ -83,20 +82,16 @@ pub(crate) fn serve_at(
     address
 }
 
-/// Starts one shard at each address, splitting the ring evenly among them.
-pub(crate) fn start_shards(background: &Handle, at: &[SocketAddr]) -> Vec<FakeShard> {
-    let start = |(index, address): (usize, &SocketAddr)| {
-        let claim = RangeClaim { epoch: 1, frozen: false };
-        let ranges = RangeMap::from_iter([(part(index, at.len()), claim)]);
-        let volume = (&*format!("kv-{index}"), Incarnation(index as u128 + 1));
-        FakeShard::start(
-            background,
-            *address,
-            volume,
-            fake::State { ranges, ..fake::State::default() },
-        )
-    };
-    at.iter().enumerate().map(start).collect()
+/// A router's configuration, with timeouts that only a failing test reaches.
+fn config(source: Source) -> Config {
+    Config {
+        threads: 2,
+        shard_timeout: TIMEOUT,
+        retry_timeout: TIMEOUT,
+        unread_timeout: TIMEOUT,
+        drain_timeout: TIMEOUT,
+        ..Config::new(any_port(), any_port(), source)
+    }
 }
 
 impl World {
@@ -106,45 +101,57 @@ impl World {
 
     pub(crate) fn start_with(shard_count: usize, configure: impl FnOnce(&mut Config)) -> Self {
         let mut connections = 0;
-        let world = Self::launch(shard_count, &Tls::default(), |config| {
+        let world = Self::launch(shard_count, &Tls::default(), Durability::EverySec, |config| {
             configure(config);
             connections = config.threads + 1;
         });
         until("every thread is connected", || {
             world.shards.iter().all(|shard| shard.state().handshakes >= connections)
         });
+        world.until_metrics("table_complete 1");
         until("the router is ready", || world.get("/readyz").status == 200);
         world
     }
 
-    /// Starts everything without waiting for connections. The shards use `shard_tls`, and the
-    /// coordinator shares the router's TLS settings.
+    /// Starts everything without waiting for connections. The shards use `shard_tls` and require
+    /// the router's token. The coordinator shares the router's TLS settings.
     pub(crate) fn launch(
         shard_count: usize,
         shard_tls: &Tls,
+        durability: Durability,
         configure: impl FnOnce(&mut Config),
     ) -> Self {
         let background = background();
-        let shards = self::start_shards(&background, &vec![any_port(); shard_count]);
-        shards.iter().for_each(|shard| shard.state().tls = shard_tls.clone());
+        let mut config = config(Source::Coordinator(String::new()));
+        configure(&mut config);
+        let access = Access { tls: shard_tls.clone(), password: None, ..config.access.clone() };
+        let storage = Storage::start(&background, shard_count, &access, durability);
+        let shards: Vec<_> = storage.shards.iter().map(|it| Proxy::start(it, any_port())).collect();
         let memberships = watch::Sender::new(membership(&shards));
         let routes = axum::Router::new()
             .route("/membership", get(poll))
             .route("/status", get(status))
             .route("/add-server", post(|body: String| async move { (StatusCode::ACCEPTED, body) }))
             .with_state(memberships.clone());
-        let mut config = Config::new(any_port(), any_port(), Source::Coordinator(String::new()));
-        config.threads = 2;
-        config.drain_timeout = Duration::from_secs(5);
-        configure(&mut config);
         let coordinator = serve_at(&background, any_port(), routes, config.access.tls.clone());
         config.source = Source::Coordinator(format!("http://{coordinator}"));
         let router = Router::start(config).expect("the router starts");
-        Self { shards, router, memberships }
+        Self { shards, router, memberships, _storage: storage }
+    }
+
+    /// Starts one shard at each address, and a router with one thread that relies on `source`.
+    pub(crate) fn with_source(background: &Handle, at: &[SocketAddr], source: Source) -> Self {
+        let storage =
+            Storage::start(background, at.len(), &Access::default(), Durability::EverySec);
+        let shards: Vec<_> =
+            storage.shards.iter().zip(at).map(|(shard, at)| Proxy::start(shard, *at)).collect();
+        let memberships = watch::Sender::new(membership(&shards));
+        let router = Router::start(Config { threads: 1, ..config(source) }).expect("a router");
+        Self { shards, router, memberships, _storage: storage }
     }
 
     pub(crate) fn client(&self) -> Client {
-        Client::connect(self.router.resp_address)
+        Client::connect(self.router.resp_address.port())
     }
 
     /// Waits until the router's metrics contain this sample.
@@ -153,7 +160,7 @@ impl World {
     }
 
     /// Restarts a shard at another address and updates the membership.
-    pub(crate) fn restart(&self, index: usize) -> FakeShard {
+    pub(crate) fn restart(&self, index: usize) -> Proxy {
         let mut shards = self.shards.clone();
         shards[index] = self.shards[index].restart_at(any_port());
         self.announce(&shards);
@@ -161,46 +168,26 @@ impl World {
     }
 
     /// Publishes a membership that consists of these shards.
-    pub(crate) fn announce(&self, shards: &[FakeShard]) {
+    pub(crate) fn announce(&self, shards: &[Proxy]) {
         self.memberships.send_modify(|known| {
             *known = RingMembership { generation: known.generation + 1, ..membership(shards) };
         });
     }
 
-    /// Moves a range and its records from one shard to another, as a handoff does.
+    /// Hands a range off from one shard to another.
     pub(crate) fn hand_off(&self, from: usize, to: usize, range: RingRange, epoch: u64) {
-        hand_off(&self.shards[from], &self.shards[to], range, epoch);
+        self.shards[from].hand_off(&self.shards[to], range, epoch);
     }
 }
 
-pub(crate) fn hand_off(from: &FakeShard, to: &FakeShard, range: RingRange, epoch: u64) {
-    from.freeze(range, true);
-    to.own(range, epoch, from.records(range));
-    from.give(range);
-}
-
-/// Waits for a condition.
-pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let limit = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < limit, "timed out waiting until {what}");
-        thread::sleep(Duration::from_millis(1));
-    }
-}
-
-pub(crate) fn membership(shards: &[FakeShard]) -> RingMembership {
-    let incarnations: Vec<String> =
-        shards.iter().map(|shard| shard.incarnation.to_string()).collect();
-    let members =
-        shards.iter().map(|shard| &*shard.name).zip(incarnations.iter().map(String::as_str));
-    let document = RingDocument::bootstrap(&"9".repeat(32), ring::Placement::Classic, 4, members);
-    let addresses = |shard: &FakeShard| {
-        let at = || shard.address.to_string();
-        (shard.name.clone(), ShardAddresses { resp: at(), http: at(), peer: at() })
+pub(crate) fn membership(shards: &[Proxy]) -> RingMembership {
+    let addresses = |proxy: &Proxy| {
+        let at = || proxy.address.to_string();
+        (proxy.shard.id.name.clone(), ShardAddresses { resp: at(), http: at(), peer: at() })
     };
     RingMembership {
         generation: 1,
-        document: document.expect("a document").bootstrapped(),
+        document: initial_document(shards.iter().map(|proxy| &proxy.shard)).bootstrapped(),
         shards: shards.iter().map(addresses).collect(),
     }
 }

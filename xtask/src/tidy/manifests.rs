@@ -3,7 +3,7 @@
 
 use super::{File, PURE_CRATES, Violations};
 
-/// Manifests, each with the crates that it must not depend on.
+/// Manifests, each with the crates that it must not depend on, except in its tests.
 const FORBIDDEN: [(&str, [&str; 2]); 3] = [
     ("kvnode/Cargo.toml", ["router", "operator"]),
     ("router/Cargo.toml", ["kvnode", "operator"]),
@@ -48,7 +48,9 @@ pub(super) fn check(file: &File, violations: &mut Violations) {
     let is_forbidden =
         |name| FORBIDDEN.iter().any(|(path, names)| *path == file.path && names.contains(&name));
     for (line, name, value) in dependencies(&file.text) {
-        if is_forbidden(name) || is_pure && !PURE_DEPENDENCIES.contains(&name) {
+        let table = file.text.lines().take(line).filter(|line| line.starts_with('[')).last();
+        let is_for_tests = table == Some("[dev-dependencies]");
+        if is_forbidden(name) && !is_for_tests || is_pure && !PURE_DEPENDENCIES.contains(&name) {
             violations.add(file, line, format!("may not depend on {name}"));
         }
         if !name.ends_with(".workspace") && !value.contains("workspace = true") {

@@ -94,6 +94,7 @@ fn manifests() {
     expect("crates/ring/Cargo.toml", &manifest("serde.workspace = true"), None);
     expect("crates/ring/Cargo.toml", &manifest("tokio.workspace = true"), Some("tokio"));
     expect("router/Cargo.toml", &manifest("kvnode = { workspace = true }"), Some("kvnode"));
+    expect("router/Cargo.toml", &manifest("[dev-dependencies]\nkvnode.workspace = true"), None);
     expect("router/Cargo.toml", &manifest("serde = \"1\""), Some("[workspace.dependencies]"));
     expect("router/Cargo.toml", "[package]\n", Some("[lints]"));
 }

@@ -1,0 +1,229 @@
+//! One connection from the router, through the proxy, to the shard.
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use net::{Refused, Stream, Tls};
+use resp::commands::{Id, lookup};
+use resp::redis::SYNTAX_ERROR;
+use resp::{Command, CommandDecoder, Decoded, Limits, ReplyDecoder, Value, encode};
+use ring::{Point, RangeSet, RingRange};
+use shard_api::router_protocol::{self, BYE, LEAVING, RangeRefusal, Welcome};
+use shard_api::{RangeClaim, ShardView};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::{Cut, Proxy};
+
+/// How long a watch waits for a change, and how often it reads the shard's view meanwhile.
+const WATCH_DURATION: Duration = Duration::from_secs(1);
+const WATCH_INTERVAL: Duration = Duration::from_millis(50);
+
+struct Connection<'a> {
+    proxy: &'a Proxy,
+    shard: Stream,
+    decoder: ReplyDecoder,
+    from_shard: BytesMut,
+    to_router: BytesMut,
+    /// The ranges that the script has refused, until the router sends RINGKV.RESUME.
+    refused: RangeSet,
+    /// Whether the handshake has succeeded, and `LEAVING` has not been sent yet.
+    is_established: bool,
+}
+
+pub(super) async fn serve(proxy: Proxy, stream: TcpStream) -> io::Result<()> {
+    if proxy.state().leaves {
+        return Ok(());
+    }
+    stream.set_nodelay(true)?;
+    // Plaintext is forwarded as plaintext, so that the shard decides whether to accept it.
+    let mut router = match proxy.shard.tls.accept(stream.into()).await {
+        Ok(stream) | Err(Refused::Plaintext(stream)) => stream,
+        Err(Refused::Failed) => return Ok(()),
+    };
+    let tls = if router.is_plaintext_tcp() { Tls::default() } else { proxy.shard.tls.clone() };
+    let mut connection = Connection {
+        proxy: &proxy,
+        shard: tls.connect(&proxy.shard.addresses.resp.to_string()).await?,
+        decoder: ReplyDecoder::new(Limits::default()),
+        from_shard: BytesMut::new(),
+        to_router: BytesMut::new(),
+        refused: RangeSet::default(),
+        is_established: false,
+    };
+    proxy.state().connections += 1;
+    connection.run(&mut router).await;
+    proxy.state().connections -= 1;
+    router.write_all(&connection.to_router).await?;
+    router.shutdown().await?;
+    // Closing with unread input would reset the connection, and discard the last replies.
+    tokio::io::copy(&mut router, &mut tokio::io::sink()).await.map(drop)
+}
+
+/// These methods return `None` once either side or the script has ended the connection.
+impl Connection<'_> {
+    async fn run(&mut self, router: &mut Stream) -> Option<()> {
+        let mut decoder = CommandDecoder::new(Limits::default());
+        let mut input = BytesMut::new();
+        let mut changes = self.proxy.changes.subscribe();
+        loop {
+            while let Some(decoded) = decoder.decode(&mut input).expect("valid RESP") {
+                if let Decoded::Command(command) = decoded {
+                    self.handle(&command).await?;
+                }
+            }
+            if self.proxy.state().leaves && std::mem::take(&mut self.is_established) {
+                self.to_router.extend_from_slice(LEAVING);
+            }
+            router.write_all_buf(&mut self.to_router).await.ok()?;
+            router.flush().await.ok()?;
+            tokio::select! {
+                read = read_more(router, &mut input) => read?,
+                push = self.receive() => self.to_router.extend_from_slice(&push?),
+                _ = changes.changed() => {}
+            }
+        }
+    }
+
+    async fn handle(&mut self, command: &Command) -> Option<()> {
+        let proxy = self.proxy;
+        let spec = lookup(command.name()).expect("a known command");
+        if spec.id == Id::RingkvWatch {
+            return self.watch(router_protocol::parse_watch(command).expect("a view")).await;
+        }
+        let is_held = || proxy.state().holds.is_some_and(|selects| selects(spec));
+        if is_held() {
+            proxy.state().held += 1;
+            proxy.changes.subscribe().wait_for(|_| !is_held()).await.ok()?;
+        }
+        let text = command.args().map(String::from_utf8_lossy).collect::<Vec<_>>().join(" ");
+        let hook = take_next(&mut proxy.state().hooks, &text);
+        if let Some(hook) = hook {
+            tokio::task::spawn_blocking(hook).await.expect("the hook succeeds");
+        }
+        let cut = take_next(&mut proxy.state().cuts, &text);
+        if cut == Some(Cut::Bye) || proxy.state().is_replaced {
+            self.to_router.extend_from_slice(&[LEAVING, BYE].concat());
+            return None;
+        }
+        if cut == Some(Cut::Unexecuted) {
+            return None;
+        }
+        if let Some(refusal) = self.scripted_refusal(spec.id, command) {
+            proxy.state().refusals += 1;
+            self.refused = self.refused.union(&refusal.range().into());
+            encode::error(&mut self.to_router, &refusal.text_for_router());
+        } else if proxy.state().is_old_release && text.ends_with(" OLD") {
+            encode::error(&mut self.to_router, SYNTAX_ERROR);
+        } else {
+            let reply = self.forward(command).await?;
+            self.record(spec.id, command, text, &reply);
+            if cut == Some(Cut::Executed) {
+                return None;
+            }
+            self.to_router.extend_from_slice(&reply);
+        }
+        Some(())
+    }
+
+    fn scripted_refusal(&self, id: Id, command: &Command) -> Option<RangeRefusal> {
+        let state = self.proxy.state();
+        if state.is_loading && !matches!(id, Id::RingkvHello | Id::RingkvResume) {
+            return Some(RangeRefusal::Loading("recovering".to_owned()));
+        }
+        range_with_key(&state.frozen.union(&self.refused), command).map(RangeRefusal::Frozen)
+    }
+
+    fn record(&mut self, id: Id, command: &Command, text: String, reply: &[u8]) {
+        let mut state = self.proxy.state();
+        let database = router_protocol::parse_in(command).map(|(database, _)| database);
+        match id {
+            Id::RingkvHello => {
+                self.is_established = Welcome::parse(reply).is_some();
+                state.handshakes += usize::from(self.is_established);
+            }
+            Id::RingkvResume => {
+                let range = router_protocol::parse_range(command).expect("a range");
+                self.refused = self.refused.subtract(&range.into());
+                state.resumes += 1;
+            }
+            // The overview reads the record of the last backup.
+            _ if database == Some(router_protocol::MARKER_DATABASE) => {}
+            _ if RangeRefusal::parse(reply).is_some() => state.refusals += 1,
+            _ => state.executed.push(text),
+        }
+    }
+
+    /// Replies when the shard's view or the script changes. It polls the shard, because a forwarded
+    /// watch would not return for a change to the script.
+    async fn watch(&mut self, known: u64) -> Option<()> {
+        let started = Instant::now();
+        let mut changes = self.proxy.changes.subscribe();
+        let mut view = loop {
+            let reply = Value::parse(&self.forward(&router_protocol::watch(0)).await?).ok()?;
+            let mut view: ShardView = serde_json::from_slice(reply.as_bytes()?).ok()?;
+            view.view += *changes.borrow_and_update();
+            if view.view != known || started.elapsed() >= WATCH_DURATION {
+                break view;
+            }
+            let _ = tokio::time::timeout(WATCH_INTERVAL, changes.changed()).await;
+        };
+        let state = self.proxy.state();
+        for (range, claim) in view.ranges.restrict(&state.frozen).iter() {
+            view.ranges.insert(range, RangeClaim { frozen: true, ..*claim });
+        }
+        if let Some(edit) = state.edit_view {
+            edit(&mut view);
+        }
+        encode::bulk(&mut self.to_router, &serde_json::to_vec(&view).expect("JSON"));
+        Some(())
+    }
+
+    /// Returns the shard's reply, and passes on the push messages before it.
+    async fn forward(&mut self, command: &Command) -> Option<Bytes> {
+        // If the shard has closed the connection, its last messages still have to be read.
+        let _ = self.shard.write_all(command.raw()).await;
+        let _ = self.shard.flush().await;
+        loop {
+            let frame = self.receive().await?;
+            if !frame.starts_with(b">") {
+                return Some(frame);
+            }
+            self.to_router.extend_from_slice(&frame);
+        }
+    }
+
+    async fn receive(&mut self) -> Option<Bytes> {
+        loop {
+            if let Some(frame) = self.decoder.decode(&mut self.from_shard).expect("valid RESP") {
+                return Some(frame);
+            }
+            read_more(&mut self.shard, &mut self.from_shard).await?;
+        }
+    }
+}
+
+async fn read_more(stream: &mut Stream, buffer: &mut BytesMut) -> Option<()> {
+    buffer.reserve(16 << 10);
+    (stream.read_buf(buffer).await.ok()? > 0).then_some(())
+}
+
+/// Pops the first entry of `script` if its prefix matches the command.
+fn take_next<T>(script: &mut VecDeque<(String, T)>, text: &str) -> Option<T> {
+    script.pop_front_if(|(prefix, _)| text.starts_with(&**prefix)).map(|(_, next)| next)
+}
+
+/// Finds the range that contains one of the command's keys. Hash tags are not considered.
+fn range_with_key(ranges: &RangeSet, command: &Command) -> Option<RingRange> {
+    if ranges.is_empty() {
+        return None;
+    }
+    let spec = lookup(command.name())?;
+    if spec.id == Id::RingkvExec {
+        let transaction = router_protocol::parse_exec(command)?;
+        return transaction.commands.iter().find_map(|part| range_with_key(ranges, part));
+    }
+    spec.key_positions(command).find_map(|at| ranges.range_of(Point::of(command.arg(at)?)))
+}
