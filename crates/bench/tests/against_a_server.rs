@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bench::{Phase, Plan, Progress, RunError, RunResult, run};
 use bytes::BytesMut;
@@ -18,8 +18,8 @@ use tokio::net::{TcpListener, TcpStream};
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     None,
-    /// Holds back all replies between these two times, measured from the server's start.
-    Stall(Duration, Duration),
+    /// Holds back the reply to the first command for this long.
+    Stall(Duration),
     /// On every nth command, if it is a `SET`, acknowledges it without storing the value.
     DropWrite(u64),
     /// Replies to every nth command with an error.
@@ -33,7 +33,6 @@ enum Fault {
 /// A RESP server that implements the benchmarked commands.
 struct Server {
     fault: Fault,
-    started: Instant,
     commands: AtomicU64,
     values: Mutex<BTreeMap<Vec<u8>, Vec<u8>>>,
 }
@@ -44,7 +43,7 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         let (commands, values) = (AtomicU64::new(0), Mutex::default());
-        let server = Arc::new(Self { fault, started: Instant::now(), commands, values });
+        let server = Arc::new(Self { fault, commands, values });
         let accepting = server.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -59,16 +58,18 @@ impl Server {
         let (mut input, mut out) = (BytesMut::new(), BytesMut::new());
         let mut is_admitted = !matches!(self.fault, Fault::Password(_));
         while stream.read_buf(&mut input).await.is_ok_and(|bytes| bytes > 0) {
+            let is_first = self.commands.load(Ordering::Relaxed) == 0;
             while let Ok(Some(Decoded::Command(command))) = decoder.decode(&mut input) {
                 let args: Vec<Vec<u8>> = command.args().map(<[u8]>::to_vec).collect();
                 if !self.execute(&args, &mut is_admitted, &mut out) {
                     return;
                 }
             }
-            if let Fault::Stall(from, to) = self.fault
-                && self.started.elapsed() >= from
+            if let Fault::Stall(duration) = self.fault
+                && is_first
+                && self.commands.load(Ordering::Relaxed) > 0
             {
-                tokio::time::sleep(to.saturating_sub(self.started.elapsed())).await;
+                tokio::time::sleep(duration).await;
             }
             if stream.write_all_buf(&mut out).await.is_err() {
                 return;
@@ -170,20 +171,20 @@ async fn every_request_is_sent_and_counted_once() {
 /// open loop also counts the delay of every request that was scheduled during it.
 #[tokio::test]
 async fn open_loop_avoids_coordinated_omission() {
-    let stall = Fault::Stall(Duration::from_millis(100), Duration::from_millis(500));
+    let stall = Fault::Stall(Duration::from_millis(400));
     let (target, _) = Server::start(stall).await;
-    let closed = measure(&plan(&target, "--clients 2 --seconds 1")).await.expect("a run");
-    assert!(closed.latency.max_us > 200_000.0, "{closed:?}");
-    let waited = 2.0 / closed.operations as f64;
-    assert!(waited > 0.01 || closed.latency.p99_us < 100_000.0, "{closed:?}");
+    let closed = measure(&plan(&target, "--clients 1")).await.expect("a run");
+    assert!(closed.latency.max_us > 390_000.0, "{closed:?}");
+    // No two requests overlap, so the slowest 1% of them fit into the run, however slow it is.
+    let slowest_us = closed.latency.p99_us * closed.operations as f64 / 100.0;
+    assert!(slowest_us < closed.elapsed_s * 1e6, "{closed:?}");
 
     let (target, _) = Server::start(stall).await;
-    let open = measure(&plan(&target, "--clients 2 --seconds 1 --rate 500")).await.expect("a run");
+    let open = measure(&plan(&target, "--clients 1 --seconds 1 --rate 500")).await.expect("a run");
     assert_eq!(open.operations, 500);
-    // About 400 of the 1000 ms are stalled, and every request scheduled in that window waits until
-    // the stall ends.
-    assert!(open.latency.p90_us > 100_000.0, "{open:?}");
-    assert!(open.latency.max_us > 300_000.0, "{open:?}");
+    // The first 10% of the requests are scheduled within 100 ms, and wait until the stall ends.
+    assert!(open.latency.p90_us > 250_000.0, "{open:?}");
+    assert!(open.latency.max_us > 390_000.0, "{open:?}");
 }
 
 #[tokio::test]
@@ -218,7 +219,8 @@ async fn clients_reconnect_after_a_lost_connection() {
 async fn a_timeline_covers_the_run() {
     let (target, _) = Server::start(Fault::None).await;
     let interval = Some(Duration::from_millis(50));
-    let plan = Plan { interval, ..plan(&target, "--seconds 0.5 --warmup-seconds 0.1") };
+    // With a rate, requests are scheduled in the last interval even if the machine is slow.
+    let plan = Plan { interval, ..plan(&target, "--rate 1000 --seconds 0.5 --warmup-seconds 0.1") };
     let outcome = measure(&plan).await.expect("a run");
     let counted: f64 = outcome.timeline.iter().map(|row| row.throughput * 0.05).sum();
     assert!((counted - outcome.operations as f64).abs() < 1.0, "{counted} {outcome:?}");
@@ -242,9 +244,7 @@ async fn startup_failures_are_explained() {
     let preload = measure(&plan(&target, "--preload")).await.expect_err("refused");
     assert!(preload.to_string().contains("TRYAGAIN"), "{preload}");
 
-    let holder = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let nowhere = holder.local_addr().expect("bound").to_string();
-    drop(holder);
+    let nowhere = testkit::free_address().expect("a port").to_string();
     let absent = measure(&plan(&nowhere, "")).await.expect_err("refused").to_string();
     assert!(absent.contains(&nowhere) && absent.contains("--target"), "{absent}");
 }

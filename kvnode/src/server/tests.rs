@@ -75,9 +75,16 @@ fn with_server(config: Config, test: impl AsyncFnOnce(&Harness)) {
             test(&server).await;
             server.finish().await;
         };
-        tokio::time::timeout(Duration::from_secs(60), limited).await
+        tokio::time::timeout(testkit::TIMEOUT, limited).await
     }));
     ended.expect("the test finishes in time");
+}
+
+/// Moves the clock of the server and the test forward, which counts towards the test's timeout.
+async fn skip_time(duration: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(duration).await;
+    tokio::time::resume();
 }
 
 impl Harness {
@@ -155,6 +162,7 @@ impl Harness {
     }
 }
 
+/// Unlike [`testkit::Client`], this one is asynchronous, because the server runs on its thread.
 struct Client {
     stream: Stream,
     decoder: ReplyDecoder,

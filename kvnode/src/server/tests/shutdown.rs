@@ -1,6 +1,4 @@
-use std::time::Duration;
-
-use super::{config, with_server};
+use super::{config, skip_time, with_server};
 use crate::config::Config;
 
 /// So many pipelined GETs that some are still unread when the drain starts.
@@ -59,14 +57,15 @@ fn a_router_is_notified_and_served_until_it_disconnects() {
 
 #[test]
 fn a_router_that_stays_connected_receives_bye() {
-    let config = Config { drain_wait: Duration::from_millis(200), ..config() };
-    with_server(config, async |server| {
+    with_server(config(), async |server| {
         let mut router = server.connect().await;
         router.check(&[(&server.hello, "+OK ALWAYS"), ("SET k v", "+OK")]).await;
         // A partially received command is not executed.
         router.write(b"*2\r\n$3\r\nDEL\r\n$1\r\n").await;
         server.drain.start();
-        router.expect_replies(&[LEAVING, BYE]).await;
+        router.expect_replies(&[LEAVING]).await;
+        skip_time(config().last_commands_wait()).await;
+        router.expect_replies(&[BYE]).await;
         router.write(b"k\r\n").await;
         router.expect_replies(&["closed"]).await;
         assert_eq!(server.metrics.total_commands(), 2);

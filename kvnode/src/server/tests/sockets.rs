@@ -3,7 +3,7 @@ use std::time::Duration;
 use resp::Value;
 use store::{Durability, StoreConfig};
 
-use super::{config, frozen, serving, with_server, without};
+use super::{config, frozen, serving, skip_time, with_server, without};
 use crate::config::Config;
 
 #[test]
@@ -31,6 +31,7 @@ fn no_reply_is_sent_before_its_write_is_durable() {
         writer.check(&[("SET clean v", "+OK")]).await;
         server.engine.hold();
         writer.send(&["SET k v"]).await;
+        server.wait_for_commands(2).await;
         // Reads of the written key wait for the fsync. Reads of other keys do not.
         reader.send(&["GET clean", "GET k", "GET clean"]).await;
         reader.expect_replies(&["$v"]).await;
@@ -96,7 +97,7 @@ fn a_held_command_times_out() {
 
 #[test]
 fn a_long_flush_can_still_wait_for_a_handoff_or_snapshot() {
-    let hold_wait = Duration::from_secs(1);
+    let hold_wait = testkit::TIMEOUT / 2;
     with_server(Config { hold_wait, ..config() }, async |server| {
         // Each range takes one chunk, so the flush yields many times before it is held.
         let mut range_table = frozen("k");
@@ -110,8 +111,7 @@ fn a_long_flush_can_still_wait_for_a_handoff_or_snapshot() {
         let mut client = server.connect().await;
         client.send(&["FLUSHALL"]).await;
         server.wait_for_commands(1).await;
-        // The server shares this thread, so this makes the flush slow.
-        std::thread::sleep(hold_wait);
+        skip_time(hold_wait).await;
         client.expect_silence(20).await;
         server.publish(serving()).await;
         client.expect_replies(&["+OK"]).await;
