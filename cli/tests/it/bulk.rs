@@ -16,16 +16,16 @@ use crate::local::Cluster;
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 fn client_without_password(port: u16) -> bulk::Cluster {
-    bulk::Cluster::new(format!("http://127.0.0.1:{port}"), HttpClient::new(crate::TIMEOUT))
+    bulk::Cluster::new(format!("http://127.0.0.1:{port}"), HttpClient::new(testkit::TIMEOUT))
 }
 
 pub(crate) fn http_client(cluster: &Cluster) -> HttpClient {
     let password = Secret::read(&cluster.dir.path().join("password")).expect("a password");
-    HttpClient::new(crate::TIMEOUT).with_authorization(password.bearer())
+    HttpClient::new(testkit::TIMEOUT).with_authorization(password.bearer())
 }
 
 pub(crate) fn client(cluster: &Cluster) -> bulk::Cluster {
-    bulk::Cluster::new(format!("http://127.0.0.1:{}", cluster.http), http_client(cluster))
+    bulk::Cluster::new(format!("http://127.0.0.1:{}", cluster.local.http), http_client(cluster))
 }
 
 pub(crate) fn string(database: u32, key: &str, value: &str, expiry_ms: Option<u64>) -> Entry {
@@ -82,7 +82,7 @@ async fn writes_are_repeatable_and_match_a_snapshot() {
     assert!(error.starts_with("cannot write key \"lo\\nng\" in database 3: "), "{error}");
     assert!(error.contains("100 bytes"), "{error}");
 
-    let error = client_without_password(cluster.http).write(&writes).await.unwrap_err();
+    let error = client_without_password(cluster.local.http).write(&writes).await.unwrap_err();
     assert!(matches!(error, Error::Unauthorized { .. }), "{error}");
     cluster.stop();
 }
@@ -118,7 +118,7 @@ async fn the_marker_is_hidden_survives_a_rebalance_and_ends_with_flushall() {
     cluster.converged();
     let url = format!("{}/remove-server", client.url());
     let http = http_client(&cluster);
-    let removal = http.send(Method::POST, &url, r#"{"name": "kv-0"}"#.into(), crate::TIMEOUT);
+    let removal = http.send(Method::POST, &url, r#"{"name": "kv-0"}"#.into(), testkit::TIMEOUT);
     assert!(removal.await.unwrap().status().is_success());
     assert_eq!(cluster.converged().len(), 1);
     assert!(client.set_marker(Some(&running), &finished).await.unwrap());
@@ -169,7 +169,7 @@ async fn a_write_whose_response_is_lost_is_repeated() {
     let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", proxy.local_addr().unwrap());
     let client = bulk::Cluster::new(url, http_client(&cluster));
-    let router_port = cluster.http;
+    let router_port = cluster.local.http;
     tokio::spawn(async move {
         while let Ok((connection, _)) = proxy.accept().await {
             tokio::spawn(forward_until(connection, router_port, b":2\r\n"));

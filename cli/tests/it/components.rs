@@ -5,9 +5,9 @@ use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::process::Stdio;
 
-use serde_json::Value;
+use testkit::{LocalCluster, until};
 
-use crate::{Running, command, exchange, free_port, http, until};
+use crate::{PROGRAM, Running, command, exchange, free_port, http, isolated, shard_port};
 
 const KUBECONFIG: &str = r#"{"apiVersion": "v1", "kind": "Config", "current-context": "test",
     "clusters": [{"name": "test", "cluster": {"server": "http://ADDRESS"}}],
@@ -16,7 +16,8 @@ const KUBECONFIG: &str = r#"{"apiVersion": "v1", "kind": "Config", "current-cont
 
 /// The processes, which are killed when this is dropped, and their ports.
 pub(crate) struct Components {
-    _processes: [Running; 4],
+    _processes: [Running; 3],
+    _cluster: LocalCluster,
     _directory: tempfile::TempDir,
     _api_server: TcpListener,
     /// The router's port for Redis clients.
@@ -28,8 +29,10 @@ pub(crate) struct Components {
 impl Components {
     pub(crate) fn start() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let [resp, router, coordinator, replica, host, metrics, operator] =
-            [(); 7].map(|()| free_port());
+        let cluster = LocalCluster::start_with(isolated(PROGRAM), directory.path(), "--nodes 1")
+            .expect("a cluster");
+        let resp = cluster.resp;
+        let [replica, host, metrics, operator] = [(); 4].map(|()| free_port());
 
         // Stands in for the API server and for a coordinator. It never responds, so its clients
         // keep waiting.
@@ -41,10 +44,6 @@ impl Components {
         let node =
             format!("node --name kv-0 --cluster {:032x} --resp 127.0.0.1:0 --peer 127.0.0.1:0", 1);
         let processes = [
-            format!(
-                "local --nodes 1 --data local --resp-port {resp} --http-port {router} \
-                 --coordinator-port {coordinator}"
-            ),
             format!(
                 "{node} --data replica --http 127.0.0.1:{replica} --coordinator http://{silent} \
                  --copy 127.0.0.1:0 --host kv-0 --group 1"
@@ -61,27 +60,29 @@ impl Components {
             Running(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("runs"))
         });
 
-        let is_ok = |port, path| http(port, "GET", path).is_some_and(|it| it.contains(" 200 "));
-        until("the cluster is ready", || is_ok(router, "/readyz"));
         // A command's latency is exported only once the command has been used.
         exchange(resp, "GET a\r\nQUIT\r\n").expect("a reply");
         for (name, port) in [("replica", replica), ("host", host), ("operator", operator)] {
             until(&format!("the {name} responds"), || http(port, "GET", "/healthz").is_some());
         }
-        let file = fs::read(directory.path().join("local/cluster.json")).expect("written");
-        let file: Value = serde_json::from_slice(&file).expect("JSON");
-        let shard = file["servers"][0]["ports"]["http"].as_u64().expect("a port");
 
         let http = [
-            ("a shard", u16::try_from(shard).expect("a port")),
+            ("a shard", shard_port(directory.path(), "http")),
             ("a replica", replica),
             ("a host", host),
             ("a metrics port", metrics),
-            ("a router", router),
-            ("a coordinator", coordinator),
+            ("a router", cluster.http),
+            ("a coordinator", cluster.coordinator),
             ("an operator", operator),
         ];
-        Self { _processes: processes, _directory: directory, _api_server: api_server, resp, http }
+        Self {
+            _processes: processes,
+            _cluster: cluster,
+            _directory: directory,
+            _api_server: api_server,
+            resp,
+            http,
+        }
     }
 
     /// The HTTP response of a component, such as "a router", with its headers.

@@ -1,57 +1,50 @@
 //! `ringkv local` with a password and limits, in each of its modes.
 
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
-use std::process::Command;
 
 use ring::RingDocument;
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
+use testkit::{LocalCluster, until};
 
-use crate::{Running, command, exchange, free_port, http, until};
+use crate::{LIGHT_STORAGE, PROGRAM, command, exchange, http, isolated, shard_port};
 
 const PASSWORD: &str = "open-sesame";
 const RING: &str = "data/ring.json";
 
 /// A cluster that runs from a hard link to the binary, so that a test can replace the file.
 pub(crate) struct Cluster {
-    process: Running,
-    arguments: String,
-    resp: u16,
-    pub(crate) http: u16,
-    coordinator: u16,
+    pub(crate) local: LocalCluster,
     pub(crate) dir: TempDir,
 }
 
 impl Cluster {
     pub(crate) fn start(options: &str) -> Self {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-        fs::hard_link(env!("CARGO_BIN_EXE_ringkv"), dir.path().join("ringkv")).expect("linked");
+        fs::hard_link(PROGRAM, dir.path().join("ringkv")).expect("linked");
         let password = format!("\u{feff}{PASSWORD}\r\n");
         fs::write(dir.path().join("password"), password).expect("written");
-        let [resp, http, coordinator] = [(); 3].map(|()| free_port());
         let limit =
             if options.contains("--max-value-bytes") { "" } else { "--max-value-bytes 100" };
-        let arguments = format!(
-            "local --data data --password-file password --resp-port {resp} --http-port {http} \
-             --coordinator-port {coordinator} --durability everysec --disk-reserve-bytes 4096 \
-             --cache-bytes 1000000 {limit} --max-clients 50 {options}"
+        let options = format!(
+            "--password-file password {LIGHT_STORAGE} --cache-bytes 1000000 {limit} \
+             --max-clients 50 {options}"
         );
-        let process = spawn(dir.path(), &arguments);
-        Self { process, arguments, resp, http, coordinator, dir }
+        let program = isolated(dir.path().join("ringkv"));
+        let local = LocalCluster::start_with(program, dir.path(), &options).expect("a cluster");
+        Self { local, dir }
     }
 
     /// Stops the cluster, changes its ring document, and starts it again. The epoch must stay, or
     /// the shards' volumes appear to have been rolled back.
     pub(crate) fn restart_with_ring(&mut self, change: impl FnOnce(&mut RingDocument)) {
-        self.terminate();
+        self.local.stop().expect("a clean exit");
         let mut document = RingDocument::from_json(self.read(RING).as_bytes()).expect("a ring");
         change(&mut document);
         let json = serde_json::to_vec(&document).expect("JSON");
         fs::write(self.dir.path().join(RING), json).expect("written");
-        self.process = spawn(self.dir.path(), &self.arguments);
+        self.local.restart().expect("a cluster");
     }
 
     fn read(&self, file: &str) -> String {
@@ -60,7 +53,7 @@ impl Cluster {
 
     /// Runs a subcommand with the password, and returns what it prints.
     pub(crate) fn run(&self, arguments: &str) -> String {
-        let url = format!("--url http://127.0.0.1:{} --password-file password", self.http);
+        let url = format!("--url http://127.0.0.1:{} --password-file password", self.local.http);
         let mut command = command(&format!("{arguments} {url}"));
         let output = command.current_dir(self.dir.path()).output().expect("runs");
         assert!(output.status.success(), "{arguments}: {output:?}");
@@ -84,32 +77,28 @@ impl Cluster {
     /// Authenticates, sends the commands, and returns their replies.
     pub(crate) fn send_commands(&self, commands: &str) -> String {
         let request = format!("AUTH {PASSWORD}\r\n{commands}\r\nQUIT\r\n");
-        let replies = exchange(self.resp, &request).expect("replies");
+        let replies = exchange(self.local.resp, &request).expect("replies");
         let inner = replies.strip_prefix("+OK\r\n").and_then(|rest| rest.strip_suffix("+OK\r\n"));
         inner.expect(&replies).to_owned()
     }
 
     /// Returns the first shard's port with this name, such as `http`.
     pub(crate) fn shard_port(&self, name: &str) -> u16 {
-        let file: Value = serde_json::from_str(&self.read("data/cluster.json")).expect("JSON");
-        let shard = &file["servers"][0];
-        let replica = &shard["replicas"]["kv-0"];
-        let ports = if replica.is_object() { replica } else { &shard["ports"] };
-        ports[name].as_u64().and_then(|it| it.try_into().ok()).expect(name)
+        shard_port(self.dir.path(), name)
     }
 
     /// Checks that no port serves a client without the password.
     fn check_locked(&self) {
-        for port in [self.resp, self.shard_port("resp")] {
+        for port in [self.local.resp, self.shard_port("resp")] {
             let reply = exchange(port, "GET a\r\nQUIT\r\n").expect("a reply");
             assert!(reply.starts_with("-NOAUTH"), "{reply}");
         }
         for (port, method, path) in [
-            (self.http, "GET", "/kv/a"),
-            (self.http, "POST", "/add-server"),
-            (self.coordinator, "POST", "/add-server"),
-            (self.coordinator, "GET", "/membership"),
-            (self.coordinator, "POST", "/replica-ports"),
+            (self.local.http, "GET", "/kv/a"),
+            (self.local.http, "POST", "/add-server"),
+            (self.local.coordinator, "POST", "/add-server"),
+            (self.local.coordinator, "GET", "/membership"),
+            (self.local.coordinator, "POST", "/replica-ports"),
             (self.shard_port("http"), "GET", "/admin/v1/state"),
         ] {
             let reply = http(port, method, path).expect("a reply");
@@ -117,33 +106,12 @@ impl Cluster {
         }
     }
 
-    fn terminate(&mut self) {
-        kill_process(Pid::from_child(&self.process.0), Signal::TERM).expect("it runs");
-        assert!(self.process.0.wait().expect("a child").success());
-    }
-
     pub(crate) fn stop(mut self) {
-        self.terminate();
-        let (output, token) = (self.read("output"), self.read("data/cluster.token"));
+        self.local.stop().expect("a clean exit");
+        let (output, token) = (self.local.output(), self.read("data/cluster.token"));
         assert!(!output.contains("restarting it"), "{output}");
         assert!(!output.contains(PASSWORD) && !output.contains(token.trim()), "{output}");
     }
-}
-
-/// Runs the binary in `dir`, and waits until the cluster is ready.
-fn spawn(dir: &Path, arguments: &str) -> Running {
-    let output = File::create(dir.join("output")).expect("a file");
-    let child = Command::new(dir.join("ringkv"))
-        .args(arguments.split_whitespace())
-        .current_dir(dir)
-        .stdout(output.try_clone().expect("shared"))
-        .stderr(output)
-        .spawn();
-    let process = Running(child.expect("runs"));
-    until("the cluster is ready", || {
-        fs::read_to_string(dir.join("output")).expect("the output").contains("ringkv is ready")
-    });
-    process
 }
 
 #[test]

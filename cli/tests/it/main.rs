@@ -1,9 +1,8 @@
 //! Integration tests that run the `ringkv` binary.
 
 use std::io::{Read as _, Write as _};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 mod bulk;
 mod certs;
@@ -21,8 +20,9 @@ mod signals;
 mod tls_options;
 mod usage;
 
-/// How long a test waits for one condition.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const PROGRAM: &str = env!("CARGO_BIN_EXE_ringkv");
+/// Options of `ringkv local` that spare the disk.
+const LIGHT_STORAGE: &str = "--durability everysec --disk-reserve-bytes 4096";
 
 /// A `ringkv` process that is killed when this value is dropped.
 struct Running(Child);
@@ -41,8 +41,16 @@ impl Drop for Running {
     }
 }
 
+/// Prepares to run a program without the developer's settings, credentials and Kubernetes cluster.
+fn isolated(program: impl AsRef<Path>) -> Command {
+    let mut command = Command::new(program.as_ref());
+    // If KUBECONFIG were unset, clients would read ~/.kube/config.
+    command.env_clear().env("KUBECONFIG", "/dev/null").env("TMPDIR", std::env::temp_dir());
+    command
+}
+
 fn command(arguments: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringkv"));
+    let mut command = isolated(PROGRAM);
     command.args(arguments.split_whitespace());
     command
 }
@@ -55,7 +63,7 @@ fn stdout_of(arguments: &str) -> String {
 /// Sends a request to a loopback port and reads until the connection closes. Returns `None` on any
 /// I/O error.
 fn exchange(port: u16, request: &str) -> Option<String> {
-    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
+    let mut stream = testkit::connect(port).ok()?;
     stream.write_all(request.as_bytes()).ok()?;
     let mut response = String::new();
     stream.read_to_string(&mut response).ok()?;
@@ -68,16 +76,16 @@ fn http(port: u16, method: &str, path: &str) -> Option<String> {
     exchange(port, &format!("{method} {path} {head}"))
 }
 
-fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let limit = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < limit, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(1));
-    }
+/// Returns a port, such as `http`, of the first shard of the local cluster that runs in `dir`.
+fn shard_port(dir: &Path, name: &str) -> u16 {
+    let file = std::fs::read(dir.join("data/cluster.json")).expect("the cluster's file");
+    let file: serde_json::Value = serde_json::from_slice(&file).expect("JSON");
+    let shard = &file["servers"][0];
+    let replica = &shard["replicas"]["kv-0"];
+    let ports = if replica.is_object() { replica } else { &shard["ports"] };
+    ports[name].as_u64().and_then(|it| it.try_into().ok()).expect(name)
 }
 
-/// Returns a loopback port that is currently free.
 fn free_port() -> u16 {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    listener.local_addr().expect("bound").port()
+    testkit::free_port().expect("a free port")
 }

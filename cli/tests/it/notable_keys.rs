@@ -1,9 +1,10 @@
 //! Hot keys and large keys, from a client's commands to `ringkv status`.
 
 use serde_json::Value;
+use testkit::until;
 
+use crate::http;
 use crate::local::Cluster;
-use crate::{http, until};
 
 /// Key names in the syntax of inline commands, which is also how `ringkv status` shows them.
 const HOT: &str = r#""secret-hot\n\x1b[2J""#;
@@ -31,7 +32,7 @@ fn hot_and_large_keys_are_named_in_the_status_but_not_in_metrics() {
             && status["servers"][0]["commands_per_second"].as_u64() > Some(0)
     });
     until_with_load("the metrics show a hot key", &|| {
-        let ports = [cluster.http, cluster.shard_port("http")];
+        let ports = [cluster.local.http, cluster.shard_port("http")];
         let metrics = ports.map(|port| http(port, "GET", "/metrics").expect("metrics")).concat();
         assert!(metrics.contains("ringkv_router_") && !metrics.contains("secret-"), "{metrics}");
         assert!(!metrics.contains("\nringkv_keyspace_misses_total 0\n"), "{metrics}");

@@ -1,13 +1,14 @@
 //! The kubectl plugin and the shell completions, as far as they need no Kubernetes.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+use testkit::until;
 
-use crate::{Running, stdout_of, until};
+use crate::{PROGRAM, Running, isolated, stdout_of};
 
 /// A directory that is all of PATH, with the plugin's links.
 struct Installation(TempDir);
@@ -16,7 +17,7 @@ impl Installation {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         for link in ["kubectl-ringkv", "kubectl_complete-ringkv"] {
-            symlink(env!("CARGO_BIN_EXE_ringkv"), directory.path().join(link)).expect("a link");
+            symlink(PROGRAM, directory.path().join(link)).expect("a link");
         }
         Self(directory)
     }
@@ -31,13 +32,16 @@ impl Installation {
 
     fn add_program(&self, name: &str, script: &str) {
         let path = self.0.path().join(name);
-        fs::write(&path, format!("#!/bin/sh\n{script}\n")).expect("writable");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("executable");
+        // If this process wrote the file, a child that another test is spawning could inherit the
+        // descriptor, and running the program would fail with "text file busy".
+        let mut write = Command::new("sh");
+        write.args(["-c", r#"printf '#!/bin/sh\n%s\n' "$1" > "$0" && chmod +x "$0""#]);
+        assert!(write.arg(path).arg(script).status().expect("runs").success());
     }
 
     fn command(&self, program: &str, arguments: &str) -> Command {
-        let mut command = Command::new(self.0.path().join(program));
-        command.args(arguments.split_whitespace()).env_clear().env("PATH", self.0.path());
+        let mut command = isolated(self.0.path().join(program));
+        command.args(arguments.split_whitespace()).env("PATH", self.0.path());
         command.current_dir(&self.0).stdin(Stdio::null());
         command
     }

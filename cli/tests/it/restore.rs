@@ -4,8 +4,8 @@ use axum::http::Method;
 use backup::{Error, Location, RestoreOptions, Restored, Selector, Storage, StorageOptions};
 use bulk::{Progress, Write};
 use serde_json::Value;
+use testkit::TIMEOUT;
 
-use crate::TIMEOUT;
 use crate::bulk::{client, http_client, string};
 use crate::local::Cluster;
 
@@ -77,7 +77,7 @@ async fn a_restore_that_a_client_has_disturbed_can_be_completed_without_losing_i
 
 /// Waits until the console reports a backup, and returns it.
 async fn last_backup(cluster: &Cluster) -> Value {
-    let url = format!("http://127.0.0.1:{}/overview", cluster.http);
+    let url = format!("http://127.0.0.1:{}/overview", cluster.local.http);
     let reported = async {
         loop {
             let client = http_client(cluster);

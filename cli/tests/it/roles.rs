@@ -1,17 +1,14 @@
 //! Users and their roles, against the router and shard of `ringkv local`.
 
-use std::fs::{self, File};
-use std::io::{Read as _, Write as _};
-use std::net::{Ipv4Addr, TcpStream};
+use std::fs;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{Bytes, BytesMut};
 use resp::commands::Role;
-use resp::{Command, Limits, ReplyDecoder};
 use tempfile::TempDir;
+use testkit::{Client, Command, LocalCluster};
 
-use crate::{Running, TIMEOUT, command, exchange, free_port, until};
+use crate::{LIGHT_STORAGE, PROGRAM, exchange, isolated};
 
 mod changes;
 mod commands;
@@ -26,10 +23,7 @@ const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is di
 
 /// A cluster of one shard, with [`USERS`].
 struct Cluster {
-    _process: Running,
-    resp: u16,
-    http: u16,
-    coordinator: u16,
+    local: LocalCluster,
     dir: TempDir,
 }
 
@@ -38,27 +32,18 @@ impl Cluster {
         let dir = tempfile::tempdir().expect("a directory");
         fs::write(dir.path().join("users"), USERS).expect("written");
         fs::write(dir.path().join("password"), SINGLE_PASSWORD).expect("written");
-        let [resp, http, coordinator] = [(); 3].map(|()| free_port());
-        let mut command = command(&format!(
-            "local --shards 1 --data data --users-file users --resp-port {resp} --http-port {http} \
-             --coordinator-port {coordinator} --durability everysec --disk-reserve-bytes 4096 \
-             {options}"
-        ));
-        let output = File::create(dir.path().join("output")).expect("a file");
-        command.current_dir(dir.path()).env("RUST_LOG", "debug");
-        let child = command.stdout(output.try_clone().expect("shared")).stderr(output).spawn();
-        let cluster =
-            Self { _process: Running(child.expect("runs")), resp, http, coordinator, dir };
-        until("the cluster is ready", || cluster.read("output").contains("ringkv is ready"));
-        cluster
+        let mut program = isolated(PROGRAM);
+        program.env("RUST_LOG", "debug");
+        let options = format!("--shards 1 --users-file users {LIGHT_STORAGE} {options}");
+        let local = LocalCluster::start_with(program, dir.path(), &options).expect("a cluster");
+        Self { local, dir }
     }
 
-    fn read(&self, file: &str) -> String {
-        fs::read_to_string(self.dir.path().join(file)).expect(file)
-    }
-
+    /// Replaces a file atomically, because the router may read it at any time.
     fn write(&self, file: &str, contents: &str) {
-        fs::write(self.dir.path().join(file), contents).expect(file);
+        let new = self.dir.path().join("new");
+        fs::write(&new, contents).expect(file);
+        fs::rename(new, self.dir.path().join(file)).expect(file);
     }
 
     /// Connects as the user with this role.
@@ -68,61 +53,33 @@ impl Cluster {
 
     /// Connects and sends AUTH with these arguments. Returns `None` if they are wrong.
     fn log_in(&self, credentials: &str) -> Option<Client> {
-        let mut client = Client::connect(self.resp);
+        let mut client = Client::connect(self.local.resp);
         let reply = client.call(&format!("AUTH {credentials}"));
-        assert!(reply == "+OK" || reply == WRONGPASS, "{reply}");
-        (reply == "+OK").then_some(client)
+        assert!(reply == "OK" || reply == WRONGPASS, "{reply}");
+        (reply == "OK").then_some(client)
     }
 }
 
-struct Client {
-    stream: TcpStream,
-    decoder: ReplyDecoder,
-    input: BytesMut,
-}
-
-impl Client {
-    fn connect(port: u16) -> Self {
-        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("a connection");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a setting");
-        Self { stream, decoder: ReplyDecoder::new(Limits::default()), input: BytesMut::new() }
-    }
-
-    /// Sends a command whose arguments are separated by spaces, and returns the reply on one line.
-    fn call(&mut self, line: &str) -> String {
-        self.send(&line.split(' ').collect::<Vec<_>>())
-    }
-
-    fn send(&mut self, arguments: &[impl AsRef<[u8]>]) -> String {
-        String::from_utf8_lossy(&self.request(arguments)).trim_end().replace("\r\n", " ")
-    }
-
-    fn request(&mut self, arguments: &[impl AsRef<[u8]>]) -> Bytes {
-        self.stream.write_all(Command::new(arguments).raw()).expect("sent");
-        self.receive().expect("a reply")
-    }
-
-    /// The next reply, or `None` once the server has closed the connection.
-    fn receive(&mut self) -> Option<Bytes> {
-        loop {
-            if let Some(reply) = self.decoder.decode(&mut self.input).expect("valid RESP") {
-                return Some(reply);
-            }
-            let mut buffer = [0; 4_096];
-            match self.stream.read(&mut buffer).expect("readable") {
-                0 => return None,
-                n_bytes => self.input.extend_from_slice(&buffer[..n_bytes]),
-            }
-        }
-    }
+/// Shows replies with their RESP types, which tells an error from a negative number.
+trait WireReplies {
+    /// Sends a command, and returns the encoded reply on one line.
+    fn send(&mut self, arguments: &[impl AsRef<[u8]>]) -> String;
 
     /// Sends each command, and checks how its reply starts.
     #[track_caller]
     fn check(&mut self, exchanges: &[(&str, &str)]) {
         for (line, expected) in exchanges {
-            let reply = self.call(line);
+            let reply = self.send(&line.split(' ').collect::<Vec<_>>());
             assert!(reply.starts_with(expected), "{line}: {reply}");
         }
+    }
+}
+
+impl WireReplies for Client {
+    fn send(&mut self, arguments: &[impl AsRef<[u8]>]) -> String {
+        self.send_raw(Command::new(arguments).raw());
+        let reply = self.try_frame().expect("readable").expect("a reply");
+        String::from_utf8_lossy(&reply).trim_end().replace("\r\n", " ")
     }
 }
 

@@ -1,8 +1,9 @@
 //! How a router process handles shutdown signals.
 
 use rustix::process::{Pid, Signal, kill_process};
+use testkit::until;
 
-use crate::{Running, exchange, free_port, http, until};
+use crate::{Running, exchange, free_port, http};
 
 struct Router {
     process: Running,
@@ -12,9 +13,9 @@ struct Router {
 
 impl Router {
     fn start(drain_delay_ms: u64) -> Self {
-        let (resp, http) = (free_port(), free_port());
+        let [resp, http, closed] = [(); 3].map(|()| free_port());
         let process = Running::start(&format!(
-            "router --coordinator http://127.0.0.1:1 --threads 1 --resp 127.0.0.1:{resp} \
+            "router --coordinator http://127.0.0.1:{closed} --threads 1 --resp 127.0.0.1:{resp} \
              --http 127.0.0.1:{http} --drain-delay-ms {drain_delay_ms}"
         ));
         until("the router listens", || exchange(resp, "PING\r\nQUIT\r\n").is_some());

@@ -6,8 +6,15 @@ use serde_json::Value;
 
 use crate::{command, free_port, stdout_of};
 
+/// Runs a command that must fail. Each `PORT` becomes an unused port, so that a command which gets
+/// further than it should does not reach a server on a default port.
 fn check_fails(arguments: &str, code: i32, expected: &[&str]) {
-    let output = command(arguments).output().expect("runs");
+    let words = arguments.split_whitespace().map(|word| match word.strip_suffix("PORT") {
+        Some(start) => format!("{start}{}", free_port()),
+        None => word.to_owned(),
+    });
+    let directory = tempfile::tempdir().expect("a directory");
+    let output = command("").args(words).current_dir(&directory).output().expect("runs");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "ringkv {arguments}: {stderr}");
     for text in expected {
@@ -53,22 +60,22 @@ fn usage_errors_exit_with_64() {
         "local --password-file x --no-password",
         "local --durability sometimes",
         "local --users-file x --no-users",
-        "status --url localhost:5000",
-        "status --url http://127.0.0.1:1 --ca-file x",
-        "status --client-cert-file x",
-        "status --user ops",
-        "import redis://127.0.0.1:1 --check --source-ca-file x",
-        "bench --target redis://127.0.0.1:1 --ca-file x",
-        "bench --clients 0",
-        "bench --mix none",
+        "status --url localhost:PORT",
+        "status --url http://127.0.0.1:PORT --ca-file x",
+        "status --client-cert-file x --url https://localhost:PORT",
+        "status --user ops --url https://localhost:PORT",
+        "import redis://127.0.0.1:PORT --check --source-ca-file x",
+        "bench --target redis://127.0.0.1:PORT --ca-file x",
+        "bench --clients 0 --target 127.0.0.1:PORT",
+        "bench --mix none --target 127.0.0.1:PORT",
         "bench --sweep servers",
         "bench plot x.csv",
-        "bench --repeat 0",
-        "bench --requests 1 --seconds 1",
-        "bench --interval 5",
-        "bench --durability always",
-        "bench --sweep colour=1",
-        "bench --sweep clients=1,10001",
+        "bench --repeat 0 --target 127.0.0.1:PORT",
+        "bench --requests 1 --seconds 1 --target 127.0.0.1:PORT",
+        "bench --interval 5 --target 127.0.0.1:PORT",
+        "bench --durability always --target 127.0.0.1:PORT",
+        "bench --sweep colour=1 --target 127.0.0.1:PORT",
+        "bench --sweep clients=1,10001 --target 127.0.0.1:PORT",
     ] {
         check_fails(arguments, 64, &[]);
     }
@@ -100,8 +107,8 @@ fn a_port_in_use_exits_with_69_and_nothing_is_started() {
     let holder = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let taken = holder.local_addr().expect("bound").port();
     for (options, option) in [
-        (format!("--resp-port {taken} --http-port {}", free_port()), "--resp-port"),
-        (format!("--http-port {taken} --resp-port {}", free_port()), "--http-port"),
+        (format!("--resp-port {taken} --http-port PORT"), "--resp-port"),
+        (format!("--http-port {taken} --resp-port PORT"), "--http-port"),
     ] {
         let arguments = format!("local --data {} {options}", data.display());
         check_fails(&arguments, 69, &[&format!("port {taken} is in use"), option, "ss -ltnp"]);
@@ -114,7 +121,10 @@ fn damaged_or_newer_cluster_files_exit_with_74() {
     let directory = tempfile::tempdir().expect("a directory");
     for (content, expected) in [("{", "not readable"), (r#"{"format": 99}"#, "format 99")] {
         std::fs::write(directory.path().join("cluster.json"), content).expect("writable");
-        let arguments = format!("local --data {}", directory.path().display());
+        let arguments = format!(
+            "local --resp-port PORT --http-port PORT --data {}",
+            directory.path().display()
+        );
         check_fails(&arguments, 74, &["cluster.json", expected]);
     }
 }
@@ -126,7 +136,7 @@ fn secret_files_are_validated_before_startup() {
     std::fs::write(path("empty"), "\n").expect("writable");
     std::fs::write(path("good"), "secret\n").expect("writable");
     let node = format!("node --name a --cluster {:032x} --coordinator x --data x", 7);
-    for role in [&node, "router --coordinator http://127.0.0.1:1"] {
+    for role in [&node, "router --coordinator http://127.0.0.1:PORT"] {
         for option in ["--token-file", "--password-file"] {
             let arguments = format!("{role} {option} {}", path("none"));
             check_fails(&arguments, 69, &[option, "cannot read", "none"]);

@@ -1,14 +1,14 @@
 //! Logins, and changes to the users file while clients are connected.
 
 use resp::commands::Role;
+use testkit::until;
 
-use super::{Client, Cluster, SINGLE_PASSWORD, USERS, WRONGPASS, basic, request};
-use crate::until;
+use super::{Client, Cluster, SINGLE_PASSWORD, USERS, WRONGPASS, WireReplies as _, basic, request};
 
 #[test]
 fn a_connection_runs_as_the_user_who_last_logged_in() {
     let cluster = Cluster::start("--password-file password");
-    let mut client = Client::connect(cluster.resp);
+    let mut client = Client::connect(cluster.local.resp);
     client.check(&[
         ("HELLO 3 AUTH read pw-write", WRONGPASS),
         ("AUTH read pw-single", WRONGPASS),
@@ -26,7 +26,11 @@ fn a_connection_runs_as_the_user_who_last_logged_in() {
     ]);
     let any_name = ["", "nobody", "read"].map(|name| basic(&format!("{name}:{SINGLE_PASSWORD}")));
     for login in any_name.iter().chain([&format!("Bearer {SINGLE_PASSWORD}")]) {
-        assert_eq!(request(cluster.http, login, "POST /pipeline", "PING\r\n").0, 200, "{login}");
+        assert_eq!(
+            request(cluster.local.http, login, "POST /pipeline", "PING\r\n").0,
+            200,
+            "{login}"
+        );
     }
 }
 
@@ -36,7 +40,8 @@ fn passwords_are_changed_without_errors() {
     let mut removed = cluster.client(Role::Read);
     let mut open = vec![cluster.client(Role::Write), cluster.log_in("pw-single").expect("valid")];
     let works = |credentials: &str| {
-        let status = request(cluster.http, &basic(&credentials.replace(' ', ":")), "GET /kv/k", "");
+        let status =
+            request(cluster.local.http, &basic(&credentials.replace(' ', ":")), "GET /kv/k", "");
         status.0 == 404 && cluster.log_in(credentials).is_some()
     };
     let (old, new) = (["write pw-write", "default pw-single"], ["write pw-2", "default pw-3"]);
@@ -55,7 +60,7 @@ fn passwords_are_changed_without_errors() {
         !old.into_iter().any(works)
     });
     // Its disconnection shows that the change has reached open connections.
-    assert_eq!(removed.receive(), None);
+    removed.expect_closed();
     open.iter_mut().for_each(|client| client.check(&[("SET k v", "+OK")]));
 }
 
@@ -65,23 +70,23 @@ fn removing_a_user_or_changing_a_role_applies_to_open_connections() {
     let [mut reader, mut writer, mut admin] = Role::ALL.map(|role| cluster.client(role));
 
     cluster.write("users", &format!("{USERS}other pw-misplaced read\n"));
-    until("the error is logged", || cluster.read("output").contains("line 4: the second field"));
-    let metrics = crate::http(cluster.http, "GET", "/metrics").unwrap();
+    until("the error is logged", || cluster.local.output().contains("line 4: the second field"));
+    let metrics = crate::http(cluster.local.http, "GET", "/metrics").unwrap();
     assert!(metrics.contains("\nringkv_router_users_reload_failed 1\n"), "{metrics}");
     cluster.client(Role::Write).check(&[("SET k v", "+OK")]);
 
     cluster.write("users", "read write pw-read\nwrite read pw-write\ndefault read pw-default\n");
-    assert_eq!(admin.receive(), None);
-    until("the reader may write", || reader.call("SET k v") == "+OK");
+    admin.expect_closed();
+    until("the reader may write", || reader.call("SET k v") == "OK");
     until("the writer may not", || writer.call("SET k v").starts_with("-NOPERM"));
     assert!(cluster.log_in("admin pw-admin").is_none());
     let mut default = cluster.log_in("pw-default").expect("a valid login");
     default.check(&[("GET k", "$1 v"), ("SET k v", "-NOPERM")]);
-    assert_eq!(request(cluster.http, "Bearer pw-default", "PUT /kv/k", "v").0, 403);
+    assert_eq!(request(cluster.local.http, "Bearer pw-default", "PUT /kv/k", "v").0, 403);
 
     cluster.write("users", "");
-    assert_eq!([reader, writer, default].map(|mut client| client.receive()), [None, None, None]);
-    Client::connect(cluster.resp).check(&[("GET k", "-NOAUTH")]);
-    let output = cluster.read("output");
+    [reader, writer, default].iter_mut().for_each(Client::expect_closed);
+    Client::connect(cluster.local.resp).check(&[("GET k", "-NOAUTH")]);
+    let output = cluster.local.output();
     assert!(!output.contains("pw-"), "{output}");
 }

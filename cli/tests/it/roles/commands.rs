@@ -3,11 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use resp::Value;
 use resp::commands::{COMMANDS, CommandSpec, Kind, Role, lookup};
 use resp::redis::may_be_queued;
 
-use super::{Client, Cluster};
+use super::{Client, Cluster, WireReplies as _};
 
 /// In these commands, `{k}s` is a string, `{k}t` a string with a TTL, `{k}h` a hash, and `{k}n` is
 /// absent. Each command of [`WRITE`] changes one of them.
@@ -100,7 +99,7 @@ impl Fixture {
         let mut this = Self { cluster, admin, payload: Vec::new(), initial: Default::default() };
         this.reset();
         this.initial = this.keys();
-        let payload = Value::parse(&this.admin.request(&["DUMP", "{k}s"])).expect("a reply");
+        let payload = this.admin.try_request(&["DUMP", "{k}s"]).expect("a reply");
         this.payload = payload.as_bytes().expect("a payload").to_vec();
         this
     }

@@ -1,9 +1,8 @@
 //! Every HTTP route as each role, and the internal ports, which accept no user.
 
 use resp::commands::Role::{self, Admin, Read, Write};
-use serde_json::Value;
 
-use super::{Client, Cluster, WRONGPASS, basic, request};
+use super::{Client, Cluster, WRONGPASS, WireReplies as _, basic, request};
 
 /// Each route, the role that it needs, and its status if it is allowed. The body is never valid
 /// JSON, so the cluster stays as it is.
@@ -56,34 +55,31 @@ fn each_role_reaches_exactly_its_routes() {
     for role in Role::ALL {
         let login = basic(&format!("{role}:pw-{role}"));
         for (route, needed, if_allowed) in ROUTES {
-            let (status, body) = request(cluster.http, &login, &line_of(route), BODY);
+            let (status, body) = request(cluster.local.http, &login, &line_of(route), BODY);
             let expected = if role >= needed { if_allowed } else { 403 };
             assert_eq!(status, expected, "{role}: {route}: {body}");
             assert_eq!(body.contains(&format!("needs the role {needed}")), role < needed, "{body}");
         }
-        assert_eq!(request(cluster.http, &login, "HEAD /status", "").0, 200);
+        assert_eq!(request(cluster.local.http, &login, "HEAD /status", "").0, 200);
     }
     let wrong = ["read:pw-admin", "nobody:pw-admin", "default:", "default:pw-admin"].map(basic);
     for (route, _, _) in ROUTES {
-        let send = |login: &str| request(cluster.http, login, &line_of(route), BODY);
+        let send = |login: &str| request(cluster.local.http, login, &line_of(route), BODY);
         let refusal = send("Bearer pw-admin");
         assert_eq!((refusal.0, send("").0), (401, 401), "{route}");
         // The response does not reveal whether the user exists.
         assert!(wrong.iter().all(|login| send(login) == refusal), "{route}");
     }
     for open in ["GET /", "GET /console/main.js", "GET /healthz", "GET /readyz", "GET /metrics"] {
-        assert_eq!(request(cluster.http, "", open, "").0, 200, "{open}");
+        assert_eq!(request(cluster.local.http, "", open, "").0, 200, "{open}");
     }
 }
 
 #[test]
 fn without_a_password_file_no_port_is_open() {
     let cluster = Cluster::start("");
-    let file: Value = serde_json::from_str(&cluster.read("data/cluster.json")).expect("JSON");
-    let port = |name: &str| {
-        file["servers"][0]["ports"][name].as_u64().and_then(|it| it.try_into().ok()).expect(name)
-    };
-    for port in [cluster.resp, port("resp")] {
+    let port = |name| crate::shard_port(cluster.dir.path(), name);
+    for port in [cluster.local.resp, port("resp")] {
         Client::connect(port).check(&[
             ("AUTH pw-admin", WRONGPASS),
             ("AUTH default ", WRONGPASS),
@@ -96,7 +92,7 @@ fn without_a_password_file_no_port_is_open() {
     for login in [String::new(), basic("admin:pw-admin"), "Bearer pw-admin".to_owned()] {
         assert_eq!(request(port("http"), &login, "GET /admin/v1/state", "").0, 401);
         for (route, _, _) in ROUTES {
-            let status = request(cluster.coordinator, &login, &line_of(route), BODY).0;
+            let status = request(cluster.local.coordinator, &login, &line_of(route), BODY).0;
             assert_eq!(status, 401, "{route}");
         }
     }

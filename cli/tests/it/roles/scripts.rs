@@ -2,9 +2,9 @@
 
 use resp::commands::Role;
 use resp::redis::{SCRIPT_DATABASE, script_sha};
+use testkit::until;
 
-use super::{Cluster, basic, request};
-use crate::until;
+use super::{Cluster, WireReplies as _, basic, request};
 
 const READS: &str = "return(redis.call('GET',KEYS[1]))";
 const WRITES: &str = "return(redis.call('INCR',KEYS[1]))";
@@ -17,7 +17,7 @@ fn the_scripts_of_a_reader_read_but_do_not_write() {
     let [reads, writes] = [READS, WRITES].map(|text| script_sha(text.as_bytes()));
     // The reader's first EVALSHA has to fetch the script, which the router has not cached.
     let store = format!("SELECT {SCRIPT_DATABASE}\r\nSET {writes} \"{WRITES}\"\r\n");
-    let stored = request(cluster.http, &basic("admin:pw-admin"), "POST /pipeline", &store);
+    let stored = request(cluster.local.http, &basic("admin:pw-admin"), "POST /pipeline", &store);
     assert_eq!(stored, (200, "+OK\r\n+OK\r\n".to_owned()));
     writer.check(&[("SET k 1", "+OK")]);
     for (command, expected) in [
@@ -53,7 +53,7 @@ fn the_scripts_of_a_reader_are_cached_but_not_stored() {
     let is_stored = |text: &str| {
         let exists =
             format!("SELECT {SCRIPT_DATABASE}\r\nEXISTS {}\r\n", script_sha(text.as_ref()));
-        request(cluster.http, &basic("admin:pw-admin"), "POST /pipeline", &exists).1
+        request(cluster.local.http, &basic("admin:pw-admin"), "POST /pipeline", &exists).1
             == "+OK\r\n:1\r\n"
     };
     let (mut reader, mut writer) = (cluster.client(Role::Read), cluster.client(Role::Write));
