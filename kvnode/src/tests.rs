@@ -3,4 +3,4 @@
 pub(crate) mod certificates;
 pub(crate) mod client;
 pub(crate) mod cluster;
-pub(crate) mod legacy_directory;
+mod legacy_directory;

@@ -15,7 +15,7 @@ use std::fs;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tempfile::TempDir;
@@ -109,16 +109,9 @@ fn disk_bytes(dir: &Path) -> u64 {
 }
 
 /// Only a test that hangs waits this long.
-pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TEST_TIMEOUT: Duration = testkit::TIMEOUT;
 
 /// Polls a condition for up to [`TEST_TIMEOUT`]. Returns whether it became true.
 fn eventually(mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    while !condition() {
-        if Instant::now() > deadline {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    true
+    testkit::try_until("it holds", TEST_TIMEOUT, || Ok(condition())).is_ok()
 }

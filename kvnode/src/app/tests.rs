@@ -47,9 +47,7 @@ fn expired_records_are_deleted_from_disk() {
         send(&mut client, &format!("SET k{n} v PX 1"));
     }
     client.set("stays", "v");
-    while cluster.count("a", &RangeSet::full()).records > 1 {
-        std::thread::yield_now();
-    }
+    testkit::until("one record is left", || cluster.count("a", &RangeSet::full()).records <= 1);
 }
 
 #[test]

@@ -2,8 +2,7 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::thread::{Scope, sleep};
-use std::time::Instant;
+use std::thread::Scope;
 
 use engine::{Change, ColumnFamily, Engine as _, OnFailure};
 use handoff::ClusterId;
@@ -11,6 +10,7 @@ use net::Tls;
 use net::link::Link;
 use parking_lot::Mutex;
 use shard_api::{Membership, ReplicaState};
+use testkit::until;
 use tls::Mode;
 use tokio_util::sync::CancellationToken;
 
@@ -20,7 +20,6 @@ use super::*;
 use crate::config::ReplicaAssignment;
 use crate::encryption::TLS_REQUIRED;
 use crate::tests::certificates::Certificates;
-use crate::tests::cluster::TEST_TIMEOUT;
 
 struct TestReplica {
     config: Config,
@@ -119,14 +118,6 @@ fn set_members(replicas: &[&TestReplica]) {
     replicas.iter().for_each(|it| drop(it.api.membership.send_replace(membership.clone())));
 }
 
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        sleep(Duration::from_millis(1));
-    }
-}
-
 #[test]
 fn a_group_switches_to_tls_without_losing_a_connection_or_its_leader() {
     let (dir, certificates) = (tempfile::tempdir().unwrap(), Certificates::new());
@@ -137,7 +128,7 @@ fn a_group_switches_to_tls_without_losing_a_connection_or_its_leader() {
         let _stop = stop.clone().drop_guard();
         [&a, &b, &c].iter().for_each(|replica| replica.start(scope, &stop));
         set_members(&[&a, &b]);
-        wait_until("b is a voter", || a.state().is_leader && a.state().voters.len() == 2);
+        until("b is a voter", || a.state().is_leader && a.state().voters.len() == 2);
         let (term, leader) = (a.state().term, a.engine().unwrap());
         let write = |value: &str| {
             let put = Change::Put(ColumnFamily::Records, "k".into(), value.to_owned().into());
@@ -150,7 +141,7 @@ fn a_group_switches_to_tls_without_losing_a_connection_or_its_leader() {
             write(&mode.to_string());
         }
         let connections = || [&a, &b].map(|replica| replica.connections.lock().clone());
-        wait_until("both have reconnected", || {
+        until("both have reconnected", || {
             write("switching");
             connections().iter().all(|events| events.contains('+'))
         });
@@ -159,8 +150,8 @@ fn a_group_switches_to_tls_without_losing_a_connection_or_its_leader() {
 
         set_members(&[&a, &b, &c]);
         let read = || c.engine()?.get(ColumnFamily::Records, b"k").unwrap();
-        wait_until("c is a voter", || a.state().voters.len() == 3);
-        wait_until("c has the data", || read().is_some_and(|value| value == "last"));
+        until("c is a voter", || a.state().voters.len() == 3);
+        until("c has the data", || read().is_some_and(|value| value == "last"));
         assert_eq!((a.state().is_leader, a.state().term), (true, term));
 
         let refusal = app::runtime().unwrap().block_on(async {

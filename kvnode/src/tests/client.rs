@@ -1,23 +1,19 @@
 //! A test client that needs no router.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read as _, Write as _};
-use std::net::TcpStream;
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
 
-use bytes::BytesMut;
 use parking_lot::Mutex;
-use resp::{Command, Limits, ReplyDecoder, Value};
-
-use super::cluster::TEST_TIMEOUT;
+use resp::Value;
 
 /// Tries each shard in turn until one accepts the command.
 pub(crate) struct Client {
     /// The current address of each shard, by name.
     shards: Arc<Mutex<BTreeMap<String, String>>>,
     /// Open connections, by address.
-    connections: BTreeMap<String, (TcpStream, BytesMut)>,
+    connections: BTreeMap<SocketAddr, testkit::Client>,
 }
 
 impl Client {
@@ -38,13 +34,12 @@ impl Client {
     }
 
     fn execute(&mut self, words: &[&str]) -> Value {
-        let started = Instant::now();
-        while started.elapsed() < TEST_TIMEOUT {
-            if let Some(reply) = self.try_execute(words).unwrap() {
-                return reply;
-            }
-        }
-        panic!("no shard accepted {words:?}")
+        let mut reply = None;
+        testkit::until("a shard accepts the command", || {
+            reply = self.try_execute(words).unwrap();
+            reply.is_some()
+        });
+        reply.unwrap()
     }
 
     /// Tries each shard once. Returns `None` if none accepted the command, and an error if the
@@ -68,28 +63,14 @@ impl Client {
 
     /// Sends the command to one shard. Returns `None` if the connection cannot be opened.
     pub(crate) fn execute_on(&mut self, name: &str, words: &[&str]) -> io::Result<Option<Value>> {
-        let address = self.shards.lock()[name].clone();
-        let (mut stream, mut buffer) = match self.connections.remove(&address) {
-            Some(connection) => connection,
-            None => match TcpStream::connect(&address) {
-                Ok(stream) => (stream, BytesMut::new()),
-                Err(_) => return Ok(None),
-            },
+        let address: SocketAddr = self.shards.lock()[name].parse().unwrap();
+        let connect = || testkit::Client::try_connect(address.port()).ok();
+        let Some(mut connection) = self.connections.remove(&address).or_else(connect) else {
+            return Ok(None);
         };
-        stream.set_nodelay(true)?;
-        stream.write_all(Command::new(words).raw())?;
-        let mut decoder = ReplyDecoder::new(Limits::default());
-        let mut chunk = [0; 4096];
-        loop {
-            if let Some(frame) = decoder.decode(&mut buffer).unwrap() {
-                self.connections.insert(address, (stream, buffer));
-                return Ok(Some(Value::parse(&frame).unwrap()));
-            }
-            match stream.read(&mut chunk)? {
-                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                n_read => buffer.extend_from_slice(&chunk[..n_read]),
-            }
-        }
+        let reply = connection.try_request(words)?;
+        self.connections.insert(address, connection);
+        Ok(Some(reply))
     }
 }
 

@@ -19,6 +19,7 @@ use shard_api::{
 use shell::rng::{OsRng, Rng as _};
 use store::{Durability, StoreConfig};
 use tempfile::TempDir;
+use testkit::{try_until, until};
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};
 
@@ -30,7 +31,7 @@ use crate::run_error::RunError;
 use crate::unreplicated;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
-pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TEST_TIMEOUT: Duration = testkit::TIMEOUT;
 
 /// A running shard. Dropping it simulates a crash.
 pub(crate) struct TestShard {
@@ -264,15 +265,12 @@ impl Cluster {
         name: &str,
         predicate: impl Fn(&ShardState) -> bool,
     ) -> ShardState {
-        let deadline = std::time::Instant::now() + TEST_TIMEOUT;
-        loop {
-            let state = self.state(name);
-            if predicate(&state) {
-                return state;
-            }
-            assert!(std::time::Instant::now() < deadline, "{name} is stuck: {state:#?}");
-            std::thread::yield_now();
-        }
+        let mut state = None;
+        let waited = try_until("the state matches", TEST_TIMEOUT, || {
+            Ok(predicate(state.insert(self.state(name))))
+        });
+        assert!(waited.is_ok(), "{name} is stuck: {state:#?}");
+        state.unwrap()
     }
 
     fn record(&self, document: &RingDocument) {
@@ -382,8 +380,7 @@ impl Cluster {
 
     /// Waits until the shards store one record per live key they own, and nothing else.
     pub(crate) fn wait_until_clean(&self, n_keys: u64) {
-        let deadline = std::time::Instant::now() + TEST_TIMEOUT;
-        loop {
+        until("there is one record for each key", || {
             let (mut keys, mut records) = (0, 0);
             for name in self.shards.keys() {
                 let owned = self.state(name).owned.ranges();
@@ -391,12 +388,8 @@ impl Cluster {
                 records += self.count(name, &RangeSet::full()).records;
             }
             assert_eq!(keys, n_keys);
-            if records == n_keys {
-                return;
-            }
-            assert!(std::time::Instant::now() < deadline, "{records} records for {keys} keys");
-            std::thread::yield_now();
-        }
+            records == n_keys
+        });
     }
 
     /// Sends a raw HTTP request and returns the response's head and body.

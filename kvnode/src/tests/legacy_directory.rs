@@ -6,6 +6,7 @@ use std::path::Path;
 
 use handoff::ClusterId;
 use store::{Durability, RecordKey, StoreConfig};
+use testkit::copy_directory;
 
 use crate::config::Config;
 use crate::control::OpenedVolume;
@@ -19,7 +20,7 @@ const LAST_VERSION: u64 = 117_836_802_449_473_556;
 #[test]
 fn format_5_directory_is_migrated_without_loss() {
     let dir = tempfile::tempdir().unwrap();
-    copy_directory(Path::new(FIXTURE), dir.path());
+    copy_directory(Path::new(FIXTURE), dir.path()).unwrap();
     // Git does not track empty directories.
     fs::create_dir_all(dir.path().join("store/engine/4/tables")).unwrap();
     let mut config = Config::for_directory("kv-0".into(), ClusterId(0xc1), dir.path().into());
@@ -38,18 +39,5 @@ fn format_5_directory_is_migrated_without_loss() {
         highest = clock.last_version();
         let mut left = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name());
         assert!(left.all(|name| name == "LOCK" || name == "store"));
-    }
-}
-
-/// Copies a directory recursively.
-pub(crate) fn copy_directory(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let to = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy_directory(&entry.path(), &to),
-            false => std::fs::copy(entry.path(), to).map(|_| ()).unwrap(),
-        }
     }
 }

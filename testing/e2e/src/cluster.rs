@@ -1,13 +1,11 @@
 //! Shell. Runs `ringkv local` in a temporary directory, and stops or kills its processes.
 
 use std::fs::{self, File, OpenOptions};
-use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use serde_json::Value;
 use shard_api::RingMembership;
 use tempfile::TempDir;
@@ -29,7 +27,6 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for a rebalance to move its first keys.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
-const PORTS: std::ops::Range<u16> = 7_100..9_900;
 /// Lines of the cluster's output to include in an error.
 const OUTPUT_LINES_SHOWN: usize = 60;
 
@@ -366,22 +363,10 @@ pub fn binary() -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
-/// Returns a loopback address with an unused port. The port is below the ephemeral range, so that
-/// no outgoing connection takes it while its server is down.
+/// Returns a [`testkit::free_address`] as text.
 ///
 /// # Errors
 /// Fails if no port is free.
 pub fn free_address() -> anyhow::Result<String> {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    // Concurrent test processes have similar IDs, so spread their port ranges apart.
-    let first = std::process::id().wrapping_mul(61);
-    for _ in PORTS {
-        let number = first.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
-        let port = PORTS.start + u16::try_from(number % u32::from(PORTS.end - PORTS.start))?;
-        let address = format!("127.0.0.1:{port}");
-        if TcpListener::bind(&address).is_ok() {
-            return Ok(address);
-        }
-    }
-    bail!("no free port in {PORTS:?}")
+    Ok(testkit::free_address()?.to_string())
 }

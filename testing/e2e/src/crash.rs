@@ -16,10 +16,7 @@ pub mod faults;
 use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
-
-use anyhow::{Context, ensure};
 
 /// Minimum interval between progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -40,17 +37,6 @@ impl Progress {
             println!("    so far: {so_far}");
         }
     }
-}
-
-/// Replaces `to` with a sparse copy of the directory `from`.
-fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
-    if to.exists() {
-        fs::remove_dir_all(to)?;
-    }
-    let mut copy = Command::new("cp");
-    let status = copy.args(["--recursive", "--sparse=always"]).arg(from).arg(to).status();
-    ensure!(status.context("cannot start cp")?.success(), "cannot copy {}", from.display());
-    Ok(())
 }
 
 /// Lists all files under `root`, as sorted relative paths.

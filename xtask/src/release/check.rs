@@ -1,25 +1,19 @@
 //! Shell. Installs ringkv in a temporary directory as a user would, and runs a cluster with it.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
 use stages::processes::{output_of, select_cluster};
 use stages::{Options, Report, cargo, root};
+use testkit::{Client, LocalCluster, show};
 
 use super::{
     CHARTS, CHECKSUMS, PLUGIN_LINKS, VERSION, binary_archive, binary_directory, chart_archive,
     image_archive, tool,
 };
-
-/// How long `ringkv local` may take to start serving.
-const MAX_START_TIME: Duration = Duration::from_secs(60);
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A way to install ringkv.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -82,42 +76,13 @@ fn download(files: &Path, to: &Path) -> anyhow::Result<()> {
 fn run_local(program: &Path, dir: &Path) -> anyhow::Result<()> {
     let version = output_of(Command::new(program).arg("--version"))?;
     ensure!(version.trim() == format!("ringkv {VERSION}"), "unexpected version: {version}");
-    let (resp, http) = {
-        let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-        let (resp, http) = (bind()?, bind()?);
-        (resp.local_addr()?, http.local_addr()?)
-    };
-    let mut local = Command::new(program);
-    local.args(["local", "--resp-port", &resp.port().to_string()]);
-    local.args(["--http-port", &http.port().to_string()]).current_dir(dir);
-    let mut child = local.spawn()?;
-    let result = wait_until_serving(&mut child, resp);
-    child.kill()?;
-    child.wait()?;
-    result
-}
-
-fn wait_until_serving(local: &mut Child, address: SocketAddr) -> anyhow::Result<()> {
-    let started = Instant::now();
-    while let Err(error) = write_and_read(address) {
-        if let Some(status) = local.try_wait()? {
-            bail!("ringkv local has exited ({status})");
-        }
-        ensure!(started.elapsed() < MAX_START_TIME, "ringkv local is not serving: {error:#}");
-        std::thread::sleep(RETRY_INTERVAL);
-    }
-    Ok(())
-}
-
-fn write_and_read(address: SocketAddr) -> anyhow::Result<()> {
-    const EXPECTED: &[u8] = b"+OK\r\n$5\r\nhello\r\n";
-    let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(MAX_START_TIME))?;
-    stream.write_all(b"SET greeting hello\r\nGET greeting\r\n")?;
-    let mut replies = [0; EXPECTED.len()];
-    stream.read_exact(&mut replies)?;
-    ensure!(replies == EXPECTED, "unexpected replies: {}", replies.escape_ascii());
-    Ok(())
+    let mut cluster = LocalCluster::start(program, dir, "")?;
+    let mut client = Client::try_connect(cluster.resp)?;
+    let set = show(&client.try_request(&["SET", "greeting", "hello"])?);
+    let get = show(&client.try_request(&["GET", "greeting"])?);
+    ensure!(set == "OK" && get == "hello", "unexpected replies: {set}, {get}");
+    drop(client);
+    cluster.stop()
 }
 
 /// Installs both charts with their default image, waits for `Ready`, and uninstalls them.

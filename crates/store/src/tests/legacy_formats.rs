@@ -7,22 +7,12 @@
 
 use std::fs;
 
+use testkit::copy_directory;
+
 use super::*;
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/fixtures");
 const LONG_BYTES: usize = 2_000;
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let to = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy(&entry.path(), &to),
-            false => fs::copy(entry.path(), to).map(|_| ()).unwrap(),
-        }
-    }
-}
 
 fn key(n: u64) -> RecordKey {
     RecordKey::new(format!("key:{n}").as_bytes())
@@ -64,7 +54,7 @@ fn older_formats_open_intact_and_are_upgraded() {
 
 fn check(fixture: &str, mut expected: Model) {
     let dir = tempfile::tempdir().unwrap();
-    copy(&Path::new(FIXTURES).join(fixture), dir.path());
+    copy_directory(&Path::new(FIXTURES).join(fixture), dir.path()).unwrap();
     // Git does not track empty directories.
     let empty = dir.path().join("engine/4");
     if empty.exists() {
@@ -95,7 +85,7 @@ fn check(fixture: &str, mut expected: Model) {
 fn an_older_store_with_a_missing_tree_is_rejected() {
     for cf in ColumnFamily::FORMAT_2 {
         let dir = tempfile::tempdir().unwrap();
-        copy(&Path::new(FIXTURES).join("format_2"), dir.path());
+        copy_directory(&Path::new(FIXTURES).join("format_2"), dir.path()).unwrap();
         fs::remove_file(dir.path().join("engine").join(cf.dir()).join("current")).unwrap();
         let opened = Store::open(dir.path(), StoreConfig::small(Durability::Always));
         assert!(matches!(opened, Err(OpenError::Corrupt { .. })));

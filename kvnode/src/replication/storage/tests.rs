@@ -13,10 +13,10 @@ use engine::{Change, ColumnFamily, Engine as _, OnFailure, encode_changes};
 use ring::RingRange;
 use shell::clock::TestClock;
 use store::{Durability, HybridClock, Kind, Op, Record, RecordKey, Store, StoreConfig, StoreError};
+use testkit::copy_directory;
 
 use super::*;
 use crate::config::ReplicaAssignment;
-use crate::tests::legacy_directory::copy_directory;
 
 type Model = BTreeMap<RecordKey, Record>;
 
@@ -189,7 +189,7 @@ fn stores_in_older_formats_convert_to_replicas_and_back_without_loss() {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/store/src/tests/fixtures");
     for fixture in ["format_2", "format_3", "format_4"] {
         let dir = tempfile::tempdir().unwrap();
-        copy_directory(&fixtures.join(fixture), dir.path());
+        copy_directory(&fixtures.join(fixture), dir.path()).unwrap();
         // Git does not track empty directories.
         if fixture != "format_2" {
             std::fs::create_dir_all(dir.path().join("engine/4/tables")).unwrap();
@@ -205,7 +205,7 @@ fn stores_in_older_formats_convert_to_replicas_and_back_without_loss() {
 fn a_replica_in_format_8_opens_with_all_its_data() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/src/replication/storage/fixtures/format_8");
-    copy_directory(Path::new(fixture), dir.path());
+    copy_directory(Path::new(fixture), dir.path()).unwrap();
     // Git does not track empty directories.
     for tree in ["2", "4"] {
         std::fs::create_dir_all(dir.path().join("engine").join(tree).join("tables")).unwrap();

@@ -11,10 +11,11 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use kvnode::contents::{self, ReadResult};
 use shard_api::ShardState;
+use testkit::copy_directory;
 
 use super::oracle::State;
 use super::solo::Solo;
-use super::{Progress, copy, files_below, invariants};
+use super::{Progress, files_below, invariants};
 use crate::random::Random;
 
 /// Number of commands sent before the shard is killed.
@@ -105,7 +106,7 @@ pub async fn run(
                 _ => &files[number / 2 % files.len()],
             };
             let data = directory.join("data");
-            copy(&template, &data)?;
+            copy_directory(&template, &data)?;
             let is_cut = random.once_in(3);
             let damage = damage(&data.join(file), is_cut, &mut random)?;
             let mut solo = Solo::prepare(directory, &data).await?;
@@ -137,7 +138,7 @@ pub fn flip(seed: u64, count: u32, progress: &mut Progress) -> anyhow::Result<Su
     let place = tempfile::tempdir_in(place)?;
     let [template, data] = ["template", "data"].map(|name| place.path().join(name));
     contents::create(&data).map_err(|error| anyhow!(error))?;
-    copy(&data, &template)?;
+    copy_directory(&data, &template)?;
     let expected = contents::read(&data).map_err(|error| anyhow!(error))?;
     let mut kinds: BTreeMap<&str, Vec<PathBuf>> = BTreeMap::new();
     for file in files_below(&template)? {
@@ -150,7 +151,7 @@ pub fn flip(seed: u64, count: u32, progress: &mut Progress) -> anyhow::Result<Su
     for number in 0..count as usize {
         let files = kinds[number % kinds.len()];
         let file = &files[number / kinds.len() % files.len()];
-        copy(&template, &data)?;
+        copy_directory(&template, &data)?;
         let damage = damage(&data.join(file), false, &mut random)?;
         let found = compare(&data.join(file), &expected, contents::read(&data));
         summary.add(file, &damage, &found);

@@ -12,11 +12,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
 use anyhow::{Context, anyhow, ensure};
+use testkit::copy_directory;
 
 use super::oracle::WriteCounts;
 use super::solo::Solo;
 use super::trace::{self, Call, Kind};
-use super::{Progress, copy, files_below};
+use super::{Progress, files_below};
 use crate::random::Random;
 
 /// System calls that modify the disk or open files.
@@ -180,7 +181,7 @@ impl Sweep {
         let data = self.directory.join("data");
         let mut solo = Solo::prepare(&self.directory, &data).await?;
         if !is_creation {
-            copy(&self.used.shard.data, &data)?;
+            copy_directory(&self.used.shard.data, &data)?;
             solo.resume_from(&self.used);
         } else if data.exists() {
             fs::remove_dir_all(&data)?;
