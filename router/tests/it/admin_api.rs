@@ -15,7 +15,7 @@ use shard_api::{Count, CountRequest, ShardState};
 use tokio::runtime::Handle;
 
 use crate::proxy::Proxy;
-use crate::world::serve_at;
+use crate::servers::serve_at;
 
 /// The number of keys on the whole ring. Each has ten bytes.
 pub(crate) const KEYS: u64 = 1_000_000;

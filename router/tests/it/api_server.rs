@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::world::serve;
+use crate::servers::serve;
 
 /// A handle for controlling and inspecting the fake API server.
 #[derive(Clone, Default)]

@@ -10,7 +10,8 @@ use router::Source;
 use serde_json::{Value, json};
 use testkit::until;
 
-use crate::world::{self, World, any_port, key_in, keys_in, part};
+use crate::servers::{self, any_port};
+use crate::world::{World, key_in, keys_in, part};
 
 impl World {
     fn until_overview(&self, what: &str, mut condition: impl FnMut(&Value) -> bool) -> Value {
@@ -92,8 +93,8 @@ fn consoles_share_one_request_to_a_coordinator_that_does_not_respond() {
         counted.fetch_add(1, Relaxed);
         std::future::pending::<()>()
     };
-    let background = world::background();
-    let coordinator = world::serve(&background, axum::Router::new().route("/status", get(hang)));
+    let background = servers::background();
+    let coordinator = servers::serve(&background, axum::Router::new().route("/status", get(hang)));
     let source = Source::Coordinator(format!("http://{coordinator}"));
     let world = World::with_source(&background, &[any_port()], source);
     thread::scope(|scope| {

@@ -134,7 +134,7 @@ fn a_graceful_shard_restart_leaves_no_outcome_unknown() {
         until("commands are flowing", || old.executed().len() > before + 100);
         old.change(|state| state.leaves = true);
         until("the router has disconnected", || old.state().connections == 0);
-        old = old.restart_at(crate::world::any_port());
+        old = old.restart_at(crate::servers::any_port());
         world.announce(std::slice::from_ref(&old));
     }
     stop.store(true, Ordering::Relaxed);

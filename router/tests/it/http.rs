@@ -4,7 +4,8 @@ use std::time::Duration;
 use router::Source;
 use testkit::until;
 
-use crate::world::{World, any_port, background, key_in, part};
+use crate::servers::{any_port, background};
+use crate::world::{World, key_in, part};
 
 pub(crate) struct Response {
     pub(crate) status: u16,

@@ -13,7 +13,8 @@ use testkit::until;
 use crate::admin_api::{AdminApi, KEYS};
 use crate::api_server::ApiServer;
 use crate::proxy::Proxy;
-use crate::world::{World, background, key_in, membership, part};
+use crate::servers::background;
+use crate::world::{World, key_in, membership, part};
 
 struct Kubernetes {
     api: ApiServer,

@@ -5,6 +5,7 @@
 mod admin_api;
 mod api_server;
 mod proxy;
+mod servers;
 mod storage;
 mod world;
 

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
 
-use crate::world::{any_port, part, serve_at};
+use crate::servers::{any_port, serve_at};
 
 const CLUSTER: ClusterId = ClusterId(9);
 
@@ -42,10 +42,10 @@ pub(crate) struct Shard {
 }
 
 impl Storage {
-    /// Starts shards that split the ring evenly, and waits until they serve.
+    /// Starts one shard for each range, and waits until they serve.
     pub(crate) fn start(
         background: &Handle,
-        count: usize,
+        ranges: &[RingRange],
         access: &Access,
         durability: Durability,
     ) -> Self {
@@ -70,20 +70,20 @@ impl Storage {
             let thread = thread::spawn(move || kvnode::run_on_pool(&config, &pool, &stopped));
             (Shard::connect(background, addresses, access, stop.clone()), thread)
         };
-        let (shards, threads) = (0..count).map(start).unzip();
+        let (shards, threads) = (0..ranges.len()).map(start).unzip();
         let storage = Self { shards, stop, threads, _dir: dir };
-        storage.bootstrap(&committed);
+        storage.bootstrap(ranges, &committed);
         storage
     }
 
-    fn bootstrap(&self, committed: &watch::Sender<Option<RingMembership>>) {
+    fn bootstrap(&self, ranges: &[RingRange], committed: &watch::Sender<Option<RingMembership>>) {
         let initial = initial_document(&self.shards);
         let document = initial.bootstrapped();
         let peer = |shard: &Shard| (shard.id.name.clone(), shard.addresses.peer.to_string());
         let addresses = self.shards.iter().map(peer).collect();
         let peers = Peers { addresses, max_bytes_per_second: None };
-        for (index, shard) in self.shards.iter().enumerate() {
-            let ranges = part(index, self.shards.len()).into();
+        for (shard, &range) in self.shards.iter().zip(ranges) {
+            let ranges = range.into();
             shard.change(Change::Ring(initial.clone()));
             shard.change(Change::Grant { ranges, epoch: 1, ring_epoch: 1 });
             shard.change(Change::Ring(document.clone()));

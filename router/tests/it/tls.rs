@@ -229,7 +229,7 @@ fn clients_do_not_notice_when_a_shard_starts_to_require_tls() {
     let certificate = Certificate::new(Scope::Internal);
     let (at_shard, at_router) = (certificate.tls(Mode::Accept), certificate.tls(Mode::Accept));
     let world = World::launch(1, &at_shard, Durability::EverySec, |config| {
-        config.access.tls = at_router.clone()
+        config.access.tls = at_router.clone();
     });
     let shard = &world.shards[0];
     until("every thread is connected", || shard.state().handshakes == 3);

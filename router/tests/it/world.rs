@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::thread;
 use std::time::Duration;
 
 use axum::extract::{Query, State};
@@ -11,15 +10,15 @@ use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use kvnode::Durability;
 use net::Tls;
-use net::http::Security;
 use ring::{Point, RingRange};
 use router::{Config, Router, Source};
 use shard_api::{Access, RingMembership, ShardAddresses};
 use testkit::{Client, TIMEOUT, until};
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::proxy::Proxy;
+use crate::servers::{any_port, background, serve_at};
 use crate::storage::{Storage, initial_document};
 
 pub(crate) struct World {
@@ -27,11 +26,6 @@ pub(crate) struct World {
     pub(crate) router: Router,
     pub(crate) memberships: watch::Sender<RingMembership>,
     _storage: Storage,
-}
-
-/// A loopback address with an ephemeral port.
-pub(crate) fn any_port() -> SocketAddr {
-    ([127, 0, 0, 1], 0).into()
 }
 
 /// The initial range of shard `index` when the ring is split evenly among `of` shards.
@@ -42,6 +36,10 @@ pub(crate) fn part(index: usize, of: usize) -> RingRange {
     RingRange::new(Point(start), Point(last)).expect("a range")
 }
 
+fn parts(count: usize) -> Vec<RingRange> {
+    (0..count).map(|index| part(index, count)).collect()
+}
+
 /// Keys `k0`, `k1`, ... whose points are in the range.
 pub(crate) fn keys_in(range: RingRange) -> impl Iterator<Item = String> {
     let keys = (0..).map(|n: u32| format!("k{n}"));
@@ -50,36 +48,6 @@ pub(crate) fn keys_in(range: RingRange) -> impl Iterator<Item = String> {
 
 pub(crate) fn key_in(range: RingRange) -> String {
     keys_in(range).next().expect("a key")
-}
-
-/// Starts a runtime on a background thread that lives as long as the process.
-pub(crate) fn background() -> Handle {
-    let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let handle = runtime.handle().clone();
-    thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
-    handle
-}
-
-/// Serves HTTP on the given runtime, and returns the address.
-pub(crate) fn serve(background: &Handle, routes: axum::Router) -> SocketAddr {
-    serve_at(background, any_port(), routes, Tls::default())
-}
-
-pub(crate) fn serve_at(
-    background: &Handle,
-    address: SocketAddr,
-    routes: axum::Router,
-    internal: Tls,
-) -> SocketAddr {
-    let listener = std::net::TcpListener::bind(address).expect("a port");
-    listener.set_nonblocking(true).expect("a setting");
-    let address = listener.local_addr().expect("an address");
-    background.spawn(async {
-        let listener = tokio::net::TcpListener::from_std(listener).expect("a listener");
-        let security = Security { internal, clients: None };
-        net::http::serve(listener, routes, security, std::future::pending()).await;
-    });
-    address
 }
 
 /// A router's configuration, with timeouts that only a failing test reaches.
@@ -125,7 +93,7 @@ impl World {
         let mut config = config(Source::Coordinator(String::new()));
         configure(&mut config);
         let access = Access { tls: shard_tls.clone(), password: None, ..config.access.clone() };
-        let storage = Storage::start(&background, shard_count, &access, durability);
+        let storage = Storage::start(&background, &parts(shard_count), &access, durability);
         let shards: Vec<_> = storage.shards.iter().map(|it| Proxy::start(it, any_port())).collect();
         let memberships = watch::Sender::new(membership(&shards));
         let routes = axum::Router::new()
@@ -142,7 +110,7 @@ impl World {
     /// Starts one shard at each address, and a router with one thread that relies on `source`.
     pub(crate) fn with_source(background: &Handle, at: &[SocketAddr], source: Source) -> Self {
         let storage =
-            Storage::start(background, at.len(), &Access::default(), Durability::EverySec);
+            Storage::start(background, &parts(at.len()), &Access::default(), Durability::EverySec);
         let shards: Vec<_> =
             storage.shards.iter().zip(at).map(|(shard, at)| Proxy::start(shard, *at)).collect();
         let memberships = watch::Sender::new(membership(&shards));
