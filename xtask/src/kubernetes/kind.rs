@@ -1,5 +1,7 @@
 //! Shell. Creates a kind cluster for one run of the scenarios, and deletes it afterwards.
 
+mod config;
+
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::process::Command;
@@ -16,7 +18,6 @@ use super::cleanup::Cleanup;
 const ENGINE_VARIABLE: &str = "KIND_EXPERIMENTAL_PROVIDER";
 /// The supported engines, in order of preference.
 const ENGINES: [&str; 2] = ["docker", "podman"];
-const CONFIG: &str = "xtask/src/kubernetes/kind.yaml";
 
 #[derive(Debug, Default, Args)]
 pub(super) struct Settings {
@@ -91,9 +92,11 @@ impl Kind {
     }
 
     fn create(&self, report: &mut Report, images: &[PathBuf]) -> anyhow::Result<()> {
+        let file = self.directory().join("config.json");
+        fs::write(&file, format!("{:#}", config::generate()?))?;
         let mut create = self.command(["create", "cluster"]);
         // Without `--retain`, kind deletes nodes that fail to start, along with their logs.
-        create.args(["--config", CONFIG, "--retain"]);
+        create.args(["--retain", "--config"]).arg(file);
         create.args(self.settings.node_image.iter().flat_map(|image| ["--image", image]));
         report.run("create the cluster", &mut create)?;
         report.run("load the images", self.command(["load", "image-archive"]).args(images))?;
