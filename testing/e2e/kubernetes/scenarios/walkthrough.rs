@@ -1,4 +1,4 @@
-//! Shell. Runs the README's Kubernetes section verbatim on a cluster without an operator, and
+//! Shell. Runs the README's Kubernetes section on a cluster without an operator, and
 //! checks that clusters survive uninstalling the operator.
 
 use std::fs;
@@ -19,6 +19,10 @@ const HEADING: &str = "## On Kubernetes";
 fn the_readme_is_true_word_for_word() -> anyhow::Result<()> {
     exclusive_scenario("walkthrough", |namespace| {
         let readme = fs::read_to_string(root().join("README.md"))?;
+        // The developer's own Redis may listen on the default port, and must not get these keys.
+        let port = testkit::free_port()?;
+        let readme = readme.replace("service/demo 6379", &format!("service/demo {port}:6379"));
+        let readme = readme.replace("redis-cli ", &format!("redis-cli -p {port} "));
         let steps = steps(&readme, HEADING);
         ensure!(!steps.is_empty(), "the README shows no command under {HEADING:?}");
         // The README installs a release of the same name, which adopts the existing CRD.
