@@ -123,8 +123,8 @@ jobs:
       - name: Create the multi-architecture image
         working-directory: ${{ runner.temp }}/digests
         run: |
-          docker buildx imagetools create --tag "$IMAGE:$VERSION" \
-            $(printf "$IMAGE@sha256:%s " *)
+          digests=(*)
+          docker buildx imagetools create --tag "$IMAGE:$VERSION" "${digests[@]/#/$IMAGE@sha256:}"
           docker buildx imagetools inspect "$IMAGE:$VERSION"
       - uses: azure/setup-helm@v4
         with:
@@ -138,7 +138,7 @@ jobs:
           mkdir files
           for directory in built/*/; do cp "$directory"* files; done
           cd files
-          sha256sum *.tar.gz *.tar *.tgz *.yaml > SHA256SUMS
+          sha256sum -- *.tar.gz *.tar *.tgz *.yaml > SHA256SUMS
       - name: Push the charts
         run: |
           echo "${{ secrets.GITHUB_TOKEN }}" |

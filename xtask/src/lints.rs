@@ -14,10 +14,14 @@ pub(crate) fn format(report: &mut Report, options: Options) -> anyhow::Result<()
     formatted.and(report.call("tidy", tidy::run))
 }
 
-/// Lints all Rust code, including the suites that `cargo test` does not select by default.
+/// Lints all Rust code. `--all-targets` omits the suites that `cargo test` does not select by
+/// default, and makes Cargo ignore `--test`, so they need a command of their own.
 pub(crate) fn clippy(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    let everything = ["--workspace", "--all-targets", "--test", "*", "--keep-going"];
-    report.run("Clippy", cargo(options, "clippy").args(everything).args(DENY_WARNINGS))
+    report.run_all(["--all-targets", "--test=*"].map(|targets| {
+        let mut clippy = cargo(options, "clippy");
+        clippy.args(["--workspace", "--keep-going", targets]).args(DENY_WARNINGS);
+        (targets, clippy)
+    }))
 }
 
 /// Lints the build of the README's first command. No other stage compiles without `kubernetes`.
@@ -27,7 +31,13 @@ pub(crate) fn minimal_build(report: &mut Report, options: Options) -> anyhow::Re
 }
 
 fn linters() -> conda::Environment {
-    let packages = ["actionlint=1.7.12", "cargo-deny=0.19.0", "go-nocgo=1.26.3", "ruff=0.16.9"];
+    let packages = [
+        "actionlint=1.7.12",
+        "cargo-deny=0.19.0",
+        "go-nocgo=1.26.3",
+        "ruff=0.16.9",
+        "shellcheck=0.11.0",
+    ];
     conda::Environment::new("linters", &packages)
 }
 
@@ -42,12 +52,14 @@ pub(crate) fn prepare_others(options: Options) -> anyhow::Result<()> {
 pub(crate) fn others(report: &mut Report, _: Options) -> anyhow::Result<()> {
     let mut deny = Command::new(linters().program("cargo-deny"));
     deny.args(["--locked", "check", "bans", "licenses", "sources"]);
+    let mut workflows = Command::new(linters().program("actionlint"));
+    workflows.arg("-shellcheck").arg(linters().program("shellcheck"));
     let mut applications = Command::new("sh");
     applications.arg(root().join("xtask/src/compatibility/lint_applications.sh"));
     applications.arg(linters().programs()).arg(compatibility::applications());
     report.run_all([
         ("dependencies", deny),
-        ("workflows", Command::new(linters().program("actionlint"))),
+        ("workflows", workflows),
         ("applications", applications),
     ])
 }
