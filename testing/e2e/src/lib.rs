@@ -35,7 +35,12 @@ pub mod wait;
 
 use std::future::Future;
 
+use tokio::sync::Semaphore;
+
 pub use judge::{append, client_error, operation, random, register};
+
+/// Limits the scenarios that run at once. However many cores there are, they all share one disk.
+static SCENARIOS: Semaphore = Semaphore::const_new(4);
 
 /// Runs a scenario on a single-threaded runtime, inside a `LocalSet`.
 ///
@@ -43,6 +48,7 @@ pub use judge::{append, client_error, operation, random, register};
 /// Returns the scenario's error.
 pub fn scenario<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let _permit = runtime.block_on(SCENARIOS.acquire())?;
     tokio::task::LocalSet::new().block_on(&runtime, future)
 }
 

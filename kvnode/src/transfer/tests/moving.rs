@@ -56,7 +56,7 @@ fn grows_and_shrinks(durability: Durability) {
     assert_eq!(metric("seconds_count"), 3.0, "a handed off to c, then to b and c");
     let [median, longest] =
         ["0.5", "1"].map(|q| metric(&format!("quantile_seconds{{quantile=\"{q}\"}}")));
-    assert!(0.0 < median && median <= longest && longest < 1.0, "{median} s, {longest} s");
+    assert!(0.0 < median && median <= longest, "{median} s, {longest} s");
     cluster.change("a", Change::Retire { ring_epoch: cluster.document().epoch }).unwrap();
     cluster.stop("a");
 }

@@ -336,7 +336,7 @@ mod tests {
             assert_ne!(options(1).round(number), options(2).round(number));
         }
         assert_ne!(options(1).round(1).seed, options(1).round(2).seed);
-        // tests/storm.rs relies on these two clusters covering both durability modes.
+        // cli/tests/e2e/storm.rs relies on these two clusters covering both durability modes.
         assert_ne!(options(1).cluster_plan(1).durability, options(1).cluster_plan(2).durability);
     }
 
