@@ -72,10 +72,16 @@ pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()>
     tests(report, options, &if options.full { Arguments::default() } else { short })
 }
 
-/// Checks or installs the Debian packages. Outside CI, only redis-server is required.
+/// Checks or installs the third-party software. Outside CI, only redis-server is required.
 pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
-    let required: &[_] = if options.full && options.ci { &PROGRAMS } else { &[REDIS_SERVER] };
-    packages::ensure_installed(required, options.install)
+    packages::ensure_installed(&[REDIS_SERVER], options.install)?;
+    if options.full {
+        for missing in locations(options).into_iter().filter_map(Result::err) {
+            ensure!(!options.ci, missing);
+            println!("optional: {missing:#}");
+        }
+    }
+    Ok(())
 }
 
 fn tests(report: &mut Report, options: Options, arguments: &Arguments) -> anyhow::Result<()> {
@@ -85,7 +91,7 @@ fn tests(report: &mut Report, options: Options, arguments: &Arguments) -> anyhow
     command.args(suite).args(["--", "--nocapture"]).args(&arguments.words);
     command.env("RUST_TEST_THREADS", "1");
     if options.full {
-        command.envs(report.call("third-party software", || Ok(locations(options)))?);
+        command.envs(locations(options).into_iter().flatten());
     }
     for (name, number) in [
         ("RINGKV_COMPATIBILITY_COMMANDS", arguments.commands),
@@ -98,23 +104,15 @@ fn tests(report: &mut Report, options: Options, arguments: &Arguments) -> anyhow
 
 /// Returns the environment variables that locate the third-party software, after installing it if
 /// the options allow that. A test whose variable is missing records a skip.
-fn locations(options: Options) -> Vec<(&'static str, PathBuf)> {
-    let mut locations = Vec::new();
-    match packages::ensure_installed(&PROGRAMS, options.install) {
-        Ok(()) => locations.push(("RINGKV_DEBIAN_APPLICATIONS", applications())),
-        Err(why) => println!("Ruby and PHP applications: {why:#}"),
-    }
-    let results = thread::scope(|scope| {
-        let threads =
-            SETUP_SCRIPTS.map(|(script, ..)| scope.spawn(move || set_up(script, options)));
-        threads.map(|thread| thread.join().expect("a setup thread panicked"))
+fn locations(options: Options) -> Vec<anyhow::Result<(&'static str, PathBuf)>> {
+    let debian = packages::ensure_installed(&PROGRAMS, options.install);
+    let mut locations = vec![debian.map(|()| ("RINGKV_DEBIAN_APPLICATIONS", applications()))];
+    thread::scope(|scope| {
+        let threads = SETUP_SCRIPTS.map(|(script, what, variable)| {
+            scope.spawn(move || Ok((variable, set_up(script, options).context(what)?)))
+        });
+        locations.extend(threads.map(|thread| thread.join().expect("a setup thread panicked")));
     });
-    for ((_, what, variable), result) in SETUP_SCRIPTS.into_iter().zip(results) {
-        match result {
-            Ok(directory) => locations.push((variable, directory)),
-            Err(why) => println!("{what}: {why:#}"),
-        }
-    }
     locations
 }
 
@@ -123,10 +121,15 @@ pub(crate) fn applications() -> PathBuf {
     root().join("testing/e2e/compatibility/applications")
 }
 
-/// Runs a setup script in its own directory, and returns that directory.
+/// Runs a setup script in its own directory, and returns that directory. Only the first run needs
+/// `--install`. Later ones keep the directory up to date.
 fn set_up(script: &str, options: Options) -> anyhow::Result<PathBuf> {
     let directory = root().join("target/compatibility").join(script);
-    ensure!(options.install, "pass --install to set them up in {}", directory.display());
+    ensure!(
+        options.install || directory.exists(),
+        "pass --install to set them up in {}",
+        directory.display()
+    );
     fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
     let path = root().join("xtask/src/compatibility").join(script).with_extension("sh");
     let status =

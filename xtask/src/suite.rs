@@ -116,7 +116,8 @@ pub(crate) fn run(arguments: &Arguments, install: Option<bool>) -> anyhow::Resul
     let lock = File::create(logs.join("lock"))?;
     lock.try_lock().context("another `cargo xtask test` is running here; wait for it to end")?;
 
-    let schedule = execute(&selected, options, &logs)?;
+    let may_skip = !ci && arguments.only.is_empty();
+    let schedule = execute(&selected, options, may_skip, &logs)?;
     let outcomes = schedule.outcomes();
     let omitted = STAGES.iter().map(|stage| stage.name);
     let omitted: Vec<&str> =
@@ -135,11 +136,12 @@ pub(crate) fn run(arguments: &Arguments, install: Option<bool>) -> anyhow::Resul
     Ok(())
 }
 
-/// Marks the stages that this machine cannot run as skipped. In CI, fails if there are any.
+/// Marks the stages that this machine cannot run as skipped, or fails if that is not allowed.
 fn check_prerequisites(
     selected: &[&Stage],
     schedule: &mut Schedule<'_>,
     options: Options,
+    may_skip: bool,
 ) -> anyhow::Result<()> {
     println!("==> prerequisites");
     for stage in selected {
@@ -149,8 +151,8 @@ fn check_prerequisites(
         }
     }
     ensure!(
-        !options.ci || schedule.outcomes().is_empty(),
-        "--ci may not skip any stage; provide what is missing, or use --all instead"
+        may_skip || schedule.outcomes().is_empty(),
+        "--ci and --only skip no stage; provide what is missing, or use --all instead"
     );
     Ok(())
 }
@@ -159,6 +161,7 @@ fn check_prerequisites(
 fn execute<'t>(
     selected: &[&'t Stage],
     options: Options,
+    may_skip: bool,
     logs: &Path,
 ) -> anyhow::Result<Schedule<'t>> {
     let xtask = env::current_exe()?;
@@ -172,7 +175,7 @@ fn execute<'t>(
     };
     let mut schedule = Schedule::new(selected);
     let mut running = Vec::from_iter(schedule.start_early().map(start).transpose()?);
-    check_prerequisites(selected, &mut schedule, options)?;
+    check_prerequisites(selected, &mut schedule, options, may_skip)?;
     loop {
         while let Some(stage) = schedule.start_next() {
             running.push(start(stage)?);

@@ -21,7 +21,7 @@ impl Report {
         self.call(step, || {
             let line = command_line(command);
             println!("{line}");
-            let status = command.current_dir(crate::root()).status();
+            let status = crate::skips::run_and_list(command.current_dir(crate::root()));
             let status = status.with_context(|| format!("cannot start {line}"))?;
             ensure!(status.success(), "{line}: {status}");
             Ok(())

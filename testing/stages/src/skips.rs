@@ -4,7 +4,10 @@
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Write as _};
+use std::process::{Command, ExitStatus};
 use std::{env, thread};
+
+use tempfile::NamedTempFile;
 
 use crate::packages;
 
@@ -29,6 +32,20 @@ pub fn record(reason: impl Display) {
         let log = File::options().create(true).append(true).open(path);
         log.and_then(|mut log| log.write_all(line.as_bytes())).expect("a writable log of skips");
     }
+}
+
+/// Runs a command, and lists the skips that it records. Within a stage, the suite lists them.
+pub(crate) fn run_and_list(command: &mut Command) -> io::Result<ExitStatus> {
+    if env::var_os(LOG_VARIABLE).is_some() {
+        return command.status();
+    }
+    let mut log = NamedTempFile::new()?;
+    let status = command.env(LOG_VARIABLE, log.path()).status()?;
+    let skips = io::read_to_string(&mut log)?;
+    if !skips.is_empty() {
+        print!("\n{} skipped:\n{skips}", skips.lines().count());
+    }
+    Ok(status)
 }
 
 /// Whether `program` is installed. If not, records a skip that names its Debian `package`.

@@ -101,13 +101,12 @@ fn a_failed_build_blocks_only_the_stages_that_need_it() {
 }
 
 #[test]
-fn a_missing_prerequisite_or_a_skipped_test_fails_only_in_ci() {
+fn a_missing_prerequisite_or_a_skipped_test_fails_unless_skips_are_allowed() {
     let stage = Stage::new("a", &[], |_, _| Ok(())).prepare(|_| anyhow::bail!("no root"));
-    for ci in [false, true] {
+    for may_skip in [false, true] {
         let mut schedule = Schedule::new(&[&stage]);
-        let result =
-            check_prerequisites(&[&stage], &mut schedule, Options { ci, ..Options::full() });
-        assert_eq!(result.is_err(), ci);
+        let result = check_prerequisites(&[&stage], &mut schedule, Options::default(), may_skip);
+        assert_eq!(result.is_ok(), may_skip);
         assert_eq!(schedule.outcomes(), [("a", &Outcome::Skipped("no root".into()))]);
     }
     assert!(ran(None, &["no root"]).forbid_skips().is_failure());
