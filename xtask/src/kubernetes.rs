@@ -1,7 +1,6 @@
 //! Shell. Runs the Kubernetes scenarios. They damage their cluster, so they run only on one that
 //! xtask has created or that `--kubeconfig` names.
 
-mod cleanup;
 mod images;
 mod kind;
 mod releases;

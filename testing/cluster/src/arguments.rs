@@ -33,6 +33,9 @@ pub(crate) enum Action {
     /// Run the volume provisioner (`up` starts it in the background)
     #[command(hide = true)]
     ProvideVolumes,
+    /// Stop a control plane without nodes
+    #[command(hide = true)]
+    StopControlPlane,
     /// Load container images (Docker archives) into every node
     LoadImage {
         #[arg(required = true)]

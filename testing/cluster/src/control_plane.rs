@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use stages::Cleanup;
 
 use crate::layout::Layout;
 use crate::wait::{self, Poll};
@@ -16,6 +17,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A running control plane. Dropping it stops its processes.
 pub struct ControlPlane {
     layout: Layout,
+    cleanup: Option<Cleanup>,
 }
 
 impl ControlPlane {
@@ -39,7 +41,8 @@ impl ControlPlane {
         fs::create_dir_all(directory)
             .with_context(|| format!("cannot create {}", directory.display()))?;
         fs::write(layout.path(NODES_FILE), "0").context("cannot write to the directory")?;
-        let plane = Self { layout };
+        let plane =
+            Self { layout, cleanup: Some(crate::schedule("stop-control-plane", directory)?) };
         up::start_without_nodes(&plane.layout, &installed)
             .context("the control plane did not start")?;
         Ok(plane)
@@ -74,7 +77,7 @@ impl ControlPlane {
 
 impl Drop for ControlPlane {
     fn drop(&mut self) {
-        if let Err(error) = daemons::stop(&daemons::records(&self.layout)) {
+        if let Some(Err(error)) = self.cleanup.take().map(Cleanup::run) {
             println!("cannot stop the control plane: {error:#}");
         }
     }

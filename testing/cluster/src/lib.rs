@@ -27,9 +27,11 @@ mod wait;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use stages::Cleanup;
 
 pub use arguments::Arguments;
 use arguments::{Action, DEFAULT_NODES};
@@ -53,6 +55,9 @@ pub fn run(arguments: Arguments, may_install: bool) -> anyhow::Result<()> {
     match arguments.action {
         Action::Up { nodes } => up(&Layout::new(&directory, nodes), may_install),
         Action::Down => down(&directory),
+        Action::StopControlPlane => {
+            daemons::stop(&daemons::records(&Layout::without_nodes(&directory)))
+        }
         Action::Status => status(&existing(&directory)?),
         Action::ProvideVolumes => volumes::run_provisioner(&existing(&directory)?),
         Action::LoadImage { archives } => {
@@ -85,13 +90,21 @@ pub fn with_running(
     let layout = Layout::new(&directory(), DEFAULT_NODES);
     let was_running = is_running(&layout.directory);
     up(&layout, false)?;
+    let cleanup = (!was_running).then(|| schedule("down", &layout.directory)).transpose()?;
     let loaded = images.iter().try_for_each(|archive| up::load_image(&layout, archive));
     let result = loaded.and_then(|()| work());
-    if was_running {
+    let Some(cleanup) = cleanup else {
         println!("\nthe test cluster was already running, so it stays up");
         return result;
-    }
-    result.and(down(&layout.directory))
+    };
+    result.and(cleanup.run())
+}
+
+/// Schedules a subcommand for when this process ends. The daemons do not receive Ctrl-C.
+fn schedule(action: &str, directory: &Path) -> anyhow::Result<Cleanup> {
+    let mut xtask = Command::new(std::env::current_exe()?);
+    xtask.args(["cluster", action, "--dir"]).arg(directory);
+    Cleanup::schedule(&xtask, &directory.with_extension("cleanup.log"))
 }
 
 /// Checks that a test cluster can start, after installing its programs if `may_install` is set.

@@ -2,6 +2,7 @@
 //! and conda-forge packages.
 
 mod build;
+mod cleanup;
 pub mod conda;
 pub mod packages;
 pub mod processes;
@@ -14,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub use build::Build;
+pub use cleanup::Cleanup;
 pub use report::{Report, log_tail};
 
 /// Prefixes of the environment variables that Cargo sets for the package it runs.

@@ -10,9 +10,7 @@ use std::{env, fs};
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use stages::processes::{output_of, select_cluster};
-use stages::{Report, packages, root};
-
-use super::cleanup::Cleanup;
+use stages::{Cleanup, Report, packages, root};
 
 /// The variable with which kind selects a container engine.
 const ENGINE_VARIABLE: &str = "KIND_EXPERIMENTAL_PROVIDER";

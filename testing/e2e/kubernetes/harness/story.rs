@@ -3,12 +3,12 @@
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use e2e::transcript::{Step, compare};
-use rustix::process::{Pid, Signal, kill_process_group};
+use stages::Cleanup;
 
 use super::settings::{Settings, root};
 use super::wait;
@@ -79,12 +79,14 @@ fn run(settings: &Settings, script: &Path, log: &Path) -> anyhow::Result<()> {
         .stderr(output)
         .spawn()
         .context("cannot start bash")?;
+    let mut kill = Command::new("bash");
+    kill.args(["-c", &format!("kill -KILL -- -{}", shell.id())]);
+    let cleanup = Cleanup::schedule(&kill, &log.with_extension("cleanup"))?;
     let ended = wait::until("the commands finish", SCRIPT_TIMEOUT, || {
         shell.try_wait()?.with_context(|| fs::read_to_string(log).unwrap_or_default())
     });
-    let group = i32::try_from(shell.id()).ok().and_then(Pid::from_raw).context("no process id")?;
     // Kill any remaining background jobs. This fails harmlessly if there are none.
-    let _ = kill_process_group(group, Signal::KILL);
+    let _ = cleanup.run();
     ended.map(drop)
 }
 

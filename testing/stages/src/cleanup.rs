@@ -12,14 +12,14 @@ const SCRIPT: &str = r#"exec 3<&0; { read -r _ <&3; "$@" >"$0" 2>&1 && echo succ
 
 /// A command that waits for a pipe from this process to close. Unlike a destructor or a signal
 /// handler, it runs even after SIGKILL.
-pub(super) struct Cleanup {
+pub struct Cleanup {
     shell: Child,
     log: PathBuf,
 }
 
 impl Cleanup {
     /// Schedules `command`. It writes to `log`, because the terminal may be gone by then.
-    pub(super) fn schedule(command: &Command, log: &Path) -> anyhow::Result<Self> {
+    pub fn schedule(command: &Command, log: &Path) -> anyhow::Result<Self> {
         let mut shell = Command::new("sh");
         shell.args(["-c", SCRIPT]).arg(log).arg(command.get_program()).args(command.get_args());
         shell.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
@@ -30,9 +30,9 @@ impl Cleanup {
     }
 
     /// Runs the command now, and waits for it.
-    pub(super) fn run(self) -> anyhow::Result<()> {
+    pub fn run(self) -> anyhow::Result<()> {
         let succeeded = self.shell.wait_with_output()?.stdout == b"succeeded\n";
-        ensure!(succeeded, "the cleanup failed{}", stages::log_tail(Some(&self.log)));
+        ensure!(succeeded, "the cleanup failed{}", crate::log_tail(Some(&self.log)));
         Ok(())
     }
 }
