@@ -88,8 +88,10 @@ fn tests(report: &mut Report, options: Options, arguments: &Arguments) -> anyhow
     let suite = ["--test", "compatibility"];
     filters::require_matches(options.build().tests(options, &suite), &arguments.words)?;
     let mut command = options.build().runner(options);
-    command.args(suite).args(["--", "--nocapture"]).args(&arguments.words);
-    command.env("RUST_TEST_THREADS", "1");
+    command.args(suite).arg("--").args(&arguments.words);
+    // One test at a time, with its output, under either runner.
+    command.envs([("RUST_TEST_THREADS", "1"), ("RUST_TEST_NOCAPTURE", "1")]);
+    command.envs([("NEXTEST_TEST_THREADS", "1"), ("NEXTEST_SUCCESS_OUTPUT", "immediate")]);
     if options.full {
         command.envs(locations(options).into_iter().flatten());
     }
