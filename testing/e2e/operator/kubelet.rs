@@ -104,7 +104,7 @@ impl Kubelet {
         let events = events.try_for_each(|event| {
             match event {
                 Event::Apply(object) | Event::InitApply(object) => {
-                    on_event(self, json!(object), false)
+                    on_event(self, json!(object), false);
                 }
                 Event::Delete(object) => on_event(self, json!(object), true),
                 Event::Init | Event::InitDone => {}
