@@ -43,9 +43,11 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     for bug in Bug::ALL.iter().filter(is_chosen) {
         for tier in tiers::required_tiers(*bug) {
             if !built.contains_key(tier) {
-                built.insert(*tier, trial::build(*tier)?);
+                let programs = trial::build(*tier)?;
+                trial::require_pass(*tier, &programs)?;
+                built.insert(*tier, programs);
             }
-            let outcome = trial::run(*tier, &built[tier], *bug)?;
+            let outcome = trial::run(*tier, &built[tier], Some(*bug))?;
             println!("{bug}, {tier}: {outcome}");
             if !matches!(outcome, TierResult::Caught { .. }) {
                 missed.push(format!("{bug} by {tier}"));

@@ -32,7 +32,8 @@ impl World {
 #[test]
 fn every_file_of_the_page_is_served_with_its_policy() {
     let world = World::start(1);
-    for entry in fs::read_dir("console").expect("the directory") {
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/console");
+    for entry in fs::read_dir(directory).expect("the directory") {
         let name = entry.expect("an entry").file_name().into_string().expect("a name");
         let (path, content_type) = match name.rsplit_once('.') {
             Some(("index", "html")) => ("/".to_owned(), "text/html"),
@@ -44,7 +45,7 @@ fn every_file_of_the_page_is_served_with_its_policy() {
         let file = world.get(&path);
         let header = |name| file.header(name).unwrap_or_default();
         assert_eq!(file.status, 200, "{name} is missing from the router's table of files");
-        assert_eq!(file.body, fs::read_to_string(format!("console/{name}")).expect("the file"));
+        assert_eq!(file.body, fs::read_to_string(format!("{directory}/{name}")).expect("the file"));
         assert!(header("content-type").starts_with(content_type), "{name}");
         assert!(header("content-security-policy").starts_with("default-src 'none'; script-src"));
         let others = ["x-content-type-options", "referrer-policy", "cache-control"].map(header);

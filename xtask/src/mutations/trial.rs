@@ -20,7 +20,7 @@ use super::tiers::Tier;
 use crate::simulation;
 
 /// A tier that runs longer counts as stuck. Most take seconds, or minutes on a busy machine.
-const TIME_LIMIT: Duration = Duration::from_secs(5 * 60);
+const TIME_LIMIT: Duration = Duration::from_mins(20);
 /// About one seed in ten catches the bugs that the simulation must catch.
 const MAX_SEEDS: u64 = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -87,8 +87,22 @@ fn test_program(message: &str, directory: &str) -> Option<PathBuf> {
     (is_of_tier && is_test).then(|| program.into())
 }
 
-/// Runs a tier's executables with the bug enabled, and stops at the first test failure.
-pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<TierResult> {
+/// Checks that unit tests pass without a bug. They run outside Cargo here, and one that fails for
+/// that reason would seem to catch every bug. The other tiers run just as in their own stages.
+pub(crate) fn require_pass(tier: Tier, programs: &[PathBuf]) -> anyhow::Result<()> {
+    if let Tier::Unit(_) = tier {
+        let result = run(tier, programs, None)?;
+        ensure!(result == TierResult::Missed, "{tier} fails without a planted bug: {result}");
+    }
+    Ok(())
+}
+
+/// Runs a tier's executables with the bug enabled, if any, and stops at the first test failure.
+pub(crate) fn run(
+    tier: Tier,
+    programs: &[PathBuf],
+    bug: Option<Bug>,
+) -> anyhow::Result<TierResult> {
     let started = Instant::now();
     let arguments = match tier {
         Tier::Simulation(_) => (1..=MAX_SEEDS).map(|seed| format!("--seed={seed}")).collect(),
@@ -105,7 +119,10 @@ pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<
         }
         // Keep the failures that a planted bug causes out of the regression files and snapshots.
         command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true").env("INSTA_UPDATE", "no");
-        command.current_dir(root()).env(VARIABLE, bug.name()).env("RUST_BACKTRACE", "0");
+        command
+            .current_dir(root())
+            .env(VARIABLE, bug.map_or("", Bug::name))
+            .env("RUST_BACKTRACE", "0");
         command.stdin(Stdio::null()).stdout(into()?).stderr(into()?).process_group(0);
         let mut child = command.spawn().with_context(|| format!("cannot start {tier}"))?;
         let outcome = watch(&mut child, &output, started);
