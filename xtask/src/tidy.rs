@@ -16,6 +16,12 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 
+/// The top-level directories that are checked. A checkout may also hold the user's data and
+/// backups, such as those of the README's quick start.
+const SOURCES: [&str; 15] = [
+    ".cargo", ".ci", ".config", ".github", "charts", "cli", "crates", "crds", "docs", "examples",
+    "kvnode", "operator", "router", "testing", "xtask",
+];
 /// Directories with generated or third-party files.
 const SKIPPED: [&str; 6] = ["target", ".git", "corpus", "artifacts", "coverage", "node_modules"];
 /// Extensions of the text files that are checked.
@@ -87,7 +93,9 @@ fn read_all(root: &Path) -> anyhow::Result<Vec<File>> {
                 continue;
             }
             if path.is_dir() {
-                directories.push(path);
+                if directory != root || SOURCES.contains(&name.as_ref()) {
+                    directories.push(path);
+                }
             } else {
                 let text =
                     if is_text(&path) { fs::read_to_string(&path) } else { Ok(String::new()) };

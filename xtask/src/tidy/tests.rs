@@ -24,6 +24,17 @@ fn the_repository_is_tidy() {
 }
 
 #[test]
+fn the_data_of_a_local_cluster_is_not_checked() {
+    let root = tempfile::tempdir().unwrap();
+    for directory in ["ringkv-data/kv-0", "charts/ringkv"].map(|it| root.path().join(it)) {
+        std::fs::create_dir_all(&directory).unwrap();
+        std::fs::write(directory.join("a.json"), "{}").unwrap();
+    }
+    let files = super::read_all(root.path()).unwrap();
+    assert_eq!(check(&files), ["charts/ringkv/a.json:0: missing final line break"]);
+}
+
+#[test]
 fn trailing_whitespace_and_final_line_break() {
     expect("docs/x.md", "one \ntwo\n", Some("docs/x.md:1: trailing whitespace"));
     expect("docs/x.md", "one", Some("line break"));
