@@ -16,6 +16,7 @@ pub(crate) use crate::absent::ClusterName;
 use crate::failure::Failure;
 
 pub(crate) mod backup;
+pub(crate) mod databases;
 pub(crate) mod tls;
 
 /// When a write is acknowledged.

@@ -11,6 +11,7 @@ use http::{Method, Response};
 use net::http::HttpClient;
 use resp::redis::{DATABASES, ErrorKind};
 use resp::{Command, Limits, ReplyDecoder, Value, encode};
+use ring::DatabaseSet;
 use shard_api::Problem;
 use shell::backoff::Backoff;
 use tokio::time::{Instant, sleep};
@@ -152,11 +153,17 @@ impl Cluster {
 
     /// Whether databases 0 to 15 have no keys.
     pub async fn is_empty(&self) -> Result<bool, Error> {
+        self.are_empty((0..DATABASES).collect()).await
+    }
+
+    /// Whether these databases have no keys.
+    pub async fn are_empty(&self, databases: DatabaseSet) -> Result<bool, Error> {
         // The search of an empty database scans the keys of all others. So try the usual database
         // first, and then stop at whichever of the others yields a key first.
-        for databases in [0..1, 1..DATABASES] {
+        let usual = DatabaseSet::from_iter([0]);
+        for databases in [databases & usual, databases - usual] {
             let search = |database| self.call(database, Command::new(&["RANDOMKEY"]));
-            let mut searches: FuturesUnordered<_> = databases.map(search).collect();
+            let mut searches: FuturesUnordered<_> = databases.iter().map(search).collect();
             while let Some(key) = searches.next().await {
                 if !key?.is_null() {
                     return Ok(false);

@@ -8,6 +8,7 @@
 
 mod batch;
 mod cluster;
+mod databases;
 mod digest;
 mod error;
 mod export;
@@ -18,6 +19,7 @@ mod write;
 
 pub use batch::{Write, Written};
 pub use cluster::Cluster;
+pub use databases::{DatabaseMap, DatabaseMapping, InvalidMapping};
 pub use digest::{Checksum, Digest};
 pub use error::{Error, escape_key, tls_remedy};
 pub use export::{Exported, export};

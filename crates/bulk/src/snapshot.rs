@@ -7,8 +7,9 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::{Method, Response};
-use rdb::{Item, Limits, Reader};
-use ring::Point;
+use rdb::{Entry, Item, Limits, Reader};
+use resp::redis::DATABASES;
+use ring::{DatabaseSet, Point};
 use shard_api::{
     ClusterSnapshot, KEYS_HEADER, NEXT_HEADER, OFFSET_HEADER, PageQuery, Problem,
     SNAPSHOT_KEEP_ALIVE_INTERVAL, SnapshotRequest,
@@ -282,13 +283,26 @@ impl Snapshot {
 
     /// Computes the digest of all keys. See [`Digest::new`] for `start_ms`.
     pub async fn digest(&self, start_ms: u64, progress: &Progress) -> Result<Digest, Error> {
-        let (mut digest, mut pages) = (Digest::new(start_ms), self.pages("comparing", progress));
+        self.digest_of((0..DATABASES).collect(), start_ms, progress).await
+    }
+
+    /// Like [`Self::digest`], but only of the keys in these databases.
+    pub async fn digest_of(
+        &self,
+        databases: DatabaseSet,
+        start_ms: u64,
+        progress: &Progress,
+    ) -> Result<Digest, Error> {
+        let is_selected =
+            |entry: &Entry| u8::try_from(entry.database).is_ok_and(|it| databases.contains(it));
+        let mut digest = Digest::new(start_ms);
+        let mut pages = self.pages("comparing", progress);
         while let Some(page) = pages.try_next().await? {
             for item in page.items() {
                 match item? {
-                    Item::Entry(entry) => digest.add(&entry),
-                    Item::Part(part) => digest.add_part(&part),
-                    Item::Script(_) => {}
+                    Item::Entry(entry) if is_selected(&entry) => digest.add(&entry),
+                    Item::Part(part) if is_selected(&part.entry) => digest.add_part(&part),
+                    Item::Entry(_) | Item::Part(_) | Item::Script(_) => {}
                     Item::Skipped(skipped) => return Err(Error::invalid(skipped.reason)),
                 }
             }
