@@ -71,6 +71,8 @@ pub struct Config {
     pub upstream_queue_bytes_max: usize,
     /// Maximum size of a value, in bytes, over both RESP and HTTP.
     pub value_bytes_max: usize,
+    /// Tells the cluster from a copy of its data. On Kubernetes, the KvCluster's UID does that.
+    pub instance: Option<String>,
     /// Maximum size of a shard's reply, in bytes. A larger reply closes a connection that clients
     /// share, so this must exceed any limit that a shard can be configured with.
     pub reply_bytes_max: usize,
@@ -108,6 +110,7 @@ impl Config {
             clients_bytes_max: 1024 * MIB,
             upstream_queue_bytes_max: 64 * MIB,
             value_bytes_max: 16 * MIB,
+            instance: None,
             reply_bytes_max: resp::MAX_BULK_BYTES + MIB,
             keys_reply_bytes_max: 64 * MIB,
             shard_timeout: Duration::from_secs(5),

@@ -59,6 +59,7 @@ struct Inner {
     next_thread: AtomicUsize,
     pipelines: Arc<Semaphore>,
     administration: Administration,
+    instance: Option<String>,
     shards: ShardClient,
     metrics: Arc<Metrics>,
     tables: watch::Receiver<Arc<Table>>,
@@ -99,6 +100,7 @@ impl Api {
             next_thread: AtomicUsize::new(0),
             pipelines: Arc::new(Semaphore::new(pipeline::MAX_PIPELINES)),
             administration,
+            instance: config.instance.clone(),
             shards: ShardClient::new(SHARD_TIMEOUT)
                 .with_token(config.access.token.as_ref())
                 .with_tls(config.access.tls.clone()),

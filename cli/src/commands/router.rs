@@ -31,6 +31,9 @@ pub(crate) struct RouterArgs {
     /// KvCluster to read the hash ring from, instead of a coordinator
     #[arg(long, value_name = "NAMESPACE/NAME", conflicts_with = "coordinator")]
     kubernetes: Option<ClusterName>,
+    /// Any text that differs between the cluster and a copy of its data, for the lineage of backups
+    #[arg(long, value_name = "ID", conflicts_with = "kubernetes", hide = true)]
+    instance: Option<String>,
     /// Number of worker threads [default: one per CPU]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
@@ -109,6 +112,7 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         client_tls: watch_tls(args.tls_dir)?,
         drain_delay: Duration::from_millis(args.drain_delay_ms),
         threads: args.threads.map_or(defaults.threads, usize::from),
+        instance: args.instance,
         clients_max: args.max_clients,
         clients_bytes_max: args.max_clients_bytes.unwrap_or(defaults.clients_bytes_max),
         shard_timeout: Duration::from_millis(args.shard_timeout_ms),

@@ -39,6 +39,8 @@ async fn copy<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, value: &[u8
         id: "snapshot".to_owned(),
         cluster_id: CLUSTER.to_owned(),
         cluster_name: None,
+        instance: None,
+        colocated_databases: None,
         restoring: false,
         created_at_ms: day * DAY_MS,
         pause_us: 0,

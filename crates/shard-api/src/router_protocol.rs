@@ -212,6 +212,9 @@ pub const MARKER_DATABASE: u8 = 18;
 pub const MARKER_KEY: &str = "ringkv:marker";
 /// The prefix of every key in [`MARKER_DATABASE`].
 pub const MARKER_PREFIX: &[u8] = b"ringkv:";
+/// The prefix of the keys in [`MARKER_DATABASE`] that tie a cluster to its backups. They survive
+/// FLUSHALL.
+pub const LINEAGE_PREFIX: &str = "ringkv:lineage:";
 
 /// The index of the first option in a [`chunk`] command.
 pub const CHUNK_OPTIONS: usize = 4;

@@ -52,6 +52,13 @@ async fn create(
 ) -> Result<Json<ClusterSnapshot>, Problem> {
     let request = parse_request(&body.map_err(|error| malformed(&error))?)?;
     let (table, client, id) = (known_table(&api)?, &api.0.shards, SnapshotId(OsRng.next_u128()));
+    let instance = match &api.0.administration {
+        Administration::Coordinator(_) => api.0.instance.clone(),
+        #[cfg(feature = "kubernetes")]
+        Administration::Kubernetes { observed, .. } => {
+            observed.borrow().object.as_ref().and_then(|it| it.metadata.uid.clone())
+        }
+    };
     let shards = participants(&table, request);
     // Preparing also opens the connections, so that the pause does not include connecting.
     let prepared = shards.iter().map(async |shard| {
@@ -74,6 +81,8 @@ async fn create(
             #[cfg(feature = "kubernetes")]
             Administration::Kubernetes { cluster, .. } => Some(cluster.to_string()),
         },
+        instance,
+        colocated_databases: Some(table.colocated),
         // The table predates the barrier, so this is also true if the restore ended meanwhile.
         restoring: table.is_restoring,
         created_at_ms,

@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, anyhow, ensure};
 use shell::durable_file;
@@ -56,6 +58,17 @@ impl DataDir {
 
     pub(super) fn root(&self) -> &Path {
         &self.root
+    }
+
+    /// Tells this directory from a copy of it, by properties that copying does not preserve.
+    pub(super) fn fingerprint(&self) -> anyhow::Result<String> {
+        let path = self.root.display();
+        let metadata = fs::metadata(&self.root).with_context(|| format!("cannot read {path}"))?;
+        // Inode numbers are the second choice: they are reused, and some mounts renumber them.
+        let created = metadata.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+        let birth = created.map_or(metadata.ino().into(), |since| since.as_nanos());
+        let machine = fs::read_to_string("/etc/machine-id").unwrap_or_default();
+        Ok(ring::Point::of(format!("{machine} {birth} {path}").as_bytes()).to_string())
     }
 
     /// The volume of a host.

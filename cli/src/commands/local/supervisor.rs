@@ -95,7 +95,8 @@ pub(super) async fn run(
     let desired = cluster.desired.clone();
     let resp = SocketAddr::new(public.ip(), cluster.resp_port);
     let connectivity = Connectivity { advertised_ip, coordinator_url, secrets, certificates };
-    let arguments = router_arguments(resp, public, &connectivity, max_clients, cluster.limits);
+    let mut arguments = router_arguments(resp, public, &connectivity, max_clients, cluster.limits);
+    arguments.push(format!("--instance={}", data.fingerprint()?).into());
     let mut logs = Logs::open(data.logs());
     let fleet = Arc::new(Fleet::new(data, cluster, terminal.clone(), connectivity, mode.clone()));
     let (addresses, directory) = tokio::sync::watch::channel(BTreeMap::new());
@@ -108,8 +109,7 @@ pub(super) async fn run(
 
     let controller =
         Arc::new(Controller::new(Arc::clone(&fleet), coordinator, addresses, replace_after));
-    let api = Arc::clone(&controller);
-    let routes = http::routes(api, token);
+    let routes = http::routes(Arc::clone(&controller), token);
     let http = tokio::spawn(net::http::serve(listener, routes, tls.into(), std::future::pending()));
     fleet.restore_hosts()?;
     let (name, log) = ("router".to_owned(), fleet.data.log("router"));

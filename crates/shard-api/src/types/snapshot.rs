@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use handoff::Incarnation;
-use ring::{Point, RangeSet, RingRange};
+use ring::{DatabaseSet, Point, RangeSet, RingRange};
 use serde::{Deserialize, Serialize};
 
 use super::Problem;
@@ -79,6 +79,11 @@ pub struct ClusterSnapshot {
     pub cluster_id: String,
     /// `NAMESPACE/NAME` on Kubernetes.
     pub cluster_name: Option<String>,
+    /// Tells the cluster from a copy of its volumes, which has the same ID: the KvCluster's UID,
+    /// or a fingerprint of a local cluster's data directory. Older routers do not report it.
+    pub instance: Option<String>,
+    /// The colocated databases. Older routers do not report them.
+    pub colocated_databases: Option<DatabaseSet>,
     /// Whether the cluster was created for a restore that has not finished. If so, the snapshot may
     /// lack any of the keys, and must not be stored as a backup.
     pub restoring: bool,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
 use resp::redis::DATABASES;
 use ring::{HashTags, Point, RingRange};
-use shard_api::router_protocol::{MARKER_DATABASE, RangeRefusal};
+use shard_api::router_protocol::{LINEAGE_PREFIX, MARKER_DATABASE, RangeRefusal};
 use store::{BatchNo, RecordHeader, RecordKey, StoreError};
 
 use crate::executor::check::check_unblocked;
@@ -103,10 +103,11 @@ pub(super) fn scan_chunk(
     chunk: &Chunk,
 ) -> Result<ChunkResult, CommandError> {
     let now_ms = transaction.now_ms();
-    let includes = |database: u8| match chunk.kind {
+    let includes = |database: u8, key: &[u8]| match chunk.kind {
         // Without its marker, the emptied cluster can be the target of another restore.
         ChunkKind::Flush { all_databases: true } => {
-            database < DATABASES || database == MARKER_DATABASE
+            database < DATABASES
+                || (database == MARKER_DATABASE && !key.starts_with(LINEAGE_PREFIX.as_bytes()))
         }
         _ => database == selected,
     };
@@ -141,7 +142,7 @@ pub(super) fn scan_chunk(
         if !header.is_live(now_ms) {
             continue;
         }
-        if !key.database().is_some_and(includes) {
+        if !key.database().is_some_and(|database| includes(database, key.key())) {
             n_other_databases += 1;
             continue;
         }
