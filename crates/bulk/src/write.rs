@@ -36,6 +36,13 @@ impl Cluster {
             let batch = Batch::new(rest, now_ms, may_group);
             let outcome = match self.send_batch(&batch, now_ms, &mut batch_time).await {
                 Ok(outcome) => outcome,
+                // Only a write that has a batch of its own can be this large.
+                Err(Failed::Fatal(Error::Refused(problem))) if problem.status == 413 => {
+                    let reason = "it is too large for the cluster; raise its --max-value-bytes";
+                    return Err(rest
+                        .first()
+                        .map_or(Error::Refused(problem), |it| it.refused(reason)));
+                }
                 Err(failed) => {
                     retry.wait(failed).await?;
                     continue;

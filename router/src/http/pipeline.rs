@@ -29,7 +29,7 @@ pub(super) const MAX_PIPELINES: usize = 16;
 const MAX_COMMANDS: usize = 65_536;
 /// The maximum time for receiving and running a pipeline.
 const MAX_DURATION: Duration = Duration::from_secs(120);
-/// How much a body, or its replies, may exceed the largest value. This is also the most that is
+/// How much a body, or its replies, may exceed the largest element. This is also the most that is
 /// allocated on the word of a Content-Length header.
 const MAX_OVERHEAD_BYTES: usize = 2 << 20;
 
@@ -55,9 +55,11 @@ pub(super) async fn post(
     // A value over a lowered limit should fail its own command rather than the whole request.
     let max_value_bytes = api.0.value_bytes_max.max(Limits::default().max_bulk_bytes);
     let max_bytes = max_value_bytes + MAX_OVERHEAD_BYTES;
+    // One element of a hash is a field and a value, and each may have the largest size.
+    let max_body_bytes = max_bytes + max_value_bytes;
     let receive = async {
         let permit = Arc::clone(&api.0.pipelines).acquire_owned().await.map_err(|_| stopping())?;
-        Ok::<_, HttpError>((permit, read(body, max_bytes).await?))
+        Ok::<_, HttpError>((permit, read(body, max_body_bytes).await?))
     };
     let received = timeout_at(deadline, receive).await.ok().filter(|_| Instant::now() < deadline);
     let (permit, body) = received.ok_or_else(|| {

@@ -8,7 +8,7 @@ use testkit::until;
 use crate::http::Response;
 use crate::world::{World, key_in, part};
 
-const MAX_BODY_BYTES: usize = 18 << 20;
+const MAX_BODY_BYTES: usize = 34 << 20;
 
 impl World {
     fn pipeline(&self, body: impl AsRef<[u8]>) -> Response {
@@ -86,7 +86,7 @@ fn a_damaged_or_oversized_pipeline_changes_nothing() {
     assert_refused(&world.pipeline("SET a 1\r\n*2\r\n$3\r\nGET\r\n"), 400, "incomplete");
     assert_refused(&world.pipeline("SET a 1\r\n*1\r\n:1\r\n"), 400, "expected '$'");
     assert_refused(&world.pipeline("SET a 1\r\n".repeat(65_537)), 413, "65536 commands");
-    assert_refused(&world.pipeline(vec![b'x'; MAX_BODY_BYTES + 1]), 413, "18874368 bytes");
+    assert_refused(&world.pipeline(vec![b'x'; MAX_BODY_BYTES + 1]), 413, "35651584 bytes");
     assert_refused(&world.http("POST", "/pipeline?x=1", &[], b"SET a 1\r\n"), 400, "deadline_ms");
     let origin = [("Origin", "http://example.org")];
     assert_refused(&world.http("POST", "/pipeline", &origin, b"SET a 1\r\n"), 403, "origin");
