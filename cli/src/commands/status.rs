@@ -234,7 +234,8 @@ restore it, or accept the loss with `ringkv accept-loss kv-2`
         let (name, replication) = ("kv-0".to_owned(), Some(replication));
         let hot =
             HotKey { name: KeyName::new(0, b"a\n"), commands_per_second: 1_500, share: 0.252 };
-        let large = LargeKey { name: KeyName::new(3, b"report:\xff"), bytes: 2 << 20 };
+        let large =
+            LargeKey { name: KeyName::new(3, b"report:\xff"), bytes: 2 << 20, collection: None };
         let text = text(&Status {
             hot_keys: vec![ListedKey { key: hot, shard: name.clone() }],
             large_keys: vec![ListedKey { key: large, shard: name.clone() }],

@@ -229,6 +229,10 @@ pub mod condition_reasons {
     pub const SERVERS_UNAVAILABLE: &str = "ServersUnavailable";
     /// Not Available: no router is serving clients.
     pub const ROUTERS_UNAVAILABLE: &str = "RoutersUnavailable";
+    /// Degraded and not Available: a shard refuses writes, because its disk is full.
+    pub const DISK_FULL: &str = "DiskFull";
+    /// Degraded and not Available: the pods are running, but a router reports that commands fail.
+    pub const COMMANDS_FAILING: &str = "CommandsFailing";
     /// Progressing and not Available: the initial ring is being created.
     pub const BOOTSTRAPPING: &str = "Bootstrapping";
     /// The cluster is in its desired state.

@@ -52,7 +52,14 @@ impl Shared {
         if !desired.has_same_goal(planned) {
             status.mark_outdated();
         }
-        send_if_changed(&self.status, Arc::new(status));
+        self.status.send_if_modified(|known| {
+            let mut previous = Arc::unwrap_or_clone(std::mem::replace(known, Arc::new(status)));
+            // Usage changes all the time, and no subscriber acts on it.
+            for (old, new) in previous.shards.iter_mut().zip(&known.shards) {
+                old.usage = new.usage;
+            }
+            previous != **known
+        });
     }
 
     pub(crate) fn publish_desired_shards(&self) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use handoff::{HandoffId, Shard};
 use ring::RangeSet;
 use serde::{Deserialize, Serialize};
-use shard_api::{HotKey, LargeKey, Problem, SyncState};
+use shard_api::{HotKey, LargeKey, Problem, SyncState, Usage};
 
 /// The response to `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -141,6 +141,9 @@ pub struct ShardStatus {
     /// The fraction of the ring that it currently owns, in `0.0..=1.0`.
     #[serde(rename = "arc_share")]
     pub ring_share: f64,
+    /// The disk and memory usage of its leader's host, if known.
+    #[serde(default)]
+    pub usage: Option<Usage>,
     /// Its current error, if any.
     pub error: Option<String>,
     /// The status of its replicas, if it is replicated.

@@ -3,6 +3,7 @@
 //! and HTTP serving code that shards and routers share.
 
 mod client;
+pub mod health;
 mod host_watch;
 mod hosts;
 mod last_backup;
@@ -26,10 +27,11 @@ pub use router_protocol::{RangeClaim, ShardView};
 pub use secret::{Access, MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};
 pub use server::{serve, serve_with_half_close};
 pub use statistics::{
-    Activity, HotKey, KeyName, LargeKey, MAX_KEY_NAME_BYTES, MAX_LISTED_KEYS, MIN_LARGE_KEY_BYTES,
+    Activity, CollectionSize, HotKey, KeyName, LargeKey, MAX_KEY_NAME_BYTES, MAX_LISTED_KEYS,
+    MIN_LARGE_KEY_BYTES, MemoryUsage, Usage,
 };
 pub use types::*;
-pub use usage::process_usage;
+pub use usage::{memory_usage, process_usage};
 pub use users::{LineError, MAX_USERS_FILE_BYTES, Users, UsersError};
 pub use users_file::{UsersFile, UsersFileError};
 pub use watchdog::{MAX_UNRESPONSIVE, Watchdog};

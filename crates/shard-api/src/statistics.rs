@@ -1,4 +1,4 @@
-//! Pure. The load and the notable keys that a shard reports in its view.
+//! Pure. The load, the notable keys and the resource usage that a shard reports.
 //!
 //! Key names are user data. They belong only in responses that require the `read` role, and never
 //! in metrics or logs.
@@ -106,6 +106,42 @@ pub struct LargeKey {
     pub name: KeyName,
     /// The size of the key and its value.
     pub bytes: u64,
+    /// Set for a collection that is stored in pages, of which a command touches only those that it
+    /// needs. Any other value is read and written whole.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub collection: Option<CollectionSize>,
+}
+
+/// The type and the length of a collection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CollectionSize {
+    /// The name that the TYPE command reports.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The number of elements, which is not reported for a stream.
+    pub length: Option<u64>,
+}
+
+/// The disk and memory usage of the host that serves a shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Usage {
+    /// The size of the file system that holds the data.
+    pub disk_bytes: u64,
+    /// The space that is left for data. It excludes the reserve and the room for compactions.
+    pub disk_free_bytes: u64,
+    /// Whether the shard refuses writes that add data.
+    pub disk_full: bool,
+    /// `None` on a system that does not report it.
+    pub memory: Option<MemoryUsage>,
+}
+
+/// The memory usage of a container, or of a process that has no memory limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemoryUsage {
+    /// The memory in use, without the page cache.
+    pub bytes: u64,
+    /// The limit at which the kernel kills a process.
+    pub limit_bytes: Option<u64>,
 }
 
 #[cfg(test)]

@@ -26,6 +26,8 @@ use serde::{Deserialize, Serialize};
 pub use snapshot::*;
 pub use tag_migration::{TagRequest, TagResponse, TagStep, TaggedRecord};
 
+use crate::statistics::Usage;
+
 /// The response to `GET /state`: everything that the planner needs to know about a shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ShardState {
@@ -68,6 +70,9 @@ pub struct ShardState {
     pub handoffs: Vec<HandoffStatus>,
     /// Free bytes on the volume, excluding the reserve.
     pub disk_free_bytes: u64,
+    /// Its host's disk and memory usage, which older releases do not report.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage: Option<Usage>,
     /// The peer addresses it last received, by shard name.
     pub peers: BTreeMap<String, String>,
     /// The handoff rate limit it last received.
@@ -106,6 +111,7 @@ impl ShardState {
             highest_epoch: decisions.highest_epoch(),
             handoffs: handoffs.into_iter().map(|(id, one)| HandoffStatus::of(*id, one)).collect(),
             disk_free_bytes: 0,
+            usage: None,
             peers: BTreeMap::new(),
             max_bytes_per_second: None,
             has_open_snapshot: false,

@@ -1,9 +1,11 @@
-//! Shell. Reads the memory and CPU usage of this process, for INFO.
+//! Shell. Reads the memory and CPU usage of this process.
 
 use std::fs;
 use std::time::Duration;
 
 use resp::redis::ProcessUsage;
+
+use crate::statistics::MemoryUsage;
 
 /// The unit of times in /proc, which Linux fixes at 100 Hz.
 const TICK: Duration = Duration::from_millis(10);
@@ -13,6 +15,15 @@ const TICK: Duration = Duration::from_millis(10);
 pub fn process_usage() -> Option<ProcessUsage> {
     let read = |path| fs::read_to_string(path).ok();
     parse(&read("/proc/self/stat")?, &read("/proc/self/status")?, &read("/proc/meminfo")?)
+}
+
+/// Reads the memory usage that counts against this process's limit, or else its resident size.
+#[must_use]
+pub fn memory_usage() -> Option<MemoryUsage> {
+    Some(match shell::memory::used_and_limit_bytes() {
+        Some((bytes, limit)) => MemoryUsage { bytes, limit_bytes: Some(limit) },
+        None => MemoryUsage { bytes: process_usage()?.resident_bytes, limit_bytes: None },
+    })
 }
 
 fn parse(stat: &str, status: &str, meminfo: &str) -> Option<ProcessUsage> {

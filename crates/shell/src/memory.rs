@@ -1,4 +1,4 @@
-//! Shell. Finds out how much memory the process may use. Only Linux reports either figure.
+//! Shell. Finds out how much memory the process may use, and uses. Only Linux reports this.
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
@@ -15,15 +15,33 @@ pub fn physical_bytes() -> Option<u64> {
 /// Returns the lowest memory limit of the process's cgroup and its ancestors, in bytes. In a pod
 /// this is the container's limit. Returns `None` unless it is below the machine's memory.
 pub fn limit_bytes() -> Option<u64> {
+    effective_limit().map(|(limit, _)| limit)
+}
+
+/// Returns the anonymous memory of all processes that share [`limit_bytes`], and that limit. The
+/// page cache is left out, because it fills whatever is free and is reclaimed on demand.
+pub fn used_and_limit_bytes() -> Option<(u64, u64)> {
+    let (limit, file) = effective_limit()?;
+    let statistics = read_to_string(file.with_file_name("memory.stat")).ok()?;
+    Some((anonymous_bytes(&statistics)?, limit))
+}
+
+fn anonymous_bytes(statistics: &str) -> Option<u64> {
+    let mut fields = statistics.lines().filter_map(|line| line.split_once(' '));
+    fields.find(|(name, _)| matches!(*name, "anon" | "total_rss"))?.1.parse().ok()
+}
+
+/// Returns the limit, and the file that sets it.
+fn effective_limit() -> Option<(u64, PathBuf)> {
     let memberships = read_to_string("/proc/self/cgroup").ok()?;
-    let limit = lowest_limit(Path::new(CGROUP_ROOT), &memberships)?;
-    Some(limit).filter(|limit| physical_bytes().is_some_and(|physical| *limit < physical))
+    lowest_limit(Path::new(CGROUP_ROOT), &memberships)
+        .filter(|(limit, _)| physical_bytes().is_some_and(|physical| *limit < physical))
 }
 
 /// A container may see its own cgroup at the root, so files that do not exist are skipped.
-fn lowest_limit(root: &Path, memberships: &str) -> Option<u64> {
+fn lowest_limit(root: &Path, memberships: &str) -> Option<(u64, PathBuf)> {
     let files = memberships.lines().filter_map(|line| limit_files(root, line)).flatten();
-    files.filter_map(|file| read_to_string(file).ok()?.trim().parse().ok()).min()
+    files.filter_map(|file| Some((read_to_string(&file).ok()?.trim().parse().ok()?, file))).min()
 }
 
 /// Lists the files that may hold a limit, for one line of /proc/self/cgroup.
@@ -46,6 +64,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn usage_excludes_the_page_cache_in_both_versions_of_cgroups() {
+        assert_eq!(anonymous_bytes("file 9\nanon_thp 1\nanon 5\n"), Some(5));
+        assert_eq!(anonymous_bytes("cache 9\nrss 2\ntotal_rss 5\n"), Some(5));
+    }
+
+    #[test]
     fn the_lowest_limit_on_the_path_applies_in_both_versions_of_cgroups() {
         let root = tempfile::tempdir().unwrap();
         for (file, limit) in [
@@ -57,7 +81,7 @@ mod tests {
             fs::create_dir_all(root.path().join(file).parent().unwrap()).unwrap();
             fs::write(root.path().join(file), limit).unwrap();
         }
-        let limit = |memberships| lowest_limit(root.path(), memberships);
+        let limit = |memberships| lowest_limit(root.path(), memberships).map(|(limit, _)| limit);
         assert_eq!(limit("0::/pod/app\n"), Some(2_000));
         assert_eq!(limit("5:cpu,cpuacct:/other\n4:memory:/pod\n0::/\n"), Some(3_000));
         assert_eq!(limit("4:memory:/docker/not-mounted\n"), Some(9_000));

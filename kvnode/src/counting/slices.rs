@@ -70,7 +70,7 @@ impl Contents {
         if bytes >= MIN_LARGE_KEY_BYTES {
             let rank = self.large_keys.partition_point(|(_, other)| other.bytes >= bytes);
             let name = KeyName::new(database, key.key());
-            self.large_keys.insert(rank, (key.point(), LargeKey { name, bytes }));
+            self.large_keys.insert(rank, (key.point(), LargeKey { name, bytes, collection: None }));
             self.large_keys.truncate(MAX_LISTED_KEYS);
         }
     }

@@ -70,7 +70,11 @@ impl Fixture {
                 let bytes = (key.key().len() + value.len()) as u64;
                 let databases = [(database, (1, u64::from(record.expiry_ms.is_some())))].into();
                 stored += &Stored { databases, bytes };
-                large_keys.push(LargeKey { name: KeyName::new(database, key.key()), bytes });
+                large_keys.push(LargeKey {
+                    name: KeyName::new(database, key.key()),
+                    bytes,
+                    collection: None,
+                });
             }
         }
         large_keys.retain(|key| key.bytes >= MIN_LARGE_KEY_BYTES);

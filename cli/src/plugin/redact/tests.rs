@@ -62,7 +62,7 @@ fn a_status_keeps_the_figures_of_its_keys() {
     let hot = HotKey { name: name.clone(), commands_per_second: 7, share: 0.5 };
     let status = Status {
         hot_keys: vec![ListedKey { key: hot, shard: shard.clone() }],
-        large_keys: vec![ListedKey { key: LargeKey { name, bytes: 9 }, shard }],
+        large_keys: vec![ListedKey { key: LargeKey { name, bytes: 9, collection: None }, shard }],
         ..Status::default()
     };
     let status = redacted(serde_json::to_value(status).unwrap());

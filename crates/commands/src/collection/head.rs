@@ -3,7 +3,7 @@
 use btree::{Corrupt, Tree};
 use bytes::{Buf as _, BufMut as _, Bytes};
 use ring::PageRange;
-use store::RecordKey;
+use store::{Kind, RecordKey};
 
 /// A collection's head. It is stored as the generation (8 bytes, big-endian), the length of the
 /// metadata (2 bytes), the metadata, and the root of the tree.
@@ -36,6 +36,16 @@ impl Head {
         bytes.put_slice(&self.metadata);
         self.tree.encode(&mut bytes);
         bytes.into()
+    }
+
+    /// The number of elements in a collection of this kind, if the head alone tells. A stream's
+    /// tree also holds its consumer groups, and a sorted set has two entries for each member.
+    pub const fn n_elements(&self, kind: Kind) -> Option<u64> {
+        match kind {
+            Kind::LargeHash | Kind::List | Kind::Set => Some(self.tree.len()),
+            Kind::SortedSet => Some(self.tree.len() / 2),
+            Kind::Stream | Kind::String | Kind::Hash => None,
+        }
     }
 
     /// Where the pages of the collection at `key` are, if it has any. See [`RecordKey::page`].

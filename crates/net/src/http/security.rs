@@ -20,7 +20,7 @@ pub const TLS_REQUIRED_TITLE: &str = "TLS required";
 const REPORTS_PATH: &str = "/tls";
 /// These stay open to plaintext, for probes, for scrapers, and for an operator that has to repair
 /// expired certificates.
-const PLAINTEXT_PATHS: [&str; 4] = ["/healthz", "/readyz", "/metrics", REPORTS_PATH];
+const PLAINTEXT_PATHS: [&str; 5] = ["/health", "/healthz", "/readyz", "/metrics", REPORTS_PATH];
 
 /// The TLS settings of an HTTP server. The default is plaintext.
 ///

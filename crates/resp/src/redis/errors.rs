@@ -11,6 +11,9 @@ pub const SYNTAX_ERROR: &str = "ERR syntax error";
 pub const NO_SUCH_KEY: &str = "ERR no such key";
 /// The prefix of the error for a command that may or may not have been applied.
 pub const OUTCOME_UNKNOWN: &str = "ERR outcome unknown";
+/// The error for a login while the password file is unreadable.
+pub(super) const PASSWORD_UNAVAILABLE: &str =
+    "ERR the password cannot be checked now; see the server log";
 /// The reply sent before closing a connection that exceeds the client limit.
 pub const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 /// The reply to a plaintext client while TLS is required.
@@ -60,6 +63,7 @@ const PREFIXES: &[(&str, ErrorKind)] = &[
     ("MASTERDOWN", ErrorKind::Unavailable),
     ("NOMASTERLINK", ErrorKind::Unavailable),
     ("ERR max number of clients", ErrorKind::Unavailable),
+    (PASSWORD_UNAVAILABLE, ErrorKind::Unavailable),
     (OUTCOME_UNKNOWN, ErrorKind::OutcomeUnknown),
     ("ERR disk full", ErrorKind::DiskFull),
     ("NOAUTH", ErrorKind::NoAuth),

@@ -38,7 +38,7 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
 ];
 
 /// The sections of INFO, in output order.
-const SECTIONS: [&str; 9] = [
+const SECTIONS: [&str; 10] = [
     "Server",
     "Clients",
     "Memory",
@@ -46,6 +46,7 @@ const SECTIONS: [&str; 9] = [
     "Stats",
     "Replication",
     "CPU",
+    "Errorstats",
     "Cluster",
     "Keyspace",
 ];

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::errors::PASSWORD_UNAVAILABLE;
 use crate::commands::Role;
 
 /// The user of a client that sends only a password, or needs none.
@@ -65,9 +66,7 @@ impl Login {
                 Ok(())
             }
             PasswordCheck::Incorrect => Err(WRONG_PASSWORD),
-            PasswordCheck::Unavailable => {
-                Err("ERR the password cannot be checked now; see the server log")
-            }
+            PasswordCheck::Unavailable => Err(PASSWORD_UNAVAILABLE),
         }
     }
 }

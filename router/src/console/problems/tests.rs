@@ -261,7 +261,7 @@ fn a_key_is_a_problem_only_if_it_dominates_a_busy_shard_or_is_very_large() {
         status.shards[0].commands_per_second = commands_per_second;
         let key = HotKey { name: name(0), commands_per_second: 1, share };
         status.hot_keys.push(ListedKey { key, shard: "kv-0".into() });
-        let key = LargeKey { name: name(2), bytes };
+        let key = LargeKey { name: name(2), bytes, collection: None };
         status.large_keys.push(ListedKey { key, shard: "kv-1".into() });
         case.summaries()
     };

@@ -61,7 +61,11 @@ mod tests {
                 ..Activity::default()
             },
             large_keys: (0..8)
-                .map(|n| LargeKey { name: KeyName::new(0, b"k"), bytes: first_size + 2 * n })
+                .map(|n| LargeKey {
+                    name: KeyName::new(0, b"k"),
+                    bytes: first_size + 2 * n,
+                    collection: None,
+                })
                 .collect(),
             ..ShardStatistics::default()
         };

@@ -1,0 +1,226 @@
+//! Pure. The list of a cluster's problems. Each router maintains it, and the console, the command
+//! line, the operator's conditions and the alerts all show it.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+mod watch;
+
+pub use self::watch::{Findings, HealthWatch, Outage};
+
+/// Something that needs a person's attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    /// What sort of problem it is.
+    pub kind: Kind,
+    /// The severity of its kind, which an older reader may not know.
+    pub severity: Severity,
+    /// What is wrong. It identifies a problem that has a grace period, so it must then be stable.
+    pub summary: String,
+    /// The consequences, and what to do. It may be empty in a [`Health`].
+    pub remedy: String,
+    /// A command that investigates or resolves it.
+    pub command: Option<String>,
+    /// An anchor in docs/troubleshooting.md.
+    pub topic: Option<String>,
+    /// How long the problem must last before it is reported.
+    #[serde(skip)]
+    pub grace: Duration,
+}
+
+/// How serious a problem is. The most serious sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Commands are failing, or data is at risk.
+    Critical,
+    /// The cluster serves clients, but needs attention.
+    Warning,
+}
+
+impl Severity {
+    /// The name in JSON and in metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+        }
+    }
+}
+
+/// The kinds of problem. Their names appear in JSON and in metrics, so they never change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Kind {
+    /// The cluster has not begun to serve.
+    Starting,
+    /// A shard is not running, or has no leader.
+    ShardDown,
+    /// This router cannot send commands to a shard.
+    ShardUnreachable,
+    /// A shard has lost its volume or its quorum.
+    DataLost,
+    /// A shard refuses writes for lack of space.
+    DiskFull,
+    /// Commands are refused until a restore has succeeded.
+    Restoring,
+    /// Commands keep failing, and no other problem explains it.
+    CommandsFailing,
+    /// A shard cannot read some of its files.
+    DataUnreadable,
+    /// A replica's data differs from its leader's.
+    ReplicaDiverged,
+    /// A certificate has expired.
+    CertificateExpired,
+    /// The KvCluster has been deleted.
+    ClusterDeleted,
+    /// Commands have failed in the last few seconds.
+    RecentErrors,
+    /// A replica is unreachable, lagging or faulty, but its shard is serving.
+    ReplicaUnhealthy,
+    /// A volume is running out of space.
+    DiskAlmostFull,
+    /// A process is close to its memory limit.
+    MemoryAlmostFull,
+    /// An import or a restore is running, or was interrupted.
+    DataIncomplete,
+    /// Scaling or colocation cannot proceed.
+    ChangeBlocked,
+    /// The coordinator or the operator does not respond.
+    CoordinatorDown,
+    /// A condition of the KvCluster reports a fault that only the operator can see.
+    Condition,
+    /// A certificate expires soon.
+    CertificateExpiring,
+    /// The router cannot load its new certificates or users.
+    ReloadFailed,
+    /// One key dominates a busy shard.
+    HotKey,
+    /// A value is large enough to delay other commands.
+    LargeKey,
+    /// A kind from a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+impl Kind {
+    /// Whether clients are being refused for as long as the problem lasts.
+    pub const fn is_outage(self) -> bool {
+        matches!(
+            self,
+            Self::Starting
+                | Self::ShardDown
+                | Self::ShardUnreachable
+                | Self::DataLost
+                | Self::DiskFull
+                | Self::Restoring
+                | Self::CommandsFailing
+        )
+    }
+
+    const fn severity(self) -> Severity {
+        match self {
+            Self::DataUnreadable
+            | Self::ReplicaDiverged
+            | Self::CertificateExpired
+            | Self::ClusterDeleted => Severity::Critical,
+            _ if self.is_outage() => Severity::Critical,
+            _ => Severity::Warning,
+        }
+    }
+}
+
+impl Problem {
+    /// Creates a problem that is reported at once. Both texts consist of full sentences.
+    pub fn new(kind: Kind, summary: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self {
+            kind,
+            severity: kind.severity(),
+            summary: summary.into(),
+            remedy: remedy.into(),
+            command: None,
+            topic: None,
+            grace: Duration::ZERO,
+        }
+    }
+
+    /// Sets [`Self::command`].
+    #[must_use]
+    pub fn with_command(self, command: impl Into<Option<String>>) -> Self {
+        Self { command: command.into(), ..self }
+    }
+
+    /// Sets [`Self::topic`].
+    #[must_use]
+    pub fn with_topic(self, topic: &str) -> Self {
+        Self { topic: Some(topic.to_owned()), ..self }
+    }
+
+    /// Sets [`Self::grace`].
+    #[must_use]
+    pub fn with_grace(self, grace: Duration) -> Self {
+        Self { grace, ..self }
+    }
+
+    /// Leaves out what needs a login: key names, commands, and remedies that may quote an error.
+    fn redacted(&self) -> Self {
+        let summary = match self.kind {
+            Kind::HotKey => "One key receives a large share of its shard's commands.",
+            Kind::LargeKey => "A value is very large.",
+            _ => &self.summary,
+        };
+        let remedy = match self.kind {
+            Kind::ShardUnreachable
+            | Kind::DiskFull
+            | Kind::CommandsFailing
+            | Kind::DiskAlmostFull
+            | Kind::MemoryAlmostFull
+            | Kind::DataIncomplete => self.remedy.as_str(),
+            _ => "",
+        };
+        Self { topic: self.topic.clone(), ..Self::new(self.kind, summary, remedy) }
+    }
+}
+
+/// The response to `GET /health`, which needs no login.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Health {
+    /// Whether no problem is critical.
+    pub healthy: bool,
+    /// The problems, most severe first.
+    pub problems: Vec<Problem>,
+}
+
+impl Health {
+    /// Summarizes these problems for a client that has not logged in.
+    pub fn of(problems: &[Problem]) -> Self {
+        Self {
+            healthy: problems.iter().all(|problem| problem.severity != Severity::Critical),
+            problems: problems.iter().map(Problem::redacted).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_public_list_has_no_key_names_errors_or_commands() {
+        let problems = [
+            Problem::new(Kind::HotKey, "secret", "secret"),
+            Problem::new(Kind::LargeKey, "secret", "secret"),
+            Problem::new(Kind::Condition, "Failed.", "secret").with_command("secret".to_owned()),
+        ];
+        let health = Health::of(&problems);
+        assert!(health.healthy && health.problems.len() == 3);
+        assert!(!serde_json::to_string(&health).unwrap().contains("secret"));
+    }
+
+    #[test]
+    fn a_kind_from_a_later_release_keeps_its_severity() {
+        let json = r#"{"kind":"New","severity":"critical","summary":"A.","remedy":"B."}"#;
+        let problem: Problem = serde_json::from_str(json).unwrap();
+        assert_eq!((problem.kind, problem.severity), (Kind::Unknown, Severity::Critical));
+    }
+}
