@@ -78,7 +78,9 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
     let value = rdb::payload::decode(&payload, &limits(ctx)).map_err(|it| rejected(&it.kind))?;
     let from_ms = if is_absolute || ttl == 0 { 0 } else { ctx.keyspace.ttl_base_ms() };
     let expiry_ms = (ttl > 0).then(|| from_ms.saturating_add(ttl));
-    let is_small = value.n_bytes() <= hash::MAX_BYTES;
+    let n_bytes = value.n_bytes();
+    let is_small =
+        n_bytes <= hash::MAX_BYTES && !hash::should_be_collection(ctx, value.n_elements(), n_bytes);
     match value {
         rdb::Value::String(bytes) => ctx.put_unless_expired(bytes, expiry_ms),
         rdb::Value::Hash(fields) if is_small => {

@@ -117,14 +117,19 @@ fn field_of(key: &Bytes, value: Bytes) -> Result<Field, CommandError> {
     Ok((member_of(&[], key)?, value))
 }
 
+/// Whether a hash has outgrown a single value, and the shard can store it as a collection.
+pub(super) fn should_be_collection(ctx: &Context<'_>, n_fields: usize, n_bytes: usize) -> bool {
+    let max_bytes = MAX_SMALL_BYTES.min(ctx.max_value_bytes);
+    (n_fields > MAX_SMALL_FIELDS || n_bytes > max_bytes) && ctx.keyspace.supports_collections()
+}
+
 /// Stores a hash that was small before the change, or deletes the key if no field is left.
 fn store(ctx: &mut Context<'_>, hash: Changed, expiry_ms: Option<u64>) -> Result<(), CommandError> {
     let Changed { bytes, n_fields, .. } = hash;
     let limit = MAX_BYTES.min(ctx.max_value_bytes);
-    let is_small = n_fields <= MAX_SMALL_FIELDS && bytes.len() <= MAX_SMALL_BYTES.min(limit);
     if n_fields == 0 {
         ctx.keyspace.remove(ctx.key);
-    } else if !is_small && ctx.keyspace.supports_collections() {
+    } else if should_be_collection(ctx, n_fields, bytes.len()) {
         let (_, fields) = hash_fields(&bytes).ok_or(DAMAGED)?;
         let mut fields: Vec<_> =
             fields.map(|(name, value)| (member_key(&[], name), value)).collect();

@@ -133,6 +133,23 @@ fn malformed_loads_are_refused() {
 }
 
 #[test]
+fn a_restored_hash_is_stored_like_one_that_hset_wrote() {
+    for (n_fields, value_bytes) in [(128, 1), (129, 1), (20, 500)] {
+        let mut fixture = Fixture::at(1_000);
+        let value = "x".repeat(value_bytes);
+        let fields: String = (0..n_fields).map(|n| format!(" {n} {value}")).collect();
+        fixture.call(&format!("HSET written{fields}"));
+        let payload = rdb::payload::encode(&dump(&mut fixture, "written")).unwrap();
+        let restore = Command::new(&[&b"RESTORE"[..], b"restored", b"5000", &payload]);
+        assert_eq!(fixture.call_command(&restore), "OK");
+        assert_eq!(fixture.call("PTTL restored"), "5000");
+        // Only a collection is scanned in pages.
+        let expected = fixture.call("HSCAN written 0 COUNT 2");
+        assert_eq!(fixture.call("HSCAN restored 0 COUNT 2"), expected, "{n_fields}");
+    }
+}
+
+#[test]
 fn dump_refuses_what_restore_would() {
     let mut fixture = Fixture::at(1_000);
     let longest = Value::List(vec![Bytes::new(); MAX_ELEMENTS]);
