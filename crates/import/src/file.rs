@@ -121,6 +121,9 @@ impl Input {
     fn open(path: &Path, options: &Options, progress: &Progress) -> Result<Self, Error> {
         let failed = |error: io::Error| file_error(path, error);
         let metadata = path.metadata().map_err(failed)?;
+        if has_append_only_files(path) {
+            return Err(file_error(path, rdb::ErrorKind::AppendOnly));
+        }
         if !metadata.is_file() {
             return Err(file_error(
                 path,
@@ -222,6 +225,12 @@ impl Read for Metered<'_> {
         self.input.progress.add(0, count as u64);
         Ok(count)
     }
+}
+
+/// Whether `path` is a directory like the `appendonlydir` of Redis 7.
+fn has_append_only_files(path: &Path) -> bool {
+    let mut entries = path.read_dir().into_iter().flatten().flatten();
+    entries.any(|entry| entry.file_name().as_encoded_bytes().ends_with(b".incr.aof"))
 }
 
 fn file_error(path: &Path, cause: impl std::fmt::Display) -> Error {

@@ -45,6 +45,9 @@ pub enum ErrorKind {
     /// The file is compressed with the named program.
     #[error("the file is compressed with {0}; decompress it first, with `{0} -d`")]
     Compressed(&'static str),
+    /// The file is an archive that the given command unpacks.
+    #[error("the file is an archive; unpack it with `{0}`, and use the RDB file in it")]
+    Archive(&'static str),
     /// The file is an append-only file, or the base or manifest of one.
     #[error(
         "this is an append-only file (AOF) or a part of one; run BGSAVE on the server and use its \

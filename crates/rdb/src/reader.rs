@@ -16,6 +16,8 @@ use crate::value::Value;
 use crate::{part, skip};
 
 const HEADER_BYTES: usize = 9;
+/// A tar archive starts with a file's name and attributes. Its magic number ends at this offset.
+const TAR_MAGIC_END: usize = 262;
 /// Files of earlier versions end without a checksum.
 const MIN_CHECKSUM_VERSION: u16 = 5;
 /// The length of the hexadecimal delimiter of diskless replication, which `redis-cli --rdb -`
@@ -90,8 +92,13 @@ impl<S: Read> Reader<S> {
     fn next_item(&mut self) -> Result<Option<Item>, Error> {
         if self.state == State::Header {
             let header = self.input.at_most(HEADER_BYTES)?;
-            let (dialect, version) =
-                parse_header(&header).map_err(|kind| Error { offset: 0, kind })?;
+            let mut parsed = parse_header(&header);
+            if matches!(parsed, Err(ErrorKind::NotRdb))
+                && self.input.at_most(TAR_MAGIC_END - HEADER_BYTES)?.ends_with(b"ustar")
+            {
+                parsed = Err(ErrorKind::Archive("tar -xf"));
+            }
+            let (dialect, version) = parsed.map_err(|kind| Error { offset: 0, kind })?;
             self.dialect = dialect;
             self.state = State::File { has_checksum: version >= MIN_CHECKSUM_VERSION };
         }
@@ -291,6 +298,10 @@ fn parse_header(header: &[u8]) -> Result<(Dialect, u16), ErrorKind> {
     let (dialect, digits, supported) = match header {
         [0x1f, 0x8b, ..] => return Err(ErrorKind::Compressed("gzip")),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => return Err(ErrorKind::Compressed("zstd")),
+        [b'B', b'Z', b'h', ..] => return Err(ErrorKind::Compressed("bzip2")),
+        [0xfd, b'7', b'z', b'X', b'Z', ..] => return Err(ErrorKind::Compressed("xz")),
+        [0x04, 0x22, 0x4d, 0x18, ..] => return Err(ErrorKind::Compressed("lz4")),
+        [b'P', b'K', 3, 4, ..] => return Err(ErrorKind::Archive("unzip")),
         // A command, a timestamp annotation, or the first line of a manifest.
         [b'*', b'0'..=b'9', ..] | [b'#', b'T', b'S', ..] | [b'f', b'i', b'l', b'e', b' ', ..] => {
             return Err(ErrorKind::AppendOnly);

@@ -206,6 +206,9 @@ fn a_source_that_cannot_be_imported_is_refused_with_a_remedy() -> Result<()> {
         require_failure(&check(&format!("redis://{}", cluster.resp)), "ringkv backup").await?;
         require_failure(&check(&cluster.resp), "redis://HOST:PORT").await?;
         require_failure(&check("-"), "save it to a file").await?;
+        let directory = tempfile::tempdir()?;
+        std::fs::write(directory.path().join("appendonly.aof.1.incr.aof"), "")?;
+        require_failure(&check(&directory.path().to_string_lossy()), "run BGSAVE").await?;
         require_failure(&check("."), "name an RDB file").await
     })
 }
