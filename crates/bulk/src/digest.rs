@@ -102,7 +102,8 @@ fn hash_elements(entry: &Entry, offset: u64) -> u64 {
         }
         Value::Set(members) => sum(key, members.iter()),
         Value::SortedSet(members) => {
-            sum(key, members.iter().map(|(it, score)| (it, score.to_bits())))
+            // The addition turns -0 into 0, as a shard does.
+            sum(key, members.iter().map(|(it, score)| (it, (score + 0.0).to_bits())))
         }
         Value::Stream(items) => sum(key, items.iter()),
     }
@@ -169,6 +170,12 @@ mod tests {
         other.merge(&digest(&[later, fields(&[("y", "2"), ("x", "1")])]));
         assert_eq!(one.checksum(START_MS), other.checksum(START_MS));
         assert_eq!(one.checksum(START_MS).keys, 3);
+    }
+
+    #[test]
+    fn the_sign_of_a_score_of_zero_does_not_matter() {
+        let checksum = |score| digest(&[scored(score)]).checksum(START_MS);
+        assert_eq!(checksum(-0.0), checksum(0.0));
     }
 
     #[test]
