@@ -1,11 +1,14 @@
 //! Shell. An HTTP/1.1 server that limits the number of connections, and how long a connection may
 //! stay idle or take to send its request headers.
 
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
@@ -24,6 +27,10 @@ const MAX_SCRAPERS: usize = 64;
 /// Timeout for request headers, including the idle time before them. It exceeds the clients' idle
 /// timeouts, so that a connection is not closed just as it is being reused.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// The client's address, if known. It is in the extensions of every request.
+#[derive(Clone, Copy, Debug)]
+pub struct PeerAddress(pub Option<SocketAddr>);
 
 /// Serves until `stop` completes, then waits for the requests in flight.
 pub async fn serve(
@@ -114,7 +121,9 @@ async fn serve_with_limits(
 
 async fn serve_connection(server: &Arc<Server>, stream: Stream, watcher: Watcher) {
     let is_tls = stream.is_tls();
-    let service = TowerToHyperService::new(tower::service_fn(|request| {
+    let peer = PeerAddress(stream.peer_addr().ok());
+    let service = TowerToHyperService::new(tower::service_fn(|mut request: Request<Incoming>| {
+        request.extensions_mut().insert(peer);
         let server = Arc::clone(server);
         async move {
             if server.is_routes_only {
@@ -131,8 +140,6 @@ async fn serve_connection(server: &Arc<Server>, stream: Stream, watcher: Watcher
 
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddr;
-
     use axum::routing::get;
     use tls::{Authority, Files, Mode, Scope, Settings, Validity};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
