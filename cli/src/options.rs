@@ -8,7 +8,7 @@ pub(crate) use crd::api::ClusterName;
 use net::{Scope, Tls};
 use ring::Placement;
 use serde::{Deserialize, Serialize};
-use shard_api::{Secret, SecretFile};
+use shard_api::{SecretFile, Token};
 
 use self::tls::TlsOptions;
 #[cfg(not(feature = "kubernetes"))]
@@ -109,10 +109,14 @@ impl AccessOptions {
             .map_err(|error| Failure::unavailable(format!("--internal-tls-dir: {error}")))
     }
 
-    /// Reads the token and opens the password file.
-    pub(crate) fn read(&self) -> Result<(Option<Secret>, Option<SecretFile>), Failure> {
-        let token = self.token_file.as_deref().map(Secret::read_token).transpose();
-        let password = self.password_file.clone().map(SecretFile::new).transpose();
+    /// Opens the token file and the password file.
+    pub(crate) fn read(&self) -> Result<(Option<Token>, Option<SecretFile>), Failure> {
+        let token = self.token_file.as_deref().map(Token::open).transpose();
+        let password = match self.password_file.clone() {
+            // The token file can stand in for a password, but has two lines during a rotation.
+            path if path == self.token_file => Ok(path.map(SecretFile::unchecked)),
+            path => path.map(SecretFile::new).transpose(),
+        };
         let token =
             token.map_err(|error| Failure::unavailable(format!("--token-file: {error}")))?;
         let password =

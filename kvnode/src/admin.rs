@@ -21,8 +21,8 @@ use net::TcpListener;
 use prometheus_client::registry::Registry;
 use ring::RingDocument;
 use shard_api::{
-    Accepted, Access, Change, CountRequest, CountResponse, Secret, ShardState, TagRequest,
-    TagResponse,
+    Accepted, Access, Change, CountRequest, CountResponse, ShardState, TagRequest, TagResponse,
+    Token,
 };
 use shell::drain::DrainToken;
 use store::{HybridClock, Store};
@@ -71,7 +71,7 @@ pub(crate) async fn serve(
 
 /// Requires the bearer token on `routes`, if a token is configured.
 pub(crate) fn require_token<S: Clone + Send + Sync + 'static>(
-    token: Option<Secret>,
+    token: Option<Token>,
     routes: Router<S>,
 ) -> Router<S> {
     match token {
@@ -80,7 +80,7 @@ pub(crate) fn require_token<S: Clone + Send + Sync + 'static>(
     }
 }
 
-fn routes(api: Api, extra_routes: Router, token: Option<Secret>) -> Router {
+fn routes(api: Api, extra_routes: Router, token: Option<Token>) -> Router {
     let change = post(change).layer(DefaultBodyLimit::max(MAX_CHANGE_BODY_BYTES));
     let migrate_tags = post(migrate_tags).layer(DefaultBodyLimit::max(MAX_KEYS_BODY_BYTES));
     let administration = Router::new()
@@ -94,6 +94,7 @@ fn routes(api: Api, extra_routes: Router, token: Option<Secret>) -> Router {
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
+        .merge(shard_api::token_route(token.clone()))
         .merge(require_token(token, administration))
         .fallback(async || ApiError::new(404, "no such path", PATHS))
         .method_not_allowed_fallback(async || {
@@ -105,7 +106,7 @@ fn routes(api: Api, extra_routes: Router, token: Option<Secret>) -> Router {
         .with_state(api)
 }
 
-async fn check_token(State(token): State<Secret>, request: Request, next: Next) -> Response {
+async fn check_token(State(token): State<Token>, request: Request, next: Next) -> Response {
     let given = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
     if given.and_then(shard_api::bearer).is_some_and(|given| token.matches(given)) {
         return next.run(request).await;

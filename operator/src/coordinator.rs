@@ -62,7 +62,7 @@ impl RunningCoordinator {
             // Each reconcile states this anew.
             is_rolled_out: false,
             poll_idle: POLL_IDLE,
-            token: Some(token.clone()),
+            token: Some(token.clone().into()),
             tls,
             ..CoordinatorConfig::new(cluster.id, cluster.shards())
         };

@@ -195,6 +195,7 @@ pub(crate) async fn serve(
         .router
         .route_layer(from_fn_with_state(api.clone(), login::check))
         .merge(console::routes())
+        .merge(shard_api::token_route(api.0.access.token.clone()))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))

@@ -8,7 +8,7 @@ use net::{Stream, Tls};
 use resp::redis::ErrorKind;
 use resp::{Command, Limits, ReplyDecoder};
 use shard_api::router_protocol::{Hello, Welcome};
-use shard_api::{Access, Secret};
+use shard_api::{Access, Secret, Token};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::routing::table::ShardInfo;
@@ -40,10 +40,11 @@ impl ShardConnection {
         let (decoder, input) = (ReplyDecoder::new(limits), BytesMut::new());
         let mut connection = Self { stream, decoder, input, welcome };
         let incarnation = incarnation.to_string();
+        let token = access.token.as_ref().map(Token::primary);
         let hello = Hello {
             cluster: cluster.as_bytes(),
             incarnation: incarnation.as_bytes(),
-            token: access.token.as_ref().map(Secret::reveal),
+            token: token.as_ref().map(Secret::reveal),
             reads_resp3: true,
         };
         let reply = connection.call(&hello.command()).await?;

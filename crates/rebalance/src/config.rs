@@ -5,7 +5,7 @@ use std::time::Duration;
 use handoff::ClusterId;
 use net::Tls;
 use ring::{DatabaseSet, Placement};
-use shard_api::Secret;
+use shard_api::Token;
 
 /// The default limit on concurrent handoffs in a cluster. Four are enough to saturate a machine
 /// that runs all shards, given that a handoff spends about half of its time waiting for disks and
@@ -50,7 +50,7 @@ pub struct CoordinatorConfig {
     /// The interval between polls of the shards once the cluster has converged.
     pub poll_idle: Duration,
     /// The token for the shards' admin API, if they require one.
-    pub token: Option<Secret>,
+    pub token: Option<Token>,
     /// The TLS settings for the shards' admin API.
     pub tls: Tls,
 }

@@ -12,7 +12,7 @@ use ring::{RangeSet, RingDocument};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::Secret;
+use crate::token::{Token, TokenRole};
 use crate::types::{
     Accepted, Count, CountRequest, CountResponse, HostAddresses, HostCommand, HostState,
     Membership, PortRequest, Problem, ReplicaPorts, ReplicaState, Request, RingMembership,
@@ -54,19 +54,19 @@ pub enum ClientError {
 pub struct ShardClient {
     http: HttpClient,
     timeout: Duration,
+    token: Option<Token>,
 }
 
 impl ShardClient {
     /// Creates a client with the given request timeout.
     pub fn new(timeout: Duration) -> Self {
-        Self { http: HttpClient::new(timeout), timeout }
+        Self { http: HttpClient::new(timeout), timeout, token: None }
     }
 
     /// Makes the client send this bearer token, if any, with every request.
     #[must_use]
-    pub fn with_token(self, token: Option<&Secret>) -> Self {
-        let Some(token) = token else { return self };
-        Self { http: self.http.with_authorization(token.bearer()), ..self }
+    pub fn with_token(self, token: Option<&Token>) -> Self {
+        Self { token: token.cloned(), ..self }
     }
 
     /// Makes the client use TLS whenever the internal mode says so.
@@ -79,6 +79,11 @@ impl ShardClient {
     /// works in plaintext, so a client without TLS reaches a process with expired certificates.
     pub async fn tls_reports(&self, address: &str) -> Result<tls::Reports, ClientError> {
         self.send(address, Method::GET, "tls", Bytes::new()).await
+    }
+
+    /// Asks a host or router which role this client's token has there (`GET /token`).
+    pub async fn token_role(&self, address: &str) -> Result<TokenRole, ClientError> {
+        self.send(address, Method::GET, "admin/v1/token", Bytes::new()).await
     }
 
     /// Fetches a shard's state (`GET /state`).
@@ -220,7 +225,11 @@ impl ShardClient {
         body: Bytes,
     ) -> Result<Response<Bytes>, ClientError> {
         let url = url_of(format_args!("{address}/{path}"));
-        let response = self.http.send(method, &url, body, self.timeout).await;
+        let mut http = self.http.clone();
+        if let Some(token) = &self.token {
+            http = http.with_authorization(token.primary().bearer());
+        }
+        let response = http.send(method, &url, body, self.timeout).await;
         response.map_err(|cause| ClientError::Unreachable { address: address.to_owned(), cause })
     }
 }

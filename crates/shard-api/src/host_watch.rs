@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::Secret;
+use crate::Token;
 use crate::client::ShardClient;
 use crate::hosts::{Host, Hosts};
 
@@ -33,7 +33,7 @@ pub struct HostWatch {
 impl HostWatch {
     /// Creates a watch that polls no hosts yet.
     #[must_use]
-    pub fn new(cluster: ClusterId, token: Option<&Secret>) -> Self {
+    pub fn new(cluster: ClusterId, token: Option<&Token>) -> Self {
         let client = ShardClient::new(POLL_TIMEOUT).with_token(token);
         Self { client, cluster, pollers: BTreeMap::new(), known: watch::Sender::default() }
     }

@@ -2,6 +2,7 @@
 //! its client, and the protocol between routers and shards. The crate also has the authentication
 //! and HTTP serving code that shards and routers share.
 
+mod access;
 mod client;
 pub mod health;
 mod host_watch;
@@ -12,24 +13,27 @@ pub mod router_protocol;
 mod secret;
 mod server;
 mod statistics;
+mod token;
 mod types;
 mod usage;
 mod users;
 mod users_file;
 mod watchdog;
 
+pub use access::Access;
 pub use client::{ClientError, ShardClient};
 pub use host_watch::HostWatch;
 pub use hosts::{Host, Hosts};
 pub use last_backup::LastBackup;
 pub use origin::check_origin;
 pub use router_protocol::{RangeClaim, ShardView};
-pub use secret::{Access, MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};
+pub use secret::{MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};
 pub use server::{serve, serve_with_half_close};
 pub use statistics::{
     Activity, CollectionSize, HotKey, KeyName, LargeKey, MAX_KEY_NAME_BYTES, MAX_LISTED_KEYS,
     MIN_LARGE_KEY_BYTES, MemoryUsage, Usage,
 };
+pub use token::{Token, TokenRole, Tokens, token_route};
 pub use types::*;
 pub use usage::{memory_usage, process_usage};
 pub use users::{LineError, MAX_USERS_FILE_BYTES, Users, UsersError};

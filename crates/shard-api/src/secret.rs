@@ -32,6 +32,11 @@ impl SecretFile {
         Ok(Self(path))
     }
 
+    /// Like [`Self::new`], but accepts an invalid file. Nobody can log in while it is invalid.
+    pub const fn unchecked(path: PathBuf) -> Self {
+        Self(path)
+    }
+
     /// Checks a client's password against the file's current contents. It is the password of the
     /// default user only.
     pub fn check(&self, name: &[u8], given: &[u8]) -> PasswordCheck {
@@ -46,29 +51,6 @@ impl SecretFile {
                 PasswordCheck::Unavailable
             }
         }
-    }
-}
-
-/// The credentials that a shard or router requires. By default it requires none.
-#[derive(Clone, Debug, Default)]
-pub struct Access {
-    /// The token with which the coordinator, shards and routers authenticate to each other.
-    pub token: Option<Secret>,
-    /// The password that clients must provide.
-    pub password: Option<SecretFile>,
-    /// The TLS settings for connections within the cluster.
-    pub tls: net::Tls,
-}
-
-impl Access {
-    /// Whether `given` matches the token, or no token is required.
-    pub fn admits(&self, given: Option<&[u8]>) -> bool {
-        self.token.as_ref().is_none_or(|token| given.is_some_and(|given| token.matches(given)))
-    }
-
-    /// Checks a client's name and password. None is correct if no password is configured.
-    pub fn check_password(&self, name: &[u8], given: &[u8]) -> PasswordCheck {
-        self.password.as_ref().map_or(PasswordCheck::Incorrect, |it| it.check(name, given))
     }
 }
 
@@ -91,6 +73,20 @@ pub struct SecretError(String);
 
 fn too_long() -> SecretError {
     SecretError(format!("it is longer than {MAX_SECRET_BYTES} bytes"))
+}
+
+/// Reads and decodes a file of limited size. Errors name the file.
+pub(crate) fn read_file<T>(
+    path: &Path,
+    decode: fn(&[u8]) -> Result<T, SecretError>,
+) -> Result<T, SecretError> {
+    let shown = path.display();
+    let mut bytes = Vec::new();
+    let length = File::open(path)
+        .and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|error| SecretError(format!("cannot read the secret in {shown}: {error}")))?;
+    let decoded = if length > MAX_FILE_BYTES { Err(too_long()) } else { decode(&bytes) };
+    decoded.map_err(|reason| SecretError(format!("the secret in {shown} is invalid: {reason}")))
 }
 
 /// Strips leading byte order marks and any whitespace that follows them.
@@ -121,7 +117,8 @@ impl Secret {
         Ok(Self(bytes.into()))
     }
 
-    /// Creates a secret from the contents of a file, which may be in UTF-16.
+    /// Creates a secret from the contents of a file, which may be in UTF-16. A UTF-8 byte order
+    /// mark is kept: older releases treat it as part of the token, and expect it from their peers.
     ///
     /// # Errors
     /// Fails if the contents are not a valid secret.
@@ -139,27 +136,7 @@ impl Secret {
     /// # Errors
     /// Fails if the file cannot be read or does not contain a valid secret.
     pub fn read(path: &Path) -> Result<Self, SecretError> {
-        Self::read_token(path).map(|secret| Self(without_bom(&secret.0).into()))
-    }
-
-    /// Like [`Secret::read`], but keeps a UTF-8 byte order mark. Older releases treat the mark as
-    /// part of the token, and expect it from their peers during a rolling upgrade.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read or does not contain a valid secret.
-    pub fn read_token(path: &Path) -> Result<Self, SecretError> {
-        let mut bytes = Vec::new();
-        let read = File::open(path)
-            .and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
-        let shown = path.display();
-        let secret = match read {
-            Ok(length) if length > MAX_FILE_BYTES => Err(too_long()),
-            Ok(_) => Self::decode(&bytes),
-            Err(error) => {
-                return Err(SecretError(format!("cannot read the secret in {shown}: {error}")));
-            }
-        };
-        secret.map_err(|reason| SecretError(format!("the secret in {shown} is invalid: {reason}")))
+        read_file(path, Self::decode).map(|secret| Self(without_bom(&secret.0).into()))
     }
 
     /// Compares `given` with the secret in a time that depends only on the length of `given`. A
@@ -288,7 +265,7 @@ mod tests {
         for raw in [&b"\xef\xbb\xbfsecret"[..], b"caf\xe9", b"\xff\xfeab"] {
             let file = file_with(raw);
             assert!(Secret::read(file.path()).expect("a password").matches(raw), "{raw:?}");
-            assert_eq!(Secret::read_token(file.path()).expect("a token").reveal(), raw);
+            assert_eq!(crate::Token::open(file.path()).expect("a token").primary().reveal(), raw);
         }
         assert!(!Secret::new(b"secret").expect("a secret").matches(BOM.as_bytes()));
     }

@@ -127,7 +127,7 @@ fn invalid_requests_get_a_problem_with_a_remedy() {
 
 #[test]
 fn admin_api_requires_the_token() {
-    let token = Secret::new(b"t0ken").unwrap();
+    let token = shard_api::Secret::new(b"t0ken").unwrap();
     let cluster = Cluster::with_token(&["a"], Durability::Always, Some(token));
     let body = body(&cluster, "9", TERM);
     for header in ["", "\r\nauthorization: Bearer other", "\r\nauthorization: Basic t0ken"] {

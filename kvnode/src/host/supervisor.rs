@@ -250,6 +250,7 @@ impl Supervisor<'_> {
             .route("/admin/v1/snapshots/{*rest}", any(async || StatusCode::SERVICE_UNAVAILABLE))
             .route("/healthz", get(async || "ok\n"))
             .route("/readyz", get(ready))
+            .merge(shard_api::token_route(self.config.access.token.clone()))
             .merge(monitoring::routes(self.config, self.api.clone()))
             .fallback(async || {
                 ApiError::new(

@@ -11,7 +11,7 @@ use engine::CheckpointStaging;
 use net::link::{Link, LinkError};
 use net::{BoundedListener, Stream, StreamListener};
 use parking_lot::Mutex;
-use shard_api::{Access, Secret};
+use shard_api::{Access, Secret, Token};
 use shell::backoff::Backoff;
 use shell::blocking::{self, Interrupted};
 use shell::rng::OsRng;
@@ -132,7 +132,9 @@ impl Links {
         let stream = connecting.await.map_err(|_| PeerError::Timeout)?;
         let mut link = Link::from_stream(stream.map_err(LinkError::from)?);
         let addressee = ReplicaAssignment { group: self.assignment.group, host: host.to_owned() };
-        link.send(Frame::Greeting(addressee, self.access.token.clone()).encode());
+        link.send(
+            Frame::Greeting(addressee, self.access.token.as_ref().map(Token::primary)).encode(),
+        );
         match next_frame(&mut link, PEER_TIMEOUT).await? {
             Frame::Welcome(replica) => Ok((link, replica)),
             _ => Err(MalformedFrame.into()),
@@ -296,7 +298,7 @@ mod tests {
     #[test]
     fn invalid_greetings_are_refused_with_a_reason() {
         let token = |text: &str| Some(Secret::new(text.as_bytes()).expect("a token"));
-        let access = Access { token: token("t0ken"), ..Access::default() };
+        let access = Access { token: token("t0ken").map(Token::from), ..Access::default() };
         let assignment = |group, host: &str| ReplicaAssignment { group, host: host.to_owned() };
         let admit = |frame| admit(&frame, &assignment(5, "kv-0"), &access);
         assert_eq!(admit(Frame::Greeting(assignment(5, "kv-0"), token("t0ken"))), Ok(()));

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use ring::{Move, Placement, RangeMap, RangeSet, Ring, RingDocument};
 use shard_api::{
     Change, ClientError, HandoffStatus, Peers, Request, RingMembership, Secret, ShardAddresses,
-    ShardClient, ShardState,
+    ShardClient, ShardState, Token,
 };
 use shell::rng::{OsRng, Rng as _};
 use store::{Durability, StoreConfig};
@@ -134,7 +134,7 @@ pub(crate) struct Cluster {
     committed: Arc<Mutex<Option<RingDocument>>>,
     coordinator: String,
     durability: Durability,
-    token: Option<Secret>,
+    token: Option<Token>,
     /// Shared by all shards and the admin client.
     pub(crate) tls: Tls,
     pub(crate) max_bytes_per_second: Option<u64>,
@@ -176,6 +176,7 @@ impl Cluster {
         token: Option<Secret>,
     ) -> Self {
         let mut cluster = Self::new(durability);
+        let token = token.map(Token::from);
         cluster.client = cluster.client.with_token(token.as_ref());
         cluster.token = token;
         for name in names {

@@ -101,7 +101,7 @@ async fn read_handshake(
         given = Some(token);
         message = ToTarget::decode(link.next().await?)?;
     }
-    if context.access.token.is_some() && context.access.token != given {
+    if !context.access.admits(given.as_ref().map(shard_api::Secret::reveal)) {
         let text = "missing or wrong token; give every shard the same --token-file";
         return Ok(Err(text.to_owned()));
     }

@@ -10,7 +10,7 @@ use handoff::ClusterId;
 use kube::runtime::reflector::ObjectRef;
 use net::Tls;
 use ring::RingDocument;
-use shard_api::{ClientError, HostCommand, HostOperation, HostWatch, Secret, ShardClient};
+use shard_api::{ClientError, HostCommand, HostOperation, HostWatch, Secret, ShardClient, Token};
 use shell::clock::{Clock as _, SystemClock, since_boot};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::mpsc;
@@ -51,7 +51,8 @@ impl Hosting {
         tls: &Tls,
         triggers: mpsc::Sender<ObjectRef<Cluster>>,
     ) -> Self {
-        let mut watch = HostWatch::new(cluster.id, Some(token)).with_tls(tls.clone());
+        let fixed = Token::from(token.clone());
+        let mut watch = HostWatch::new(cluster.id, Some(&fixed)).with_tls(tls.clone());
         let pods = pods(observed);
         watch.follow(&pods);
         let mut reports = watch.subscribe();
@@ -61,7 +62,7 @@ impl Hosting {
             .is_ok();
         let object = ObjectRef::new(&cluster.name).within(&cluster.namespace);
         tokio::spawn(trigger_on_change(reports, MIN_TRIGGER_INTERVAL, object, triggers));
-        let client = ShardClient::new(MAX_WAIT).with_token(Some(token)).with_tls(tls.clone());
+        let client = ShardClient::new(MAX_WAIT).with_token(Some(&fixed)).with_tls(tls.clone());
         let (replicas, capacity) = (ReplicaState::new(status), Capacity::default());
         let settings = (cluster.id, token.clone());
         Self { replicas, capacity, settings, watch, client }

@@ -71,7 +71,7 @@ pub(super) async fn call_coordinator(
     let mut client =
         HttpClient::new(CONNECT_TIMEOUT).with_internal_tls(api.0.security.internal.clone());
     if let Some(token) = &api.0.access.token {
-        client = client.with_authorization(token.bearer());
+        client = client.with_authorization(token.primary().bearer());
     }
     let response =
         client.send(method, &format!("{coordinator}{path}"), body, RESPONSE_TIMEOUT).await;

@@ -100,7 +100,7 @@ fn http_accepts_bearer_and_basic_authentication() {
 
 #[test]
 fn the_router_presents_its_token_to_shards() {
-    let token = Some(Secret::new(b"t0ken").expect("a token"));
+    let token = Some(Secret::new(b"t0ken").expect("a token").into());
     let world =
         World::start_with(1, |config| config.access = Access { token, ..Access::default() });
     assert_eq!(world.client().call("SET a 1"), "OK");

@@ -16,7 +16,7 @@ use rebalance::{ChangeError, Coordinator, MemberChange, Preview, PreviewRequest,
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use shard_api::{
-    Accepted, HostAddresses, PortRequest, Problem, ReplicaPorts, RingMembership, Secret,
+    Accepted, HostAddresses, PortRequest, Problem, ReplicaPorts, RingMembership, Token,
 };
 
 use super::MAX_SHARDS;
@@ -36,7 +36,7 @@ type Api = Arc<Controller>;
 type ApiResult<T> = Result<(StatusCode, Json<T>), ApiError>;
 
 /// Builds the coordinator's routes. All of them require the token, if there is one.
-pub(super) fn routes(api: Api, token: Option<Secret>) -> Router {
+pub(super) fn routes(api: Api, token: Option<Token>) -> Router {
     Router::new()
         .route("/status", get(status))
         .route("/add-shard", post(add_shard))
@@ -75,11 +75,7 @@ pub(super) fn routes(api: Api, token: Option<Secret>) -> Router {
         .with_state(api)
 }
 
-async fn check_token(
-    State(token): State<Option<Secret>>,
-    request: Request,
-    next: Next,
-) -> Response {
+async fn check_token(State(token): State<Option<Token>>, request: Request, next: Next) -> Response {
     let header = request.headers().get(header::AUTHORIZATION);
     let given = header.and_then(|value| shard_api::bearer(value.as_bytes()));
     if token.is_none_or(|token| given.is_some_and(|given| token.matches(given))) {

@@ -7,7 +7,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use shard_api::{Secret, UsersFile};
+use shard_api::{Secret, SecretError, Token, UsersFile};
 use shell::rng::{OsRng, Rng as _};
 
 use crate::failure::Failure;
@@ -27,7 +27,7 @@ pub(super) struct SecretPaths {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Secrets {
     paths: SecretPaths,
-    token: Option<Secret>,
+    token: Option<Token>,
 }
 
 impl Secrets {
@@ -38,7 +38,8 @@ impl Secrets {
             Failure::unavailable(format!("{option}: {reason}; use another file, or pass {undo}"))
         };
         if let Some(path) = &paths.password {
-            read_file(path).map_err(|it| unusable("--password-file", it, "--no-password"))?;
+            read_file(path, Secret::read)
+                .map_err(|it| unusable("--password-file", it, "--no-password"))?;
         }
         if let Some(path) = &paths.users {
             UsersFile::open(path.clone())
@@ -50,13 +51,13 @@ impl Secrets {
             made.map_err(Failure::storage)?;
             paths.token = Some(generated);
         }
-        let token = paths.token.as_deref().map(read_file).transpose();
+        let token = paths.token.as_deref().map(|path| read_file(path, Token::open)).transpose();
         let token =
             token.map_err(|reason| Failure::unavailable(format!("--token-file: {reason}")))?;
         Ok(Self { paths, token })
     }
 
-    pub(super) const fn token(&self) -> Option<&Secret> {
+    pub(super) const fn token(&self) -> Option<&Token> {
         self.token.as_ref()
     }
 
@@ -83,16 +84,16 @@ pub(super) fn option(name: &'static str, path: Option<&PathBuf>) -> impl Iterato
     path.into_iter().flat_map(move |path| [name.into(), path.into()])
 }
 
-fn read_file(path: &Path) -> Result<Secret, String> {
+fn read_file<T>(path: &Path, read: fn(&Path) -> Result<T, SecretError>) -> Result<T, String> {
     if fs::metadata(path).is_ok_and(|file| !file.is_file()) {
         return Err(format!("{} must be a regular file, because it is reread", path.display()));
     }
-    Secret::read_token(path).map_err(|error| error.to_string())
+    read(path).map_err(|error| error.to_string())
 }
 
 /// Creates the token file. An existing token is kept, so that a cluster can start on a full disk.
 fn ensure_token(path: &Path) -> io::Result<()> {
-    if Secret::read_token(path).is_err() {
+    if Token::open(path).is_err() {
         let mut options = File::options();
         let mut file = options.write(true).create(true).truncate(true).mode(PRIVATE).open(path)?;
         file.write_all(format!("{:032x}\n", OsRng.next_u128()).as_bytes())?;

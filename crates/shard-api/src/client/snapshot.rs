@@ -72,7 +72,7 @@ impl ShardClient {
         query: PageQuery,
     ) -> Result<SnapshotPage, ClientError> {
         let http = self.http.clone().with_max_response_bytes(MAX_PAGE_BYTES);
-        let client = Self { http, timeout: self.timeout.max(PAGE_TIMEOUT) };
+        let client = Self { http, timeout: self.timeout.max(PAGE_TIMEOUT), ..self.clone() };
         let path = path(id, &format!("/pages/{shard}?{query}"));
         let response = client.exchange(address, Method::GET, &path, Bytes::new()).await?;
         let (head, fragment) = response.into_parts();

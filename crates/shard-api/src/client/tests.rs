@@ -31,7 +31,7 @@ async fn exchange(client: ShardClient, response: &str) -> (Result<(), String>, S
 
 #[tokio::test]
 async fn the_token_is_sent_with_every_request() {
-    let token = Secret::new(b"t0ken").unwrap();
+    let token = Token::from(crate::Secret::new(b"t0ken").unwrap());
     let client = ShardClient::new(TIMEOUT).with_token(None).with_token(Some(&token));
     assert!(!format!("{client:?}").contains("t0ken"));
     let (result, sent) = exchange(client, "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}").await;

@@ -108,7 +108,8 @@ fn the_handshake_checks_identity_and_token() {
     assert_eq!(fixture.client.protocol(), resp::Protocol::Resp3WithResp2Nulls);
 
     fixture.client = session();
-    fixture.executor.access = Access { token: Secret::new(b"t0ken").ok(), ..Access::default() };
+    fixture.executor.access =
+        Access { token: Secret::new(b"t0ken").ok().map(Into::into), ..Access::default() };
     for wrong in ["", " other", " t0ke"] {
         let text = fixture.call(&hello(&cluster, &format!("{incarnation}{wrong}")));
         assert!(text.starts_with("WRONGTOKEN ") && !fixture.client.is_router, "{wrong}: {text}");

@@ -13,7 +13,7 @@ fn with_password(token: Option<&str>) -> (Config, TempDir) {
     let path = dir.path().join("password");
     fs::write(&path, "secret\n").expect("written");
     let password = Some(SecretFile::new(path).expect("a password"));
-    let token = token.map(|token| Secret::new(token.as_bytes()).expect("a token"));
+    let token = token.map(|token| Secret::new(token.as_bytes()).expect("a token").into());
     (Config { access: Access { token, password, ..Access::default() }, ..config() }, dir)
 }
 

@@ -131,7 +131,7 @@ impl Driver {
             decision_requested: false,
         };
         if let Some(token) = &context.access.token {
-            session.send(&ToTarget::Token(token.clone()));
+            session.send(&ToTarget::Token(token.primary()));
         }
         session.send(&self.hello());
         let mut durable = context.store.durable_watch();
