@@ -133,6 +133,37 @@ fn a_single_process_cluster_enforces_its_password_and_limits_and_scales() {
 }
 
 #[test]
+fn the_token_is_rotated_and_restored_while_the_cluster_runs() {
+    let cluster = Cluster::start("--nodes 1 --apart");
+    assert_eq!(cluster.send_commands("SET a 1"), "+OK\r\n");
+    let path = cluster.dir.path().join("data/cluster.token");
+    let old = cluster.read("data/cluster.token").trim().to_owned();
+    let new = "the-next-t0ken";
+    for (contents, old_role, n_shards) in [
+        (format!("{old}\n{new}"), "primary", 1),
+        (format!("{new}\n{old}"), "secondary", 2),
+        (new.to_owned(), "token required", 1),
+    ] {
+        fs::write(&path, contents).expect("written");
+        let request = format!(
+            "GET /admin/v1/token HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+             authorization: Bearer {old}\r\n\r\n"
+        );
+        for port in [cluster.local.http, cluster.shard_port("http")] {
+            let reply = exchange(port, &request).expect("a reply");
+            assert!(reply.contains(old_role), "{reply}");
+        }
+        // Scaling opens new connections.
+        cluster.run(&format!("scale {n_shards} --no-wait"));
+        assert_eq!(cluster.converged().len(), n_shards);
+    }
+    fs::remove_file(&path).expect("removed");
+    until("the token is restored", || fs::read_to_string(&path).is_ok_and(|it| it == new));
+    assert_eq!(cluster.send_commands("GET a"), "$1\r\n1\r\n");
+    cluster.stop();
+}
+
+#[test]
 fn replicas_start_with_the_password_after_the_program_was_replaced() {
     let cluster = Cluster::start("--nodes 3 --apart --max-bytes-per-second 100000");
     cluster.check_locked();

@@ -89,7 +89,11 @@ impl Controller {
         let reconciling = async {
             loop {
                 self.observe(latest.borrow().clone());
-                let errors = self.reconcile().await.unwrap_or_else(|it| vec![format!("{it:#}")]);
+                let mut errors =
+                    self.reconcile().await.unwrap_or_else(|it| vec![format!("{it:#}")]);
+                if let Err(error) = self.fleet.connectivity.secrets.restore_token() {
+                    errors.push(format!("cannot restore the deleted cluster.token: {error}"));
+                }
                 let delay = if errors.is_empty() { RECONCILE_INTERVAL } else { DISK_ERROR_DELAY };
                 self.state().errors = errors;
                 sleep(delay).await;

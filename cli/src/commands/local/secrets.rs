@@ -28,6 +28,7 @@ pub(super) struct SecretPaths {
 pub(super) struct Secrets {
     paths: SecretPaths,
     token: Option<Token>,
+    is_token_generated: bool,
 }
 
 impl Secrets {
@@ -45,7 +46,9 @@ impl Secrets {
             UsersFile::open(path.clone())
                 .map_err(|it| unusable("--users-file", it.to_string(), "--no-users"))?;
         }
-        if (paths.password.is_some() || paths.users.is_some()) && paths.token.is_none() {
+        let is_token_generated =
+            (paths.password.is_some() || paths.users.is_some()) && paths.token.is_none();
+        if is_token_generated {
             let made = ensure_token(&generated);
             let made = made.with_context(|| format!("cannot write {}", generated.display()));
             made.map_err(Failure::storage)?;
@@ -54,11 +57,21 @@ impl Secrets {
         let token = paths.token.as_deref().map(|path| read_file(path, Token::open)).transpose();
         let token =
             token.map_err(|reason| Failure::unavailable(format!("--token-file: {reason}")))?;
-        Ok(Self { paths, token })
+        Ok(Self { paths, token, is_token_generated })
     }
 
     pub(super) const fn token(&self) -> Option<&Token> {
         self.token.as_ref()
+    }
+
+    /// Restores the generated token file if it was deleted. No process could restart without it.
+    pub(super) fn restore_token(&self) -> io::Result<()> {
+        let path = self.paths.token.as_ref().filter(|it| self.is_token_generated && !it.exists());
+        let Some((path, token)) = path.zip(self.token.as_ref()) else { return Ok(()) };
+        let contents = token.current().encode();
+        let mut file = File::options().write(true).create_new(true).mode(PRIVATE).open(path)?;
+        // An empty file would keep the next attempt from repairing it.
+        file.write_all(&contents).inspect_err(|_| drop(fs::remove_file(path)))
     }
 
     /// The options for `ringkv router`.
