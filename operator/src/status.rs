@@ -133,7 +133,10 @@ impl View<'_> {
             return ConditionState::no(reason::DATA_LOST, loss);
         }
         if let Some(unavailable) = self.unavailable_shards() {
-            return ConditionState::no(reason::SERVERS_UNAVAILABLE, unavailable);
+            return match self.describe_refusals() {
+                Some(refusals) => ConditionState::no(reason::ACCESS_REFUSED, refusals),
+                None => ConditionState::no(reason::SERVERS_UNAVAILABLE, unavailable),
+            };
         }
         if self.observed.routers_available == 0 {
             return ConditionState::no(reason::ROUTERS_UNAVAILABLE, NO_ROUTER);
@@ -221,6 +224,9 @@ impl View<'_> {
     ) -> ConditionState {
         if let Some(loss) = self.describe_data_loss() {
             return ConditionState::yes(reason::DATA_LOST, loss);
+        }
+        if let Some(refusals) = self.describe_refusals() {
+            return ConditionState::yes(reason::ACCESS_REFUSED, refusals);
         }
         if let Some(unavailable) = self.unavailable_shards().filter(|_| self.is_bootstrapped()) {
             return ConditionState::yes(reason::SERVERS_UNAVAILABLE, unavailable);

@@ -301,8 +301,12 @@ pub mod condition_reasons {
     pub const PLAINTEXT_ALLOWED: &str = "PlaintextAllowed";
     /// Not Tls: a change is waiting for the pods that the message names.
     pub const PROGRESSING: &str = "Progressing";
-    /// Not Tls, or not Users: a Secret that the spec names is missing or unusable.
+    /// Degraded, and not Tls or not Users: a Secret that the spec names is missing or unusable.
     pub const INVALID_SECRET: &str = "InvalidSecret";
+    /// Degraded, and possibly not Available: running pods refuse the operator's token or its TLS.
+    pub const ACCESS_REFUSED: &str = "AccessRefused";
+    /// Progressing: the pods are loading new TLS settings or a new cluster token.
+    pub const SECURING: &str = "Securing";
     /// Not Tls: a pod runs a release that does not support TLS.
     pub const OUTDATED_PODS: &str = "OutdatedPods";
     /// Not Tls: the key of the client CA is lost, and its successor has to be activated.

@@ -320,6 +320,7 @@ impl Groups {
 
 impl Group {
     fn observe(&mut self, shard: &str, hosts: &Hosts) {
+        self.replicas.may_have_hidden_replicas = hosts.refusals().next().is_some();
         for host in self.replicas.hosts().cloned().collect::<Vec<_>>() {
             self.replicas.observe(&host, None);
         }

@@ -74,6 +74,8 @@ pub struct ReplicaGroup {
     avoided: BTreeMap<String, Duration>,
     desired_hosts: Vec<String>,
     version: u64,
+    /// Whether a running host withholds its report. Any such host may have a replica.
+    pub(crate) may_have_hidden_replicas: bool,
 }
 
 #[derive(Debug, Default)]
@@ -89,7 +91,14 @@ impl ReplicaGroup {
     pub fn new(shard: &str, hosts: impl IntoIterator<Item = String>) -> Self {
         let replicas = hosts.into_iter().map(|host| (host, Replica::default())).collect();
         let (shard, avoided) = (shard.to_owned(), BTreeMap::new());
-        Self { shard, replicas, avoided, desired_hosts: Vec::new(), version: 0 }
+        Self {
+            shard,
+            replicas,
+            avoided,
+            desired_hosts: Vec::new(),
+            version: 0,
+            may_have_hidden_replicas: false,
+        }
     }
 
     /// Records the state of the replica on `host`; `None` means that it is unreachable.
@@ -252,9 +261,13 @@ impl ReplicaGroup {
 
     /// Returns the replica from which to recover a group that has lost its quorum. There is one if
     /// exactly one reachable replica has data, and it is neither the leader nor the sole voter. If
-    /// all replicas are reachable and empty, any of them is returned.
+    /// all replicas are reachable and empty, any of them is returned. There is none while a
+    /// running host withholds its report, because the group may then still have its quorum.
     #[must_use]
     pub fn survivor(&self) -> Option<SurvivingReplica> {
+        if self.may_have_hidden_replicas {
+            return None;
+        }
         let (with_data, empty): (Vec<_>, Vec<_>) =
             self.reachable().partition(|(_, it)| it.has_data);
         let (host, state) = match with_data[..] {

@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use handoff::ClusterId;
-use net::Tls;
+use net::http::HttpError;
+use net::{ConnectError, Tls};
 use shell::backoff::Backoff;
 use shell::rng::OsRng;
 use tokio::sync::watch;
@@ -14,8 +15,8 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Token;
-use crate::client::ShardClient;
-use crate::hosts::{Host, Hosts};
+use crate::client::{ClientError, ShardClient};
+use crate::hosts::{Host, Hosts, Refusal};
 
 /// The timeout of a long poll. A host responds after a second even if nothing has changed.
 const POLL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -68,13 +69,23 @@ impl HostWatch {
 
     fn poll(&self, name: String, address: SocketAddr) -> impl Future<Output = ()> + use<> {
         let (client, cluster, known) = (self.client.clone(), self.cluster, self.known.clone());
-        let mut host = Host { address, is_reachable: false, replicas: BTreeMap::new() };
+        let mut host =
+            Host { address, is_reachable: false, refusal: None, replicas: BTreeMap::new() };
         let mut generation = None;
         let mut backoff = BACKOFF;
         async move {
             loop {
-                let reported = client.host(&address.to_string(), generation).await.ok();
+                let reported = client.host(&address.to_string(), generation).await;
+                let refusal = match &reported {
+                    Ok(_) => None,
+                    Err(error) => diagnose(error, &host).await,
+                };
+                if let Some(refusal) = refusal.filter(|it| host.refusal != Some(*it)) {
+                    tracing::warn!(%address, "host {name} {refusal}");
+                }
+                host.refusal = refusal;
                 let reported = reported
+                    .ok()
                     .filter(|reported| reported.cluster == cluster && reported.name == name);
                 generation = reported.as_ref().map(|reported| reported.generation);
                 host.is_reachable = reported.is_some();
@@ -89,6 +100,63 @@ impl HostWatch {
                     sleep(backoff.next_jittered(&OsRng)).await;
                 }
             }
+        }
+    }
+}
+
+/// Distinguishes a host that refuses a poll from one that is down. `host` is its previous state.
+async fn diagnose(error: &ClientError, host: &Host) -> Option<Refusal> {
+    match error {
+        ClientError::Refused(problem) => match problem.status {
+            401 => Some(Refusal::Token),
+            // The request is well-formed, so only its lack of TLS can be at fault.
+            400 => Some(Refusal::Tls),
+            _ => None,
+        },
+        ClientError::Protocol { .. } => None,
+        ClientError::Unreachable { cause, .. } => match cause {
+            HttpError::Timeout(_)
+            | HttpError::Unreachable(
+                ConnectError::NoServer(_) | ConnectError::Timeout | ConnectError::HandshakeTimeout,
+            ) => None,
+            // The first failure is published at once, because a failover may depend on it.
+            HttpError::Unreachable(_) if host.is_reachable => None,
+            // A failed handshake can look like a crash, but this route also answers in plaintext.
+            HttpError::Unreachable(_) => {
+                let plaintext = ShardClient::new(POLL_TIMEOUT);
+                plaintext.tls_reports(&host.address.to_string()).await.ok().map(|_| Refusal::Tls)
+            }
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use axum::Router;
+    use net::TcpListener;
+    use net::http::Security;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::Problem;
+
+    #[tokio::test]
+    async fn a_host_that_refuses_is_distinguished_from_one_that_is_down() {
+        for (status, expected) in
+            [(401, Some(Refusal::Token)), (400, Some(Refusal::Tls)), (404, None)]
+        {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let routes = Router::new().fallback(move || ready(Problem::new(status, "", "")));
+            tokio::spawn(net::http::serve(listener, routes, Security::default(), pending()));
+            let mut watch = HostWatch::new(ClusterId(1), None);
+            watch.follow(&[("kv-0".to_owned(), address)].into());
+            let mut hosts = watch.subscribe();
+            let polled = hosts.wait_for(|it| it.0.values().any(|host| host.refusal == expected));
+            let polled = timeout(Duration::from_secs(60), polled).await.unwrap().unwrap();
+            assert!(polled.reachable("kv-0").is_none());
         }
     }
 }

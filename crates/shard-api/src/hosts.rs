@@ -16,8 +16,22 @@ pub struct Host {
     pub address: SocketAddr,
     /// Whether the most recent poll succeeded.
     pub is_reachable: bool,
+    /// Why that poll failed, if the host is evidently running.
+    pub refusal: Option<Refusal>,
     /// The replicas in its last response, by shard name.
     pub replicas: BTreeMap<String, HostedReplica>,
+}
+
+/// Why a running host does not report its state. Its replicas may well be serving. The text of each
+/// variant can follow the host's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// It has another token.
+    #[error("refuses the cluster token")]
+    Token,
+    /// It has another TLS mode, or one side does not accept the other's certificate.
+    #[error("has mismatched internal TLS settings or an expired certificate")]
+    Tls,
 }
 
 impl Host {
@@ -45,6 +59,11 @@ impl Hosts {
     #[must_use]
     pub fn reachable(&self, name: &str) -> Option<&Host> {
         self.0.get(name).filter(|host| host.is_reachable)
+    }
+
+    /// Returns the hosts that are running, but refuse to report their state.
+    pub fn refusals(&self) -> impl Iterator<Item = (&String, &Refusal)> {
+        self.0.iter().filter_map(|(name, host)| Some((name, host.refusal.as_ref()?)))
     }
 
     /// Returns each replica of a shard as (host name, host, replica).
@@ -90,7 +109,10 @@ mod tests {
             let replicas =
                 [("kv".into(), HostedReplica { incarnation, group, ports, desired, state })];
             let (address, is_reachable) = (([10, 0, 0, 1], number).into(), number != unreachable);
-            (number.to_string(), Host { address, is_reachable, replicas: replicas.into() })
+            (
+                number.to_string(),
+                Host { address, is_reachable, refusal: None, replicas: replicas.into() },
+            )
         });
         let hosts = Hosts(hosts.collect());
         assert!(hosts.leaders(|_, it| it.incarnation == Incarnation(2)).is_empty());

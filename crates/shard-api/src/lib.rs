@@ -23,7 +23,7 @@ mod watchdog;
 pub use access::Access;
 pub use client::{ClientError, ShardClient};
 pub use host_watch::HostWatch;
-pub use hosts::{Host, Hosts};
+pub use hosts::{Host, Hosts, Refusal};
 pub use last_backup::LastBackup;
 pub use origin::check_origin;
 pub use router_protocol::{RangeClaim, ShardView};

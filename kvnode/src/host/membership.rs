@@ -72,6 +72,7 @@ mod tests {
         Host {
             address: ([10, 0, 0, 1], 0).into(),
             is_reachable,
+            refusal: None,
             replicas: [("kv".into(), replica)].into(),
         }
     }

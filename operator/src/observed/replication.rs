@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use placement::ObservedGroup;
+use shard_api::Refusal;
 
 use super::VolumeDecision;
 
@@ -14,6 +15,8 @@ pub(crate) struct ObservedReplication {
     pub(crate) groups: BTreeMap<String, ObservedGroup>,
     /// The reachable pods, each with its number of replicas.
     pub(crate) reachable: BTreeMap<String, usize>,
+    /// The pods that are running, but refuse to report to the operator.
+    pub(crate) refusals: BTreeMap<String, Refusal>,
     /// The moves that were already attempted, as pairs of a pod and a node or zone.
     pub(crate) tried_moves: BTreeSet<(String, String)>,
     /// The decision for each volume that is unreachable or misplaced, by pod.

@@ -52,12 +52,25 @@ impl Groups {
     pub(crate) fn observed(&self, cluster: &ValidCluster) -> ObservedReplication {
         let desired = self.desired(cluster);
         let reachable = self.placement.hosts().0.iter().filter(|(_, host)| host.is_reachable);
+        let refusals = self.placement.hosts().refusals();
         ObservedReplication {
+            refusals: refusals.map(|(name, refusal)| (name.clone(), *refusal)).collect(),
             is_enabled: self.placement.is_replication_enabled(&desired),
             groups: self.placement.observed(&desired),
             reachable: reachable.map(|(name, host)| (name.clone(), host.replicas.len())).collect(),
             ..ObservedReplication::default()
         }
+    }
+
+    /// Whether a pod passes its kubelet's probes, but does not report to the operator. A network
+    /// policy or a partition may then be hiding a healthy quorum.
+    pub(crate) fn has_hidden_pods(&self, observed: &ObservedState) -> bool {
+        observed.pods.iter().any(|(name, pod)| {
+            pod.is_ready
+                && !pod.is_terminating
+                && observed.unreachable_node(name).is_none()
+                && self.placement.hosts().reachable(name).is_none()
+        })
     }
 
     /// Plans the commands to send to the pods. The closure generates the ID of a new group.

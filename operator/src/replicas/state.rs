@@ -51,10 +51,15 @@ impl ReplicaState {
         accepted: &[AcceptedLoss],
         new_id: impl Fn() -> u64,
     ) -> (ObservedState, Vec<HostCommand>) {
+        let has_hidden_pods = self.groups.has_hidden_pods(base.observed);
+        let accepted = if has_hidden_pods { &[] } else { accepted };
         let commands = self.groups.commands(&base, accepted, new_id);
         let (tried_moves, rejections) = (self.healer.tried_moves.clone(), self.rejections.clone());
-        let replication =
+        let mut replication =
             ObservedReplication { tried_moves, rejections, ..self.groups.observed(base.cluster) };
+        if has_hidden_pods {
+            replication.groups.values_mut().for_each(|group| group.loss = None);
+        }
         (ObservedState { replication, ..base.observed.clone() }, commands)
     }
 

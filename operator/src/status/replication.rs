@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crd::names::CLUSTER_LABEL;
 use crd::{ConditionType, KvClusterStatus, condition_reasons as reason};
 use shard_api::SyncState;
 
@@ -25,6 +26,22 @@ impl View<'_> {
         };
         let listed = self.document.into_iter().flat_map(|document| document.listed());
         listed.map(|member| in_sync(&member.name)).min().unwrap_or(0)
+    }
+
+    /// Names the pods that refuse the operator. What it reports about their shards is unreliable.
+    pub(super) fn describe_refusals(&self) -> Option<String> {
+        let refusals = self.observed.replication.refusals.iter();
+        // The address of a pod that has ended may already belong to another cluster.
+        let running = refusals.filter(|(name, _)| {
+            self.observed.pods.get(*name).is_some_and(|pod| pod.is_running && !pod.is_terminating)
+        });
+        let pods = joined(running.map(|(pod, refusal)| format!("{pod} {refusal}")))?;
+        Some(format!(
+            "{pods}. No data is lost, and clients may still be served. If the pods have not loaded \
+             their Secrets within two minutes, restart them: kubectl delete pods --namespace {} \
+             --selector {CLUSTER_LABEL}={}",
+            self.cluster.namespace, self.cluster.name
+        ))
     }
 
     /// Explains why a replicated shard has no leader. Returns `None` if it has one.

@@ -43,6 +43,20 @@ impl Case {
 }
 
 #[test]
+fn a_refused_token_is_reported_instead_of_its_symptoms() {
+    let mut case = replicated_cluster(3);
+    case.ring.shards[1].ready = false;
+    case.pod("demo-1").is_running = true;
+    case.observed.replication.refusals.insert("demo-1".to_owned(), shard_api::Refusal::Token);
+    let status = case.status(&KvClusterStatus::default(), 1);
+    for of in [ConditionType::Available, ConditionType::Degraded, ConditionType::Ready] {
+        let condition = status.condition(of).unwrap();
+        assert_eq!(condition.reason, reason::ACCESS_REFUSED);
+        assert!(condition.message.starts_with("demo-1 refuses the cluster token."));
+    }
+}
+
+#[test]
 fn a_stable_cluster_is_running() {
     let status = stable_cluster(2).assert_status("Running", &[]);
     assert_eq!((status.replicas, status.ready_replicas), (2, 2));

@@ -122,6 +122,9 @@ impl Controller {
         let (cluster, mut status) = (self.fleet.cluster(), status.clone());
         let (State { groups, errors, .. }, desired) = (&*self.state(), self.desired(&cluster));
         let policy = groups.policy(&desired);
+        status.reasons.extend(groups.hosts().refusals().map(|(host, refusal)| {
+            format!("{host} is running, but {refusal}; restart `ringkv local`, which loses no data")
+        }));
         status.reasons.extend(groups.all().flat_map(ReplicaGroup::reasons).chain(errors.clone()));
         let mut is_finished = cluster.hosts.len() == cluster.desired.len();
         for shard in &mut status.shards {

@@ -2,7 +2,9 @@
 
 use rebalance::{ClusterState, ShardRole, ShardStatus, Status};
 use ring::Placement;
-use shard_api::{DesiredMembership, Host, HostCommand, HostOperation, ReplicaPorts, ReplicaState};
+use shard_api::{
+    DesiredMembership, Host, HostCommand, HostOperation, Refusal, ReplicaPorts, ReplicaState,
+};
 
 use super::*;
 use crate::view::View;
@@ -39,6 +41,7 @@ fn empty() -> World {
     let host = |octet| Host {
         address: ([10, 0, 0, octet], 1).into(),
         is_reachable: true,
+        refusal: None,
         replicas: [].into(),
     };
     let hosts = Hosts((0..3).map(|number| (shard(number.into()), host(number))).collect());
@@ -192,6 +195,26 @@ fn the_survivor_is_bootstrapped_only_if_this_exact_loss_is_accepted() {
     assert_eq!(world.commands(0), NONE, "the new group does not serve yet");
     world.state(2, 0).is_leader = true;
     assert_eq!(world.commands(0), ["0 Discard"]);
+}
+
+#[test]
+fn a_loss_is_neither_offered_nor_accepted_while_a_host_refuses_to_report() {
+    let mut world = replicated();
+    (world.host(0).is_reachable, world.host(1).is_reachable) = (false, false);
+    assert_eq!(world.commands(0), NONE);
+    let (_, incarnation) = world.observed()["demo-0"].loss.clone().unwrap();
+    world.accepted.push(Shard { name: shard(0), incarnation });
+    for refusal in [Refusal::Token, Refusal::Tls] {
+        world.host(1).refusal = Some(refusal);
+        assert_eq!(world.commands(0), NONE);
+        let group = &world.observed()["demo-0"];
+        assert!(group.loss.is_none() && group.status.survivor.is_none(), "{group:?}");
+        // A new planner has never seen the replicas of that host.
+        world.host(1).replicas.clear();
+        world.groups = Groups::default();
+    }
+    world.host(1).refusal = None;
+    assert_eq!(world.commands(0), ["2 Bootstrap(6)"]);
 }
 
 #[test]

@@ -118,7 +118,9 @@ fn a_shard_is_routed_to_the_last_leader_of_its_newest_group() {
         let copies =
             [("demo-0".into(), HostedReplica { incarnation, group, ports, desired, state })];
         let (address, replicas) = (([10, 0, 0, host], 1).into(), copies.into());
-        Hosts([(String::new(), Host { address, is_reachable: true, replicas })].into())
+        Hosts(
+            [(String::new(), Host { address, is_reachable: true, refusal: None, replicas })].into(),
+        )
     };
     watch_state.set_hosts(leader(2, u128::MAX, Some((6, 2))));
     check(&mut watch_state, 2, 5, &[("demo-0", "10.0.0.2:0")]);

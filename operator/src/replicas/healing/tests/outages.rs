@@ -228,3 +228,28 @@ fn no_pvc_is_deleted_against_the_rule_and_the_cluster_converges() {
     result.unwrap_or_else(|failure| panic!("{failure}"));
     assert_eq!(reasons.take(), ["NodeGone", "NodeUnreachable", "SharedMachine"].into());
 }
+
+#[test]
+fn a_loss_is_neither_offered_nor_accepted_while_an_unreachable_pod_is_ready() {
+    let mut world = World::new(3, 3, true);
+    world.advance();
+    world.nodes[1..].fill(Power::OffSince(world.tick));
+    let mut case = world.case();
+    world.describe(&mut case);
+    let place = |case: &Case, accepted: &[crd::AcceptedLoss]| {
+        case.view(|view| {
+            let mut replicas = ReplicaState::new(&KvClusterStatus::default());
+            replicas.observe_hosts(world.hosts(), view.observed, view.document, Duration::ZERO);
+            let (placed, commands) = replicas.place_replicas(view, accepted, || 9);
+            let bootstraps = commands
+                .iter()
+                .any(|it| matches!(it.operation, shard_api::HostOperation::Bootstrap(_)));
+            (placed.replication.groups["demo-0"].loss.clone(), bootstraps)
+        })
+    };
+    let (_, incarnation) = place(&case, &[]).0.unwrap();
+    let accepted = [crd::AcceptedLoss { shard: pod_name(0), incarnation }];
+    assert!(place(&case, &accepted).1);
+    case.pod("demo-1").is_ready = true;
+    assert_eq!(place(&case, &accepted), (None, false));
+}

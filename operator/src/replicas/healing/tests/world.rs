@@ -170,7 +170,10 @@ impl World {
             let replicas =
                 slot.replicas.iter().map(|(shard, it)| (shard.clone(), hosted(pod, shard, it)));
             let address = ([10, 0, 0, 1], 1).into();
-            (pod.clone(), Host { address, is_reachable: true, replicas: replicas.collect() })
+            (
+                pod.clone(),
+                Host { address, is_reachable: true, refusal: None, replicas: replicas.collect() },
+            )
         });
         Hosts(hosts.collect())
     }
