@@ -138,10 +138,13 @@ auth:
   # Requires clients to authenticate with a password.
   enabled: false
   # Name of a Secret with the key `password`. If empty, the operator generates <name>-auth.
+  # Requires `enabled`.
   existingSecret: ""
   # Name of a Secret with the key `users`, which has a line `NAME ROLE PASSWORD [PASSWORD]` for each
   # user. The roles are read, write and admin. Requires `enabled`.
   usersSecret: ""
+  # An upgrade that turns `enabled` off, or omits it, fails unless an earlier one set this to true.
+  allowRemoval: false
 
 # TLS on every connection. If null, there is none. Any map, even {}, turns it on, and the operator
 # issues and renews the certificates that you do not supply. On an existing cluster, first set

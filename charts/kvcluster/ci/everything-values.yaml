@@ -122,6 +122,7 @@ auth:
   enabled: true
   existingSecret: everything-password
   usersSecret: everything-users
+  allowRemoval: true
 tls:
   validityDays: 90
   clients:

@@ -70,6 +70,8 @@ spec:
   {{- if .Values.auth.enabled }}
   auth:
     {{- include "kvcluster.omitEmpty" (omit .Values.auth "enabled") | default "{}" | nindent 4 }}
+  {{- else if .Values.auth.existingSecret }}
+  {{- fail "auth.existingSecret requires auth.enabled=true" }}
   {{- else if .Values.auth.usersSecret }}
   {{- fail "auth.usersSecret requires auth.enabled=true" }}
   {{- end }}

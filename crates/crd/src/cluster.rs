@@ -34,6 +34,7 @@ use crate::{rules, schemas};
     validation = rules::RESERVED_NAME_SUFFIX,
     validation = rules::RESERVED_SECRET_NAME,
     validation = rules::RESERVED_TLS_SECRET_NAMES,
+    validation = rules::AUTH_REMOVED,
     validation = rules::TLS_ADDED,
     validation = rules::TLS_REMOVED,
     validation = rules::SIZE_GROWS,
@@ -280,6 +281,10 @@ pub struct Auth {
     #[schemars(length(max = 253))]
     #[x_kube(validation = rules::OBJECT_NAME)]
     pub users_secret: Option<String>,
+    /// Allows a later update to remove `auth`, which opens the cluster to anyone. Until then, the
+    /// password is still required.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allow_removal: Option<bool>,
 }
 
 /// Limits on moving data between shards.

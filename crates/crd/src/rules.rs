@@ -40,6 +40,12 @@ pub(crate) const RESERVED_TLS_SECRET_NAMES: Rule = (
      <name>-ca and <name>-ca-keys itself: give your Secret another name",
 );
 
+pub(crate) const AUTH_REMOVED: Rule = (
+    "!has(oldSelf.spec.auth) || has(self.spec.auth) || \
+     (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval)",
+    "removing auth would let anyone read and write: keep it (with Helm, repeat the auth values), \
+     or first set auth.allowRemoval to true",
+);
 pub(crate) const TLS_ADDED: Rule = (
     "has(oldSelf.spec.tls) || !has(self.spec.tls) || has(self.spec.tls.clients.allowPlaintext)",
     "adding tls would lock out the clients that still use plaintext: set \

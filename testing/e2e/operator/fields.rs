@@ -48,6 +48,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
     }]);
     let restore = json!({ "location": "/demo", "volumeClaim": "backups" });
     let backup = json!({ "location": "/demo", "volumeClaim": "backups", "schedule": "@yearly" });
+    let auth = json!({ "existingSecret": "ours", "usersSecret": "ours", "allowRemoval": true });
     let null = || Value::Null;
     vec![
         ("replicas", json!(4), json!(3)),
@@ -65,7 +66,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("rebalance.maxBytesPerSecond", json!(1_000_000), null()),
         ("rebalance.parallelHandoffs", json!(2), json!(8)),
         ("paused", json!(true), json!(false)),
-        ("auth", json!({ "existingSecret": "ours", "usersSecret": "ours" }), null()),
+        ("auth", auth, null()),
         ("tls", json!({ "clients": { "allowPlaintext": true } }), null()),
         ("backup", backup, null()),
         ("restore", restore, null()),
@@ -130,7 +131,7 @@ pub(crate) fn trials() -> impl Iterator<Item = (&'static str, Trial)> {
     let near = json!({ "nodeSelector": null });
     let large = json!({ "resources": { "requests": { "cpu": "1000" } } });
     let small = json!({ "resources": null });
-    let secret = json!({ "existingSecret": "missing" });
+    let secret = json!({ "existingSecret": "missing", "allowRemoval": true });
     let (image, own) = (json!({ "image": "ringkv:nowhere" }), json!({ "image": "ringkv:a" }));
     let blocked = [
         ("an image that cannot be pulled", image, own),

@@ -33,6 +33,11 @@ fn charts_are_clean_and_render_valid_manifests() -> anyhow::Result<()> {
             }
             println!("    {chart}: {} sets of values", sets.len());
         }
+        for value in ["--set=auth.existingSecret=mine", "--set=auth.usersSecret=mine"] {
+            let rendered = helm(namespace.settings, &["template", "charts/kvcluster", value]);
+            let is_refused = rendered.is_err_and(|it| it.to_string().contains("auth.enabled"));
+            ensure!(is_refused, "{value} renders a cluster without a password");
+        }
         Ok(())
     })
 }

@@ -1,0 +1,15 @@
+# removing auth would let anyone
+apiVersion: ringkv.dev/v1alpha1
+kind: KvCluster
+metadata:
+  name: demo
+spec:
+  auth:
+    allowRemoval: false
+---
+apiVersion: ringkv.dev/v1alpha1
+kind: KvCluster
+metadata:
+  name: demo
+spec:
+  replicas: 3
