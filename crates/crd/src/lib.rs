@@ -34,3 +34,5 @@ pub use tls::{
 pub const GROUP: &str = "ringkv.dev";
 /// The annotation that accepts data losses, as a comma-separated list of `<pod>/<incarnation>`.
 pub const ACCEPT_DATA_LOSS: &str = "ringkv.dev/accept-data-loss";
+/// The annotation that replaces the cluster token whenever its value changes.
+pub const ROTATE_TOKEN: &str = "ringkv.dev/rotate-token";

@@ -117,6 +117,13 @@ impl Names<'_> {
         format!("{}-auth", self.0)
     }
 
+    /// The name of the Secret from which the token and the generated password are restored. No pod
+    /// mounts it.
+    #[must_use]
+    pub fn saved_credentials_secret(self) -> String {
+        format!("{}-saved-credentials", self.0)
+    }
+
     /// The name of the Secret with the internal TLS files, which every pod mounts.
     #[must_use]
     pub fn internal_tls_secret(self) -> String {
