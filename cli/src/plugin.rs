@@ -104,7 +104,8 @@ pub(crate) fn run_as(program: &OsStr) -> Option<Result<u8, Failure>> {
 }
 
 async fn run(Plugin { command, kubectl }: Plugin) -> Result<u8, Failure> {
-    let mut signals = Shutdown::listen(false).context("cannot install the signal handlers")?;
+    let mut signals =
+        Shutdown::listen_in_foreground().context("cannot install the signal handlers")?;
     let work = Box::pin(async {
         match &command {
             Command::Status(args) => status::run(args, kubectl).await?,

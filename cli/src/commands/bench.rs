@@ -49,7 +49,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
         return chart::run(args);
     }
     block_on(async {
-        let mut shutdown = Shutdown::listen(false)
+        let mut shutdown = Shutdown::listen_in_foreground()
             .map_err(|error| Failure::other(format!("cannot listen for signals: {error}")))?;
         tokio::select! {
             result = measure::run_all(&args.run) => result,

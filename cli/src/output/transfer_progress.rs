@@ -25,7 +25,8 @@ pub(crate) async fn with_progress<T, E: Into<Failure>>(
     progress: &Progress,
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, Failure> {
-    let mut shutdown = Shutdown::listen(false).context("cannot install the signal handlers")?;
+    let mut shutdown =
+        Shutdown::listen_in_foreground().context("cannot install the signal handlers")?;
     let result = tokio::select! {
         result = work => result.map_err(Into::into),
         _ = shutdown.recv() => Err(Failure::other("interrupted; run the command again")),

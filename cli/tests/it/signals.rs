@@ -58,3 +58,14 @@ fn without_a_delay_a_router_exits_immediately() {
     router.signal(Signal::TERM);
     router.assert_clean_exit();
 }
+
+#[test]
+fn a_server_survives_a_hangup() {
+    let mut router = Router::start(1_000_000);
+    router.signal(Signal::HUP);
+    assert!(!router.is_draining());
+    router.signal(Signal::TERM);
+    until("the router reports that it is draining", || router.is_draining());
+    router.signal(Signal::TERM);
+    router.assert_clean_exit();
+}

@@ -79,3 +79,10 @@ fn a_panic_aborts_the_process() {
     assert!(message.contains("panicked at") && message.contains("deliberate"), "{message}");
     assert_eq!(output.status.signal(), Some(6), "expected SIGABRT");
 }
+
+#[test]
+fn nohup_is_recognized_by_the_mask_of_ignored_signals() {
+    assert_eq!(signal::ignores_hangup("SigBlk:\t0\nSigIgn:\t0000000000001001\n"), Some(true));
+    assert_eq!(signal::ignores_hangup("SigBlk:\t1\nSigIgn:\t0000000000001000\n"), Some(false));
+    assert_eq!(signal::ignores_hangup(""), None);
+}
