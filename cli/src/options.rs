@@ -17,6 +17,7 @@ use crate::failure::Failure;
 
 pub(crate) mod backup;
 pub(crate) mod databases;
+pub(crate) mod size;
 pub(crate) mod tls;
 
 /// When a write is acknowledged.

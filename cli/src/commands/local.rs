@@ -46,7 +46,7 @@ use self::supervised::ProcessMode;
 use self::supervisor::RunOptions;
 use crate::cluster_client::block_on;
 use crate::failure::Failure;
-use crate::options::{Durability, placement, virtual_nodes};
+use crate::options::{Durability, placement, size, virtual_nodes};
 use crate::output::logging;
 use crate::output::terminal::Terminal;
 
@@ -164,10 +164,9 @@ const MAX_CLIENTS: usize = 10_000;
 const MIN_RATE: u64 = 1_024;
 
 fn rate(text: &str) -> Result<u64, String> {
-    match text.parse() {
-        Ok(rate) if rate == 0 || rate >= MIN_RATE => Ok(rate),
-        Ok(_) => Err(format!("must be at least {MIN_RATE}, or 0 for no limit")),
-        Err(error) => Err(format!("{error}")),
+    match size::any::<u64>(text.strip_suffix("/s").unwrap_or(text))? {
+        1..MIN_RATE => Err(format!("must be at least {MIN_RATE}, or 0 for no limit")),
+        rate => Ok(rate),
     }
 }
 
@@ -209,7 +208,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     let new_id = ClusterId(OsRng.next_u128());
     let Settings { mut cluster, is_new, notes } =
         settings::resolve(args, data.load().map_err(Failure::storage)?, new_id);
-    for note in notes {
+    for note in notes.into_iter().chain(cluster.limits.notes()) {
         terminal.eprintln(&format!("note: {note}"));
     }
     check_hosts(cluster.desired.len(), cluster.replication_factor).map_err(|reason| {

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
 
 use crate::failure::Failure;
-use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions};
+use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions, size};
 use crate::output::logging;
 use crate::output::terminal::Terminal;
 
@@ -72,23 +72,23 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_enum, default_value_t, hide_possible_values = true)]
     durability: Durability,
     /// Maximum size of a value
-    #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
+    #[arg(long, value_name = "BYTES", default_value = "16MiB", value_parser = size::any::<usize>)]
     max_value_bytes: usize,
     /// Maximum number of connections
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
     /// Memory limit for all client buffers; above it, the client that uses the most is disconnected
-    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
+    #[arg(long, value_name = "BYTES", default_value = "1GiB", value_parser = size::any::<usize>)]
     max_clients_bytes: usize,
     /// Memory for this process and its replicas, from which caches and write buffers are sized
     /// [default: the limit of the container or cgroup]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = size::any::<u64>)]
     memory_bytes: Option<u64>,
     /// Size of the read cache [default: a quarter of the shard's memory, or 32 MiB without a limit]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = size::any::<u64>)]
     cache_bytes: Option<u64>,
     /// Disk space to reserve so that deletes still work when the disk is full
-    #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
+    #[arg(long, value_name = "BYTES", default_value = "64MiB", value_parser = size::any::<u64>)]
     disk_reserve_bytes: u64,
     /// How long to keep data on disk after it has moved to another shard
     #[arg(long, value_name = "SECONDS", default_value_t = DELETE_AFTER)]

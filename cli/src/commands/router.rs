@@ -11,7 +11,7 @@ use shard_api::UsersFile;
 use tokio_util::task::LocalPoolHandle;
 
 use crate::failure::Failure;
-use crate::options::{AccessOptions, ClusterName, ProcessOptions};
+use crate::options::{AccessOptions, ClusterName, ProcessOptions, size};
 use crate::output::logging;
 use crate::output::terminal::Terminal;
 
@@ -42,10 +42,10 @@ pub(crate) struct RouterArgs {
     max_clients: usize,
     /// Memory limit for all client buffers; above it, the client that uses the most is disconnected
     /// [default: half of the memory limit, between 64 MiB and 1 GiB]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = size::any::<usize>)]
     max_clients_bytes: Option<usize>,
     /// Maximum size of a value; shards enforce their own limit too
-    #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
+    #[arg(long, value_name = "BYTES", default_value = "16MiB", value_parser = size::any::<usize>)]
     max_value_bytes: usize,
     /// Timeout for connecting to a shard and for its replies
     #[arg(long, visible_alias = "server-wait-ms", value_name = "MS", default_value_t = 5_000)]

@@ -20,6 +20,7 @@ pub mod rng;
 pub mod signal;
 #[cfg(feature = "simulation")]
 pub mod simulation;
+pub mod size;
 mod splitmix;
 pub mod text;
 

@@ -3,24 +3,28 @@
 use clap::{Args, value_parser};
 use serde::{Deserialize, Serialize};
 
+use crate::options::size;
+
 /// The upper bound of `--max-value-bytes`. A value must fit into a reply, which is at most 256 MiB.
 const MAX_VALUE_BYTES: u64 = 255 << 20;
+/// A smaller cache or memory limit was probably meant to have a unit.
+const MIN_PLAUSIBLE_BYTES: u64 = 64 << 10;
 
 /// Limits that are saved in cluster.json. `None` selects the default of the shard or router.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 pub(super) struct Limits {
     /// Size of each shard's read cache [default: a quarter of the memory limit, or an eighth of the
     /// machine's memory, divided among the shards; saved]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = size::any::<u64>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     cache_bytes: Option<u64>,
     /// Disk space that each shard reserves so that deletes still work when the disk is full
     /// [default: 64 MiB; saved]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = size::any::<u64>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     disk_reserve_bytes: Option<u64>,
     /// Maximum size of a value [default: 16 MiB; saved]
-    #[arg(long, value_name = "BYTES", value_parser = value_parser!(u64).range(1..=MAX_VALUE_BYTES))]
+    #[arg(long, value_name = "BYTES", value_parser = size::within::<u64>(1..=MAX_VALUE_BYTES))]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_value_bytes: Option<u64>,
     /// Maximum number of connected Redis clients [default: 10000; saved]
@@ -29,7 +33,7 @@ pub(super) struct Limits {
     pub(super) max_clients: Option<u32>,
     /// Memory limit for client buffers, in the router and in each shard [default: 1 GiB, or for the
     /// router half of a lower memory limit; saved]
-    #[arg(long, value_name = "BYTES", value_parser = value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "BYTES", value_parser = size::within::<u64>(1..=u64::MAX))]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_clients_bytes: Option<u64>,
 }
@@ -44,6 +48,16 @@ impl Limits {
             max_clients: self.max_clients.or(stored.max_clients),
             max_clients_bytes: self.max_clients_bytes.or(stored.max_clients_bytes),
         }
+    }
+
+    /// Notes about amounts of memory that look as if their unit had been left out.
+    pub(super) fn notes(self) -> impl Iterator<Item = String> {
+        let sizes =
+            [("cache-bytes", self.cache_bytes), ("max-clients-bytes", self.max_clients_bytes)];
+        sizes.into_iter().filter_map(|(name, bytes)| {
+            let bytes = bytes.filter(|bytes| (1..MIN_PLAUSIBLE_BYTES).contains(bytes))?;
+            Some(format!("--{name} is only {bytes} bytes; for more, add a unit, as in {bytes}MiB"))
+        })
     }
 
     /// The options for `ringkv router`, except `--max-clients`, which depends on the system.
@@ -78,6 +92,13 @@ fn option(name: &str, value: Option<u64>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tiny_cache_gets_a_note() {
+        let notes =
+            |bytes| Limits { cache_bytes: Some(bytes), ..Limits::default() }.notes().count();
+        assert_eq!([0, 512, MIN_PLAUSIBLE_BYTES].map(notes), [0, 1, 0]);
+    }
 
     #[test]
     fn hosts_share_the_limit_or_half_of_the_machine() {

@@ -1,0 +1,20 @@
+//! Pure. The parsers of options that take a size.
+
+use std::ops::RangeInclusive;
+
+/// Parses a size in bytes, with an optional unit.
+pub(crate) fn any<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let bytes = shell::size::parse(text).ok_or("expected a size such as 4096, 64MiB or 1.5g")?;
+    T::try_from(bytes).map_err(|_| "the size is too large".to_owned())
+}
+
+/// Returns a parser of sizes within `range`.
+pub(crate) fn within<T: TryFrom<u64>>(
+    range: RangeInclusive<u64>,
+) -> impl Fn(&str) -> Result<T, String> + Clone {
+    move |text| match any::<u64>(text)? {
+        bytes if bytes < *range.start() => Err(format!("must be at least {}", range.start())),
+        bytes if bytes > *range.end() => Err(format!("must be at most {} bytes", range.end())),
+        _ => any(text),
+    }
+}
