@@ -12,10 +12,15 @@ use crate::secret::{MAX_SECRET_BYTES, Secret};
 pub const MAX_USERS_FILE_BYTES: usize = 256 << 10;
 /// The maximum length of a user's name, in bytes.
 const MAX_NAME_BYTES: usize = 128;
+/// The length of the longest word that counts as stray punctuation, such as `=`, `->` or `...`.
+const MAX_PUNCTUATION_CHARS: usize = 3;
 
 /// The users of a cluster, with their roles and passwords. `Debug` hides the passwords.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Users(BTreeMap<Vec<u8>, Account>);
+pub struct Users {
+    accounts: BTreeMap<Vec<u8>, Account>,
+    punctuation_lines: Vec<usize>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Account {
@@ -71,7 +76,7 @@ impl Users {
         if bytes.len() > MAX_USERS_FILE_BYTES {
             return Err(UsersError::TooLarge);
         }
-        let mut users = BTreeMap::new();
+        let mut users = Self::default();
         let text = text::decode(bytes).replace("\r\n", "\n");
         for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
             // Concatenating files leaves byte order marks in the middle.
@@ -80,28 +85,36 @@ impl Users {
                 continue;
             }
             let (name, account) = parse_line(line).map_err(|it| UsersError::Line(number, it))?;
-            if users.insert(name.into(), account).is_some() {
+            if users.accounts.insert(name.into(), account).is_some() {
                 return Err(UsersError::Line(number, LineError::Duplicate));
             }
+            if line.split_whitespace().skip(2).any(is_punctuation) {
+                users.punctuation_lines.push(number);
+            }
         }
-        Ok(Self(users))
+        Ok(users)
+    }
+
+    /// The numbers of the lines that have stray punctuation in place of a password.
+    pub fn punctuation_lines(&self) -> &[usize] {
+        &self.punctuation_lines
     }
 
     /// The number of users.
     pub fn count(&self) -> usize {
-        self.0.len()
+        self.accounts.len()
     }
 
     /// The role of the user with this name, if there is one.
     pub fn role(&self, name: &str) -> Option<Role> {
-        self.0.get(name.as_bytes()).map(|account| account.role)
+        self.accounts.get(name.as_bytes()).map(|account| account.role)
     }
 
     /// Returns the user with this name, if `password` is one of theirs.
     pub fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<User> {
-        let account = self.0.get(name);
+        let account = self.accounts.get(name);
         // An unknown name costs the same comparisons, so timing does not reveal which users exist.
-        let [first, second] = &account.or(self.0.values().next())?.passwords;
+        let [first, second] = &account.or(self.accounts.values().next())?.passwords;
         let is_correct = std::hint::black_box(first.matches(password) | second.matches(password));
         let role = account.filter(|_| is_correct)?.role;
         let name = String::from_utf8_lossy(name).into_owned().into();
@@ -122,7 +135,17 @@ fn parse_line(line: &str) -> Result<(&str, Account), LineError> {
     }
     let role = Role::ALL.into_iter().find(|known| known.as_str().eq_ignore_ascii_case(role));
     let role = role.ok_or(LineError::Role)?;
-    Ok((name, Account { role, passwords: [parse_password(first)?, parse_password(second)?] }))
+    // Refusing `ops admin = SECRET` would lock users out, and accepting `=` would let anyone in.
+    let passwords = match [parse_password(first)?, parse_password(second)?] {
+        [only, _] if is_punctuation(second) => [only.clone(), only],
+        [_, only] if is_punctuation(first) => [only.clone(), only],
+        both => both,
+    };
+    Ok((name, Account { role, passwords }))
+}
+
+fn is_punctuation(word: &str) -> bool {
+    word.chars().count() <= MAX_PUNCTUATION_CHARS && !word.contains(char::is_alphanumeric)
 }
 
 fn parse_password(word: &str) -> Result<Secret, LineError> {
@@ -163,6 +186,21 @@ mod tests {
         }
         assert!(!format!("{users:?}").contains("old"));
         assert_eq!(role_with(&Users::default(), "", ""), None);
+    }
+
+    #[test]
+    fn punctuation_beside_a_password_is_reported_and_is_no_password() {
+        for mark in ["=", "-", ":", "=>", "–", "..."] {
+            let file = format!("a read {mark} pw\nb read pw {mark}\nc read pw !?!?\nd read {mark}");
+            let users = Users::parse(file.as_bytes()).expect("users");
+            assert_eq!(users.punctuation_lines(), [1, 2, 4]);
+            for name in ["a", "b"] {
+                assert_eq!(role_with(&users, name, mark), None, "{mark}");
+                assert_eq!(role_with(&users, name, "pw"), Some(Role::Read));
+            }
+            assert_eq!(role_with(&users, "c", "!?!?"), Some(Role::Read));
+            assert_eq!(role_with(&users, "d", mark), Some(Role::Read), "it is the only one");
+        }
     }
 
     #[test]

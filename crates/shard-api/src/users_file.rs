@@ -107,8 +107,17 @@ fn read(path: &Path) -> Result<Vec<u8>, UsersFileError> {
 }
 
 fn parse(path: &Path, bytes: &[u8]) -> Result<Users, UsersFileError> {
-    Users::parse(bytes)
-        .map_err(|error| UsersFileError(format!("{} is invalid: {error}", path.display())))
+    let path = path.display();
+    let users = Users::parse(bytes)
+        .map_err(|error| UsersFileError(format!("{path} is invalid: {error}")))?;
+    if let lines @ [first, ..] = users.punctuation_lines() {
+        tracing::warn!(
+            affected_lines = lines.len(),
+            "{path}: line {first} has punctuation in place of a password, which is ignored unless \
+             the user has no other; write NAME ROLE PASSWORD"
+        );
+    }
+    Ok(users)
 }
 
 #[cfg(test)]
