@@ -62,14 +62,19 @@ pub(crate) fn commands() -> String {
 }
 
 fn role(command: &CommandSpec) -> String {
-    let open: Vec<String> =
-        command.open_subcommands().iter().map(|name| code(&name.to_uppercase())).collect();
+    let list = |names: &[&str]| {
+        names.iter().map(|name| code(&name.to_uppercase())).collect::<Vec<_>>().join(", ")
+    };
+    let open = list(command.open_subcommands());
+    let restricted = list(command.restricted_subcommands());
     if command.is_script() && command.kind == Kind::Write {
         format!("{}; {} if the script writes", command.role, Role::Write)
     } else if open.is_empty() {
         command.role.to_string()
+    } else if restricted.is_empty() {
+        format!("{} for {open}", Role::Read)
     } else {
-        format!("{} for {}; otherwise {}", Role::Read, open.join(", "), command.role)
+        format!("{} for {open}; {} for {restricted}", Role::Read, command.role)
     }
 }
 

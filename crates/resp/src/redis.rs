@@ -42,7 +42,7 @@ pub use pubsub::{
 pub use reply::Reply;
 pub use scan::{ScanOptions, parse_count};
 pub use script_cache::{SCRIPT_DATABASE, ScriptCache, script_sha, store_script_command};
-pub use server::{execute_acl, execute_server_command, time_reply};
+pub use server::{execute_acl, execute_server_command, subcommand_help, time_reply};
 pub use server_info::{InfoFields, ProcessUsage, Sampler, ServerInfo};
 pub use slow_log::{MAX_SLOW_COMMANDS, SLOW_THRESHOLD, SlowCommand, SlowLog};
 pub use timeout::{parse_timeout_ms, parse_timeout_seconds};

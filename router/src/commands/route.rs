@@ -67,6 +67,7 @@ fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route 
         // script always picks the same shard.
         return match command.arg(1) {
             Some(text) if spec.is_script() => one(hash.confine(Point::of(text))),
+            _ if resp::redis::subcommand_help(spec.id, command).is_some() => Route::Local(spec),
             _ => Route::Refuse(spec.arity_error()),
         };
     };

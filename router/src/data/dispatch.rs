@@ -350,7 +350,10 @@ impl ClientState {
                 self.thread.metrics.slow_log.lock().execute(command)
             }
             Kind::Server if spec.id == Id::Acl => execute_acl(command, self.session.user_name()),
-            Kind::Server => execute_server_command(spec.id, command, &worker.server_info()),
+            // A data command is local only if it asks for HELP.
+            Kind::Server | Kind::Read | Kind::Write => {
+                execute_server_command(spec.id, command, &worker.server_info())
+            }
             _ => self.execute_connection_command(spec.id, command),
         };
         self.reply_with(&outcome.unwrap_or_else(Reply::Error), spec.id == Id::Quit);

@@ -23,7 +23,7 @@ const READ: &str = "\
     multi; object encoding {k}s; pexpiretime {k}t; ping; pttl {k}t; quit; randomkey; readonly; \
     readwrite; reset; ringkv.get {k}s; role; scan 0; script exists 0; script help; \
     script load return(1); select 1; slowlog help; strlen {k}s; substr {k}s 0 1; time; \
-    touch {k}s; ttl {k}t; type {k}s; unwatch; wait 0 0; watch {k}s";
+    touch {k}s; ttl {k}t; type {k}s; unwatch; wait 0 0; watch {k}s; config help";
 const WRITE: &str = "\
     append {k}s x; bitfield {k}s SET u8 0 0; bitop NOT {k}n {k}s; copy {k}s {k}n; decr {k}s; \
     decrby {k}s 2; del {k}s other; expire {k}s 999; expireat {k}s 1; getdel {k}s; \
@@ -62,12 +62,10 @@ const WRITE_COLLECTIONS: &str = "\
     zremrangebyrank {k}z 0 1; zremrangebyscore {k}z 0 1; zunionstore {k}n 1 {k}z; \
     ringkv.load {k}n 1 0 LAST 0 DATA \x01\x01\x01a; publish x y; spublish x y";
 const ADMIN: &str = "\
-    acl setuser x; client kill x; config resetstat; config set save x; flushall; flushdb; \
-    module load x; script flush; script kill; slowlog get; slowlog len; slowlog reset";
+    client unblock 99999; config resetstat; config set save x; flushall; flushdb; \
+    script flush; script kill; slowlog get; slowlog len; slowlog reset";
 /// The commands above that fail for other reasons than the role.
-const FAILING: &str = "\
-    discard; exec; evalsha 0 0; evalsha_ro 0 0; acl setuser x; client kill x; config set save x; \
-    module load x; script kill";
+const FAILING: &str = "discard; exec; evalsha 0 0; evalsha_ro 0 0; config set save x; script kill";
 
 /// Calls the command in its arguments. The key confines it to the hash tag of the others.
 const SCRIPT: &str = "return redis.call(unpack(ARGV))";
@@ -221,6 +219,21 @@ fn a_script_cannot_call_what_its_caller_may_not() {
             let writes = role == Role::Write && needed == Role::Write && !reply.starts_with('-');
             assert_eq!(has_changed, writes && !spec.publishes(), "{context}");
             assert!(line != "set {k}s x" || has_changed == (role == Role::Write), "{context}");
+        }
+    }
+}
+
+#[test]
+fn an_unknown_subcommand_refers_every_role_to_help_that_exists() {
+    let cluster = Cluster::start("");
+    for role in [Role::Write, Role::Admin] {
+        let mut client = cluster.client(role);
+        let names =
+            "ACL CLIENT COMMAND CONFIG MEMORY MODULE OBJECT PUBSUB SCRIPT SLOWLOG XGROUP XINFO";
+        for name in names.split(' ') {
+            let error = format!("-ERR unknown subcommand 'X'. Try {name} HELP.");
+            client.check(&[(&format!("{name} X key"), &error)]);
+            client.check(&[(&format!("{name} HELP"), "*")]);
         }
     }
 }

@@ -47,7 +47,7 @@ impl CommandSpec {
                 "getname", "getredir", "help", "id", "info", "list", "no-evict", "no-touch",
                 "reply", "setinfo", "setname",
             ],
-            Id::Config => &["get"],
+            Id::Config => &["get", "help"],
             Id::Module => &["help", "list"],
             Id::Script => &["exists", "help", "load"],
             Id::SlowLog => &["help"],
@@ -55,10 +55,23 @@ impl CommandSpec {
         }
     }
 
+    /// The other subcommands of a command that has open ones. This list grants nothing: it tells
+    /// a subcommand that needs a higher role from one that does not exist.
+    pub const fn restricted_subcommands(&self) -> &'static [&'static str] {
+        match self.id {
+            Id::Client => &["unblock"],
+            Id::Config => &["resetstat", "rewrite", "set"],
+            Id::Script => &["flush", "kill"],
+            Id::SlowLog => &["get", "len", "reset"],
+            _ => &[],
+        }
+    }
+
     /// Checks that a user with `role` may run `command`.
     ///
     /// # Errors
-    /// Returns the text of a NOPERM reply, which names the role that is needed.
+    /// Returns the text of a NOPERM reply, which names the role that is needed, or the error for
+    /// an unknown subcommand if no role could run it.
     #[inline]
     pub fn check_role(&self, command: &Command, role: Role) -> Result<(), String> {
         if role >= self.role { Ok(()) } else { self.check_subcommand(command) }
@@ -72,6 +85,9 @@ impl CommandSpec {
         }
         let mut name = self.name.to_owned();
         if let Some(subcommand) = command.arg(1).filter(|_| !open.is_empty()) {
+            if !self.restricted_subcommands().iter().any(|known| command.arg_is(1, known)) {
+                return Err(super::unknown_subcommand_error(self.name, subcommand));
+            }
             name = format!("{name}|{}", super::printable(subcommand, 128).to_ascii_lowercase());
         }
         Err(format!(

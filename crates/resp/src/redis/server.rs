@@ -18,12 +18,15 @@ use super::{
 /// Maximum size of a CONFIG GET command, since each pattern is matched against every setting.
 const MAX_CONFIG_GET_BYTES: usize = 16 << 10;
 
-/// Executes a command of kind `Server`.
+/// Executes a command of kind `Server`, or one that [`subcommand_help`] answers.
 pub fn execute_server_command(
     id: Id,
     command: &Command,
     server_info: &ServerInfo,
 ) -> CommandResult {
+    if let Some(help) = subcommand_help(id, command) {
+        return Ok(help);
+    }
     match id {
         Id::Info => Ok(info(command, server_info)),
         Id::Config => config(command, server_info),
@@ -45,18 +48,33 @@ pub fn time_reply(now: Duration) -> Reply {
 
 /// Executes an ACL command on a connection of the user with this name.
 pub fn execute_acl(command: &Command, user: &str) -> CommandResult {
-    single_subcommand(command, "whoami", Reply::text(user))
+    let whoami = || single_subcommand(command, "whoami", Reply::text(user));
+    subcommand_help(Id::Acl, command).map_or_else(whoami, Ok)
+}
+
+/// The reply to HELP, for the commands whose help only lists their subcommands. Returns `None` for
+/// any other command or subcommand.
+pub fn subcommand_help(id: Id, command: &Command) -> Option<Reply> {
+    let text = match id {
+        Id::Acl => "ACL subcommands: WHOAMI, HELP",
+        Id::Command => "COMMAND subcommands: COUNT, DOCS, GETKEYS, INFO, LIST, HELP",
+        Id::Config => "CONFIG subcommands: GET, RESETSTAT, HELP",
+        Id::Memory => "MEMORY subcommands: USAGE, HELP",
+        Id::Module => "MODULE subcommands: LIST, HELP",
+        Id::Object => "OBJECT subcommands: ENCODING, IDLETIME, REFCOUNT, HELP",
+        Id::XGroup => {
+            "XGROUP subcommands: CREATE, CREATECONSUMER, DELCONSUMER, DESTROY, SETID, HELP"
+        }
+        Id::XInfo => "XINFO subcommands: CONSUMERS, GROUPS, STREAM, HELP",
+        _ => return None,
+    };
+    command.arg_is(1, "help").then(|| Reply::Array(vec![Reply::text(text)]))
 }
 
 /// Handles a command that has a single subcommand besides HELP.
 fn single_subcommand(command: &Command, subcommand: &str, reply: Reply) -> CommandResult {
     let name = String::from_utf8_lossy(command.name()).to_ascii_lowercase();
     let is_known = command.arg_is(1, subcommand);
-    if command.arg_is(1, "help") {
-        let subcommands = [subcommand, "help"].map(str::to_ascii_uppercase).join(", ");
-        let help = format!("{} subcommands: {subcommands}", name.to_ascii_uppercase());
-        return Ok(Reply::Array(vec![Reply::text(help)]));
-    }
     match command.len() {
         2 if is_known => Ok(reply),
         _ if is_known => Err(arity_error(&format!("{name}|{subcommand}")).into()),
