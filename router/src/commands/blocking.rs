@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use resp::Command;
-use resp::commands::{CommandSpec, Kind};
+use resp::commands::{CommandSpec, Kind, Role};
 use resp::redis::{ErrorKind, latest_id_arguments};
 use ring::Point;
 use shard_api::router_protocol::attempt::{Mode, POLL_INTERVAL, Unfinished};
@@ -87,6 +87,11 @@ impl BlockingCommand {
     /// Whether an attempt in this mode may modify data, and so must never be repeated blindly.
     pub(crate) fn writes(&self, mode: Mode) -> bool {
         self.spec.kind == Kind::Write && mode != Mode::Peek
+    }
+
+    /// Checks the user's role again, because it may have been lowered during the wait.
+    pub(crate) fn check_role(&self, role: Role) -> Result<(), String> {
+        self.spec.check_role(&self.command, role)
     }
 
     /// Whether a shard has found nothing for the command.

@@ -90,3 +90,16 @@ fn removing_a_user_or_changing_a_role_applies_to_open_connections() {
     let output = cluster.local.output();
     assert!(!output.contains("pw-"), "{output}");
 }
+
+#[test]
+fn lowering_a_role_ends_a_blocked_pop() {
+    let cluster = Cluster::start("");
+    let mut admin = cluster.client(Role::Admin);
+    let mut worker = cluster.client(Role::Write);
+    worker.send_all(["BLPOP jobs 0"]);
+    until("the worker waits", || admin.call("INFO clients").contains("blocked_clients:1"));
+    cluster.write("users", &USERS.replace("write write", "write read"));
+    let reply = worker.reply();
+    assert!(reply.starts_with("-NOPERM"), "{reply}");
+    admin.check(&[("RPUSH jobs job", ":1"), ("LLEN jobs", ":1")]);
+}

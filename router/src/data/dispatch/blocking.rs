@@ -35,6 +35,9 @@ impl ClientState {
                 self.complete(position, Bytes::new());
                 return SendResult::Advanced;
             }
+            if let Err(error) = blocking.check_role(self.session.role()) {
+                break Reply::Error(error.into());
+            }
             if self.thread.is_restoring.get() {
                 break Reply::Error(RESTORING.into());
             }
