@@ -115,6 +115,15 @@ impl Cluster {
 }
 
 #[test]
+fn other_users_cannot_enter_the_directories_of_a_cluster() {
+    let cluster = Cluster::start("--shards 1");
+    for dir in ["data", "data/kv-0", "data/logs"] {
+        let mode = fs::metadata(cluster.dir.path().join(dir)).expect(dir).permissions().mode();
+        assert_eq!(mode & 0o777, 0o700, "{dir}");
+    }
+}
+
+#[test]
 fn a_single_process_cluster_enforces_its_password_and_limits_and_scales() {
     let cluster = Cluster::start("--nodes 1");
     cluster.check_locked();

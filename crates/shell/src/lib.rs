@@ -15,6 +15,7 @@ pub mod log_limiter;
 pub mod memory;
 pub mod open_files;
 pub mod panic;
+pub mod private_dir;
 pub mod program;
 pub mod rng;
 pub mod signal;

@@ -180,7 +180,7 @@ pub fn create_host_file(
     config: &Config,
     replicas: &BTreeMap<String, Entry>,
 ) -> Result<(), RunError> {
-    fs::create_dir_all(&config.data_dir).map_err(io_error_at(&config.data_dir))?;
+    shell::private_dir::create(&config.data_dir).map_err(io_error_at(&config.data_dir))?;
     Volume::new(config).store(replicas)
 }
 

@@ -81,7 +81,7 @@ impl VolumeLock {
     fn acquire_with_timeout(dir: &Path, wait: Duration) -> Result<Self, VolumeError> {
         let path = dir.join(LOCK_FILE);
         let failed = |source| VolumeError::Io { path: path.clone(), source };
-        fs::create_dir_all(dir).map_err(failed)?;
+        shell::private_dir::create(dir).map_err(failed)?;
         let started = Instant::now();
         loop {
             match FileLock::try_acquire(&path).map_err(failed)? {

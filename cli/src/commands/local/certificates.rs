@@ -2,10 +2,10 @@
 //! generated one for internal connections.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -23,7 +23,6 @@ use crate::output::terminal::Terminal;
 const YEAR_SECONDS: i64 = 365 * 24 * 60 * 60;
 /// Nothing renews the internal certificate during a run, so a start replaces one with less left.
 const MIN_REMAINING_SECONDS: i64 = 10 * YEAR_SECONDS;
-const PRIVATE_DIRECTORY: u32 = 0o700;
 
 /// The directory that `--tls-dir` names, as it was at startup.
 #[derive(Clone, Debug)]
@@ -149,7 +148,7 @@ fn ensure_internal(dir: &Path, names: &[String], now: i64) -> anyhow::Result<Set
         client_ca: Vec::new(),
     };
     delete_files(dir)?;
-    DirBuilder::new().recursive(true).mode(PRIVATE_DIRECTORY).create(dir)?;
+    shell::private_dir::create(dir)?;
     for (name, contents) in files.entries() {
         let file = File::options().write(true).create_new(true).mode(PRIVATE).open(dir.join(name));
         file.and_then(|mut file| file.write_all(&contents)).context(name)?;

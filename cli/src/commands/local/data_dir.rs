@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, anyhow, ensure};
-use shell::durable_file;
 use shell::file_lock::FileLock;
+use shell::{durable_file, private_dir};
 
 use super::cluster_file::ClusterFile;
 use crate::failure::Failure;
@@ -32,12 +32,14 @@ impl DataDir {
     pub(super) fn open(root: &Path) -> Result<Self, Failure> {
         let is_new = !root.exists();
         let what = || format!("cannot create the data directory {} (see --data)", root.display());
-        let root = fs::create_dir_all(root).and_then(|()| root.canonicalize());
+        let root = private_dir::create(root).and_then(|()| root.canonicalize());
         let root = root.with_context(what).map_err(Failure::storage)?;
         // A failed start deletes its lock file, so check that the locked file is still in place.
         match FileLock::try_acquire(&root.join(LOCK_FILE)) {
             Ok(Some(lock)) if lock.is_at(&root.join(LOCK_FILE)) => {
-                fs::create_dir_all(root.join(LOGS)).with_context(what).map_err(Failure::storage)?;
+                private_dir::create(&root.join(LOGS))
+                    .with_context(what)
+                    .map_err(Failure::storage)?;
                 Ok(Self { root, is_new, _lock: lock })
             }
             Ok(Some(_)) => Err(Failure::unavailable(format!(
