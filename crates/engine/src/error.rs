@@ -59,8 +59,9 @@ pub enum OpenError {
     Locked(PathBuf),
     /// A file of the store is corrupt or missing.
     #[error(
-        "{} is damaged: {detail}; check the disk, then restore this shard's whole data directory \
-         from a backup, or declare its data lost and start it with an empty directory",
+        "{} is damaged: {detail}; check the disk, then rebuild this replica if the shard is \
+         replicated, or else restore the whole cluster from a backup (see \"Storage errors\" in \
+         docs/troubleshooting.md)",
         path.display()
     )]
     Corrupt {

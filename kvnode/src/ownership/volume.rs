@@ -12,6 +12,9 @@ const LOCK_FILE: &str = "LOCK";
 /// How long to wait for the lock, since the previous process may still be shutting down.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 const LOCK_RETRY: Duration = Duration::from_millis(20);
+/// A copy of one shard's directory cannot be restored, because the other shards have moved on.
+const DAMAGE_REMEDY: &str = "rebuild this replica if the shard is replicated, or else restore the \
+    whole cluster from a backup (see \"Storage errors\" in docs/troubleshooting.md)";
 
 /// The reason that a data directory cannot be used. Each message names the remedy.
 #[derive(Debug, thiserror::Error)]
@@ -39,8 +42,7 @@ pub(crate) enum VolumeError {
     )]
     OtherShard { path: PathBuf, found: String, expected: String },
     #[error(
-        "{} is damaged: {detail}; restore the whole data directory from a backup, or declare this \
-         shard's data lost and start it with an empty directory",
+        "{} is damaged: {detail}; {DAMAGE_REMEDY}",
         .path.display()
     )]
     Damaged { path: PathBuf, detail: String },
@@ -52,8 +54,7 @@ pub(crate) enum VolumeError {
     Format { path: PathBuf, found: u8, supported: u8 },
     #[error(
         "the store in {} has lost data: it has decisions up to {store}, but {decided} were \
-         made; restore the whole data directory from a backup, or declare this shard's data lost \
-         and start it with an empty directory",
+         made; {DAMAGE_REMEDY}",
         .dir.display()
     )]
     StoreBehind { dir: PathBuf, store: u64, decided: u64 },
