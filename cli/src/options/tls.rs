@@ -9,11 +9,12 @@ use clap::Args;
 use net::ClientTls;
 
 use crate::failure::Failure;
+use crate::output::terminal::Terminal;
 
 /// TLS options for the connections to a server.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct TlsOptions {
-    /// File with the CAs to trust for TLS [default: the public CAs]
+    /// File with the CAs to trust for TLS [default: the public CAs and $SSL_CERT_FILE]
     #[arg(long, value_name = "FILE")]
     pub(crate) ca_file: Option<PathBuf>,
     /// File with a client certificate, if the server requires one
@@ -61,10 +62,27 @@ impl TlsOptions {
         let ca = read("ca-file", &self.ca_file)?;
         let certificate = read("client-cert-file", &self.client_cert_file)?;
         let key = read("client-key-file", &self.client_key_file)?;
-        let config = tls::client_config(ca.as_deref(), certificate.as_deref().zip(key.as_deref()));
+        let identity = certificate.as_deref().zip(key.as_deref());
+        let config = match ca {
+            Some(ca) => tls::client_config(Some(&ca), identity),
+            None => tls::public_client_config(system_cas(), identity),
+        };
         let config = config.map_err(Failure::unavailable)?;
         Ok(server_names.map(|name| ClientTls::new(Arc::clone(&config), name)))
     }
+}
+
+/// The CAs in `SSL_CERT_FILE`. That variable is often set for other programs, so an unusable file
+/// is not an error.
+fn system_cas() -> Vec<tls::Certificate> {
+    let Some(path) = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()) else {
+        return Vec::new();
+    };
+    let pem = read_pem(Path::new(&path));
+    pem.and_then(|pem| tls::certificates(&pem).map_err(io::Error::other)).unwrap_or_else(|error| {
+        Terminal::new().eprintln(&format!("note: ignoring SSL_CERT_FILE: {error}"));
+        Vec::new()
+    })
 }
 
 /// Reads a certificate or key file of at most [`tls::MAX_FILE_BYTES`].

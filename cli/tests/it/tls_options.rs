@@ -105,6 +105,11 @@ fn each_error_names_the_option_that_is_missing() {
     setup.check(&source(&format!("{CA} {NAME}")), 69, &["--source-client-cert-file"]);
     setup.check(&source(&format!("{CA} {NAME} {IDENTITY}")), 1, &["is a ringkv cluster"]);
 
+    let mut trusting = command(&format!("{status} {NAME} {IDENTITY} {ADMIN}"));
+    trusting.current_dir(&setup.dir).env("SSL_CERT_FILE", "certs/ca.crt");
+    let output = trusting.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+
     // In a pod, the internal certificate replaces all TLS options.
     let mut in_pod = command(&format!("status --url http://localhost:{} {ADMIN}", cluster.http));
     in_pod.current_dir(&setup.dir).env("RINGKV_INTERNAL_TLS_DIR", "data/internal-tls");

@@ -25,4 +25,4 @@ pub use files::{
     MODE_FILE,
 };
 pub use mode::{Mode, Scope};
-pub use settings::{Report, Reports, Settings, client_config, internal_name};
+pub use settings::{Report, Reports, Settings, client_config, internal_name, public_client_config};

@@ -177,12 +177,32 @@ pub fn client_config(
 ) -> Result<Arc<ClientConfig>, Error> {
     let servers = match ca {
         Some(pem) => verifier((pem, "the CA file"), None)?,
-        None => {
-            let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
-            let roots = roots.filter_map(|der| Certificate::from_der(der).ok()).collect();
-            Verifier::new(roots, None).map_err(|cause| cause.in_file("the list of public CAs"))?
-        }
+        None => public_verifier(Vec::new())?,
     };
+    client_with_identity(servers, identity)
+}
+
+/// Like [`client_config`], but trusts `extra_cas` in addition to the public CAs.
+///
+/// # Errors
+/// A CA, the client certificate or its key is unusable.
+pub fn public_client_config(
+    extra_cas: Vec<Certificate>,
+    identity: Option<(&[u8], &[u8])>,
+) -> Result<Arc<ClientConfig>, Error> {
+    client_with_identity(public_verifier(extra_cas)?, identity)
+}
+
+fn public_verifier(mut cas: Vec<Certificate>) -> Result<Arc<Verifier>, Error> {
+    let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
+    cas.extend(public.filter_map(|der| Certificate::from_der(der).ok()));
+    Verifier::new(cas, None).map_err(|cause| cause.in_file("the list of trusted CAs"))
+}
+
+fn client_with_identity(
+    servers: Arc<Verifier>,
+    identity: Option<(&[u8], &[u8])>,
+) -> Result<Arc<ClientConfig>, Error> {
     let own = identity.map(|(chain, key)| {
         let file = "the client certificate file";
         let own = Credentials::read((chain, file), (key, "the client key file"))?;
