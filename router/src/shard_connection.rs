@@ -2,6 +2,7 @@
 
 use std::io;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use net::{Stream, Tls};
@@ -10,11 +11,14 @@ use resp::{Command, Limits, ReplyDecoder};
 use shard_api::router_protocol::{Hello, Welcome};
 use shard_api::{Access, Secret, Token};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::Instant;
 
 use crate::routing::table::ShardInfo;
 
 /// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 * 1024;
+/// How long a shard may be unreachable without a warning, as it is during a planned restart.
+const RESTART_GRACE: Duration = Duration::from_secs(5);
 
 /// A connection to a shard that has completed the handshake.
 pub(crate) struct ShardConnection {
@@ -89,11 +93,21 @@ impl ShardConnection {
 pub(crate) struct LoggedFailures {
     tls: bool,
     other: bool,
+    failing_since: Option<Instant>,
 }
 
 impl LoggedFailures {
-    /// Records a failure, and returns whether it is the first of its kind.
+    /// Records a failure, and returns whether to log it. Each kind is logged once, as soon as a
+    /// restart of the shard cannot explain it.
     pub(crate) fn insert(&mut self, error: &io::Error) -> bool {
+        self.insert_at(error, Instant::now())
+    }
+
+    fn insert_at(&mut self, error: &io::Error, now: Instant) -> bool {
+        let since = *self.failing_since.get_or_insert(now);
+        if !is_tls_failure(error) && now < since + RESTART_GRACE {
+            return false;
+        }
         let is_logged = if is_tls_failure(error) { &mut self.tls } else { &mut self.other };
         !std::mem::replace(is_logged, true)
     }
@@ -114,4 +128,20 @@ fn refusal(reply: &[u8]) -> io::Error {
 /// Turns an unexpected reply into an error that quotes it.
 pub(crate) fn unexpected_reply(reply: &[u8]) -> io::Error {
     io::Error::other(String::from_utf8_lossy(reply).trim_end().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_logged_once_unless_a_restart_explains_it() {
+        let mut logged = LoggedFailures::default();
+        let start = Instant::now();
+        let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
+        assert!(!logged.insert_at(&refused, start));
+        assert!(logged.insert_at(&io::ErrorKind::InvalidData.into(), start));
+        assert!(logged.insert_at(&refused, start + RESTART_GRACE));
+        assert!(!logged.insert_at(&refused, start + RESTART_GRACE));
+    }
 }
