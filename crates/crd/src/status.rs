@@ -86,6 +86,14 @@ pub struct KvClusterStatus {
 }
 
 impl KvClusterStatus {
+    /// The serialized names of all fields, including those that are omitted while they are empty.
+    #[must_use]
+    pub fn field_names() -> Vec<String> {
+        let schema = schemars::schema_for!(Self);
+        let properties = schema.get("properties").and_then(serde_json::Value::as_object);
+        properties.into_iter().flat_map(|properties| properties.keys().cloned()).collect()
+    }
+
     /// Parses the committed ring document, if there is one.
     ///
     /// # Errors

@@ -1,6 +1,7 @@
 //! Shell. The last phase of a reconcile: derives the status, writes it if it has changed, and
 //! publishes events.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use crd::KvClusterStatus;
@@ -23,27 +24,13 @@ use crate::kubernetes::watches::{Cluster, api};
 use crate::replicas::hosting::Hosting;
 use crate::status::{rebalance_status, without_announcements};
 
-/// The status fields except the ring document, which is written only by compare-and-swap. The first
-/// six are written even if the reconcile fails.
-const FIELDS: [&str; 17] = [
-    "observedGeneration",
-    "phase",
-    "conditions",
-    "volumeReplacements",
-    "backup",
-    "tls",
-    "restore",
-    "clusterId",
-    "replicas",
-    "readyReplicas",
-    "ready",
-    "copies",
-    "volumeSize",
-    "selector",
-    "rebalance",
-    "servers",
-    "attemptedMoves",
-];
+/// The status fields except the ring document, which is written only by compare-and-swap.
+static FIELDS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    KvClusterStatus::field_names().into_iter().filter(|field| field != "ring").collect()
+});
+/// The status fields that are written even if the reconcile fails.
+const FIELDS_ON_FAILURE: [&str; 6] =
+    ["observedGeneration", "phase", "conditions", "volumeReplacements", "backup", "tls"];
 
 impl Reconcile<'_> {
     /// Derives the status, and updates the replication metrics.
@@ -72,7 +59,10 @@ impl Reconcile<'_> {
         result: Result<Report, ReconcileError>,
     ) -> Result<Option<Duration>, ReconcileError> {
         let (before, generation) = (self.stored_status(), self.object.meta().generation);
-        let fields = if result.is_ok() { &FIELDS[..] } else { &FIELDS[..6] };
+        let fields = match &result {
+            Ok(_) => FIELDS.iter().map(String::as_str).collect(),
+            Err(_) => FIELDS_ON_FAILURE.to_vec(),
+        };
         let Report { status, last_rebalance, requeue, error } =
             result.unwrap_or_else(|error| Report {
                 status: without_announcements(before.clone()),
@@ -90,7 +80,7 @@ impl Reconcile<'_> {
             self.context.metrics.status.set(&name_of(self.object), resource.spec.replicas, &next);
         }
         let requeue = [requeue, due_in, check_in].into_iter().flatten().min();
-        let is_stored = next == before || self.write_status(&next, fields).await?;
+        let is_stored = next == before || self.write_status(&next, &fields).await?;
         if is_stored {
             self.publish_changes(&before, &next, last_rebalance).await;
             let is_timeout = matches!(error, Some(ReconcileError::TimedOut(_)));
@@ -179,5 +169,18 @@ impl Reconcile<'_> {
         let ended = ended.as_ref().map(rebalance_status);
         self.publish(events::between(before, next, ended.as_ref())).await;
         self.memory.last_rebalance_end = end.or(self.memory.last_rebalance_end);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_status_field_of_the_crd_is_written_except_the_ring() {
+        let schema = &json!(crd::definition())["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+        let declared = schema["properties"]["status"]["properties"].as_object().unwrap();
+        let omitted: Vec<_> = declared.keys().filter(|field| !FIELDS.contains(field)).collect();
+        assert_eq!(omitted, ["ring"]);
     }
 }
