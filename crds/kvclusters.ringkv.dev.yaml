@@ -3446,7 +3446,7 @@ spec:
                   type: object
                 type: array
               volumeSize:
-                description: Size of the largest volume. `storage.size` cannot be set below it.
+                description: Size of the smallest volume. `storage.size` cannot be set below it.
                 maxLength: 32
                 nullable: true
                 type: string

@@ -286,11 +286,12 @@ impl ObservedState {
         !self.replication.reachable.contains_key(pod)
     }
 
-    /// The capacity of the largest volume, as its PVC reports it.
-    pub(crate) fn largest_volume(&self) -> Option<&str> {
-        let sizes = self.pvcs.values().filter(|one| !one.is_terminating);
-        let sizes = sizes.filter_map(|one| Some((bytes(&one.capacity)?, &*one.capacity)));
-        sizes.max().map(|(_, size)| size)
+    /// The capacity of the smallest volume of these pods, as its PVC reports it.
+    pub(crate) fn smallest_volume(&self, pods: &[String]) -> Option<&str> {
+        let pvcs = pods.iter().filter_map(|pod| self.pvcs.get(pod));
+        let pvcs = pvcs.filter(|one| !one.is_terminating);
+        let sizes = pvcs.filter_map(|one| Some((bytes(&one.capacity)?, &*one.capacity)));
+        sizes.min().map(|(_, size)| size)
     }
 
     /// Whether the pod of every volume has an address. Without a ring document, nothing may be

@@ -69,7 +69,7 @@ impl View<'_> {
             ready: Some(format!("{ready}/{}", self.cluster.spec.replicas)),
             copies: Some(format!("{in_sync}/{}", self.cluster.replication_factor)),
             phase: Some(activity),
-            volume_size: self.observed.largest_volume().map(str::to_owned),
+            volume_size: self.observed.smallest_volume(&self.cluster.shards()).map(str::to_owned),
             selector: Some(self.cluster.names().selector_text(Component::Storage)),
             ring: None,
             rebalance: self.ring.rebalance.as_ref().map(rebalance_status),

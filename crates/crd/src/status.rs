@@ -40,7 +40,7 @@ pub struct KvClusterStatus {
     /// A short summary of what the cluster is doing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
-    /// Size of the largest volume. `storage.size` cannot be set below it.
+    /// Size of the smallest volume. `storage.size` cannot be set below it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub volume_size: Option<String>,

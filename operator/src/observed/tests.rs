@@ -137,8 +137,10 @@ fn volume_sizes_are_compared_in_bytes() {
     let sizes = ["900Mi", "1Gi", "", "1000M"];
     let pvcs = sizes.map(|size| (size.to_owned(), pvc(size))).into();
     let observed = ObservedState { pvcs, ..ObservedState::default() };
-    assert_eq!(observed.largest_volume(), Some("1Gi"));
-    assert_eq!(ObservedState::default().largest_volume(), None);
+    let pods = sizes.map(str::to_owned);
+    assert_eq!(observed.smallest_volume(&pods), Some("900Mi"));
+    assert_eq!(observed.smallest_volume(&pods[1..]), Some("1000M"));
+    assert_eq!(ObservedState::default().smallest_volume(&pods), None);
 }
 
 #[test]

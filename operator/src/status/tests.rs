@@ -185,6 +185,7 @@ fn an_update_that_waits_for_a_backup_says_so() {
 fn a_volume_that_cannot_grow_names_both_remedies() {
     let mut case = stable_cluster(2);
     case.cluster.storage_bytes = 2 << 30;
+    case.pvc("demo-0").capacity = "2Gi".to_owned();
     case.pvc("demo-1").capacity = "1Gi".to_owned();
     case.assert_status("Running", &[]);
     case.pvc("demo-1").resize_error = Some("quota".to_owned());
