@@ -165,7 +165,7 @@ impl Groups {
                 |it: &Group| desired.is_desired(shard) || it.replicas.survivor().is_none();
             self.by_shard.get(shard).is_some_and(is_required) && !addresses.contains_key(shard)
         };
-        let is_partial = !self.all_volumes_reachable(infrastructure)
+        let is_partial = !self.can_read_all_records(desired, infrastructure)
             || infrastructure.hosts.iter().any(is_missing);
         if self.listed.is_none() && self.is_replication_enabled(desired) && is_partial {
             addresses.clear();
@@ -294,6 +294,14 @@ impl Groups {
         let mut volumes =
             volumes.iter().filter(|it| self.listed.is_none() || !retained_volumes.contains(*it));
         volumes.all(|host| self.is_reachable(host))
+    }
+
+    /// Whether no unreachable volume can have the only record of the latest ring document. Every
+    /// member records a document before it is committed, and a leader has all records of its shard.
+    fn can_read_all_records(&self, desired: &Desired, infrastructure: &Infrastructure) -> bool {
+        let has_quorum = |shard: &String| self.get(shard).is_some_and(|it| it.n_voters() > 1);
+        desired.shards.iter().all(has_quorum)
+            || infrastructure.volumes.iter().all(|host| self.is_reachable(host) || has_quorum(host))
     }
 
     fn listed_as(&self, shard: &str) -> Option<Incarnation> {

@@ -91,6 +91,8 @@ pub(crate) enum VolumeDecision {
 pub(crate) enum KeepReason {
     /// `whenReplaced` is `Retain`.
     Policy,
+    /// There is no ring document yet, so it is unknown which shards need the volume.
+    NoRing,
     /// Some shard has no quorum.
     NoQuorum,
     /// The pod could only run on the same node as another replica, or not at all.
@@ -112,6 +114,7 @@ impl VolumeDecision {
                         "spec.pvcRetentionPolicy.whenReplaced is Retain. Delete the PVC to \
                          replace the volume"
                     }
+                    KeepReason::NoRing => "the ring has not been recovered from the volumes yet",
                     KeepReason::NoQuorum => "a shard has lost quorum. Restore its pods first",
                     KeepReason::NoDestination => {
                         "no node without another replica can run its pod. Add a node, or repair \

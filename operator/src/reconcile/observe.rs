@@ -166,9 +166,12 @@ impl<'a> Reconcile<'a> {
             }
         }
         // Any volume may hold the latest ring document, so rebuilding it must wait for all of them.
-        let may_contact_shards =
-            has_ring(resource) || knows_ring(self.memory) || observed.all_volumes_have_address();
+        // Replica groups know which volumes they can do without.
         let groups = &hosting.replicas.groups;
+        let may_contact_shards = has_ring(resource)
+            || knows_ring(self.memory)
+            || groups.has_replicated_shards()
+            || observed.all_volumes_have_address();
         let addresses =
             if may_contact_shards { groups.addresses(cluster, observed) } else { BTreeMap::new() };
         let usable = self.memory.coordinator.take().filter(|it| it.is_usable(cluster, &token));

@@ -164,6 +164,9 @@ impl Healer {
         if view.cluster.spec.pvc_retention_policy.when_replaced == PvcRetention::Retain {
             return VolumeDecision::Keep(cause, KeepReason::Policy);
         }
+        if view.document.is_none() {
+            return VolumeDecision::Keep(cause, KeepReason::NoRing);
+        }
         let has_quorum = match self.quorum {
             Quorum::Present => true,
             // A brief interruption keeps a running timer, but must not start a new one.

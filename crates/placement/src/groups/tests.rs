@@ -160,6 +160,25 @@ fn a_shard_on_an_empty_volume_never_replaces_its_replica_group() {
 }
 
 #[test]
+fn the_ring_is_recovered_without_a_dead_host_once_every_shard_has_a_leader() {
+    let mut world = replicated();
+    world.document = None;
+    world.host(0).is_reachable = false;
+    assert_eq!(world.commands(0), NONE);
+    assert_eq!(world.address(1), None, "shard 0 has no leader yet");
+    world.state(2, 0).is_leader = true;
+    assert_eq!(world.commands(0), NONE);
+    assert_eq!(world.address(0).unwrap(), "10.0.0.2:0");
+
+    world.infrastructure.volumes.insert(shard(3));
+    assert!(world.address(1).is_some(), "the volume of a removed shard is not needed");
+    world.desired.shards.push(shard(3));
+    assert_eq!(world.address(1), None, "that volume may hold a shard without other replicas");
+    world.infrastructure.volumes.remove("demo-3");
+    assert!(world.address(1).is_some(), "a new shard is not needed either");
+}
+
+#[test]
 fn a_restored_cluster_prefers_a_lone_replica_only_after_the_loss_is_accepted() {
     let mut world = empty();
     world.document = None;
