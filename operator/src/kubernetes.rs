@@ -1,5 +1,6 @@
 //! Shell. Reads and writes a cluster's objects through the Kubernetes API.
 
+mod adoption;
 pub(crate) mod apply;
 pub(crate) mod cluster_id;
 pub(crate) mod owner;

@@ -14,9 +14,10 @@ use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use kube::{Client, Resource, ResourceExt};
+use serde_json::json;
 
-use super::owner;
 use super::watches::Watched;
+use super::{adoption, owner};
 use crate::build::Manifest;
 use crate::error::ReconcileError;
 use crate::error::api::is_conflict_or_gone;
@@ -109,6 +110,15 @@ async fn apply_one(
     };
     if let Some(found) = &found {
         owner::check(&display_name, found, &object.metadata)?;
+        let mut owners = found.owner_references.iter().flatten();
+        if !owners.any(|owner| object.owner_references().contains(owner)) {
+            match adopt(&api, &kind.kind, &name).await {
+                Err(error) if is_conflict_or_gone(&error) => return Ok(ApplyOutcome::Conflict),
+                result => {
+                    result.map_err(ReconcileError::context(format!("adopt {display_name}")))?;
+                }
+            }
+        }
     }
     let key = (kind.kind.clone(), name);
     let based_on = object.metadata.resource_version.take();
@@ -130,6 +140,17 @@ async fn apply_one(
         }
         Err(error) => Err(ReconcileError::context(format!("apply {display_name}"))(error)),
     }
+}
+
+/// Takes over the fields of an object that the cluster does not own yet.
+async fn adopt(api: &Api<DynamicObject>, kind: &str, name: &str) -> Result<(), kube::Error> {
+    // The caches omit managed fields.
+    let live = api.get_metadata(name).await?.metadata;
+    let entries = live.managed_fields.unwrap_or_default();
+    let Some(entries) = adoption::take_over(kind, &entries, FIELD_MANAGER) else { return Ok(()) };
+    let metadata = json!({ "resourceVersion": live.resource_version, "managedFields": entries });
+    let patch = Patch::Merge(json!({ "metadata": metadata }));
+    api.patch(name, &PatchParams::default(), &patch).await.map(drop)
 }
 
 impl Written {
