@@ -3179,8 +3179,8 @@ spec:
                 description: |-
                   The conditions Ready, Available, Progressing, Degraded and Rebalancing, plus Spread if
                   `copies` is 3, BackedUp with `backup`, Restored with `restore`, Tls with `tls`, Users with
-                  `auth.usersSecret`, and Colocated with `colocatedDatabases`. Reconciling and Stalled are
-                  present only while they are true.
+                  `auth.usersSecret`, and Colocated with `colocatedDatabases`. Reconciling, Stalled and
+                  StartedEmpty are present only while they are true.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API

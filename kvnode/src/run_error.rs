@@ -4,8 +4,11 @@ use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 
+use handoff::ClusterId;
 use shell::exit;
 use store::OpenError;
+
+use crate::ownership::VolumeError;
 
 /// The reason that a shard failed to start or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +65,16 @@ impl RunError {
             Self::AddressInUse { .. } | Self::Listen { .. } => exit::UNAVAILABLE,
             Self::Open(_) | Self::Refused(_) => exit::STORAGE,
             Self::Start(_) | Self::Ended { .. } => exit::FAILURE,
+        }
+    }
+
+    /// Returns the cluster that the data directory belongs to, if that is why it was refused.
+    #[must_use]
+    pub fn other_cluster(&self) -> Option<ClusterId> {
+        let Self::Refused(error) = self else { return None };
+        match error.downcast_ref()? {
+            VolumeError::OtherCluster { found, .. } => Some(*found),
+            _ => None,
         }
     }
 

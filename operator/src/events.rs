@@ -167,6 +167,9 @@ pub(crate) fn between(
     if let Some((_, false, new)) = changed(ConditionType::Spread) {
         events.push(warning(&new.reason, "Spread", &new.message));
     }
+    if let Some((_, true, new)) = changed(ConditionType::StartedEmpty) {
+        events.push(warning(&new.reason, "Bootstrap", &new.message));
+    }
     events.extend(of_backups(before, after).chain(of_security(before, after)));
     if let Some((_, is_true, new)) = changed(ConditionType::Restored)
         && (is_true || new.reason == reason::RESTORE_IGNORED)

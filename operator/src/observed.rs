@@ -9,9 +9,11 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crd::ExitReport;
 use crd::names::{
     CLUSTER_ID_LABEL, Component, STORAGE_HTTP_PORT, STORAGE_PEER_PORT, STORAGE_RESP_PORT,
 };
+use handoff::ClusterId;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodStatus};
 use kube::ResourceExt;
@@ -89,6 +91,8 @@ pub(crate) struct ObservedPod {
     pub(crate) is_started: bool,
     /// Why the pod cannot run: it is unschedulable, cannot pull its image, or keeps crashing.
     pub(crate) failure: Option<String>,
+    /// The other cluster that its volume belongs to, if that is why it has exited.
+    pub(crate) volume_cluster_id: Option<ClusterId>,
     pub(crate) node_name: Option<String>,
     /// The pod's zone, if Kubernetes labels pods with it.
     pub(crate) zone: Option<String>,
@@ -103,6 +107,8 @@ pub(crate) struct ObservedPvc {
     pub(crate) is_terminating: bool,
     /// Whether it has ever been bound to a volume.
     pub(crate) is_bound: bool,
+    /// Whether it asks for existing data: a snapshot, a clone, or a volume with certain labels.
+    pub(crate) has_source: bool,
     /// The value of the [`RETIRED`] annotation.
     pub(crate) retired_annotation: Option<String>,
     /// The requested size.
@@ -148,6 +154,7 @@ impl ObservedPod {
         // Ignore sidecars.
         let mut containers = status.container_statuses.iter().flatten();
         let container = containers.find(|one| one.name == Component::Storage.as_str());
+        let exit = container.filter(|one| one.started != Some(true)).and_then(exit_report);
         let runs = |one: &ContainerStatus| one.state.as_ref()?.running.as_ref().map(drop);
         Self {
             uid: pod.uid().unwrap_or_default(),
@@ -158,6 +165,7 @@ impl ObservedPod {
             is_running: container.and_then(runs).is_some(),
             is_started: container.is_some_and(|one| one.started == Some(true)),
             failure: pod_failure(status).filter(|_| !is_ready),
+            volume_cluster_id: exit.and_then(|report| report.volume_cluster_id),
             node_name: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
             zone: pod.labels().get(ZONE).cloned(),
         }
@@ -200,7 +208,10 @@ fn container_failure(container: &ContainerStatus) -> Option<String> {
     });
     if let Some(ended) = crash.filter(|_| container.restart_count >= CRASH_LOOP_RESTARTS) {
         let code = ended.exit_code;
-        return Some(format!("it keeps exiting with code {code}; see kubectl logs --previous"));
+        return Some(match exit_report(container) {
+            Some(report) => format!("it keeps exiting with code {code}: {}", report.error),
+            None => format!("it keeps exiting with code {code}; see kubectl logs --previous"),
+        });
     }
     let waiting = waiting?;
     let reason = waiting.reason.as_deref().filter(|reason| {
@@ -212,7 +223,19 @@ fn container_failure(container: &ContainerStatus) -> Option<String> {
     })
 }
 
+/// Returns what a storage container reported when it last exited. Older images report nothing.
+fn exit_report(container: &ContainerStatus) -> Option<ExitReport> {
+    let mut states = container.state.iter().chain(&container.last_state);
+    let ended = states.find_map(|state| state.terminated.as_ref())?;
+    serde_json::from_str(ended.message.as_ref()?).ok()
+}
+
 impl ObservedPvc {
+    /// Whether it has a volume, or waits for one that is not empty.
+    pub(crate) const fn may_hold_data(&self) -> bool {
+        self.is_bound || self.has_source
+    }
+
     pub(crate) fn of(pvc: &PersistentVolumeClaim) -> Self {
         let status = pvc.status.as_ref();
         let capacity = status.and_then(|status| status.capacity.as_ref()?.get("storage"));
@@ -224,6 +247,9 @@ impl ObservedPvc {
             resource_version: pvc.resource_version().unwrap_or_default(),
             is_terminating: pvc.metadata.deletion_timestamp.is_some(),
             is_bound: volume.is_some(),
+            has_source: pvc.spec.as_ref().is_some_and(|it| {
+                it.data_source.is_some() || it.data_source_ref.is_some() || it.selector.is_some()
+            }),
             retired_annotation: pvc.annotations().get(RETIRED).cloned(),
             size: requested_size(pvc),
             capacity: capacity.map(|size| size.0.clone()).unwrap_or_default(),
@@ -252,9 +278,9 @@ fn resize_error(pvc: &PersistentVolumeClaim) -> Option<String> {
 }
 
 impl ObservedState {
-    /// The names of the pods whose PVC is bound and not terminating.
+    /// The names of the pods whose PVC may hold data and is not terminating.
     pub(crate) fn pods_with_volume(&self) -> impl Iterator<Item = &String> {
-        let stays = |pvc: &ObservedPvc| pvc.is_bound && !pvc.is_terminating;
+        let stays = |pvc: &ObservedPvc| pvc.may_hold_data() && !pvc.is_terminating;
         self.pvcs.iter().filter(move |(_, pvc)| stays(pvc)).map(|(pod_name, _)| pod_name)
     }
 

@@ -201,12 +201,13 @@ impl<'a> View<'a> {
     }
 
     /// Returns the step that annotates a PVC for deletion, if its shard has retired, or if its
-    /// shard never joined and the PVC was created for this cluster.
+    /// shard never joined and the PVC was created empty for this cluster.
     fn retirement_step(&self, pod_name: &str) -> Option<Step<'a>> {
         let (pod_name, pvc) = self.observed.pvcs.get_key_value(pod_name)?;
         let retired = self.shard(pod_name).filter(|one| one.role == ShardRole::Retired);
         let incarnation = match retired {
             Some(status) => status.incarnation.clone()?,
+            None if pvc.has_source => return None,
             None if self.is_ours(pvc) && pvc.retired_annotation.is_none() => UNUSED.to_owned(),
             None => return None,
         };

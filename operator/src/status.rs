@@ -1,6 +1,7 @@
 //! Pure. Derives the status of a KvCluster from the observed state and the plan.
 
 mod colocation;
+mod recovery;
 mod replication;
 mod volumes;
 
@@ -84,6 +85,7 @@ impl View<'_> {
                 .into_iter()
                 .chain(spread)
                 .chain(colocated)
+                .chain(self.started_empty(before).map(|it| (ConditionType::StartedEmpty, it)))
                 .map(|(of, state)| state.condition(of, generation, before, now))
                 .collect(),
         };
@@ -291,7 +293,7 @@ impl View<'_> {
     /// Describes a problem that blocks scaling and will not resolve itself, or that endangers data.
     fn blocking_problem(&self) -> Option<String> {
         let is_member = |shard: &str| self.of_role(ShardRole::Member).any(|one| one.name == shard);
-        if let Some(why) = self.terminating_pvc_problem() {
+        if let Some(why) = self.terminating_pvc_problem().or_else(|| self.foreign_volumes()) {
             return Some(why);
         }
         let serves = |name: &str| is_member(name) && self.shard(name).is_some_and(|one| one.ready);
@@ -331,10 +333,10 @@ impl View<'_> {
         Some(format!("{pod} is not running: {}", self.observed.pods.get(pod)?.failure.as_ref()?))
     }
 
-    /// The first of these that exists: a pod failure, a reason from the coordinator, `otherwise`.
+    /// The first of these that exists: a pod failure, what the ring waits for, `otherwise`.
     fn waiting_reason_or(&self, otherwise: &str) -> String {
         let stuck = self.observed.pods.keys().find_map(|pod| self.pod_failure(pod));
-        let reason = || self.ring.reasons.first().cloned();
+        let reason = || self.unread_volumes().or_else(|| self.ring.reasons.first().cloned());
         stuck.or_else(reason).unwrap_or_else(|| otherwise.to_owned())
     }
 

@@ -116,7 +116,28 @@ Examples:
 pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
     logging::start(logging::FILTER, &Terminal::new())?;
     let arguments = std::env::args_os().skip(1).collect();
-    kvnode::run(&Config { arguments, ..configure(args)? }).map_err(failure)
+    let config = Config { arguments, ..configure(args)? };
+    let result = kvnode::run(&config);
+    #[cfg(feature = "kubernetes")]
+    if let Err(error) = &result {
+        report_exit(&config, error);
+    }
+    result.map_err(failure)
+}
+
+/// Leaves a fatal error in the pod's status, because the operator may not read logs.
+#[cfg(feature = "kubernetes")]
+fn report_exit(config: &Config, error: &RunError) {
+    // The container does not end with a replica, which its host restarts.
+    if config.replication.is_some() {
+        return;
+    }
+    // The file exists only in a pod. The error is logged in any case.
+    let file = std::fs::File::options().write(true).truncate(true).open(crd::ExitReport::PATH);
+    if let Ok(file) = file {
+        let report = crd::ExitReport::new(&error.to_string(), error.other_cluster());
+        let _ = serde_json::to_writer(file, &report);
+    }
 }
 
 /// Runs a host inside this process until `stop` is cancelled. `arguments` is the raw command line

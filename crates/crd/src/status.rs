@@ -78,8 +78,8 @@ pub struct KvClusterStatus {
     pub tls: Option<TlsStatus>,
     /// The conditions Ready, Available, Progressing, Degraded and Rebalancing, plus Spread if
     /// `copies` is 3, BackedUp with `backup`, Restored with `restore`, Tls with `tls`, Users with
-    /// `auth.usersSecret`, and Colocated with `colocatedDatabases`. Reconciling and Stalled are
-    /// present only while they are true.
+    /// `auth.usersSecret`, and Colocated with `colocatedDatabases`. Reconciling, Stalled and
+    /// StartedEmpty are present only while they are true.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -199,6 +199,8 @@ pub enum ConditionType {
     Users,
     /// Exactly the databases in `colocatedDatabases` are colocated.
     Colocated,
+    /// The cluster took over PVCs that turned out to be empty.
+    StartedEmpty,
     /// The cluster is serving and is in its desired state.
     Ready,
     /// The cluster is not ready, and the operator is working or waiting. Defined by kstatus.
@@ -222,6 +224,7 @@ impl ConditionType {
             Self::Tls => "Tls",
             Self::Users => "Users",
             Self::Colocated => "Colocated",
+            Self::StartedEmpty => "StartedEmpty",
             Self::Ready => "Ready",
             Self::Reconciling => "Reconciling",
             Self::Stalled => "Stalled",
@@ -279,6 +282,8 @@ pub mod condition_reasons {
     pub const SHARED_MACHINE: &str = "SharedMachine";
     /// Not Spread: losing one zone would make a shard unavailable.
     pub const SHARED_ZONE: &str = "SharedZone";
+    /// StartedEmpty: the PVCs had the ID of an earlier cluster, but none of its data.
+    pub const EMPTY_VOLUMES: &str = "EmptyVolumes";
     /// Rebalancing: data is moving between shards.
     pub const MOVING: &str = "Moving";
     /// Not Rebalancing: no data is moving.

@@ -86,8 +86,7 @@ impl Volume {
                     return Err(OpenError::Newer { path, found, supported: FORMAT }.into());
                 }
                 Some(HostFile { cluster: found, .. }) if found != *cluster => {
-                    let (found, expected) = (found.to_string(), cluster.to_string());
-                    VolumeError::OtherCluster { path, found, expected }
+                    VolumeError::OtherCluster { path, found, expected: *cluster }
                 }
                 Some(HostFile { host: found, .. }) if found != *name => {
                     VolumeError::OtherShard { path, found, expected: name.clone() }
@@ -223,6 +222,8 @@ mod tests {
         let load_error = |name, id| volume(dir.path(), name, id).load().unwrap_err().to_string();
         assert!(load_error("demo-1", 1).contains("belongs to shard demo-0"));
         assert!(load_error("demo-0", 9).contains("belongs to cluster"));
+        let foreign = volume(dir.path(), "demo-0", 9).load().unwrap_err();
+        assert_eq!(foreign.other_cluster(), Some(ClusterId(1)));
         own.store(&[("demo-2".into(), entry)].into()).unwrap();
         let written = fs::read_to_string(own.file()).unwrap();
         fs::write(own.file(), written.replace("true", "false")).unwrap();

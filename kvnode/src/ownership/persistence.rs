@@ -87,8 +87,7 @@ fn check_owner(
     let path = dir.to_owned();
     let found = decisions.cluster();
     if found != cluster {
-        let (found, expected) = (found.to_string(), cluster.to_string());
-        return Err(VolumeError::OtherCluster { path, found, expected });
+        return Err(VolumeError::OtherCluster { path, found, expected: cluster });
     }
     let found = &decisions.shard().name;
     if found != name {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use handoff::ClusterId;
 use shell::file_lock::FileLock;
 
 const LOCK_FILE: &str = "LOCK";
@@ -30,11 +31,11 @@ pub(crate) enum VolumeError {
     )]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{} belongs to cluster {found}, not to {expected}; choose the right directory, or an empty \
-         one",
+        "{} belongs to cluster {found}, not to {expected}; start it with that cluster ID, or \
+         choose the right directory",
         .path.display()
     )]
-    OtherCluster { path: PathBuf, found: String, expected: String },
+    OtherCluster { path: PathBuf, found: ClusterId, expected: ClusterId },
     #[error(
         "{} belongs to shard {found}, not to {expected}; choose the right directory, or an \
          empty one",

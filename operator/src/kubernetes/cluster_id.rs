@@ -1,10 +1,10 @@
 //! Shell. Assigns the cluster ID of a KvCluster: a new one, or the ID of the volumes that were
-//! retained when an earlier KvCluster of the same name was deleted.
+//! retained or restored from an earlier KvCluster of the same name.
 
 use std::collections::BTreeSet;
 
 use crd::KvCluster;
-use crd::names::CLUSTER_LABEL;
+use crd::names::{CLUSTER_ID_LABEL, CLUSTER_LABEL};
 use handoff::ClusterId;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Api, ListParams, Patch, PatchParams};
@@ -40,8 +40,7 @@ pub(crate) async fn assign(
             "waiting for the PVCs of an earlier KvCluster named {name} to be deleted"
         )));
     }
-    let retained = pvcs.iter().map(ObservedPvc::of).filter(|pvc| pvc.is_bound);
-    let retained: BTreeSet<String> = retained.filter_map(|pvc| pvc.cluster_id).collect();
+    let retained = retained_ids(&pvcs.items);
     let ids: Vec<&str> = retained.iter().map(String::as_str).collect();
     let id = match *ids {
         [] => parse(&uid.replace('-', ""))?,
@@ -49,7 +48,8 @@ pub(crate) async fn assign(
         _ => {
             return Err(ReconcileError::Failed(format!(
                 "the PVCs labeled {CLUSTER_LABEL}={name} belong to {} different clusters ({}); \
-                 delete the PVCs that you no longer need",
+                 correct their label {CLUSTER_ID_LABEL}, or delete those whose data you no longer \
+                 need",
                 ids.len(),
                 ids.join(", ")
             )));
@@ -61,6 +61,15 @@ pub(crate) async fn assign(
     }));
     clusters.patch_status(&name, &PatchParams::default(), &patch).await.map_err(failed())?;
     Ok(id)
+}
+
+/// Returns the IDs on the PVCs that may hold data or, failing that, on the others. Any PVC may yet
+/// be bound to a restored volume, and keeps its label if it gets an empty one.
+fn retained_ids(pvcs: &[PersistentVolumeClaim]) -> BTreeSet<String> {
+    let labeled = || pvcs.iter().map(ObservedPvc::of).filter(|pvc| pvc.cluster_id.is_some());
+    let has_data = labeled().any(|pvc| pvc.may_hold_data());
+    let deciding = labeled().filter(|pvc| pvc.may_hold_data() || !has_data);
+    deciding.filter_map(|pvc| pvc.cluster_id).collect()
 }
 
 /// Whether a PVC is terminating, or will be garbage-collected with an earlier KvCluster.
@@ -77,4 +86,26 @@ fn stored_id(cluster: &KvCluster) -> Option<&str> {
 fn parse(id: &str) -> Result<ClusterId, ReconcileError> {
     let invalid = || format!("`{id}` is not a valid cluster ID: expected 32 hexadecimal digits");
     id.parse().map_err(|_| ReconcileError::Failed(invalid()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn pvcs_pass_on_their_id_before_they_are_bound() {
+        let pvc = |id: &str, spec: Value| -> PersistentVolumeClaim {
+            let pvc = json!({ "metadata": { "labels": { CLUSTER_ID_LABEL: id } }, "spec": spec });
+            serde_json::from_value(pvc).unwrap()
+        };
+        let pvcs = [
+            pvc("pending", json!({})),
+            pvc("snapshot", json!({ "dataSource": { "kind": "VolumeSnapshot", "name": "s" } })),
+            pvc("bound", json!({ "volumeName": "v" })),
+        ];
+        let of_first = |n: usize| Vec::from_iter(retained_ids(&pvcs[..n])).join(" ");
+        assert_eq!([0, 1, 2, 3].map(of_first), ["", "pending", "snapshot", "bound snapshot"]);
+    }
 }

@@ -92,6 +92,17 @@ fn a_revision_counts_only_once_the_controller_has_seen_the_template() {
 }
 
 #[test]
+fn a_storage_pod_reports_why_it_exits() {
+    let report = json!(ExitReport::new("wrong volume", Some(ClusterId(9)))).to_string();
+    let ended = json!({ "terminated": { "exitCode": 74, "message": report } });
+    let mut status = container(2, &json!({}), &ended);
+    assert_eq!(pod(&status).failure.unwrap(), "it keeps exiting with code 74: wrong volume");
+    assert_eq!(pod(&status).volume_cluster_id, Some(ClusterId(9)));
+    status["containerStatuses"][0]["started"] = json!(true);
+    assert_eq!(pod(&status).volume_cluster_id, None);
+}
+
+#[test]
 fn a_pvc_is_summarized() {
     let pvc = json!({
         "metadata": {
@@ -120,6 +131,7 @@ fn a_pvc_is_summarized() {
         resource_version: "9".to_owned(),
         is_terminating: false,
         is_bound: true,
+        has_source: false,
         retired_annotation: Some("i".to_owned()),
         size: "1Gi".to_owned(),
         capacity: "512Mi".to_owned(),

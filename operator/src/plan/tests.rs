@@ -37,6 +37,17 @@ impl Case {
 }
 
 #[test]
+fn a_pvc_that_waits_for_its_snapshot_is_not_taken_for_unused() {
+    let mut case = stable_cluster(2);
+    let name = "data-demo-2".to_owned();
+    let pvc = ObservedPvc { name, is_bound: false, ..case.pvc("demo-1").clone() };
+    case.observed.pvcs.insert(pod_name(2), pvc);
+    case.check(2, 2, &["annotate retired PVC data-demo-2"]);
+    case.pvc("demo-2").has_source = true;
+    case.check(2, 2, &[]);
+}
+
+#[test]
 fn scaling_up_creates_pods_first() {
     let mut case = stable_cluster(3);
     case.check(3, 3, &[]);

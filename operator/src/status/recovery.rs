@@ -1,0 +1,143 @@
+//! Pure. The parts of the status that describe a start on the volumes of an earlier cluster.
+
+use std::collections::BTreeSet;
+
+use crd::names::{CLUSTER_ID_LABEL, CLUSTER_LABEL};
+use crd::{ConditionType, KvClusterStatus, PvcRetention, condition_reasons as reason};
+use handoff::ClusterId;
+
+use crate::condition::ConditionState;
+use crate::validate::ValidCluster;
+use crate::view::View;
+
+/// The term in which a ring is created. A recovered ring has a term above those on its volumes.
+const FIRST_TERM: u64 = 1;
+
+impl View<'_> {
+    /// Builds the condition `StartedEmpty` if a new ring was created under an earlier cluster's ID.
+    /// The condition stays, because nothing else would tell later that the data is missing.
+    pub(super) fn started_empty(&self, before: &KvClusterStatus) -> Option<ConditionState> {
+        let available = before.condition(ConditionType::Available);
+        let is_created = available.is_none_or(|it| it.reason == reason::BOOTSTRAPPING)
+            && self.document.is_some_and(|document| document.term == FIRST_TERM);
+        let is_unexpected = self.has_adopted_id() && self.cluster.spec.restore.is_none();
+        let is_known = before.condition(ConditionType::StartedEmpty).is_some();
+        (is_known || is_created && is_unexpected).then(|| {
+            let message = format!(
+                "the PVCs of cluster {} already existed but held no data, so the cluster started \
+                 empty. If you expected data, restore the volumes' contents or a backup",
+                self.cluster.id
+            );
+            ConditionState::yes(reason::EMPTY_VOLUMES, message)
+        })
+    }
+
+    /// Names the pods without which the ring cannot be recovered yet.
+    pub(super) fn unread_volumes(&self) -> Option<String> {
+        let unread = self.observed.pods_with_volume().filter(|it| self.observed.is_unreachable(it));
+        let unread: Vec<&str> = unread.map(String::as_str).collect();
+        (self.document.is_none() && self.has_adopted_id() && !unread.is_empty()).then(|| {
+            format!("waiting for {} to recover the ring from the volumes", unread.join(", "))
+        })
+    }
+
+    /// Describes volumes that keep a new cluster from starting because they have another ID.
+    pub(super) fn foreign_volumes(&self) -> Option<String> {
+        let ValidCluster { name, namespace, uid, id, spec, .. } = self.cluster;
+        let ids = self.foreign_ids();
+        let found = ids.first().filter(|_| self.document.is_none())?;
+        let would_delete_pvcs = spec.pvc_retention_policy.when_deleted == PvcRetention::Delete
+            || self.observed.pvcs.values().any(|pvc| pvc.owners.contains(uid));
+        let remedy = if ids.len() > 1 || !self.observed.replication.reachable.is_empty() {
+            "Others do not, so check which PersistentVolume each PVC is bound to".to_owned()
+        } else if would_delete_pvcs {
+            "To use that data, first set spec.pvcRetentionPolicy.whenDeleted to Retain".to_owned()
+        } else {
+            format!(
+                "To use that data, delete the KvCluster, run the following command, and create the \
+                 KvCluster again: kubectl label pvc --namespace {namespace} --selector \
+                 {CLUSTER_LABEL}={name} --overwrite {CLUSTER_ID_LABEL}={found}"
+            )
+        };
+        Some(format!("volumes hold the data of cluster {found}, not of {id}. {remedy}"))
+    }
+
+    /// The other IDs that pods have found on their volumes. Pods that were restored with their old
+    /// ID do not object, so the labels count too, unless one has the ID of this cluster.
+    fn foreign_ids(&self) -> BTreeSet<ClusterId> {
+        let pods = self.observed.pods.values();
+        let reported: BTreeSet<_> = pods.filter_map(|pod| pod.volume_cluster_id).collect();
+        let pvcs = self.observed.pvcs.values().filter(|pvc| !pvc.is_terminating);
+        let labeled = pvcs.filter_map(|pvc| pvc.cluster_id.as_ref()?.parse().ok());
+        let ids = if reported.is_empty() { labeled.collect() } else { reported };
+        if ids.contains(&self.cluster.id) { BTreeSet::new() } else { ids }
+    }
+
+    /// Whether the ID comes from existing PVCs. A new ID is the KvCluster's UID.
+    fn has_adopted_id(&self) -> bool {
+        self.cluster.uid.replace('-', "").parse().is_ok_and(|own: ClusterId| own != self.cluster.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::events;
+    use crate::status::Pending;
+    use crate::tests::{Case, at, stable_cluster};
+
+    fn status(case: &Case, before: &KvClusterStatus) -> KvClusterStatus {
+        case.view(|view| view.status(Pending::default(), before, &at(1)))
+    }
+
+    fn why_unready(case: &Case) -> String {
+        let status = status(case, &KvClusterStatus::default());
+        status.condition(ConditionType::Ready).unwrap().message.clone()
+    }
+
+    #[test]
+    fn a_new_ring_under_an_adopted_id_is_reported_once_and_remembered() {
+        for (uid, term, is_reported) in [(8, 1, true), (8, 2, false), (7, 1, false)] {
+            let mut case = stable_cluster(2);
+            case.cluster.uid = ClusterId(uid).to_string();
+            let mut document = case.document.take().unwrap();
+            let starting = status(&case, &KvClusterStatus::default());
+            document.term = term;
+            case.document = Some(document);
+            let started = status(&case, &starting);
+            let events = events::between(&starting, &started, None);
+            assert_eq!(events.iter().any(|it| it.reason == "EmptyVolumes"), is_reported);
+            case.document.as_mut().unwrap().term += 1;
+            assert_eq!(status(&case, &started), started);
+        }
+    }
+
+    #[test]
+    fn the_volumes_that_recovery_waits_for_are_named() {
+        let mut case = stable_cluster(2);
+        case.cluster.uid = ClusterId(8).to_string();
+        case.document = None;
+        case.observed.replication.reachable.insert("demo-0".to_owned(), 1);
+        case.pvc("demo-1").is_bound = false;
+        case.pvc("demo-1").has_source = true;
+        assert_eq!(why_unready(&case), "waiting for demo-1 to recover the ring from the volumes");
+    }
+
+    #[test]
+    fn recreating_the_cluster_is_advised_only_if_that_is_harmless_and_helps() {
+        let command = format!("--overwrite ringkv.dev/cluster-id={}", ClusterId(9));
+        let mut case = stable_cluster(1);
+        case.pod("demo-0").volume_cluster_id = Some(ClusterId(9));
+        assert_eq!(case.view(|view| view.foreign_volumes()), None, "the cluster has its own data");
+        case.document = None;
+        assert!(why_unready(&case).ends_with(&command));
+
+        case.pod("demo-0").volume_cluster_id = None;
+        case.pvc("demo-0").cluster_id = Some(ClusterId(9).to_string());
+        assert!(why_unready(&case).ends_with(&command));
+        case.pvc("demo-0").owners = vec![case.cluster.uid.clone()];
+        assert!(why_unready(&case).ends_with("whenDeleted to Retain"));
+        case.observed.replication.reachable.insert("demo-1".to_owned(), 1);
+        assert!(why_unready(&case).ends_with("each PVC is bound to"));
+    }
+}
