@@ -4,5 +4,6 @@ mod adoption;
 pub(crate) mod apply;
 pub(crate) mod cluster_id;
 pub(crate) mod owner;
+pub(crate) mod refusals;
 pub(crate) mod steps;
 pub(crate) mod watches;

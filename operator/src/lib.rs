@@ -17,6 +17,7 @@ mod metrics;
 mod observed;
 mod plan;
 mod quantity;
+mod quota;
 mod reconcile;
 mod replicas;
 mod runtime;

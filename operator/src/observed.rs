@@ -4,6 +4,7 @@ mod jobs;
 mod nodes;
 mod peers;
 mod replication;
+mod rollout;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,8 +24,10 @@ pub(crate) use self::jobs::{JobState, ObservedJob, ObservedJobs, SPEC_HASH};
 pub(crate) use self::nodes::{NodeHealth, ObservedNode, ZONE};
 pub(crate) use self::peers::{Activity, Peer};
 pub(crate) use self::replication::{ObservedGroup, ObservedReplication};
+pub(crate) use self::rollout::ObservedRollout;
 pub(crate) use self::volumes::{KeepReason, ObservedVolume, ReplacementCause, VolumeDecision};
 use crate::quantity::bytes;
+use crate::quota::Demand;
 
 /// The annotation on the PVC of a retired shard, which has left the ring and holds no data.
 /// Its value is the shard's incarnation (the ID of its volume), or `unused` if the shard never
@@ -54,6 +57,7 @@ pub(crate) struct ObservedState {
     pub(crate) are_routers_current: bool,
     /// The images of all storage pods and routers, including terminating ones.
     pub(crate) images: BTreeSet<String>,
+    pub(crate) rollout: ObservedRollout,
     /// Nodes by name. Empty if the operator may not read them.
     pub(crate) nodes: Arc<BTreeMap<String, ObservedNode>>,
     /// PersistentVolumes by pod name. Empty if the operator may not read them.
@@ -69,10 +73,15 @@ pub(crate) struct ObservedState {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ObservedStatefulSet {
+    pub(crate) uid: String,
     pub(crate) resource_version: Option<String>,
     pub(crate) replicas: i32,
     /// The revision of the current pod template, once the StatefulSet controller has observed it.
     pub(crate) update_revision: Option<String>,
+    /// The image in that template.
+    pub(crate) image: Option<String>,
+    /// What a quota would charge for a pod from that template.
+    pub(crate) demand: Demand,
     /// The size in the PVC template, which is immutable.
     pub(crate) pvc_size: Option<String>,
 }
@@ -82,6 +91,7 @@ pub(crate) struct ObservedStatefulSet {
 pub(crate) struct ObservedPod {
     pub(crate) uid: String,
     pub(crate) revision: String,
+    pub(crate) demand: Demand,
     pub(crate) is_ready: bool,
     pub(crate) is_terminating: bool,
     pub(crate) address: Option<String>,
@@ -135,10 +145,14 @@ impl ObservedStatefulSet {
         let status = set.status.as_ref();
         let status = status.filter(|status| status.observed_generation == metadata.generation);
         let pvc = spec.and_then(|spec| spec.volume_claim_templates.as_ref()?.first());
+        let template = spec.and_then(|spec| spec.template.spec.as_ref());
         Self {
+            uid: set.uid().unwrap_or_default(),
             resource_version: metadata.resource_version.clone(),
             replicas: spec.and_then(|spec| spec.replicas).unwrap_or(0),
             update_revision: status.and_then(|status| status.update_revision.clone()),
+            image: template.and_then(|spec| rollout::image(spec, Component::Storage)),
+            demand: template.map(Demand::of).unwrap_or_default(),
             pvc_size: pvc.map(requested_size),
         }
     }
@@ -159,6 +173,7 @@ impl ObservedPod {
         Self {
             uid: pod.uid().unwrap_or_default(),
             revision: pod.labels().get(REVISION_LABEL).cloned().unwrap_or_default(),
+            demand: pod.spec.as_ref().map(Demand::of).unwrap_or_default(),
             is_ready,
             is_terminating: pod.metadata.deletion_timestamp.is_some(),
             address: status.pod_ip.clone().filter(|_| !has_ended),

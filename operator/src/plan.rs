@@ -67,7 +67,18 @@ pub(crate) enum PodReplacement {
     Colocated(Vec<String>),
 }
 
-impl Step<'_> {
+impl<'a> Step<'a> {
+    /// If this step restarts a pod that could keep serving, returns that pod with its name.
+    const fn restart(&self) -> Option<(&'a str, &'a ObservedPod)> {
+        use PodReplacement::{Colocated, Outdated};
+        match *self {
+            Self::ReplacePod { pod_name, pod, why: Outdated | Colocated(_) } if pod.is_ready => {
+                Some((pod_name, pod))
+            }
+            _ => None,
+        }
+    }
+
     /// If this step moves a pod, returns that pod paired with each intended node or zone.
     pub(crate) fn moves(&self) -> Vec<(String, String)> {
         match self {
@@ -113,10 +124,36 @@ impl<'a> View<'a> {
         let steps = pvcs.flat_map(|(pod_name, pvc)| {
             [self.ownership_step(pod_name, pvc), self.pvc_step(pod_name, pvc, n_pods)]
         });
-        let pod_step =
-            self.healing_step().or_else(|| self.rollout_step()).or_else(|| self.spreading_step());
+        let is_held =
+            self.observed.rollout.restart_refusal.is_some() || self.unproven_image().is_some();
+        let pod_step = self.pod_step().filter(|step| !is_held || step.restart().is_none());
         let steps = steps.chain([mark, pod_step]).flatten().collect();
         Plan { members: self.members(), n_pods, steps, outdated_pods: self.outdated_pods().count() }
+    }
+
+    fn pod_step(&self) -> Option<Step<'a>> {
+        self.healing_step().or_else(|| self.rollout_step()).or_else(|| self.spreading_step())
+    }
+
+    /// The serving pod that is restarted now, provided that its successor can be expected to run.
+    pub(crate) fn next_restart(&self) -> Option<(&'a str, &'a ObservedPod)> {
+        self.pod_step()?.restart()
+    }
+
+    /// The image that storage pods are to be updated to, if no pod has become ready with it yet. A
+    /// router tries it at no cost, and fails as a storage pod would if the image does not exist, or
+    /// is too old for the cluster's formats or for TLS.
+    pub(crate) fn unproven_image(&self) -> Option<&'a String> {
+        let image = self.observed.stateful_set.as_ref()?.image.as_ref()?;
+        let is_proven = self.observed.rollout.proven_images.contains(image);
+        (!is_proven && self.outdated_pods().next().is_some()).then_some(image)
+    }
+
+    /// Whether the StatefulSet lacks a pod, other than one that waits for its PVC to be deleted.
+    pub(crate) fn is_pod_missing(&self) -> bool {
+        let n_pods = self.observed.stateful_set.as_ref().map_or(0, |set| set.replicas);
+        let mut pods = (0..n_pods).map(|ordinal| self.cluster.names().shard(ordinal));
+        pods.any(|pod| !self.observed.pods.contains_key(&pod) && !self.is_pvc_terminating(&pod))
     }
 
     /// The desired members of the ring. A shard with a retired or terminating PVC cannot join.

@@ -3,6 +3,7 @@
 mod colocation;
 mod recovery;
 mod replication;
+mod rollout;
 mod volumes;
 
 use crd::names::Component;
@@ -117,7 +118,10 @@ impl View<'_> {
         }
         let Some(pod) = self.observed.pods.get(&shard.name) else {
             let set = &self.cluster.name;
-            return format!("has no pod; see kubectl events --for statefulset/{set}");
+            return match &self.observed.rollout.failed_create {
+                Some(why) => format!("has no pod: {why}"),
+                None => format!("has no pod; see kubectl events --for statefulset/{set}"),
+            };
         };
         match (&pod.failure, &shard.error) {
             (Some(failure), _) => format!("is not running: {failure}"),
@@ -172,13 +176,7 @@ impl View<'_> {
             return ConditionState::yes(reason::SCALING, message);
         }
         if outdated_pods > 0 {
-            let all = self.observed.pods.len();
-            let mut message =
-                format!("{outdated_pods} of {all} storage pods still need to be updated");
-            if self.ring.shards.iter().any(|shard| shard.has_open_snapshot) {
-                message.push_str("; waiting for a backup or export to finish");
-            }
-            return ConditionState::yes(reason::ROLLING, message);
+            return ConditionState::yes(reason::ROLLING, self.rollout_progress(outdated_pods));
         }
         let set = self.observed.stateful_set.as_ref();
         if is_workload_stale || set.is_none_or(|set| set.update_revision.is_none()) {
@@ -299,9 +297,8 @@ impl View<'_> {
         let serves = |name: &str| is_member(name) && self.shard(name).is_some_and(|one| one.ready);
         let desired = self.cluster.shards().into_iter();
         let stuck = desired.filter(|shard| !serves(shard)).filter_map(|it| self.pod_failure(&it));
-        if let Some(stuck) =
-            joined(stuck.chain(self.observed.replication.rejections.iter().cloned()))
-        {
+        let stuck = stuck.chain(self.observed.replication.rejections.iter().cloned());
+        if let Some(stuck) = joined(stuck.chain(self.rollout_problem())) {
             return Some(stuck);
         }
         let is_starting = self.ring.shards.iter().any(|one| one.incarnation.is_none());

@@ -57,6 +57,11 @@ objects, so delete is granted only for resources that the operator deletes itsel
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [get, list, watch]
+# events: only they tell why a StatefulSet or a Job cannot create a pod. resourcequotas and
+# limitranges: a storage pod is not restarted if they would refuse its successor.
+- apiGroups: [""]
+  resources: [events, resourcequotas, limitranges]
+  verbs: [list]
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]

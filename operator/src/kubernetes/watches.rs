@@ -27,8 +27,8 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 use crate::observed::{
-    ObservedJob, ObservedJobs, ObservedPod, ObservedPvc, ObservedState, ObservedStatefulSet, Peer,
-    is_rolled_out,
+    ObservedJob, ObservedJobs, ObservedPod, ObservedPvc, ObservedRollout, ObservedState,
+    ObservedStatefulSet, Peer, is_rolled_out,
 };
 
 /// A KvCluster, guarded so that one that fails to parse does not break the watch for the others.
@@ -95,8 +95,9 @@ impl Watched {
         let set = self.stateful_sets.get(&ObjectRef::new(cluster).within(namespace));
         let routers = self.deployments.get(&ObjectRef::new(&names.router()).within(namespace));
         let is_rolled_out = routers.as_deref().is_some_and(is_rolled_out);
-        let routers = routers.and_then(|routers| routers.status.as_ref()?.available_replicas);
         let pods = of_cluster(&self.pods, namespace, cluster);
+        let rollout = ObservedRollout::of(routers.as_deref(), pods.iter().map(Arc::as_ref));
+        let routers = routers.and_then(|routers| routers.status.as_ref()?.available_replicas);
         // A Deployment that is only scaled keeps reporting that its rollout has finished.
         let is_router_pending = pods.iter().any(|pod| {
             pod.labels().get(COMPONENT_LABEL).is_some_and(|it| it == Component::Router.as_str())
@@ -124,6 +125,7 @@ impl Watched {
             routers_available: routers.unwrap_or(0),
             are_routers_current: is_rolled_out && !is_router_pending,
             images,
+            rollout,
             ..ObservedState::default()
         }
     }

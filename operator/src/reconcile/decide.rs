@@ -1,5 +1,6 @@
 //! Shell. The second phase of a reconcile: places replicas, reviews volumes, and plans. Those
-//! decisions are pure. Between them, this module measures the nodes that replicas might move to.
+//! decisions are pure. Between them, this module measures the nodes that replicas might move to,
+//! and finds out whether new pods are admitted.
 
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use super::context::Context;
 use super::observe::Observation;
 use super::{Reconcile, now};
 use crate::events;
+use crate::kubernetes::refusals;
 use crate::plan::Plan;
 use crate::replicas::hosting::{Hosting, new_group_id};
 use crate::view::View;
@@ -45,6 +47,11 @@ impl Reconcile<'_> {
         let room = capacity.measure(client, &view, valid_since).await;
         let stored = self.stored_status();
         observation.observed = replicas.review_volumes(view, room, &stored, since_boot(), &now());
+
+        observation.observed.rollout.failed_create =
+            Box::pin(refusals::of_missing_pod(client, observation.view())).await;
+        observation.observed.rollout.restart_refusal =
+            Box::pin(refusals::of_restart(client, observation.view())).await;
 
         let view = observation.view();
         Decisions { view, plan: view.plan(), commands, valid_since }

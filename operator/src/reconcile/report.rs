@@ -24,6 +24,9 @@ use crate::kubernetes::watches::{Cluster, api};
 use crate::replicas::hosting::Hosting;
 use crate::status::{rebalance_status, without_announcements};
 
+/// The delay before the next reconcile if it depends on events or quotas, which are not watched.
+const REFUSAL_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The status fields except the ring document, which is written only by compare-and-swap.
 static FIELDS: LazyLock<Vec<String>> = LazyLock::new(|| {
     KvClusterStatus::field_names().into_iter().filter(|field| field != "ring").collect()
@@ -47,8 +50,11 @@ impl Reconcile<'_> {
         self.context.metrics.replication.set(&name_of(self.object), view);
         let requeue = if needs_retry {
             Some(RETRY_DELAY)
+        } else if has_commands || replicas.is_waiting(*view) {
+            Some(POLL_INTERVAL)
         } else {
-            (has_commands || replicas.is_waiting(*view)).then_some(POLL_INTERVAL)
+            let is_held = view.observed.rollout.restart_refusal.is_some();
+            (is_held || view.is_pod_missing()).then_some(REFUSAL_INTERVAL)
         };
         Report { status, last_rebalance: view.ring.last_rebalance.clone(), requeue, error }
     }

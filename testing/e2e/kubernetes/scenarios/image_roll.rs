@@ -42,12 +42,14 @@ fn an_image_rolls_one_pod_at_a_time() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_broken_image_affects_one_pod_and_can_be_corrected() -> anyhow::Result<()> {
+fn a_broken_image_restarts_no_storage_pod_and_can_be_corrected() -> anyhow::Result<()> {
     scenario("broken-image", |namespace| {
         let cluster = Cluster::start(namespace, "demo", &small(3))?;
         let image = namespace.settings.image.clone();
         let watch = Watch::storage_pods(&cluster)?;
-        cluster.patch_spec(&json!({ "image": BROKEN_IMAGE }))?;
+        set_broken_image(&cluster)?;
+        wait_image(&cluster, &image)?;
+        cluster.kubectl.run(&["delete", "pod", "demo-2"])?;
         let broken = wait::until("a storage pod has the broken image", DETECTION_TIMEOUT, || {
             let pods = cluster.pods("node")?;
             let broken =
@@ -63,6 +65,16 @@ fn a_broken_image_affects_one_pod_and_can_be_corrected() -> anyhow::Result<()> {
         cluster.wait_routers()?;
         require_one_at_a_time(&watch.stop()?)
     })
+}
+
+/// Sets an image that does not exist, and waits until the operator holds back the rollout.
+pub(super) fn set_broken_image(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster.patch_spec(&json!({ "image": BROKEN_IMAGE }))?;
+    let held = cluster.wait("the rollout waits for a router", DETECTION_TIMEOUT, |resource| {
+        let conditions = resource["status"]["conditions"].to_string();
+        conditions.contains(&format!("once a router is ready with image {BROKEN_IMAGE}"))
+    });
+    held.map(drop)
 }
 
 /// Waits until every storage pod is ready and runs `image`.

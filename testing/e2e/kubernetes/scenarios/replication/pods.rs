@@ -13,7 +13,7 @@ use crate::harness::namespace::scenario;
 use crate::harness::pod::{self, has_condition};
 use crate::harness::wait;
 use crate::harness::watch::Watch;
-use crate::scenarios::image_roll::{BROKEN_IMAGE, image_of, wait_image};
+use crate::scenarios::image_roll::{BROKEN_IMAGE, image_of, set_broken_image, wait_image};
 
 /// An image on the test cluster that starts and does nothing.
 const SIDECAR_IMAGE: &str = "ringkv.test/pause:1";
@@ -62,7 +62,8 @@ fn a_pod_that_cannot_start_keeps_its_volume() -> anyhow::Result<()> {
         let Some(spec) = healing_spec(namespace, Volumes::Networked)? else { return Ok(()) };
         let mut fixture = Fixture::with_rate(namespace, &spec, LOW_RATE)?;
         let (cluster, audit) = (fixture.cluster.clone(), Audit::start(&fixture.cluster)?);
-        cluster.patch_spec(&json!({ "image": BROKEN_IMAGE }))?;
+        set_broken_image(&cluster)?;
+        cluster.kubectl.run(&["delete", "pod", "demo-2"])?;
         wait_pod(&cluster, "a pod has the mistyped image", |pod| image_of(pod) == BROKEN_IMAGE)?;
         let mut sidecar = json!({
             "name": "sidecar",

@@ -1,0 +1,93 @@
+//! Pure. The evidence on whether new pods can be created, and whether they will run.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crd::names::Component;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use kube::ResourceExt as _;
+
+use super::{ObservedPod, is_rolled_out};
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ObservedRollout {
+    /// The images with which a storage pod or a router is ready.
+    pub(crate) proven_images: BTreeSet<String>,
+    /// Why a router cannot run, by its image.
+    pub(crate) router_failures: BTreeMap<String, String>,
+    /// Why the routers' Deployment cannot create a pod, or that it has missed its deadline.
+    pub(crate) deployment_failure: Option<String>,
+    /// Why the StatefulSet cannot create a pod.
+    pub(crate) failed_create: Option<String>,
+    /// Why the next storage pod must not be restarted.
+    pub(crate) restart_refusal: Option<String>,
+}
+
+impl ObservedRollout {
+    /// Collects what the routers' Deployment and the cluster's pods tell.
+    pub(crate) fn of<'a>(
+        routers: Option<&Deployment>,
+        pods: impl IntoIterator<Item = &'a Pod>,
+    ) -> Self {
+        let mut rollout = Self { deployment_failure: routers.and_then(failure), ..Self::default() };
+        for pod in pods {
+            let Some(spec) = &pod.spec else { continue };
+            let observed = ObservedPod::of(pod);
+            let router = image(spec, Component::Router);
+            if observed.is_ready {
+                rollout.proven_images.extend(router.or_else(|| image(spec, Component::Storage)));
+            } else {
+                rollout.router_failures.extend(router.zip(observed.failure));
+            }
+        }
+        // An admission webhook may rewrite the images of pods, for example to those of a mirror.
+        let finished = routers.filter(|it| is_rolled_out(it));
+        let template = finished.and_then(|it| it.spec.as_ref()?.template.spec.as_ref());
+        rollout.proven_images.extend(template.and_then(|spec| image(spec, Component::Router)));
+        rollout
+    }
+}
+
+pub(super) fn image(pod: &PodSpec, component: Component) -> Option<String> {
+    pod.containers.iter().find(|it| it.name == component.as_str())?.image.clone()
+}
+
+fn failure(deployment: &Deployment) -> Option<String> {
+    let status = deployment.status.as_ref();
+    let status = status.filter(|it| it.observed_generation == deployment.metadata.generation)?;
+    let message = ["FailedCreate", "ProgressDeadlineExceeded"].into_iter().find_map(|reason| {
+        let mut conditions = status.conditions.iter().flatten();
+        conditions.find(|it| it.reason.as_deref() == Some(reason))?.message.as_ref()
+    })?;
+    Some(format!("Deployment {} is stuck: {message}", deployment.name_any()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn deployment(reason: &str) -> Deployment {
+        let template = json!({ "spec": { "containers": [{ "name": "router", "image": "new" }] } });
+        let status = json!({ "conditions": [{ "reason": reason, "message": "exceeded quota" }] });
+        let spec = json!({ "template": template });
+        from_value(json!({ "metadata": { "name": "r" }, "spec": spec, "status": status })).unwrap()
+    }
+
+    #[test]
+    fn an_image_is_proven_by_a_ready_pod_or_a_finished_rollout() {
+        let pods = [("router", "a", "True"), ("router", "b", "False"), ("backup", "c", "True")];
+        let pods: [Pod; 3] = pods.map(|(name, image, ready)| {
+            let spec = json!({ "containers": [{ "name": name, "image": image }] });
+            let status = json!({ "conditions": [{ "type": "Ready", "status": ready }] });
+            from_value(json!({ "spec": spec, "status": status })).unwrap()
+        });
+        let stuck = ObservedRollout::of(Some(&deployment("FailedCreate")), &pods);
+        assert_eq!(Vec::from_iter(stuck.proven_images), ["a"]);
+        assert_eq!(stuck.deployment_failure.unwrap(), "Deployment r is stuck: exceeded quota");
+        let finished = ObservedRollout::of(Some(&deployment("NewReplicaSetAvailable")), &pods);
+        assert_eq!(Vec::from_iter(finished.proven_images), ["a", "new"]);
+        assert_eq!(finished.deployment_failure, None);
+    }
+}
