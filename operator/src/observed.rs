@@ -8,6 +8,7 @@ mod rollout;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crd::ExitReport;
@@ -19,6 +20,7 @@ use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodStatus};
 use kube::ResourceExt;
 use shard_api::ShardAddresses;
+use shard_api::health::Findings;
 
 pub(crate) use self::jobs::{JobState, ObservedJob, ObservedJobs, SPEC_HASH};
 pub(crate) use self::nodes::{NodeHealth, ObservedNode, ZONE};
@@ -53,6 +55,10 @@ pub(crate) struct ObservedState {
     /// PVCs by pod name.
     pub(crate) pvcs: BTreeMap<String, ObservedPvc>,
     pub(crate) routers_available: i32,
+    /// The HTTP addresses of the routers that receive clients, by pod name.
+    pub(crate) routers: BTreeMap<String, SocketAddr>,
+    /// The problems that those routers report. They appear in the status, but affect no plan.
+    pub(crate) findings: Findings,
     /// Whether the routers' Deployment has finished its rollout.
     pub(crate) are_routers_current: bool,
     /// The images of all storage pods and routers, including terminating ones.
@@ -196,6 +202,13 @@ pub(crate) fn is_rolled_out(deployment: &Deployment) -> bool {
         && status.updated_replicas == spec.replicas
         && status.replicas == spec.replicas
         && conditions.any(|one| one.reason.as_deref() == Some("NewReplicaSetAvailable"))
+}
+
+/// Returns the name and HTTP address of a pod, if it is a router that receives clients.
+pub(crate) fn serving_router(pod: &Pod) -> Option<(String, SocketAddr)> {
+    let peer = Peer::of(pod).filter(|it| it.component == Component::Router)?;
+    let Activity::Serving(address) = peer.activity else { return None };
+    (peer.deadline.is_none() && ObservedPod::of(pod).is_ready).then_some((peer.name, address))
 }
 
 /// Returns why a pod cannot run, as the scheduler or kubelet reports it. Ignores transient states.

@@ -1,6 +1,7 @@
 //! Pure. Derives the status of a KvCluster from the observed state and the plan.
 
 mod colocation;
+mod health;
 mod recovery;
 mod replication;
 mod rollout;
@@ -147,6 +148,9 @@ impl View<'_> {
         if self.observed.routers_available == 0 {
             return ConditionState::no(reason::ROUTERS_UNAVAILABLE, NO_ROUTER);
         }
+        if let Some(outage) = self.outage() {
+            return ConditionState::no(outage.reason, outage.message);
+        }
         ConditionState::yes(reason::ALL_ARCS_SERVED, "all shards are serving")
     }
 
@@ -252,6 +256,9 @@ impl View<'_> {
         if let Some(unreachable) = self.unreachable_volumes() {
             return ConditionState::yes(reason::VOLUME_UNREACHABLE, unreachable);
         }
+        if let Some(outage) = self.outage() {
+            return outage;
+        }
         // During a rollout, the refusal may only say that the upgrade is not finished.
         let refused = self.colocated().filter(|it| it.reason == reason::COLOCATION_REFUSED);
         if let Some(it) = refused.filter(|_| self.is_rolled_out()) {
@@ -261,9 +268,7 @@ impl View<'_> {
             Some(it) if it.reason == reason::SHARED_MACHINE => {
                 ConditionState::yes(it.reason, &it.message)
             }
-            // `kubectl get` shows this message.
-            Some(it) => ConditionState::no(reason::AS_SPECIFIED, &it.message),
-            None => ConditionState::no(reason::AS_SPECIFIED, "no problems detected"),
+            shared_zone => ConditionState::no(reason::AS_SPECIFIED, self.warnings(shared_zone)),
         }
     }
 

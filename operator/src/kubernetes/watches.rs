@@ -28,7 +28,7 @@ use tokio::sync::Notify;
 
 use crate::observed::{
     ObservedJob, ObservedJobs, ObservedPod, ObservedPvc, ObservedRollout, ObservedState,
-    ObservedStatefulSet, Peer, is_rolled_out,
+    ObservedStatefulSet, Peer, is_rolled_out, serving_router,
 };
 
 /// A KvCluster, guarded so that one that fails to parse does not break the watch for the others.
@@ -104,6 +104,7 @@ impl Watched {
                 && pod.metadata.deletion_timestamp.is_none()
                 && pod.status.as_ref().and_then(|it| it.phase.as_deref()) == Some("Pending")
         });
+        let serving = pods.iter().filter_map(|pod| serving_router(pod)).collect();
         let running = pods.iter().filter(|pod| ObservedPod::of(pod).address.is_some());
         let containers = running.flat_map(|pod| pod.spec.iter().flat_map(|spec| &spec.containers));
         let ours = [Component::Storage, Component::Router].map(Component::as_str);
@@ -123,6 +124,7 @@ impl Watched {
             pods: pods.map(|pod| (pod.name_any(), ObservedPod::of(&pod))).collect(),
             pvcs: pvcs.collect(),
             routers_available: routers.unwrap_or(0),
+            routers: serving,
             are_routers_current: is_rolled_out && !is_router_pending,
             images,
             rollout,

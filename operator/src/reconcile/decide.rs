@@ -36,7 +36,8 @@ impl Reconcile<'_> {
         hosting: &mut Hosting,
     ) -> Decisions<'a> {
         let Context { client, infrastructure, .. } = self.context;
-        let Hosting { replicas, capacity, .. } = hosting;
+        let Hosting { replicas, capacity, health, .. } = hosting;
+        observation.observed.findings = health.findings();
         let view = observation.view();
         let accepted = &observation.accepted_losses;
         let (placed, commands) = replicas.place_replicas(view, accepted, new_group_id);

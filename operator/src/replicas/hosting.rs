@@ -1,4 +1,5 @@
 //! Shell. Watches the storage pods of one cluster as hosts of replicas, and sends them commands.
+//! Also watches the routers for the problems that clients experience.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,6 +11,7 @@ use handoff::ClusterId;
 use kube::runtime::reflector::ObjectRef;
 use net::Tls;
 use ring::RingDocument;
+use shard_api::health::HealthWatch;
 use shard_api::{ClientError, HostCommand, HostOperation, HostWatch, Secret, ShardClient, Token};
 use shell::clock::{Clock as _, SystemClock, since_boot};
 use shell::rng::{OsRng, Rng as _};
@@ -34,6 +36,7 @@ const INSUFFICIENT_STORAGE: u16 = 507;
 pub(crate) struct Hosting {
     pub(crate) replicas: ReplicaState,
     pub(crate) capacity: Capacity,
+    pub(crate) health: HealthWatch,
     /// The settings it was started with. Changing them requires a restart.
     settings: (ClusterId, Secret),
     watch: HostWatch,
@@ -61,11 +64,18 @@ impl Hosting {
             .await
             .is_ok();
         let object = ObjectRef::new(&cluster.name).within(&cluster.namespace);
+        let health = HealthWatch::start();
+        tokio::spawn(trigger_on_change(
+            health.subscribe(),
+            MIN_TRIGGER_INTERVAL,
+            object.clone(),
+            triggers.clone(),
+        ));
         tokio::spawn(trigger_on_change(reports, MIN_TRIGGER_INTERVAL, object, triggers));
         let client = ShardClient::new(MAX_WAIT).with_token(Some(&fixed)).with_tls(tls.clone());
         let (replicas, capacity) = (ReplicaState::new(status), Capacity::default());
         let settings = (cluster.id, token.clone());
-        Self { replicas, capacity, settings, watch, client }
+        Self { replicas, capacity, health, settings, watch, client }
     }
 
     pub(crate) fn is_usable(&self, cluster: &ValidCluster, token: &Secret) -> bool {
@@ -74,6 +84,7 @@ impl Hosting {
 
     /// Updates the set of watched pods, and records their latest reports.
     pub(crate) fn observe(&mut self, observed: &ObservedState, document: Option<&RingDocument>) {
+        self.health.set_routers(observed.routers.clone());
         self.watch.follow(&pods(observed));
         let hosts = self.watch.subscribe().borrow().clone();
         self.replicas.observe_hosts(hosts, observed, document, since_boot());

@@ -1,5 +1,6 @@
 use rebalance::{LostVolume, Status};
 use shard_api::SyncState;
+use shard_api::health::{Kind, Outage};
 
 use super::*;
 use crate::error::ReconcileError;
@@ -75,6 +76,18 @@ fn unreadable_data_degrades_the_cluster() {
     let message = "demo-1: store/engine/1/tables/5 cannot be read";
     assert_eq!(status.conditions[2].message, message);
     assert!(status.servers[1].ready && status.servers[1].error.is_some());
+}
+
+#[test]
+fn a_cluster_whose_routers_refuse_commands_is_not_ready() {
+    let mut case = stable_cluster(2);
+    case.observed.findings.warning = Some("almost full".to_owned());
+    assert_eq!(case.assert_status("Running", &[]).conditions[2].message, "almost full");
+    case.observed.findings.outage = Some(Outage { kind: Kind::DiskFull, message: "full".into() });
+    let status =
+        case.assert_status("DiskFull", &["Available=False DiskFull", "Degraded=True DiskFull"]);
+    let ready = status.condition(ConditionType::Ready).unwrap();
+    assert_eq!([&ready.status, &ready.message], ["False", "full"]);
 }
 
 #[test]

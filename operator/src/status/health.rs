@@ -1,0 +1,27 @@
+//! Pure. The parts of the status that repeat what the routers report, and other warnings.
+
+use crd::condition_reasons as reason;
+use shard_api::health::{Kind, Outage};
+
+use super::joined;
+use crate::condition::ConditionState;
+use crate::view::View;
+
+impl View<'_> {
+    /// Builds `Degraded` if a router is refusing commands.
+    pub(super) fn outage(&self) -> Option<ConditionState> {
+        let Outage { kind, message } = self.observed.findings.outage.as_ref()?;
+        let reason = match kind {
+            Kind::DiskFull => reason::DISK_FULL,
+            _ => reason::COMMANDS_FAILING,
+        };
+        Some(ConditionState::yes(reason, message))
+    }
+
+    /// The message of a cluster that is not degraded, which `kubectl get` shows.
+    pub(super) fn warnings(&self, shared_zone: Option<&ConditionState>) -> String {
+        let reported = self.observed.findings.warning.iter();
+        let all = reported.chain(shared_zone.map(|it| &it.message)).cloned();
+        joined(all).unwrap_or_else(|| "no problems detected".to_owned())
+    }
+}
