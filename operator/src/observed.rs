@@ -18,6 +18,7 @@ use crd::names::{
 use handoff::ClusterId;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use shard_api::ShardAddresses;
 use shard_api::health::Findings;
@@ -44,6 +45,9 @@ const EXTERNAL_EXIT_CODES: [i32; 3] = [0, 137, 255];
 /// The finalizer that Kubernetes removes from a PVC once no pod uses it.
 const PVC_PROTECTION: &str = "kubernetes.io/pvc-protection";
 
+/// The kubelet replaces the API token of a pod within this many seconds.
+const TOKEN_LIFETIME: i64 = 3_600;
+
 const REVISION_LABEL: &str = "controller-revision-hash";
 
 /// The observed state of one cluster, apart from the KvCluster itself.
@@ -64,6 +68,8 @@ pub(crate) struct ObservedState {
     /// The images of all storage pods and routers, including terminating ones.
     pub(crate) images: BTreeSet<String>,
     pub(crate) rollout: ObservedRollout,
+    /// The components that have a pod whose API token has been revoked.
+    pub(crate) revoked_tokens: Vec<Component>,
     /// Nodes by name. Empty if the operator may not read them.
     pub(crate) nodes: Arc<BTreeMap<String, ObservedNode>>,
     /// PersistentVolumes by pod name. Empty if the operator may not read them.
@@ -209,6 +215,16 @@ pub(crate) fn serving_router(pod: &Pod) -> Option<(String, SocketAddr)> {
     let peer = Peer::of(pod).filter(|it| it.component == Component::Router)?;
     let Activity::Serving(address) = peer.activity else { return None };
     (peer.deadline.is_none() && ObservedPod::of(pod).is_ready).then_some((peer.name, address))
+}
+
+/// Whether a pod may still have the token of an earlier ServiceAccount with the name of this one.
+/// `now` is in Unix seconds.
+pub(crate) fn has_revoked_token(pod: &Pod, account: &ObjectMeta, now: i64) -> bool {
+    let created = &account.creation_timestamp;
+    pod.spec.as_ref().is_some_and(|spec| spec.service_account_name == account.name)
+        && pod.metadata.deletion_timestamp.is_none()
+        && pod.metadata.creation_timestamp < *created
+        && created.as_ref().is_some_and(|time| now < time.0.as_second() + TOKEN_LIFETIME)
 }
 
 /// Returns why a pod cannot run, as the scheduler or kubelet reports it. Ignores transient states.

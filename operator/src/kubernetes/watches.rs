@@ -18,6 +18,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::jiff::Timestamp;
 use kube::api::Api;
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::{self, ObjectRef, Store};
@@ -28,7 +29,7 @@ use tokio::sync::Notify;
 
 use crate::observed::{
     ObservedJob, ObservedJobs, ObservedPod, ObservedPvc, ObservedRollout, ObservedState,
-    ObservedStatefulSet, Peer, is_rolled_out, serving_router,
+    ObservedStatefulSet, Peer, has_revoked_token, is_rolled_out, serving_router,
 };
 
 /// A KvCluster, guarded so that one that fails to parse does not break the watch for the others.
@@ -104,6 +105,12 @@ impl Watched {
                 && pod.metadata.deletion_timestamp.is_none()
                 && pod.status.as_ref().and_then(|it| it.phase.as_deref()) == Some("Pending")
         });
+        let now = Timestamp::now().as_second();
+        let mut revoked_tokens = vec![Component::Storage, Component::Router];
+        revoked_tokens.retain(|component| {
+            let account = self.metadata("ServiceAccount", namespace, &names.account(*component));
+            account.is_some_and(|it| pods.iter().any(|pod| has_revoked_token(pod, &it, now)))
+        });
         let serving = pods.iter().filter_map(|pod| serving_router(pod)).collect();
         let running = pods.iter().filter(|pod| ObservedPod::of(pod).address.is_some());
         let containers = running.flat_map(|pod| pod.spec.iter().flat_map(|spec| &spec.containers));
@@ -128,6 +135,7 @@ impl Watched {
             are_routers_current: is_rolled_out && !is_router_pending,
             images,
             rollout,
+            revoked_tokens,
             ..ObservedState::default()
         }
     }

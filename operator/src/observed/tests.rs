@@ -1,6 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::tests::at;
 
 fn pod(status: &Value) -> ObservedPod {
     let pod = json!({
@@ -100,6 +101,19 @@ fn a_storage_pod_reports_why_it_exits() {
     assert_eq!(pod(&status).volume_cluster_id, Some(ClusterId(9)));
     status["containerStatuses"][0]["started"] = json!(true);
     assert_eq!(pod(&status).volume_cluster_id, None);
+}
+
+#[test]
+fn recreating_a_service_account_revokes_tokens_until_they_are_renewed() {
+    let metadata = |name: &str, second| json!({ "name": name, "creationTimestamp": at(second) });
+    let pod = json!({ "metadata": metadata("pod", 5), "spec": { "serviceAccountName": "a" } });
+    let pod: Pod = serde_json::from_value(pod).unwrap();
+    for (name, created, age, is_revoked) in
+        [("a", 6, 1, true), ("a", 5, 1, false), ("b", 6, 1, false), ("a", 6, TOKEN_LIFETIME, false)]
+    {
+        let account: ObjectMeta = serde_json::from_value(metadata(name, created)).unwrap();
+        assert_eq!(has_revoked_token(&pod, &account, created + age), is_revoked);
+    }
 }
 
 #[test]

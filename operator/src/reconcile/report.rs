@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::act::Outcome;
 use super::context::{name_of, revision_of};
 use super::decide::Decisions;
-use super::{POLL_INTERVAL, RETRY_DELAY, Reconcile, Report, now};
+use super::{BLOCKED_INTERVAL, POLL_INTERVAL, RETRY_DELAY, Reconcile, Report, now};
 use crate::error::ReconcileError;
 use crate::error::api::is_conflict_or_gone;
 use crate::events;
@@ -52,9 +52,11 @@ impl Reconcile<'_> {
             Some(RETRY_DELAY)
         } else if has_commands || replicas.is_waiting(*view) {
             Some(POLL_INTERVAL)
+        } else if view.observed.rollout.restart_refusal.is_some() || view.is_pod_missing() {
+            Some(REFUSAL_INTERVAL)
         } else {
-            let is_held = view.observed.rollout.restart_refusal.is_some();
-            (is_held || view.is_pod_missing()).then_some(REFUSAL_INTERVAL)
+            // No event tells when this warning expires.
+            (!view.observed.revoked_tokens.is_empty()).then_some(BLOCKED_INTERVAL)
         };
         Report { status, last_rebalance: view.ring.last_rebalance.clone(), requeue, error }
     }

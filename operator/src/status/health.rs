@@ -1,6 +1,7 @@
 //! Pure. The parts of the status that repeat what the routers report, and other warnings.
 
 use crd::condition_reasons as reason;
+use crd::names::Component;
 use shard_api::health::{Kind, Outage};
 
 use super::joined;
@@ -22,6 +23,22 @@ impl View<'_> {
     pub(super) fn warnings(&self, shared_zone: Option<&ConditionState>) -> String {
         let reported = self.observed.findings.warning.iter();
         let all = reported.chain(shared_zone.map(|it| &it.message)).cloned();
-        joined(all).unwrap_or_else(|| "no problems detected".to_owned())
+        let tokens = self.observed.revoked_tokens.iter().map(|it| self.describe_revocation(*it));
+        joined(all.chain(tokens)).unwrap_or_else(|| "no problems detected".to_owned())
+    }
+
+    fn describe_revocation(&self, component: Component) -> String {
+        let names = self.cluster.names();
+        let workload = match component {
+            Component::Router => format!("deployment/{}", names.router()),
+            _ => format!("statefulset/{}", self.cluster.name),
+        };
+        format!(
+            "ServiceAccount {} was recreated, so for up to an hour its pods may miss changes to \
+             the cluster. To renew their tokens now: kubectl rollout restart {workload} \
+             --namespace {}",
+            names.account(component),
+            self.cluster.namespace
+        )
     }
 }
