@@ -17,6 +17,7 @@ mod monitoring;
 mod operator_upgrade;
 mod partition;
 mod plugin;
+mod recovery;
 mod replication;
 mod revert;
 mod scaling;

@@ -33,7 +33,7 @@ const LOW_RATE: u32 = 100;
 
 /// How a volume behaves when its pod is rescheduled.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Volumes {
+pub(super) enum Volumes {
     /// The volume stays on its node, as on kind or with local disks.
     NodeBound,
     /// The volume follows the pod, as a network disk does.
@@ -69,7 +69,10 @@ pub(super) fn spec(namespace: &Namespace) -> Value {
 /// Like [`spec`], with the shortest `replaceAfterSeconds` and the given kind of volumes. Returns
 /// `None` if the Kubernetes cluster has no such volumes. The only router runs on the operator's
 /// node, which stays up.
-fn healing_spec(namespace: &Namespace, volumes: Volumes) -> anyhow::Result<Option<Value>> {
+pub(super) fn healing_spec(
+    namespace: &Namespace,
+    volumes: Volumes,
+) -> anyhow::Result<Option<Value>> {
     let settings = namespace.settings;
     let class = match volumes {
         Volumes::NodeBound if settings.kind.is_some() => "standard",
