@@ -72,7 +72,7 @@ impl<'a> Reconcile<'a> {
             Ok(resource) if !resource.spec.paused => return Ok(resource),
             Ok(_) => ReconcileError::Paused,
             Err(invalid) => ReconcileError::InvalidSpec(format!(
-                "cannot parse the KvCluster: {invalid}; fix or delete it"
+                "cannot parse the KvCluster: {invalid}; correct it with kubectl edit"
             )),
         };
         (self.memory.coordinator, self.memory.hosting) = (None, None);

@@ -161,9 +161,6 @@ impl Healer {
         countdown: &Countdown,
         is_announced: bool,
     ) -> VolumeDecision {
-        if view.cluster.spec.pvc_retention_policy.when_replaced == PvcRetention::Retain {
-            return VolumeDecision::Keep(cause, KeepReason::Policy);
-        }
         if view.document.is_none() {
             return VolumeDecision::Keep(cause, KeepReason::NoRing);
         }
@@ -175,6 +172,10 @@ impl Healer {
         };
         if !has_quorum {
             return VolumeDecision::Keep(cause, KeepReason::NoQuorum);
+        }
+        // This reason advises deleting the PVC by hand, which is safe only with a quorum.
+        if view.cluster.spec.pvc_retention_policy.when_replaced == PvcRetention::Retain {
+            return VolumeDecision::Keep(cause, KeepReason::Policy);
         }
         let needs_destination = match cause {
             // No data is left to keep, and no autoscaler would add a node for the old PVC.

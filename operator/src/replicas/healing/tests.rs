@@ -154,6 +154,17 @@ fn pods_that_reject_the_operators_certificate_keep_their_volumes() {
 }
 
 #[test]
+fn deleting_a_pvc_is_not_advised_without_a_quorum_or_a_ring() {
+    let mut fixture = unreachable_node();
+    fixture.case.cluster.spec.pvc_retention_policy.when_replaced = PvcRetention::Retain;
+    fixture.set_leader(None);
+    fixture.case.set_replicas_on("demo-2", SyncState::Unreachable);
+    assert_eq!(fixture.run(1), "keep NoQuorum");
+    fixture.case.document = None;
+    assert_eq!(fixture.run(1), "keep NoRing");
+}
+
+#[test]
 fn the_timer_restarts_when_quorum_returns() {
     let mut fixture = unreachable_node();
     fixture.run(30);
