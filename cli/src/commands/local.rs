@@ -26,6 +26,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::BoolishValueParser;
 use handoff::ClusterId;
 use rebalance::{FileRingStore, RingStore as _};
 use ring::{DatabaseSet, Placement};
@@ -72,9 +73,12 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     bind: IpAddr,
     /// Require TLS on both ports, with tls.crt and tls.key from this directory, and client
-    /// certificates if it has client-ca.crt; the files are reloaded when they change
-    #[arg(long, value_name = "DIR")]
+    /// certificates if it has client-ca.crt; the files are reloaded when they change [saved]
+    #[arg(long, value_name = "DIR", value_parser = absolute)]
     tls_dir: Option<PathBuf>,
+    /// Remove the saved TLS requirement
+    #[arg(long, conflicts_with = "tls_dir")]
+    no_tls: bool,
     /// File with the client password, reread at each login [default: no password; saved]
     #[arg(long, value_name = "FILE", value_parser = absolute)]
     password_file: Option<PathBuf>,
@@ -113,18 +117,22 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     max_bytes_per_second: Option<u64>,
     /// Run the router and each shard in separate, supervised processes, at some cost in throughput
-    #[arg(long, visible_alias = "apart")]
-    separate_processes: bool,
+    /// [default: false; saved]
+    #[arg(long, visible_alias = "apart", value_name = "BOOL", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new())]
+    separate_processes: Option<bool>,
     /// Replication factor, 1 or 3; with 3, each replica runs in its own process [default: 1; saved]
     #[arg(long, visible_alias = "copies", value_name = "N", value_parser = replication_factor)]
     replication_factor: Option<u16>,
-    /// How long a replica may be missing before it is replaced on another host
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-    #[arg(value_parser = clap::value_parser!(u32).range(3..))]
-    replace_after: u32,
+    /// How long a replica may be missing before it is replaced on another host [default: 600;
+    /// saved]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(3..))]
+    replace_after: Option<u32>,
     /// Use leader leases; set to false if the clock can stop while the machine is paused, and every
     /// command waits for a quorum instead [default: true; saved]
     #[arg(long, value_name = "BOOL", hide_possible_values = true)]
+    #[arg(value_parser = BoolishValueParser::new())]
     leases: Option<bool>,
     #[command(flatten)]
     limits: Limits,
@@ -159,6 +167,9 @@ const MAX_SHARDS: usize = 64;
 
 /// Default client limit of the router. It is lowered if the open-file limit requires it.
 const MAX_CLIENTS: usize = 10_000;
+
+/// The default of `--replace-after`, in seconds.
+const REPLACE_AFTER: u32 = 600;
 
 /// Minimum transfer rate in bytes per second. A slower rebalance would take impractically long.
 const MIN_RATE: u64 = 1_024;
@@ -203,7 +214,6 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     logging::start(LOG_FILTER, &terminal)?;
 
     check_databases(args)?;
-    let public_tls = args.tls_dir.as_deref().map(PublicTls::open).transpose()?;
     let data = DataDir::open(&args.data)?;
     let new_id = ClusterId(OsRng.next_u128());
     let Settings { mut cluster, is_new, notes } =
@@ -211,6 +221,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     for note in notes.into_iter().chain(cluster.limits.notes()) {
         terminal.eprintln(&format!("note: {note}"));
     }
+    let public_tls = open_tls(args, &data, &cluster)?;
     check_hosts(cluster.desired.len(), cluster.replication_factor).map_err(|reason| {
         let remedy = if is_new {
             "use --shards 3"
@@ -245,7 +256,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     let certificates = Certificates::open(public_tls, &data, cluster.cluster_id, &terminal)?;
 
     scheduling::use_batch_scheduling();
-    let mode = match args.separate_processes || cluster.replication_factor > 1 {
+    let mode = match cluster.separate_processes || cluster.replication_factor > 1 {
         true => ProcessMode::ChildProcesses,
         false => ProcessMode::InProcess(SharedResources::new(scheduling::router_threads())),
     };
@@ -259,7 +270,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
         certificates,
         mode,
         hash_tags: !args.without_hash_tags,
-        replace_after: Duration::from_secs(args.replace_after.into()),
+        replace_after: Duration::from_secs(cluster.replace_after.unwrap_or(REPLACE_AFTER).into()),
         terminal,
     };
     block_on(supervisor::run(data, cluster, options))
@@ -272,6 +283,27 @@ fn check_databases(args: &LocalArgs) -> Result<(), Failure> {
         )));
     }
     Ok(())
+}
+
+/// Opens the TLS directory, if any. A release that did not save its path has left the internal
+/// certificate as the only sign that the cluster requires TLS.
+fn open_tls(
+    args: &LocalArgs,
+    data: &DataDir,
+    cluster: &ClusterFile,
+) -> Result<Option<PublicTls>, Failure> {
+    match &cluster.tls_dir {
+        Some(dir) if args.tls_dir.is_some() => PublicTls::open(dir).map(Some),
+        Some(dir) => PublicTls::open(dir).map(Some).map_err(|failure| {
+            Failure::unavailable(format!("the saved {failure}; to turn TLS off, pass --no-tls"))
+        }),
+        None if !args.no_tls && data.internal_tls().join(tls::KEY_FILE).exists() => {
+            Err(Failure::usage(
+                "this cluster last ran with TLS; pass --tls-dir to keep it, or --no-tls",
+            ))
+        }
+        None => Ok(None),
+    }
 }
 
 fn open_secrets(

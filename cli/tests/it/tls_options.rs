@@ -73,7 +73,9 @@ fn each_error_names_the_option_that_is_missing() {
     let mut cluster = setup.start("--tls-dir certs --users-file users", &[]);
     let url = format!("--url https://localhost:{}", cluster.http);
     let target = format!("rediss://localhost:{}", cluster.resp);
-    assert!(cluster.output().contains(&format!("ringkv status {url} {CA} ")));
+    let ca_file = setup.path("certs/ca.crt").canonicalize().unwrap();
+    let hint = format!("ringkv status {url} --ca-file {} ", ca_file.display());
+    assert!(cluster.output().contains(&hint), "{}", cluster.output());
     let status = format!("status {url}");
     let export = format!("export dump.rdb {url}");
     let bench = format!("bench --clients 2 --requests 4 --value-size 1m --target {target}");
@@ -119,15 +121,21 @@ fn each_error_names_the_option_that_is_missing() {
 }
 
 #[test]
-fn a_restart_keeps_the_users_but_takes_tls_only_from_its_option() {
+fn a_restart_keeps_the_users_and_tls_until_they_are_removed() {
     let setup = Setup::new();
     let mut cluster = setup.start("--tls-dir certs --apart", &[("RINGKV_USERS_FILE", "users")]);
     let refusal = http(cluster.coordinator, "GET", "/membership").unwrap();
     assert!(refusal.contains("TLS required"), "{refusal}");
     cluster.stop().unwrap();
 
+    let mut cluster = setup.start("", &[]);
+    setup.check(&format!("status --url {} {ADMIN}", cluster.url()), 1, &["requires TLS"]);
+    cluster.stop().unwrap();
+    fs::rename(setup.path("certs"), setup.path("moved")).unwrap();
+    setup.check("local --data data", 69, &["the saved --tls-dir", "--no-tls"]);
+
     let variables = [("RINGKV_TLS_DIR", "certs"), ("RINGKV_INTERNAL_TLS_DIR", "certs")];
-    let mut cluster = setup.start("", &variables);
+    let mut cluster = setup.start("--no-tls", &variables);
     let output = cluster.output();
     assert!(output.contains("ignoring RINGKV_TLS_DIR") && output.contains("TLS is now off"));
     assert!(!setup.path("data/internal-tls").exists());
@@ -149,7 +157,7 @@ fn unusable_files_are_refused_before_anything_starts() {
     let setup = Setup::new();
     let ports = format!("--resp-port {} --http-port {}", free_port(), free_port());
     let local = |options: &str| format!("local --data data {ports} {options}");
-    setup.check(&local("--tls-dir none"), 69, &["--tls-dir none", "ringkv certs"]);
+    setup.check(&local("--tls-dir none"), 69, &["--tls-dir", "/none: ", "ringkv certs"]);
     setup.write("users", "ops root sesame\n");
     setup.check(&local("--users-file users"), 69, &["--users-file", "line 1"]);
     setup.write("certs/tls.key", &setup.read("client.key"));
@@ -164,4 +172,14 @@ fn unusable_files_are_refused_before_anything_starts() {
     setup.check(&format!("{status} none"), 69, &["--ca-file: cannot read none"]);
     setup.write("large", &"x".repeat(tls::MAX_FILE_BYTES + 1));
     setup.check(&format!("{status} large"), 69, &["larger than"]);
+}
+
+#[test]
+fn tls_that_an_earlier_release_did_not_save_is_not_dropped_by_omission() {
+    let setup = Setup::new();
+    fs::create_dir_all(setup.path("data/internal-tls")).unwrap();
+    setup.write("data/cluster.json", include_str!("../../fixtures/cluster-1.json"));
+    setup.write("data/internal-tls/tls.key", &setup.read("client.key"));
+    let ports = format!("--resp-port {} --http-port {}", free_port(), free_port());
+    setup.check(&format!("local --data data {ports}"), 64, &["--tls-dir", "--no-tls"]);
 }

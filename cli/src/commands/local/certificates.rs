@@ -98,7 +98,7 @@ impl Certificates {
         };
         if public.is_none() {
             if dir.join(tls::KEY_FILE).exists() {
-                terminal.eprintln("note: TLS is now off; pass --tls-dir at every start to keep it");
+                terminal.eprintln("note: TLS is now off");
                 delete_files(&dir).map_err(|error| failed(error.into()))?;
             }
             return Ok(Self::default());

@@ -22,6 +22,8 @@ const PASSWORD_FORMAT: u32 = 2;
 const HOSTS_FORMAT: u32 = 3;
 /// The version of a cluster with users. Releases without users refuse it, instead of ignoring them.
 const USERS_FORMAT: u32 = 4;
+/// The version of a cluster with TLS. Releases that would serve it in plaintext refuse it.
+const TLS_FORMAT: u32 = 5;
 
 /// The contents of cluster.json.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +56,14 @@ pub(super) struct ClusterFile {
     /// Saved for the same reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) users_file: Option<PathBuf>,
+    /// Saved so that a restart without the option does not disable TLS or client certificates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) tls_dir: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) separate_processes: bool,
+    /// For how many seconds a replica may be missing, or `None` for the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) replace_after: Option<u32>,
     /// The desired shards, as of the last accepted change. The ring document converges to them.
     #[serde(rename = "wanted")]
     pub(super) desired: Vec<String>,
@@ -125,7 +135,7 @@ pub(super) enum ClusterFileError {
     )]
     Unreadable(String),
     #[error(
-        "the file has format {0}, but this version of ringkv only reads up to {USERS_FORMAT}; \
+        "the file has format {0}, but this version of ringkv only reads up to {TLS_FORMAT}; \
          use the version that wrote it"
     )]
     UnknownFormat(u32),
@@ -148,7 +158,7 @@ impl ClusterFile {
             return Err(ClusterFileError::Unreadable("checksum mismatch".to_owned()));
         }
         let header: Header = serde_json::from_slice(json).map_err(unreadable)?;
-        if !(CLUSTER_FORMAT..=USERS_FORMAT).contains(&header.format) {
+        if !(CLUSTER_FORMAT..=TLS_FORMAT).contains(&header.format) {
             return Err(ClusterFileError::UnknownFormat(header.format));
         }
         let file: Self = serde_json::from_slice(json).map_err(unreadable)?;
@@ -167,6 +177,7 @@ impl ClusterFile {
     /// Selects the oldest format version that no earlier release would misread.
     pub(super) fn with_oldest_safe_format(self) -> Self {
         let format = match &self.password_file {
+            _ if self.tls_dir.is_some() => TLS_FORMAT,
             _ if self.users_file.is_some() => USERS_FORMAT,
             _ if self.is_replicated() => HOSTS_FORMAT,
             Some(_) => PASSWORD_FORMAT,
@@ -330,6 +341,14 @@ mod tests {
     }
 
     #[test]
+    fn tls_raises_the_format_version() {
+        let fixture = include_str!("../../../fixtures/cluster-5.json");
+        let cluster = ClusterFile { tls_dir: Some("/etc/tls".into()), ..ClusterFile::example() };
+        let read = ClusterFile::from_json(fixture.as_bytes());
+        assert_eq!(read, Ok(cluster.with_oldest_safe_format()));
+    }
+
+    #[test]
     fn replicas_raise_the_format_version_until_they_are_gone() {
         let fixture = include_str!("../../../fixtures/cluster-3.json");
         let mut cluster = ClusterFile {
@@ -367,8 +386,8 @@ mod tests {
         assert!(matches!(damaged, Err(ClusterFileError::Unreadable(_))), "{damaged:?}");
         let unreadable = ClusterFile::from_json(b"{");
         assert!(matches!(unreadable, Err(ClusterFileError::Unreadable(_))), "{unreadable:?}");
-        let later = ClusterFile::from_json(br#"{"format": 5, "anything": 1}"#);
-        assert_eq!(later, Err(ClusterFileError::UnknownFormat(5)));
+        let later = ClusterFile::from_json(br#"{"format": 6, "anything": 1}"#);
+        assert_eq!(later, Err(ClusterFileError::UnknownFormat(6)));
         let mut twice = ClusterFile::example();
         twice.hosts[1].name = "kv-0".into();
         let json = serde_json::to_vec(&twice).expect("serializable");

@@ -50,6 +50,9 @@ fn new_cluster(args: &LocalArgs, id: ClusterId) -> ClusterFile {
         limits: args.limits,
         password_file: None,
         users_file: args.users_file.clone(),
+        tls_dir: args.tls_dir.clone(),
+        separate_processes: args.separate_processes.unwrap_or(false),
+        replace_after: args.replace_after,
         desired: initial_names(args.nodes.unwrap_or(DEFAULT_SHARDS)),
         hosts: Vec::new(),
     }
@@ -90,6 +93,9 @@ fn existing_cluster(args: &LocalArgs, stored: ClusterFile) -> Settings {
         no_leases: args.leases.map_or(stored.no_leases, |leases| !leases),
         limits: args.limits.or(stored.limits),
         users_file: users_file.filter(|_| !args.no_users),
+        tls_dir: args.tls_dir.clone().or(stored.tls_dir).filter(|_| !args.no_tls),
+        separate_processes: args.separate_processes.unwrap_or(stored.separate_processes),
+        replace_after: args.replace_after.or(stored.replace_after),
         ..stored
     };
     let cluster = cluster.with_password_file(password_file.filter(|_| !args.no_password));
@@ -175,6 +181,16 @@ mod tests {
         assert!(stored.users_file.as_ref().is_some_and(|path| path.is_absolute()));
         assert_eq!(check("--no-password", Some(stored.clone())).cluster, stored);
         assert_eq!(check("--no-users", Some(stored)).cluster, check("", None).cluster);
+    }
+
+    #[test]
+    fn tls_and_supervision_are_kept_until_they_are_changed() {
+        let stored = check("--tls-dir tls --apart --replace-after 9", None).cluster;
+        assert!(stored.tls_dir.as_ref().is_some_and(|path| path.is_absolute()));
+        assert_eq!((stored.separate_processes, stored.replace_after), (true, Some(9)));
+        assert_eq!(check("", Some(stored.clone())).cluster, stored);
+        let reverted = check("--no-tls --apart false --replace-after 7", Some(stored));
+        assert_eq!(reverted.cluster, check("--replace-after 7", None).cluster);
     }
 
     #[test]
