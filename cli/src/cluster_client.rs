@@ -40,7 +40,7 @@ impl ClusterClient {
 
     /// Creates a client with the credentials and TLS settings from command line options.
     pub(crate) fn from_options(options: &ClusterOptions) -> Result<Self, Failure> {
-        let Self { base, mut client } = Self::new(url_of(options).map_err(Failure::usage)?)?;
+        let Self { base, mut client } = Self::new(&url_of(options).map_err(Failure::usage)?)?;
         if is_https(&base) {
             client = client.with_tls(options.tls.load()?);
         } else if let Some(dir) = env::var_os(INTERNAL_TLS_VARIABLE).filter(|it| !it.is_empty()) {
@@ -133,14 +133,22 @@ impl ClusterClient {
 }
 
 /// The URL to connect to. A TLS option is never ignored, because the user relies on it.
-fn url_of(options: &ClusterOptions) -> Result<&str, String> {
+fn url_of(options: &ClusterOptions) -> Result<String, String> {
     match (&options.url, options.tls.any_given()) {
+        (Some(address), option) if !address.contains("://") => {
+            let scheme = if option.is_some() { "https" } else { "http" };
+            let address = address.trim_end_matches('/');
+            match address.rsplit_once(':').map(|(_, port)| port.parse::<u16>()) {
+                Some(Ok(_)) => Ok(format!("{scheme}://{address}")),
+                _ => Err("--url: expected HOST:PORT, or an http:// or https:// URL".to_owned()),
+            }
+        }
         (Some(url), Some(option)) if !is_https(&parse_base(url)?) => {
             Err(format!("--{option} has no effect without TLS; use an https:// URL"))
         }
-        (Some(url), _) => Ok(url),
-        (None, Some(_)) => Ok(DEFAULT_TLS_URL),
-        (None, None) => Ok(DEFAULT_URL),
+        (Some(url), _) => Ok(url.clone()),
+        (None, Some(_)) => Ok(DEFAULT_TLS_URL.to_owned()),
+        (None, None) => Ok(DEFAULT_URL.to_owned()),
     }
 }
 
@@ -186,14 +194,16 @@ mod tests {
         let url = |url: Option<&str>, ca_file: Option<&str>| {
             let tls = TlsOptions { ca_file: ca_file.map(Into::into), ..TlsOptions::default() };
             let url = url.map(Into::into);
-            url_of(&ClusterOptions { url, password_file: None, user: None, tls }).map(str::to_owned)
+            url_of(&ClusterOptions { url, password_file: None, user: None, tls })
         };
         assert_eq!(url(None, None), Ok("http://localhost:5000".into()));
         assert_eq!(url(None, Some("ca")), Ok("https://localhost:5000".into()));
         assert_eq!(url(Some("https://kv"), Some("ca")), Ok("https://kv".into()));
         assert!(url(Some(DEFAULT_URL), Some("ca")).unwrap_err().contains("--ca-file"));
-        for bad in ["rediss://kv", "localhost:5000"] {
-            assert!(url(Some(bad), Some("ca")).unwrap_err().contains("expected http"), "{bad}");
+        assert_eq!(url(Some("kv:7"), None), Ok("http://kv:7".into()));
+        assert_eq!(url(Some("[::1]:7/"), Some("ca")), Ok("https://[::1]:7".into()));
+        for bad in ["rediss://kv", "5000", "https:/kv"] {
+            assert!(url(Some(bad), Some("ca")).unwrap_err().contains("expected "), "{bad}");
         }
     }
 

@@ -153,6 +153,11 @@ mod tests {
         for (standard, alias) in [
             ("replication-factor 3", "copies 3"),
             ("local --replication-factor 3", "local --copies 3"),
+            ("local --resp-port 1 --data d", "local --port 1 --dir d"),
+            ("local --bind 127.0.0.1", "local --bind localhost"),
+            ("local --colocate-db 1 --colocate-db 2", "local --colocate-db 1,2"),
+            ("local --cache-bytes 1048576", "local --cache-bytes 1MiB"),
+            ("local --max-bytes-per-second 2048", "local --max-bytes-per-second 2kb/s"),
             ("local --separate-processes", "local --apart"),
             (
                 "router --coordinator http://localhost:1 --shard-timeout-ms 7",

@@ -15,6 +15,7 @@ use self::tls::TlsOptions;
 pub(crate) use crate::absent::ClusterName;
 use crate::failure::Failure;
 
+pub(crate) mod address;
 pub(crate) mod backup;
 pub(crate) mod databases;
 pub(crate) mod size;
@@ -65,8 +66,8 @@ pub(crate) const DEFAULT_URL: &str = "http://localhost:5000";
 /// The same with `--tls-dir`.
 pub(crate) const DEFAULT_TLS_URL: &str = "https://localhost:5000";
 
-const URL_HELP: &str = "URL of the cluster's HTTP API [default: http://localhost:5000, or \
-                        https://localhost:5000 with any TLS option]";
+const URL_HELP: &str = "URL or HOST:PORT of the cluster's HTTP API [default: \
+                        http://localhost:5000, or https://localhost:5000 with any TLS option]";
 
 /// Options for connecting to a cluster.
 #[derive(Clone, Debug, Args)]
@@ -132,6 +133,25 @@ pub(crate) struct ProcessOptions {
     /// Shut down gracefully when standard input is closed
     #[arg(long)]
     pub(crate) exit_with_stdin: bool,
+}
+
+/// A number of shards, as an argument or as an option.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct DesiredShards {
+    /// Desired number of shards; the newest are removed first
+    #[arg(value_name = "N", required = true, value_parser = shard_count())]
+    count: Option<u16>,
+    /// The same as an option
+    #[arg(long, visible_alias = "replicas", value_name = "N", conflicts_with = "count")]
+    #[arg(value_parser = shard_count())]
+    shards: Option<u16>,
+}
+
+impl DesiredShards {
+    /// The number. The parser has checked that exactly one of its forms was given.
+    pub(crate) fn get(self) -> u16 {
+        self.count.or(self.shards).unwrap_or_default()
+    }
 }
 
 /// Parses a number of tokens per shard, within the limits of the ring.

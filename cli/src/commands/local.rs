@@ -47,7 +47,7 @@ use self::supervised::ProcessMode;
 use self::supervisor::RunOptions;
 use crate::cluster_client::block_on;
 use crate::failure::Failure;
-use crate::options::{Durability, placement, size, virtual_nodes};
+use crate::options::{Durability, address, placement, size, virtual_nodes};
 use crate::output::logging;
 use crate::output::terminal::Terminal;
 
@@ -60,17 +60,18 @@ pub(crate) struct LocalArgs {
     #[arg(value_parser = local_shard_count())]
     nodes: Option<u16>,
     /// Data directory; if it already holds a cluster, that cluster is restarted
-    #[arg(long, value_name = "DIR", default_value = "./ringkv-data")]
+    #[arg(long, aliases = ["dir", "data-dir"], value_name = "DIR", default_value = "./ringkv-data")]
     data: PathBuf,
-    /// Port for Redis clients [default: 6379; saved]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    /// Port for Redis clients, or 0 to pick a free one [default: 6379; saved]
+    #[arg(long, alias = "port", value_name = "PORT")]
     resp_port: Option<u16>,
-    /// Port for the HTTP API [default: 5000; saved]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    /// Port for the HTTP API, or 0 to pick a free one [default: 5000; saved]
+    #[arg(long, value_name = "PORT")]
     http_port: Option<u16>,
     /// Listen address for both ports; unless the network is trusted, also use --tls-dir and a
     /// password
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
+    #[arg(value_parser = address::ip)]
     bind: IpAddr,
     /// Require TLS on both ports, with tls.crt and tls.key from this directory, and client
     /// certificates if it has client-ca.crt; the files are reloaded when they change [saved]
@@ -107,11 +108,11 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "N", value_parser = virtual_nodes())]
     virtual_nodes: Option<u16>,
     /// Keep all keys of database N on one shard, so that any command, script or transaction can
-    /// combine them; repeatable; in an existing cluster, the database must be empty [saved]
-    #[arg(long, value_name = "N", value_parser = database())]
+    /// combine them; takes a list; in an existing cluster, the database must be empty [saved]
+    #[arg(long, value_name = "N", value_parser = database(), value_delimiter = ',')]
     colocate_db: Vec<u8>,
-    /// Spread the keys of database N over all shards again, once it is empty; repeatable
-    #[arg(long, value_name = "N", value_parser = database())]
+    /// Spread the keys of database N over all shards again, once it is empty; takes a list
+    #[arg(long, value_name = "N", value_parser = database(), value_delimiter = ',')]
     no_colocate_db: Vec<u8>,
     /// Rate limit for each shard's outgoing data transfers, or 0 for none [default: 0; saved]
     #[arg(long, value_name = "BYTES", value_parser = rate)]
@@ -230,24 +231,8 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
         };
         Failure::usage(format!("{reason}; {remedy}"))
     })?;
-    let (resp, http) = (cluster.resp_port, cluster.http_port);
-    if resp == http {
-        return Err(Failure::usage("--resp-port and --http-port must differ"));
-    }
     let wait = if is_new { Duration::ZERO } else { PREVIOUS_RUN_TIMEOUT };
-    let resp = PublicPort {
-        address: SocketAddr::new(args.bind, resp),
-        option: "--resp-port",
-        usual_owner: "a Redis server",
-    };
-    let http = PublicPort {
-        address: SocketAddr::new(args.bind, http),
-        option: "--http-port",
-        usual_owner: "another program (on macOS: AirPlay)",
-    };
-    resp.wait_until_free(wait, &terminal)?;
-    http.wait_until_free(wait, &terminal)?;
-    ports::wait_until_all_free(&cluster.internal_ports(), wait);
+    prepare_ports(&mut cluster, args.bind, wait, &terminal)?;
     let secrets = open_secrets(args, &data, &cluster)?;
     let ring = FileRingStore::new(data.ring_document());
     let document = block_on(async { ring.load().await.map_err(|it| Failure::storage(it.into())) })?;
@@ -262,7 +247,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     };
     let max_clients = cluster.limits.max_clients.map_or(MAX_CLIENTS, |n| n as usize);
     let options = RunOptions {
-        public: http.address,
+        public: SocketAddr::new(args.bind, cluster.http_port),
         coordinator_port: args.coordinator_port,
         advertised_ip: args.reached_at,
         max_clients: open_files::cap_to_quota(max_clients, Purpose::Clients),
@@ -274,6 +259,39 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
         terminal,
     };
     block_on(supervisor::run(data, cluster, options))
+}
+
+/// Replaces a public port of 0 with a free one, and waits up to `wait` for all ports to be free.
+fn prepare_ports(
+    cluster: &mut ClusterFile,
+    ip: IpAddr,
+    wait: Duration,
+    terminal: &Terminal,
+) -> Result<(), Failure> {
+    if cluster.resp_port == 0 {
+        [cluster.resp_port] = ports::choose([0], &cluster.ports_except(&[]))?;
+    }
+    if cluster.http_port == 0 {
+        [cluster.http_port] = ports::choose([0], &cluster.ports_except(&[]))?;
+    }
+    let (resp, http) = (cluster.resp_port, cluster.http_port);
+    if resp == http {
+        return Err(Failure::usage("--resp-port and --http-port must differ"));
+    }
+    let resp = PublicPort {
+        address: SocketAddr::new(ip, resp),
+        option: "--resp-port",
+        usual_owner: "a Redis server",
+    };
+    let http = PublicPort {
+        address: SocketAddr::new(ip, http),
+        option: "--http-port",
+        usual_owner: "another program (on macOS: AirPlay)",
+    };
+    resp.wait_until_free(wait, terminal)?;
+    http.wait_until_free(wait, terminal)?;
+    ports::wait_until_all_free(&cluster.internal_ports(), wait);
+    Ok(())
 }
 
 fn check_databases(args: &LocalArgs) -> Result<(), Failure> {

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
 
 use crate::failure::Failure;
-use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions, size};
+use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions, address, size};
 use crate::output::logging;
 use crate::output::terminal::Terminal;
 
@@ -35,19 +35,24 @@ pub(crate) struct NodeArgs {
     data: PathBuf,
     /// Listen address for routers and Redis clients
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6400")]
+    #[arg(value_parser = address::socket)]
     resp: SocketAddr,
     /// Listen address for health checks, metrics and the admin API
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6401")]
+    #[arg(value_parser = address::socket)]
     http: SocketAddr,
     /// Listen address for handoffs from other shards
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6402")]
+    #[arg(value_parser = address::socket)]
     peer: SocketAddr,
     /// Listen address for a port that serves only /metrics, in plaintext [env:
     /// RINGKV_METRICS_ADDRESS]
     #[arg(long, value_name = "IP:PORT")]
+    #[arg(value_parser = address::socket)]
     metrics: Option<SocketAddr>,
     /// Listen address for replication; runs this process as one replica of the shard
     #[arg(long, value_name = "IP:PORT", requires_all = ["host", "group"])]
+    #[arg(value_parser = address::socket)]
     copy: Option<SocketAddr>,
     /// Name of the host that runs this replica
     #[arg(long, value_name = "NAME", requires = "copy")]

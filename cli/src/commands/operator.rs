@@ -6,6 +6,7 @@ use ::operator::Config;
 use clap::Args;
 
 use crate::failure::Failure;
+use crate::options::address;
 use crate::output::logging;
 use crate::output::terminal::Terminal;
 
@@ -21,6 +22,7 @@ pub(crate) struct OperatorArgs {
     namespaces: Vec<String>,
     /// Listen address for health checks and metrics
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:8080")]
+    #[arg(value_parser = address::socket)]
     http: SocketAddr,
     /// Identity for leader election [default: $POD_NAME or ringkv-operator]
     #[arg(long, value_name = "NAME")]

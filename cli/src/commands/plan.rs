@@ -5,7 +5,7 @@ use rebalance::Preview;
 
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::failure::Failure;
-use crate::options::{ClusterOptions, shard_count};
+use crate::options::{ClusterOptions, DesiredShards};
 use crate::output::humanize;
 use crate::output::terminal::Terminal;
 
@@ -15,10 +15,8 @@ use crate::output::terminal::Terminal;
 pub(crate) struct PlanArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
-    /// Desired number of shards
-    #[arg(long = "shards", visible_alias = "replicas", value_name = "N")]
-    #[arg(value_parser = shard_count())]
-    replicas: u16,
+    #[command(flatten)]
+    shards: DesiredShards,
     /// Print JSON with the fields from, to, joining, leaving, moves, keys, bytes and refused
     #[arg(long)]
     json: bool,
@@ -26,11 +24,11 @@ pub(crate) struct PlanArgs {
 
 const EXAMPLES: &str = "\
 Examples:
-  ringkv plan --shards 5
+  ringkv plan 5
   ringkv plan --shards 2 --json | jq .keys";
 
 pub(crate) fn run(args: &PlanArgs) -> Result<(), Failure> {
-    let path = format!("/plan?replicas={}", args.replicas);
+    let path = format!("/plan?replicas={}", args.shards.get());
     let plan: Preview =
         block_on(async { ClusterClient::from_options(&args.cluster)?.get(&path).await })?;
     Terminal::print_document(args.json, &plan, text);

@@ -11,7 +11,7 @@ use shard_api::UsersFile;
 use tokio_util::task::LocalPoolHandle;
 
 use crate::failure::Failure;
-use crate::options::{AccessOptions, ClusterName, ProcessOptions, size};
+use crate::options::{AccessOptions, ClusterName, ProcessOptions, address, size};
 use crate::output::logging;
 use crate::output::terminal::Terminal;
 
@@ -21,9 +21,11 @@ use crate::output::terminal::Terminal;
 pub(crate) struct RouterArgs {
     /// Listen address for Redis clients
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6379")]
+    #[arg(value_parser = address::socket)]
     resp: SocketAddr,
     /// Listen address for the HTTP API, health checks and metrics
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:5000")]
+    #[arg(value_parser = address::socket)]
     http: SocketAddr,
     /// Coordinator that provides the hash ring and the shard addresses
     #[arg(long, value_name = "URL", required_unless_present = "kubernetes")]

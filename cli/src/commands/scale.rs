@@ -7,7 +7,7 @@ use crate::cluster_api::ScaleRequest;
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::commands::follow::follow;
 use crate::failure::Failure;
-use crate::options::{ClusterOptions, shard_count};
+use crate::options::{ClusterOptions, DesiredShards};
 use crate::output::humanize;
 use crate::output::terminal::Terminal;
 
@@ -17,9 +17,8 @@ use crate::output::terminal::Terminal;
 pub(crate) struct ScaleArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
-    /// Desired number of shards; the newest are removed first
-    #[arg(value_name = "N", value_parser = shard_count())]
-    servers: u16,
+    #[command(flatten)]
+    shards: DesiredShards,
     /// Return without waiting for the rebalance to finish
     #[arg(long)]
     no_wait: bool,
@@ -47,12 +46,12 @@ pub(crate) fn run(args: &ScaleArgs) -> Result<(), Failure> {
 async fn scale(args: &ScaleArgs) -> Result<(), Failure> {
     let client = ClusterClient::from_options(&args.cluster)?;
     let change: MemberChange =
-        client.post("/scale", &ScaleRequest { shards: args.servers }).await?;
+        client.post("/scale", &ScaleRequest { shards: args.shards.get() }).await?;
     Terminal::print_document(args.json, &change, text);
     if args.no_wait {
         return Ok(());
     }
-    let desired = usize::from(args.servers);
+    let desired = usize::from(args.shards.get());
     let diagnose = |status: &Status| {
         let shards = humanize::plural(status.shards.len() as u64, "shard");
         Some(format!(

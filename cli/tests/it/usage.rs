@@ -52,7 +52,8 @@ fn usage_errors_exit_with_64() {
         "scale none",
         "plan",
         "local --resp-port 70000",
-        "local --resp-port 0",
+        "plan 5 --shards 5 --url localhost:PORT",
+        "local --max-value-bytes 256MiB",
         "local --nodes 0",
         "local --max-bytes-per-second 1023",
         "local --max-value-bytes 267386881",
@@ -60,7 +61,7 @@ fn usage_errors_exit_with_64() {
         "local --password-file x --no-password",
         "local --durability sometimes",
         "local --users-file x --no-users",
-        "status --url localhost:PORT",
+        "status --url redis://localhost:PORT",
         "status --url http://127.0.0.1:PORT --ca-file x",
         "status --client-cert-file x --url https://localhost:PORT",
         "status --user ops --url https://localhost:PORT",
@@ -93,7 +94,8 @@ fn help_succeeds_and_has_examples() {
 #[test]
 fn an_unreachable_cluster_exits_with_69_and_explains_how_to_start_one() {
     let port = free_port();
-    for command in ["status", "ring", "scale 5", "plan --replicas 5"] {
+    for command in ["status", "ring", "scale 5", "scale --shards 5", "plan 5", "plan --replicas 5"]
+    {
         let arguments = format!("{command} --url http://127.0.0.1:{port}");
         check_fails(&arguments, 69, &["no cluster at", "refused", "ringkv local", "--url"]);
     }

@@ -58,10 +58,34 @@ impl Connection {
             let input = BytesMut::with_capacity(READ_BYTES);
             let mut connection = Self { stream, decoder: ReplyDecoder::new(limits), input };
             connection.greet(plan.user.as_deref(), password).await?;
+            if let Some(database) = plan.database().filter(|database| *database != "0") {
+                let reply = connection.call(&[b"SELECT", database.as_bytes()]).await?;
+                if !reply.starts_with(b"+") {
+                    let text = String::from_utf8_lossy(reply.trim_ascii());
+                    return Err(io::Error::other(format!("SELECT {database} failed: {text}")));
+                }
+            }
             Ok(connection)
         };
         let timeout = plan.connect_timeout;
         tokio::time::timeout(timeout, connecting).await.map_err(|_| io::ErrorKind::TimedOut)?
+    }
+
+    /// Sends one command, and waits for its reply.
+    async fn call(&mut self, command: &[&[u8]]) -> io::Result<Bytes> {
+        let mut out = BytesMut::new();
+        resp::encode::command(&mut out, command);
+        let mut sent = 0;
+        while !self.write(&out, &mut sent).await? {}
+        loop {
+            if self.input.starts_with(b"HTTP/") {
+                return Err(io::Error::new(io::ErrorKind::Unsupported, "it replied in HTTP"));
+            }
+            match self.next_reply()? {
+                Some(reply) => return Ok(reply),
+                None => self.fill().await?,
+            }
+        }
     }
 
     /// Sends AUTH, or PING if there is no password. Only a reply shows that the server accepts
@@ -72,19 +96,7 @@ impl Connection {
             (None, Some(password)) => &[b"AUTH", password.reveal()],
             (_, None) => &[b"PING"],
         };
-        let mut out = BytesMut::new();
-        resp::encode::command(&mut out, command);
-        let mut sent = 0;
-        while !self.write(&out, &mut sent).await? {}
-        let reply = loop {
-            if self.input.starts_with(b"HTTP/") {
-                return Err(io::Error::new(io::ErrorKind::Unsupported, "it replied in HTTP"));
-            }
-            match self.next_reply()? {
-                Some(reply) => break reply,
-                None => self.fill().await?,
-            }
-        };
+        let reply = self.call(command).await?;
         let text = String::from_utf8_lossy(reply.trim_ascii()).into_owned();
         let denied = |cause| Err(io::Error::new(io::ErrorKind::PermissionDenied, cause));
         match ErrorKind::of_frame(&reply) {

@@ -103,15 +103,21 @@ impl Plan {
     /// The `host:port` of the target.
     pub(crate) fn address(&self) -> String {
         let Some((_, server)) = self.target.split_once("://") else { return self.target.clone() };
-        let server = server.trim_end_matches('/');
+        let server = server.split_once('/').map_or(server, |(server, _)| server);
         let has_port = server.contains(':') && !server.ends_with(']');
         if has_port { server.to_owned() } else { format!("{server}:{DEFAULT_PORT}") }
+    }
+
+    /// The path of the target's URL, which names a database.
+    pub(crate) fn database(&self) -> Option<&str> {
+        let path = self.target.split_once("://")?.1.split_once('/')?.1;
+        Some(path.trim_end_matches('/')).filter(|path| !path.is_empty())
     }
 
     /// Whether the target's scheme asks for TLS, or `None` if it has no scheme.
     ///
     /// # Errors
-    /// The scheme is unknown, or the URL has more than a host and a port.
+    /// The scheme is unknown, or the URL has more than a host, a port and a database.
     pub fn scheme_is_tls(&self) -> Result<Option<bool>, RunError> {
         // The target is not quoted, because it may contain a password.
         let invalid = |reason: &str| Err(RunError::Plan(format!("--target {reason}")));
@@ -120,6 +126,9 @@ impl Plan {
         }
         match self.target.split_once("://").map(|(scheme, _)| scheme) {
             _ if self.address().contains(['/', '?']) => invalid("must not have a path or query"),
+            _ if self.database().is_some_and(|path| path.parse::<u32>().is_err()) => {
+                invalid("may have only a database number as its path")
+            }
             None => Ok(None),
             Some("redis" | "valkey") => Ok(Some(false)),
             Some("rediss" | "valkeys") => Ok(Some(true)),
@@ -271,13 +280,14 @@ pub(crate) mod tests {
         for (target, address, is_tls) in [
             ("kv:7000", "kv:7000", None),
             ("redis://kv", "kv:6379", Some(false)),
+            ("redis://kv/0", "kv:6379", Some(false)),
             ("rediss://kv:7000/", "kv:7000", Some(true)),
             ("rediss://[::1]", "[::1]:6379", Some(true)),
         ] {
             let plan = plan(&format!("--target {target}"));
             assert_eq!((plan.address().as_str(), plan.scheme_is_tls().unwrap()), (address, is_tls));
         }
-        for target in ["https://kv", "redis://kv/3", "redis://:sesame@kv", "rediss://kv"] {
+        for target in ["https://kv", "redis://kv/3?a=b", "redis://:sesame@kv", "rediss://kv"] {
             let text = rejection(&format!("--target {target}")).expect(target);
             assert!(!text.contains("sesame"), "{text}");
         }
