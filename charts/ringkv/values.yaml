@@ -21,6 +21,8 @@ watchNamespaces: []
 
 # Log filter, such as "info" or "info,operator=debug".
 logLevel: info
+# "text", or "json" for one object on each line.
+logFormat: text
 
 crds:
   # Installs the CRD. Uninstalling the release keeps the CRD and all clusters.

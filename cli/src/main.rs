@@ -13,7 +13,6 @@ mod output;
 #[cfg(feature = "kubernetes")]
 mod plugin;
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -28,6 +27,8 @@ use commands::{
 use commands::{crd, operator};
 use failure::Failure;
 use mimalloc::MiMalloc;
+use output::terminal::Terminal;
+use tracing::Level;
 
 /// Replaces the glibc allocator, which grows per-thread heaps one page at a time, with a system
 /// call for each.
@@ -101,7 +102,7 @@ fn main() -> ExitCode {
         Ok(code) => code.into(),
         Err(failure) => {
             // If stderr is closed, the exit code still reports the failure.
-            let _ = writeln!(std::io::stderr(), "ringkv: {failure}");
+            Terminal::new().report(Level::ERROR, &format!("ringkv: {failure}"));
             failure.code().into()
         }
     }

@@ -1,6 +1,7 @@
 //! Shell. What subcommands print: messages, tables, progress and logs.
 
 pub(crate) mod humanize;
+pub(crate) mod json_log;
 pub(crate) mod logging;
 pub(crate) mod progress;
 pub(crate) mod reasons;

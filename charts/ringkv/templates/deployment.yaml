@@ -71,6 +71,10 @@ spec:
                   fieldPath: metadata.namespace
             - name: RUST_LOG
               value: {{ .Values.logLevel | quote }}
+            {{- if eq (.Values.logFormat | default "text") "json" }}
+            - name: RINGKV_LOG_FORMAT
+              value: json
+            {{- end }}
           ports:
             - name: http
               containerPort: 8080

@@ -48,7 +48,7 @@ use self::supervisor::RunOptions;
 use crate::cluster_client::block_on;
 use crate::failure::Failure;
 use crate::options::{Durability, address, placement, size, virtual_nodes};
-use crate::output::logging;
+use crate::output::logging::{self, LogOptions};
 use crate::output::terminal::Terminal;
 
 /// Run a cluster on this machine
@@ -137,6 +137,8 @@ pub(crate) struct LocalArgs {
     leases: Option<bool>,
     #[command(flatten)]
     limits: Limits,
+    #[command(flatten)]
+    log: LogOptions,
     /// Create the cluster without hash tags, to test compatibility with older clusters
     #[arg(long, hide = true)]
     without_hash_tags: bool,
@@ -210,9 +212,8 @@ const LOG_FILTER: &str = "warn,rebalance=error";
 const PREVIOUS_RUN_TIMEOUT: Duration = Duration::from_secs(12);
 
 pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
-    let terminal = Terminal::new();
+    let terminal = logging::start(LOG_FILTER, args.log)?;
     environment::drop_pod_variables(args.users_file.is_some() || args.no_users, &terminal)?;
-    logging::start(LOG_FILTER, &terminal)?;
 
     check_databases(args)?;
     let data = DataDir::open(&args.data)?;

@@ -16,8 +16,7 @@ use tokio_util::task::LocalPoolHandle;
 
 use crate::failure::Failure;
 use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions, address, size};
-use crate::output::logging;
-use crate::output::terminal::Terminal;
+use crate::output::logging::{self, LogOptions};
 
 /// Run a storage process, which serves a shard or hosts replicas
 #[derive(Debug, Args)]
@@ -102,6 +101,8 @@ pub(crate) struct NodeArgs {
     access: AccessOptions,
     #[command(flatten)]
     process: ProcessOptions,
+    #[command(flatten)]
+    log: LogOptions,
 }
 
 /// Stands in for `--metrics` in pods, because older images would reject the flag.
@@ -119,7 +120,7 @@ Examples:
       --token-file /etc/ringkv/token";
 
 pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
-    logging::start(logging::FILTER, &Terminal::new())?;
+    logging::start(logging::FILTER, args.log)?;
     let arguments = std::env::args_os().skip(1).collect();
     let config = Config { arguments, ..configure(args)? };
     let result = kvnode::run(&config);

@@ -7,8 +7,7 @@ use clap::Args;
 
 use crate::failure::Failure;
 use crate::options::address;
-use crate::output::logging;
-use crate::output::terminal::Terminal;
+use crate::output::logging::{self, LogOptions};
 
 /// Run the Kubernetes operator
 #[derive(Debug, Args)]
@@ -30,6 +29,8 @@ pub(crate) struct OperatorArgs {
     /// Namespace of the leader election Lease [default: $POD_NAMESPACE or default]
     #[arg(long, value_name = "NAME")]
     own_namespace: Option<String>,
+    #[command(flatten)]
+    log: LogOptions,
 }
 
 const EXAMPLES: &str = "\
@@ -43,7 +44,7 @@ Outside a pod, the operator uses KUBECONFIG and needs network access to the pods
 const LOG_FILTER: &str = "info,kube_client=warn,kube_runtime=warn,hyper=warn";
 
 pub(crate) fn run(args: OperatorArgs) -> Result<(), Failure> {
-    logging::start(LOG_FILTER, &Terminal::new())?;
+    logging::start(LOG_FILTER, args.log)?;
     let resolve = |option: Option<String>, variable, default: &str| {
         let from_pod = || std::env::var(variable).ok().filter(|value| !value.is_empty());
         option.or_else(from_pod).unwrap_or_else(|| default.to_owned())

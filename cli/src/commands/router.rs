@@ -12,8 +12,7 @@ use tokio_util::task::LocalPoolHandle;
 
 use crate::failure::Failure;
 use crate::options::{AccessOptions, ClusterName, ProcessOptions, address, size};
-use crate::output::logging;
-use crate::output::terminal::Terminal;
+use crate::output::logging::{self, LogOptions};
 
 /// Run a router, which forwards client commands to the shards
 #[derive(Debug, Args)]
@@ -71,6 +70,8 @@ pub(crate) struct RouterArgs {
     users_file: Option<PathBuf>,
     #[command(flatten)]
     process: ProcessOptions,
+    #[command(flatten)]
+    log: LogOptions,
 }
 
 const EXAMPLES: &str = "\
@@ -83,7 +84,7 @@ Examples:
 pub(crate) fn run(args: RouterArgs) -> Result<(), Failure> {
     let exit_with_stdin = args.process.exit_with_stdin;
     // Loading the certificates may log warnings.
-    logging::start(logging::FILTER, &Terminal::new())?;
+    logging::start(logging::FILTER, args.log)?;
     let config = configure(args)?;
     router::run(config, exit_with_stdin).map_err(Failure::from_process)
 }

@@ -8,9 +8,12 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use rebalance::Status;
 use serde::Serialize;
+use serde_json::Value;
 use shell::clock::{Clock, SystemClock};
+use tracing::Level;
 
 use crate::cluster_api::to_json;
+use crate::output::json_log;
 use crate::output::progress::Tracker;
 
 /// Maximum number of source-target pairs with their own bar. The overall bar counts all pairs.
@@ -29,7 +32,7 @@ pub(crate) struct Terminal {
 
 impl Terminal {
     pub(crate) fn new() -> Self {
-        let is_interactive = io::stderr().is_terminal();
+        let is_interactive = io::stderr().is_terminal() && !json_log::is_enabled();
         let target = if is_interactive {
             ProgressDrawTarget::stderr()
         } else {
@@ -63,6 +66,29 @@ impl Terminal {
 
     /// Writes one line to standard error, ignoring write errors.
     pub(crate) fn eprintln(&self, line: &str) {
+        self.report(Level::INFO, line);
+    }
+
+    /// Like [`Self::eprintln`], with the level that the line has in a JSON log.
+    pub(crate) fn report(&self, level: Level, line: &str) {
+        if json_log::is_enabled() {
+            json_log::write_message(level, line);
+        } else {
+            self.write_line(line);
+        }
+    }
+
+    /// Repeats an error from the log of a child process, with the name of that process.
+    pub(crate) fn forward(&self, process: &str, line: &str) {
+        if let Ok(Value::Object(mut record)) = serde_json::from_str(line) {
+            record.insert("process".to_owned(), process.into());
+            self.write_line(&Value::Object(record).to_string());
+        } else {
+            self.report(Level::ERROR, &format!("{process}: {line}"));
+        }
+    }
+
+    fn write_line(&self, line: &str) {
         self.bars.suspend(|| {
             let _ = writeln!(io::stderr(), "{line}");
         });

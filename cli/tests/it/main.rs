@@ -9,6 +9,7 @@ mod certs;
 mod committed;
 mod components;
 mod local;
+mod logs;
 mod notable_keys;
 mod plugin;
 mod reference;

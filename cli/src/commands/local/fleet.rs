@@ -21,6 +21,7 @@ use super::limits::memory_option;
 use super::ports;
 use super::secrets::Secrets;
 use super::supervised::{ProcessMode, Supervised};
+use crate::output::logging;
 use crate::output::terminal::Terminal;
 
 /// How long a host may take to exit before its process is killed.
@@ -181,6 +182,7 @@ impl Fleet {
             ["--resp", &resp, "--http", &http, "--peer", &peer, "--coordinator", coordinator];
         let extra_args = ["--durability", cluster.durability.as_str()].into_iter();
         let extra_args = extra_args.chain(cluster.no_leases.then_some("--no-leases"));
+        let extra_args = extra_args.chain(logging::child_option());
         let args = args.into_iter().chain(address_args).chain(extra_args).map(OsString::from);
         let paths = [("--data", self.data.host(name)), ("--replica-logs", self.data.logs())];
         let paths = paths.into_iter().flat_map(|(option, path)| [option.into(), path.into()]);

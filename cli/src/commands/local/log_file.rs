@@ -30,13 +30,13 @@ impl Logs {
         Self { files: files.collect(), dir }
     }
 
-    /// The errors that were logged since the last call, each prefixed with the name of its process.
-    pub(super) fn poll(&mut self) -> Vec<String> {
+    /// The errors that were logged since the last call, each after the name of its process.
+    pub(super) fn poll(&mut self) -> Vec<(String, String)> {
         let mut errors = Vec::new();
         for (name, path) in list(&self.dir) {
             let new = LogFile { path, offset: 0, partial_line: Vec::new() };
             match self.files.entry(name.clone()).or_insert(new).poll() {
-                Ok(lines) => errors.extend(lines.iter().map(|line| format!("{name}: {line}"))),
+                Ok(lines) => errors.extend(lines.into_iter().map(|line| (name.clone(), line))),
                 Err(error) => tracing::debug!(name, %error, "cannot read the log"),
             }
         }
@@ -111,7 +111,8 @@ impl LogFile {
 
 /// Whether a line should be shown on the terminal: an error, a panic or a replica restart.
 fn should_show(line: &str) -> bool {
-    let level = line.split_whitespace().nth(1);
+    let record = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
+    let level = record["level"].as_str().or_else(|| line.split_whitespace().nth(1));
     level == Some("ERROR")
         || ["ringkv: ", "error: "].iter().any(|start| line.starts_with(start))
         || line.contains(" panicked at ")
@@ -142,6 +143,8 @@ mod tests {
         assert!(poll("2026-11-23T12:00:01Z ERROR the disk").is_empty());
         assert_eq!(poll(" is gone\n"), ["2026-11-23T12:00:01Z ERROR the disk is gone"]);
         assert_eq!(poll("ringkv: no port\n"), ["ringkv: no port"]);
+        let records = [r#"{"level":"INFO","message":"an ERROR "}"#, r#"{"level":"ERROR"}"#];
+        assert_eq!(poll(&(records.join("\n") + "\n")), [records[1]]);
         let panic = "thread 'main' (7) panicked at kvnode/src/app.rs:1:1:";
         assert_eq!(poll(&format!("{panic}\nboom\n")), [panic]);
     }
@@ -153,8 +156,8 @@ mod tests {
         write("kv-0.log").expect("writable");
         let mut logs = Logs::open(directory.path().to_owned());
         write("kv-0@kv-1.log").expect("writable");
-        assert_eq!(logs.poll(), ["kv-0@kv-1: ringkv: no port"]);
-        assert_eq!(logs.poll(), [""; 0]);
+        assert_eq!(logs.poll(), [("kv-0@kv-1".to_owned(), "ringkv: no port".to_owned())]);
+        assert!(logs.poll().is_empty());
     }
 
     #[test]

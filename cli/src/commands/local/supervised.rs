@@ -80,9 +80,10 @@ async fn supervise(
         };
         let delay = next_delay(&mut backoff, started.elapsed());
         let again = humanize::duration(delay);
-        component
-            .terminal
-            .eprintln(&format!("{} {exit}; restarting it in {again}", component.name));
+        component.terminal.report(
+            tracing::Level::WARN,
+            &format!("{} {exit}; restarting it in {again}", component.name),
+        );
         tokio::select! {
             () = sleep(delay) => {}
             _ = &mut stop => return,

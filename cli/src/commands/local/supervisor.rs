@@ -30,6 +30,7 @@ use crate::failure::Failure;
 use crate::output::reasons::{self, Reasons};
 use crate::output::replica_report::ReplicaReporter;
 use crate::output::terminal::{ProgressView, Terminal};
+use crate::output::{json_log, logging};
 
 /// How long the router may take to shut down before its process is killed.
 const ROUTER_GRACE: Duration = Duration::from_secs(12);
@@ -127,7 +128,7 @@ pub(super) async fn run(
 
     tasks.shutdown().await;
     stop(router, &fleet, &terminal, signals).await;
-    logs.poll().iter().for_each(|line| terminal.eprintln(line));
+    logs.poll().iter().for_each(|(process, line)| terminal.forward(process, line));
     http.abort();
     Ok(())
 }
@@ -171,6 +172,7 @@ fn router_arguments(
     let address_args =
         ["router", "--resp", &resp, "--http", &http, "--coordinator", coordinator_url];
     let extra_args = ["--threads", &threads, "--max-clients", &clients, "--exit-with-stdin"];
+    let extra_args = extra_args.into_iter().chain(logging::child_option());
     let args = address_args.into_iter().chain(extra_args).map(OsString::from);
     let access = secrets.router_options().chain(certificates.router_options());
     args.chain(limits.router_options().map(OsString::from)).chain(access).collect()
@@ -197,7 +199,12 @@ async fn announce(
                 has_users: cluster.users_file.is_some(),
                 tls: fleet.connectivity.certificates.hints(ready::reachable(http).ip()),
             };
-            Terminal::print(&ready::text(&status, fleet.data.root(), resp, http, &access));
+            let banner = ready::text(&status, fleet.data.root(), resp, http, &access);
+            if json_log::is_enabled() {
+                terminal.eprintln(banner.trim_end());
+            } else {
+                Terminal::print(&banner);
+            }
             return Ok(());
         }
         if clock.monotonic().saturating_sub(reported_at) >= SLOW_START_INTERVAL {
@@ -227,7 +234,7 @@ fn is_serving(status: &Status) -> bool {
 async fn show_errors(logs: &mut Logs, terminal: &Terminal) {
     loop {
         sleep(LOG_POLL_INTERVAL).await;
-        logs.poll().iter().for_each(|line| terminal.eprintln(line));
+        logs.poll().iter().for_each(|(process, line)| terminal.forward(process, line));
     }
 }
 
