@@ -12,13 +12,15 @@ mod options;
 mod output;
 #[cfg(feature = "kubernetes")]
 mod plugin;
+mod variables;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 #[cfg(not(feature = "kubernetes"))]
 use absent::{self as crd, self as operator, self as plugin};
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 use commands::{
     accept_loss, backup, bench, certs, completions, export, hash_tags, import, local, node, plan,
     replication_factor, restore, ring, router, scale, status,
@@ -29,6 +31,7 @@ use failure::Failure;
 use mimalloc::MiMalloc;
 use output::terminal::Terminal;
 use tracing::Level;
+use variables::{CommandLine, Variables};
 
 /// Replaces the glibc allocator, which grows per-thread heaps one page at a time, with a system
 /// call for each.
@@ -64,6 +67,9 @@ Examples:
   ringkv status                            show the shards and any rebalance in progress
   ringkv bench                             measure throughput and latency
 
+Commands with --url also read it from RINGKV_URL, and likewise RINGKV_USER, RINGKV_PASSWORD_FILE,
+RINGKV_CA_FILE, RINGKV_CLIENT_CERT_FILE, RINGKV_CLIENT_KEY_FILE and RINGKV_SERVER_NAME.
+
 Exit codes: 0 success, 64 usage error, 69 unavailable, 74 storage error, 1 any other error.";
 
 #[derive(Debug, Subcommand)]
@@ -95,9 +101,7 @@ enum Command {
 fn main() -> ExitCode {
     shell::panic::abort_on_panic();
     let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    let result = program.file_name().and_then(plugin::run_as).unwrap_or_else(|| {
-        parse_arguments().map_or_else(Ok, |cli: Cli| run(cli.command).map(|()| shell::exit::OK))
-    });
+    let result = program.file_name().and_then(plugin::run_as).unwrap_or_else(parse_and_run);
     match result {
         Ok(code) => code.into(),
         Err(failure) => {
@@ -108,17 +112,31 @@ fn main() -> ExitCode {
     }
 }
 
+/// Runs the subcommand with the options from the command line and the environment.
+fn parse_and_run() -> Result<u8, Failure> {
+    let variables = Variables::new(std::env::vars_os());
+    let line = variables.apply(Cli::command(), std::env::args_os().collect());
+    let line = line.map_err(Failure::usage)?;
+    let result = parse_arguments(line.words.iter().cloned())
+        .map_or_else(Ok, |cli: Cli| run(cli.command, &line).map(|()| shell::exit::OK));
+    // Errors name options, which the user may never have typed.
+    if !matches!(result, Ok(shell::exit::OK)) && !line.variables.is_empty() {
+        Terminal::new().eprintln(&line.note());
+    }
+    result
+}
+
 /// Parses the command line, or prints the help or the error and returns the exit code.
-fn parse_arguments<T: Parser>() -> Result<T, u8> {
-    T::try_parse().map_err(|error| {
+fn parse_arguments<T: Parser>(words: impl Iterator<Item = OsString>) -> Result<T, u8> {
+    T::try_parse_from(words).map_err(|error| {
         let _ = error.print();
         if error.use_stderr() { shell::exit::USAGE } else { shell::exit::OK }
     })
 }
 
-fn run(command: Command) -> Result<(), Failure> {
+fn run(command: Command, line: &CommandLine) -> Result<(), Failure> {
     match command {
-        Command::Local(args) => local::run(&args),
+        Command::Local(args) => local::run(&args, line),
         Command::Status(args) => status::run(&args),
         Command::Scale(args) => scale::run(&args),
         Command::ReplicationFactor(args) => replication_factor::run(&args),

@@ -96,7 +96,9 @@ impl OutputOptions {
 /// Runs the part of the plugin that has this program name, if any, and returns the exit code.
 pub(crate) fn run_as(program: &OsStr) -> Option<Result<u8, Failure>> {
     Some(match program.to_str()? {
-        PLUGIN_NAME => parse_arguments().map_or_else(Ok, |plugin| run_to_end(run(plugin))),
+        PLUGIN_NAME => {
+            parse_arguments(std::env::args_os()).map_or_else(Ok, |plugin| run_to_end(run(plugin)))
+        }
         COMPLETER_NAME => run_to_end(complete::run()),
         child::LAUNCHER_NAME => Err(child::launch()),
         _ => return None,

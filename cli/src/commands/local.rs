@@ -36,7 +36,6 @@ use shell::rng::{OsRng, Rng};
 use self::certificates::{Certificates, PublicTls};
 use self::cluster_file::{ClusterFile, check_hosts};
 use self::data_dir::DataDir;
-pub(crate) use self::environment::USERS_VARIABLE;
 use self::in_process::SharedResources;
 use self::limits::Limits;
 use self::ports::PublicPort;
@@ -50,6 +49,7 @@ use crate::failure::Failure;
 use crate::options::{Durability, address, placement, size, virtual_nodes};
 use crate::output::logging::{self, LogOptions};
 use crate::output::terminal::Terminal;
+use crate::variables::CommandLine;
 
 /// Run a cluster on this machine
 #[derive(Clone, Debug, Args)]
@@ -87,7 +87,7 @@ pub(crate) struct LocalArgs {
     #[arg(long, conflicts_with = "password_file")]
     no_password: bool,
     /// File with lines of NAME ROLE PASSWORD, where ROLE is read, write or admin; it is reloaded
-    /// when it changes [default: $RINGKV_USERS_FILE; saved]
+    /// when it changes [saved]
     #[arg(long, value_name = "FILE", value_parser = absolute)]
     users_file: Option<PathBuf>,
     /// Stop using the saved users file
@@ -163,7 +163,10 @@ Examples:
   ringkv local --tls-dir tls                       require TLS; see `ringkv certs`
 
 Options marked \"saved\" are stored in the data directory, and apply until a later start overrides
-them. Press Ctrl-C to stop the cluster. Set RUST_LOG=info or debug for more detailed logs.";
+them. Press Ctrl-C to stop the cluster. Set RUST_LOG=info or debug for more detailed logs.
+
+Each option with a value also has a variable, such as RINGKV_PASSWORD_FILE for --password-file.
+Sizes take units such as 64MiB, 512mb or 1g, which are all powers of 1024.";
 
 /// Maximum number of shards on one machine. Each shard does background work even when idle.
 const MAX_SHARDS: usize = 64;
@@ -211,9 +214,9 @@ const LOG_FILTER: &str = "warn,rebalance=error";
 /// How long to wait for the processes of a previous run to exit and release their ports.
 const PREVIOUS_RUN_TIMEOUT: Duration = Duration::from_secs(12);
 
-pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
     let terminal = logging::start(LOG_FILTER, args.log)?;
-    environment::drop_pod_variables(args.users_file.is_some() || args.no_users, &terminal)?;
+    environment::drop_component_variables(line, &terminal)?;
 
     check_databases(args)?;
     let data = DataDir::open(&args.data)?;
@@ -224,6 +227,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
         terminal.eprintln(&format!("note: {note}"));
     }
     let public_tls = open_tls(args, &data, &cluster)?;
+    check_open_access(args, &cluster, public_tls.as_ref(), &terminal)?;
     check_hosts(cluster.desired.len(), cluster.replication_factor).map_err(|reason| {
         let remedy = if is_new {
             "use --shards 3"
@@ -323,6 +327,34 @@ fn open_tls(
         }
         None => Ok(None),
     }
+}
+
+/// Refuses a cluster without a login if the user seems to have set a password, and warns if other
+/// machines can use it.
+fn check_open_access(
+    args: &LocalArgs,
+    cluster: &ClusterFile,
+    tls: Option<&PublicTls>,
+    terminal: &Terminal,
+) -> Result<(), Failure> {
+    if cluster.password_file.is_some() || cluster.users_file.is_some() {
+        return Ok(());
+    }
+    if environment::is_set("RINGKV_PASSWORD") && !args.no_password {
+        return Err(Failure::usage(
+            "RINGKV_PASSWORD does not set a password; put it in a file and set \
+             RINGKV_PASSWORD_FILE, or pass --no-password",
+        ));
+    }
+    if !args.bind.is_loopback() && !tls.is_some_and(PublicTls::authenticates_clients) {
+        let warning = format!(
+            "warning: listening on {} without a password, so anyone who can connect has full \
+             access; use --password-file or RINGKV_PASSWORD_FILE",
+            args.bind
+        );
+        terminal.report(tracing::Level::WARN, &warning);
+    }
+    Ok(())
 }
 
 fn open_secrets(

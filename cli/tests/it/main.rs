@@ -20,6 +20,7 @@ mod roles;
 mod signals;
 mod tls_options;
 mod usage;
+mod variables;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_ringkv");
 /// Options of `ringkv local` that spare the disk.

@@ -137,7 +137,9 @@ fn a_restart_keeps_the_users_and_tls_until_they_are_removed() {
     let variables = [("RINGKV_TLS_DIR", "certs"), ("RINGKV_INTERNAL_TLS_DIR", "certs")];
     let mut cluster = setup.start("--no-tls", &variables);
     let output = cluster.output();
-    assert!(output.contains("ignoring RINGKV_TLS_DIR") && output.contains("TLS is now off"));
+    assert!(
+        output.contains("ignoring RINGKV_INTERNAL_TLS_DIR") && output.contains("TLS is now off")
+    );
     assert!(!setup.path("data/internal-tls").exists());
     let url = format!("://localhost:{} {ADMIN}", cluster.http);
     setup.check(&format!("status --url http{url}"), 0, &["kv-0"]);

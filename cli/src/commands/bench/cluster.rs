@@ -12,9 +12,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster_api::is_converged;
 use crate::cluster_client::ClusterClient;
-use crate::commands::local::{USERS_VARIABLE, free_ports};
+use crate::commands::local::free_ports;
 use crate::failure::Failure;
 use crate::options::Durability;
+use crate::variables::Variables;
 
 /// How long the cluster may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -72,6 +73,10 @@ impl Cluster {
             .context("cannot create the output file")
             .map_err(Failure::storage)?;
         let mut command = Command::from(shell::program::command().context("cannot locate ringkv")?);
+        // They describe the user's own cluster.
+        for name in Variables::new(std::env::vars_os()).names() {
+            command.env_remove(name);
+        }
         command
             .arg("local")
             .arg("--data")
@@ -79,7 +84,6 @@ impl Cluster {
             .args([format!("--shards={shards}"), format!("--resp-port={resp}")])
             .arg(format!("--http-port={http}"))
             .args(durability.map(|durability| format!("--durability={}", durability.as_str())))
-            .env_remove(USERS_VARIABLE)
             // Keep Ctrl-C from reaching the child, because this process stops it.
             .process_group(0)
             .stdin(Stdio::null())

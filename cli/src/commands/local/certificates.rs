@@ -51,6 +51,11 @@ impl PublicTls {
         Ok(Self { dir: dir.to_owned(), files })
     }
 
+    /// Whether every client must present a certificate.
+    pub(super) fn authenticates_clients(&self) -> bool {
+        self.files.mode == Mode::Require && !self.files.client_ca.is_empty()
+    }
+
     fn hints(&self, ip: IpAddr) -> TlsHints {
         let chain = tls::certificates(&self.files.certificate).unwrap_or_default();
         let ca_file = match chain[..] {

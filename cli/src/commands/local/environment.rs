@@ -1,4 +1,4 @@
-//! Shell. Keeps the environment variables that configure pods away from a local cluster.
+//! Shell. Keeps the environment of `ringkv local` from overriding what it tells its components.
 
 use std::env;
 use std::os::unix::process::CommandExt as _;
@@ -6,31 +6,45 @@ use std::os::unix::process::CommandExt as _;
 use anyhow::Context as _;
 
 use crate::output::terminal::Terminal;
+use crate::variables::CommandLine;
 
-const TLS_VARIABLES: [&str; 2] = ["RINGKV_TLS_DIR", "RINGKV_INTERNAL_TLS_DIR"];
-pub(crate) const USERS_VARIABLE: &str = "RINGKV_USERS_FILE";
+/// The variables of hosts and routers for which `ringkv local` has no option.
+const POD_VARIABLES: [&str; 2] = ["RINGKV_INTERNAL_TLS_DIR", "RINGKV_METRICS_ADDRESS"];
+/// Their other variables.
+const SHARED_VARIABLES: [&str; 5] = [
+    "RINGKV_LOG_FORMAT",
+    "RINGKV_PASSWORD_FILE",
+    "RINGKV_TLS_DIR",
+    "RINGKV_TOKEN_FILE",
+    "RINGKV_USERS_FILE",
+];
 
-/// If any of the variables is set, replaces this process with one that has none of them. Clearing
-/// them for child processes is not enough, because shards and the router also run as threads.
-///
-/// The users file becomes an option, unless `has_users_option` says that there is one already.
-pub(super) fn drop_pod_variables(
-    has_users_option: bool,
+/// If any of these variables is set, replaces this process with one that has none of them, and
+/// gets their options from `line`. Clearing them for child processes is not enough, because shards
+/// and the router also run as threads.
+pub(super) fn drop_component_variables(
+    line: &CommandLine,
     terminal: &Terminal,
 ) -> anyhow::Result<()> {
-    let value = |name: &str| env::var_os(name).filter(|value| !value.is_empty());
-    let variables = TLS_VARIABLES.into_iter().chain([USERS_VARIABLE]);
-    if variables.clone().all(|name| env::var_os(name).is_none()) {
+    if !line.variables.is_empty() {
+        terminal.eprintln(&line.note());
+    }
+    let variables = POD_VARIABLES.into_iter().chain(SHARED_VARIABLES);
+    if !variables.clone().any(is_set) {
         return Ok(());
     }
-    for name in TLS_VARIABLES.into_iter().filter(|name| value(name).is_some()) {
-        terminal.eprintln(&format!("note: ignoring {name}; `ringkv local` takes only --tls-dir"));
+    for name in POD_VARIABLES.into_iter().filter(|name| is_set(name)) {
+        terminal.eprintln(&format!("note: ignoring {name}, which applies only to pods"));
     }
     let mut command = shell::program::command().context("cannot locate ringkv")?;
-    command.args(env::args_os().skip(1));
-    if let Some(path) = value(USERS_VARIABLE).filter(|_| !has_users_option) {
-        command.arg("--users-file").arg(path);
+    command.args(line.words.iter().skip(1));
+    for name in variables.map(str::to_owned).chain(line.variables.clone()) {
+        command.env_remove(name);
     }
-    variables.for_each(|name| _ = command.env_remove(name));
     Err(command.exec()).context("cannot restart without the RINGKV variables; unset them")
+}
+
+/// Whether the variable has a value.
+pub(super) fn is_set(name: &str) -> bool {
+    env::var_os(name).is_some_and(|value| !value.is_empty())
 }

@@ -1,0 +1,209 @@
+//! Pure. Turns environment variables such as `RINGKV_PASSWORD_FILE` into options.
+//!
+//! clap can read variables itself, but it would report a conflict where the command line should
+//! win, as with `--no-password`, and it would fail on the values that are ignored here.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use clap::{Arg, Command};
+
+const PREFIX: &str = "RINGKV_";
+const URL: &str = "RINGKV_URL";
+/// The options for connecting to a cluster.
+const CLIENT_OPTIONS: [&str; 7] = [
+    "url",
+    "user",
+    "password-file",
+    "ca-file",
+    "client-cert-file",
+    "client-key-file",
+    "server-name",
+];
+/// Values that are meant for other programs. Kubernetes sets `RINGKV_HTTP_PORT=tcp://…` if there is
+/// a Service called `ringkv-http`, and an application may keep its Redis URL in `RINGKV_URL`.
+const FOREIGN_SCHEMES: [&str; 7] = ["tcp", "udp", "sctp", "redis", "rediss", "valkey", "valkeys"];
+
+/// The variables that may stand for options, by name.
+pub(crate) struct Variables(BTreeMap<String, OsString>);
+
+/// A command line that includes the options from variables.
+pub(crate) struct CommandLine {
+    /// The name of the program, followed by its arguments.
+    pub(crate) words: Vec<OsString>,
+    /// The variables that were used.
+    pub(crate) variables: Vec<String>,
+}
+
+impl CommandLine {
+    /// Tells the user which variables were used.
+    pub(crate) fn note(&self) -> String {
+        format!("note: using options from {}", self.variables.join(", "))
+    }
+}
+
+impl Variables {
+    /// Selects ringkv's variables from an environment. An empty one counts as unset.
+    pub(crate) fn new(environment: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
+        let ours = environment.into_iter().filter_map(|(name, value)| {
+            let name = name.into_string().ok().filter(|name| name.starts_with(PREFIX))?;
+            let url = value.to_str().and_then(|value| value.split_once("://"));
+            let is_foreign = url.is_some_and(|(scheme, _)| FOREIGN_SCHEMES.contains(&scheme));
+            (!value.is_empty() && !is_foreign).then_some((name, value))
+        });
+        let mut all: BTreeMap<String, OsString> = ours.collect();
+        // This leads a container's health check to the server that runs next to it.
+        if let Some(port) = all.get("RINGKV_HTTP_PORT") {
+            let address = format!("localhost:{}", port.display());
+            all.entry(URL.to_owned()).or_insert_with(|| address.into());
+        }
+        Self(all)
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
+    /// Adds an option for each variable of the subcommand, unless `words` already has that option
+    /// or one that contradicts it.
+    ///
+    /// # Errors
+    /// A server would grant a password more rights than it was meant to have.
+    pub(crate) fn apply(
+        &self,
+        mut program: Command,
+        mut words: Vec<OsString>,
+    ) -> Result<CommandLine, &'static str> {
+        if self.0.is_empty() {
+            return Ok(CommandLine { words, variables: Vec::new() });
+        }
+        program.build();
+        let mut command = &program;
+        let mut position = 1;
+        while let Some(nested) = words.get(position).and_then(|it| command.find_subcommand(it)) {
+            command = nested;
+            position += 1;
+        }
+        let given: Vec<&Arg> = command.get_arguments().filter(|it| is_given(it, &words)).collect();
+        let excluded = given.iter().flat_map(|option| command.get_arg_conflicts_with(option));
+        let decided: Vec<&Arg> = excluded.chain(given.iter().copied()).collect();
+        let wants_help = words.iter().any(|word| word == "--help" || word == "-h");
+        let mut variables = Vec::new();
+        for option in command.get_arguments().filter(|it| !wants_help && !decided.contains(it)) {
+            let Some(long) = option.get_long().filter(|_| has_variable(command, option)) else {
+                continue;
+            };
+            if long == "password-file" && !is_client(command) {
+                self.check_server_password()?;
+            }
+            let names = option.get_long_and_visible_aliases().unwrap_or_default();
+            let found = names.into_iter().find_map(|it| self.0.get_key_value(&variable_of(it)));
+            if let Some((name, value)) = found {
+                let mut word = OsString::from(format!("--{long}="));
+                word.push(value);
+                words.insert(position, word);
+                variables.push(name.clone());
+            }
+        }
+        Ok(CommandLine { words, variables })
+    }
+
+    fn check_server_password(&self) -> Result<(), &'static str> {
+        let has_user = self.0.get("RINGKV_USER").is_some_and(|user| user != "default");
+        if has_user && self.0.contains_key("RINGKV_PASSWORD_FILE") {
+            return Err("RINGKV_PASSWORD_FILE holds the password of RINGKV_USER, but a server \
+                        would give it the role admin; unset both, and see --users-file");
+        }
+        Ok(())
+    }
+}
+
+/// Whether a variable can set the option. `ringkv local` takes one for each option with a value,
+/// because a CI service cannot be given arguments.
+fn has_variable(command: &Command, option: &Arg) -> bool {
+    let long = option.get_long().unwrap_or_default();
+    match command.get_name() {
+        "local" => option.get_action().takes_values() && !option.is_hide_set(),
+        "node" | "router" | "operator" => {
+            matches!(long, "log-format" | "password-file" | "token-file")
+        }
+        _ => is_client(command) && CLIENT_OPTIONS.contains(&long),
+    }
+}
+
+/// Whether the command connects to a cluster's HTTP API.
+fn is_client(command: &Command) -> bool {
+    command.get_arguments().any(|option| option.get_long() == Some("url"))
+}
+
+fn variable_of(long: &str) -> String {
+    format!("{PREFIX}{}", long.to_ascii_uppercase().replace('-', "_"))
+}
+
+/// Whether the option is among the words under any of its names. No value can be mistaken for it,
+/// because the parser does not let a separate value start with `--`.
+fn is_given(option: &Arg, words: &[OsString]) -> bool {
+    let mut names = option.get_all_aliases().unwrap_or_default();
+    names.extend(option.get_long());
+    words.iter().take_while(|word| *word != "--").any(|word| {
+        let word = word.to_string_lossy();
+        let name = word.strip_prefix("--").and_then(|rest| rest.split('=').next());
+        name.is_some_and(|name| names.contains(&name))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{CommandFactory as _, Parser as _};
+
+    use super::*;
+    use crate::Cli;
+
+    fn apply(variables: &str, line: &str) -> Result<String, &'static str> {
+        let pairs = variables.split(' ').filter_map(|pair| pair.split_once('='));
+        let pairs = pairs.map(|(name, value)| (variable_of(name).into(), value.into()));
+        let words = ["ringkv"].into_iter().chain(line.split(' ')).map(OsString::from).collect();
+        let words = Variables::new(pairs).apply(Cli::command(), words)?.words;
+        Cli::try_parse_from(&words).expect(line);
+        Ok(words[1..].iter().map(|word| word.to_str().unwrap()).collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn a_variable_sets_its_option() {
+        for (variables, line, expected) in [
+            ("PASSWORD_FILE=p", "local", "local --password-file=p"),
+            ("COPIES=3", "local --apart", "local --replication-factor=3 --apart"),
+            ("SEPARATE_PROCESSES=1", "local", "local --separate-processes=1"),
+            ("URL=kv:1 SHARDS=9", "scale 5", "scale --url=kv:1 5"),
+            ("HTTP_PORT=7", "status", "status --url=localhost:7"),
+            ("PASSWORD_FILE=p", "status --user u", "status --password-file=p --user u"),
+            ("TOKEN_FILE=t", "router --coordinator c", "router --token-file=t --coordinator c"),
+        ] {
+            assert_eq!(apply(variables, line).as_deref(), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn the_command_line_wins_and_unrelated_variables_are_ignored() {
+        for (variables, line) in [
+            ("RESP_PORT=1 SHARDS=2", "local --port=3 --nodes 4"),
+            ("PASSWORD_FILE=p USERS_FILE=u TLS_DIR=t", "local --no-password --no-users --no-tls"),
+            ("NO_PASSWORD=true REACHED_AT=::1 DATA=", "local"),
+            ("PORT=tcp://10.0.0.1:6379 HTTP_PORT=tcp://10.0.0.2:5000", "local"),
+            ("URL=redis://kv:6379 HTTP_PORT=tcp://10.0.0.2:5000", "status"),
+            ("URL=kv:1", "backup list dir"),
+            ("PASSWORD_FILE=p", "bench"),
+            ("MAX_CLIENTS=1", "router --coordinator c"),
+        ] {
+            assert_eq!(apply(variables, line).as_deref(), Ok(line));
+        }
+    }
+
+    #[test]
+    fn a_users_password_does_not_become_that_of_a_server() {
+        let variables = "USER=viewer PASSWORD_FILE=p";
+        assert!(apply(variables, "local").is_err());
+        assert!(apply(variables, "local --password-file q").is_ok());
+        assert!(apply(variables, "status").is_ok());
+    }
+}
