@@ -1,9 +1,10 @@
 # The ringkv image. It contains a single static binary and no shell. The operator, storage pods and
-# routers each run a subcommand of that binary.
+# routers each run a subcommand of that binary. Without arguments, it runs a whole cluster; see
+# docs/containers.md. Podman and buildah keep the health check only in the Docker format.
 #
 #   docker build --file Containerfile --tag ringkv .
-#   podman build --tag ringkv .
-#   buildah bud --tag ringkv .
+#   podman build --format docker --tag ringkv .
+#   buildah bud --format docker --tag ringkv .
 #
 # The `prebuilt` target packages an existing static binary without compiling or pulling a base
 # image. DIRECTORY must contain the binary under the name `ringkv`:
@@ -13,13 +14,26 @@
 # Keep in sync with rust-toolchain.toml.
 ARG RUST_VERSION=1.95.0
 
+# The image has no shell for mkdir and chown, so its data directory is a copy of this empty stage.
+FROM scratch AS empty
+WORKDIR /
+
+# Keep in sync with xtask/src/release.rs, which packs the same image without a builder.
 FROM scratch AS configured
 LABEL org.opencontainers.image.title="ringkv" \
       org.opencontainers.image.description="A durable key-value store for Redis clients, with online scaling" \
       org.opencontainers.image.licenses="Apache-2.0"
 # Numeric because the image has no /etc/passwd, and so that Kubernetes can verify runAsNonRoot.
 USER 65532:65532
+COPY --from=empty --chown=65532:65532 / /data/
+WORKDIR /data
+VOLUME /data
+# Only `ringkv local` reads it. A published port does not reach the container's loopback address.
+ENV RINGKV_BIND=0.0.0.0
+EXPOSE 6379 5000
+HEALTHCHECK --interval=5s --timeout=15s --start-period=60s CMD ["/ringkv", "health"]
 ENTRYPOINT ["/ringkv"]
+CMD ["local"]
 
 # This stage comes before the builder because buildah builds every stage that precedes its target.
 FROM configured AS prebuilt

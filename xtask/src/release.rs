@@ -10,6 +10,7 @@ use std::process::Command;
 use anyhow::Context as _;
 use clap::Parser;
 use cluster::Image;
+use serde_json::json;
 use stages::processes::output_of;
 use stages::{Options, Report, root};
 
@@ -68,7 +69,7 @@ fn build(dir: &Path, program: Option<&Path>) -> anyhow::Result<()> {
     fs::copy(root().join("crds").join(CRD), dir.join(CRD)).context("cannot copy the CRD")?;
 
     let program = &stages::release::given_or_built(program)?;
-    Image { program, file: "ringkv", user: USER }.pack(&[IMAGE], &dir.join(image_archive()))?;
+    pack_image(program, &dir.join(image_archive()))?;
     let staging = tempfile::tempdir()?;
     let contents = staging.path().join(binary_directory());
     fs::create_dir(&contents)?;
@@ -89,6 +90,25 @@ fn build(dir: &Path, program: Option<&Path>) -> anyhow::Result<()> {
     fs::write(dir.join(CHECKSUMS), &checksums)?;
     print!("\nthe release files are in {}:\n{checksums}", dir.display());
     Ok(())
+}
+
+/// Packs the image that the Containerfile describes.
+fn pack_image(program: &Path, archive: &Path) -> anyhow::Result<()> {
+    const SECOND_NANOS: u64 = 1_000_000_000;
+    let settings = json!({
+        "WorkingDir": "/data",
+        "Volumes": { "/data": {} },
+        "Env": ["RINGKV_BIND=0.0.0.0"],
+        "ExposedPorts": { "6379/tcp": {}, "5000/tcp": {} },
+        "Healthcheck": {
+            "Test": ["CMD", "/ringkv", "health"],
+            "Interval": 5 * SECOND_NANOS,
+            "Timeout": 15 * SECOND_NANOS,
+            "StartPeriod": 60 * SECOND_NANOS,
+        },
+        "Cmd": ["local"],
+    });
+    Image { program, file: "ringkv", user: USER }.pack_with(settings, &[IMAGE], archive)
 }
 
 /// The only top-level entry of [`binary_archive`].
@@ -119,6 +139,33 @@ fn tool(name: &str) -> Command {
 mod tests {
     use super::check::Installation::{Binary, CargoInstall, Charts};
     use super::*;
+
+    #[test]
+    fn the_image_starts_as_the_containerfile_says_in_a_directory_of_its_user() {
+        let dir = tempfile::tempdir().unwrap();
+        let program = dir.path().join("program");
+        fs::write(&program, "").unwrap();
+        pack_image(&program, &dir.path().join("image.tar")).unwrap();
+        let tar = |line: &str| {
+            output_of(Command::new("tar").args(line.split(' ')).current_dir(&dir)).unwrap()
+        };
+        tar("-xf image.tar");
+        let entry = tar("--numeric-owner -tvf layer.tar ./data");
+        assert!(entry.starts_with("drwxr-xr-x 65532/65532"), "{entry}");
+
+        let image: serde_json::Value = tar("-xOf image.tar config.json").parse().unwrap();
+        let config = &image["config"];
+        let containerfile = fs::read_to_string(root().join("Containerfile")).unwrap();
+        for line in [
+            format!("ENTRYPOINT {}", config["Entrypoint"]),
+            format!("CMD {}", config["Cmd"]),
+            format!("USER {}", config["User"].as_str().unwrap()),
+            format!("WORKDIR {}", config["WorkingDir"].as_str().unwrap()),
+            format!("ENV {}", config["Env"][0].as_str().unwrap()),
+        ] {
+            assert!(containerfile.lines().any(|other| other == line), "{line}");
+        }
+    }
 
     #[test]
     fn check_means_every_installation_unless_some_are_named() {

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::Context;
+use serde_json::{Value, json};
 
 use crate::command::run;
 
@@ -24,6 +25,15 @@ impl Image<'_> {
     /// # Errors
     /// Fails if a file cannot be read or written.
     pub fn pack(&self, names: &[&str], archive: &Path) -> anyhow::Result<()> {
+        self.pack_with(json!({}), names, archive)
+    }
+
+    /// Like [`Self::pack`], with further fields of the image's `config` object. If they have a
+    /// `WorkingDir`, it is created, and belongs to the image's user.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read or written.
+    pub fn pack_with(&self, settings: Value, names: &[&str], archive: &Path) -> anyhow::Result<()> {
         let directory = archive.with_extension("unpacked");
         let root = directory.join("root");
         fs::create_dir_all(&root).with_context(|| format!("cannot create {}", root.display()))?;
@@ -36,12 +46,15 @@ impl Image<'_> {
             fs::copy(&library, copy).with_context(|| format!("cannot copy {library}"))?;
         }
         tar(&layer, &root, &["."])?;
+        if let Some(path) = settings["WorkingDir"].as_str() {
+            self.append_directory(&layer, &root, &format!(".{path}"))?;
+        }
         let digest = run("sha256sum", &[&layer.display().to_string()])?;
         let digest = digest.split_ascii_whitespace().next().context("sha256sum printed nothing")?;
         let write = |file: &str, text: String| {
             fs::write(directory.join(file), text).context("cannot write the image")
         };
-        write("config.json", self.config(digest))?;
+        write("config.json", self.config(settings, digest))?;
         write("manifest.json", manifest(names))?;
         let unfinished = archive.with_extension("unfinished");
         tar(&unfinished, &directory, &["manifest.json", "config.json", "layer.tar"])?;
@@ -49,12 +62,28 @@ impl Image<'_> {
         fs::remove_dir_all(&directory).context("cannot remove the staging directory")
     }
 
-    fn config(&self, digest: &str) -> String {
-        let (file, user) = (self.file, self.user);
+    fn append_directory(&self, layer: &Path, root: &Path, path: &str) -> anyhow::Result<()> {
+        fs::create_dir_all(root.join(path)).with_context(|| format!("cannot create {path}"))?;
+        let (owner, group) = self.user.split_once(':').unwrap_or(("0", "0"));
+        let arguments = [
+            "--append".to_owned(),
+            format!("--file={}", layer.display()),
+            format!("--directory={}", root.display()),
+            format!("--owner={owner}"),
+            format!("--group={group}"),
+            "--mode=755".to_owned(),
+            path.to_owned(),
+        ];
+        run("tar", &arguments).map(drop)
+    }
+
+    fn config(&self, mut settings: Value, digest: &str) -> String {
+        settings["Entrypoint"] = json!([format!("/{}", self.file)]);
+        settings["User"] = self.user.into();
         let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
-        let start = format!(r#"{{"architecture":"{architecture}","os":"linux","config":"#);
-        let config = format!(r#"{{"Entrypoint":["/{file}"],"User":"{user}"}},"#);
-        format!(r#"{start}{config}"rootfs":{{"type":"layers","diff_ids":["sha256:{digest}"]}}}}"#)
+        let rootfs = json!({ "type": "layers", "diff_ids": [format!("sha256:{digest}")] });
+        json!({ "architecture": architecture, "os": "linux", "config": settings, "rootfs": rootfs })
+            .to_string()
     }
 }
 
