@@ -243,7 +243,7 @@ impl ReplicaGroup {
                 }
                 (_, SyncState::Unreachable) => "is unreachable; check its log".to_owned(),
                 (_, SyncState::Diverged) => "has diverged from the leader; check the memory and \
-                    disks of both, and delete the `store` directory of the faulty one"
+                    disks of both, and move the `store` directory of the faulty one aside"
                     .to_owned(),
                 _ => return None,
             };

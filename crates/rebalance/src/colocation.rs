@@ -77,9 +77,10 @@ impl Colocation<'_> {
         match cause {
             Some(cause) => format!("database {database} cannot {change}: {cause}"),
             None => format!(
-                "database {database} cannot {change} because it is not empty; stop its clients and \
-                 run FLUSHDB in it, or withdraw the request with `ringkv local {undo}` or in \
-                 spec.colocatedDatabases"
+                "database {database} cannot {change} because it is not empty; withdraw the \
+                 request with `ringkv local {undo}` or in spec.colocatedDatabases, or restore a \
+                 backup into a new cluster with this setting; only if its keys are disposable, \
+                 stop its clients and run FLUSHDB in it"
             ),
         }
     }

@@ -37,8 +37,8 @@ pub(crate) enum VolumeError {
     )]
     OtherCluster { path: PathBuf, found: ClusterId, expected: ClusterId },
     #[error(
-        "{} belongs to shard {found}, not to {expected}; choose the right directory, or an \
-         empty one",
+        "{} belongs to shard {found}, not to {expected}; keep it, and give each shard its own \
+         volume back",
         .path.display()
     )]
     OtherShard { path: PathBuf, found: String, expected: String },

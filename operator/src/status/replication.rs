@@ -138,7 +138,7 @@ impl View<'_> {
             let message = format!(
                 "{pods} share a zone. If it fails, every shard with two replicas in it becomes \
                  unavailable. Add a node in another zone; if volumes cannot move between zones, \
-                 also delete the PVC of one of these pods"
+                 also delete the PVC of one of these pods, but only while all replicas are in sync"
             );
             ConditionState::no(reason::SHARED_ZONE, message)
         });
