@@ -17,6 +17,9 @@ const LOCK_FILE: &str = "LOCK";
 const LOGS: &str = "logs";
 /// The subdirectory of a host's volume that holds the replicas of other shards.
 pub(super) const GUEST_REPLICAS_DIR: &str = "copies";
+/// What a host or a replica creates on its volume, including temporary and former names.
+const VOLUME_ENTRIES: [&str; 7] =
+    ["store", "store.gone", "host.json", "host.new", "decisions.a", "decisions.b", LOCK_FILE];
 
 /// The data directory, which stays locked until this value is dropped.
 #[derive(Debug)]
@@ -135,15 +138,14 @@ impl DataDir {
             .with_context(|| format!("cannot replace {}", path.display()))
     }
 
-    /// Deletes the volume of a host, if it exists. Replicas of other shards stay.
+    /// Deletes the volume of a host, if it exists. Replicas of other shards stay, and so do
+    /// stores that were set aside, and any files of the user's.
     pub(super) fn delete(&self, host: &str) -> anyhow::Result<()> {
         let path = self.host(host);
         let is_ours =
-            |entry: &fs::DirEntry| ["store", "host.json"].iter().any(|it| entry.file_name() == *it);
+            |entry: &fs::DirEntry| VOLUME_ENTRIES.iter().any(|it| entry.file_name() == *it);
         let delete = |entry: io::Result<fs::DirEntry>| match entry? {
-            entry if entry.file_name() == GUEST_REPLICAS_DIR => Ok(()),
-            // A symlink may point to a disk that also holds unrelated files.
-            entry if path.is_symlink() && !is_ours(&entry) => Ok(()),
+            entry if !is_ours(&entry) => Ok(()),
             entry if entry.file_type()?.is_dir() => fs::remove_dir_all(entry.path()),
             entry => fs::remove_file(entry.path()),
         };
@@ -192,6 +194,16 @@ mod tests {
             data.delete("kv-1").expect("gone");
             assert!(!data.host("kv-1").exists());
         }
+    }
+
+    #[test]
+    fn stores_that_were_set_aside_and_foreign_files_are_kept() {
+        let root = tempfile::tempdir().expect("a directory");
+        let data = DataDir::open(root.path()).expect("free");
+        let inside = ["store", "store.aside-1", "backups"].map(|it| data.host("kv-1").join(it));
+        inside.iter().try_for_each(fs::create_dir_all).expect("made");
+        data.delete("kv-1").expect("gone");
+        assert_eq!(inside.map(|path| path.exists()), [false, true, true]);
     }
 
     #[test]
