@@ -23,7 +23,9 @@ use kube::ResourceExt;
 use shard_api::ShardAddresses;
 use shard_api::health::Findings;
 
-pub(crate) use self::jobs::{JobState, ObservedJob, ObservedJobs, SPEC_HASH};
+pub(crate) use self::jobs::{
+    JobPod, JobState, ObservedCronJob, ObservedJob, ObservedJobs, SPEC_HASH, URL_OPTION,
+};
 pub(crate) use self::nodes::{NodeHealth, ObservedNode, ZONE};
 pub(crate) use self::peers::{Activity, Peer};
 pub(crate) use self::replication::{ObservedGroup, ObservedReplication};

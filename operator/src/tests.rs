@@ -80,7 +80,16 @@ pub(crate) fn at(second: i64) -> Time {
 /// A Job of the cluster `demo`.
 pub(crate) fn job(state: JobState) -> ObservedJob {
     let (name, uid, cluster_id) = ("job".to_owned(), "1".to_owned(), ClusterId(7).to_string());
-    ObservedJob { name, uid, cluster_id: Some(cluster_id), spec_hash: None, state }
+    ObservedJob {
+        name,
+        uid,
+        cluster_id: Some(cluster_id),
+        spec_hash: None,
+        routers: None,
+        pod: None,
+        refusal: None,
+        state,
+    }
 }
 
 pub(crate) fn succeeded_job(second: i64, id: Option<&str>) -> ObservedJob {

@@ -101,7 +101,9 @@ async fn follow(kubectl: &Kubectl, job: &str, terminal: &Terminal) -> Result<Val
                 entry.insert(log.context("cannot start kubectl")?);
             }
         }
-        match state(&job, &pods) {
+        let lacks_pod = pods.iter().all(|pod| pod["status"]["phase"] == "Failed");
+        let events = if lacks_pod { events_of(kubectl, &job).await } else { Vec::new() };
+        match state(&job, &pods, &events) {
             State::Succeeded(result) => break Ok(result),
             State::Failed(cause) => {
                 break Err(Failure::other(format!("the backup failed: {cause}")));
@@ -139,6 +141,12 @@ async fn observe(kubectl: &Kubectl, job: &str) -> Result<(Value, Vec<Value>), Fa
     }
 }
 
+/// The Job's events, or none if they cannot be listed. They only serve to explain a delay.
+async fn events_of(kubectl: &Kubectl, job: &Value) -> Vec<Value> {
+    let selector = format!("--field-selector=involvedObject.uid={}", text(&job["metadata"]["uid"]));
+    kubectl.list(&["events", &selector]).await.unwrap_or_default()
+}
+
 #[derive(Debug, PartialEq)]
 enum State {
     /// No pod is running, for this reason.
@@ -150,7 +158,7 @@ enum State {
 }
 
 /// `job` is null if it does not exist. `pods` are its attempts, oldest first.
-fn state(job: &Value, pods: &[Value]) -> State {
+fn state(job: &Value, pods: &[Value], events: &[Value]) -> State {
     let pod = pods.last().unwrap_or(&Value::Null);
     let container = resource::container(pod, CONTAINER).map_or(&Value::Null, |it| &it["state"]);
     let exit = &container["terminated"];
@@ -160,16 +168,21 @@ fn state(job: &Value, pods: &[Value]) -> State {
         let parts = [text(&it["reason"]), text(&it["message"]).trim()];
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
     };
+    // `Failed` follows only once the pod has ended, which never happens on a dead node.
+    let failed = ["Failed", "FailureTarget"].into_iter().find_map(|it| condition(job, it, "True"));
+    let last_event = events.iter().max_by_key(|event| text(&event["lastTimestamp"]));
     if job.is_null() {
         State::Failed("its Job was deleted".to_owned())
     } else if condition(job, "Complete", "True").is_some() {
         State::Succeeded(result)
-    } else if let Some(failed) = condition(job, "Failed", "True") {
+    } else if let Some(failed) = failed {
         // At the deadline, Kubernetes deletes the running pod, so only earlier attempts remain.
         if exit.is_null() || failed["reason"] == "DeadlineExceeded" {
             return State::Failed(explain(failed));
         }
         State::Failed(result["error"].as_str().map_or_else(|| explain(exit), str::to_owned))
+    } else if let Some(refusal) = last_event.filter(|it| it["reason"] == "FailedCreate") {
+        State::Waiting(explain(refusal))
     } else if let Some(unscheduled) = condition(pod, "PodScheduled", "False") {
         State::Waiting(explain(unscheduled))
     } else if container["waiting"].is_object() {
@@ -214,9 +227,21 @@ mod tests {
             (job("Failed DeadlineExceeded"), vec![denied], failed("DeadlineExceeded")),
             (job("Failed"), vec![pod("terminated", "OOMKilled", "")], failed("OOMKilled")),
             (job("Failed BackoffLimitExceeded"), vec![], failed("BackoffLimitExceeded")),
+            (job("FailureTarget DeadlineExceeded"), vec![], failed("DeadlineExceeded")),
             (Value::Null, vec![], failed("its Job was deleted")),
         ] {
-            assert_eq!(state(&job, &pods), expected);
+            assert_eq!(state(&job, &pods, &[]), expected);
         }
+    }
+
+    #[test]
+    fn a_refused_pod_is_explained_until_one_is_created() {
+        let events = [
+            json!({ "reason": "SuccessfulCreate", "lastTimestamp": "2" }),
+            json!({ "reason": "FailedCreate", "lastTimestamp": "1", "message": "quota" }),
+        ];
+        let waiting = |note: &str| State::Waiting(note.to_owned());
+        assert_eq!(state(&job(""), &[], &events[1..]), waiting("FailedCreate: quota"));
+        assert_eq!(state(&job(""), &[], &events), waiting("the Job has no pod yet"));
     }
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::pod::{self, MountedSecret, non_empty};
 use super::{Manifest, labels, manifest, metadata};
-use crate::observed::SPEC_HASH;
+use crate::observed::{SPEC_HASH, URL_OPTION};
 use crate::validate::ValidCluster;
 
 /// The key of `encryptionKeySecret` that holds the encryption key.
@@ -45,7 +45,10 @@ pub(crate) fn backup(cluster: &ValidCluster, backup: &Backup, routers: IpAddr) -
         "failedJobsHistoryLimit": 3,
         // `kubectl create job --from` copies these labels too, so manual backups count.
         "jobTemplate": {
-            "metadata": { "labels": job_labels(cluster, Component::Backup) },
+            "metadata": {
+                "labels": job_labels(cluster, Component::Backup),
+                "annotations": hash_annotation(&job.to_string()),
+            },
             "spec": job,
         },
     });
@@ -57,11 +60,15 @@ pub(crate) fn backup(cluster: &ValidCluster, backup: &Backup, routers: IpAddr) -
 pub(crate) fn restore(cluster: &ValidCluster, restore: &Restore, routers: IpAddr) -> Manifest {
     let options = vec![format!("--id={}", restore.id)];
     let spec = job_spec(cluster, Component::Restore, &restore.job, routers, options);
-    let hash = ring::Point::of(spec.to_string().as_bytes()).0;
     let mut metadata = metadata(cluster, Component::Restore, cluster.names().restore());
     metadata.labels = Some(job_labels(cluster, Component::Restore));
-    metadata.annotations = Some([(SPEC_HASH.to_owned(), format!("{hash:032x}"))].into());
+    metadata.annotations = Some(hash_annotation(&spec.to_string()));
     manifest::<Job>(metadata, json!({ "spec": spec }))
+}
+
+fn hash_annotation(settings: &str) -> BTreeMap<String, String> {
+    let hash = ring::Point::of(settings.as_bytes()).0;
+    [(SPEC_HASH.to_owned(), format!("{hash:032x}"))].into()
 }
 
 /// The cluster ID tells a Job from those of an earlier cluster of the same name.
@@ -84,7 +91,7 @@ fn job_spec(
     let mut args = vec![
         component.as_str().to_owned(),
         format!("{}{}", directory.as_deref().unwrap_or_default(), job.location),
-        format!("--url=http://{}", SocketAddr::new(routers, ROUTER_HTTP_PORT)),
+        format!("{URL_OPTION}{}", SocketAddr::new(routers, ROUTER_HTTP_PORT)),
         format!("--timeout-seconds={}", job.deadline_seconds),
         format!("--result-file={RESULT_FILE}"),
     ];

@@ -20,7 +20,7 @@ const START_OVER: &str = "delete the KvCluster and its PVCs";
 pub(crate) enum RestoreStep<'a> {
     Wait,
     Create(Box<Manifest>),
-    /// Delete the Job with this UID, because it is outdated or no longer needed.
+    /// Delete the Job with this UID, because it is outdated, stranded or no longer needed.
     Delete(&'a str),
     /// Open the cluster to clients.
     Finish,
@@ -43,7 +43,11 @@ impl View<'_> {
         &self,
         jobs: &'a ObservedJobs,
         stored: &KvClusterStatus,
+        now: &Time,
     ) -> RestoreStep<'a> {
+        if let Some(job) = jobs.restore.as_ref().filter(|job| jobs.is_misdirected(job)) {
+            return RestoreStep::Delete(&job.uid);
+        }
         if self.document.is_none() {
             return RestoreStep::Wait;
         }
@@ -59,7 +63,8 @@ impl View<'_> {
             && self.ring.shards.iter().all(|shard| shard.ready);
         match (&jobs.restore, desired) {
             (Some(job), Some(it))
-                if job.spec_hash.as_ref() == it.object.annotations().get(SPEC_HASH) =>
+                if job.spec_hash.as_ref() == it.object.annotations().get(SPEC_HASH)
+                    && !self.is_restore_stranded(job, now) =>
             {
                 RestoreStep::Wait
             }
@@ -106,9 +111,10 @@ impl View<'_> {
         summarize(status, before, now)
     }
 
-    /// The restore Job, unless it belongs to an earlier cluster with other volumes.
+    /// The restore Job, unless it belongs to an earlier cluster, or to the original of a copy.
     fn own_job<'a>(&self, jobs: &'a ObservedJobs) -> Option<&'a ObservedJob> {
-        jobs.restore.as_ref().filter(|job| job.cluster_id == Some(self.cluster.id.to_string()))
+        let job = jobs.restore.as_ref().filter(|job| !jobs.is_misdirected(job));
+        job.filter(|job| job.cluster_id == Some(self.cluster.id.to_string()))
     }
 
     fn success<'a>(&self, jobs: &'a ObservedJobs) -> Option<&'a SucceededJob> {

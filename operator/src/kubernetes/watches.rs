@@ -28,8 +28,8 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 use crate::observed::{
-    ObservedJob, ObservedJobs, ObservedPod, ObservedPvc, ObservedRollout, ObservedState,
-    ObservedStatefulSet, Peer, has_revoked_token, is_rolled_out, serving_router,
+    ObservedCronJob, ObservedJob, ObservedJobs, ObservedPod, ObservedPvc, ObservedRollout,
+    ObservedState, ObservedStatefulSet, Peer, has_revoked_token, is_rolled_out, serving_router,
 };
 
 /// A KvCluster, guarded so that one that fails to parse does not break the watch for the others.
@@ -162,10 +162,10 @@ impl Watched {
             is_listed: self.jobs.wait_until_ready().now_or_never().is_some()
                 && self.cron_jobs.wait_until_ready().now_or_never().is_some(),
             routers: service.and_then(|it| it.spec.as_ref()?.cluster_ip.as_ref()?.parse().ok()),
-            cron_job_uid: cron_jobs
+            cron_job: cron_jobs
                 .iter()
                 .find(|it| it.name_any() == names.backup())
-                .and_then(|it| it.uid()),
+                .map(|it| ObservedCronJob::of(it)),
             backups: of_component(Component::Backup).collect(),
             restore: of_component(Component::Restore).find(|it| it.name == names.restore()),
         }

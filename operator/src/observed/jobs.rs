@@ -1,19 +1,22 @@
 //! Pure. The observed state of a cluster's backup and restore Jobs, with the results that their
 //! pods left in their termination messages.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use crd::names::{CLUSTER_ID_LABEL, COMPONENT_LABEL};
 use crd::{FailedJob, SucceededJob};
-use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::batch::v1::{CronJob, Job, JobSpec};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::ResourceExt;
 use serde_json::Value;
 
 use super::pod_failure;
 
-/// The annotation on the restore Job that identifies the spec that it was created with.
+/// The annotation on a Job that identifies the spec that it was created with.
 pub(crate) const SPEC_HASH: &str = "ringkv.dev/spec-hash";
+
+/// The start of the argument that gives a Job the routers' address.
+pub(crate) const URL_OPTION: &str = "--url=http://";
 
 /// Maximum length of a Job's error, in characters. It leaves room for a remedy in a condition.
 const MAX_ERROR: usize = 600;
@@ -25,11 +28,19 @@ pub(crate) struct ObservedJobs {
     pub(crate) is_listed: bool,
     /// The cluster IP of the client Service.
     pub(crate) routers: Option<IpAddr>,
-    /// The UID of the backup CronJob.
-    pub(crate) cron_job_uid: Option<String>,
+    pub(crate) cron_job: Option<ObservedCronJob>,
     /// The backup Jobs, both scheduled and manual.
     pub(crate) backups: Vec<ObservedJob>,
     pub(crate) restore: Option<ObservedJob>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ObservedCronJob {
+    pub(crate) uid: String,
+    /// The address that its Jobs connect to.
+    pub(crate) routers: Option<IpAddr>,
+    /// The [`SPEC_HASH`] of the Jobs that it creates.
+    pub(crate) spec_hash: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -40,7 +51,24 @@ pub(crate) struct ObservedJob {
     pub(crate) cluster_id: Option<String>,
     /// The value of the [`SPEC_HASH`] annotation.
     pub(crate) spec_hash: Option<String>,
+    /// The address that it connects to.
+    pub(crate) routers: Option<IpAddr>,
+    /// The pod that it is waiting for. Even a Job that has failed waits for its pod to end.
+    pub(crate) pod: Option<JobPod>,
+    /// Why the API server refuses to create its pod, for example because of a quota.
+    pub(crate) refusal: Option<String>,
     pub(crate) state: JobState,
+}
+
+/// A Job's pod that has not ended. Times are in Unix seconds.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct JobPod {
+    pub(crate) node_name: Option<String>,
+    pub(crate) created: i64,
+    /// For a terminating pod, the end of its grace period.
+    pub(crate) deadline: Option<i64>,
+    /// Whether it is unschedulable, or its container cannot start.
+    pub(crate) cannot_run: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -51,6 +79,38 @@ pub(crate) enum JobState {
     },
     Succeeded(SucceededJob),
     Failed(FailedJob),
+}
+
+impl ObservedJobs {
+    /// Whether a Job connects to another address than the cluster's Service. In a copy of a
+    /// namespace, that is the address of the original cluster.
+    pub(crate) fn is_misdirected(&self, job: &ObservedJob) -> bool {
+        self.routers.zip(job.routers).is_some_and(|(own, used)| own != used)
+    }
+}
+
+impl ObservedCronJob {
+    pub(crate) fn of(cron_job: &CronJob) -> Self {
+        let template = cron_job.spec.as_ref().map(|spec| &spec.job_template);
+        let annotations = template.and_then(|it| it.metadata.as_ref()?.annotations.as_ref());
+        Self {
+            uid: cron_job.uid().unwrap_or_default(),
+            routers: template.and_then(|it| routers(it.spec.as_ref()?)),
+            spec_hash: annotations.and_then(|it| it.get(SPEC_HASH)).cloned(),
+        }
+    }
+}
+
+impl JobPod {
+    fn of(pod: &Pod) -> Option<Self> {
+        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+        (!matches!(phase, Some("Failed" | "Succeeded"))).then(|| Self {
+            node_name: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+            created: pod.creation_timestamp().map_or(0, |time| time.0.as_second()),
+            deadline: pod.metadata.deletion_timestamp.as_ref().map(|time| time.0.as_second()),
+            cannot_run: pod.status.as_ref().and_then(pod_failure).is_some(),
+        })
+    }
 }
 
 impl ObservedJob {
@@ -65,9 +125,28 @@ impl ObservedJob {
             uid,
             cluster_id: job.labels().get(CLUSTER_ID_LABEL).cloned(),
             spec_hash: job.annotations().get(SPEC_HASH).cloned(),
+            routers: job.spec.as_ref().and_then(routers),
+            pod: pods.iter().find_map(|pod| JobPod::of(pod)),
+            refusal: None,
             state: state(job, &pods),
         }
     }
+
+    /// Whether it keeps the next Job from starting.
+    pub(crate) const fn is_active(&self) -> bool {
+        match self.state {
+            JobState::Running { .. } => true,
+            JobState::Failed(_) => self.pod.is_some(),
+            JobState::Succeeded(_) => false,
+        }
+    }
+}
+
+fn routers(job: &JobSpec) -> Option<IpAddr> {
+    let containers = &job.template.spec.as_ref()?.containers;
+    let mut arguments = containers.iter().flat_map(|it| it.args.iter().flatten());
+    let address = arguments.find_map(|it| it.strip_prefix(URL_OPTION))?;
+    Some(address.parse::<SocketAddr>().ok()?.ip())
 }
 
 /// `pods` are the Job's attempts, oldest first.
@@ -85,7 +164,8 @@ fn state(job: &Job, pods: &[&Pod]) -> JobState {
         return JobState::Succeeded(SucceededJob { job: job.name_any(), time, id, keys, bytes });
     }
     let error = exits.find(|it| it.exit_code != 0).map(error);
-    let Some((time, failed)) = ended("Failed") else {
+    // `Failed` follows only once all pods have ended, which never happens on a dead node.
+    let Some((time, failed)) = ended("FailureTarget").or_else(|| ended("Failed")) else {
         let stuck = pods.last().and_then(|pod| pod_failure(pod.status.as_ref()?));
         let stuck = stuck.map(|why| format!("its pod is not running: {why}"));
         let trouble = stuck.or_else(|| error.map(|it| format!("an attempt failed: {it}")));
@@ -205,5 +285,11 @@ mod tests {
             let trouble = trouble.map(str::to_owned);
             assert_eq!(state_of(None, &pods), JobState::Running { trouble });
         }
+    }
+
+    #[test]
+    fn a_job_has_failed_even_if_its_pod_never_ends() {
+        let condition = Some(("FailureTarget", "DeadlineExceeded"));
+        assert!(matches!(state_of(condition, &[json!({ "running": {} })]), JobState::Failed(_)));
     }
 }

@@ -20,7 +20,7 @@ use crate::kubernetes::apply::WrittenObjects;
 use crate::kubernetes::watches::{Cluster, Watched};
 use crate::metrics::Metrics;
 use crate::metrics::backlog::Revision;
-use crate::observed::ObservedState;
+use crate::observed::{ObservedJob, ObservedState};
 use crate::replicas::hosting::Hosting;
 use crate::replicas::infrastructure::Infrastructure;
 use crate::security::prober::{Prober, Refresher};
@@ -56,6 +56,8 @@ pub(crate) struct ClusterMemory {
     pub(crate) last_valid: Option<ValidCluster>,
     /// Why the backup CronJob could not run as specified when it was last reconciled.
     pub(crate) backup_problem: Option<String>,
+    /// The last backup Job that the operator deleted. It counts as a failure.
+    pub(crate) abandoned_backup: Option<ObservedJob>,
     /// The number of consecutive failed reconciles.
     pub(crate) failures: u32,
     pub(crate) security: SecurityMemory,

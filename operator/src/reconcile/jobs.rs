@@ -3,6 +3,7 @@
 
 use std::fmt::Debug;
 
+use crd::FailedJob;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use kube::Resource;
@@ -17,8 +18,9 @@ use crate::error::ReconcileError;
 use crate::error::api::is_conflict_or_gone;
 use crate::jobs::restore::RestoreStep;
 use crate::kubernetes::apply::apply;
+use crate::kubernetes::refusals::failed_create;
 use crate::kubernetes::watches::api;
-use crate::observed::ObservedJobs;
+use crate::observed::{JobState, ObservedJob, ObservedJobs};
 use crate::security::credentials;
 use crate::validate::{check_backup, check_job};
 use crate::view::View;
@@ -34,18 +36,65 @@ impl Reconcile<'_> {
         coordinator: &Coordinator,
         report: Report,
     ) -> Report {
-        let jobs = self.context.watched.jobs(&view.cluster.namespace, &view.cluster.name);
-        let backup = self.schedule_backups(view, &jobs).await;
+        let jobs = self.observe_jobs(view).await;
+        let scheduled = self.schedule_backups(view, &jobs).await;
+        let backup = scheduled.and(self.unblock_backups(view, &jobs).await);
         let restore = self.restore(view, &jobs, coordinator).await;
-        let is_blocked = backup.is_err() || restore.is_err();
+        // Neither a refused pod nor the end of a grace period triggers a reconcile.
+        let is_active = jobs.backups.iter().chain(&jobs.restore).any(ObservedJob::is_active);
+        let must_poll = is_active || backup.is_err() || restore.is_err();
         self.memory.backup_problem = backup.err().map(|error| error.to_string());
         let problem = restore.err().map(|error| error.to_string());
         let before = self.stored_status();
         Report {
             status: view.with_restore(report.status, &jobs, problem.as_deref(), &before, &now()),
-            requeue: report.requeue.or(is_blocked.then_some(BLOCKED_INTERVAL)),
+            requeue: report.requeue.or(must_poll.then_some(BLOCKED_INTERVAL)),
             ..report
         }
+    }
+
+    async fn observe_jobs(&self, view: View<'_>) -> ObservedJobs {
+        let namespace = &view.cluster.namespace;
+        let mut jobs = self.context.watched.jobs(namespace, &view.cluster.name);
+        for job in jobs.backups.iter_mut().chain(&mut jobs.restore) {
+            if job.is_active() && job.pod.is_none() {
+                job.refusal = failed_create(&self.context.client, namespace, &job.uid).await;
+            }
+        }
+        jobs
+    }
+
+    /// Deletes the backup Jobs that will not finish. Fails if another one cannot get a pod.
+    async fn unblock_backups(
+        &mut self,
+        view: View<'_>,
+        jobs: &ObservedJobs,
+    ) -> Result<(), ReconcileError> {
+        if view.cluster.spec.backup.is_none() {
+            self.memory.abandoned_backup = None;
+            return Ok(());
+        }
+        let mut result = Ok(());
+        let deleted = self.memory.abandoned_backup.as_ref().map(|job| job.uid.clone());
+        for job in &jobs.backups {
+            // The cache may still have it.
+            if deleted.as_ref() == Some(&job.uid) {
+                continue;
+            }
+            let time = now();
+            let Some(reason) = view.reason_to_abandon(job, jobs, &time) else {
+                result = result.and(require_pod("backup", job));
+                continue;
+            };
+            self.delete::<Job>(&view.cluster.namespace, &job.name, &job.uid).await?;
+            let message = format!(
+                "{reason}, so the operator deleted the Job; wait for the next backup, or run \
+                 `kubectl ringkv backup`"
+            );
+            let state = JobState::Failed(FailedJob { job: job.name.clone(), time, message });
+            self.memory.abandoned_backup = Some(ObservedJob { state, ..job.clone() });
+        }
+        result
     }
 
     async fn schedule_backups(
@@ -54,10 +103,7 @@ impl Reconcile<'_> {
         jobs: &ObservedJobs,
     ) -> Result<(), ReconcileError> {
         let cluster = view.cluster;
-        // Even a suspended CronJob could be run by hand, so a restoring cluster has none.
-        if let Some(uid) = &jobs.cron_job_uid
-            && (cluster.spec.backup.is_none() || view.is_restoring())
-        {
+        if let Some(uid) = view.unwanted_cron_job(jobs) {
             self.delete::<CronJob>(&cluster.namespace, &cluster.names().backup(), uid).await?;
         }
         let Some(backup) = &cluster.spec.backup else { return Ok(()) };
@@ -76,7 +122,7 @@ impl Reconcile<'_> {
         coordinator: &Coordinator,
     ) -> Result<(), ReconcileError> {
         let cluster = view.cluster;
-        let step = view.restore_step(jobs, &self.stored_status());
+        let step = view.restore_step(jobs, &self.stored_status(), &now());
         match &step {
             RestoreStep::Finish => coordinator.finish_restore(),
             RestoreStep::Delete(uid) => {
@@ -93,7 +139,8 @@ impl Reconcile<'_> {
             .await?;
         match step {
             RestoreStep::Create(job) => self.apply_job(*job).await,
-            _ => Ok(()),
+            RestoreStep::Wait => jobs.restore.iter().try_for_each(|it| require_pod("restore", it)),
+            RestoreStep::Delete(_) | RestoreStep::Finish => Ok(()),
         }
     }
 
@@ -126,4 +173,14 @@ impl Reconcile<'_> {
 
 fn require_listed(jobs: &ObservedJobs) -> Result<(), ReconcileError> {
     jobs.is_listed.then_some(()).ok_or_else(|| ReconcileError::Failed(NOT_LISTED.to_owned()))
+}
+
+/// Fails if the Job's pod is refused. `section` is the Job's part of the spec.
+fn require_pod(section: &str, job: &ObservedJob) -> Result<(), ReconcileError> {
+    let Some(refusal) = &job.refusal else { return Ok(()) };
+    Err(ReconcileError::Failed(format!(
+        "Job {} cannot create its pod: {refusal}; correct that, or adjust spec.{section}, such as \
+         its resources",
+        job.name
+    )))
 }

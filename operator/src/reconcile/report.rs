@@ -122,7 +122,11 @@ impl Reconcile<'_> {
             Some(_) if watched.synced.clone().now_or_never().is_none() => {
                 return (status, Some(RETRY_DELAY));
             }
-            Some(_) => watched.jobs(&cluster.namespace, &cluster.name).backups,
+            Some(_) => {
+                let jobs = watched.jobs(&cluster.namespace, &cluster.name);
+                let own = jobs.backups.iter().filter(|job| !jobs.is_misdirected(job));
+                own.chain(&self.memory.abandoned_backup).cloned().collect()
+            }
             None => Vec::new(),
         };
         let (problem, now) = (self.memory.backup_problem.as_deref(), now());

@@ -50,11 +50,12 @@ impl Progress {
         let digests = [record.internal.digest(), record.clients.digest()];
         for peer in input.peers {
             let Some(lag) = lag(peer, input.answers.get(&peer.uid), &digests) else { continue };
+            // On a lost node, a pod stays terminating for good.
+            let may_run = peer.deadline.is_none_or(|it| input.now <= it);
             let is_waited_for = match lag {
                 Lag::Stale => true,
-                // On a lost node, a pod stays terminating for good.
-                Lag::Silent => rollout.is_some() && peer.deadline.is_none_or(|it| input.now <= it),
-                Lag::Opaque => is_recent,
+                Lag::Silent => rollout.is_some() && may_run,
+                Lag::Opaque => is_recent && may_run,
                 // It only ever speaks plaintext, so it cannot be an obstacle to switching TLS off.
                 Lag::Unsupported => input.cluster.spec.tls.is_some(),
             };

@@ -1,6 +1,7 @@
 //! Pure. Tests of the backup CronJob and the restore Job.
 
 use super::*;
+use crate::observed::{ObservedCronJob, ObservedJob};
 use crate::validate::tests::valid;
 
 fn cron_job(spec: &Value) -> Value {
@@ -70,4 +71,20 @@ fn the_hash_changes_only_with_the_job() {
     };
     assert_eq!(hash(3, "latest"), hash(5, "latest"));
     assert_ne!(hash(3, "latest"), hash(3, "another"));
+}
+
+#[test]
+fn the_address_and_the_hash_can_be_read_back() {
+    let job = restore_job(&json!({ "restore": { "location": "/" } }));
+    let job = ObservedJob::of(&serde_json::from_value(job).unwrap(), std::iter::empty());
+    assert_eq!(job.routers, "fd00::7".parse().ok());
+
+    let observe = |location: &str, schedule: &str| {
+        let built = cron_job(&json!({ "backup": { "location": location, "schedule": schedule } }));
+        ObservedCronJob::of(&serde_json::from_value(built).unwrap())
+    };
+    let daily = observe("/a", "@daily");
+    assert_eq!(daily.routers, "10.96.0.7".parse().ok());
+    assert_eq!(daily.spec_hash, observe("/a", "@hourly").spec_hash);
+    assert_ne!(daily.spec_hash, observe("/b", "@daily").spec_hash);
 }

@@ -5,6 +5,7 @@ use ring::{DEFAULT_FORMAT, RESTORING_FORMAT};
 use serde_json::json;
 
 use super::*;
+use crate::observed::JobPod;
 use crate::status::Pending;
 use crate::tests::{Case, at, failed_job, job, stable_cluster, succeeded_job};
 
@@ -18,7 +19,7 @@ fn restoring() -> (Case, ObservedJobs) {
 }
 
 fn step<'a>(case: &Case, jobs: &'a ObservedJobs) -> RestoreStep<'a> {
-    case.view(|view| view.restore_step(jobs, &KvClusterStatus::default()))
+    case.view(|view| view.restore_step(jobs, &KvClusterStatus::default(), &at(1_000)))
 }
 
 fn next_status(
@@ -68,7 +69,7 @@ fn a_cluster_is_neither_ready_nor_backed_up_until_its_job_has_succeeded() {
     jobs.restore = Some(succeeded_job(1, Some("b1")));
     assert_eq!(step(&case, &jobs), RestoreStep::Wait, "the result is not stored yet");
     let stored = status(&case, &jobs);
-    assert_eq!(case.view(|view| view.restore_step(&jobs, &stored)), RestoreStep::Finish);
+    assert_eq!(case.view(|view| view.restore_step(&jobs, &stored, &at(1))), RestoreStep::Finish);
 
     case.document.as_mut().unwrap().format = DEFAULT_FORMAT;
     assert_eq!(step(&case, &jobs), RestoreStep::Delete("1"));
@@ -121,7 +122,10 @@ fn neither_removing_the_section_nor_an_earlier_job_ends_a_restore() {
     let stored =
         status(&case, &ObservedJobs { restore: Some(succeeded_job(1, None)), ..jobs.clone() });
     jobs.restore = Some(ObservedJob { cluster_id: Some("8".repeat(32)), ..succeeded_job(1, None) });
-    assert_eq!(case.view(|view| view.restore_step(&jobs, &stored)), RestoreStep::Delete("1"));
+    assert_eq!(
+        case.view(|view| view.restore_step(&jobs, &stored, &at(1))),
+        RestoreStep::Delete("1")
+    );
     assert_eq!(next_status(&case, &jobs, None, &stored).restore, None);
 
     (case.cluster.spec.restore, jobs.restore) = (None, None);
@@ -139,4 +143,31 @@ fn an_existing_cluster_is_never_restored() {
     assert_condition(&ignored, Ready, "True");
     case.cluster.spec.restore = None;
     assert_condition(&next_status(&case, &jobs, None, &ignored), Restored, "absent");
+}
+
+/// The Job that the next step creates.
+fn created(case: &Case, jobs: &ObservedJobs) -> ObservedJob {
+    let RestoreStep::Create(created) = step(case, jobs) else { panic!("no Job") };
+    let spec_hash = created.object.annotations().get(SPEC_HASH).cloned();
+    ObservedJob { spec_hash, ..job(JobState::Running { trouble: None }) }
+}
+
+#[test]
+fn a_job_whose_pod_never_ends_is_replaced() {
+    let (case, mut jobs) = restoring();
+    let job = created(&case, &jobs);
+    for (deadline, expected) in [(None, RestoreStep::Wait), (Some(1), RestoreStep::Delete("1"))] {
+        let pod = JobPod { node_name: Some("dead".to_owned()), deadline, ..JobPod::default() };
+        jobs.restore = Some(ObservedJob { pod: Some(pod), ..job.clone() });
+        assert_eq!(step(&case, &jobs), expected);
+    }
+}
+
+#[test]
+fn a_copied_job_that_reached_the_original_cluster_does_not_end_a_restore() {
+    let (case, mut jobs) = restoring();
+    let routers = Some([10, 96, 0, 8].into());
+    jobs.restore = Some(ObservedJob { routers, ..succeeded_job(1, Some("b1")) });
+    assert_eq!(status(&case, &jobs).restore, None);
+    assert_eq!(step(&case, &jobs), RestoreStep::Delete("1"));
 }
