@@ -182,6 +182,8 @@ backup:
   # A backup is deleted once neither value keeps it. If both are null, all backups are kept.
   keepLast: null
   keepDays: null
+  # How long to keep the last backup before more than half of the keys disappeared. Defaults to 14.
+  holdDays: null
   # How long the cluster may go without a backup before it is overdue. Defaults to 26 hours.
   maxAgeSeconds: null
   # Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID.
@@ -201,11 +203,15 @@ backup:
   annotations: {}
 
 # Fills a new cluster from a backup. It is ignored if the cluster or its volumes already exist. The
-# values other than id mean the same as under backup.
+# values without a comment mean the same as under backup.
 restore:
   location: ""
   # The ID of the backup. Defaults to latest.
   id: ""
+  # Start empty if the location holds no backup, so that these values also serve the first install.
+  ifExists: false
+  # The databases to restore, such as [{source: 0}, {source: 3, target: 1}]. Defaults to all.
+  databases: []
   credentialsSecret: ""
   serviceAccountName: ""
   encryptionKeySecret: ""

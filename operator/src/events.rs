@@ -171,11 +171,7 @@ pub(crate) fn between(
         events.push(warning(&new.reason, "Bootstrap", &new.message));
     }
     events.extend(of_backups(before, after).chain(of_security(before, after)));
-    if let Some((_, is_true, new)) = changed(ConditionType::Restored)
-        && (is_true || new.reason == reason::RESTORE_IGNORED)
-    {
-        events.push(normal(&new.reason, "Restore", &new.message));
-    }
+    events.extend(changed(ConditionType::Restored).and_then(|_| of_restore(after)));
     if let Some((_, _, new)) = changed(ConditionType::BackedUp)
         && [reason::BACKUP_BLOCKED, reason::BACKUP_OVERDUE].contains(&&*new.reason)
     {
@@ -198,6 +194,21 @@ pub(crate) fn between(
     events
 }
 
+/// Returns the event for a restore that has ended, or does not apply.
+fn of_restore(status: &KvClusterStatus) -> Option<Event> {
+    let restored = status.condition(ConditionType::Restored)?;
+    let is_warning = match &*restored.reason {
+        reason::RESTORE_SUCCEEDED => status.restore.as_ref().is_some_and(|it| it.warning.is_some()),
+        reason::RESTORE_IGNORED => false,
+        reason::NO_BACKUP_FOUND => true,
+        _ => return None,
+    };
+    Some(match is_warning {
+        true => warning(&restored.reason, "Restore", &restored.message),
+        false => normal(&restored.reason, "Restore", &restored.message),
+    })
+}
+
 /// Returns an event for the last backup Job that succeeded and the last that failed, if it is new.
 fn of_backups(before: &KvClusterStatus, after: &KvClusterStatus) -> impl Iterator<Item = Event> {
     let [old, new] = [before, after].map(|it| it.backup.as_ref());
@@ -205,7 +216,10 @@ fn of_backups(before: &KvClusterStatus, after: &KvClusterStatus) -> impl Iterato
     let success = new.and_then(|it| it.last_success.as_ref());
     let success = success.filter(|it| Some(&it.time) != old_success).map(|it| {
         let note = format!("Job {} backed up the cluster", it.job);
-        normal(reason::BACKUP_SUCCEEDED, format!("BackUp/{}", it.job), &note)
+        match &it.warning {
+            Some(text) => warning(reason::BACKUP_SUCCEEDED, "BackUp", &format!("{note}; {text}")),
+            None => normal(reason::BACKUP_SUCCEEDED, format!("BackUp/{}", it.job), &note),
+        }
     });
     let old_failure = old.and_then(|it| it.last_failure.as_ref());
     let failure = new.and_then(|it| it.last_failure.as_ref());

@@ -20,7 +20,11 @@ pub fn cluster(json: &[u8]) {
     let built = || {
         let mut all = objects(&valid, &ObservedState::default(), 3, "ringkv-system");
         all.extend(spec.backup.iter().map(|it| jobs::backup(&valid, it, routers)));
-        all.extend(spec.restore.iter().map(|it| jobs::restore(&valid, it, routers)));
+        all.extend(
+            spec.restore
+                .iter()
+                .map(|it| jobs::restore(&valid, it, routers, ring::DatabaseSet::EMPTY)),
+        );
         all
     };
     assert_eq!(built(), built());

@@ -88,13 +88,21 @@ pub(crate) fn job(state: JobState) -> ObservedJob {
         routers: None,
         pod: None,
         refusal: None,
+        to_colocate: None,
         state,
     }
 }
 
 pub(crate) fn succeeded_job(second: i64, id: Option<&str>) -> ObservedJob {
     let (time, id, keys, bytes) = (at(second), id.map(str::to_owned), None, None);
-    job(JobState::Succeeded(SucceededJob { job: "job".to_owned(), time, id, keys, bytes }))
+    job(JobState::Succeeded(SucceededJob {
+        job: "job".to_owned(),
+        time,
+        id,
+        keys,
+        bytes,
+        warning: None,
+    }))
 }
 
 pub(crate) fn failed_job(second: i64, message: &str) -> ObservedJob {

@@ -184,7 +184,11 @@ fn check_secret(spec: &KvClusterSpec, names: Names<'_>) -> Result<(), String> {
 /// Validates `spec.backup`. This is not part of [`validate`], because a mistake in it must not keep
 /// the cluster from being scaled or repaired. The API server validates the rest in the CronJob.
 pub(crate) fn check_backup(backup: &Backup) -> Result<(), String> {
-    for (field, value) in [("keepLast", backup.keep_last), ("keepDays", backup.keep_days)] {
+    for (field, value) in [
+        ("keepLast", backup.keep_last),
+        ("keepDays", backup.keep_days),
+        ("holdDays", backup.hold_days),
+    ] {
         if let Some(value) = value.filter(|value| *value < 1) {
             return Err(format!("spec.backup.{field} is {value}; set it to 1 or more, or omit it"));
         }

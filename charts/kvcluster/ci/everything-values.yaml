@@ -142,6 +142,7 @@ backup:
   suspend: true
   keepLast: 7
   keepDays: 30
+  holdDays: 21
   maxAgeSeconds: 2678400
   credentialsSecret: s3
   serviceAccountName: backups
@@ -158,6 +159,8 @@ backup:
 restore:
   location: /everything
   id: latest
+  ifExists: true
+  databases: [{source: 1}, {source: 3, target: 0}]
   volumeClaim: backups
   encryptionKeySecret: backup-key
   deadlineSeconds: 3600

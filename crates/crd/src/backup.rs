@@ -35,6 +35,11 @@ pub struct Backup {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub keep_days: Option<i32>,
+    /// Number of days for which to keep the last backup before the cluster lost more than half of
+    /// its keys, whatever `keepLast` and `keepDays` say. If unset, it is kept for 14 days.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub hold_days: Option<i32>,
     /// How long the cluster may go without a successful backup before it is reported as overdue.
     /// The default of 26 hours suits a daily schedule.
     #[serde(default = "defaults::max_age_seconds")]
@@ -46,16 +51,38 @@ pub struct Backup {
 }
 
 /// The backup that a new cluster starts from.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Restore {
     /// The ID of the backup, as `ringkv backup list` shows it, or `latest`.
     #[serde(default = "defaults::id")]
     #[schemars(length(max = 128))]
     pub id: String,
+    /// Starts the cluster empty if `id` is `latest` and the location holds no backup, so that one
+    /// manifest serves both the first start and recovery. A location that cannot be read is an
+    /// error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub if_exists: Option<bool>,
+    /// The databases to restore. By default, all are restored under their own numbers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = rules::RESTORED_DATABASES_UNIQUE)]
+    pub databases: Vec<RestoredDatabase>,
     #[serde(flatten)]
     #[allow(missing_docs)]
     pub job: JobSettings,
+}
+
+/// A database to restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RestoredDatabase {
+    /// Its number in the backup.
+    #[schemars(range(min = 0, max = 15))]
+    pub source: i32,
+    /// Its number in this cluster. By default, it keeps its number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 15))]
+    pub target: Option<i32>,
 }
 
 /// Settings that apply to both backup and restore Jobs.
@@ -138,12 +165,15 @@ pub struct SucceededJob {
     pub job: String,
     /// When the Job finished.
     pub time: Time,
-    /// The ID of the backup. Absent if the Job's pod was deleted before the operator saw it.
+    /// The ID of the backup. Absent if the Job's pod was deleted before the operator saw it, or if
+    /// a restore found no backup, in which case `keys` is 0.
     pub id: Option<String>,
     /// Number of keys in the backup.
     pub keys: Option<i64>,
     /// Size of the backup in the storage, in bytes. Absent for a restore.
     pub bytes: Option<i64>,
+    /// What the Job warned about, such as a sharp drop in the number of keys.
+    pub warning: Option<String>,
 }
 
 /// A backup or restore that failed.

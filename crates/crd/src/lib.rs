@@ -16,7 +16,9 @@ mod tests;
 mod tls;
 
 pub use accessors::{AcceptedLoss, InvalidDataLossAnnotation, definition};
-pub use backup::{Backup, BackupStatus, FailedJob, JobSettings, Restore, SucceededJob};
+pub use backup::{
+    Backup, BackupStatus, FailedJob, JobSettings, Restore, RestoredDatabase, SucceededJob,
+};
 pub use cluster::{
     Auth, Durability, ImagePullPolicy, KvCluster, KvClusterSpec, Placement, PvcRetention,
     PvcRetentionPolicy, Rebalance, Storage,

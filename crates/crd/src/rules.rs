@@ -72,6 +72,11 @@ pub(crate) const DATABASES_UNIQUE: Rule = (
     "self.all(one, self.exists_one(other, other == one))",
     "colocatedDatabases lists a database twice: remove one of the entries",
 );
+pub(crate) const RESTORED_DATABASES_UNIQUE: Rule = (
+    "self.all(a, self.exists_one(b, a.source == b.source || \
+     (has(a.target) ? a.target : a.source) == (has(b.target) ? b.target : b.source)))",
+    "restore.databases uses a source or a target twice: give each database its own number",
+);
 
 pub(crate) const REPLICATION_FACTOR: Rule =
     ("self in [1, 3]", "copies must be 1 or 3: two replicas lose their quorum if either one fails");

@@ -308,6 +308,8 @@ pub mod condition_reasons {
     pub const RESTORE_FAILED: &str = "RestoreFailed";
     /// Not Restored: `spec.restore` has no effect, because the cluster's ring already existed.
     pub const RESTORE_IGNORED: &str = "RestoreIgnored";
+    /// Not Restored: the location held no backup, and `ifExists` let the cluster start empty.
+    pub const NO_BACKUP_FOUND: &str = "NoBackupFound";
     /// Tls: every connection must use TLS.
     pub const REQUIRED: &str = "Required";
     /// Tls: internal connections must use TLS, and clients may.

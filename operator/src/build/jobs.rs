@@ -9,6 +9,7 @@ use crd::{Backup, JobSettings, PodSettings, Restore};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use ring::DatabaseSet;
 use serde_json::{Value, json};
 
 use super::pod::{self, MountedSecret, non_empty};
@@ -33,7 +34,11 @@ const MAX_RESTORE_RETRIES: u32 = 4;
 
 /// Builds the CronJob. `routers` is the cluster IP of the client Service, which needs no DNS.
 pub(crate) fn backup(cluster: &ValidCluster, backup: &Backup, routers: IpAddr) -> Manifest {
-    let retention = [("--keep-last", backup.keep_last), ("--keep-days", backup.keep_days)];
+    let retention = [
+        ("--keep-last", backup.keep_last),
+        ("--keep-days", backup.keep_days),
+        ("--hold-days", backup.hold_days),
+    ];
     let options = retention.into_iter().filter_map(|(name, it)| Some(format!("{name}={}", it?)));
     let job = job_spec(cluster, Component::Backup, &backup.job, routers, options.collect());
     let spec = json!({
@@ -56,14 +61,32 @@ pub(crate) fn backup(cluster: &ValidCluster, backup: &Backup, routers: IpAddr) -
     manifest::<CronJob>(metadata, json!({ "spec": spec }))
 }
 
-/// Builds the restore Job. A Job is immutable, so [`SPEC_HASH`] tells when to replace it.
-pub(crate) fn restore(cluster: &ValidCluster, restore: &Restore, routers: IpAddr) -> Manifest {
-    let options = vec![format!("--id={}", restore.id)];
+/// Builds the restore Job. A Job is immutable, so [`SPEC_HASH`] tells when to replace it. The
+/// hash covers the ring's `colocated` databases, because a restore fails without those it needs.
+pub(crate) fn restore(
+    cluster: &ValidCluster,
+    restore: &Restore,
+    routers: IpAddr,
+    colocated: DatabaseSet,
+) -> Manifest {
+    let options = restore_options(restore);
     let spec = job_spec(cluster, Component::Restore, &restore.job, routers, options);
     let mut metadata = metadata(cluster, Component::Restore, cluster.names().restore());
     metadata.labels = Some(job_labels(cluster, Component::Restore));
-    metadata.annotations = Some(hash_annotation(&spec.to_string()));
+    let settings = colocated.iter().fold(spec.to_string(), |all, it| format!("{all} {it}"));
+    metadata.annotations = Some(hash_annotation(&settings));
     manifest::<Job>(metadata, json!({ "spec": spec }))
+}
+
+/// An option is passed only if the spec asks for it, because an older image would reject it.
+fn restore_options(restore: &Restore) -> Vec<String> {
+    let mut options = vec![format!("--id={}", restore.id)];
+    options.extend((restore.if_exists == Some(true)).then(|| "--if-exists".to_owned()));
+    for database in &restore.databases {
+        let target = database.target.unwrap_or(database.source);
+        options.push(format!("--db={}:{target}", database.source));
+    }
+    options
 }
 
 fn hash_annotation(settings: &str) -> BTreeMap<String, String> {
@@ -101,9 +124,13 @@ fn job_spec(
     let mount =
         directory.map(|it| json!({ "name": VOLUME, "mountPath": it, "readOnly": is_restore }));
     let credentials = job.credentials_secret.as_ref();
+    // The restore then names the databases to colocate. An older image ignores the variable.
+    let colocation = (is_restore && cluster.colocated().is_none())
+        .then(|| json!({ "name": "RINGKV_REQUIRE_COLOCATION", "value": "true" }));
     let container = json!({
         "name": component.as_str(),
         "args": args,
+        "env": Vec::from_iter(colocation),
         "envFrom": credentials.map(|name| json!([{ "secretRef": { "name": name } }])),
         "volumeMounts": Vec::from_iter(mount),
         // The log explains a failure that left no result, such as an image without the command.

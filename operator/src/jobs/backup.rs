@@ -95,11 +95,12 @@ impl Backups<'_> {
             let message = format!("no backup has succeeded in the last {seconds} s; {remedy}");
             return ConditionState::no(reason::BACKUP_OVERDUE, message);
         }
-        let Some(SucceededJob { job, time, id, .. }) = &record.last_success else {
+        let Some(SucceededJob { job, time, id, warning, .. }) = &record.last_success else {
             return ConditionState::no(reason::NO_BACKUP_YET, "waiting for the first backup");
         };
         let backup = id.as_ref().map_or("a backup".to_owned(), |id| format!("backup {id}"));
-        let message = format!("Job {job} finished {backup} at {}", time.0);
+        let mut message = format!("Job {job} finished {backup} at {}", time.0);
+        message.extend(warning.as_ref().map(|it| format!("; warning: {it}")));
         ConditionState::yes(reason::BACKUP_SUCCEEDED, message)
     }
 }

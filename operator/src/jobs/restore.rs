@@ -7,12 +7,14 @@ use crd::ConditionType::{Available, Degraded, Progressing, Restored};
 use crd::{KvClusterStatus, SucceededJob, condition_reasons as reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
+use ring::DatabaseSet;
 
 use crate::build::{Manifest, jobs};
 use crate::condition::{ConditionState, summarize};
 use crate::observed::{JobState, ObservedJob, ObservedJobs, SPEC_HASH};
 use crate::view::View;
 
+/// Advised only while the ring is restoring, which means that no client has been served.
 const START_OVER: &str = "delete the KvCluster and its PVCs";
 
 /// The next action on a restore.
@@ -38,6 +40,15 @@ impl View<'_> {
         self.is_bootstrapped() && !self.is_restoring()
     }
 
+    /// The databases to colocate, or `None` to keep the current ones. If the spec does not say, a
+    /// cluster that is being restored takes those of its backup.
+    pub(crate) fn desired_colocation(&self, jobs: &ObservedJobs) -> Option<DatabaseSet> {
+        self.cluster.colocated().or_else(|| {
+            let document = self.document.filter(|it| it.is_restoring())?;
+            Some(document.colocated_databases | self.own_job(jobs)?.to_colocate?)
+        })
+    }
+
     /// Plans the next action. `stored` is the status as it was last written.
     pub(crate) fn restore_step<'a>(
         &self,
@@ -48,17 +59,22 @@ impl View<'_> {
         if let Some(job) = jobs.restore.as_ref().filter(|job| jobs.is_misdirected(job)) {
             return RestoreStep::Delete(&job.uid);
         }
-        if self.document.is_none() {
-            return RestoreStep::Wait;
-        }
+        let Some(document) = self.document else { return RestoreStep::Wait };
         // The Job is deleted after the restore, so the status must have its result by then.
         if let Some(success) = self.success(jobs).filter(|_| self.is_restoring()) {
             let is_stored = stored.restore.as_ref().is_some_and(|it| it.time == success.time);
             return if is_stored { RestoreStep::Finish } else { RestoreStep::Wait };
         }
         let restore = self.cluster.spec.restore.as_ref().filter(|_| self.is_restoring());
-        let desired = restore.zip(jobs.routers).map(|(it, at)| jobs::restore(self.cluster, it, at));
+        let colocated = document.colocated_databases;
+        let desired = restore
+            .zip(jobs.routers)
+            .map(|(it, at)| jobs::restore(self.cluster, it, at, colocated));
+        let is_colocating = self.cluster.colocated().is_some_and(|it| it != colocated)
+            && self.ring.colocation_refusals.is_empty();
         let is_serving = self.is_bootstrapped()
+            && !is_colocating
+            && document.closed_databases.is_empty()
             && self.observed.routers_available > 0
             && self.ring.shards.iter().all(|shard| shard.ready);
         match (&jobs.restore, desired) {
@@ -89,22 +105,16 @@ impl View<'_> {
             let state = self.unfinished_restore(jobs, problem);
             hold_back(&mut status, &state, before, now);
             state
-        } else if let Some(SucceededJob { id, time, .. }) = &status.restore {
-            let backup = id.as_ref().map_or("a backup".to_owned(), |id| format!("backup {id}"));
-            ConditionState::yes(
-                reason::RESTORE_SUCCEEDED,
-                format!("restored {backup} at {}", time.0),
-            )
+        } else if let Some(success) = &status.restore {
+            finished_restore(success)
         } else if self.cluster.spec.restore.is_none() {
             status.conditions.retain(|it| it.type_ != Restored.as_str());
             return status;
         } else if self.document.is_none() {
             ConditionState::no(reason::RESTORING, "waiting for the ring")
         } else {
-            let message = format!(
-                "spec.restore applies only to a new cluster, and this one keeps its data; to \
-                 replace that data with the backup, {START_OVER}"
-            );
+            let message = "spec.restore applies only to a new cluster, and this one keeps its \
+                data; no action is needed";
             ConditionState::no(reason::RESTORE_IGNORED, message)
         };
         state.set(Restored, &mut status, before, now);
@@ -130,7 +140,7 @@ impl View<'_> {
             _ if self.cluster.spec.restore.is_none() => {
                 let message = format!(
                     "the volumes hold an unfinished restore, but spec.restore is not set; set it \
-                     again, or {START_OVER}"
+                     again, with ifExists if there is no backup yet, or {START_OVER}"
                 );
                 ConditionState::no(reason::RESTORE_FAILED, message)
             }
@@ -153,6 +163,23 @@ impl View<'_> {
             (None, _) => restoring("waiting for the shards and routers".to_owned()),
         }
     }
+}
+
+fn finished_restore(success: &SucceededJob) -> ConditionState {
+    let time = success.time.0;
+    let mut message = match (&success.id, success.keys) {
+        (Some(id), _) => format!("restored backup {id} at {time}"),
+        (None, None) => format!("the restore Job succeeded at {time}, but its result is gone"),
+        (None, Some(_)) => {
+            let message = format!(
+                "the cluster started empty at {time}, because spec.restore.location held no \
+                 backup; if you expected one, check the location"
+            );
+            return ConditionState::no(reason::NO_BACKUP_FOUND, message);
+        }
+    };
+    message.extend(success.warning.as_ref().map(|it| format!("; warning: {it}")));
+    ConditionState::yes(reason::RESTORE_SUCCEEDED, message)
 }
 
 /// Shows an unfinished restore in the conditions that report nothing worse.

@@ -8,6 +8,7 @@ use crd::{FailedJob, SucceededJob};
 use k8s_openapi::api::batch::v1::{CronJob, Job, JobSpec};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::ResourceExt;
+use ring::DatabaseSet;
 use serde_json::Value;
 
 use super::pod_failure;
@@ -18,7 +19,7 @@ pub(crate) const SPEC_HASH: &str = "ringkv.dev/spec-hash";
 /// The start of the argument that gives a Job the routers' address.
 pub(crate) const URL_OPTION: &str = "--url=http://";
 
-/// Maximum length of a Job's error, in characters. It leaves room for a remedy in a condition.
+/// Maximum length of a Job's error or warning, in characters. It leaves room for a remedy.
 const MAX_ERROR: usize = 600;
 
 /// The Jobs of one cluster, and what they depend on.
@@ -57,6 +58,8 @@ pub(crate) struct ObservedJob {
     pub(crate) pod: Option<JobPod>,
     /// Why the API server refuses to create its pod, for example because of a quota.
     pub(crate) refusal: Option<String>,
+    /// The databases that a restore has asked to have colocated before it writes.
+    pub(crate) to_colocate: Option<DatabaseSet>,
     pub(crate) state: JobState,
 }
 
@@ -128,6 +131,9 @@ impl ObservedJob {
             routers: job.spec.as_ref().and_then(routers),
             pod: pods.iter().find_map(|pod| JobPod::of(pod)),
             refusal: None,
+            to_colocate: pods.iter().rev().find_map(|pod| {
+                serde_json::from_value(result(exit(pod)?)["colocate"].clone()).ok()
+            }),
             state: state(job, &pods),
         }
     }
@@ -161,7 +167,11 @@ fn state(job: &Job, pods: &[&Pod]) -> JobState {
         let result = exits.find(|it| it.exit_code == 0).map(result).unwrap_or_default();
         let id = result["id"].as_str().map(str::to_owned);
         let (keys, bytes) = (result["keys"].as_i64(), result["bytes"].as_i64());
-        return JobState::Succeeded(SucceededJob { job: job.name_any(), time, id, keys, bytes });
+        let warnings = result["warnings"].as_array().into_iter().flatten();
+        let warnings: Vec<&str> = warnings.filter_map(Value::as_str).collect();
+        let warning = (!warnings.is_empty()).then(|| one_line(&warnings.join("; ")));
+        let job = job.name_any();
+        return JobState::Succeeded(SucceededJob { job, time, id, keys, bytes, warning });
     }
     let error = exits.find(|it| it.exit_code != 0).map(error);
     // `Failed` follows only once all pods have ended, which never happens on a dead node.
@@ -200,9 +210,16 @@ fn error(exit: &ContainerStateTerminated) -> String {
     }
     let error = match (result(exit)["error"].as_str(), exit.message.as_deref()) {
         (Some(error), _) => error.to_owned(),
+        (None, Some(log)) if exit.exit_code == i32::from(shell::exit::USAGE) => {
+            format!("spec.image may be too old for these settings: {log}")
+        }
         (None, log) => format!("exit code {} {}", exit.exit_code, log.unwrap_or_default()),
     };
-    let words: Vec<&str> = error.split_whitespace().collect();
+    one_line(&error)
+}
+
+fn one_line(text: &str) -> String {
+    let words: Vec<&str> = text.split_whitespace().collect();
     words.join(" ").chars().take(MAX_ERROR).collect()
 }
 
@@ -212,8 +229,12 @@ mod tests {
 
     use super::*;
 
-    /// The state of a Job that has this condition, and one pod in each of these container states.
     fn state_of(condition: Option<(&str, &str)>, containers: &[Value]) -> JobState {
+        job_with(condition, containers).state
+    }
+
+    /// A Job that has this condition, and one pod in each of these container states.
+    fn job_with(condition: Option<(&str, &str)>, containers: &[Value]) -> ObservedJob {
         let conditions = condition.map(|(kind, reason)| {
             let time = "2030-01-01T00:00:00Z";
             json!([{
@@ -237,7 +258,7 @@ mod tests {
         };
         let own = containers.iter().enumerate().map(|(number, state)| pod(number, "1", state));
         let pods: Vec<Pod> = own.chain([pod(9, "2", &exited(1, "of another Job"))]).collect();
-        ObservedJob::of(&serde_json::from_value(job).unwrap(), pods.iter()).state
+        ObservedJob::of(&serde_json::from_value(job).unwrap(), pods.iter())
     }
 
     fn exited(code: i32, message: &str) -> Value {
@@ -263,6 +284,7 @@ mod tests {
             ("", vec![exited(1, "earlier"), denied.clone()], "access denied"),
             ("", vec![exited(2, "unknown\n  command\n")], "exit code 2 unknown command"),
             ("", vec![exited(2, &"é".repeat(4_000))], "exit code 2 é"),
+            ("", vec![exited(64, "unexpected argument")], "spec.image may be too old"),
             ("", vec![killed], "it ran out of memory"),
             ("", vec![], "its pods are gone"),
             ("DeadlineExceeded", vec![denied], "it did not finish within deadlineSeconds"),
@@ -291,5 +313,14 @@ mod tests {
     fn a_job_has_failed_even_if_its_pod_never_ends() {
         let condition = Some(("FailureTarget", "DeadlineExceeded"));
         assert!(matches!(state_of(condition, &[json!({ "running": {} })]), JobState::Failed(_)));
+    }
+
+    #[test]
+    fn a_result_may_have_warnings_or_ask_for_colocation() {
+        let pods = [exited(1, r#"{"colocate": [2]}"#), exited(0, r#"{"warnings": ["a", "b"]}"#)];
+        let job = job_with(Some(("Complete", "")), &pods);
+        assert_eq!(job.to_colocate, Some([2].into_iter().collect()));
+        let JobState::Succeeded(success) = job.state else { panic!() };
+        assert_eq!(success.warning.as_deref(), Some("a; b"));
     }
 }

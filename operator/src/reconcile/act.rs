@@ -14,6 +14,7 @@ use crate::error::ReconcileError;
 use crate::events;
 use crate::kubernetes::apply::apply;
 use crate::kubernetes::steps;
+use crate::observed::ObservedJobs;
 use crate::plan::{Plan, Step};
 use crate::replicas::healing::Healer;
 use crate::replicas::hosting::Hosting;
@@ -33,7 +34,7 @@ pub(super) struct Outcome {
 }
 
 /// Sends the desired state of the ring to the coordinator.
-fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Plan<'_>) {
+fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Plan<'_>, jobs: &ObservedJobs) {
     if let Err(error) = coordinator.set_members(&plan.members) {
         tracing::debug!(%error, "cannot set the members of the ring yet");
     }
@@ -42,7 +43,7 @@ fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Plan<'_>) {
         coordinator.add_hash_tags();
     }
     coordinator.set_rolled_out(view.is_rolled_out());
-    coordinator.set_colocated(view.cluster.colocated());
+    coordinator.set_colocated(view.desired_colocation(jobs));
 }
 
 impl Reconcile<'_> {
@@ -55,7 +56,8 @@ impl Reconcile<'_> {
     ) -> Outcome {
         let Context { client, config, watched, .. } = self.context;
         let Decisions { view, plan, commands, valid_since } = decisions;
-        update_ring(coordinator, view, plan);
+        let jobs = watched.jobs(&view.cluster.namespace, &view.cluster.name);
+        update_ring(coordinator, view, plan, &jobs);
 
         let manifests = objects(view.cluster, view.observed, plan.n_pods, &config.own_namespace);
         let applied = apply(client, watched, &mut self.memory.written, manifests).await;

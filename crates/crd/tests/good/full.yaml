@@ -102,6 +102,7 @@ spec:
     suspend: true
     keepLast: 7
     keepDays: 30
+    holdDays: 21
     maxAgeSeconds: 345600
     serviceAccountName: backups
     encryptionKeySecret: backup-key
@@ -114,6 +115,8 @@ spec:
     location: s3://backups/demo
     credentialsSecret: s3
     id: latest
+    ifExists: true
+    databases: [{source: 1}, {source: 3, target: 0}]
     serviceAccountName: backups
     encryptionKeySecret: backup-key
     caSecret: storage-ca

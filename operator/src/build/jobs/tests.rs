@@ -14,7 +14,8 @@ fn cron_job(spec: &Value) -> Value {
 
 fn restore_job(spec: &Value) -> Value {
     let (cluster, routers) = (valid(spec), "fd00::7".parse().unwrap());
-    let object = json!(restore(&cluster, cluster.spec.restore.as_ref().unwrap(), routers).object);
+    let section = cluster.spec.restore.as_ref().unwrap();
+    let object = json!(restore(&cluster, section, routers, DatabaseSet::EMPTY).object);
     assert_eq!(json!(serde_json::from_value::<Job>(object.clone()).unwrap()), object);
     object
 }
@@ -87,4 +88,26 @@ fn the_address_and_the_hash_can_be_read_back() {
     assert_eq!(daily.routers, "10.96.0.7".parse().ok());
     assert_eq!(daily.spec_hash, observe("/a", "@hourly").spec_hash);
     assert_ne!(daily.spec_hash, observe("/b", "@daily").spec_hash);
+}
+
+#[test]
+fn newer_options_are_passed_only_on_request() {
+    let options = |is_set: bool, databases: Value| {
+        let section = json!({ "location": "/", "ifExists": is_set, "databases": databases });
+        restore_options(&serde_json::from_value(section).unwrap()).join(" ")
+    };
+    assert_eq!(options(false, json!([])), "--id=latest");
+    assert_eq!(
+        options(true, json!([{ "source": 1 }, { "source": 3, "target": 0 }])),
+        "--id=latest --if-exists --db=1:1 --db=3:0"
+    );
+}
+
+#[test]
+fn the_colocation_of_the_backup_is_required_unless_the_spec_has_its_own() {
+    for databases in [json!(null), json!([]), json!([2])] {
+        let spec = json!({ "colocatedDatabases": databases, "restore": { "location": "/" } });
+        let is_required = restore_job(&spec).to_string().contains("RINGKV_REQUIRE_COLOCATION");
+        assert_eq!(is_required, databases.is_null());
+    }
 }

@@ -106,3 +106,14 @@ fn removing_the_section_removes_the_status() {
     let status = with_backups(history.status.clone(), None, &history.status, &at(2));
     assert_eq!(status, History::new().status);
 }
+
+#[test]
+fn a_warning_shows_in_the_condition_and_the_event() {
+    let mut job = succeeded_job(0, Some("b1"));
+    let JobState::Succeeded(success) = &mut job.state else { panic!() };
+    success.warning = Some("few keys".to_owned());
+    let mut history = History::new();
+    let message = "Job job finished backup b1 at 1970-01-01T00:00:00Z; warning: few keys";
+    history.expect(1, &[job], &format!("True BackupSucceeded: {message}"));
+    assert_eq!(history.events, ["BackupSucceeded!"]);
+}

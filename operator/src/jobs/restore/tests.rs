@@ -1,6 +1,7 @@
 //! Pure. Tests of the restore's steps and conditions.
 
 use crd::ConditionType::{self, Ready, Stalled};
+use kube::runtime::events::EventType;
 use ring::{DEFAULT_FORMAT, RESTORING_FORMAT};
 use serde_json::json;
 
@@ -140,6 +141,7 @@ fn an_existing_cluster_is_never_restored() {
     assert_eq!(step(&case, &jobs), RestoreStep::Wait);
     let ignored = status(&case, &jobs);
     assert_condition(&ignored, Restored, "False RestoreIgnored");
+    assert!(!ignored.condition(Restored).unwrap().message.contains("delete"));
     assert_condition(&ignored, Ready, "True");
     case.cluster.spec.restore = None;
     assert_condition(&next_status(&case, &jobs, None, &ignored), Restored, "absent");
@@ -170,4 +172,39 @@ fn a_copied_job_that_reached_the_original_cluster_does_not_end_a_restore() {
     jobs.restore = Some(ObservedJob { routers, ..succeeded_job(1, Some("b1")) });
     assert_eq!(status(&case, &jobs).restore, None);
     assert_eq!(step(&case, &jobs), RestoreStep::Delete("1"));
+}
+
+#[test]
+fn a_cluster_without_a_backup_is_ready_and_says_that_it_started_empty() {
+    let (mut case, mut jobs) = restoring();
+    let JobState::Succeeded(success) = succeeded_job(1, None).state else { panic!() };
+    jobs.restore = Some(job(JobState::Succeeded(SucceededJob { keys: Some(0), ..success })));
+    let stored = status(&case, &jobs);
+    case.document.as_mut().unwrap().format = DEFAULT_FORMAT;
+    let status = next_status(&case, &jobs, None, &stored);
+    assert_condition(&status, Restored, "False NoBackupFound");
+    assert_condition(&status, Ready, "True");
+    let events = crate::events::between(&stored, &status, None);
+    assert!(events.iter().any(|it| it.reason == "NoBackupFound" && it.type_ == EventType::Warning));
+}
+
+#[test]
+fn the_databases_of_the_backup_are_colocated_unless_the_spec_disagrees() {
+    let (mut case, mut jobs) = restoring();
+    let queue = DatabaseSet::from_iter([2]);
+    jobs.restore = Some(ObservedJob { to_colocate: Some(queue), ..created(&case, &jobs) });
+    case.cluster.spec.colocated_databases = Some(Vec::new());
+    assert_eq!(case.view(|view| view.desired_colocation(&jobs)), Some(DatabaseSet::EMPTY));
+
+    case.cluster.spec.colocated_databases = None;
+    assert_eq!(case.view(|view| view.desired_colocation(&jobs)), Some(queue));
+    assert_eq!(step(&case, &jobs), RestoreStep::Wait);
+    let document = case.document.as_mut().unwrap();
+    document.colocated_databases = queue;
+    document.closed_databases = queue;
+    assert_eq!(step(&case, &jobs), RestoreStep::Delete("1"));
+    jobs.restore = None;
+    assert_eq!(step(&case, &jobs), RestoreStep::Wait);
+    case.document.as_mut().unwrap().closed_databases = DatabaseSet::EMPTY;
+    assert!(matches!(step(&case, &jobs), RestoreStep::Create(_)));
 }
