@@ -1,6 +1,8 @@
 //! Shell. A cluster is backed up on a schedule, lost with its namespace, and restored from a
 //! manifest. Until its restore has finished, a cluster serves no client and is not backed up.
 
+mod jobs;
+
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};

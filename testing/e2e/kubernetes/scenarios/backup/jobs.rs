@@ -1,0 +1,127 @@
+//! Shell. One manifest starts a cluster and recovers it, and neither a quota nor a dead node keeps
+//! later backups from running.
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+
+use super::require_message;
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, has_reason};
+use crate::harness::namespace::{Namespace, exclusive_scenario, scenario};
+use crate::harness::{nodes, wait};
+use crate::scenarios::small;
+
+#[test]
+fn a_cluster_starts_empty_at_first_and_later_comes_back_with_its_databases() -> anyhow::Result<()> {
+    scenario("one-manifest", |namespace| {
+        let mut spec = spec_with_backup_volume(namespace)?;
+        spec["pvcRetentionPolicy"] = json!({ "whenDeleted": "Delete" });
+        spec["restore"] = json!({
+            "location": "/demo",
+            "volumeClaim": "saved",
+            "ifExists": true,
+            "databases": [{ "source": 3, "target": 1 }],
+        });
+        let mut first = spec.clone();
+        first["colocatedDatabases"] = json!([3]);
+        let cluster = Cluster::apply(namespace, "demo", &first)?;
+        wait_reason(&cluster, "Restored", "NoBackupFound")?;
+        wait_replies(&cluster, &[("SET a zero", "OK"), ("SELECT 3", "OK"), ("SET a three", "OK")])?;
+        start_backup(&cluster, "first")?;
+        wait_reason(&cluster, "BackedUp", "BackupSucceeded")?;
+        cluster.delete()?;
+        cluster.wait_pvcs(0..0)?;
+
+        let cluster = Cluster::apply(namespace, "demo", &spec)?;
+        let resource = wait_reason(&cluster, "Restored", "RestoreSucceeded")?;
+        let colocated = &resource["status"]["ring"]["colocated_databases"];
+        ensure!(*colocated == json!([1]), "the colocated databases are {colocated}");
+        wait_replies(&cluster, &[("GET a", "(nil)"), ("SELECT 1", "OK"), ("GET a", "three")])
+    })
+}
+
+#[test]
+fn a_job_that_a_quota_refuses_is_reported_and_gives_way() -> anyhow::Result<()> {
+    scenario("backup-quota", |namespace| {
+        let cluster = Cluster::start(namespace, "demo", &spec_with_backup_volume(namespace)?)?;
+        cluster.kubectl.run(&["create", "quota", "cpu", "--hard=limits.cpu=8"])?;
+        wait::until("the quota is enforced", SETTLE_TIMEOUT, || {
+            let quota = cluster.kubectl.get(&["resourcequota", "cpu"])?;
+            ensure!(quota["status"]["used"].is_object(), "{quota}");
+            Ok(())
+        })?;
+        start_backup(&cluster, "refused")?;
+        let blocked = wait_reason(&cluster, "BackedUp", "BackupBlocked")?;
+        require_message(&blocked, "BackedUp", "limits.cpu")?;
+
+        let resources = json!({ "requests": { "cpu": "10m" }, "limits": { "cpu": "1" } });
+        cluster.patch_spec(&json!({ "backup": { "resources": resources } }))?;
+        require_abandoned(&cluster, "refused", "settings have changed")?;
+        start_backup(&cluster, "next")?;
+        wait_reason(&cluster, "BackedUp", "BackupSucceeded").map(drop)
+    })
+}
+
+#[test]
+fn a_job_on_a_dead_node_is_reported_and_deleted() -> anyhow::Result<()> {
+    exclusive_scenario("backup-dead-node", |namespace| {
+        let settings = namespace.settings;
+        if !settings.can_break_nodes("a spare node joins and loses power") {
+            return Ok(());
+        }
+        let cluster = Cluster::start(namespace, "demo", &spec_with_backup_volume(namespace)?)?;
+        let mut job = cron_job(&cluster)?["spec"]["jobTemplate"].take();
+        let (spare, _added) = nodes::add_spare(settings)?;
+        let dead = nodes::power_off(settings, &spare)?;
+        job["apiVersion"] = json!("batch/v1");
+        job["kind"] = json!("Job");
+        job["metadata"]["name"] = json!("stranded");
+        job["spec"]["template"]["spec"]["nodeName"] = json!(spare);
+        cluster.kubectl.apply(&job)?;
+        require_abandoned(&cluster, "stranded", &spare)?;
+        drop(dead);
+        nodes::wait_ready(settings, &spare, true)
+    })
+}
+
+/// Creates the PVC `saved`, and returns the spec of a cluster that backs up to it on request.
+fn spec_with_backup_volume(namespace: &Namespace) -> anyhow::Result<Value> {
+    let size = json!({ "requests": { "storage": "256Mi" } });
+    namespace.kubectl.apply(&json!({
+        "apiVersion": "v1",
+        "kind": "PersistentVolumeClaim",
+        "metadata": { "name": "saved" },
+        "spec": { "accessModes": ["ReadWriteOnce"], "resources": size },
+    }))?;
+    let mut spec = small(1);
+    spec["router"] = json!({ "replicas": 1 });
+    spec["backup"] = json!({
+        "location": "/demo", "volumeClaim": "saved", "schedule": "@daily", "suspend": true,
+    });
+    Ok(spec)
+}
+
+fn cron_job(cluster: &Cluster) -> anyhow::Result<Value> {
+    let get = || cluster.kubectl.get(&["cronjob", "demo-backup"]);
+    wait::until("the CronJob exists", SETTLE_TIMEOUT, get)
+}
+
+fn start_backup(cluster: &Cluster, job: &str) -> anyhow::Result<()> {
+    cron_job(cluster)?;
+    cluster.kubectl.run(&["create", "job", job, "--from=cronjob/demo-backup"]).map(drop)
+}
+
+fn wait_reason(cluster: &Cluster, kind: &str, reason: &str) -> anyhow::Result<Value> {
+    let what = format!("{kind} has the reason {reason}");
+    cluster.wait(&what, SETTLE_TIMEOUT, |it| has_reason(it, kind, reason))
+}
+
+/// The router learns a little later than the status that the restore has ended.
+fn wait_replies(cluster: &Cluster, expected: &[(&str, &str)]) -> anyhow::Result<()> {
+    wait::until("the router serves clients", SETTLE_TIMEOUT, || cluster.require_replies(expected))
+}
+
+fn require_abandoned(cluster: &Cluster, job: &str, cause: &str) -> anyhow::Result<()> {
+    require_message(&wait_reason(cluster, "BackedUp", "BackupFailed")?, "BackedUp", cause)?;
+    ensure!(cluster.kubectl.find(&["job", job])?.is_none(), "Job {job} still exists");
+    Ok(())
+}
