@@ -22,3 +22,10 @@ spec:
     # Keep a month of backups, and never fewer than seven.
     keepDays: 30
     keepLast: 7
+  # If the cluster is ever lost, applying this manifest again brings its data back. The first time,
+  # there is no backup yet, and the cluster starts empty.
+  restore:
+    location: s3://my-backups/orders
+    credentialsSecret: s3
+    encryptionKeySecret: backup-key
+    ifExists: true
