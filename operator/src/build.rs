@@ -20,7 +20,7 @@ use kube::core::{ApiResource, DynamicObject, TypeMeta};
 use serde_json::{Value, json};
 
 pub(crate) use self::pod::resources;
-pub(crate) use self::secrets::{PASSWORD, TOKEN, USERS, managed_secret, secret};
+pub(crate) use self::secrets::{PASSWORD, TOKEN, USERS, managed_secret};
 use crate::observed::ObservedState;
 use crate::validate::ValidCluster;
 

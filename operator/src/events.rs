@@ -8,7 +8,7 @@ use crd::{
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::{Event, EventType};
 
-use crate::observed::ObservedState;
+use crate::observed::{ObservedState, Peer};
 use crate::plan::{Plan, PodReplacement, Step};
 use crate::validate::ValidCluster;
 
@@ -104,6 +104,20 @@ pub(crate) fn of_replication_factor(
     is_lowered.then(|| warning("ReplicationFactorLowered", "Replicate", note))
 }
 
+/// Returns a warning if a new spec has no `auth`, although the routers still require a login.
+pub(crate) fn of_auth(
+    cluster: &ValidCluster,
+    peers: &[Peer],
+    before: &KvClusterStatus,
+) -> Option<Event> {
+    let users = cluster.names().router_users_secret();
+    let is_removed = cluster.spec.auth.is_none()
+        && before.observed_generation != cluster.generation
+        && peers.iter().any(|peer| peer.secrets.contains(&users));
+    let note = "spec.auth was removed: anyone who can reach the cluster will have full access";
+    is_removed.then(|| warning("AuthRemoved", "Secure", note))
+}
+
 /// Returns a warning for each shard that is about to continue from its last replica.
 pub(crate) fn of_last_replicas(observed: &ObservedState, accepted: &[AcceptedLoss]) -> Vec<Event> {
     let events = accepted.iter().filter_map(|AcceptedLoss { shard, incarnation }| {
@@ -147,9 +161,12 @@ pub(crate) fn between(
     match changed(ConditionType::Degraded) {
         Some((_, true, new)) => {
             let action = match &*new.reason {
-                // The Available and Spread conditions already publish events for these.
+                // The other conditions already publish events for these.
                 reason::SERVERS_UNAVAILABLE
                 | reason::ROUTERS_UNAVAILABLE
+                | reason::INVALID_SECRET
+                | reason::TLS_FIELD_MISSING
+                | reason::OUTDATED_PODS
                 | reason::SHARED_MACHINE => None,
                 reason::DATA_LOST | reason::DATA_UNREADABLE => Some("Serve"),
                 reason::COPIES_MISSING | reason::VOLUME_UNREACHABLE => Some("Heal"),

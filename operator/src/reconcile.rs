@@ -2,6 +2,7 @@
 
 mod act;
 pub(crate) mod context;
+mod credentials;
 mod decide;
 mod jobs;
 mod observe;
@@ -11,7 +12,7 @@ mod security;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crd::KvClusterStatus;
+use crd::{ConditionType, KvClusterStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::Resource as _;
@@ -74,8 +75,14 @@ impl Reconcile<'_> {
     /// Runs the phases. A failure drops `hosting`, which restarts the replacement timers.
     async fn run(&mut self) -> Result<Report, ReconcileError> {
         let (mut observation, coordinator, mut hosting) = Box::pin(self.observe()).await?;
+        let blocker = observation.blocker.take();
         let decisions = self.decide(&mut observation, &mut hosting).await;
-        let outcome = self.act(&decisions, &coordinator, &mut hosting).await;
+        let outcome = match blocker {
+            None => self.act(&decisions, &coordinator, &mut hosting).await,
+            Some(error) => {
+                self.act_on_running_pods(&decisions, &coordinator, &mut hosting, error).await
+            }
+        };
         let report = self.report(&decisions, outcome, &hosting);
         self.memory.hosting = Some(hosting);
 
@@ -88,6 +95,11 @@ impl Reconcile<'_> {
         let watched = || self.object.0.as_ref().ok()?.status.clone();
         let stored = self.memory.last_status.clone().or_else(watched).unwrap_or_default();
         KvClusterStatus { ring: None, ..stored }
+    }
+
+    /// Whether an earlier reconcile got as far as creating pods.
+    fn has_run(&self) -> bool {
+        self.stored_status().condition(ConditionType::Available).is_some()
     }
 
     /// Logs these events, and publishes them on the resource.

@@ -7,16 +7,18 @@
 //! either compatible with everything that a pod may still use, or waits until every pod has
 //! confirmed the previous one.
 //!
-//! [`secret_store`] and [`prober`] do the I/O for these decisions. [`credentials`] creates the
-//! token and the password, which never change.
+//! [`secret_store`] and [`prober`] do the I/O for these decisions. [`generated`] and [`rotation`]
+//! decide about the token and the password.
 
 mod authority;
 mod clients;
 pub(crate) mod credentials;
+pub(crate) mod generated;
 mod internal;
 pub(crate) mod prober;
 mod record;
 mod rollout;
+mod rotation;
 pub(crate) mod secret_store;
 mod summary;
 mod supplied;
@@ -57,10 +59,15 @@ pub(crate) enum Kind {
     Internal,
     Clients,
     Users,
+    Token,
+    Password,
+    /// The copy of the token and the password.
+    Saved,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 5] =
+    pub(crate) const CREDENTIALS: [Self; 3] = [Self::Token, Self::Password, Self::Saved];
+    pub(crate) const TLS_AND_USERS: [Self; 5] =
         [Self::Record, Self::PublishedCas, Self::Internal, Self::Clients, Self::Users];
 
     pub(crate) fn name(self, names: Names<'_>) -> String {
@@ -70,6 +77,9 @@ impl Kind {
             Self::Internal => names.internal_tls_secret(),
             Self::Clients => names.router_tls_secret(),
             Self::Users => names.router_users_secret(),
+            Self::Token => names.internal_secret(),
+            Self::Password => names.auth_secret(),
+            Self::Saved => names.saved_credentials_secret(),
         }
     }
 }
@@ -149,7 +159,7 @@ pub(crate) fn decide(input: Input<'_>) -> Result<Decision, tls::Error> {
     if let Some(progress) = Progress::of_inquiry(input) {
         let why = "the TLS Secrets are missing; asking the pods which mode they use".to_owned();
         let tls = Some(ConditionState::no(reason::PROGRESSING, &why));
-        let summary = Summary { status: None, tls, users: None, expiries: Vec::new() };
+        let summary = Summary { tls, ..Summary::default() };
         let (secrets, settings, started) = Default::default();
         return Ok(Decision { secrets, settings, blocker: Some(why), started, progress, summary });
     }

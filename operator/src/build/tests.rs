@@ -103,6 +103,12 @@ fn the_other_objects_of_a_cluster_with_defaults() {
     insta::assert_snapshot!(others.join("---\n"));
 }
 
+fn secret(cluster: &ValidCluster, key: &str, value: &str) -> k8s_openapi::api::core::v1::Secret {
+    let names = cluster.names();
+    let name = if key == TOKEN { names.internal_secret() } else { names.auth_secret() };
+    managed_secret(cluster, name, &[(key.to_owned(), value.into())].into())
+}
+
 #[test]
 fn secrets() {
     let cluster = valid(&json!({}));

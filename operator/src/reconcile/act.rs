@@ -81,6 +81,23 @@ impl Reconcile<'_> {
         outcome
     }
 
+    /// Maintains the ring and the replicas while a Secret is unusable. A new pod might not start,
+    /// so no object is applied, and no pod or PVC is deleted.
+    pub(super) async fn act_on_running_pods(
+        &self,
+        decisions: &Decisions<'_>,
+        coordinator: &Coordinator,
+        hosting: &mut Hosting,
+        blocker: ReconcileError,
+    ) -> Outcome {
+        let Decisions { view, plan, commands, .. } = decisions;
+        let jobs = self.context.watched.jobs(&view.cluster.namespace, &view.cluster.name);
+        update_ring(coordinator, view, plan, &jobs);
+        let lacks_access = true;
+        let has_commands = hosting.send(view.observed, commands, lacks_access).await;
+        Outcome { has_commands, is_workload_stale: false, needs_retry: false, error: Some(blocker) }
+    }
+
     /// Returns false if the step was skipped, and has to be planned again.
     async fn execute_step(
         &mut self,

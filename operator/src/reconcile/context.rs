@@ -23,6 +23,7 @@ use crate::metrics::backlog::Revision;
 use crate::observed::{ObservedJob, ObservedState};
 use crate::replicas::hosting::Hosting;
 use crate::replicas::infrastructure::Infrastructure;
+use crate::security::generated::Credentials;
 use crate::security::prober::{Prober, Refresher};
 use crate::security::{Data, Summary};
 use crate::validate::ValidCluster;
@@ -63,10 +64,14 @@ pub(crate) struct ClusterMemory {
     pub(crate) security: SecurityMemory,
 }
 
-/// The in-memory state of one cluster's TLS. Losing it only causes a few more requests.
+/// The in-memory state of one cluster's Secrets. Losing it only causes a few more requests.
 pub(crate) struct SecurityMemory {
     /// The settings of all connections that the operator makes to the cluster.
     pub(crate) tls: Tls,
+    /// Whether `tls` has been set from the cluster's Secrets.
+    pub(crate) is_tls_known: bool,
+    /// The credentials as they were last read from or written to the API server.
+    pub(crate) credentials: Option<Credentials>,
     /// The record as it was last read from or written to the API server, or its absence.
     pub(crate) record: Option<Option<Data>>,
     pub(crate) prober: Prober,
@@ -78,13 +83,29 @@ pub(crate) struct SecurityMemory {
 impl Default for SecurityMemory {
     fn default() -> Self {
         let (record, prober, refresher, outcome) = Default::default();
-        Self { tls: Tls::new(Settings::off(Scope::Internal)), record, prober, refresher, outcome }
+        Self {
+            tls: Tls::new(Settings::off(Scope::Internal)),
+            is_tls_known: false,
+            credentials: None,
+            record,
+            prober,
+            refresher,
+            outcome,
+        }
     }
 }
 
 impl SecurityMemory {
+    /// Asks for the next reconcile no later than after `delay`.
+    pub(crate) fn requeue_within(&mut self, delay: Duration) {
+        if let Some((_, requeue)) = &mut self.outcome {
+            *requeue = Some(requeue.map_or(delay, |it| it.min(delay)));
+        }
+    }
+
     /// Makes new connections use these settings, unless they already do.
-    pub(crate) fn use_settings(&self, settings: Settings) {
+    pub(crate) fn use_settings(&mut self, settings: Settings) {
+        self.is_tls_known = true;
         if self.tls.report().is_none_or(|report| report.digest != settings.digest()) {
             self.tls.replace(settings);
         }

@@ -12,7 +12,7 @@ use ring::RingDocument;
 use shard_api::Secret;
 
 use super::Reconcile;
-use super::context::{ClusterMemory, Context, name_of};
+use super::context::{ClusterMemory, name_of};
 use crate::coordinator::RunningCoordinator;
 use crate::error::ReconcileError;
 use crate::events;
@@ -20,7 +20,6 @@ use crate::kubernetes::cluster_id;
 use crate::kubernetes::watches::api;
 use crate::observed::ObservedState;
 use crate::replicas::hosting::Hosting;
-use crate::security::credentials;
 use crate::validate::{ValidCluster, validate};
 use crate::view::View;
 
@@ -31,6 +30,8 @@ pub(super) struct Observation {
     document: Option<RingDocument>,
     ring: Arc<rebalance::Status>,
     pub(super) accepted_losses: Vec<AcceptedLoss>,
+    /// Why the Secrets that pods mount may be unusable.
+    pub(super) blocker: Option<ReconcileError>,
 }
 
 impl Observation {
@@ -46,14 +47,12 @@ impl<'a> Reconcile<'a> {
     pub(super) async fn observe(
         &mut self,
     ) -> Result<(Observation, Coordinator, Hosting), ReconcileError> {
-        let Context { client, watched, .. } = self.context;
         let resource = self.active_resource()?;
         let (id, observed) = self.observe_kubernetes(resource).await?;
         let cluster = self.validate(resource, id, &observed)?;
 
         // The Secrets are written this early because no pod can be contacted without them.
-        Box::pin(self.secure(resource, &cluster)).await?;
-        let token = credentials::ensure(client, watched, &cluster).await?;
+        let (token, blocker) = self.maintain_secrets(resource, &cluster).await?;
 
         let hosting = self.observe_hosts(resource, &cluster, &observed, &token).await;
         let cluster = self.resolve_replication_factor(cluster, &hosting).await?;
@@ -62,8 +61,30 @@ impl<'a> Reconcile<'a> {
         let accepted_losses = self.accept_losses(resource, &coordinator).await;
         let ring = coordinator.status();
         let document = self.memory.document();
-        let observation = Observation { cluster, observed, document, ring, accepted_losses };
+        let observation =
+            Observation { cluster, observed, document, ring, accepted_losses, blocker };
         Ok((observation, coordinator, hosting))
+    }
+
+    /// Returns the token, and the first failure. That failure ends the reconcile only if there are
+    /// no pods to observe or no way to contact them, so that it does not hide an outage.
+    async fn maintain_secrets(
+        &mut self,
+        resource: &KvCluster,
+        cluster: &ValidCluster,
+    ) -> Result<(Secret, Option<ReconcileError>), ReconcileError> {
+        let has_run = self.has_run();
+        let blocker = match Box::pin(self.secure(resource, cluster)).await {
+            Err(error) if !has_run || !self.memory.security.is_tls_known => return Err(error),
+            result => result.err(),
+        };
+        match Box::pin(self.maintain_credentials(resource, cluster)).await {
+            Ok(token) => Ok((token, blocker)),
+            Err(error) => match &self.memory.security.credentials {
+                Some(it) if has_run => Ok((it.tokens.primary.clone(), blocker.or(Some(error)))),
+                _ => Err(error),
+            },
+        }
     }
 
     /// Returns the resource. If it is paused or unreadable, stops the cluster's background tasks.

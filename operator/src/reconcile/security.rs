@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crd::names::CLUSTER_LABEL;
-use crd::{ConditionType, KvCluster, KvClusterStatus, condition_reasons as reason};
+use crd::{KvCluster, KvClusterStatus, condition_reasons as reason};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -99,7 +99,7 @@ impl Reconcile<'_> {
     fn cached_snapshot<'a>(&self, cluster: &'a ValidCluster) -> Snapshot<'a> {
         let (watched, ValidCluster { namespace, name, .. }) = (&self.context.watched, cluster);
         Snapshot {
-            secrets: FoundSecrets::cached(cluster, &watched.secrets),
+            secrets: FoundSecrets::cached(cluster, &Kind::TLS_AND_USERS, &watched.secrets),
             peers: watched.peers(namespace, name),
             stateful_set: watched.metadata(&StatefulSet::kind(&()), namespace, name),
         }
@@ -110,7 +110,8 @@ impl Reconcile<'_> {
         cluster: &'a ValidCluster,
     ) -> Result<Snapshot<'a>, ReconcileError> {
         let (client, namespace) = (&self.context.client, Some(&*cluster.namespace));
-        let secrets = FoundSecrets::live(cluster, &api(client, namespace)).await?;
+        let secrets =
+            FoundSecrets::live(cluster, &Kind::TLS_AND_USERS, &api(client, namespace)).await?;
         let labeled = ListParams::default().labels(&format!("{CLUSTER_LABEL}={}", cluster.name));
         let pods = api::<Pod>(client, namespace).list(&labeled).await;
         let pods = pods.map_err(ReconcileError::context("list the pods"))?;
@@ -134,7 +135,7 @@ impl Reconcile<'_> {
             matches!(owner::check("", set, &own), Err(ReconcileError::Waiting(_)))
         };
         // Pods outlive a StatefulSet that is deleted with --cascade=orphan.
-        let has_run = status.condition(ConditionType::Available).is_some();
+        let has_run = self.has_run();
         let input = Input {
             cluster,
             requests: resource.annotations(),

@@ -1,23 +1,26 @@
-//! Shell. Asks pods which TLS files they have loaded, and prompts their kubelets to refresh them.
-//! Questions run in the background, so an unreachable pod never delays a reconcile.
+//! Shell. Asks pods which Secrets they have loaded, and prompts their kubelets to refresh them.
+//! Questions about TLS run in the background, so that an unreachable pod delays no reconcile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::reflector::ObjectRef;
+use net::Tls;
 use net::http::HttpClient;
 use serde_json::json;
+use shard_api::{ClientError, ShardClient, Token, TokenRole, Tokens};
 use shell::clock::since_boot;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::Answer;
+use super::{Answer, Lag};
 use crate::error::api::is_conflict_or_gone;
 use crate::kubernetes::watches::Cluster;
 use crate::observed::{Activity, Peer};
@@ -88,6 +91,37 @@ async fn question(address: SocketAddr) -> Option<Answer> {
     }
     let body = response.status().is_success().then(|| response.body())?;
     serde_json::from_slice(body).ok().map(Answer::Reports)
+}
+
+/// Returns the pods that do not confirm that they have loaded `tokens`. This takes up to
+/// [`MAX_WAIT`], and is needed only during a rotation.
+pub(crate) async fn check_tokens<'a>(
+    peers: &'a [Peer],
+    tokens: &Tokens,
+    tls: &Tls,
+) -> Vec<(&'a Peer, Lag)> {
+    // This token has this role in no other step of a rotation.
+    let (token, expected) = match &tokens.secondary {
+        Some(secondary) => (secondary, TokenRole::Secondary),
+        None => (&tokens.primary, TokenRole::Only),
+    };
+    let token = Token::from(token.clone());
+    let client = &ShardClient::new(MAX_WAIT).with_token(Some(&token)).with_tls(tls.clone());
+    let answers = peers.iter().map(|peer| async move {
+        let lag = match peer.activity {
+            Activity::Failing => return None,
+            Activity::Opaque => Lag::Opaque,
+            Activity::Serving(address) => match client.token_role(&address.to_string()).await {
+                Ok(role) if role == expected => return None,
+                Ok(_) => Lag::Stale,
+                Err(ClientError::Refused(it)) if it.status == 401 => Lag::Stale,
+                Err(ClientError::Refused(it)) if it.status == 404 => Lag::Unsupported,
+                Err(_) => Lag::Silent,
+            },
+        };
+        Some((peer, lag))
+    });
+    join_all(answers).await.into_iter().flatten().collect()
 }
 
 /// Prompts kubelets to refresh the volumes of pods.

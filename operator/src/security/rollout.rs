@@ -129,7 +129,8 @@ fn lag(peer: &Peer, answer: Option<&Answer>, digests: &[String; 2]) -> Option<La
     })
 }
 
-fn list(mut names: impl Iterator<Item = String>) -> Option<String> {
+/// Joins the names of pods, up to a limit.
+pub(super) fn list(mut names: impl Iterator<Item = String>) -> Option<String> {
     let named = names.by_ref().take(MAX_NAMED_PODS).reduce(|all, it| format!("{all}, {it}"))?;
     Some(match names.count() {
         0 => named,

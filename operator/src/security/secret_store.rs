@@ -23,8 +23,8 @@ pub(crate) struct FoundSecrets<'a> {
 }
 
 impl<'a> FoundSecrets<'a> {
-    pub(crate) fn cached(cluster: &'a ValidCluster, store: &Store<Secret>) -> Self {
-        let found = Kind::ALL.into_iter().filter_map(|kind| {
+    pub(crate) fn cached(cluster: &'a ValidCluster, kinds: &[Kind], store: &Store<Secret>) -> Self {
+        let found = kinds.iter().filter_map(|&kind| {
             let name = ObjectRef::new(&kind.name(cluster.names())).within(&cluster.namespace);
             Some((kind, Secret::clone(&*store.get(&name)?)))
         });
@@ -35,10 +35,11 @@ impl<'a> FoundSecrets<'a> {
     /// a repair cannot undo the step of another operator.
     pub(crate) async fn live(
         cluster: &'a ValidCluster,
+        kinds: &[Kind],
         api: &Api<Secret>,
     ) -> Result<Self, ReconcileError> {
         let mut found = BTreeMap::new();
-        for kind in Kind::ALL.into_iter().rev() {
+        for &kind in kinds.iter().rev() {
             found.extend(read(api, &kind.name(cluster.names())).await?.map(|it| (kind, it)));
         }
         Ok(Self { cluster, found })
@@ -48,6 +49,17 @@ impl<'a> FoundSecrets<'a> {
     pub(crate) fn contents(&self) -> Secrets {
         let own = self.found.iter().filter(|(kind, _)| self.check_owner(**kind).is_ok());
         own.map(|(kind, secret)| (*kind, data(secret))).collect()
+    }
+
+    /// The contents of all Secrets, including those that a user has created.
+    pub(crate) fn all_contents(&self) -> Secrets {
+        self.found.iter().map(|(kind, secret)| (*kind, data(secret))).collect()
+    }
+
+    /// Fails if a Secret is about to be deleted with an earlier cluster of the same name.
+    pub(crate) fn check_predecessor(&self) -> Result<(), ReconcileError> {
+        let mut checks = self.found.keys().map(|kind| self.check_owner(*kind));
+        checks.find(|it| matches!(it, Err(ReconcileError::Waiting(_)))).unwrap_or(Ok(()))
     }
 
     /// Checks that the operator may write this Secret.

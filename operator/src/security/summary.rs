@@ -1,4 +1,4 @@
-//! Pure. What the status and the metrics say about TLS and users.
+//! Pure. What the status and the metrics say about TLS, users and credentials.
 
 use crd::{ConditionType, KvClusterStatus, TlsStatus, condition_reasons as reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -7,15 +7,20 @@ use tls::{Mode, Scope, Settings};
 
 use super::Input;
 use super::record::Record;
-use crate::condition::ConditionState;
+use crate::condition::{ConditionState, summarize};
 
 /// The outcome of a decision, for users.
+#[derive(Default)]
 pub(crate) struct Summary {
     pub(crate) status: Option<TlsStatus>,
     pub(crate) tls: Option<ConditionState>,
     pub(crate) users: Option<ConditionState>,
     /// The scope, the kind (`leaf` or `ca`) and the expiry in Unix seconds of each certificate.
     pub(crate) expiries: Vec<(Scope, &'static str, i64)>,
+    /// The progress of a rotation of the token.
+    pub(crate) rotation: Option<String>,
+    /// Why the routers refuse every login with the password.
+    pub(crate) lockout: Option<String>,
 }
 
 impl Summary {
@@ -27,7 +32,7 @@ impl Summary {
         users: Option<ConditionState>,
     ) -> Self {
         if input.cluster.spec.tls.is_none() && record.is_idle() {
-            return Self { status: None, tls: None, users, expiries: Vec::new() };
+            return Self { users, ..Self::default() };
         }
         let mut expiries = Vec::new();
         for (scope, files) in
@@ -52,7 +57,42 @@ impl Summary {
                 "internal connections use TLS, and clients may still connect without it",
             ),
         });
-        Self { status: Some(status), tls: Some(tls), users, expiries }
+        Self { status: Some(status), tls: Some(tls), users, expiries, ..Self::default() }
+    }
+
+    /// Describes a setting that will not be in force until a user intervenes.
+    fn fault(&self, is_progressing: bool) -> Option<ConditionState> {
+        let fault = self.tls.iter().chain(&self.users).find(|it| match it.reason {
+            reason::INVALID_SECRET | reason::TLS_FIELD_MISSING => true,
+            reason::OUTDATED_PODS => !is_progressing,
+            _ => false,
+        })?;
+        Some(ConditionState::yes(fault.reason, &fault.message))
+    }
+
+    /// Makes `Ready` false unless the security settings are in force. Other causes take precedence.
+    fn affect_readiness(&self, status: &mut KvClusterStatus, before: &KvClusterStatus, now: &Time) {
+        let holds = |of| status.condition(of).filter(|it| it.status == "True");
+        let is_progressing = holds(ConditionType::Progressing).is_some();
+        // A shared node is the one degradation that leaves `Ready` true.
+        let is_degraded =
+            holds(ConditionType::Degraded).is_some_and(|it| it.reason != reason::SHARED_MACHINE);
+        if let Some(why) =
+            self.lockout.as_ref().filter(|_| holds(ConditionType::Available).is_some())
+        {
+            let state = ConditionState::no(reason::INVALID_SECRET, why);
+            state.set(ConditionType::Available, status, before, now);
+        }
+        if let Some(fault) = self.fault(is_progressing).filter(|_| !is_degraded) {
+            fault.set(ConditionType::Degraded, status, before, now);
+        }
+        let rollout = self.tls.as_ref().filter(|it| it.reason == reason::PROGRESSING);
+        let change = rollout.map(|it| &it.message).or(self.rotation.as_ref());
+        if let Some(change) = change.filter(|_| !is_progressing && !is_degraded) {
+            status.phase = Some(reason::SECURING.to_owned());
+            let state = ConditionState::yes(reason::SECURING, change);
+            state.set(ConditionType::Progressing, status, before, now);
+        }
     }
 }
 
@@ -70,6 +110,11 @@ pub(crate) fn with_security(
         status.conditions.extend(types.into_iter().filter_map(|of| before.condition(of).cloned()));
         return status;
     };
+    let unaffected = status.conditions.clone();
+    summary.affect_readiness(&mut status, before, now);
+    if status.conditions != unaffected {
+        status = summarize(status, before, now);
+    }
     status.tls = summary.status;
     for (of, state) in types.into_iter().zip([summary.tls, summary.users]) {
         if let Some(state) = state {

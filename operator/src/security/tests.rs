@@ -1,10 +1,13 @@
 //! Tests of each path through the state machine.
 
+mod credentials;
 mod interleavings;
 mod world;
 
 use crd::names::Component;
-use crd::{ACTIVATE_CLIENT_CA, KvClusterStatus, PREPARE_CLIENT_CA, REPLACE_INTERNAL_CA};
+use crd::{
+    ACTIVATE_CLIENT_CA, ConditionType, KvClusterStatus, PREPARE_CLIENT_CA, REPLACE_INTERNAL_CA,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
@@ -367,4 +370,43 @@ fn a_problem_appears_in_the_status_the_metrics_and_one_event() {
     let reasons = |before| events::between(before, &status, None).into_iter().map(|it| it.reason);
     assert!(reasons(&before).eq([reason::INVALID_SECRET]) && reasons(&status).count() == 0);
     assert_eq!(with_security(status.clone(), None, &status, &now), status);
+}
+
+#[test]
+fn a_cluster_is_not_ready_until_its_security_settings_are_in_force() {
+    let now = crate::tests::at(1);
+    let healthy = crate::tests::stable_cluster(3)
+        .view(|view| view.status(Default::default(), &KvClusterStatus::default(), &now));
+    let report = |summary, of| {
+        let status = with_security(healthy.clone(), Some(summary), &healthy, &now);
+        status.condition(of).map(|it| format!("{} {}", it.status, it.reason)).unwrap()
+    };
+    let invalid = ["False InvalidSecret"; 2];
+    for (spec, [at_first, in_the_end]) in [
+        (json!({ "tls": {} }), ["False Securing", "True AsSpecified"]),
+        (json!({ "tls": { "clients": { "secretName": "typo" } } }), invalid),
+        (json!({ "tls": { "clients": { "clientCaSecret": "typo" } } }), invalid),
+        (json!({ "tls": { "internal": { "secretName": "typo" } } }), invalid),
+        (json!({ "auth": { "usersSecret": "typo" } }), invalid),
+    ] {
+        let mut world = World::running(json!({}));
+        world.spec = spec;
+        assert_eq!(report(world.reconcile().summary, ConditionType::Ready), at_first);
+        world.settle();
+        assert_eq!(report(world.reconcile().summary, ConditionType::Ready), in_the_end);
+    }
+    let locked = Summary { lockout: Some("it is empty".to_owned()), ..Summary::default() };
+    assert_eq!(report(locked, ConditionType::Available), "False InvalidSecret");
+}
+
+#[test]
+fn removing_auth_causes_a_warning() {
+    let mut peers = World::running(json!({})).peers;
+    let before = KvClusterStatus { observed_generation: Some(-1), ..KvClusterStatus::default() };
+    let warns = |spec, peers: &[Peer]| {
+        events::of_auth(&crate::validate::tests::valid(&spec), peers, &before).is_some()
+    };
+    assert!(!warns(json!({}), &peers));
+    peers[2].secrets.push("demo-router-users".to_owned());
+    assert!(warns(json!({}), &peers) && !warns(json!({ "auth": {} }), &peers));
 }

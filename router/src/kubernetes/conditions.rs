@@ -63,6 +63,11 @@ impl Resource<'_> {
             (ConditionType::Users, false, SECURITY_TOPIC),
         ] {
             let Some(condition) = self.condition(of, is_true) else { continue };
+            // `Tls` and `Users` have the same message, and get a more specific summary.
+            let repeated = [reason::INVALID_SECRET, reason::TLS_FIELD_MISSING];
+            if of == ConditionType::Degraded && repeated.contains(&&*condition.reason) {
+                continue;
+            }
             // One cause can show in several conditions.
             if !IGNORED_REASONS.contains(&&*condition.reason)
                 && !messages.contains(&&condition.message)

@@ -3,6 +3,7 @@
 
 mod certificates;
 mod clients;
+mod credentials;
 mod eavesdropping;
 mod switching;
 
