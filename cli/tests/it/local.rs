@@ -51,11 +51,17 @@ impl Cluster {
         fs::read_to_string(self.dir.path().join(file)).expect(file)
     }
 
-    /// Runs a subcommand with the password, and returns what it prints.
-    pub(crate) fn run(&self, arguments: &str) -> String {
+    /// Prepares a subcommand with the cluster's URL and password.
+    pub(crate) fn command(&self, arguments: &str) -> std::process::Command {
         let url = format!("--url http://127.0.0.1:{} --password-file password", self.local.http);
         let mut command = command(&format!("{arguments} {url}"));
-        let output = command.current_dir(self.dir.path()).output().expect("runs");
+        command.current_dir(self.dir.path());
+        command
+    }
+
+    /// Runs a subcommand with the password, and returns what it prints.
+    pub(crate) fn run(&self, arguments: &str) -> String {
+        let output = self.command(arguments).output().expect("runs");
         assert!(output.status.success(), "{arguments}: {output:?}");
         String::from_utf8(output.stdout).expect("UTF-8")
     }

@@ -4,6 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+#[cfg(feature = "cloud")]
+mod bucket;
 mod bulk;
 mod certs;
 mod committed;

@@ -6,7 +6,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use shell::clock::{Clock, SystemClock};
 
 use crate::chunk;
-use crate::error::{Defect, Error};
+use crate::error::{Defect, Error, StorageProblem};
 use crate::layout::{BackupId, BackupPath, MANIFEST, is_backup_file, is_cluster_id};
 use crate::manifest::{MAX_MANIFEST_BYTES, Manifest};
 use crate::policy::{self, Listed, Retention, State};
@@ -186,6 +186,12 @@ async fn read_states(storage: &Storage, paths: Vec<BackupPath>) -> Result<Vec<Li
             Ok((manifest, _)) => State::Complete(manifest.summary()),
             Err(Error::Unusable { defect: Defect::Missing, .. }) => State::Unfinished,
             Err(Error::Unusable { defect, .. }) => State::Unreadable(defect),
+            // Unlike an outage, a refusal may concern this backup alone.
+            Err(Error::Storage { problem, .. })
+                if !matches!(problem, StorageProblem::Unavailable(_)) =>
+            {
+                State::Unreadable(Defect::Inaccessible(problem))
+            }
             Err(error) => return Err(error),
         };
         Ok(Listed { path, state })

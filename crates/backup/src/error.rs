@@ -89,6 +89,12 @@ pub enum StorageProblem {
     /// The bucket or container does not exist.
     #[error("the bucket does not exist; create it, or check the location")]
     NoBucket,
+    /// The object is in a storage class from which it cannot be read directly.
+    #[error("it is archived; retrieve the backup's files with the storage's own tools first")]
+    Archived,
+    /// The bucket refuses an upload without a checksum, as S3 does with Object Lock.
+    #[error("the bucket requires a checksum that it did not get; check AWS_CHECKSUM_ALGORITHM")]
+    ChecksumRequired,
     /// The storage is down, overloaded or slow. Trying again may help.
     #[error("the storage is unavailable ({0}); check the endpoint and the network")]
     Unavailable(String),
@@ -122,6 +128,9 @@ pub enum Defect {
     /// The file differs from what was written.
     #[error("is damaged: {0}; use another backup from `ringkv backup list`")]
     Corrupt(String),
+    /// The storage lists the backup, but refuses to return the file.
+    #[error("cannot be read: {0}")]
+    Inaccessible(StorageProblem),
     /// A later release wrote the file.
     #[error("has backup format {0}, which is newer than this release; upgrade ringkv")]
     NewerFormat(u64),

@@ -4,6 +4,7 @@
 mod client;
 mod problem;
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -26,6 +27,12 @@ type Result<T, E = StorageProblem> = std::result::Result<T, E>;
 
 pub(super) struct Bucket {
     store: Box<dyn ObjectStore>,
+    /// Sends checksums with its uploads. Some S3-compatible services reject them, so this client
+    /// exists only once the bucket has asked for one.
+    checksumming: OnceLock<Box<dyn ObjectStore>>,
+    provider: Provider,
+    name: String,
+    options: StorageOptions,
     prefix: String,
     /// Until a request has succeeded, a wrong endpoint is more likely than an outage.
     has_responded: AtomicBool,
@@ -39,7 +46,15 @@ impl Bucket {
         options: &StorageOptions,
     ) -> Result<Self, Error> {
         let store = client::build(provider, bucket, options).map_err(Error::Usage)?;
-        Ok(Self { store, prefix: prefix.to_owned(), has_responded: AtomicBool::new(false) })
+        Ok(Self {
+            store,
+            checksumming: OnceLock::new(),
+            provider,
+            name: bucket.to_owned(),
+            options: options.clone(),
+            prefix: prefix.to_owned(),
+            has_responded: AtomicBool::new(false),
+        })
     }
 
     pub(super) async fn prepare(&self) -> Result<()> {
@@ -48,8 +63,28 @@ impl Bucket {
 
     pub(super) async fn put(&self, path: &str, data: Bytes) -> Result<()> {
         let path = &self.path(path)?;
-        let put = || self.store.put(path, data.clone().into());
-        self.retry(|| async { put().await.map(drop).map_err(classify) }).await
+        let put = || async {
+            let store = self.checksumming.get().unwrap_or(&self.store);
+            store.put(path, data.clone().into()).await.map(drop).map_err(classify)
+        };
+        match self.retry(put).await {
+            Err(StorageProblem::ChecksumRequired) => {
+                self.send_checksums()?;
+                self.retry(put).await
+            }
+            result => result,
+        }
+    }
+
+    fn send_checksums(&self) -> Result<()> {
+        if self.checksumming.get().is_none() {
+            let mut options = self.options.clone();
+            options.environment.0.insert("AWS_CHECKSUM_ALGORITHM".to_owned(), "sha256".to_owned());
+            let store = client::build(self.provider, &self.name, &options)
+                .map_err(StorageProblem::Other)?;
+            self.checksumming.get_or_init(|| store);
+        }
+        Ok(())
     }
 
     pub(super) async fn get(&self, path: &str, max_bytes: u64) -> Result<Vec<u8>> {

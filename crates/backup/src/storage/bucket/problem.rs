@@ -6,15 +6,27 @@
 use std::error::Error;
 
 use object_store::client::{HttpError, HttpErrorKind};
+use object_store::path::Error::{BadSegment, EmptySegment};
 
 use crate::error::StorageProblem;
 
 /// `object_store` offers the status and the body of a response only as text, after this prefix.
 const STATUS_PREFIX: &str = "Server returned non-2xx status code: ";
 const MAX_CODE_BYTES: usize = 64;
+const MAX_MESSAGE_CHARS: usize = 200;
 
 #[allow(clippy::needless_pass_by_value, reason = "the signature that `map_err` needs")]
 pub(super) fn classify(error: object_store::Error) -> StorageProblem {
+    // One such name fails a whole listing.
+    if let object_store::Error::InvalidPath {
+        source: EmptySegment { path } | BadSegment { path, .. },
+    } = &error
+    {
+        return StorageProblem::Other(format!(
+            "ringkv cannot list names with `//`, `.`, `..` or control characters; rename the \
+             objects that start with {path:?}, or move them out of the location"
+        ));
+    }
     let first: &(dyn Error + 'static) = &error;
     let chain = || std::iter::successors(Some(first), |&error| error.source());
     let cause = chain().last().map(ToString::to_string).unwrap_or_default();
@@ -47,12 +59,26 @@ fn classify_response(response: &str) -> StorageProblem {
     });
     let reason = code.map_or_else(|| status.to_owned(), |code| format!("{status}, {code}"));
     let message = body.split_once("<Message>").and_then(|(_, rest)| rest.split_once("</Message>"));
-    let is_quota = [code, message.map(|(message, _)| message)]
-        .into_iter()
-        .any(|text| text.is_some_and(|text| text.to_ascii_lowercase().contains("quota")));
+    let message = message.map_or("", |(message, _)| message);
+    let mentions = |word: &str| {
+        [code.unwrap_or(""), message].iter().any(|text| text.to_ascii_lowercase().contains(word))
+    };
     match (status.get(..3).and_then(|digits| digits.parse::<u16>().ok()), code) {
         (Some(507), _) => StorageProblem::Full,
-        (Some(400 | 403 | 409), _) if is_quota => StorageProblem::Full,
+        (Some(400 | 403 | 409), _) if mentions("quota") => StorageProblem::Full,
+        (_, Some("InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated")) => {
+            StorageProblem::Archived
+        }
+        // S3 has no code of its own for this.
+        (Some(400), _) if mentions("content-md5") => StorageProblem::ChecksumRequired,
+        // Only the message explains these codes, and it is not about credentials.
+        (_, Some("InvalidRequest" | "NotImplemented")) => {
+            let message: String = message.chars().take(MAX_MESSAGE_CHARS).collect();
+            StorageProblem::Other(format!("{reason}: {message:?}; check the bucket's settings"))
+        }
+        (_, Some("RetentionPolicyNotMet" | "BlobImmutableDueToPolicy")) => {
+            StorageProblem::Other(format!("{reason}; raise --keep-days above the bucket's lock"))
+        }
         (_, Some("NoSuchBucket" | "ContainerNotFound")) => StorageProblem::NoBucket,
         (_, Some("AuthorizationHeaderMalformed" | "PermanentRedirect")) => {
             StorageProblem::Other(format!("{reason}; check AWS_REGION"))
@@ -86,12 +112,26 @@ mod tests {
             ("404 Not Found", "NoSuchBucket", "", "create it"),
             ("404 Not Found", "NoSuchKey", "", "it does not exist"),
             ("400 Bad Request", "AuthorizationHeaderMalformed", "hunter2", "AWS_REGION"),
+            ("403 Forbidden", "InvalidObjectState", "", "it is archived"),
+            ("409 Conflict", "BlobArchived", "", "it is archived"),
+            ("400 Bad Request", "InvalidRequest", "Content-MD5 is required", "checksum"),
+            ("400 Bad Request", "InvalidRequest", "Use SSE", "Use SSE"),
+            ("403 Forbidden", "RetentionPolicyNotMet", "", "--keep-days"),
             ("503 Service Unavailable", "SlowDown", "", "unavailable"),
             ("418 I'm a teapot", "key=hunter2", "", "418 I'm a teapot; check the endpoint"),
         ] {
             let body = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
             let text = classify_response(&format!("{status}: {body}")).to_string();
             assert!(text.contains(expected) && !text.contains("hunter2"), "{code}: {text}");
+        }
+    }
+
+    #[test]
+    fn an_object_that_cannot_be_listed_is_named() {
+        for name in ["demo//x", "demo/../x"] {
+            let error = object_store::path::Path::parse(name).unwrap_err();
+            let text = classify(error.into()).to_string();
+            assert!(text.contains(name) && text.contains("rename"), "{text}");
         }
     }
 
