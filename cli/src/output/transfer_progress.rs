@@ -27,16 +27,25 @@ pub(crate) async fn with_progress<T, E: Into<Failure>>(
 ) -> Result<T, Failure> {
     let mut shutdown =
         Shutdown::listen_in_foreground().context("cannot install the signal handlers")?;
+    let mut n_warnings = 0;
     let result = tokio::select! {
         result = work => result.map_err(Into::into),
         _ = shutdown.recv() => Err(Failure::other("interrupted; run the command again")),
-        never = show(progress) => match never {},
+        never = show(progress, &mut n_warnings) => match never {},
     };
+    show_warnings(&Terminal::new(), &progress.reading(), &mut n_warnings);
     bulk::wait_for_snapshots_to_end().await;
     result
 }
 
-async fn show(progress: &Progress) -> std::convert::Infallible {
+fn show_warnings(terminal: &Terminal, reading: &Reading, n_shown: &mut usize) {
+    for warning in reading.warnings.iter().skip(*n_shown) {
+        terminal.eprintln(&format!("warning: {warning}"));
+    }
+    *n_shown = reading.warnings.len();
+}
+
+async fn show(progress: &Progress, n_warnings: &mut usize) -> std::convert::Infallible {
     let terminal = Terminal::new();
     let bar = terminal.bar(TEMPLATE);
     bar.set_length(BAR_LENGTH);
@@ -45,6 +54,7 @@ async fn show(progress: &Progress) -> std::convert::Infallible {
     loop {
         sleep(REFRESH_INTERVAL).await;
         let (reading, now) = (progress.reading(), Instant::now());
+        show_warnings(&terminal, &reading, n_warnings);
         if reading.phase_number != phase_number {
             (phase_number, phase_started) = (reading.phase_number, last_refresh);
         }

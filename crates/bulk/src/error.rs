@@ -73,8 +73,8 @@ pub enum Error {
     InvalidResponse(String),
     /// The cluster holds only a part of a backup, so it must not be backed up or exported.
     #[error(
-        "the restore of backup {backup} into this cluster has not finished; wait for it, run \
-         `ringkv restore` again, or discard the restored keys with FLUSHALL"
+        "the restore of backup {backup} into this cluster has not finished; wait for it, or run \
+         `ringkv restore --id {backup}` again, with --only '*' if clients have written since"
     )]
     RestoreUnfinished {
         /// The ID of the backup.

@@ -36,6 +36,9 @@ pub async fn export(
         progress.set_phase("taking a snapshot", None);
         let snapshot = cluster.snapshot(Duration::from_millis(DEFAULT_PAUSE_MS)).await?;
         let result = write_file(&snapshot, file, progress).await;
+        if result.is_ok() && snapshot.is_during_import() {
+            progress.warn(Snapshot::IMPORT_WARNING);
+        }
         snapshot.close().await;
         match result {
             Err(Error::SnapshotGone(_)) if n_restarts < MAX_RESTARTS => n_restarts += 1,

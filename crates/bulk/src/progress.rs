@@ -24,6 +24,8 @@ pub struct Reading {
     pub bytes: u64,
     /// Additional text for the display, or empty.
     pub note: String,
+    /// What the user should know even if the transfer succeeds, from all phases so far.
+    pub warnings: Vec<String>,
 }
 
 impl Progress {
@@ -36,7 +38,8 @@ impl Progress {
     pub fn set_phase(&self, phase: &'static str, total: Option<u64>) {
         let mut reading = self.lock();
         let phase_number = reading.phase_number + 1;
-        *reading = Reading { phase, phase_number, total, ..Reading::default() };
+        let warnings = std::mem::take(&mut reading.warnings);
+        *reading = Reading { phase, phase_number, total, warnings, ..Reading::default() };
     }
 
     /// Records finished units of work.
@@ -50,6 +53,11 @@ impl Progress {
         let mut reading = self.lock();
         reading.keys = reading.keys.saturating_add(keys);
         reading.bytes = reading.bytes.saturating_add(bytes);
+    }
+
+    /// Adds a warning.
+    pub fn warn(&self, warning: impl Into<String>) {
+        self.lock().warnings.push(warning.into());
     }
 
     /// Sets the additional text for the display.

@@ -54,6 +54,7 @@ pub struct Snapshot {
     task: JoinHandle<()>,
     /// Whether a shard has reported a collection. Then all shards accept [`PageQuery::offset`].
     has_collections: AtomicBool,
+    is_during_import: bool,
 }
 
 /// Where a page starts.
@@ -115,19 +116,24 @@ impl Cluster {
     /// part of a backup.
     pub async fn snapshot(&self, max_pause: Duration) -> Result<Snapshot, Error> {
         let is_restore = |marker: &Marker| marker.operation == Operation::Restore;
-        let before = self.marker().await?.filter(is_restore);
+        let first = self.marker().await?;
+        let before = first.clone().filter(is_restore);
         if let Some(marker) = before.as_ref().filter(|it| it.state != MarkerState::Finished) {
             return Err(Error::RestoreUnfinished { backup: marker.source.clone() });
         }
-        let snapshot = self.snapshot_for_restore(max_pause).await?;
+        let mut snapshot = self.snapshot_for_restore(max_pause).await?;
         // There is no marker until the restore Job has started.
         if snapshot.info.restoring {
             snapshot.close().await;
             return Err(Error::Restoring);
         }
+        let second = self.marker().await?;
+        snapshot.is_during_import = first.iter().chain(&second).any(|marker| {
+            marker.operation == Operation::Import && marker.state != MarkerState::Finished
+        });
         // A restore that has started since may have been running at the barrier, even if it has
         // finished by now.
-        match self.marker().await?.filter(is_restore) {
+        match second.filter(is_restore) {
             Some(after) if before.as_ref() != Some(&after) => {
                 snapshot.close().await;
                 Err(Error::RestoreUnfinished { backup: after.source })
@@ -147,7 +153,14 @@ impl Cluster {
             match info.await.unwrap_or_else(|error| Err(Failed::Lost(error.to_string()))) {
                 Ok(info) => {
                     let (cluster, has_collections) = (self.clone(), AtomicBool::new(false));
-                    return Ok(Snapshot { cluster, info, in_use, task, has_collections });
+                    return Ok(Snapshot {
+                        cluster,
+                        info,
+                        in_use,
+                        task,
+                        has_collections,
+                        is_during_import: false,
+                    });
                 }
                 Err(failed) => retry.wait(failed).await?,
             }
@@ -189,6 +202,16 @@ async fn create(cluster: &Cluster, request: SnapshotRequest) -> Result<ClusterSn
 }
 
 impl Snapshot {
+    /// The warning for a copy of a snapshot that [`Self::is_during_import`].
+    pub const IMPORT_WARNING: &str = "an import into the cluster had not finished when the \
+        snapshot was taken, so keys of its source may be missing";
+
+    /// Whether an import was unfinished. Unlike a restore, that prevents no snapshot: it may follow
+    /// its source for days, or have been abandoned in a cluster that clients now use.
+    pub const fn is_during_import(&self) -> bool {
+        self.is_during_import
+    }
+
     /// The snapshot's ID, time and shards.
     pub fn info(&self) -> &ClusterSnapshot {
         &self.info
