@@ -57,7 +57,7 @@ Examples:
   ringkv backup list s3://bucket/demo
 
 A backup holds the whole cluster as it was at one instant. Clients can keep writing meanwhile.
-Older backups of the same cluster are deleted only if neither --keep-last nor --keep-days keeps
+Older backups of the same lineage are deleted only if neither --keep-last nor --keep-days keeps
 them, and never without one of these options. Store the key elsewhere: it cannot be recovered.
 
 Object storage is configured by environment variables:
@@ -106,8 +106,9 @@ const PRUNE_EXAMPLES: &str = "\
 Examples:
   ringkv backup prune s3://bucket/demo --keep-last 7 --keep-days 30 --dry-run
 
-A backup stays if either option keeps it, and the newest complete one always stays. Unfinished
-backups are deleted after a week, also without these options. Pruning needs no encryption key.";
+The options apply to each lineage separately. A backup stays if any of them keeps it, and the newest
+complete one and the newest with keys always stay. Unfinished backups are deleted after a week, also
+without these options. Pruning needs no encryption key.";
 
 #[derive(Debug, Args)]
 struct CatalogArgs {
@@ -128,11 +129,14 @@ struct RetentionArgs {
     /// Keep the cluster's backups for this many days
     #[arg(long, value_name = "N")]
     keep_days: Option<u32>,
+    /// If more than half of the keys vanish between two backups, keep both for this many days
+    #[arg(long, value_name = "N", default_value_t = backup::DEFAULT_HOLD_DAYS)]
+    hold_days: u32,
 }
 
 impl From<RetentionArgs> for Retention {
-    fn from(RetentionArgs { keep_last, keep_days }: RetentionArgs) -> Self {
-        Self { keep_last, keep_days }
+    fn from(RetentionArgs { keep_last, keep_days, hold_days }: RetentionArgs) -> Self {
+        Self { keep_last, keep_days, hold_days }
     }
 }
 
@@ -194,6 +198,8 @@ async fn create(args: &BackupArgs) -> Result<Report, Failure> {
         "pause_ms": pause_ms,
         "seconds": elapsed.as_secs_f64(),
         "pruned": pruned,
+        "lineage": summary.lineage_id(),
+        "warnings": progress.reading().warnings,
     });
     Ok((document, text))
 }
@@ -232,6 +238,10 @@ async fn list(args: &CatalogArgs) -> Result<Report, Failure> {
             "keys": summary.map(|summary| summary.keys),
             "bytes": summary.map(|summary| summary.bytes),
             "encrypted": summary.map(|summary| summary.encrypted),
+            "lineage": summary.and_then(Summary::lineage_id),
+            "restored_from": summary.and_then(Summary::restoration).map(|it| it.backup),
+            "colocated_databases": summary.map(|summary| summary.colocated_databases),
+            "during_import": summary.map(|summary| summary.during_import),
             "complete": summary.is_some(),
         })
     });
@@ -239,7 +249,10 @@ async fn list(args: &CatalogArgs) -> Result<Report, Failure> {
     let text = if rows.is_empty() {
         format!("no backups in {}\n", storage.location())
     } else {
-        humanize::table(&["backup", "cluster ID", "cluster", "keys", "size", "state"], &rows)
+        humanize::table(
+            &["backup", "cluster ID", "cluster", "keys", "size", "state", "lineage"],
+            &rows,
+        )
     };
     Ok((json!({"backups": documents.collect::<Value>()}), text))
 }
@@ -253,13 +266,15 @@ fn row(backup: &Listed) -> Vec<String> {
         State::Unfinished => "unfinished",
         State::Unreadable(_) => "unreadable",
     };
+    let is_partial = summary.is_some_and(|summary| summary.during_import);
     let cells = [
         Some(backup.path.id.to_string()),
         Some(backup.path.cluster_id.clone()),
         name.map(|name| name.escape_debug().to_string()),
         summary.map(|summary| humanize::count(summary.keys)),
         summary.map(|summary| humanize::bytes(summary.bytes)),
-        Some(state.to_owned()),
+        Some(format!("{state}{}", if is_partial { ", during an import" } else { "" })),
+        summary.and_then(Summary::lineage_id).map(|id| id.escape_debug().to_string()),
     ];
     cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())).into()
 }
@@ -282,6 +297,9 @@ async fn prune(
 ) -> Result<Report, Failure> {
     let (storage, now_ms) = (args.storage.open(&args.location)?, SystemClock::new().unix_ms());
     let pruning = backup::prune(&storage, cluster_id, retention, now_ms, is_dry_run).await?;
+    for warning in &pruning.warnings {
+        Terminal::new().eprintln(&format!("warning: {warning}"));
+    }
     let ids = |backups: Vec<Listed>| backups.into_iter().map(|backup| backup.path.id).collect();
     let (pruned, kept): (Vec<_>, Vec<_>) = (ids(pruning.pruned), ids(pruning.kept));
     let (prune, keep) = if is_dry_run { ("would prune", "would keep") } else { ("pruned", "kept") };

@@ -1,7 +1,9 @@
 //! Shell. Lists, selects and deletes the backups in a location. None of this needs their key.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
+use bulk::Progress;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use shell::clock::{Clock, SystemClock};
 
@@ -9,7 +11,7 @@ use crate::chunk;
 use crate::error::{Defect, Error, StorageProblem};
 use crate::layout::{BackupId, BackupPath, MANIFEST, is_backup_file, is_cluster_id};
 use crate::manifest::{MAX_MANIFEST_BYTES, Manifest};
-use crate::policy::{self, Listed, Retention, State};
+use crate::policy::{self, Complete, Listed, Pruning, Retention, State};
 use crate::storage::Storage;
 
 const MAX_CONCURRENT_MANIFESTS: usize = 2;
@@ -32,15 +34,6 @@ impl FromStr for Selector {
     }
 }
 
-/// The backups of one cluster, divided by a retention policy. Both lists are oldest first.
-#[derive(Clone, Debug)]
-pub struct Pruning {
-    /// The backups that the policy does not keep.
-    pub pruned: Vec<Listed>,
-    /// The backups that stay.
-    pub kept: Vec<Listed>,
-}
-
 /// Lists all backups in the location, oldest first.
 ///
 /// # Errors
@@ -49,11 +42,11 @@ pub async fn list(storage: &Storage) -> Result<Vec<Listed>, Error> {
     read_states(storage, paths(storage).await?).await
 }
 
-/// Deletes the backups of one cluster that `retention` does not keep, unless this is a dry run.
+/// Applies `retention` to each lineage of one cluster ID. A dry run deletes nothing.
 /// `cluster_id` may be omitted if the location has backups of only one cluster.
 ///
 /// # Errors
-/// The cluster is unknown or ambiguous, its newest backup lacks a chunk, or the storage failed.
+/// The cluster is unknown or ambiguous, a newest backup lacks a chunk, or the storage failed.
 pub async fn prune(
     storage: &Storage,
     cluster_id: Option<&str>,
@@ -73,32 +66,39 @@ pub async fn prune(
     if paths.windows(2).any(|pair| pair[0].cluster_id != pair[1].cluster_id) {
         return refuse("backups of several clusters");
     }
-    let (pruned, kept) = retention.partition(read_states(storage, paths).await?, now_ms);
+    let pruning = retention.apply(&read_states(storage, paths).await?, now_ms);
     // A manifest does not prove that its chunks exist, for example after an interrupted copy.
-    if pruned.iter().any(|backup| backup.summary().is_some())
-        && let Some(newest) = kept.iter().rfind(|backup| backup.summary().is_some())
-    {
-        check_files(storage, &read_manifest(storage, &newest.path).await?.0).await?;
+    let mut unchecked: BTreeSet<_> =
+        pruning.pruned.iter().filter_map(Listed::complete).map(Complete::lineage).collect();
+    for newest in pruning.kept.iter().rev().filter_map(Listed::complete) {
+        if unchecked.remove(&newest.lineage()) {
+            check_files(storage, &read_manifest(storage, newest.path).await?.0).await?;
+        }
     }
-    for backup in pruned.iter().filter(|_| !is_dry_run) {
+    for backup in pruning.pruned.iter().filter(|_| !is_dry_run) {
         delete(storage, &backup.path).await?;
     }
-    Ok(Pruning { pruned, kept })
+    Ok(pruning)
 }
 
-/// Applies `retention` to the backups that precede `newest` in its cluster, and returns the IDs of
+/// Applies `retention` to the backups that precede `newest` in its lineage, and returns the IDs of
 /// those that it deleted. Later ones belong to another run, or stem from a wrong clock.
 pub(crate) async fn prune_before(
     storage: &Storage,
     newest: &BackupPath,
     retention: Retention,
+    progress: &Progress,
 ) -> Result<Vec<BackupId>, Error> {
     let mut paths = paths_of_cluster(storage, &newest.cluster_id).await?;
-    paths.retain(|path| path <= newest);
+    paths.retain(|path| path < newest);
     paths.sort();
+    // It decides the lineage, so it must be last even if the listing lags behind.
+    paths.push(newest.clone());
     // One clock that has jumped ahead, the router's or this machine's, must not expire all backups.
     let now_ms = newest.id.unix_ms().min(SystemClock::new().unix_ms());
-    let (pruned, _) = retention.partition(read_states(storage, paths).await?, now_ms);
+    let Pruning { pruned, warnings, .. } =
+        retention.apply_to_newest(&read_states(storage, paths).await?, now_ms);
+    warnings.into_iter().for_each(|warning| progress.warn(warning));
     for backup in &pruned {
         delete(storage, &backup.path).await?;
     }
@@ -124,10 +124,18 @@ pub(crate) async fn delete(storage: &Storage, path: &BackupPath) -> Result<(), E
     Ok(())
 }
 
-pub(crate) async fn select(storage: &Storage, selector: Selector) -> Result<BackupPath, Error> {
+pub(crate) async fn select(
+    storage: &Storage,
+    selector: Selector,
+    progress: &Progress,
+) -> Result<BackupPath, Error> {
     let selected = match selector {
-        Selector::Latest => policy::latest(&list(storage).await?, SystemClock::new().unix_ms())
-            .map(|backup| backup.path.clone()),
+        Selector::Latest => {
+            let backups = list(storage).await?;
+            let latest = policy::latest(&backups, SystemClock::new().unix_ms());
+            latest.iter().flat_map(|it| &it.warnings).for_each(|warning| progress.warn(warning));
+            latest.map(|it| it.path.clone()).map_err(|doubt| doubt.to_string())
+        }
         Selector::Id(id) => find(storage, id)
             .await?
             .ok_or_else(|| format!("has no backup {id}; `ringkv backup list` shows the IDs")),

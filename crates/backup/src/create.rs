@@ -4,13 +4,14 @@ mod draft;
 
 use std::time::Duration;
 
-use bulk::{Cluster, Progress};
+use bulk::{Cluster, Progress, Snapshot};
 
 pub(crate) use self::draft::Draft;
 use crate::catalog;
 use crate::crypto::Key;
 use crate::error::Error;
 use crate::layout::{BackupId, BackupPath, MANIFEST};
+use crate::lineage::stored;
 use crate::location::Location;
 use crate::manifest::Summary;
 use crate::policy::Retention;
@@ -27,7 +28,7 @@ const MAX_CLEANUP_TIME: Duration = Duration::from_secs(20);
 pub struct CreationOptions {
     /// Encrypts the backup.
     pub key: Option<Key>,
-    /// Applies to the cluster's older backups once this one is complete.
+    /// Applies to the older backups of the same lineage once this one is complete.
     pub retention: Retention,
     /// Whether to read all chunks back before the manifest is written.
     pub verify: bool,
@@ -90,8 +91,12 @@ impl<'a> Creation<'a> {
         };
         self.complete(&backup).await?;
         let (summary, path) = (backup.manifest.summary(), backup.manifest.path);
+        if summary.during_import {
+            self.progress.warn(Snapshot::IMPORT_WARNING);
+        }
         self.progress.set_phase("pruning", None);
-        let pruned = catalog::prune_before(self.storage, &path, self.options.retention).await;
+        let pruned =
+            catalog::prune_before(self.storage, &path, self.options.retention, self.progress).await;
         let pruned = pruned
             .map_err(|cause| Error::NotPruned { id: path.id.to_string(), cause: cause.into() })?;
         Ok(Created { path, summary, pause, pruned })
@@ -111,7 +116,10 @@ impl<'a> Creation<'a> {
     async fn copy_snapshot(&mut self, cluster: &Cluster) -> Result<(Backup<'a>, Duration), Error> {
         let snapshot = cluster.snapshot(self.options.max_pause).await?;
         let pause = Duration::from_micros(snapshot.info().pause_us);
-        let draft = Draft::new(self.storage, snapshot.info(), self.options.key.as_ref())?;
+        let lineage = stored::establish(cluster, snapshot.info(), self.progress).await?;
+        let key = self.options.key.as_ref();
+        let draft =
+            Draft::new(self.storage, snapshot.info(), lineage, snapshot.is_during_import(), key)?;
         self.unfinished = Some(draft.path().clone());
         let read_page = async |shard: &str, from| snapshot.page(shard, from, None).await;
         let backup = draft.copy(read_page, self.progress).await;

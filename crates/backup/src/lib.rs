@@ -11,6 +11,7 @@ mod create;
 mod crypto;
 mod error;
 mod layout;
+mod lineage;
 mod location;
 mod manifest;
 mod policy;
@@ -18,16 +19,17 @@ mod read;
 mod restore;
 mod storage;
 
-pub use catalog::{Pruning, Selector, list, prune};
+pub use catalog::{Selector, list, prune};
 pub use create::{Created, Creation, CreationOptions};
 pub use crypto::Key;
 pub use error::{Defect, Error, StorageProblem};
 pub use layout::{BackupId, BackupPath};
+pub use lineage::{Lineage, Restoration};
 pub use location::{Location, Provider};
 pub use manifest::Summary;
 #[cfg(feature = "testing")]
 pub use manifest::fuzz_manifest;
-pub use policy::{Listed, Retention, State};
+pub use policy::{DEFAULT_HOLD_DAYS, Listed, Pruning, Retention, State};
 pub use read::verify;
 pub use restore::{RestoreOptions, Restored, restore};
 pub use storage::{Environment, Storage, StorageOptions};

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use ring::{Point, RingRange};
+use ring::{DatabaseSet, Point, RingRange};
 use serde::{Deserialize, Serialize};
 
 use crate::crypto::{Cipher, Hex256, Key};
 use crate::error::{Defect, Error};
 use crate::layout::{BackupPath, chunk_name, is_cluster_id};
+use crate::lineage::{Lineage, Restoration};
 
 /// The format of a backup that has only strings and small hashes, which every release restores.
 pub(crate) const BASIC_FORMAT: u64 = 1;
@@ -29,6 +30,11 @@ pub(crate) struct Manifest {
     #[serde(flatten)]
     pub(crate) path: BackupPath,
     pub(crate) cluster_name: Option<String>,
+    pub(crate) lineage: Option<Lineage>,
+    #[serde(default, skip_serializing_if = "DatabaseSet::is_empty")]
+    pub(crate) colocated_databases: DatabaseSet,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) during_import: bool,
     pub(crate) encryption: Option<Encryption>,
     pub(crate) shards: Vec<Shard>,
 }
@@ -65,10 +71,16 @@ pub(crate) struct Chunk {
 }
 
 /// What a complete backup contains.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     /// `NAMESPACE/NAME` for a cluster on Kubernetes.
     pub cluster_name: Option<String>,
+    /// Where the data comes from. Earlier releases did not record that.
+    pub lineage: Option<Lineage>,
+    /// The databases that are known to have been colocated.
+    pub colocated_databases: DatabaseSet,
+    /// Whether an import into the cluster was unfinished.
+    pub during_import: bool,
     /// The number of keys, without scripts.
     pub keys: u64,
     /// The stored size of all chunks.
@@ -77,6 +89,18 @@ pub struct Summary {
     pub chunks: u64,
     /// Whether reading the backup requires a key.
     pub encrypted: bool,
+}
+
+impl Summary {
+    /// The ID of the lineage, if one was recorded.
+    pub fn lineage_id(&self) -> Option<&str> {
+        self.lineage.as_ref().map(|lineage| lineage.id.as_str())
+    }
+
+    /// The last restore into the cluster before this backup, if one was recorded.
+    pub fn restoration(&self) -> Option<Restoration> {
+        self.lineage.as_ref()?.restored
+    }
 }
 
 impl Manifest {
@@ -205,6 +229,9 @@ impl Manifest {
         let chunks = || self.shards.iter().flat_map(|shard| &shard.chunks);
         Summary {
             cluster_name: self.cluster_name.clone(),
+            lineage: self.lineage.clone(),
+            colocated_databases: self.colocated_databases,
+            during_import: self.during_import,
             keys: chunks().map(|chunk| chunk.keys).sum(),
             bytes: chunks().map(|chunk| chunk.bytes).sum(),
             chunks: chunks().count() as u64,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bulk::{Digest, Progress};
+use bulk::{Digest, Progress, Snapshot};
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
 use rdb::Item;
@@ -26,9 +26,12 @@ pub async fn verify(
     key: Option<&Key>,
     progress: &Progress,
 ) -> Result<(BackupId, Summary), Error> {
-    let path = catalog::select(storage, selector).await?;
+    let path = catalog::select(storage, selector, progress).await?;
     let backup = Backup::open(storage, &path, key).await?;
     catalog::check_files(storage, &backup.manifest).await?;
+    if backup.manifest.during_import {
+        progress.warn(Snapshot::IMPORT_WARNING);
+    }
     backup.check_contents(progress).await?;
     Ok((path.id, backup.manifest.summary()))
 }

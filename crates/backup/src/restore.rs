@@ -96,7 +96,7 @@ struct Run<'a> {
 impl Run<'_> {
     /// Writes keys into a cluster that may be in use.
     async fn merge(&self) -> Result<Restored, Error> {
-        let path = catalog::select(self.storage, self.options.selector).await?;
+        let path = catalog::select(self.storage, self.options.selector, self.progress).await?;
         let backup = Backup::open(self.storage, &path, self.options.key.as_ref()).await?;
         catalog::check_files(self.storage, &backup.manifest).await?;
         let write = async |rdb, _| self.write_chunk(rdb, None).await;
@@ -142,7 +142,7 @@ impl Run<'_> {
         {
             return Ok(path);
         }
-        catalog::select(self.storage, self.options.selector).await
+        catalog::select(self.storage, self.options.selector, self.progress).await
     }
 
     async fn write_and_compare(&self, backup: &Backup<'_>, target: &Target) -> Result<(), Error> {

@@ -52,7 +52,8 @@ async fn copy<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, value: &[u8
         let next = from.next().filter(|next| next.0 < PAGES_PER_SHARD).map(Position::from);
         Ok(Page { fragment: fragment.into_bytes(), n_keys: 1, next, has_collections: false })
     };
-    let draft = Draft::new(storage, &snapshot, key).unwrap();
+    let lineage = Lineage { id: "lineage".to_owned(), parent: None, restored: None };
+    let draft = Draft::new(storage, &snapshot, lineage, false, key).unwrap();
     draft.copy(read_page, &Progress::new()).await.unwrap()
 }
 
@@ -78,7 +79,7 @@ async fn verify_latest(storage: &Storage, key: Option<&Key>) -> Result<Summary, 
 }
 
 async fn contents(storage: &Storage, key: Option<&Key>) -> Vec<Item> {
-    let path = catalog::select(storage, Selector::Latest).await.unwrap();
+    let path = catalog::select(storage, Selector::Latest, &Progress::new()).await.unwrap();
     let items = RefCell::new(Vec::new());
     let collect = async |rdb, _| {
         items.borrow_mut().extend(Reader::from_bytes(rdb, chunk::LIMITS).map(Result::unwrap));
@@ -185,7 +186,7 @@ async fn pruning_needs_no_key_and_deletes_only_files_of_backups() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, "precious").unwrap();
     }
-    let retention = Retention { keep_last: Some(1), keep_days: None };
+    let retention = Retention { keep_last: Some(1), ..Retention::default() };
     let prune = async |cluster, is_dry_run| {
         prune(&storage, cluster, retention, 5 * DAY_MS, is_dry_run).await
     };
@@ -214,7 +215,7 @@ async fn nothing_is_pruned_while_the_newest_backup_lacks_a_chunk() {
     let storage = open(directory.path());
     let (old, new) = (create(&storage, 1, None).await, create(&storage, 2, None).await);
     fs::remove_file(file(directory.path(), &new, "kv-1-000000.rdb.zst")).unwrap();
-    let retention = Retention { keep_last: Some(1), keep_days: None };
+    let retention = Retention { keep_last: Some(1), ..Retention::default() };
     let error = prune(&storage, None, retention, 3 * DAY_MS, false).await.unwrap_err();
     assert!(error.to_string().contains("kv-1-000000.rdb.zst is missing"), "{error}");
     verify(&storage, Selector::Id(old.id), None, &Progress::new()).await.unwrap();
@@ -226,8 +227,11 @@ async fn a_new_backup_survives_its_retention_even_if_another_seems_newer() {
     let storage = open(directory.path());
     let (old, future) = (create(&storage, 1, None).await, create(&storage, 900, None).await);
     let new = create(&storage, 2, None).await;
-    let retention = Retention { keep_last: Some(1), keep_days: None };
-    assert_eq!(catalog::prune_before(&storage, &new, retention).await.unwrap(), [old.id]);
+    let retention = Retention { keep_last: Some(1), ..Retention::default() };
+    assert_eq!(
+        catalog::prune_before(&storage, &new, retention, &Progress::new()).await.unwrap(),
+        [old.id]
+    );
     let left: Vec<_> = list(&storage).await.unwrap().into_iter().map(|it| it.path).collect();
     assert_eq!(left, [new, future]);
 }
@@ -286,8 +290,13 @@ async fn a_router_whose_clock_is_years_ahead_expires_no_backup() {
         create(&storage, day, None).await;
     }
     let new = create(&storage, today + 900, None).await;
-    let retention = Retention { keep_last: None, keep_days: Some(30) };
-    assert!(catalog::prune_before(&storage, &new, retention).await.unwrap().is_empty());
+    let retention = Retention { keep_days: Some(30), ..Retention::default() };
+    assert!(
+        catalog::prune_before(&storage, &new, retention, &Progress::new())
+            .await
+            .unwrap()
+            .is_empty()
+    );
 }
 
 #[tokio::test]
@@ -297,8 +306,11 @@ async fn pruning_a_linked_backup_removes_only_the_link() {
     let (old, new) = (create(&archived, 1, None).await, create(&storage, 2, None).await);
     let [link, target] = [&location, &archive].map(|root| root.path().join(old.directory()));
     std::os::unix::fs::symlink(target, &link).unwrap();
-    let retention = Retention { keep_last: Some(1), keep_days: None };
-    assert_eq!(catalog::prune_before(&storage, &new, retention).await.unwrap(), [old.id]);
+    let retention = Retention { keep_last: Some(1), ..Retention::default() };
+    assert_eq!(
+        catalog::prune_before(&storage, &new, retention, &Progress::new()).await.unwrap(),
+        [old.id]
+    );
     assert!(!link.exists());
     assert_eq!(verify_latest(&archived, None).await.unwrap().keys, 6);
 }

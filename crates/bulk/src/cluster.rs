@@ -144,7 +144,7 @@ impl Cluster {
     }
 
     /// Runs one idempotent command, and fails if its reply is an error.
-    pub(crate) async fn call(&self, database: u8, command: Command) -> Result<Value, Error> {
+    pub async fn call(&self, database: u8, command: Command) -> Result<Value, Error> {
         match self.pipeline(database, &[command]).await?.pop() {
             Some(Value::Error(text)) => Err(command_failed(&text)),
             reply => reply.ok_or_else(|| Error::invalid("a reply is missing")),

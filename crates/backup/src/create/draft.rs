@@ -21,6 +21,7 @@ use crate::chunk::{self, Pages};
 use crate::crypto::{Cipher, Hex256, Key};
 use crate::error::Error;
 use crate::layout::{BackupId, BackupPath, chunk_name};
+use crate::lineage::Lineage;
 use crate::manifest::{BASIC_FORMAT, Chunk, Encryption, FORMAT, MAX_CHUNKS, Manifest, Shard};
 use crate::read::Backup;
 use crate::storage::Storage;
@@ -47,6 +48,8 @@ impl<'a> Draft<'a> {
     pub(crate) fn new(
         storage: &'a Storage,
         snapshot: &ClusterSnapshot,
+        lineage: Lineage,
+        during_import: bool,
         key: Option<&Key>,
     ) -> Result<Self, Error> {
         let invalid = |reason: &str| Error::InvalidSnapshot(reason.to_owned());
@@ -62,6 +65,9 @@ impl<'a> Draft<'a> {
             format: BASIC_FORMAT,
             path: BackupPath { id, cluster_id: snapshot.cluster_id.clone() },
             cluster_name: snapshot.cluster_name.clone(),
+            lineage: Some(lineage),
+            colocated_databases: snapshot.colocated_databases.unwrap_or_default(),
+            during_import,
             encryption: key.map(|key| Encryption { key_fingerprint: key.fingerprint(), salt }),
             shards: shards.collect(),
         };

@@ -27,6 +27,9 @@ fn manifest(key: Option<&Key>) -> Manifest {
         format: FORMAT,
         path: BackupPath { id: BackupId::new(1, 2).unwrap(), cluster_id: "c".repeat(32) },
         cluster_name: Some("shop/cache".to_owned()),
+        lineage: None,
+        colocated_databases: DatabaseSet::from_iter([2]),
+        during_import: false,
         encryption: key.map(|key| Encryption { key_fingerprint: key.fingerprint(), salt: SALT }),
         shards: vec![shard("kv-0", 0, 99), shard("kv-1", 100, u128::MAX)],
     }

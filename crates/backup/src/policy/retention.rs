@@ -1,0 +1,111 @@
+//! Pure. Decides which backups to delete. Only a later backup of its own lineage displaces one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Complete, DAY_MS, DEFAULT_HOLD_DAYS, Listed, State, losses};
+
+/// A younger backup without a manifest may still be running.
+const MAX_UNFINISHED_AGE_MS: u64 = 7 * DAY_MS;
+
+/// Which complete backups to keep. All stay unless `keep_last` or `keep_days` is set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention {
+    /// Keeps this many of the newest backups.
+    pub keep_last: Option<u32>,
+    /// Keeps the backups that are younger than this many days.
+    pub keep_days: Option<u32>,
+    /// Keeps the backups on both sides of a sharp drop in keys for this many days after it. The
+    /// later one is the evidence of the drop, even once clients have written new keys.
+    pub hold_days: u32,
+}
+
+impl Default for Retention {
+    fn default() -> Self {
+        Self { keep_last: None, keep_days: None, hold_days: DEFAULT_HOLD_DAYS }
+    }
+}
+
+/// Backups divided by a retention policy. Both lists are oldest first.
+#[derive(Clone, Debug)]
+pub struct Pruning {
+    /// The backups that the policy does not keep.
+    pub pruned: Vec<Listed>,
+    /// The backups that stay.
+    pub kept: Vec<Listed>,
+    /// Why more backups stay than the user may expect.
+    pub warnings: Vec<String>,
+}
+
+impl Retention {
+    /// Applies the policy to each lineage among `backups`, given oldest first. A backup with an
+    /// unreadable manifest or a date in the future stays, and displaces no other.
+    pub(crate) fn apply(self, backups: &[Listed], now_ms: u64) -> Pruning {
+        let mut lineages = BTreeMap::<_, Vec<_>>::new();
+        let past = backups.iter().filter(|backup| !backup.is_in_the_future(now_ms));
+        for backup in past.filter_map(Listed::complete) {
+            lineages.entry(backup.lineage()).or_default().push(backup);
+        }
+        let mut expired = BTreeSet::new();
+        let mut warnings = Vec::new();
+        for history in lineages.values() {
+            expired.extend(self.expired(history, now_ms).map(|backup| backup.path));
+            if let Some(last_with_keys) = history.iter().rfind(|it| it.summary.keys > 0) {
+                expired.remove(last_with_keys.path);
+            }
+            let mut held = losses(history);
+            held.retain(|loss| loss.after.is_younger_than(self.hold_days, now_ms));
+            for loss in &held {
+                expired.remove(loss.before.path);
+                expired.remove(loss.after.path);
+            }
+            warnings.extend(held.last().map(|loss| {
+                format!("{loss}; both are kept for at least {} days from then", self.hold_days)
+            }));
+        }
+        let (pruned, kept) = backups.iter().cloned().partition(|backup| match backup.state {
+            State::Complete(_) => expired.contains(&backup.path),
+            State::Unfinished => {
+                now_ms.saturating_sub(backup.path.id.unix_ms()) > MAX_UNFINISHED_AGE_MS
+            }
+            State::Unreadable(_) => false,
+        });
+        Pruning { pruned, kept, warnings }
+    }
+
+    /// Like [`Self::apply`], but only for the lineage of the last backup, which has just been made.
+    pub(crate) fn apply_to_newest(self, backups: &[Listed], now_ms: u64) -> Pruning {
+        let lineage = backups.last().and_then(Listed::complete).map(Complete::lineage);
+        let is_foreign =
+            |it: &Listed| it.complete().is_some_and(|it| Some(it.lineage()) != lineage);
+        let own: Vec<_> = backups.iter().filter(|it| !is_foreign(it)).cloned().collect();
+        let mut pruning = self.apply(&own, now_ms);
+        let previous = backups.iter().rev().skip(1).find(|it| it.summary().is_some());
+        if lineage.is_none() {
+            pruning
+                .warnings
+                .push("the new manifest cannot be read; see `ringkv backup list`".into());
+        } else if let Some(previous) = previous.filter(|it| is_foreign(it)) {
+            pruning.warnings.push(format!(
+                "the previous backup with this cluster ID, {}, has another lineage: one of the \
+                 clusters was copied, recreated or upgraded, and this one prunes only its own \
+                 backups; if both are running, give each its own location",
+                previous.path.id
+            ));
+        }
+        pruning
+    }
+
+    /// The backups of one lineage that neither `keep_last` nor `keep_days` keeps.
+    fn expired<'a>(
+        self,
+        history: &[Complete<'a>],
+        now_ms: u64,
+    ) -> impl Iterator<Item = Complete<'a>> {
+        let n_kept = match (self.keep_last, self.keep_days) {
+            (None, None) => history.len(),
+            (keep_last, _) => keep_last.unwrap_or(0).max(1) as usize,
+        };
+        let older = history.iter().copied().rev().skip(n_kept);
+        older.filter(move |backup| !backup.is_younger_than(self.keep_days.unwrap_or(0), now_ms))
+    }
+}

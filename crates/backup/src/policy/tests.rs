@@ -1,0 +1,127 @@
+//! Examples of retention and of `latest`.
+
+mod histories;
+
+use super::*;
+use crate::layout::BackupId;
+use crate::lineage::{Owner, Record};
+
+fn backup(day: u64, cluster: &str, state: State) -> Listed {
+    let id = BackupId::new(day * DAY_MS, 0).unwrap();
+    Listed { path: BackupPath { id, cluster_id: cluster.to_owned() }, state }
+}
+
+fn complete(name: Option<&str>, keys: u64) -> State {
+    let cluster_name = name.map(str::to_owned);
+    State::Complete(Summary { cluster_name, keys, ..Summary::default() })
+}
+
+fn day(backup: &Listed) -> u64 {
+    backup.path.id.unix_ms() / DAY_MS
+}
+
+fn latest(backups: &[Listed]) -> Result<u64, String> {
+    let latest = super::latest(backups, 30 * DAY_MS).map_err(|doubt| doubt.to_string())?;
+    Ok(latest.path.id.unix_ms() / DAY_MS)
+}
+
+#[test]
+fn a_backup_from_the_future_neither_displaces_others_nor_is_the_latest() {
+    let backups = [1, 2, 900].map(|day| backup(day, "a", complete(None, 1)));
+    let retention = Retention { keep_last: Some(1), ..Retention::default() };
+    let deleted = |now_ms| retention.apply(&backups, now_ms).pruned;
+    assert_eq!(deleted(30 * DAY_MS), backups[..1]);
+    assert_eq!(deleted(900 * DAY_MS - MAX_CLOCK_SKEW_MS), backups[..2]);
+    assert!(latest(&backups).unwrap_err().contains("dated in the future"));
+}
+
+#[test]
+fn retention_deletes_only_what_no_rule_keeps() {
+    let backups = vec![
+        backup(1, "a", State::Unreadable(Defect::NewerFormat(2))),
+        backup(2, "a", State::Unfinished),
+        backup(10, "a", complete(None, 1)),
+        backup(20, "a", complete(None, 1)),
+        backup(25, "a", complete(None, 1)),
+        backup(26, "a", State::Unreadable(Defect::corrupt("a flipped bit"))),
+        backup(27, "a", State::Unfinished),
+    ];
+    let cases: [(_, _, &[u64]); 8] = [
+        (None, None, &[2]),
+        (Some(3), None, &[2]),
+        (Some(2), None, &[2, 10]),
+        (Some(0), None, &[2, 10, 20]),
+        (None, Some(11), &[2, 10]),
+        (None, Some(0), &[2, 10, 20]),
+        (Some(1), Some(11), &[2, 10]),
+        (Some(2), Some(1), &[2, 10]),
+    ];
+    for (keep_last, keep_days, expected) in cases {
+        let retention = Retention { keep_last, keep_days, ..Retention::default() };
+        let deleted = retention.apply(&backups, 30 * DAY_MS).pruned;
+        assert_eq!(deleted.iter().map(day).collect::<Vec<_>>(), expected, "{retention:?}");
+    }
+}
+
+#[test]
+fn latest_follows_a_name_across_clusters_and_skips_only_unfinished_backups() {
+    let mut backups = vec![
+        backup(1, "a", complete(Some("n/x"), 5)),
+        backup(2, "b", complete(Some("n/x"), 5)),
+        backup(3, "c", State::Unfinished),
+    ];
+    assert_eq!(latest(&backups), Ok(2));
+    assert!(latest(&backups[2..]).unwrap_err().contains("no complete backup"));
+    backups.push(backup(4, "b", State::Unreadable(Defect::NewerFormat(2))));
+    assert_eq!(latest(&backups), Ok(4));
+}
+
+#[test]
+fn latest_lists_the_choices_if_it_is_in_doubt() {
+    for (old, new) in [
+        (complete(Some("n/x"), 5), complete(Some("n/y"), 5)),
+        (complete(None, 5), complete(None, 5)),
+        (complete(Some("n/x"), 5), complete(Some("n/x"), 0)),
+    ] {
+        let backups = [backup(1, "a", old), backup(2, "b", new)];
+        let error = latest(&backups).unwrap_err();
+        assert!(backups.iter().all(|backup| error.contains(&backup.path.id.to_string())));
+    }
+    let flushed = [backup(1, "a", complete(None, 5)), backup(2, "a", complete(None, 0))];
+    assert!(latest(&flushed).unwrap_err().contains(&flushed[0].path.id.to_string()));
+}
+
+#[test]
+fn a_sharp_drop_is_held_for_the_stated_time_even_if_new_keys_arrive() {
+    let history = [(1, 100), (2, 100), (3, 49), (4, 60), (5, 100)];
+    let backups = history.map(|(day, keys)| backup(day, "a", complete(None, keys)));
+    let retention = Retention { keep_last: Some(1), keep_days: None, hold_days: 10 };
+    let kept = |now_ms| Vec::from_iter(retention.apply(&backups, now_ms).kept.iter().map(day));
+    assert_eq!(kept(13 * DAY_MS - 1), [2, 3, 5]);
+    assert_eq!(kept(13 * DAY_MS), [5]);
+    assert!(latest(&backups[..3]).unwrap_err().contains("less than half"));
+    let warnings = super::latest(&backups, 5 * DAY_MS).unwrap().warnings;
+    assert!(warnings[0].contains("fell from 100"), "{warnings:?}");
+}
+
+#[test]
+fn an_unfinished_import_does_not_displace_a_larger_backup() {
+    let partial = Summary { keys: 9, during_import: true, ..Summary::default() };
+    let backups = [backup(1, "a", complete(None, 10)), backup(2, "a", State::Complete(partial))];
+    let retention = Retention { keep_last: Some(1), ..Retention::default() };
+    assert_eq!(retention.apply(&backups, 2 * DAY_MS).kept, backups);
+}
+
+#[test]
+fn backups_without_a_lineage_are_continued_only_on_evidence_and_never_displaced() {
+    for backed_up_ms in [None, Some(DAY_MS - 1), Some(DAY_MS)] {
+        let owner = Owner { cluster_id: "a".to_owned(), name: None, instance: None };
+        let lineage = Some(Record::next(None, owner, backed_up_ms, 7).into_lineage(None));
+        let upgraded = State::Complete(Summary { keys: 5, lineage, ..Summary::default() });
+        let backups = [backup(1, "a", complete(None, 5)), backup(2, "a", upgraded)];
+        assert_eq!(latest(&backups).is_ok(), backed_up_ms == Some(DAY_MS));
+        let retention = Retention { keep_last: Some(1), ..Retention::default() };
+        let pruning = retention.apply_to_newest(&backups, 2 * DAY_MS);
+        assert!(pruning.pruned.is_empty() && pruning.warnings[0].contains("another lineage"));
+    }
+}
