@@ -47,6 +47,11 @@ impl Failure {
         Self { code, error }
     }
 
+    /// The underlying error, if it has this type.
+    pub(crate) fn cause<E: std::error::Error + Send + Sync + 'static>(&self) -> Option<&E> {
+        self.error.downcast_ref()
+    }
+
     pub(crate) const fn code(&self) -> u8 {
         self.code
     }

@@ -13,6 +13,7 @@ use crate::cluster_client::ClusterClient;
 use crate::failure::Failure;
 use crate::options::ClusterOptions;
 use crate::options::backup::{JobArgs, KeyArgs, LOCATION_HELP, StorageArgs, run_to_end};
+use crate::options::databases::DatabaseArgs;
 use crate::output::humanize;
 use crate::output::transfer_progress::with_progress;
 
@@ -27,12 +28,21 @@ pub(crate) struct RestoreArgs {
     id: Selector,
     #[command(flatten)]
     key: KeyArgs,
-    /// Restore only keys that match this glob pattern, in any database; can be repeated
+    /// Restore only keys that match this glob pattern; can be repeated
     #[arg(long, value_name = "PATTERN")]
     only: Vec<OsString>,
     /// Replace keys that exist in the cluster
     #[arg(long)]
     overwrite: bool,
+    #[command(flatten)]
+    databases: DatabaseArgs,
+    /// Succeed without restoring if the location is empty; has no effect with a backup's ID
+    #[arg(long)]
+    if_exists: bool,
+    /// Fail before the first write, rather than warn, if a database that was colocated is not
+    /// colocated in the cluster [env: RINGKV_REQUIRE_COLOCATION=true]
+    #[arg(long)]
+    require_colocation: bool,
     #[command(flatten)]
     cluster: ClusterOptions,
     #[command(flatten)]
@@ -47,9 +57,10 @@ Examples:
   ringkv restore s3://bucket/demo --id 20260314T030000.120Z-5f0c91ab --key-file backup.key
   ringkv restore /mnt/backups --only 'user:*'                bring deleted keys back
   ringkv restore /mnt/backups --only 'user:*' --overwrite    also undo changes to them
+  ringkv restore /mnt/backups --db 0:5                       restore database 0 as database 5
 
-Without --only or --overwrite, the cluster must be empty, and is compared with the backup at the
-end, so keep clients away until then. If a restore is interrupted, run it again. A restore never
+Without --only or --overwrite, the target databases must be empty, and are compared with the backup
+at the end, so keep clients away until then. If a restore is interrupted, run it again. It never
 deletes keys, and skips those that have expired. `ringkv backup --help` explains the credentials.";
 
 pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
@@ -65,16 +76,33 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
         key: args.key.read()?,
         only: args.only.iter().cloned().map(OsString::into_encoded_bytes).collect(),
         overwrite: args.overwrite,
+        databases: args.databases.map()?,
+        require_colocation: args.require_colocation
+            || std::env::var_os("RINGKV_REQUIRE_COLOCATION").is_some_and(|it| it == "true"),
     };
-    let work = Box::pin(backup::restore(&cluster, &storage, &options, &progress));
+    let may_skip = args.if_exists && args.id == Selector::Latest;
+    let work = Box::pin(async {
+        if may_skip && backup::has_nothing_to_restore(&cluster, &storage).await? {
+            return Ok(None);
+        }
+        let restored = backup::restore(&cluster, &storage, &options, &progress).await?;
+        if restored.keys == 0 && !options.databases.is_all() {
+            progress.warn(format!("no key of the backup is selected by {}", options.databases));
+        }
+        Ok(Some(restored))
+    });
     let restored = with_progress(&progress, args.job.with_timeout(&storage, work)).await?;
+    let Some(restored) = restored else {
+        let text = format!("{} has no backup; nothing was restored\n", storage.location());
+        return Ok((json!({"id": null, "keys": 0, "no_backup": true}), text));
+    };
 
     let Restored { id, keys, written, already_finished } = restored;
     let Written { written, skipped_existing: existing, expired } = written;
     let text = if already_finished {
         format!(
             "backup {id} has already been restored into this cluster; to restore keys again, pass \
-             --id {id} with --only or --overwrite; to restore another backup, run FLUSHALL first\n"
+             --id {id} with --only or --overwrite\n"
         )
     } else if keys == 0 && !args.only.is_empty() {
         format!("no key in backup {id} matches --only; nothing was restored\n")
@@ -95,6 +123,7 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
         "existing": existing,
         "expired": expired,
         "already_finished": already_finished,
+        "warnings": progress.reading().warnings,
         "seconds": started.elapsed().as_secs_f64(),
     });
     Ok((document, text))

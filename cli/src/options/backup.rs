@@ -119,7 +119,12 @@ impl JobArgs {
                 Terminal::print_document(self.json, document, |_| text.clone());
                 serde_json::to_value(document).context("cannot encode the result")?
             }
-            Err(failure) => json!({"error": failure.to_string()}),
+            Err(failure) => match failure.cause() {
+                Some(Error::NotColocated(databases)) => {
+                    json!({"error": failure.to_string(), "colocate": databases})
+                }
+                _ => json!({"error": failure.to_string()}),
+            },
         };
         let written = self.result_file.as_ref().map_or(Ok(()), |path| {
             fs::write(path, shorten(document))

@@ -14,6 +14,7 @@ mod local;
 mod logs;
 mod notable_keys;
 mod plugin;
+mod recovery;
 mod reference;
 mod released;
 mod repository;

@@ -35,6 +35,8 @@ async fn restore_with(cluster: &Cluster, interfere: impl FnOnce()) -> Result<Res
         key: None,
         only: Vec::new(),
         overwrite: false,
+        databases: bulk::DatabaseMap::default(),
+        require_colocation: false,
     };
     let (client, progress) = (client(cluster), Progress::new());
     let mut restore = Box::pin(backup::restore(&client, &storage, &options, &progress));

@@ -10,6 +10,7 @@ use shell::clock::{Clock, SystemClock};
 use crate::chunk;
 use crate::error::{Defect, Error, StorageProblem};
 use crate::layout::{BackupId, BackupPath, MANIFEST, is_backup_file, is_cluster_id};
+use crate::location::Location;
 use crate::manifest::{MAX_MANIFEST_BYTES, Manifest};
 use crate::policy::{self, Complete, Listed, Pruning, Retention, State};
 use crate::storage::Storage;
@@ -141,6 +142,23 @@ pub(crate) async fn select(
             .ok_or_else(|| format!("has no backup {id}; `ringkv backup list` shows the IDs")),
     };
     selected.map_err(|problem| Error::Selection(format!("{} {problem}", storage.location())))
+}
+
+/// Whether the storage confirms that the location has no trace of a backup. Any other directory may
+/// mean that the location is a level too high or too low.
+pub(crate) async fn is_unused(storage: &Storage) -> Result<bool, Error> {
+    let directories = match (storage.directories("").await, storage.location()) {
+        (Err(Error::Storage { problem: StorageProblem::NotFound, .. }), Location::Directory(_)) => {
+            return Ok(true);
+        }
+        (directories, _) => directories?,
+    };
+    for name in directories.iter().filter(|name| *name != "lost+found") {
+        if !is_cluster_id(name) || !storage.directories(name).await?.is_empty() {
+            return Ok(false);
+        }
+    }
+    Ok(!storage.files("").await?.keys().any(|name| is_backup_file(name)))
 }
 
 pub(crate) async fn find(storage: &Storage, id: BackupId) -> Result<Option<BackupPath>, Error> {

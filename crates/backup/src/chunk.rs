@@ -101,7 +101,7 @@ pub(crate) fn decode(
     chunk: &Chunk,
     mut file: Vec<u8>,
     cipher: Option<&Cipher>,
-    mut visit: impl FnMut(&Item),
+    mut visit: impl FnMut(Item),
 ) -> Result<Bytes, Defect> {
     check_size(chunk, file.len() as u64)?;
     if Hex256::sha256(&file) != chunk.sha256 {
@@ -122,7 +122,7 @@ pub(crate) fn decode(
             Item::Script(_) => 0,
             Item::Skipped(skipped) => return Err(Defect::corrupt(skipped.reason)),
         };
-        visit(&item);
+        visit(item);
     }
     if keys != chunk.keys {
         return Err(Defect::Corrupt(format!("it has {keys} keys instead of {}", chunk.keys)));

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use ring::DatabaseSet;
+
 /// Why a backup, a verification, a pruning or a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -41,17 +43,40 @@ pub enum Error {
     /// After a restore, the contents of the cluster differ from the backup.
     #[error(
         "the restored cluster differs from the backup: it has {found} keys, and should have \
-         {expected} with the backup's values; if clients wrote to it, either stop them, run \
-         FLUSHALL and restore again, or keep their writes by restoring with --id {id} --only '*'"
+         {expected} with the backup's values; if clients wrote to it, keep their writes by \
+         restoring with --id {id} --only '*', or restore into a new cluster"
     )]
     Mismatch {
-        /// The ID of the backup.
+        /// The ID of the backup, followed by any `--db` options.
         id: String,
         /// The number of keys in the backup, without those that were about to expire.
         expected: u64,
         /// The corresponding number in the cluster.
         found: u64,
     },
+    /// A cluster that is in use lacks most of the keys that were restored into a database.
+    #[error(
+        "database {database} lacks {missing} of the {expected} keys that were restored from backup \
+         {id}; clients have deleted them; to bring them back, restore with --id and --only"
+    )]
+    KeysMissing {
+        /// The ID of the backup.
+        id: String,
+        /// The cluster's database.
+        database: u32,
+        /// The number of keys that it should have from the backup.
+        expected: u64,
+        /// How many of those do not exist.
+        missing: u64,
+    },
+    /// These databases of the cluster would get keys that were colocated, but are not colocated.
+    #[error(
+        "the backup has colocated databases, but this cluster does not colocate {:?}, so commands \
+         on several keys would fail there with CROSSSLOT; colocate them before the restore, with \
+         `ringkv local --colocate-db N` or spec.colocatedDatabases",
+        Vec::from_iter(.0.iter())
+    )]
+    NotColocated(DatabaseSet),
     /// The cluster holds more than the backup format allows.
     #[error("{0} exceeds the limit of the backup format; use `ringkv export` instead")]
     TooLarge(&'static str),

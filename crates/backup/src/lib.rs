@@ -31,7 +31,7 @@ pub use manifest::Summary;
 pub use manifest::fuzz_manifest;
 pub use policy::{DEFAULT_HOLD_DAYS, Listed, Pruning, Retention, State};
 pub use read::verify;
-pub use restore::{RestoreOptions, Restored, restore};
+pub use restore::{RestoreOptions, Restored, has_nothing_to_restore, restore};
 pub use storage::{Environment, Storage, StorageOptions};
 
 #[cfg(test)]

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use bulk::{Digest, Progress, Snapshot};
+use bulk::{DatabaseMap, Digest, Progress, Snapshot};
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
-use rdb::Item;
+use rdb::{Item, Part};
 
 use crate::budget::{self, Budget, MAX_CHUNKS_IN_FLIGHT};
 use crate::catalog::{self, Selector};
@@ -60,13 +60,13 @@ impl<'a> Backup<'a> {
     }
 
     /// Reads several chunks at a time, checks each completely, and then passes its RDB file to
-    /// `consume`. Given an empty digest, it also passes the digest of the chunk's keys. Chunks that
-    /// share a key are consumed one after the other.
+    /// `consume`. Given an empty digest, it also passes that of the keys that the map selects, in
+    /// their target databases. Chunks that share a key are consumed one after the other.
     pub(crate) async fn for_each_chunk(
         &self,
         phase: &'static str,
         progress: &Progress,
-        empty_digest: Option<&Digest>,
+        empty_digest: Option<&(Digest, DatabaseMap)>,
         consume: impl AsyncFn(Bytes, Option<Digest>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let total = self.manifest.chunks().map(|(_, chunk)| chunk.rdb_bytes).sum();
@@ -81,13 +81,16 @@ impl<'a> Backup<'a> {
                     let file = self.storage.get(&path, chunk.bytes).await?;
                     let (cipher, mut digest) = (self.cipher.clone(), empty_digest.cloned());
                     let decoded = shell::blocking::run(move || {
-                        let add = |item: &_| match (item, &mut digest) {
-                            (Item::Entry(entry), Some(digest)) => digest.add(entry),
-                            (Item::Part(part), Some(digest)) => digest.add_part(part),
-                            _ => {}
+                        let add = |item| {
+                            let Some((digest, databases)) = &mut digest else { return };
+                            match renumber(item, databases) {
+                                Some(Item::Entry(entry)) => digest.add(&entry),
+                                Some(Item::Part(part)) => digest.add_part(&part),
+                                _ => {}
+                            }
                         };
                         chunk::decode(&name, &chunk, file, cipher.as_deref(), add)
-                            .map(|rdb| (rdb, digest))
+                            .map(|rdb| (rdb, digest.map(|(digest, _)| digest)))
                     });
                     let (rdb, digest) =
                         decoded.await?.map_err(|defect| self.storage.unusable(&path, defect))?;
@@ -100,4 +103,12 @@ impl<'a> Backup<'a> {
             });
         read_all.await
     }
+}
+
+/// Moves a key to its target database. Returns `None` if its database is not selected.
+pub(crate) fn renumber(mut item: Item, databases: &DatabaseMap) -> Option<Item> {
+    if let Item::Entry(entry) | Item::Part(Part { entry, .. }) = &mut item {
+        entry.database = databases.target(entry.database)?;
+    }
+    Some(item)
 }

@@ -1,24 +1,26 @@
 //! Shell. Restores a whole backup into an empty cluster, or selected keys into a live one.
 
+mod check;
 mod target;
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use bulk::{Cluster, Digest, MarkerState, Progress, Write, Written};
+use bulk::{Cluster, DatabaseMap, Digest, Marker, MarkerState, Progress, Snapshot, Write, Written};
 use bytes::Bytes;
-use rdb::{Entry, Item, Reader};
+use rdb::{Entry, Item, Part, Reader};
 use resp::redis::Glob;
 use shell::rng::{OsRng, Rng as _};
 
-use self::target::{Step, Target, marker};
+use self::target::{Keys, Source, Step, Target};
 use crate::budget::Budget;
 use crate::catalog::{self, Selector};
 use crate::chunk;
 use crate::crypto::Key;
 use crate::error::Error;
 use crate::layout::{BackupId, BackupPath};
-use crate::read::Backup;
+use crate::lineage::stored;
+use crate::read::{Backup, renumber};
 use crate::storage::Storage;
 
 /// Parsed records are much larger than encoded ones, so a chunk is parsed in parts.
@@ -26,14 +28,11 @@ const MAX_BATCH_WRITES: usize = 4_096;
 const MAX_BATCH_BYTES: u64 = 1 << 20;
 /// A request is larger than its records, and its buffer is copied as it grows.
 const MEMORY_PER_BATCH_BYTE: u64 = 4;
-/// How far the clock of a shard, which expires keys, may be ahead of the router's.
-const MAX_CLOCK_SKEW_MS: u64 = 30_000;
-/// How often the final comparison starts over because its snapshot was lost.
-const MAX_COMPARISON_RESTARTS: u32 = 3;
-/// The cluster has no clients yet, so the barrier may take as long as the API allows.
+/// A claimed cluster has no clients yet, so its barrier may take as long as the API allows.
 const MAX_PAUSE: Duration = Duration::from_millis(shard_api::MAX_PAUSE_MS);
+const MAX_PAUSE_IN_USE: Duration = Duration::from_millis(shard_api::DEFAULT_PAUSE_MS);
 
-/// What to restore. With `only` or `overwrite`, the cluster may be in use, and is not checked.
+/// What to restore. With `only` or `overwrite`, the target databases may be in use.
 #[derive(Clone, Debug)]
 pub struct RestoreOptions {
     /// Which backup to restore.
@@ -44,6 +43,10 @@ pub struct RestoreOptions {
     pub only: Vec<Vec<u8>>,
     /// Whether the backup's keys replace existing ones.
     pub overwrite: bool,
+    /// The databases to restore, and their numbers in the cluster.
+    pub databases: DatabaseMap,
+    /// Whether to fail rather than warn if a colocated database would be spread out.
+    pub require_colocation: bool,
 }
 
 /// The result of a restore.
@@ -51,7 +54,7 @@ pub struct RestoreOptions {
 pub struct Restored {
     /// The backup that was restored.
     pub id: BackupId,
-    /// The number of keys in the backup, or of those that match the patterns.
+    /// The number of keys in the backup, or of those that are selected.
     pub keys: u64,
     /// What became of the keys that this run sent.
     pub written: Written,
@@ -69,133 +72,193 @@ pub async fn restore(
     options: &RestoreOptions,
     progress: &Progress,
 ) -> Result<Restored, Error> {
+    let is_merge = options.overwrite || !options.only.is_empty();
+    let target = if is_merge { None } else { Some(observe(cluster, &options.databases).await?) };
+    let pinned = target.as_ref().and_then(Target::pinned);
+    let path = select(storage, options.selector, pinned, progress).await?;
+    let backup = Backup::open(storage, &path, options.key.as_ref()).await?;
+    catalog::check_files(storage, &backup.manifest).await?;
+    if backup.manifest.during_import {
+        progress.warn(Snapshot::IMPORT_WARNING);
+    }
     let run = Run {
         cluster,
-        storage,
+        backup,
         options,
         progress,
         requests: Budget::new(),
         written: Cell::default(),
+        has_left_out_keys: Cell::new(false),
         nonce: OsRng.next_u64(),
     };
-    if options.overwrite || !options.only.is_empty() { run.merge().await } else { run.fill().await }
+    match target {
+        Some(target) => Box::pin(run.fill(&target)).await,
+        None => Box::pin(run.merge()).await,
+    }
+}
+
+/// Whether a cluster may start without a restore, because the location has never held a backup as
+/// far as the storage can tell.
+///
+/// # Errors
+/// The location could not be listed, or the cluster holds a part of some other data.
+pub async fn has_nothing_to_restore(cluster: &Cluster, storage: &Storage) -> Result<bool, Error> {
+    if !catalog::is_unused(storage).await? {
+        return Ok(false);
+    }
+    observe(cluster, &DatabaseMap::default()).await?.require_settled().map_err(Error::Target)?;
+    Ok(true)
+}
+
+/// Reads where the cluster has keys, and the marker that it had meanwhile.
+async fn observe(cluster: &Cluster, databases: &DatabaseMap) -> Result<Target, Error> {
+    loop {
+        let marker = cluster.marker().await?;
+        let keys = if !cluster.are_empty(databases.targets()).await? {
+            Keys::InTargetDatabases
+        } else if databases.is_all() || cluster.is_empty().await? {
+            Keys::Nowhere
+        } else {
+            Keys::InOtherDatabases
+        };
+        if cluster.marker().await? == marker {
+            return Ok(Target { keys, marker });
+        }
+    }
+}
+
+async fn select(
+    storage: &Storage,
+    selector: Selector,
+    pinned: Option<BackupId>,
+    progress: &Progress,
+) -> Result<BackupPath, Error> {
+    if let (Selector::Latest, Some(id)) = (selector, pinned)
+        && let Some(path) = catalog::find(storage, id).await?
+    {
+        return Ok(path);
+    }
+    catalog::select(storage, selector, progress).await
 }
 
 struct Run<'a> {
     cluster: &'a Cluster,
-    storage: &'a Storage,
+    backup: Backup<'a>,
     options: &'a RestoreOptions,
     progress: &'a Progress,
     /// The memory for requests, which are copies of parts of the chunks.
     requests: Budget,
     written: Cell<Written>,
+    /// Whether a key in a selected database has matched no pattern.
+    has_left_out_keys: Cell<bool>,
     /// Separates the parts of this run from those that other runs have staged.
     nonce: u64,
 }
 
 impl Run<'_> {
-    /// Writes keys into a cluster that may be in use.
-    async fn merge(&self) -> Result<Restored, Error> {
-        let path = catalog::select(self.storage, self.options.selector, self.progress).await?;
-        let backup = Backup::open(self.storage, &path, self.options.key.as_ref()).await?;
-        catalog::check_files(self.storage, &backup.manifest).await?;
-        let write = async |rdb, _| self.write_chunk(rdb, None).await;
-        backup.for_each_chunk("restoring", self.progress, None, write).await?;
-        let written = self.written.get();
-        let keys = written.written + written.skipped_existing + written.expired;
-        if keys == backup.manifest.summary().keys {
-            // This also completes a restore that clients have disturbed. Its comparison can never
-            // succeed, so the cluster could otherwise not be backed up again without FLUSHALL.
-            let [running, finished] =
-                [MarkerState::Running, MarkerState::Finished].map(|state| marker(path.id, state));
-            self.cluster.set_marker(Some(&running), &finished).await?;
-        }
-        Ok(Restored { id: path.id, keys, written, already_finished: false })
+    const fn source(&self) -> Source<'_> {
+        Source { id: self.backup.manifest.path.id, databases: &self.options.databases }
     }
 
-    /// Makes an empty or partly restored cluster equal to the backup.
-    async fn fill(&self) -> Result<Restored, Error> {
-        let is_empty = self.cluster.is_empty().await?;
-        let target = Target { is_empty, marker: self.cluster.marker().await? };
-        let path = self.select(&target).await?;
-        let backup = Backup::open(self.storage, &path, self.options.key.as_ref()).await?;
-        let already_finished = match target.step(path.id).map_err(Error::Target)? {
-            Step::AlreadyFinished => true,
-            Step::Write => match self.write_and_compare(&backup, &target).await {
-                Ok(()) => false,
+    /// Writes keys into databases that may be in use.
+    async fn merge(&self) -> Result<Restored, Error> {
+        self.check_colocation(MAX_PAUSE_IN_USE).await?;
+        let write = async |batch: &[Write]| self.write(batch, None).await;
+        let read = async |rdb, _| self.for_each_batch(rdb, &write).await;
+        self.backup.for_each_chunk("restoring", self.progress, None, read).await?;
+        self.check_presence().await?;
+        // This also completes a restore that clients have disturbed. Its comparison can never
+        // succeed, so the cluster could otherwise not be backed up again without FLUSHALL.
+        if !self.has_left_out_keys.get()
+            && (self.options.databases.is_all() || self.has_marker(MarkerState::Running).await?)
+        {
+            self.finish().await?;
+        }
+        Ok(self.result())
+    }
+
+    /// Makes empty or partly restored databases equal to those of the backup.
+    async fn fill(&self, target: &Target) -> Result<Restored, Error> {
+        match target.step(self.source()).map_err(Error::Target)? {
+            Step::AlreadyFinished => self.confirm().await,
+            Step::Add => {
+                self.check_colocation(MAX_PAUSE_IN_USE).await?;
+                self.write_and_compare(None, MAX_PAUSE_IN_USE).await?;
+                Ok(self.result())
+            }
+            Step::Write => match self.claim_and_write(target).await {
                 // A concurrent run of the same restore has finished first.
                 Err(Error::Target(_) | Error::Mismatch { .. })
-                    if self.has_marker(path.id, MarkerState::Finished).await? =>
+                    if self.has_marker(MarkerState::Finished).await? =>
                 {
-                    true
+                    self.confirm().await
                 }
-                Err(error) => return Err(error),
+                result => result.map(|()| self.result()),
             },
-        };
-        let keys = backup.manifest.summary().keys;
-        Ok(Restored { id: path.id, keys, written: self.written.get(), already_finished })
-    }
-
-    async fn select(&self, target: &Target) -> Result<BackupPath, Error> {
-        if let (Selector::Latest, Some(id)) = (self.options.selector, target.pinned())
-            && let Some(path) = catalog::find(self.storage, id).await?
-        {
-            return Ok(path);
         }
-        catalog::select(self.storage, self.options.selector, self.progress).await
     }
 
-    async fn write_and_compare(&self, backup: &Backup<'_>, target: &Target) -> Result<(), Error> {
-        let id = backup.manifest.path.id;
-        catalog::check_files(self.storage, &backup.manifest).await?;
-        let running = marker(id, MarkerState::Running);
+    /// Checks a restore that another run has finished. Its marker outlives FLUSHDB.
+    async fn confirm(&self) -> Result<Restored, Error> {
+        let selected = self.check_presence().await?;
+        let all = self.backup.manifest.summary().keys;
+        let keys = if self.options.databases.is_all() { all } else { selected };
+        Ok(Restored { keys, already_finished: true, ..self.result() })
+    }
+
+    fn result(&self) -> Restored {
+        let written = self.written.get();
+        let keys = written.written + written.skipped_existing + written.expired;
+        Restored { id: self.source().id, keys, written, already_finished: false }
+    }
+
+    async fn claim_and_write(&self, target: &Target) -> Result<(), Error> {
+        self.check_colocation(MAX_PAUSE).await?;
+        let running = self.source().marker(MarkerState::Running);
         require_claim(self.cluster.set_marker(target.marker.as_ref(), &running).await?)?;
+        self.write_and_compare(Some(&running), MAX_PAUSE).await?;
+        require_claim(self.finish().await?)
+    }
 
+    async fn write_and_compare(
+        &self,
+        claim: Option<&Marker>,
+        max_pause: Duration,
+    ) -> Result<(), Error> {
         let start_ms = self.cluster.now_ms().await?;
-        let empty = Digest::new(start_ms);
-        let expected = RefCell::new(empty.clone());
-        let write = async |rdb, digest: Option<Digest>| {
+        let empty = (Digest::new(start_ms), self.options.databases.clone());
+        let expected = RefCell::new(Digest::new(start_ms));
+        let write = async |batch: &[Write]| self.write(batch, claim).await;
+        let read = async |rdb, digest: Option<Digest>| {
             digest.iter().for_each(|digest| expected.borrow_mut().merge(digest));
-            self.write_chunk(rdb, Some(id)).await
+            self.for_each_batch(rdb, &write).await
         };
-        backup.for_each_chunk("restoring", self.progress, Some(&empty), write).await?;
-
-        let found = self.digest_cluster(start_ms).await?;
-        let end_ms = self.cluster.now_ms().await?.saturating_add(MAX_CLOCK_SKEW_MS);
-        let (expected, found) = (expected.into_inner().checksum(end_ms), found.checksum(end_ms));
-        if found != expected {
-            return Err(Error::Mismatch {
-                id: id.to_string(),
-                expected: expected.keys,
-                found: found.keys,
-            });
-        }
-        let finished = marker(id, MarkerState::Finished);
-        require_claim(self.cluster.set_marker(Some(&running), &finished).await?)
+        self.backup.for_each_chunk("restoring", self.progress, Some(&empty), read).await?;
+        self.check_equality(&expected.into_inner(), start_ms, max_pause).await
     }
 
-    async fn has_marker(&self, id: BackupId, state: MarkerState) -> Result<bool, Error> {
-        Ok(self.cluster.marker().await? == Some(marker(id, state)))
+    /// Records where the cluster's data comes from, and ends the claim. Returns whether it had one.
+    async fn finish(&self) -> Result<bool, Error> {
+        stored::record_restore(self.cluster, self.source().id).await?;
+        let running = self.source().marker(MarkerState::Running);
+        let finished = self.source().marker(MarkerState::Finished);
+        Ok(self.cluster.set_marker(Some(&running), &finished).await?)
     }
 
-    async fn digest_cluster(&self, start_ms: u64) -> Result<Digest, Error> {
-        let mut restarts = 0;
-        loop {
-            let snapshot = self.cluster.snapshot_for_restore(MAX_PAUSE).await?;
-            let digest = snapshot.digest(start_ms, self.progress).await;
-            snapshot.close().await;
-            match digest {
-                Err(bulk::Error::SnapshotGone(_)) if restarts < MAX_COMPARISON_RESTARTS => {
-                    restarts += 1;
-                }
-                digest => return Ok(digest?),
-            }
-        }
+    async fn has_marker(&self, state: MarkerState) -> Result<bool, Error> {
+        Ok(self.cluster.marker().await? == Some(self.source().marker(state)))
     }
 
-    /// Writes the selected contents of an RDB file that has been checked. With a `claim`, stops
-    /// once the marker no longer shows a running restore of that backup.
-    async fn write_chunk(&self, rdb: Bytes, claim: Option<BackupId>) -> Result<(), Error> {
+    /// Divides the selected contents of an RDB file that has been checked into batches of writes.
+    async fn for_each_batch(
+        &self,
+        rdb: Bytes,
+        consume: &impl AsyncFn(&[Write]) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let consume = async |batch: &[Write], bytes: u64| {
+            let _reservation = self.requests.reserve(MEMORY_PER_BATCH_BYTE * bytes).await?;
+            consume(batch).await
+        };
         let mut reader = Reader::from_bytes(rdb, chunk::LIMITS);
         let patterns: Vec<Glob> = self.options.only.iter().map(|text| Glob::new(text)).collect();
         let now_ms = self.cluster.now_ms().await?;
@@ -205,37 +268,38 @@ impl Run<'_> {
         };
         let (mut batch, mut batch_start) = (Vec::new(), 0);
         while let Some(item) = reader.next() {
-            batch.extend(match item.map_err(|error| Error::Internal(error.to_string()))? {
-                Item::Entry(entry) if !is_selected(&patterns, &entry.key)? => None,
-                Item::Entry(entry) if replaces(&entry) => Some(Write::Replace(entry)),
-                Item::Entry(entry) => Some(Write::Insert(entry)),
-                Item::Part(part) if !is_selected(&patterns, &part.entry.key)? => None,
-                Item::Part(part) => {
+            let item = item.map_err(|error| Error::Internal(error.to_string()))?;
+            batch.extend(match renumber(item, &self.options.databases) {
+                None => None,
+                Some(Item::Entry(entry) | Item::Part(Part { entry, .. }))
+                    if !is_selected(&patterns, &entry.key)? =>
+                {
+                    self.has_left_out_keys.set(true);
+                    None
+                }
+                Some(Item::Entry(entry)) if replaces(&entry) => Some(Write::Replace(entry)),
+                Some(Item::Entry(entry)) => Some(Write::Insert(entry)),
+                Some(Item::Part(part)) => {
                     Some(Write::Part { replaces: replaces(&part.entry), nonce: self.nonce, part })
                 }
-                Item::Script(source) => patterns.is_empty().then_some(Write::Script(source)),
-                Item::Skipped(skipped) => return Err(Error::Internal(skipped.to_string())),
+                Some(Item::Script(source)) => patterns.is_empty().then_some(Write::Script(source)),
+                Some(Item::Skipped(skipped)) => return Err(Error::Internal(skipped.to_string())),
             });
             let position = Reader::position(&reader);
             if batch.len() == MAX_BATCH_WRITES || position - batch_start >= MAX_BATCH_BYTES {
-                self.write(&batch, position - batch_start, claim).await?;
+                consume(&batch, position - batch_start).await?;
                 batch.clear();
                 batch_start = position;
             }
         }
-        self.write(&batch, Reader::position(&reader) - batch_start, claim).await
+        consume(&batch, Reader::position(&reader) - batch_start).await
     }
 
-    async fn write(
-        &self,
-        batch: &[Write],
-        bytes: u64,
-        claim: Option<BackupId>,
-    ) -> Result<(), Error> {
-        let _reservation = self.requests.reserve(MEMORY_PER_BATCH_BYTE * bytes).await?;
-        if let Some(id) = claim {
+    /// With a `claim`, fails once that is no longer the cluster's marker.
+    async fn write(&self, batch: &[Write], claim: Option<&Marker>) -> Result<(), Error> {
+        if claim.is_some() {
             // Once another run has finished, this one would bring back keys that clients delete.
-            require_claim(self.has_marker(id, MarkerState::Running).await?)?;
+            require_claim(self.cluster.marker().await?.as_ref() == claim)?;
         }
         let mut written = self.cluster.write(batch).await?;
         written += self.written.get();
@@ -245,8 +309,8 @@ impl Run<'_> {
 }
 
 fn require_claim(is_held: bool) -> Result<(), Error> {
-    const LOST: &str = "another restore, an import or FLUSHALL has changed the cluster; to start \
-                        over, stop it, delete all keys with FLUSHALL, and run this command again";
+    const LOST: &str = "another restore, an import or FLUSHALL has changed the cluster; find out \
+                        who else is using it, or restore into a new cluster";
     is_held.then_some(()).ok_or_else(|| Error::Target(LOST.to_owned()))
 }
 

@@ -314,3 +314,20 @@ async fn pruning_a_linked_backup_removes_only_the_link() {
     assert!(!link.exists());
     assert_eq!(verify_latest(&archived, None).await.unwrap().keys, 6);
 }
+
+#[tokio::test]
+async fn only_a_location_without_any_trace_of_a_backup_is_unused() {
+    let directory = tempfile::tempdir().unwrap();
+    let location = directory.path().join("orders");
+    let is_unused = async |path: &Path| catalog::is_unused(&open(path)).await;
+    assert!(is_unused(&location).await.unwrap());
+    fs::create_dir_all(location.join("lost+found")).unwrap();
+    assert!(is_unused(&location).await.unwrap());
+
+    let unfinished = copy(&open(&location), 1, None, b"").await.manifest.path;
+    let chunk = file(&location, &unfinished, "kv-0-000000.rdb.zst");
+    assert!(is_unused(&chunk).await.is_err());
+    for level in chunk.ancestors().skip(1).take(4) {
+        assert!(!is_unused(level).await.unwrap(), "{level:?}");
+    }
+}

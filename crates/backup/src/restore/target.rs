@@ -3,15 +3,43 @@
 //! A restore claims an empty cluster with a marker before it writes, and sets the marker to
 //! finished after it has checked the result. So it can be repeated at any time.
 
-use bulk::{Marker, MarkerState, Operation};
+use std::fmt;
+
+use bulk::{DatabaseMap, Marker, MarkerState, Operation};
 
 use crate::layout::BackupId;
 
+/// What a restore copies.
+#[derive(Clone, Copy)]
+pub(super) struct Source<'a> {
+    pub(super) id: BackupId,
+    pub(super) databases: &'a DatabaseMap,
+}
+
+impl Source<'_> {
+    pub(super) fn marker(self, state: MarkerState) -> Marker {
+        Marker { operation: Operation::Restore, source: self.to_string(), state }
+    }
+}
+
+/// The arguments that follow `--id`.
+impl fmt::Display for Source<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(format!("{} {}", self.id, self.databases).trim_end())
+    }
+}
+
+/// Where a cluster has keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Keys {
+    Nowhere,
+    InOtherDatabases,
+    InTargetDatabases,
+}
+
 /// The state of the target cluster.
 pub(super) struct Target {
-    /// Must be read before the marker. Otherwise the first keys of a concurrent restore could be
-    /// seen without its marker.
-    pub(super) is_empty: bool,
+    pub(super) keys: Keys,
     pub(super) marker: Option<Marker>,
 }
 
@@ -19,12 +47,10 @@ pub(super) struct Target {
 pub(super) enum Step {
     /// Claim the cluster if that has not happened yet, and write all keys.
     Write,
+    /// Write all keys without a claim, which would stop the backups of the other databases.
+    Add,
     /// Write nothing: clients may have changed and deleted keys since the restore finished.
     AlreadyFinished,
-}
-
-pub(super) fn marker(id: BackupId, state: MarkerState) -> Marker {
-    Marker { operation: Operation::Restore, source: id.to_string(), state }
 }
 
 impl Target {
@@ -33,35 +59,44 @@ impl Target {
     pub(super) fn pinned(&self) -> Option<BackupId> {
         let marker =
             self.marker.as_ref().filter(|marker| marker.operation == Operation::Restore)?;
-        let is_obsolete = marker.state == MarkerState::Finished && self.is_empty;
-        marker.source.parse().ok().filter(|_| !is_obsolete)
+        let is_obsolete =
+            marker.state == MarkerState::Finished && self.keys != Keys::InTargetDatabases;
+        marker.source.split(' ').next()?.parse().ok().filter(|_| !is_obsolete)
     }
 
-    /// Returns what a restore of `id` does next, or why it is refused.
-    pub(super) fn step(&self, id: BackupId) -> Result<Step, String> {
-        match &self.marker {
-            Some(own) if *own == marker(id, MarkerState::Finished) => Ok(Step::AlreadyFinished),
-            Some(own) if *own == marker(id, MarkerState::Running) => Ok(Step::Write),
-            Some(Marker { operation, source, state }) if *state != MarkerState::Finished => {
-                let (source, or_discard) = (source.escape_debug(), "or discard it with FLUSHALL");
-                Err(match operation {
-                    Operation::Restore => format!(
-                        "the cluster holds an unfinished restore of another backup; complete it \
-                         with --id {source}, {or_discard}"
-                    ),
-                    Operation::Import => format!(
-                        "the cluster holds an unfinished import from {source}; complete it with \
-                         `ringkv import`, {or_discard}"
-                    ),
-                })
-            }
-            _ if self.is_empty => Ok(Step::Write),
-            _ => {
-                Err("the cluster is not empty; restore into a new cluster, add missing keys with \
-                      --only PATTERN, or also replace existing keys with --overwrite"
-                    .to_owned())
-            }
+    /// Returns what a restore of `source` does next, or why it is refused.
+    pub(super) fn step(&self, source: Source<'_>) -> Result<Step, String> {
+        let is_own = |state| self.marker == Some(source.marker(state));
+        if is_own(MarkerState::Running) {
+            return Ok(Step::Write);
         }
+        self.require_settled()?;
+        match self.keys {
+            Keys::Nowhere => Ok(Step::Write),
+            Keys::InOtherDatabases => Ok(Step::Add),
+            Keys::InTargetDatabases if is_own(MarkerState::Finished) => Ok(Step::AlreadyFinished),
+            Keys::InTargetDatabases => Err(format!(
+                "{} is not empty; restore into a new cluster, or into an empty database with --db, \
+                 add missing keys with --only '*', or also replace existing keys with --overwrite",
+                if source.databases.is_all() { "the cluster" } else { "a target database" }
+            )),
+        }
+    }
+
+    /// Fails if a restore or an import is unfinished.
+    pub(super) fn require_settled(&self) -> Result<(), String> {
+        let unfinished = self.marker.as_ref().filter(|it| it.state != MarkerState::Finished);
+        let Some(Marker { operation, source, .. }) = unfinished else { return Ok(()) };
+        let source = source.escape_debug();
+        let what = match operation {
+            Operation::Restore => format!("restore of other data; complete it with --id {source}"),
+            Operation::Import => format!("import from {source}; complete it with `ringkv import`"),
+        };
+        let alternative = match self.keys {
+            Keys::Nowhere => "discard it with FLUSHALL, as the cluster has no keys",
+            _ => "restore into a new cluster",
+        };
+        Err(format!("the cluster holds an unfinished {what}, or {alternative}"))
     }
 }
 
@@ -71,23 +106,33 @@ mod tests {
 
     use super::*;
 
+    const KEYS: [Keys; 3] = [Keys::Nowhere, Keys::InOtherDatabases, Keys::InTargetDatabases];
+
+    fn one_database() -> DatabaseMap {
+        DatabaseMap::new(["0:1".parse().unwrap()]).unwrap()
+    }
+
     #[test]
-    fn only_an_empty_cluster_or_the_own_unfinished_restore_is_written_to() {
-        let (own, other) = (BackupId::new(1, 1).unwrap(), BackupId::new(2, 2).unwrap());
-        let import = |state| Marker { operation: Operation::Import, ..marker(own, state) };
-        let (write, finished) = (Ok(Step::Write), Ok(Step::AlreadyFinished));
-        let other_id = format!("--id {other}");
-        for (marker, if_empty, otherwise) in [
-            (None, write, Err("not empty")),
-            (Some(marker(own, Running)), write, write),
-            (Some(marker(own, Finished)), finished, finished),
-            (Some(marker(other, Running)), Err(&*other_id), Err(&*other_id)),
-            (Some(marker(other, Finished)), write, Err("not empty")),
-            (Some(import(Running)), Err("import"), Err("import")),
-            (Some(import(Finished)), write, Err("not empty")),
+    fn only_empty_databases_or_the_own_unfinished_restore_are_written_to() {
+        let own = Source { id: BackupId::new(1, 1).unwrap(), databases: &one_database() };
+        let other = Source { id: BackupId::new(2, 2).unwrap(), ..own };
+        let whole = Source { databases: &DatabaseMap::default(), ..own };
+        assert_eq!(whole.to_string(), own.id.to_string(), "as earlier releases store it");
+        let import = |state| Marker { operation: Operation::Import, ..own.marker(state) };
+        let unclaimed = [Ok(Step::Write), Ok(Step::Add), Err("not empty")];
+        let remedy = format!("--id {} --db 0:1", other.id);
+        for (marker, steps) in [
+            (None, unclaimed),
+            (Some(own.marker(Running)), [Ok(Step::Write); 3]),
+            (Some(own.marker(Finished)), [Step::Write, Step::Add, Step::AlreadyFinished].map(Ok)),
+            (Some(other.marker(Running)), [Err(&*remedy); 3]),
+            (Some(other.marker(Finished)), unclaimed),
+            (Some(whole.marker(Running)), ["FLUSHALL", "new cluster", "new cluster"].map(Err)),
+            (Some(import(Running)), [Err("import"); 3]),
+            (Some(import(Finished)), unclaimed),
         ] {
-            for (is_empty, expected) in [(true, if_empty), (false, otherwise)] {
-                match (Target { is_empty, marker: marker.clone() }.step(own), expected) {
+            for (keys, expected) in KEYS.into_iter().zip(steps) {
+                match (Target { keys, marker: marker.clone() }.step(own), expected) {
                     (Err(error), Err(part)) => assert!(error.contains(part), "{error}"),
                     (step, expected) => assert_eq!(step.ok(), expected.ok(), "{marker:?}"),
                 }
@@ -97,10 +142,10 @@ mod tests {
 
     #[test]
     fn a_marker_pins_its_backup_unless_the_restored_keys_are_gone() {
-        let id = BackupId::new(1, 1).unwrap();
+        let source = Source { id: BackupId::new(1, 1).unwrap(), databases: &one_database() };
         let pinned =
-            |is_empty, state| Target { is_empty, marker: Some(marker(id, state)) }.pinned();
-        assert_eq!([pinned(true, Running), pinned(false, Running)], [Some(id); 2]);
-        assert_eq!([pinned(true, Finished), pinned(false, Finished)], [None, Some(id)]);
+            |state| KEYS.map(|keys| Target { keys, marker: Some(source.marker(state)) }.pinned());
+        assert_eq!(pinned(Running), [Some(source.id); 3]);
+        assert_eq!(pinned(Finished), [None, None, Some(source.id)]);
     }
 }

@@ -1,0 +1,132 @@
+//! Backups and restores after an administrator's mistakes: copies, flushes and wrong settings.
+
+use std::fs;
+use std::process::Command;
+
+use bulk::{Marker, MarkerState, Operation, Write};
+use serde_json::{Value, json};
+
+use crate::bulk::{client, string};
+use crate::local::Cluster;
+
+fn run(cluster: &Cluster, arguments: &str) -> Value {
+    serde_json::from_str(&cluster.run(&format!("{arguments} --json"))).expect("JSON")
+}
+
+#[track_caller]
+fn assert_fails(cluster: &Cluster, arguments: &str, cause: &str) {
+    let output = cluster.command(arguments).output().expect("runs");
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && message.contains(cause), "{output:?}");
+}
+
+#[track_caller]
+fn assert_warns(result: &Value, cause: &str) {
+    assert!(result["warnings"].to_string().contains(cause), "{result}");
+}
+
+#[test]
+fn a_lineage_survives_a_restart_and_a_flush_but_is_not_shared_with_a_copy() {
+    let back_up = |cluster: &Cluster| run(cluster, "backup saved --keep-last 1");
+    let mut cluster = Cluster::start("--nodes 1 --max-value-bytes 1024");
+    cluster.send_commands("MSET a 1 b 2 c 3");
+    let first = back_up(&cluster);
+    cluster.local.restart().unwrap();
+    let good = back_up(&cluster);
+    assert_eq!(good["pruned"], json!([first["id"]]));
+
+    cluster.send_commands("FLUSHALL\r\nSET session 1");
+    let flushed = back_up(&cluster);
+    assert_eq!(flushed["lineage"], good["lineage"]);
+    assert_eq!(flushed["pruned"], json!([]));
+    assert_warns(&flushed, "fell from 3");
+    assert_fails(&cluster, "restore saved --only * --if-exists", good["id"].as_str().unwrap());
+
+    cluster.local.stop().unwrap();
+    let mut copy = Command::new("sh");
+    copy.args(["-c", "mv data original && cp -R original data"]).current_dir(cluster.dir.path());
+    assert!(copy.status().unwrap().success());
+    cluster.local.restart().unwrap();
+    let copied = run(&cluster, "backup saved --keep-last 1 --hold-days 0");
+    assert_eq!(copied["cluster_id"], good["cluster_id"]);
+    assert_eq!(copied["pruned"], json!([]));
+    assert_warns(&copied, "another lineage");
+    assert_fails(&cluster, "restore saved --only *", "does not descend");
+
+    run(&cluster, &format!("restore saved --only * --id {}", good["id"].as_str().unwrap()));
+    let repaired = back_up(&cluster);
+    assert_eq!(run(&cluster, "restore saved --only *")["id"], repaired["id"]);
+    cluster.stop();
+}
+
+#[test]
+fn a_repeated_restore_goes_by_the_keys_and_not_by_its_marker() {
+    let cluster = Cluster::start("--nodes 1");
+    assert_eq!(run(&cluster, "restore saved --if-exists")["no_backup"], true);
+    assert_fails(&cluster, "restore saved", "does not exist");
+    cluster.send_commands("MSET a 1 b 2 c 3");
+    run(&cluster, "backup saved");
+    for _ in 0..2 {
+        cluster.send_commands("FLUSHDB");
+        assert_eq!(run(&cluster, "restore saved --if-exists")["written"], 3);
+    }
+    cluster.send_commands("DEL a");
+    assert_warns(&run(&cluster, "restore saved"), "has 2 of 3");
+    cluster.send_commands("FLUSHDB\r\nSET session 1");
+    assert_fails(&cluster, "restore saved", "database 0 lacks 3 of the 3 keys");
+    cluster.stop();
+}
+
+#[test]
+fn databases_are_selected_and_renumbered_and_lost_colocation_is_reported() {
+    let cluster = Cluster::start("--nodes 1 --colocate-db 1 --max-value-bytes 1024");
+    cluster.send_commands("SET a 1\r\nSELECT 1\r\nRPUSH queue job");
+    run(&cluster, "backup saved");
+    cluster.send_commands("FLUSHDB\r\nSELECT 1\r\nRENAME queue done");
+    assert_eq!(run(&cluster, "restore saved --db 0")["keys"], 1);
+    assert_eq!(run(&cluster, "restore saved --db 0 --only *")["existing"], 1);
+    let replies = cluster.send_commands("EXISTS a\r\nSELECT 1\r\nEXISTS queue");
+    assert_eq!(replies, ":1\r\n+OK\r\n:0\r\n");
+    assert_fails(&cluster, "restore saved --db 0:1", "not empty");
+    assert_eq!(run(&cluster, "restore saved --db 1 --only *")["warnings"], json!([]));
+
+    cluster.send_commands("FLUSHALL");
+    let strict = "restore saved --db 1:2 --require-colocation --result-file result";
+    assert_fails(&cluster, strict, "does not colocate [2]");
+    let result = fs::read(cluster.dir.path().join("result")).unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&result).unwrap()["colocate"], json!([2]));
+    assert_warns(&run(&cluster, "restore saved --db 0:1 --db 1:0"), "does not colocate [0]");
+    let replies = cluster.send_commands("LLEN queue\r\nSELECT 1\r\nEXISTS a");
+    assert_eq!(replies, ":1\r\n+OK\r\n:1\r\n");
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn a_copy_of_a_half_imported_cluster_says_so() {
+    let cluster = Cluster::start("--nodes 1");
+    let marker = Marker {
+        operation: Operation::Import,
+        source: "dump.rdb".to_owned(),
+        state: MarkerState::Running,
+    };
+    assert!(client(&cluster).set_marker(None, &marker).await.unwrap());
+    assert_fails(&cluster, "restore saved --if-exists", "unfinished import");
+    assert_warns(&run(&cluster, "backup saved"), "import");
+    let exported = cluster.command("export dump.rdb").output().unwrap();
+    assert!(String::from_utf8_lossy(&exported.stderr).contains("warning: an import"));
+    cluster.send_commands("FLUSHALL");
+    assert_warns(&run(&cluster, "restore saved"), "import");
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn the_largest_field_can_be_loaded_with_the_largest_value() {
+    let cluster = Cluster::start("--nodes 1 --max-value-bytes 16777216");
+    let largest = axum::body::Bytes::from(vec![7; 16 << 20]);
+    let value = rdb::Value::Hash(vec![(largest.clone(), largest)]);
+    let entry = rdb::Entry { value, ..string(0, "hash", "", None) };
+    let part = rdb::Part { entry, offset: 0, is_last: true };
+    client(&cluster).write(&[Write::Part { part, nonce: 1, replaces: false }]).await.unwrap();
+    assert_eq!(cluster.send_commands("HLEN hash"), ":1\r\n");
+    cluster.stop();
+}
