@@ -52,8 +52,8 @@ impl Severity {
 /// The kinds of problem. Their names appear in JSON and in metrics, so they never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Kind {
-    /// The cluster has not begun to serve.
-    Starting,
+    /// The router is not ready, usually because the cluster is starting.
+    NotReady,
     /// A shard is not running, or has no leader.
     ShardDown,
     /// This router cannot send commands to a shard.
@@ -104,11 +104,38 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// The kinds that this release reports.
+    pub const ALL: [Self; 23] = [
+        Self::NotReady,
+        Self::ShardDown,
+        Self::ShardUnreachable,
+        Self::DataLost,
+        Self::DiskFull,
+        Self::Restoring,
+        Self::CommandsFailing,
+        Self::DataUnreadable,
+        Self::ReplicaDiverged,
+        Self::CertificateExpired,
+        Self::ClusterDeleted,
+        Self::RecentErrors,
+        Self::ReplicaUnhealthy,
+        Self::DiskAlmostFull,
+        Self::MemoryAlmostFull,
+        Self::DataIncomplete,
+        Self::ChangeBlocked,
+        Self::CoordinatorDown,
+        Self::Condition,
+        Self::CertificateExpiring,
+        Self::ReloadFailed,
+        Self::HotKey,
+        Self::LargeKey,
+    ];
+
     /// Whether clients are being refused for as long as the problem lasts.
     pub const fn is_outage(self) -> bool {
         matches!(
             self,
-            Self::Starting
+            Self::NotReady
                 | Self::ShardDown
                 | Self::ShardUnreachable
                 | Self::DataLost
@@ -118,7 +145,8 @@ impl Kind {
         )
     }
 
-    const fn severity(self) -> Severity {
+    /// How serious a problem of this kind is.
+    pub const fn severity(self) -> Severity {
         match self {
             Self::DataUnreadable
             | Self::ReplicaDiverged

@@ -35,7 +35,7 @@ pub use statistics::{
 };
 pub use token::{Token, TokenRole, Tokens, token_route};
 pub use types::*;
-pub use usage::{memory_usage, process_usage};
+pub use usage::{ProcessMetrics, memory_usage, process_usage};
 pub use users::{LineError, MAX_USERS_FILE_BYTES, Users, UsersError};
 pub use users_file::{UsersFile, UsersFileError};
 pub use watchdog::{MAX_UNRESPONSIVE, Watchdog};

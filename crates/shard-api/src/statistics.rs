@@ -135,6 +135,13 @@ pub struct Usage {
     pub memory: Option<MemoryUsage>,
 }
 
+impl Usage {
+    /// The fraction of the disk that is not left for data, in `0.0..=1.0`.
+    pub fn disk_used_share(&self) -> f64 {
+        self.disk_bytes.saturating_sub(self.disk_free_bytes) as f64 / self.disk_bytes.max(1) as f64
+    }
+}
+
 /// The memory usage of a container, or of a process that has no memory limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryUsage {

@@ -1,8 +1,13 @@
 //! Shell. Reads the memory and CPU usage of this process.
 
-use std::fs;
 use std::time::Duration;
+use std::{fmt, fs};
 
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use resp::redis::ProcessUsage;
 
 use crate::statistics::MemoryUsage;
@@ -24,6 +29,26 @@ pub fn memory_usage() -> Option<MemoryUsage> {
         Some((bytes, limit)) => MemoryUsage { bytes, limit_bytes: Some(limit) },
         None => MemoryUsage { bytes: process_usage()?.resident_bytes, limit_bytes: None },
     })
+}
+
+/// Exports this process's version, memory and CPU time, to a registry with the prefix `ringkv`.
+#[derive(Debug)]
+pub struct ProcessMetrics;
+
+impl Collector for ProcessMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut encode = |name: &str, help: &str, metric: &dyn EncodeMetric| {
+            metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
+        };
+        let build = Family::<[(&str, &str); 1], Gauge>::default();
+        build.get_or_create(&[("version", env!("CARGO_PKG_VERSION"))]).set(1);
+        encode("build_info", "Always 1. The label has the process's version.", &build)?;
+        let Some(usage) = process_usage() else { return Ok(()) };
+        let memory = ConstGauge::new(i64::try_from(usage.resident_bytes).unwrap_or(i64::MAX));
+        encode("process_resident_memory_bytes", "Resident memory of the process.", &memory)?;
+        let time = ConstCounter::new((usage.user_time + usage.system_time).as_secs_f64());
+        encode("process_cpu_seconds", "User and system CPU time of the process.", &time)
+    }
 }
 
 fn parse(stat: &str, status: &str, meminfo: &str) -> Option<ProcessUsage> {

@@ -70,6 +70,11 @@ impl SlowLog {
         self.next += 1;
     }
 
+    /// The commands that SLOWLOG GET returns by default, latest first.
+    pub fn latest(&self) -> impl Iterator<Item = &SlowCommand> {
+        self.latest.iter().take(DEFAULT_COUNT).map(|(_, slow)| slow)
+    }
+
     /// Executes a SLOWLOG command.
     pub fn execute(&mut self, command: &Command) -> CommandResult {
         let subcommand = command.arg(1).unwrap_or_default().to_ascii_lowercase();
