@@ -203,6 +203,7 @@ impl Driver {
         });
         let (applied, received) = work.await?;
         self.context.clock.observe(applied.max_version)?;
+        self.context.metrics.bytes_received.inc_by(received.moved.bytes - before.moved.bytes);
         self.received = received;
         self.progress.lock().moved = received.moved;
         Ok(())
@@ -251,9 +252,9 @@ impl Driver {
         let data = TargetEventData { version_clock: end.version_clock, moved };
         let before = self.state;
         self.decide(TargetEvent::Reached, data).await?;
+        // Keys are counted at the end, because a later batch may delete some of them.
         if before == TargetState::Receiving {
             self.context.metrics.keys_received.inc_by(moved.keys);
-            self.context.metrics.bytes_received.inc_by(moved.bytes);
         }
         tracing::debug!(id = %self.id, attempt = end.attempt, "handoff stream complete");
         Ok(())
