@@ -14,11 +14,11 @@ use tokio::task::JoinError;
 
 use crate::config::{Addresses, Config};
 use crate::control::{self, ControlParts, OpenedVolume};
-use crate::disk_metrics::DiskMetrics;
 use crate::executor::{Executor, ExecutorLimits, Succession};
 use crate::metrics::Metrics;
 use crate::run_error::RunError;
 use crate::server::{DataServer, DataServerExit};
+use crate::usage::UsageMeter;
 use crate::{encryption, maintenance};
 
 /// The sockets of a shard, bound but not yet served.
@@ -115,7 +115,8 @@ pub(crate) fn assemble(
         "Reads of stored data that failed",
         opened.store.read_failures().count(),
     );
-    registry.register_collector(Box::new(DiskMetrics(opened.store.clone())));
+    let usage = UsageMeter::new(opened.store.clone(), config.data_dir.clone());
+    registry.register_collector(Box::new(usage));
     if let Some(replica) = &opened.replica {
         replica.metrics.register(&mut registry);
     }

@@ -31,6 +31,7 @@ use crate::ownership::{
 use crate::run_error::RunError;
 use crate::snapshot::{self, SnapshotMetrics, Snapshots};
 use crate::transfer::{Context, HandoffMetrics, Throttle, listen};
+use crate::usage::UsageMeter;
 
 pub(crate) const STORE_DIR: &str = "store";
 /// Handoffs must finish draining this long before the shutdown's time limit.
@@ -142,6 +143,7 @@ pub(crate) async fn run(
         ownership: ownership.clone(),
         store: store.clone(),
         store_dir,
+        usage: UsageMeter::new(store.clone(), config.data_dir.clone()),
         clock: clock.clone(),
         control: requests.clone(),
         drivers: Arc::<Context>::clone(&context),
@@ -152,7 +154,6 @@ pub(crate) async fn run(
         open_snapshots,
     };
     let actor = ownership::start(environment, decisions, mailbox).await;
-
     let peer = TcpListener::from_std(peer).context("the handoff port")?;
     let http = TcpListener::from_std(http).context("the HTTP port")?;
     let (tasks, registry) = (context.tasks.clone(), Arc::new(registry));

@@ -15,13 +15,14 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use commands::collection::Head;
 use resp::redis::DATABASES;
-use ring::RangeSet;
-use shard_api::LargeKey;
+use ring::{PageRange, RangeSet};
 use shard_api::router_protocol::Stored;
+use shard_api::{CollectionSize, LargeKey};
 use shell::clock::thread_time;
 use shell::drain::DrainToken;
-use store::{HybridClock, Record, Store, StoreError};
+use store::{HybridClock, Record, RecordKey, Store, StoreError};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -181,6 +182,7 @@ impl Counter {
 /// Runs one step of a count. A record that expires later is counted again when it is swept.
 fn scan(store: &Store, recount: &mut Recount, now_ms: u64) -> Result<Step, StoreError> {
     let (after, mut n_bytes) = (recount.after.take(), 0);
+    let describe = |key: &RecordKey, pages: PageRange| describe_collection(store, key, pages);
     let entries = recount.ranges.iter().flat_map(|range| store.scan(range, after.as_ref()));
     for (n_records, entry) in (1..).zip(entries) {
         let (key, record) = entry?;
@@ -190,7 +192,7 @@ fn scan(store: &Store, recount: &mut Recount, now_ms: u64) -> Result<Step, Store
                 if expiry_ms.is_none_or(|expiry_ms| expiry_ms > now_ms) =>
             {
                 if let Some((range, number)) = key.as_page() {
-                    recount.contents.add_page(range, number, value);
+                    recount.contents.add_page(range, number, value, &describe);
                 } else if let Some(database) = key.database().filter(|it| *it < DATABASES) {
                     let bytes = (key.key().len() + value.len()) as u64;
                     recount.contents.add(&key, database, expiry_ms.is_some(), bytes);
@@ -204,6 +206,13 @@ fn scan(store: &Store, recount: &mut Recount, now_ms: u64) -> Result<Step, Store
             return Ok(Step::Paused);
         }
     }
-    recount.contents.end_collection();
+    recount.contents.end_collection(&describe);
     Ok(Step::Finished)
+}
+
+/// The store reports a failed read itself, so here it only leaves the key unlisted.
+fn describe_collection(store: &Store, key: &RecordKey, pages: PageRange) -> Option<CollectionSize> {
+    let Record { kind, value, .. } = store.get(key).ok()?.filter(|it| it.kind.is_tree())?;
+    let head = Head::decode(&value?).ok().filter(|head| head.pages(key) == Some(pages))?;
+    Some(CollectionSize { kind: kind.name().to_owned(), length: head.n_elements(kind) })
 }

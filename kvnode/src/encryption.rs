@@ -48,10 +48,12 @@ async fn explain_refusal(
     }
 }
 
-/// Creates a registry with the TLS metrics, which every storage process serves.
+/// Creates a registry with the TLS and process metrics, which every storage process serves.
 pub(crate) fn registry(tls: &Tls) -> Registry {
     let mut registry = Registry::default();
-    tls.register_metrics(registry.sub_registry_with_prefix("ringkv"));
+    let prefixed = registry.sub_registry_with_prefix("ringkv");
+    tls.register_metrics(prefixed);
+    prefixed.register_collector(Box::new(shard_api::ProcessMetrics));
     registry
 }
 

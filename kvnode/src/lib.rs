@@ -8,7 +8,6 @@ mod config;
 pub mod contents;
 mod control;
 mod counting;
-mod disk_metrics;
 mod encryption;
 mod executor;
 #[cfg(feature = "testing")]
@@ -34,6 +33,7 @@ mod store_work;
 mod tests;
 mod transfer;
 mod unreplicated;
+mod usage;
 
 pub use app::Listeners;
 pub use config::{Addresses, Config, ReplicaAssignment, ReplicaConfig};

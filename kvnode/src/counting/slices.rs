@@ -10,7 +10,7 @@ use bytes::Bytes;
 use resp::redis::DATABASES;
 use ring::{PageRange, Point, RangeSet, RingRange};
 use shard_api::router_protocol::Stored;
-use shard_api::{KeyName, LargeKey, MAX_LISTED_KEYS, MIN_LARGE_KEY_BYTES};
+use shard_api::{CollectionSize, KeyName, LargeKey, MAX_LISTED_KEYS, MIN_LARGE_KEY_BYTES};
 use store::{OWNER_PAGE, RecordKey, Slice, Writes};
 
 use super::tally::Tally;
@@ -25,6 +25,9 @@ pub(super) const RETRY_ROUNDS: u64 = 60;
 pub(super) const MAX_STEPS_WITHOUT_DELAY: u64 = 16;
 /// That delay ends early once there has been one write for this many records.
 const RECORDS_PER_WRITE: u64 = 4;
+
+/// Looks up the collection at a key. Returns `None` unless it still has its pages in that range.
+pub(super) type Describe<'a> = &'a dyn Fn(&RecordKey, PageRange) -> Option<CollectionSize>;
 
 /// What a scan has found.
 #[derive(Debug, Default)]
@@ -42,15 +45,21 @@ impl Contents {
     pub(super) fn add(&mut self, key: &RecordKey, database: u8, has_ttl: bool, bytes: u64) {
         self.n_records += 1;
         self.tally.add_key(database, has_ttl, bytes);
-        self.add_if_large(key, database, bytes);
+        self.add_if_large(key, database, bytes, None);
     }
 
     /// Adds a page. Those of one collection are adjacent, and the first names its key.
-    pub(super) fn add_page(&mut self, range: PageRange, number: u64, page: Bytes) {
+    pub(super) fn add_page(
+        &mut self,
+        range: PageRange,
+        number: u64,
+        page: Bytes,
+        describe: Describe<'_>,
+    ) {
         self.n_records += 1;
         self.tally.add_bytes(page.len() as u64);
         if number == OWNER_PAGE {
-            self.end_collection();
+            self.end_collection(describe);
             self.collection = RecordKey::from_raw(page).map(|key| (range, key, 0));
         } else if let Some((.., bytes)) = self.collection.as_mut().filter(|it| it.0 == range) {
             *bytes += page.len() as u64;
@@ -58,19 +67,27 @@ impl Contents {
     }
 
     /// Must be called after the last page.
-    pub(super) fn end_collection(&mut self) {
-        if let Some((_, key, bytes)) = self.collection.take()
+    pub(super) fn end_collection(&mut self, describe: Describe<'_>) {
+        if let Some((range, key, bytes)) = self.collection.take()
+            && bytes >= MIN_LARGE_KEY_BYTES
             && let Some(database) = key.database().filter(|database| *database < DATABASES)
+            && let Some(collection) = describe(&key, range)
         {
-            self.add_if_large(&key, database, bytes);
+            self.add_if_large(&key, database, bytes, Some(collection));
         }
     }
 
-    fn add_if_large(&mut self, key: &RecordKey, database: u8, bytes: u64) {
+    fn add_if_large(
+        &mut self,
+        key: &RecordKey,
+        database: u8,
+        bytes: u64,
+        collection: Option<CollectionSize>,
+    ) {
         if bytes >= MIN_LARGE_KEY_BYTES {
             let rank = self.large_keys.partition_point(|(_, other)| other.bytes >= bytes);
             let name = KeyName::new(database, key.key());
-            self.large_keys.insert(rank, (key.point(), LargeKey { name, bytes, collection: None }));
+            self.large_keys.insert(rank, (key.point(), LargeKey { name, bytes, collection }));
             self.large_keys.truncate(MAX_LISTED_KEYS);
         }
     }

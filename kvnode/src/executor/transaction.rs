@@ -22,7 +22,7 @@ use resp::Command;
 use resp::commands::{CommandSpec, Kind};
 use resp::redis::Reply;
 use ring::{DatabaseSet, RangeSet, RingRange};
-use shard_api::router_protocol::Lookups;
+use shard_api::router_protocol::{Lookups, MARKER_DATABASE, MARKER_PREFIX};
 use shell::rng::SplitMix64;
 use store::{
     BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, ReadMode, Record, RecordHeader,
@@ -153,7 +153,7 @@ impl<'a> Transaction<'a> {
         keys: &[RecordKey],
         limits: ExecutorLimits,
     ) -> Result<Reply, CommandError> {
-        self.counts_hits = spec.kind == Kind::Read;
+        self.counts_hits = spec.kind == Kind::Read && !keys.first().is_some_and(is_marker);
         let result = self.run_uncounted(command, spec, keys, limits);
         self.counts_hits = false;
         result
@@ -390,6 +390,11 @@ impl<'a> Transaction<'a> {
         writer.write(op);
         self.depends_on = batch;
     }
+}
+
+/// Whether this is one of the cluster's own keys, which routers poll.
+fn is_marker(key: &RecordKey) -> bool {
+    key.key().starts_with(MARKER_PREFIX) && key.database() == Some(MARKER_DATABASE)
 }
 
 impl Keyspace for Transaction<'_> {

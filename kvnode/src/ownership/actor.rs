@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep_until};
 use super::messages::{ChangeError, EventOutcome, Message, Reply};
 use super::{DriverCommand, Drivers, Mailbox, Ownership, Progress, RingReader, persistence, views};
 use crate::executor::{Admission, ControlRequest, ControlSender, RangeTable};
+use crate::usage::UsageMeter;
 use changes::Preparation;
 use trimming::Trims;
 
@@ -37,6 +38,7 @@ pub(crate) struct Environment {
     pub(crate) store: Store,
     /// The store's directory, unless it belongs to a replica, whose Raft loop maintains its format.
     pub(crate) store_dir: Option<PathBuf>,
+    pub(crate) usage: UsageMeter,
     pub(crate) clock: HybridClock,
     pub(crate) control: ControlSender,
     pub(crate) drivers: Arc<dyn Drivers>,
@@ -321,6 +323,7 @@ impl Actor {
         let peers = self.env.peers.borrow();
         ShardState {
             disk_free_bytes: self.env.store.free_bytes().unwrap_or(0),
+            usage: self.env.usage.usage(),
             has_open_snapshot: self.env.open_snapshots.get() > 0,
             read_error: self.env.store.read_failures().last(),
             ..views::state(&self.decisions, &self.admission, &self.progress, &peers)

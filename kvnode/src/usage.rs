@@ -1,0 +1,72 @@
+//! Shell. Measures a shard's disk and memory, for its state and for its metrics.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
+use shard_api::Usage;
+use store::Store;
+use tokio::time::Instant;
+
+/// How long a measurement is reused. A coordinator polls much more often during a rebalance.
+const MAX_AGE: Duration = Duration::from_secs(1);
+
+/// Measures the usage on demand.
+pub(crate) struct UsageMeter {
+    store: Store,
+    data_dir: PathBuf,
+    latest: Mutex<Option<(Instant, Option<Usage>)>>,
+}
+
+impl UsageMeter {
+    pub(crate) fn new(store: Store, data_dir: PathBuf) -> Self {
+        Self { store, data_dir, latest: Mutex::default() }
+    }
+
+    /// Returns a recent measurement, or `None` if the file system does not tell.
+    pub(crate) fn usage(&self) -> Option<Usage> {
+        let mut latest = self.latest.lock();
+        latest.take_if(|(at, _)| at.elapsed() >= MAX_AGE);
+        latest.get_or_insert_with(|| (Instant::now(), self.measure())).1
+    }
+
+    fn measure(&self) -> Option<Usage> {
+        // A simulation must not depend on the machine that runs it.
+        if cfg!(feature = "simulation") {
+            return None;
+        }
+        let space = rustix::fs::statvfs(&self.data_dir).ok()?;
+        // With replication, this is the space on a quorum, which may exceed that on this disk.
+        let writable_bytes = self.store.free_bytes().ok()?;
+        Some(Usage {
+            disk_bytes: space.f_blocks.saturating_mul(space.f_frsize),
+            disk_free_bytes: writable_bytes.min(space.f_bavail.saturating_mul(space.f_frsize)),
+            disk_full: writable_bytes == 0,
+            memory: shard_api::memory_usage(),
+        })
+    }
+}
+
+impl fmt::Debug for UsageMeter {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("UsageMeter").finish_non_exhaustive()
+    }
+}
+
+impl Collector for UsageMeter {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "1 while writes that add data are refused because the disk is full.";
+        encoder
+            .encode_descriptor("ringkv_disk_full", help, None, MetricType::Gauge)?
+            .encode_gauge(&i64::from(self.store.is_disk_full()))?;
+        let Some(usage) = self.usage() else { return Ok(()) };
+        let help = "Fraction of the disk that is used or reserved. Writes are refused at 1.";
+        let mut gauge =
+            encoder.encode_descriptor("ringkv_disk_used_ratio", help, None, MetricType::Gauge)?;
+        gauge.encode_gauge(&usage.disk_used_share())
+    }
+}
