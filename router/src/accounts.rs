@@ -48,6 +48,14 @@ impl Accounts {
         }
     }
 
+    /// Returns `name` if it is a user's. Any other name must not be logged, because it may be a
+    /// password in the wrong place.
+    pub(crate) fn existing<'a>(&self, name: &'a [u8]) -> Option<&'a str> {
+        let name = std::str::from_utf8(name).ok()?;
+        let is_listed = self.users().is_some_and(|users| users.role(name).is_some());
+        (is_listed || name == DEFAULT_USER).then_some(name)
+    }
+
     /// The role that an authenticated user has under `users`, or `None` if they were removed.
     pub(crate) fn role_under(&self, users: &Users, user: &User) -> Option<Role> {
         if !user.is_listed {

@@ -78,17 +78,25 @@ pub(crate) async fn run(
 /// Adds samples to the history, whether or not a console is open.
 async fn sample(metrics: Arc<Metrics>) {
     let mut earlier = metrics.latency();
+    let mut earlier_errors = 0;
+    let mut earlier_faults = 0;
     loop {
         sleep(SAMPLE_INTERVAL).await;
         let (total, shards) = (metrics.latency(), metrics.statistics());
         let latency = total.since(&earlier);
+        let errors = metrics.total_errors();
+        let faults = metrics.sum(|of| &of.errors.unavailable);
         metrics.history.lock().record(Sample {
             at_ms: SystemClock::new().unix_ms(),
             commands_per_second: statistics::sum(&shards, |it| it.activity.commands_per_second),
+            errors_per_second: (errors - earlier_errors) as f64 / SAMPLE_INTERVAL.as_secs_f64(),
+            has_faults: faults > earlier_faults,
             p50_ms: latency.quantile_ms(0.5),
             p99_ms: latency.quantile_ms(0.99),
         });
         earlier = total;
+        earlier_errors = errors;
+        earlier_faults = faults;
     }
 }
 

@@ -9,22 +9,28 @@ use net::http::Security;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::Histogram as Buckets;
 use prometheus_client::registry::{Registry, Unit};
 use resp::redis::SlowLog;
 use serde::{Deserialize, Serialize};
+use shard_api::ProcessMetrics;
+use shard_api::health::Kind;
 use shard_api::router_protocol::RangeRefusal;
 use shell::budget::Budget;
 use shell::rng::{OsRng, Rng as _};
 
+use self::errors::ErrorCounters;
 use self::latency::{ByCommand, CommandLatencies, Distribution};
+use self::logins::FailedLogins;
 use crate::commands::blocked_clients::BlockedClients;
 use crate::console::history::History;
 use crate::console::statistics::Statistics;
 use crate::routing::table::Table;
 
+mod errors;
 mod latency;
+mod logins;
 
 /// Longer write pauses are recorded as this value.
 const MAX_PAUSE_MICROS: u64 = 600_000_000;
@@ -59,6 +65,7 @@ impl LocalCounter {
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) commands: LocalCounter,
+    pub(crate) errors: ErrorCounters,
     /// Writes that may or may not have been applied.
     pub(crate) outcomes_unknown: LocalCounter,
     pub(crate) clients_accepted: LocalCounter,
@@ -93,8 +100,11 @@ impl Counters {
 
 type CounterSelector = fn(&Counters) -> &LocalCounter;
 
-const COUNTERS: [(&str, &str, CounterSelector); 7] = [
+const COUNTERS: [(&str, &str, CounterSelector); 8] = [
     ("commands", "Commands received from clients", |of| &of.commands),
+    ("unavailable_replies", "Error replies that a fault of the cluster caused", |of| {
+        &of.errors.unavailable
+    }),
     ("outcomes_unknown", "Writes whose outcome is unknown", |of| &of.outcomes_unknown),
     ("clients_accepted", "RESP clients accepted", |of| &of.clients_accepted),
     ("clients_refused", "RESP clients refused at the limit", |of| &of.clients_refused),
@@ -145,6 +155,9 @@ pub(crate) struct Metrics {
     statistics: Mutex<Arc<Statistics>>,
     /// Used only by the control thread.
     pub(crate) history: Mutex<History>,
+    /// The kind of each problem that the latest health check found.
+    pub(crate) problems: Mutex<Vec<Kind>>,
+    pub(crate) failed_logins: FailedLogins,
 }
 
 impl Metrics {
@@ -161,12 +174,24 @@ impl Metrics {
             slow_log: Mutex::default(),
             statistics: Mutex::default(),
             history: Mutex::default(),
+            problems: Mutex::default(),
+            failed_logins: FailedLogins::default(),
         })
     }
 
     /// Sums one counter over all threads.
     pub(crate) fn sum(&self, of: impl Fn(&Counters) -> &LocalCounter) -> u64 {
         self.threads.iter().map(|counters| of(counters).get()).sum()
+    }
+
+    /// The number of error replies with each code, by the name of its field in INFO.
+    pub(crate) fn errors(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let fields = errors::FIELDS.into_iter().enumerate();
+        fields.map(|(index, field)| (field, self.sum(|of| &of.errors.by_code[index])))
+    }
+
+    pub(crate) fn total_errors(&self) -> u64 {
+        self.errors().map(|(_, count)| count).sum()
     }
 
     /// The latest statistics of the shards.
@@ -201,6 +226,25 @@ impl Metrics {
         }
     }
 
+    /// Every series exists from the start, so that Prometheus sees its first increase.
+    fn register_health(&self, registry: &mut Registry) {
+        let by_code = Family::<[(&str, &str); 1], Counter>::default();
+        for (field, count) in self.errors() {
+            by_code.get_or_create(&[("code", errors::code_of(field))]).inc_by(count);
+        }
+        registry.register("error_replies", "Error replies sent to clients", by_code);
+        let help = "Logins with a wrong user or password, over RESP or HTTP";
+        registry.register("failed_logins", help, self.failed_logins.total.clone());
+        let problems = Family::<[(&str, String); 2], Gauge>::default();
+        let current = self.problems.lock();
+        for kind in Kind::ALL {
+            let severity = kind.severity().name().to_owned();
+            let labels = [("kind", format!("{kind:?}")), ("severity", severity)];
+            problems.get_or_create(&labels).set(current.contains(&kind).into());
+        }
+        registry.register("problems", "1 while the router lists a problem of this kind", problems);
+    }
+
     /// Encodes all metrics in the Prometheus text format. The ring gauges come from `table`.
     pub(crate) fn encode(
         &self,
@@ -210,7 +254,9 @@ impl Metrics {
     ) -> Result<String, std::fmt::Error> {
         let mut root = Registry::with_prefix("ringkv");
         security.register_metrics(&mut root);
+        root.register_collector(Box::new(ProcessMetrics));
         let registry = root.sub_registry_with_prefix("router");
+        self.register_health(registry);
         for (name, help, of) in COUNTERS {
             registry.register(name, help, ConstCounter::new(self.sum(of)));
         }

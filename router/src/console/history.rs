@@ -26,6 +26,11 @@ pub(crate) struct Sample {
     pub(crate) at_ms: u64,
     /// The sum over all shards.
     pub(crate) commands_per_second: u64,
+    /// The rate of this router's error replies, whoever is at fault.
+    pub(crate) errors_per_second: f64,
+    /// Whether a fault of the cluster caused any of them.
+    #[serde(skip)]
+    pub(crate) has_faults: bool,
     /// The latency at this router, or `None` if it forwarded no command.
     pub(crate) p50_ms: Option<f64>,
     pub(crate) p99_ms: Option<f64>,
@@ -121,6 +126,11 @@ impl History {
     /// The samples taken after this time, oldest first.
     pub(crate) fn samples_after(&self, unix_ms: u64) -> Vec<Sample> {
         self.samples.iter().filter(|sample| sample.at_ms > unix_ms).copied().collect()
+    }
+
+    /// The times of the samples in which commands failed because of a fault, oldest first.
+    pub(crate) fn fault_times_ms(&self) -> Vec<u64> {
+        self.samples.iter().filter(|sample| sample.has_faults).map(|sample| sample.at_ms).collect()
     }
 
     /// The events, oldest first.

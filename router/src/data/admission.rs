@@ -68,7 +68,7 @@ async fn negotiate(stream: Stream, worker: &Worker, drain: DrainToken) -> Option
             Ok(stream) => Some(stream),
             Err(Refused::Plaintext(mut stream)) => {
                 // The connection is closed whether it fails, ends or times out.
-                let _ = timeout(MAX_REFUSAL_TIME, refuse_commands(&mut stream)).await;
+                let _ = timeout(MAX_REFUSAL_TIME, refuse_commands(&mut stream, worker)).await;
                 close(stream, TLS_REQUIRED).await;
                 None
             }
@@ -80,11 +80,12 @@ async fn negotiate(stream: Stream, worker: &Worker, drain: DrainToken) -> Option
 
 /// Answers every command with [`TLS_REQUIRED`]. One reply would not reach the user: clients start
 /// with commands such as COMMAND DOCS or CLIENT SETINFO, and ignore their errors.
-async fn refuse_commands(stream: &mut Stream) -> io::Result<()> {
+async fn refuse_commands(stream: &mut Stream, worker: &Worker) -> io::Result<()> {
     let mut decoder = CommandDecoder::new(limits_before_auth(Limits::default()));
     let mut input = BytesMut::new();
     loop {
         while decoder.decode(&mut input).map_err(io::Error::other)?.is_some() {
+            worker.thread.counters.errors.observe(TLS_REQUIRED);
             stream.write_all(TLS_REQUIRED).await?;
         }
         stream.flush().await?;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use planted::Bug;
-use resp::redis::{Reply, SCRIPT_DATABASE, Session, SlowCommand};
+use resp::redis::{DATABASES, Reply, SCRIPT_DATABASE, Session, SlowCommand};
 use ring::KeyHash;
 use shard_api::Users;
 use shard_api::router_protocol::MARKER_DATABASE;
@@ -291,7 +291,15 @@ impl ClientState {
             let micros = self.thread.stall_clock.elapsed_micros().saturating_sub(read_at_micros);
             self.thread.counters.latencies.record(command, micros);
         }
+        if reply.starts_with(b"-") && !self.is_internal() {
+            self.thread.counters.errors.observe(&reply);
+        }
         self.pipeline.complete(position, reply, &mut self.connection.output);
+    }
+
+    /// Whether the commands are the cluster's own, so that no application sees their replies.
+    fn is_internal(&self) -> bool {
+        self.bypasses_refusals || self.session.database() >= DATABASES
     }
 
     /// Like [`Self::complete`], but encodes the reply in the command's protocol.
@@ -304,6 +312,12 @@ impl ClientState {
 
     /// Queues an immediate reply behind the replies to all earlier commands.
     pub(crate) fn push_reply(&mut self, writer: impl FnOnce(&mut BytesMut)) {
+        let errors = &self.thread.counters.errors;
+        let writer = |out: &mut BytesMut| {
+            let start = out.len();
+            writer(out);
+            errors.observe(out.get(start..).unwrap_or_default());
+        };
         if self.pipeline.is_empty() {
             return self.connection.output.write(writer);
         }

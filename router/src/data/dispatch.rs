@@ -6,11 +6,12 @@ use std::rc::Rc;
 use renaming::Request;
 use resp::commands::{CommandSpec, Id, Kind, Role, Spread, lookup};
 use resp::redis::{
-    Blocking, CommandResult, DATABASES, RESTORING, Reply, SCRIPT_DATABASE, Unlisted, execute_acl,
-    execute_server_command,
+    Blocking, CommandResult, DATABASES, PasswordCheck, RESTORING, Reply, SCRIPT_DATABASE, Unlisted,
+    execute_acl, execute_server_command,
 };
 use resp::{Command, Decoded, encode};
 use ring::{KeyHash, Point};
+use shard_api::router_protocol::MARKER_DATABASE;
 use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 
@@ -168,7 +169,8 @@ impl ClientState {
     }
 
     pub(crate) fn accept(&mut self, command: Command, ctx: &DispatchContext) {
-        self.thread.counters.commands.add(1);
+        // The router polls the markers, which must not look like traffic.
+        self.thread.counters.commands.add(usize::from(self.session.database() != MARKER_DATABASE));
         if self.session.is_restricted() {
             if let Some(transaction) = self.session.end_transaction(&command) {
                 let is_pubsub =
@@ -381,8 +383,17 @@ impl ClientState {
 
     fn execute_connection_command(&mut self, id: Id, command: &Command) -> CommandResult {
         let was_locked = self.session.is_locked();
-        let check = |name: &[u8], given: &[u8]| self.thread.accounts.check(name, given);
+        let mut refused_name = None;
+        let check = |name: &[u8], given: &[u8]| {
+            let result = self.thread.accounts.check(name, given);
+            refused_name = (result == PasswordCheck::Incorrect).then(|| name.to_vec());
+            result
+        };
         let outcome = self.session.execute(id, command, self.thread.clock.unix_ms(), check);
+        if let Some(name) = refused_name {
+            let user = self.thread.accounts.existing(&name);
+            self.thread.metrics.failed_logins.record("RESP", self.session.client_address(), user);
+        }
         if self.session.is_locked() != was_locked {
             self.connection.set_limits(self.thread.limits_for(&self.session));
         }

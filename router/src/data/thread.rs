@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use resp::Limits;
-use resp::redis::{Session, limits_before_auth};
+use resp::redis::{Session, TOO_MANY_CLIENTS, limits_before_auth};
 use ring::{HashTags, KeyHash};
 use shell::clock::Clock;
 use tokio::time::Instant;
@@ -117,6 +117,7 @@ impl Thread {
             self.counters.clients_accepted.add(1);
         } else {
             self.counters.clients_refused.add(1);
+            self.counters.errors.observe(TOO_MANY_CLIENTS);
             self.unregister_client();
         }
         has_room

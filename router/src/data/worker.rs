@@ -226,9 +226,12 @@ impl Worker {
         let run_id = format!("{:040x}", metrics.run_id);
         let server = vec![("run_id", run_id), ("ringkv_role", "router".to_owned())];
         let stats = vec![
+            ("total_error_replies", metrics.total_errors().to_string()),
             ("total_net_input_bytes", metrics.sum(|of| &of.input_bytes).to_string()),
             ("total_net_output_bytes", metrics.sum(|of| &of.output_bytes).to_string()),
         ];
+        let errors = metrics.errors().filter(|(_, count)| *count > 0);
+        let errors = errors.map(|(field, count)| (field, format!("count={count}"))).collect();
         let cluster = vec![
             ("ringkv_servers", table.shards.len().to_string()),
             ("ringkv_servers_connected", connected.to_string()),
@@ -258,7 +261,12 @@ impl Worker {
             quorum_followers: table.replication.quorum_followers,
             sampler: *self.sampler.borrow(),
             process_usage: Some(shard_api::process_usage),
-            extra_fields: vec![("server", server), ("stats", stats), ("cluster", cluster)],
+            extra_fields: vec![
+                ("server", server),
+                ("stats", stats),
+                ("errorstats", errors),
+                ("cluster", cluster),
+            ],
             ..ServerInfo::default()
         }
     }

@@ -7,6 +7,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use net::http::PeerAddress;
 use resp::commands::Role;
 use resp::redis::{DEFAULT_USER, PasswordCheck};
 use shard_api::{MAX_SECRET_BYTES, credentials};
@@ -30,7 +31,12 @@ pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Ne
         }
         match outcome {
             PasswordCheck::Correct(user) => user.role,
-            PasswordCheck::Incorrect => return refuse("wrong password"),
+            PasswordCheck::Incorrect => {
+                let peer = request.extensions().get::<PeerAddress>().and_then(|peer| peer.0);
+                let client = peer.map(|address| address.to_string()).unwrap_or_default();
+                api.0.metrics.failed_logins.record("HTTP", &client, accounts.existing(&name));
+                return refuse("wrong password");
+            }
             PasswordCheck::Unavailable => return unavailable(),
         }
     } else {

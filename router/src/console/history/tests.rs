@@ -27,7 +27,14 @@ fn observe(history: &mut History, address: &str, number: u64, leader: Option<&st
 }
 
 fn sample(at_ms: u64) -> Sample {
-    Sample { at_ms, commands_per_second: 0, p50_ms: None, p99_ms: None }
+    Sample {
+        at_ms,
+        commands_per_second: 0,
+        errors_per_second: 0.0,
+        has_faults: false,
+        p50_ms: None,
+        p99_ms: None,
+    }
 }
 
 #[test]
