@@ -177,6 +177,9 @@ impl Control {
             }
             tokio::task::spawn_local(users.follow());
         }
+        if let Some(interval) = config.health_interval {
+            tokio::task::spawn_local(http::health::monitor(api.clone(), interval, drain.clone()));
+        }
         tokio::task::spawn_local(crate::control::run(source, tables.clone(), metrics, config));
         http::serve(http_listener, api, drain, drain_timeout).await?;
         // Keep updating the table: draining commands may still need a new leader or owner.

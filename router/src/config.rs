@@ -87,6 +87,8 @@ pub struct Config {
     pub drain_delay: Duration,
     /// How long pending commands may take to finish at shutdown.
     pub drain_timeout: Duration,
+    /// The pause between checks of the cluster's health. With `None`, only requests cause checks.
+    pub health_interval: Option<Duration>,
 }
 
 impl Config {
@@ -117,6 +119,7 @@ impl Config {
             retry_timeout: Duration::from_secs(10),
             drain_delay: Duration::ZERO,
             drain_timeout: Duration::from_secs(8),
+            health_interval: Some(Duration::from_secs(5)),
         }
     }
 

@@ -31,6 +31,7 @@ use crate::{Access, Config};
 pub(crate) mod conditions;
 mod console;
 mod forward;
+pub(crate) mod health;
 pub(crate) mod kv;
 mod login;
 mod overview;
@@ -45,7 +46,8 @@ const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_PATH: &str = "there is nothing at this path; the console is at /, values at /kv/{key}, \
     RESP commands at /pipeline, snapshots at /snapshots, admin routes at /status, /overview, \
     /locate, /plan, /scale, /replication-factor, /add-shard, /remove-shard, /accept-data-loss, \
-    /hash-tags, /accept-lost-replicas, and health and metrics at /healthz, /readyz, /metrics";
+    /hash-tags, /accept-lost-replicas, and health and metrics at /health, /healthz, /readyz, \
+    /metrics";
 const NO_METHOD: &str = "use GET, PUT or DELETE for values, POST to change the cluster, \
     and GET for everything else";
 
@@ -64,6 +66,7 @@ struct Inner {
     metrics: Arc<Metrics>,
     tables: watch::Receiver<Arc<Table>>,
     overview: overview::Cache,
+    health: health::Cache,
     readiness: Readiness,
     access: Access,
     accounts: Accounts,
@@ -107,6 +110,7 @@ impl Api {
             metrics,
             tables,
             overview: overview::Cache::default(),
+            health: health::Cache::default(),
             readiness,
             access: config.access.clone(),
             accounts: Accounts::new(config),
@@ -196,6 +200,7 @@ pub(crate) async fn serve(
         .route_layer(from_fn_with_state(api.clone(), login::check))
         .merge(console::routes())
         .merge(shard_api::token_route(api.0.access.token.clone()))
+        .route("/health", get(health::get))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))

@@ -10,6 +10,8 @@ use crate::app::{Components, assemble};
 /// # Errors
 /// Fails if the router cannot start or its control task fails.
 pub async fn run(config: Config) -> anyhow::Result<()> {
+    // A health check reads the memory usage of the real process.
+    let config = Config { health_interval: None, ..config };
     let Components { drain, data, control, .. } = assemble(config)?;
     for data in data {
         spawn_local(data.serve());

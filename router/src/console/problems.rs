@@ -3,19 +3,22 @@
 //! Each cause yields one problem. Shards and replicas are briefly unavailable whenever a cluster
 //! starts or changes, so such problems have a grace period, which [`Onsets`] enforces.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rebalance::Status;
-use serde::Serialize;
+pub(crate) use shard_api::health::{Kind, Problem};
 
 use crate::routing::table::Table;
 
+mod capacity;
 mod keys;
 mod security;
+mod service;
 mod shards;
 
 pub(crate) use self::security::{Certificate, Credentials};
+pub(crate) use self::service::{Marker, Service};
 
 /// How long a problem must last if it may be a normal part of a startup or a change.
 const TRANSITION_GRACE: Duration = Duration::from_secs(5);
@@ -24,52 +27,6 @@ const MAX_STARTUP_TIME: Duration = Duration::from_secs(30);
 /// The number of names that a sentence lists before it counts the rest.
 const MAX_NAMES: usize = 4;
 
-/// Something that needs a person's attention.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Problem {
-    pub(crate) severity: Severity,
-    /// What is wrong. It identifies a problem that has a grace period, so it must then be stable.
-    pub(crate) summary: String,
-    pub(crate) remedy: String,
-    pub(crate) command: Option<String>,
-    /// An anchor in docs/troubleshooting.md.
-    pub(crate) topic: Option<&'static str>,
-    /// How long the problem must last before it is reported.
-    #[serde(skip)]
-    pub(crate) grace: Duration,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Severity {
-    /// Commands are failing, or data is at risk.
-    Critical,
-    Warning,
-}
-
-impl Problem {
-    pub(crate) fn new(
-        severity: Severity,
-        summary: impl Into<String>,
-        remedy: impl Into<String>,
-    ) -> Self {
-        let (summary, remedy) = (summary.into(), remedy.into());
-        Self { severity, summary, remedy, command: None, topic: None, grace: Duration::ZERO }
-    }
-
-    pub(crate) fn with_command(self, command: impl Into<Option<String>>) -> Self {
-        Self { command: command.into(), ..self }
-    }
-
-    pub(crate) fn with_topic(self, topic: &'static str) -> Self {
-        Self { topic: Some(topic), ..self }
-    }
-
-    pub(crate) fn with_grace(self, grace: Duration) -> Self {
-        Self { grace, ..self }
-    }
-}
-
 /// Everything that problems are derived from.
 pub(crate) struct Facts<'a> {
     /// `None` if the status cannot be obtained.
@@ -77,6 +34,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) table: &'a Table,
     pub(crate) kubernetes: Option<Kubernetes>,
     pub(crate) credentials: Credentials,
+    pub(crate) service: Service,
     /// The router's URL, for `ringkv` commands.
     pub(crate) url: &'a str,
     pub(crate) uptime: Duration,
@@ -121,12 +79,15 @@ impl Facts<'_> {
 }
 
 /// Lists the current problems, most severe first, regardless of their grace periods.
-pub(crate) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
+fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     let mut problems = match facts.status {
         Some(status) => shards::problems(facts, status),
         None => vec![missing_status(facts)],
     };
+    problems.extend(service::unreachable(facts, &problems));
+    problems.extend(capacity::problems(facts));
     problems.extend(facts.kubernetes.iter().flat_map(|cluster| cluster.problems.clone()));
+    problems.extend(service::problems(facts, &problems));
     problems.extend(security::problems(facts));
     problems.extend(facts.status.into_iter().flat_map(keys::problems));
     problems.sort_by_key(|problem| problem.severity);
@@ -139,26 +100,53 @@ fn missing_status(facts: &Facts<'_>) -> Problem {
         "This router could not poll the shards in time.",
     );
     let remedy = facts.either(
-        "Keys are still served, but the cluster cannot scale or fail over. Check that `ringkv \
-         local` is running, and restart it if necessary.",
+        "Without it, the cluster cannot scale or fail over. Check that `ringkv local` is running, \
+         and restart it if necessary.",
         "Check the router's log, and whether it is short of CPU.",
     );
     let grace = if facts.is_starting() { TRANSITION_GRACE } else { Duration::ZERO };
-    Problem::new(Severity::Warning, summary, remedy).with_grace(grace)
+    Problem::new(Kind::CoordinatorDown, summary, remedy).with_grace(grace)
 }
 
-/// When each current problem was first seen, by summary.
+/// Derives the list of problems from the facts, and from how long they have lasted.
 #[derive(Default)]
-pub(crate) struct Onsets(BTreeMap<String, Duration>);
+pub(crate) struct Tracker {
+    onsets: Onsets,
+    /// When the list last had an outage with a known cause, in Unix milliseconds.
+    explained_ms: u64,
+}
+
+impl Tracker {
+    /// Returns the problems to report now, most severe first. Call it every few seconds.
+    pub(crate) fn update(&mut self, facts: &Facts<'_>) -> Vec<Problem> {
+        let mut problems = self.onsets.lasting(facts.uptime, problems(facts));
+        // The wall clock may have been set back.
+        self.explained_ms = self.explained_ms.min(facts.now_ms);
+        if problems.iter().any(|problem| problem.kind.is_outage()) {
+            self.explained_ms = facts.now_ms;
+        } else {
+            problems.extend(service::failing_commands(facts, self.explained_ms));
+            problems.sort_by_key(|problem| problem.severity);
+        }
+        problems
+    }
+}
+
+/// When each current problem was first seen, by summary. Outages share the entry `None`.
+#[derive(Default)]
+struct Onsets(BTreeMap<Option<String>, Duration>);
 
 impl Onsets {
     /// Records the current problems, and returns those that have outlasted their grace periods.
     /// `now` is monotonic time.
-    pub(crate) fn lasting(&mut self, now: Duration, mut problems: Vec<Problem>) -> Vec<Problem> {
+    fn lasting(&mut self, now: Duration, mut problems: Vec<Problem>) -> Vec<Problem> {
         let before = std::mem::take(&mut self.0);
         problems.retain(|problem| {
-            let onset = before.get(&problem.summary).copied().unwrap_or(now);
-            self.0.insert(problem.summary.clone(), onset);
+            // An outage that spreads, or whose symptom changes, gets no new grace period.
+            let is_shared = problem.kind.is_outage() && !problem.grace.is_zero();
+            let identity = (!is_shared).then(|| problem.summary.clone());
+            let onset = before.get(&identity).copied().unwrap_or(now);
+            self.0.insert(identity, onset);
             now.saturating_sub(onset) >= problem.grace
         });
         problems
@@ -178,6 +166,13 @@ fn list(names: &[&str]) -> String {
             format!("{} and {} others", listed.join(", "), rest.len())
         }
     }
+}
+
+/// Names these shards or hosts, if there are any, as in `host a` or `hosts a and b`.
+fn named<'a>(noun: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
+    let names = Vec::from_iter(names.collect::<BTreeSet<_>>());
+    let plural = if names.len() == 1 { "" } else { "s" };
+    (!names.is_empty()).then(|| format!("{noun}{plural} {}", list(&names)))
 }
 
 /// Turns a log-style message into a sentence. A leading name, such as `kv-0` or `spec.tls`, is not

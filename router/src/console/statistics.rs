@@ -1,14 +1,14 @@
 //! Pure. The statistics that shards report in their views. They are kept apart from the routing
 //! table, because they change every few seconds and do not affect routing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use handoff::Incarnation;
 use shard_api::router_protocol::{Lookups, Stored};
 use shard_api::{Activity, LargeKey, ShardView};
 
-use crate::routing::table::Table;
+use crate::routing::table::{Owner, Table};
 
 /// The statistics of the cluster's current shards, by name.
 pub(crate) type Statistics = BTreeMap<String, ShardStatistics>;
@@ -16,6 +16,8 @@ pub(crate) type Statistics = BTreeMap<String, ShardStatistics>;
 /// The latest statistics of one shard.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ShardStatistics {
+    /// Whether this router is connected to the shard, and the shard is admitted.
+    pub(crate) is_serving: bool,
     pub(crate) stored: Stored,
     pub(crate) lookups: Lookups,
     /// Empty while the shard is unreachable or not serving.
@@ -38,6 +40,21 @@ pub(crate) fn sum(statistics: &Statistics, of: impl Fn(&ShardStatistics) -> u64)
     statistics.values().map(of).fold(0, u64::saturating_add)
 }
 
+/// The shards to which this router cannot send the commands that it routes to them.
+pub(crate) fn unreachable(statistics: &Statistics, table: &Table) -> BTreeSet<String> {
+    let failing = table.owners.iter().filter_map(|(_, owner)| {
+        let (Owner::Claimed { shard, .. } | Owner::Expected(shard)) = *owner;
+        let name = &*table.shard(shard)?.name;
+        let is_serving = statistics.get(name).is_some_and(|shard| shard.is_serving);
+        (!is_serving || matches!(owner, Owner::Expected(_))).then_some(name)
+    });
+    // The ranges of a member without an address are missing from the table.
+    let is_complete = table.is_complete();
+    let members = table.document.iter().flat_map(|it| &it.members).map(|it| it.name.as_str());
+    let unrouted = members.filter(|it| !is_complete && !table.admin_addresses.contains_key(*it));
+    failing.chain(unrouted).map(str::to_owned).collect()
+}
+
 /// The statistics that each shard last reported, and the incarnation that reported them.
 #[derive(Default)]
 pub(crate) struct Reports(BTreeMap<String, (Incarnation, ShardStatistics)>);
@@ -48,6 +65,7 @@ impl Reports {
     pub(crate) fn extract(&mut self, view: &mut ShardView) {
         view.view = 0;
         let statistics = ShardStatistics {
+            is_serving: true,
             stored: take(&mut view.stored),
             lookups: take(&mut view.lookups),
             activity: take(&mut view.activity),
@@ -64,6 +82,7 @@ impl Reports {
     /// Forgets the activity of a shard that is not serving. Its data still exists, so counts stay.
     pub(crate) fn lapse(&mut self, name: &str) {
         if let Some((_, statistics)) = self.0.get_mut(name) {
+            statistics.is_serving = false;
             statistics.activity = Activity::default();
         }
     }
@@ -73,6 +92,7 @@ impl Reports {
         self.0.retain(|name, (incarnation, statistics)| {
             // Nothing watches a shard without an address, so nothing else reports it unreachable.
             if !table.admin_addresses.contains_key(name) {
+                statistics.is_serving = false;
                 statistics.activity = Activity::default();
             }
             table.includes(name, *incarnation)

@@ -205,6 +205,9 @@ impl Client {
     #[cold]
     pub(crate) fn record_slow(&self, sequence: u64, duration: Duration) {
         let state = &mut *self.state.borrow_mut();
+        if state.session.database() == MARKER_DATABASE {
+            return;
+        }
         let position = state.pipeline.position_of(sequence);
         let Some(command) = state.pipeline.slot(position).and_then(|slot| slot.command()) else {
             return;

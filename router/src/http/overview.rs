@@ -1,5 +1,6 @@
 //! Shell. The data behind the console: `GET /overview`, which the page polls, and `GET /locate`.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -8,28 +9,26 @@ use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use rebalance::Status;
+use resp::Command;
 use resp::commands::Role;
-use resp::redis::DATABASES;
+use resp::redis::{DATABASES, SlowCommand};
 use ring::KeyHash;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use shard_api::{KeyName, LastBackup};
 use shell::clock::{Clock as _, SystemClock};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::kv::percent_decode;
 use super::routes::Routes;
-use super::{Administration, Api, HttpError, status};
+use super::{Administration, Api, HttpError, health, status};
 use crate::console::history::{Event, Sample};
-use crate::console::problems::{Certificate, Problem};
+use crate::console::problems::Certificate;
 use crate::console::ring_layout::{RingLayout, position};
 use crate::routing::table::Table;
 
-/// How long all consoles share one response of the coordinator.
-const MAX_STATUS_AGE: Duration = Duration::from_millis(500);
-/// How long an overview waits for the coordinator before it goes without the status.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long `GET /locate` waits for the type, size and TTL of a key.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The name of this machine or pod.
 static HOST_NAME: LazyLock<String> = LazyLock::new(|| {
@@ -46,31 +45,13 @@ pub(super) fn routes() -> Routes {
     )
 }
 
-/// The expensive parts of the overview, so that their cost does not grow with the open consoles.
+/// The layout of the ring, so that its cost does not grow with the open consoles.
 #[derive(Default)]
 pub(super) struct Cache {
-    /// Locked during a refresh, so concurrent requests wait for the same one.
-    cluster: tokio::sync::Mutex<Option<(Instant, Arc<Cluster>)>>,
     ring: parking_lot::Mutex<Option<(Arc<Table>, Arc<RingLayout>)>>,
 }
 
 impl Cache {
-    async fn cluster(&self, api: &Api) -> Arc<Cluster> {
-        let mut cached = self.cluster.lock().await;
-        if let Some((at, cluster)) = &*cached
-            && at.elapsed() < MAX_STATUS_AGE
-        {
-            return Arc::clone(cluster);
-        }
-        let status = timeout(STATUS_TIMEOUT, status::cluster_status(api, false));
-        let (status, backup) = tokio::join!(status, status::last_backup(api));
-        let status = status.ok().and_then(Result::ok);
-        let problems = status::problems(api, status.as_ref());
-        let cluster = Arc::new(Cluster { status, problems, backup });
-        *cached = Some((Instant::now(), Arc::clone(&cluster)));
-        cluster
-    }
-
     fn ring(&self, table: Arc<Table>) -> Arc<RingLayout> {
         let mut cached = self.ring.lock();
         cached.take_if(|(known, _)| !Arc::ptr_eq(known, &table));
@@ -82,15 +63,6 @@ impl Cache {
     }
 }
 
-/// The part of the overview that comes from other processes.
-#[derive(Serialize)]
-struct Cluster {
-    /// `None` if the coordinator did not respond, which is then one of the problems.
-    status: Option<Status>,
-    problems: Vec<Problem>,
-    backup: Option<LastBackup>,
-}
-
 /// The response to `GET /overview`. The page's type declarations describe each field.
 #[derive(Serialize)]
 struct Overview<'a> {
@@ -100,7 +72,10 @@ struct Overview<'a> {
     kubernetes: Value,
     login: Value,
     #[serde(flatten)]
-    cluster: &'a Cluster,
+    check: &'a health::Check,
+    backup: Option<LastBackup>,
+    /// `None` unless the user may run SLOWLOG.
+    slow_commands: Option<Vec<Value>>,
     ring: Option<&'a RingLayout>,
     history: Vec<Sample>,
     events: Vec<Event>,
@@ -126,7 +101,7 @@ async fn overview(
         invalid_query(format!("{error}; use /overview?ring=VERSION&since=UNIX_MILLISECONDS"))
     })?;
     let inner = &*api.0;
-    let cluster = inner.overview.cluster(&api).await;
+    let (check, backup) = tokio::join!(health::check(&api), status::last_backup(&api));
     let ring = inner.overview.ring(Arc::clone(&inner.tables.borrow()));
     let kubernetes = match &inner.administration {
         Administration::Coordinator(_) => Value::Null,
@@ -139,10 +114,18 @@ async fn overview(
     let overview = Overview {
         now_ms: SystemClock::new().unix_ms(),
         version: env!("CARGO_PKG_VERSION"),
-        router: json!({ "id": format!("{:032x}", inner.metrics.run_id), "name": *HOST_NAME }),
+        router: json!({
+            "id": format!("{:032x}", inner.metrics.run_id),
+            "name": *HOST_NAME,
+            "clients": inner.metrics.clients.load(Relaxed),
+            "memory": shard_api::memory_usage(),
+        }),
         kubernetes,
         login: json!({ "required": inner.accounts.are_required(), "role": role.to_string() }),
-        cluster: &cluster,
+        check: &check,
+        backup,
+        slow_commands: (role == Role::Admin)
+            .then(|| inner.metrics.slow_log.lock().latest().map(describe_slow).collect()),
         ring: (known.ring.as_ref() != Some(&ring.version)).then_some(&*ring),
         history: history.samples_after(known.since),
         events: history.events(),
@@ -151,9 +134,21 @@ async fn overview(
     Ok(Json(overview).into_response())
 }
 
-/// Says where a key belongs, without reading it.
+/// Shows only a command's name and first argument, because the others may be values.
+fn describe_slow(slow: &SlowCommand) -> Value {
+    let words: Vec<_> = slow.command.args().take(2).map(|word| KeyName::new(0, word).key).collect();
+    json!({
+        "at_ms": slow.finished_at.as_secs().saturating_mul(1_000),
+        "duration_ms": slow.duration.as_secs_f64() * 1_000.0,
+        "command": words.join(" "),
+    })
+}
+
+/// Says where a key belongs. The key is read only if the query ends with `&inspect`.
 async fn locate(State(api): State<Api>, uri: Uri) -> Result<Json<Value>, HttpError> {
-    let (key, database) = key_and_database(uri.query().unwrap_or_default()).ok_or_else(|| {
+    let query = uri.query().unwrap_or_default();
+    let inspected = query.strip_suffix("&inspect");
+    let (key, database) = key_and_database(inspected.unwrap_or(query)).ok_or_else(|| {
         invalid_query(format!(
             "use /locate?key=KEY&database=N, with a URL-encoded key and an optional database below \
              {DATABASES}"
@@ -169,13 +164,34 @@ async fn locate(State(api): State<Api>, uri: Uri) -> Result<Json<Value>, HttpErr
     let shard = table.claimant(point);
     let tag = hash.tag(&key).map(|tag| KeyName::new(database, tag));
     let tag = tag.map(|tag| if tag.truncated { format!("{}…", tag.key) } else { tag.key });
-    Ok(Json(json!({
+    let mut location = json!({
         "point": point,
         "position": position(point),
         "hash_tag": tag,
         "shard": shard,
         "target": ring.assignment.get(point).filter(|target| Some(target.as_str()) != shard),
-    })))
+    });
+    if inspected.is_some() {
+        let contents = timeout(INSPECT_TIMEOUT, inspect(&api, database, &key)).await;
+        location["contents"] = contents.ok().flatten().into();
+    }
+    Ok(Json(location))
+}
+
+/// Returns the type, size and TTL of a key, or `None` if its shard does not tell.
+async fn inspect(api: &Api, database: u8, key: &[u8]) -> Option<Value> {
+    let mut contents = json!({});
+    for (field, name) in [("type", "TYPE"), ("bytes", "MEMORY USAGE"), ("ttl_ms", "PTTL")] {
+        let words: Vec<&[u8]> = name.split(' ').map(str::as_bytes).chain([key]).collect();
+        let reply = api.execute_in(database, Command::new(&words)).await.ok()?;
+        contents[field] = match resp::Value::parse(&reply).ok()? {
+            resp::Value::Simple(text) => String::from_utf8_lossy(&text).into(),
+            resp::Value::Integer(number) if number >= 0 => number.into(),
+            resp::Value::Error(_) => return None,
+            _ => Value::Null,
+        };
+    }
+    Some(contents)
 }
 
 /// Parses the query of `GET /locate`. [`Query`] would corrupt a key that is not UTF-8.

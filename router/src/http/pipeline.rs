@@ -77,8 +77,8 @@ pub(super) async fn post(
     let pipeline = SubmittedPipeline::new(commands, n_bytes, max_bytes, sender);
     api.submit(Request::Pipeline { pipeline: Box::new(pipeline), deadline, permit })?;
     let replies = replies.await;
-    // This is how `ringkv backup` records its success.
-    api.0.memory.invalidate_backup();
+    // This is how a backup, a restore or an import records its state.
+    api.0.memory.invalidate_records();
     let (status, title, cause) = match replies {
         Ok(Ok(replies)) => {
             let content_type = [(header::CONTENT_TYPE, "application/octet-stream")];

@@ -2,8 +2,6 @@
 //! console shows.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
@@ -13,28 +11,25 @@ use axum::response::Response;
 use bytes::Bytes;
 use rebalance::Status;
 use resp::commands::Role;
-use resp::{Command, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use shard_api::LastBackup;
-use shard_api::router_protocol::MARKER_DATABASE;
+use shard_api::router_protocol::MARKER_KEY;
 use shell::clock::{Clock as _, SystemClock};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
+use self::record::Record;
 use super::forward::{call_coordinator, relay};
 use super::routes::Routes;
 use super::{Administration, Api, HttpError};
 use crate::Config;
-use crate::console::problems::{Certificate, Credentials, Facts, Onsets, Problem};
+use crate::console::problems::{
+    Certificate, Credentials, Facts, Marker, Problem, Service, Tracker,
+};
+use crate::console::statistics::unreachable;
 
 mod figures;
-
-/// How long the record of the last backup is cached. Reading it is a command like any other, so
-/// doing that for each request would show up as traffic.
-const MAX_BACKUP_RECORD_AGE: Duration = Duration::from_secs(60);
-/// How long a request waits for that record, and when to try again if its shard is down.
-const BACKUP_READ_TIMEOUT: Duration = Duration::from_millis(250);
-const BACKUP_RETRY_DELAY: Duration = Duration::from_secs(5);
+mod record;
 
 pub(super) fn routes() -> Routes {
     Routes::default().route(Method::GET, "/status", Role::Read, status).route(
@@ -50,10 +45,9 @@ pub(super) struct Memory {
     started_at: Instant,
     /// The router's URL for clients on its own machine.
     url: String,
-    onsets: parking_lot::Mutex<Onsets>,
-    /// The record of the last backup, and when to read it again.
-    backup: tokio::sync::Mutex<(Option<LastBackup>, Instant)>,
-    is_backup_stale: AtomicBool,
+    problems: parking_lot::Mutex<Tracker>,
+    backup: Record<LastBackup>,
+    marker: Record<Marker>,
 }
 
 impl Memory {
@@ -65,13 +59,19 @@ impl Memory {
             }
             address => format!("{scheme}://{address}"),
         };
-        let (started_at, (onsets, is_backup_stale)) = (Instant::now(), Default::default());
-        Self { started_at, url, onsets, backup: (None, started_at).into(), is_backup_stale }
+        Self {
+            started_at: Instant::now(),
+            url,
+            problems: parking_lot::Mutex::default(),
+            backup: Record::new(LastBackup::KEY),
+            marker: Record::new(MARKER_KEY),
+        }
     }
 
-    /// Discards the cached record of the last backup, because it may have been overwritten.
-    pub(super) fn invalidate_backup(&self) {
-        self.is_backup_stale.store(true, Relaxed);
+    /// Discards the cached marker and record of the last backup, which may have been overwritten.
+    pub(super) fn invalidate_records(&self) {
+        self.backup.invalidate();
+        self.marker.invalidate();
     }
 }
 
@@ -85,6 +85,7 @@ struct StatusQuery {
 struct StatusResponse {
     #[serde(flatten)]
     status: Status,
+    problems: Vec<Problem>,
     router: serde_json::Value,
 }
 
@@ -102,7 +103,8 @@ async fn status(
         "complete": table.is_complete(),
         "write_pause": api.0.metrics.write_pauses(),
     });
-    Ok(Json(StatusResponse { status, router }))
+    let problems = problems(&api, Some(&status)).await;
+    Ok(Json(StatusResponse { status, problems, router }))
 }
 
 /// Returns the cluster status. With `recount`, the shards count their keys exactly. Without it, the
@@ -167,29 +169,22 @@ pub(super) async fn last_backup(api: &Api) -> Option<LastBackup> {
         #[cfg(feature = "kubernetes")]
         Administration::Kubernetes { inspector, .. } => inspector.read(|it| it.last_backup()),
     };
-    let recorded = recorded_backup(api).await;
+    let recorded = api.0.memory.backup.read(api).await;
     reported.into_iter().chain(recorded).max_by_key(|backup| backup.finished_ms)
 }
 
-/// Returns the record that `ringkv backup` left, or the last known one while it cannot be read.
-async fn recorded_backup(api: &Api) -> Option<LastBackup> {
-    let memory = &api.0.memory;
-    let (record, due_at) = &mut *memory.backup.lock().await;
-    let is_readable = {
-        let table = api.0.tables.borrow();
-        table.is_complete() && !table.one_database
-    };
-    if is_readable && (memory.is_backup_stale.swap(false, Relaxed) || Instant::now() >= *due_at) {
-        // Set this first, in case the request is cancelled.
-        *due_at = Instant::now() + BACKUP_RETRY_DELAY;
-        let read = api.execute_in(MARKER_DATABASE, Command::new(&["GET", LastBackup::KEY]));
-        let reply = timeout(BACKUP_READ_TIMEOUT, read).await.ok().and_then(Result::ok);
-        if let Some(Ok(Value::Bulk(json))) = reply.as_ref().map(Value::parse) {
-            *record = json.and_then(|json| serde_json::from_slice(&json).ok());
-            *due_at = Instant::now() + MAX_BACKUP_RECORD_AGE;
-        }
+/// Returns the marker of the last import or restore. It is not read during an outage.
+async fn marker(api: &Api, status: Option<&Status>) -> Option<Marker> {
+    let record = &api.0.memory.marker;
+    if !status.is_some_and(|status| status.shards.iter().all(|shard| shard.ready)) {
+        return record.last_known().await;
     }
-    *record
+    let marker = record.read(api).await;
+    // The end of the operation should show at once, even if it happens through another router.
+    if marker.is_some_and(Marker::is_unfinished) {
+        record.invalidate();
+    }
+    marker
 }
 
 /// Lists the certificates that this router has loaded.
@@ -212,7 +207,8 @@ fn scopes(api: &Api) -> impl Iterator<Item = (&'static str, &net::Tls)> {
 }
 
 /// Lists the current problems, most severe first. `status` is `None` if it cannot be obtained.
-pub(super) fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem> {
+pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem> {
+    let marker = marker(api, status).await;
     let (memory, table) = (&api.0.memory, Arc::clone(&api.0.tables.borrow()));
     let facts = Facts {
         status,
@@ -229,9 +225,18 @@ pub(super) fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem> {
             has_tls_reload_failed: scopes(api).any(|(_, tls)| tls.has_reload_failed()),
             has_users_reload_failed: api.0.accounts.has_reload_failed(),
         },
+        service: Service {
+            not_ready: api.0.readiness.check(&table).err(),
+            unreachable: unreachable(&api.statistics(), &table),
+            fault_times_ms: api.0.metrics.history.lock().fault_times_ms(),
+            marker,
+            memory: shard_api::memory_usage(),
+        },
         url: &memory.url,
         uptime: memory.started_at.elapsed(),
         now_ms: SystemClock::new().unix_ms(),
     };
-    memory.onsets.lock().lasting(facts.uptime, crate::console::problems::problems(&facts))
+    let problems = memory.problems.lock().update(&facts);
+    *api.0.metrics.problems.lock() = problems.iter().map(|problem| problem.kind).collect();
+    problems
 }

@@ -12,8 +12,7 @@ use rebalance::Status;
 
 use super::advice::accept_loss_command;
 use super::resource::Resource;
-use crate::console::problems::Severity::{Critical, Warning};
-use crate::console::problems::{Kubernetes, Problem, sentence};
+use crate::console::problems::{Kind, Kubernetes, Problem, sentence};
 
 /// How long the operator may take to react to a change of the spec.
 const RECONCILE_GRACE: Duration = Duration::from_secs(30);
@@ -27,7 +26,8 @@ const JOBS_TOPIC: &str = "backedup-or-restored-is-false";
 const SECURITY_TOPIC: &str = "tls-or-users-is-false";
 
 /// The reasons that are normal, or that describe a fault that the router sees for itself.
-const IGNORED_REASONS: [&str; 7] = [
+const IGNORED_REASONS: [&str; 8] = [
+    reason::DISK_FULL,
     reason::DATA_LOST,
     reason::SERVERS_UNAVAILABLE,
     reason::ROUTERS_UNAVAILABLE,
@@ -80,13 +80,14 @@ impl Resource<'_> {
             let summary = format!("KvCluster {} has been deleted.", self.cluster);
             let remedy = "Kubernetes is removing its pods. To keep the data, keep the PVCs, and \
                           create the KvCluster again.";
-            problems.push(Problem::new(Critical, summary, remedy));
+            problems.push(Problem::new(Kind::ClusterDeleted, summary, remedy));
         } else if self.is_unreconciled() {
             let summary = "The operator has not acted on the latest change to the KvCluster.";
             let remedy = "Keys are still served and failover still works, but nothing is scaled or \
                           repaired. Check that the operator is running.";
             let command = "kubectl get pods -A -l app.kubernetes.io/name=ringkv-operator";
-            let problem = Problem::new(Warning, summary, remedy).with_command(command.to_owned());
+            let problem = Problem::new(Kind::CoordinatorDown, summary, remedy)
+                .with_command(command.to_owned());
             problems.push(problem.with_grace(RECONCILE_GRACE));
         }
         problems
@@ -97,6 +98,7 @@ impl Resource<'_> {
         let ClusterName { namespace, name } = self.cluster;
         let summary = match (&*condition.reason, of) {
             (reason::BLOCKED, _) => "A change to the cluster is blocked.",
+            (reason::COMMANDS_FAILING, _) => "A router is not serving all of its clients.",
             (reason::INVALID_SPEC, _) => "The KvCluster's spec is invalid.",
             (reason::RECONCILE_FAILED, ConditionType::Degraded) => {
                 "The operator cannot update the cluster."
@@ -121,15 +123,15 @@ impl Resource<'_> {
             (reason::RESTORE_FAILED, _) => format!("logs job/{}", Names(name).restore()),
             _ => format!("describe kvcluster/{name}"),
         };
-        let (severity, topic, grace) = match &*condition.reason {
-            reason::RESTORE_BLOCKED | reason::RESTORE_FAILED => (Critical, JOBS_TOPIC, None),
-            reason::SHARED_MACHINE => (Warning, "two-replicas-share-a-node", None),
-            reason::VOLUME_UNREACHABLE => (Warning, "a-node-has-failed", None),
-            reason::BLOCKED => (Warning, topic, Some(POD_GRACE)),
-            reason::PROGRESSING => (Warning, topic, Some(TLS_ROLLOUT_GRACE)),
-            _ => (Warning, topic, None),
+        let (kind, topic, grace) = match &*condition.reason {
+            reason::RESTORE_BLOCKED | reason::RESTORE_FAILED => (Kind::Restoring, JOBS_TOPIC, None),
+            reason::SHARED_MACHINE => (Kind::Condition, "two-replicas-share-a-node", None),
+            reason::VOLUME_UNREACHABLE => (Kind::Condition, "a-node-has-failed", None),
+            reason::BLOCKED => (Kind::Condition, topic, Some(POD_GRACE)),
+            reason::PROGRESSING => (Kind::Condition, topic, Some(TLS_ROLLOUT_GRACE)),
+            _ => (Kind::Condition, topic, None),
         };
-        Problem::new(severity, summary, sentence(&condition.message))
+        Problem::new(kind, summary, sentence(&condition.message))
             .with_command(format!("kubectl {command} -n {namespace}"))
             .with_topic(topic)
             .with_grace(grace.unwrap_or_default())

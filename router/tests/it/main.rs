@@ -13,6 +13,7 @@ mod access;
 mod console;
 mod drain;
 mod handoffs;
+mod health;
 mod http;
 mod keys;
 mod kubernetes;

@@ -58,6 +58,8 @@ fn config(source: Source) -> Config {
         retry_timeout: TIMEOUT,
         unread_timeout: TIMEOUT,
         drain_timeout: TIMEOUT,
+        // Tests count the requests that reach the shards.
+        health_interval: None,
         ..Config::new(any_port(), any_port(), source)
     }
 }

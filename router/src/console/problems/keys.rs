@@ -3,7 +3,7 @@
 use rebalance::{ListedKey, Status};
 use shard_api::KeyName;
 
-use super::{Problem, Severity};
+use super::{Kind, Problem};
 
 /// The share of its shard's commands at which a hot key becomes a problem.
 pub(super) const MIN_HOT_SHARE: f64 = 0.25;
@@ -30,17 +30,18 @@ fn hot_key(status: &Status) -> Option<Problem> {
     let summary = format!("{name} receives {percent:.0}% of the commands on {shard}.");
     let remedy = "Adding shards does not spread the load of a single key. Cache the value in your \
                   application, or split it across several keys.";
-    Some(Problem::new(Severity::Warning, summary, remedy).with_topic("hot-keys"))
+    Some(Problem::new(Kind::HotKey, summary, remedy).with_topic("hot-keys"))
 }
 
 fn large_key(status: &Status) -> Option<Problem> {
-    let largest = status.large_keys.first();
+    // A command touches only a few pages of a collection, however long that is.
+    let largest = status.large_keys.iter().find(|it| it.key.collection.is_none());
     let ListedKey { key, shard } = largest.filter(|it| it.key.bytes >= MIN_HARMFUL_KEY_BYTES)?;
     let (name, mebibytes) = (describe(&key.name), key.bytes as f64 / MIB as f64);
     let summary = format!("{name} on {shard} takes up {mebibytes:.1} MiB.");
     let remedy = "Other commands on the shard wait while this key is read or written. Split it \
-                  into smaller keys, or delete it if it is no longer needed.";
-    Some(Problem::new(Severity::Warning, summary, remedy).with_topic("large-keys"))
+                  into smaller keys, or keep the value elsewhere.";
+    Some(Problem::new(Kind::LargeKey, summary, remedy).with_topic("large-keys"))
 }
 
 fn describe(name: &KeyName) -> String {

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::{Facts, Problem, Severity};
+use super::{Facts, Kind, Problem};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -40,7 +40,7 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
             format!("The router cannot load its {what}, and is using the previous version.");
         let remedy = "Fix the error that the router's log describes. Do not restart the router \
                       until then, because it may fail to start.";
-        Problem::new(Severity::Warning, summary, remedy).with_command(logs.clone())
+        Problem::new(Kind::ReloadFailed, summary, remedy).with_command(logs.clone())
     };
     if facts.credentials.has_tls_reload_failed {
         problems.push(failed_reload("TLS configuration").with_topic("tls-alerts"));
@@ -67,11 +67,13 @@ fn expiry(facts: &Facts<'_>, scope: &str) -> Option<Problem> {
         (_, "ca") => "The cluster's internal CA certificate",
         _ => "The cluster's internal certificate",
     };
-    let (severity, when) = match left_ms(first) {
-        0 => (Severity::Critical, "has expired".to_owned()),
-        ms if ms < 2 * HOUR_MS => (Severity::Warning, "expires within two hours".to_owned()),
-        ms if ms < 2 * DAY_MS => (Severity::Warning, format!("expires in {} hours", ms / HOUR_MS)),
-        ms => (Severity::Warning, format!("expires in {} days", ms / DAY_MS)),
+    let kind =
+        if left_ms(first) == 0 { Kind::CertificateExpired } else { Kind::CertificateExpiring };
+    let when = match left_ms(first) {
+        0 => "has expired".to_owned(),
+        ms if ms < 2 * HOUR_MS => "expires within two hours".to_owned(),
+        ms if ms < 2 * DAY_MS => format!("expires in {} hours", ms / HOUR_MS),
+        ms => format!("expires in {} days", ms / DAY_MS),
     };
     let local_remedy = match first.scope {
         "clients" => "Replace the files in the TLS directory. They are reloaded without a restart.",
@@ -82,6 +84,6 @@ fn expiry(facts: &Facts<'_>, scope: &str) -> Option<Problem> {
         "If the operator issues it, check that the operator is running and the cluster is not \
          paused. Otherwise, renew the certificate in your Secret.",
     );
-    let problem = Problem::new(severity, format!("{name} {when}."), remedy);
+    let problem = Problem::new(kind, format!("{name} {when}."), remedy);
     Some(problem.with_command(facts.describe()).with_topic("tls-alerts"))
 }

@@ -6,8 +6,7 @@ use std::time::Duration;
 use rebalance::{ClusterState, LostVolume, ReplicationStatus, ShardRole, ShardStatus, Status};
 use shard_api::SyncState;
 
-use super::Severity::{Critical, Warning};
-use super::{Facts, Problem, TRANSITION_GRACE, list, sentence};
+use super::{Facts, Kind, Problem, TRANSITION_GRACE, list, sentence};
 use crate::routing::table::Owner;
 
 /// How long a new shard may take to start before scaling counts as blocked.
@@ -47,7 +46,8 @@ impl<'a> Shards<'a> {
         let (serving, down): (Vec<_>, Vec<_>) = self.owners().partition(|shard| shard.ready);
         let mut problems: Vec<_> = self.status.lost.iter().map(|lost| self.lost(lost)).collect();
         problems.extend(self.status.colocation_refusals.iter().map(|refusal| {
-            Problem::new(Warning, "A database is not placed as requested.", sentence(refusal))
+            let summary = "A database is not placed as requested.";
+            Problem::new(Kind::ChangeBlocked, summary, sentence(refusal))
         }));
         let (mut leaderless, mut stopped) = (Vec::new(), Vec::new());
         for shard in &down {
@@ -103,7 +103,7 @@ impl<'a> Shards<'a> {
             format!("The volume of {shard} is lost, and with it {percent:.0}% of the keys.");
         let remedy = "Commands on those keys fail, and the cluster cannot scale. Bring the volume \
                       back if you can. Otherwise, accept the loss, which discards those keys.";
-        Problem::new(Critical, summary, remedy)
+        Problem::new(Kind::DataLost, summary, remedy)
             .with_command(self.accept_loss(shard))
             .with_topic("all-replicas-of-a-shard-are-lost")
     }
@@ -111,7 +111,7 @@ impl<'a> Shards<'a> {
     fn lost_quorum(&self, shard: &str, survivor: Option<&str>) -> Problem {
         let problem = match survivor {
             Some(host) => Problem::new(
-                Critical,
+                Kind::DataLost,
                 format!("Shard {shard} has lost its quorum: only the replica on {host} is left."),
                 "Commands on its keys fail. Bring another replica back, and no data is lost. If \
                  both are gone for good, accept the loss, which discards any writes that the \
@@ -119,7 +119,7 @@ impl<'a> Shards<'a> {
             )
             .with_topic("two-replicas-of-a-shard-are-lost"),
             None => Problem::new(
-                Critical,
+                Kind::DataLost,
                 format!("All replicas of {shard} are empty."),
                 "Commands on its keys fail. Check that the original volumes are mounted.",
             )
@@ -140,7 +140,7 @@ impl<'a> Shards<'a> {
             remedy += &format!(" Find out why the replicas on {hosts} are unreachable.");
         }
         let command = hosts.first().and_then(|host| self.describe_pod(host));
-        let problem = Problem::new(Critical, summary, remedy).with_topic("replica-states");
+        let problem = Problem::new(Kind::ShardDown, summary, remedy).with_topic("replica-states");
         Some(problem.with_command(command).with_grace(self.grace))
     }
 
@@ -152,8 +152,8 @@ impl<'a> Shards<'a> {
         let leader = first.replication.as_ref().and_then(|it| it.leader.as_ref());
         Some(Problem {
             command: self.describe_pod(leader.unwrap_or(&first.name)),
-            topic: self.facts.kubernetes.as_ref().map(|_| "a-node-has-failed"),
-            ..Problem::new(Critical, summary, remedy).with_grace(self.grace)
+            topic: self.facts.kubernetes.as_ref().map(|_| "a-node-has-failed".to_owned()),
+            ..Problem::new(Kind::ShardDown, summary, remedy).with_grace(self.grace)
         })
     }
 
@@ -167,7 +167,7 @@ impl<'a> Shards<'a> {
         let is_joining =
             shards.iter().any(|shard| !shard.ready && shard.role != ShardRole::Retired);
         let remedy: Vec<_> = reasons.iter().map(|reason| sentence(reason)).collect();
-        let problem = Problem::new(Warning, "Scaling is blocked.", remedy.join(" "));
+        let problem = Problem::new(Kind::ChangeBlocked, "Scaling is blocked.", remedy.join(" "));
         Some(problem.with_grace(if is_joining { JOIN_GRACE } else { TRANSITION_GRACE }))
     }
 
@@ -204,17 +204,18 @@ impl<'a> Shards<'a> {
     }
 
     fn fault(&self, fault: Fault<'_>, host: &str, shards: &[&str]) -> Problem {
-        let (replicas, is, has) =
-            if shards.len() == 1 { ("replica", "is", "has") } else { ("replicas", "are", "have") };
-        let subject = format!("The {replicas} of {} on {host}", list(shards));
+        let (replicas, is, has) = if shards.len() == 1 {
+            ("replica of shard", "is", "has")
+        } else {
+            ("replicas of shards", "are", "have")
+        };
+        let subject = format!("The {replicas} {} on host {host}", list(shards));
         let logs = self.facts.kubectl(&format!("logs {host}"));
         match fault {
             Fault::Unreachable => {
-                let remedy = format!(
-                    "All keys are still served, but another failure could cause an outage. {}",
-                    self.check_host()
-                );
-                Problem::new(Warning, format!("{subject} {is} unreachable."), remedy)
+                let remedy =
+                    format!("Another failure could cause an outage. {}", self.check_host());
+                Problem::new(Kind::ReplicaUnhealthy, format!("{subject} {is} unreachable."), remedy)
                     .with_command(self.describe_pod(host))
                     .with_topic("replica-states")
                     .with_grace(self.grace)
@@ -222,23 +223,21 @@ impl<'a> Shards<'a> {
             Fault::Diverged => {
                 let remedy = "Check the memory and disks of both machines, and then rebuild the \
                               replica on the faulty one.";
-                Problem::new(Critical, format!("{subject} {has} diverged from the leader."), remedy)
+                let summary = format!("{subject} {has} diverged from the leader.");
+                Problem::new(Kind::ReplicaDiverged, summary, remedy)
                     .with_topic("rebuilding-a-replica")
             }
             Fault::Unhealthy(error) => {
-                let remedy = format!(
-                    "{} If the disk is full, add space. If the data is unreadable, rebuild the \
-                     replica.",
-                    sentence(error)
-                );
-                Problem::new(Warning, format!("{subject} {is} unhealthy."), remedy)
+                let remedy =
+                    format!("{} Check the disk and the log of that host.", sentence(error));
+                Problem::new(Kind::ReplicaUnhealthy, format!("{subject} {is} unhealthy."), remedy)
                     .with_command(logs)
                     .with_topic("replica-states")
             }
             Fault::Lagging => {
                 let remedy = "A replica normally catches up by itself. If it does not, check the \
                               disk and the network of its host.";
-                Problem::new(Warning, format!("{subject} {is} lagging."), remedy)
+                Problem::new(Kind::ReplicaUnhealthy, format!("{subject} {is} lagging."), remedy)
                     .with_command(logs)
                     .with_topic("replica-states")
                     .with_grace(TRANSITION_GRACE)
@@ -253,7 +252,10 @@ impl<'a> Shards<'a> {
         });
         let error = shard.error.as_ref().filter(|_| !is_reported)?;
         let summary = format!("Shard {} cannot read some of its data.", shard.name);
-        Some(Problem::new(Critical, summary, sentence(error)).with_topic("storage-errors"))
+        Some(
+            Problem::new(Kind::DataUnreadable, summary, sentence(error))
+                .with_topic("storage-errors"),
+        )
     }
 
     fn check_host(&self) -> &'static str {

@@ -9,6 +9,8 @@ use shard_api::{HotKey, KeyName, LargeKey, RingMembership, ShardAddresses, SyncS
 use super::keys::{MIN_BUSY_COMMANDS_PER_SECOND, MIN_HARMFUL_KEY_BYTES, MIN_HOT_SHARE};
 use super::*;
 
+mod service;
+
 const NAMES: [&str; 3] = ["kv-0", "kv-1", "kv-2"];
 const DAY_MS: u64 = 86_400_000;
 const NONE: [&str; 0] = [];
@@ -16,7 +18,7 @@ const NONE: [&str; 0] = [];
 /// Checks that the problem is written in sentences, and that its topic exists.
 pub(crate) fn check_wording(problem: &Problem) {
     assert!(problem.summary.ends_with('.') && problem.remedy.ends_with('.'), "{problem:?}");
-    let Some(topic) = problem.topic else { return };
+    let Some(topic) = problem.topic.as_deref() else { return };
     let headings = include_str!("../../../../docs/troubleshooting.md").lines();
     let mut anchors = headings.filter_map(|line| line.strip_prefix('#')).map(|heading| {
         let words = heading.replace(|c: char| !c.is_alphanumeric() && !" -_".contains(c), "");
@@ -33,6 +35,8 @@ struct Case {
     have_reloads_failed: bool,
     is_on_kubernetes: bool,
     uptime: Duration,
+    service: Service,
+    now_ms: u64,
 }
 
 impl Case {
@@ -64,6 +68,8 @@ impl Case {
             have_reloads_failed: false,
             is_on_kubernetes: false,
             uptime: Duration::from_secs(3_600),
+            service: Service::default(),
+            now_ms: 10_000 * DAY_MS,
         }
     }
 
@@ -84,8 +90,8 @@ impl Case {
         }
     }
 
-    fn problems(&self) -> Vec<Problem> {
-        let problems = problems(&Facts {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
             status: self.status.as_ref(),
             table: &self.table,
             kubernetes: self.is_on_kubernetes.then(|| Kubernetes {
@@ -101,8 +107,13 @@ impl Case {
             },
             url: "http://localhost:5001",
             uptime: self.uptime,
-            now_ms: 10_000 * DAY_MS,
-        });
+            service: self.service.clone(),
+            now_ms: self.now_ms,
+        }
+    }
+
+    fn problems(&self) -> Vec<Problem> {
+        let problems = problems(&self.facts());
         problems.iter().for_each(check_wording);
         problems
     }
@@ -158,6 +169,8 @@ fn an_outage_during_a_change_is_reported_once_it_lasts() {
     let mut at = |n_periods, problems| onsets.lasting(TRANSITION_GRACE * n_periods, problems).len();
     assert_eq!([at(0, case.problems()), at(1, case.problems())], [0, 1]);
     assert_eq!([at(2, Vec::new()), at(3, case.problems())], [0, 0]);
+    case.status().shards[1].ready = false;
+    assert_eq!(at(4, case.problems()), 1, "it is still the same outage");
 }
 
 #[test]
@@ -182,7 +195,10 @@ fn a_shard_that_is_down_or_lost_is_not_also_blocked_scaling() {
 fn a_failed_host_is_one_problem_however_many_shards_it_affects() {
     let mut case = Case::new(true);
     case.set_host("kv-1", SyncState::Unreachable);
-    assert_eq!(case.summaries(), ["The replicas of kv-0, kv-1 and kv-2 on kv-1 are unreachable."]);
+    assert_eq!(
+        case.summaries(),
+        ["The replicas of shards kv-0, kv-1 and kv-2 on host kv-1 are unreachable."]
+    );
     assert_eq!(case.commands(), ["", "kubectl describe pod/kv-1 -n apps"]);
 
     (case.group(1).leader, case.status().shards[1].ready) = (None, false);
@@ -210,10 +226,10 @@ fn faulty_replicas_and_read_errors_are_listed_by_severity() {
     }
     let summaries: Vec<_> = case.problems().into_iter().map(|problem| problem.summary).collect();
     let expected = [
-        "The replica of kv-0 on kv-2 has diverged from the leader.",
+        "The replica of shard kv-0 on host kv-2 has diverged from the leader.",
         "Shard kv-2 cannot read some of its data.",
-        "The replica of kv-1 on kv-1 is unhealthy.",
-        "The replicas of kv-1 and kv-2 on kv-2 are lagging.",
+        "The replica of shard kv-1 on host kv-1 is unhealthy.",
+        "The replicas of shards kv-1 and kv-2 on host kv-2 are lagging.",
     ];
     assert_eq!(summaries, expected);
     assert_eq!(case.summaries(), expected[..3], "brief lag is normal");
