@@ -7,6 +7,7 @@ use rebalance::{ClusterState, ShardRole, Status};
 use router::WritePause;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use shard_api::health::Problem;
 
 /// The alias of `/replication-factor` that every release accepts.
 pub(crate) const REPLICATION_FACTOR_PATH: &str = "/copies";
@@ -67,6 +68,8 @@ pub(crate) struct StatusResponse {
     pub(crate) status: Status,
     /// The router's additions, if the request went through a router.
     pub(crate) router: Option<RouterStatus>,
+    /// `None` from a coordinator, or from a router of an older release.
+    pub(crate) problems: Option<Vec<Problem>>,
 }
 
 impl TryFrom<Value> for StatusResponse {
@@ -75,7 +78,8 @@ impl TryFrom<Value> for StatusResponse {
     fn try_from(json: Value) -> Result<Self, Self::Error> {
         let status = Status::deserialize(&json)?;
         let router = json.get("router").map(RouterStatus::deserialize).transpose()?;
-        Ok(Self { json, status, router })
+        let problems = json.get("problems").map(Vec::deserialize).transpose()?;
+        Ok(Self { json, status, router, problems })
     }
 }
 

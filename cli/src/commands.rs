@@ -10,6 +10,7 @@ pub(crate) mod crd;
 pub(crate) mod export;
 mod follow;
 pub(crate) mod hash_tags;
+pub(crate) mod health;
 pub(crate) mod import;
 pub(crate) mod local;
 pub(crate) mod node;

@@ -22,8 +22,8 @@ use std::process::ExitCode;
 use absent::{self as crd, self as operator, self as plugin};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use commands::{
-    accept_loss, backup, bench, certs, completions, export, hash_tags, import, local, node, plan,
-    replication_factor, restore, ring, router, scale, status,
+    accept_loss, backup, bench, certs, completions, export, hash_tags, health, import, local, node,
+    plan, replication_factor, restore, ring, router, scale, status,
 };
 #[cfg(feature = "kubernetes")]
 use commands::{crd, operator};
@@ -76,6 +76,7 @@ Exit codes: 0 success, 64 usage error, 69 unavailable, 74 storage error, 1 any o
 enum Command {
     Local(local::LocalArgs),
     Status(status::StatusArgs),
+    Health(health::HealthArgs),
     Scale(scale::ScaleArgs),
     #[command(visible_alias = "copies")]
     ReplicationFactor(replication_factor::ReplicationFactorArgs),
@@ -138,6 +139,7 @@ fn run(command: Command, line: &CommandLine) -> Result<(), Failure> {
     match command {
         Command::Local(args) => local::run(&args, line),
         Command::Status(args) => status::run(&args),
+        Command::Health(args) => health::run(&args),
         Command::Scale(args) => scale::run(&args),
         Command::ReplicationFactor(args) => replication_factor::run(&args),
         Command::AcceptLoss(args) => accept_loss::run(&args),

@@ -3,6 +3,7 @@
 pub(crate) mod humanize;
 pub(crate) mod json_log;
 pub(crate) mod logging;
+pub(crate) mod problems;
 pub(crate) mod progress;
 pub(crate) mod reasons;
 pub(crate) mod replica_report;

@@ -1,28 +1,31 @@
 //! Shell. `ringkv status`: shows the shards, their data, and any rebalance in progress.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use rebalance::{ColocatedDatabase, ListedKey, ShardStatus, Status};
+use shard_api::CollectionSize;
 
-use crate::cluster_api;
+use crate::cluster_api::{self, StatusResponse};
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::failure::Failure;
 use crate::options::ClusterOptions;
 use crate::output::humanize;
+use crate::output::problems;
 use crate::output::progress::Tracker;
 use crate::output::reasons;
 use crate::output::replica_report;
 use crate::output::terminal::Terminal;
 
-/// Show the shards, their data, and any rebalance in progress
+/// Show the shards, their data, any rebalance in progress, and any problems
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Print JSON with the fields epoch, state, reasons, servers, rebalance, last_rebalance, lost,
-    /// colocated_databases, hot_keys, large_keys and router
+    /// colocated_databases, hot_keys, large_keys, problems and router
     #[arg(long)]
     json: bool,
 }
@@ -35,14 +38,17 @@ Examples:
   ringkv status
   ringkv status --url http://localhost:5001
   ringkv status --url https://kv.example.org:5000 --ca-file ca.crt --user ops --password-file pw
-  ringkv status --json | jq '.servers[].keys'";
+  ringkv status --json | jq '.servers[].keys'
+
+The exit code is 0 whenever there is a status to show. Scripts should use `ringkv health`.";
 
 pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
     let response =
         block_on(async { ClusterClient::from_options(&args.cluster)?.status("/status").await })?;
-    let pauses = response.router.and_then(|router| humanize::write_pause(&router.write_pause));
+    let pauses =
+        response.router.as_ref().and_then(|router| humanize::write_pause(&router.write_pause));
     let pauses = pauses.map_or_else(String::new, |pauses| pauses + "\n");
-    Terminal::print_document(args.json, &response.json, |_| text(&response.status) + &pauses);
+    Terminal::print_document(args.json, &response.json, |_| report(&response) + &pauses);
     Ok(())
 }
 
@@ -82,16 +88,59 @@ fn shard_table(status: &Status) -> String {
     humanize::table(&header, &rows)
 }
 
-/// Renders a status as `ringkv status` prints it.
-pub(crate) fn text(status: &Status) -> String {
+/// Renders a response as `ringkv status` prints it.
+pub(crate) fn report(response: &StatusResponse) -> String {
+    let is_whole = |shard: &ShardStatus| {
+        shard.ready && shard.replication.as_ref().is_none_or(|it| it.in_sync >= it.desired)
+    };
+    let problems = response.problems.as_deref().map(|listed| match listed {
+        // During a startup or a change, a router lists a problem only once it has lasted.
+        [] if !response.status.shards.iter().all(is_whole) => {
+            "not every shard and replica is ready\n".to_owned()
+        }
+        _ => problems::text(listed),
+    });
+    let sections = [Some(text(&response.status)), host_table(&response.status), problems];
+    sections.into_iter().flatten().collect::<Vec<_>>().join("\n")
+}
+
+/// Renders the usage of the hosts that lead a shard, if any reports it.
+fn host_table(status: &Status) -> Option<String> {
+    let hosts = status.shards.iter().filter_map(|shard| {
+        let leader = shard.replication.as_ref().and_then(|group| group.leader.as_ref());
+        Some((leader.unwrap_or(&shard.name), shard.usage?))
+    });
+    let size = |bytes: Option<u64>| bytes.map_or_else(|| "-".to_owned(), humanize::bytes);
+    let rows = hosts.collect::<BTreeMap<_, _>>().into_iter().map(|(host, usage)| {
+        vec![
+            host.clone(),
+            format!("{:.0} %", usage.disk_used_share() * 100.0),
+            humanize::bytes(usage.disk_free_bytes),
+            size(usage.memory.map(|memory| memory.bytes)),
+            size(usage.memory.and_then(|memory| memory.limit_bytes)),
+        ]
+    });
+    let rows: Vec<_> = rows.collect();
+    let header = ["host", "disk used", "disk left", "memory", "memory limit"];
+    (!rows.is_empty()).then(|| humanize::table(&header, &rows))
+}
+
+fn text(status: &Status) -> String {
     let keys = status.shards.iter().map(|shard| shard.keys).sum();
+    let caveat = if status.rebalance.is_some() {
+        " (estimated during the rebalance)"
+    } else if status.shards.iter().any(|shard| !shard.ready) {
+        " (not counted on every shard)"
+    } else {
+        ""
+    };
     let mut text = format!(
         "{}\nepoch {}, {}, {}{}\n",
         shard_table(status),
         status.epoch,
         humanize::plural(status.shards.len() as u64, "shard"),
         humanize::plural(keys, "key"),
-        if status.rebalance.is_some() { " (estimated during the rebalance)" } else { "" },
+        caveat,
     );
     for ColocatedDatabase { database, shard } in &status.colocated_databases {
         let shard = shard.as_deref().unwrap_or("an unreachable shard");
@@ -140,11 +189,18 @@ fn key_tables(status: &Status) -> String {
     });
     let large = status.large_keys.iter().map(|ListedKey { key, shard }| {
         let bytes = humanize::bytes(key.bytes);
-        vec![key.name.to_string(), key.name.database.to_string(), shard.clone(), bytes]
+        let contents = match &key.collection {
+            Some(CollectionSize { kind, length: Some(length) }) => {
+                format!("{kind} of {}", humanize::count(*length))
+            }
+            Some(CollectionSize { kind, length: None }) => kind.clone(),
+            None => "one value".to_owned(),
+        };
+        vec![key.name.to_string(), key.name.database.to_string(), shard.clone(), bytes, contents]
     });
     let tables: [(&[&str], Vec<_>); 2] = [
         (&["hot key", "database", "shard", "commands/s", "of its shard"], hot.collect()),
-        (&["large key", "database", "shard", "bytes"], large.collect()),
+        (&["large key", "database", "shard", "bytes", "stored as"], large.collect()),
     ];
     let tables = tables.iter().filter(|(_, rows)| !rows.is_empty());
     tables.flat_map(|(header, rows)| ["\n".to_owned(), humanize::table(header, rows)]).collect()
@@ -157,6 +213,17 @@ mod tests {
     use shard_api::{HotKey, KeyName, LargeKey, SyncState};
 
     use super::*;
+
+    #[test]
+    fn a_shard_that_is_down_is_not_called_healthy_before_it_is_listed() {
+        for ready in [true, false] {
+            let shards = vec![ShardStatus { ready, ..ShardStatus::default() }];
+            let mut json = serde_json::to_value(Status { shards, ..Status::default() }).unwrap();
+            json["problems"] = serde_json::json!([]);
+            let text = report(&json.try_into().unwrap());
+            assert_eq!(text.ends_with("\nhealthy\n"), ready, "{text}");
+        }
+    }
 
     #[test]
     fn the_output_shows_shards_progress_and_reasons_for_waiting() {
@@ -248,8 +315,8 @@ kv-0: the replica on c is 3.2 s behind the leader
 hot key  database  shard  commands/s  of its shard
 "a\n"           0   kv-0       1,500          25 %
 
-large key      database  shard    bytes
-"report:\xff"         3   kv-0  2.0 MiB
+large key      database  shard    bytes  stored as
+"report:\xff"         3   kv-0  2.0 MiB  one value
 "#;
         assert!(text.ends_with(expected), "{text}");
     }

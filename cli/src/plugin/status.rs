@@ -13,7 +13,7 @@ use crate::cluster_api::StatusResponse;
 use crate::failure::Failure;
 use crate::output::humanize;
 
-/// Show the cluster's conditions, shards, hot keys, and any rebalance in progress
+/// Show the cluster's conditions, problems, shards, hot keys, and any rebalance in progress
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct StatusArgs {
@@ -37,7 +37,7 @@ pub(super) async fn run(args: &StatusArgs, options: KubectlOptions) -> Result<()
     let cluster = args.target.find(options).await?;
     let live = ask_router(&cluster, &args.login).await;
     let (mut document, shards) = match &live {
-        Ok(response) => (response.json.clone(), crate::commands::status::text(&response.status)),
+        Ok(response) => (response.json.clone(), crate::commands::status::report(response)),
         Err(_) => (json!({}), last_seen(&cluster.resource["status"])),
     };
     let text = format!("{}\n{shards}", summary(&cluster.resource));

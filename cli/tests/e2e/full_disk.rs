@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use e2e::cli::Ringkv;
 use e2e::cluster::{LocalCluster, Options};
 use e2e::disk::Disk;
 use e2e::random::Random;
@@ -81,6 +82,21 @@ fn a_full_disk_refuses_writes_and_loses_nothing() -> anyhow::Result<()> {
 
         disk.resize("1G")?;
         wait_for_writes(cluster).await
+    })
+}
+
+#[test]
+fn a_full_disk_fails_the_health_check_until_there_is_space() -> anyhow::Result<()> {
+    on_a_small_disk(async |disk, cluster, _| {
+        until("the status reports the full disk", SPACE_TIMEOUT, async || {
+            disk.leave(0)?;
+            let status = Ringkv::new(["status"]).url(cluster).json().await?;
+            ensure!(status["problems"][0]["kind"] == "DiskFull", "{status}");
+            Ringkv::new(["health"]).url(cluster).failure().await
+        })
+        .await?;
+        disk.resize("1G")?;
+        Ringkv::new(["health", "--wait", "60"]).url(cluster).json().await.map(drop)
     })
 }
 

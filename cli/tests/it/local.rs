@@ -47,7 +47,7 @@ impl Cluster {
         self.local.restart().expect("a cluster");
     }
 
-    fn read(&self, file: &str) -> String {
+    pub(crate) fn read(&self, file: &str) -> String {
         fs::read_to_string(self.dir.path().join(file)).expect(file)
     }
 

@@ -10,6 +10,7 @@ mod bulk;
 mod certs;
 mod committed;
 mod components;
+mod health;
 mod local;
 mod logs;
 mod notable_keys;

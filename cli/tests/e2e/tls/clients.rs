@@ -67,6 +67,7 @@ async fn check_plaintext(cluster: &LocalCluster) -> Result<()> {
         let response = http::request(&cluster.http, "GET", path, "", b"").await?;
         ensure!(response.status == 200, "{path}: {response:?}");
     }
+    Ringkv::new(["health", "--wait", "60"]).url(cluster).json().await?;
     let message = Ringkv::new(["status"]).url(cluster).failure().await?;
     ensure!(message.contains("https://"), "{message}");
     Ok(())
