@@ -2,6 +2,7 @@
 //! all faults are healed, the cluster settles, and every key is checked.
 
 mod failovers;
+mod health;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -123,6 +124,7 @@ pub(super) async fn run(
     let plan = Plan { clients, seed, work: Work::All, ..Plan::registers(KEYS, VALUE_BYTES) };
     ctx.timeline = Timeline::new();
     let rings = Rings::watch(&ctx.cluster.data);
+    let probes = health::Probes::start(ctx.cluster.http.clone());
     let clients = Clients::start(plan, &ctx.cluster.resp, &history);
     let transfers = Transfers::start(&ctx.cluster.resp);
     let groups = GroupClients::start(&ctx.cluster.resp, seed);
@@ -148,6 +150,8 @@ pub(super) async fn run(
         return Err(Failure::Keys(violations));
     }
     require_explained(ctx, &history.errors, &outages, &rings.stop())?;
+    let n_outages = probes.require_visible(&history.errors)?;
+    ctx.timeline.log(&format!("lasting outages, none of them green: {n_outages}"));
     verify_all_rounds(ctx, found).await?;
     let keys = ctx.expected.live.keys().cloned().collect();
     inventory::require_exact_placement(ctx.cluster, keys).await?;
