@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use bulk::Progress;
+use bulk::{Cluster, Progress};
 use clap::{Args, value_parser};
-use import::{Checked, Error, Options, SourceUrl, Summary};
+use import::{Checked, Error, Finish, Options, SourceUrl, Summary};
 use net::ClientTls;
 use serde::Serialize;
 use shard_api::Secret;
@@ -13,6 +13,7 @@ use shard_api::Secret;
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::failure::Failure;
 use crate::options::ClusterOptions;
+use crate::options::databases::DatabaseArgs;
 use crate::options::tls::TlsOptions;
 use crate::output::humanize::{count, duration, plural};
 use crate::output::terminal::Terminal;
@@ -20,7 +21,7 @@ use crate::output::transfer_progress::with_progress;
 
 const FINISH_TIMEOUT_SECONDS: u64 = 60;
 
-/// Copy an RDB file, or a running Redis, Valkey or Redis Cluster, into an empty cluster
+/// Copy an RDB file, or a running Redis, Valkey or Redis Cluster, into empty databases
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ImportArgs {
@@ -36,6 +37,15 @@ pub(crate) struct ImportArgs {
     /// Keep copying the server's changes until `ringkv import --finish`
     #[arg(long)]
     follow: bool,
+    #[command(flatten)]
+    databases: DatabaseArgs,
+    /// When resuming the import of a server, replace or delete every key that differs from it, even
+    /// if a client wrote the key
+    #[arg(long, conflicts_with_all = ["check", "finish"])]
+    overwrite: bool,
+    /// Finish with a warning instead of failing if the cluster differs from the source
+    #[arg(long, conflicts_with_all = ["check", "follow"])]
+    allow_differences: bool,
     /// Leave out what does not fit, and list it in this file as JSON lines
     #[arg(long, value_name = "FILE")]
     skip_unsupported: Option<PathBuf>,
@@ -61,6 +71,7 @@ pub(crate) struct ImportArgs {
     /// Cut over: wait until the following importer has copied everything, and end it
     #[arg(long, conflicts_with_all = [
         "source", "check", "follow", "skip_unsupported", "source_password_file", "max_value_bytes",
+        "db",
     ])]
     finish: bool,
     /// How long --finish waits [default: 60]
@@ -79,10 +90,11 @@ Examples:
   ringkv import dump.rdb
   ringkv import redis://old:6379 --follow    copy a server, and keep up with its changes
   ringkv import --finish                     cut over, once the writers have stopped
+  ringkv import redis://jobs:6379 --db 0:2   copy only database 0, into database 2
   ringkv import rediss://old:6380 --source-ca-file old-ca.crt
 
 An import stops at the first key that does not fit, unless --skip-unsupported is given. If it is
-interrupted, run the same command again.";
+interrupted, run the same command again. Colocate the database of a job queue beforehand.";
 
 enum Source<'a> {
     File(&'a Path),
@@ -110,32 +122,60 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
         return report_check(args, checked, started.elapsed());
     }
     let cluster = ClusterClient::from_options(&args.cluster)?.bulk();
-    let work = async {
-        match &source {
-            Some(Source::File(path)) => {
-                import::import_file(&cluster, path, &options, &progress).await
-            }
-            Some(Source::Server(url)) => {
-                import::import_server(&cluster, url, &options, &progress).await
-            }
-            None => {
-                let limit = args.timeout_seconds.unwrap_or(FINISH_TIMEOUT_SECONDS);
-                import::finish(&cluster, Duration::from_secs(limit), &progress).await
-            }
+    let result = match &source {
+        Some(Source::File(path)) => {
+            let work = import::import_file(&cluster, path, &options, &progress);
+            block_on(with_progress(&progress, Box::pin(work)))?
         }
+        Some(Source::Server(url)) => {
+            let work = import::import_server(&cluster, url, &options, &progress);
+            block_on(with_progress(&progress, Box::pin(work)))?
+        }
+        None => block_on(finish(args, &cluster, &progress))?,
     };
-    let result = block_on(with_progress(&progress, Box::pin(work)))?;
     let elapsed = started.elapsed();
-    let document = Timed { result, seconds: elapsed.as_secs_f64() };
+    let document = Timed { result: &result, seconds: elapsed.as_secs_f64() };
     Terminal::print_document(args.json, &document, |_| describe(args, &result, elapsed));
-    if result.recopied > 0 && !args.follow && !args.finish {
-        Terminal::new().eprintln(&format!(
-            "warning: {} changed or expired during the copy; if clients were writing, the cluster \
-             may lack some of their writes, so run FLUSHALL on it and import with --follow",
-            plural(result.recopied, "key")
-        ));
+    warn_of_evictions(result.evicted);
+    if let Some(difference) = &result.difference {
+        warn(&format!("the cluster is not an exact copy of the source: {difference}"));
+    } else if result.source_had_writes {
+        warn(
+            "the source had writes during the import; the comparison found none in the imported \
+             databases, but it can miss some; to import a server that is in use, pass --follow",
+        );
+    }
+    if result.already_finished && args.finish {
+        warn("writes that the source has had since that cut-over are not in the cluster");
     }
     Ok(())
+}
+
+async fn finish(
+    args: &ImportArgs,
+    cluster: &Cluster,
+    progress: &Progress,
+) -> Result<Summary, Failure> {
+    let limit = Duration::from_secs(args.timeout_seconds.unwrap_or(FINISH_TIMEOUT_SECONDS));
+    let mut finish = Finish::new(cluster, limit, args.allow_differences);
+    loop {
+        let summary = with_progress(progress, Box::pin(finish.prepare(progress))).await?;
+        // The signal handlers stay installed, so Ctrl-C cannot hide the outcome of this step.
+        if finish.commit().await? {
+            return Ok(summary);
+        }
+    }
+}
+
+fn warn(message: &str) {
+    Terminal::new().eprintln(&format!("warning: {message}"));
+}
+
+fn warn_of_evictions(n_keys: u64) {
+    if n_keys > 0 {
+        let keys = plural(n_keys, "key");
+        warn(&format!("the source evicted {keys} meanwhile; raise its maxmemory to keep its keys"));
+    }
 }
 
 fn parse_source<'a>(source: &'a Path, args: &ImportArgs) -> Result<Source<'a>, Failure> {
@@ -144,6 +184,9 @@ fn parse_source<'a>(source: &'a Path, args: &ImportArgs) -> Result<Source<'a>, F
         None if args.follow || args.source_password_file.is_some() => Err(Failure::usage(
             "--follow and --source-password-file need a server, such as redis://HOST:PORT",
         )),
+        None if args.overwrite => {
+            Err(Failure::usage("--overwrite needs a server; a file never replaces a key"))
+        }
         None if source == Path::new("-") => Err(Failure::usage(
             "standard input cannot be imported, because the data is read twice; save it to a file",
         )),
@@ -162,6 +205,9 @@ fn options(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Options, Fa
         tls: source_tls(args, source)?,
         skip_file: args.skip_unsupported.clone(),
         follow: args.follow,
+        databases: args.databases.map()?,
+        overwrite: args.overwrite,
+        allow_differences: args.allow_differences,
         ..Options::default()
     };
     if let Some(bytes) = args.max_value_bytes {
@@ -193,6 +239,7 @@ fn source_tls(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Vec<Clie
 }
 
 fn report_check(args: &ImportArgs, checked: Checked, elapsed: Duration) -> Result<(), Failure> {
+    warn_of_evictions(checked.evicted);
     let (unsupported, listed) = (checked.unsupported, checked.listed.len() as u64);
     let document = Timed { result: checked, seconds: elapsed.as_secs_f64() };
     Terminal::print_document(args.json, &document, |Timed { result, .. }| match unsupported {
@@ -224,6 +271,12 @@ fn describe(args: &ImportArgs, summary: &Summary, elapsed: Duration) -> String {
     } else {
         format!("import finished in {time}; the source has {keys}\n")
     };
+    if let Some(n_keys) = summary.cluster_keys {
+        text += &format!("the cluster has {} in the imported databases\n", plural(n_keys, "key"));
+    }
+    if summary.deleted > 0 {
+        text += &format!("deleted {} that the source lacks\n", plural(summary.deleted, "key"));
+    }
     if summary.expired > 0 {
         text += &format!("{} had expired\n", plural(summary.expired, "key"));
     }
@@ -243,9 +296,10 @@ impl From<Error> for Failure {
         match error {
             Error::Target(error) => error.into(),
             Error::File { .. } | Error::SkipFile { .. } => Self::storage(error.into()),
-            Error::SourceUnavailable { .. } | Error::SourceTls { .. } | Error::NoImporter(_) => {
-                Self::unavailable(error)
-            }
+            Error::SourceUnavailable { .. }
+            | Error::SourceTls { .. }
+            | Error::NoImporter(_)
+            | Error::FinishUnknown(_) => Self::unavailable(error),
             _ => Self::other(error),
         }
     }

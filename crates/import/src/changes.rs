@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 
+use bulk::DatabaseMap;
 use bytes::Bytes;
 
 use crate::keyspec::Effect;
 
 /// Above this size, the set is dropped in favour of a rescan.
 const MAX_DIRTY_BYTES: usize = 64 << 20;
+/// Up to this size, changed keys wait until the scans are done.
+const MAX_DEFERRED_BYTES: usize = MAX_DIRTY_BYTES / 4;
 /// The memory that a key takes in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 160;
 
@@ -21,6 +24,8 @@ pub(crate) type Rescans = BTreeSet<Option<u32>>;
 /// A key is queued once however often it changes, and keys are taken oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
+    /// Changes to other databases are ignored.
+    databases: DatabaseMap,
     queue: VecDeque<DirtyKey>,
     queued: HashSet<DirtyKey>,
     bytes: usize,
@@ -30,9 +35,18 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
+    pub(crate) fn new(databases: DatabaseMap) -> Self {
+        Self { databases, ..Self::default() }
+    }
+
     /// Records an effect of a stream, and updates the stream's `selected` database.
     pub(crate) fn record(&mut self, effect: Effect, selected: &mut Option<u32>) {
+        let is_ignored = |database: Option<u32>| {
+            database.or(*selected).is_some_and(|it| self.databases.target(it).is_none())
+        };
         match effect {
+            Effect::Deleted(_) if is_ignored(None) => {}
+            Effect::Changed(database, _) | Effect::Database(database) if is_ignored(database) => {}
             Effect::Select(database) => *selected = Some(database),
             Effect::Deleted(key) => self.push((*selected, key)),
             Effect::Changed(database, key) => {
@@ -54,14 +68,30 @@ impl Changes {
         std::mem::take(&mut self.rescans)
     }
 
-    /// Removes up to `count` keys. They must be read afterwards, so that no change is missed.
-    pub(crate) fn take_keys(&mut self, count: usize) -> Vec<DirtyKey> {
-        let keys: Vec<DirtyKey> = self.queue.drain(..count.min(self.queue.len())).collect();
+    /// Removes those of the oldest `count` keys that are due, and moves the others to the back. The
+    /// keys must be read afterwards, so that no change is missed.
+    pub(crate) fn take_keys(
+        &mut self,
+        count: usize,
+        is_due: impl Fn(&Bytes) -> bool,
+    ) -> Vec<DirtyKey> {
+        let oldest = self.queue.drain(..count.min(self.queue.len()));
+        let (keys, later): (Vec<_>, Vec<_>) = oldest.partition(|(_, key)| is_due(key));
+        self.queue.extend(later);
         for key in &keys {
             self.queued.remove(key);
             self.bytes -= size_of_key(key);
         }
         keys
+    }
+
+    pub(crate) fn contains(&self, database: u32, key: &Bytes) -> bool {
+        [Some(database), None].into_iter().any(|it| self.queued.contains(&(it, key.clone())))
+    }
+
+    /// Whether the keys can wait without a risk of an overflow.
+    pub(crate) const fn can_wait(&self) -> bool {
+        self.bytes <= MAX_DEFERRED_BYTES
     }
 
     pub(crate) fn n_keys(&self) -> usize {
@@ -74,7 +104,7 @@ impl Changes {
             self.queue.push_back(key);
         }
         if self.bytes > MAX_DIRTY_BYTES {
-            *self = Self { n_writes: self.n_writes, ..Self::default() };
+            *self = Self { n_writes: self.n_writes, ..Self::new(self.databases.clone()) };
             self.rescan(None);
         }
     }
@@ -98,9 +128,9 @@ mod tests {
         let mut changes = Changes::default();
         let changed = |key: &'static str| Effect::Changed(None, key.into());
         record(&mut changes, ["a", "b", "a"].map(changed));
-        assert_eq!(changes.take_keys(1), [(None, "a".into())]);
+        assert_eq!(changes.take_keys(1, |_| true), [(None, "a".into())]);
         record(&mut changes, ["b", "a"].map(changed));
-        assert_eq!(changes.take_keys(9), [(None, "b".into()), (None, "a".into())]);
+        assert_eq!(changes.take_keys(9, |_| true), [(None, "b".into()), (None, "a".into())]);
         assert_eq!((changes.bytes, changes.n_writes), (0, 5));
     }
 
@@ -108,7 +138,10 @@ mod tests {
     fn effects_apply_to_the_selected_database_and_deletions_are_not_writes() {
         let mut changes = Changes::default();
         record(&mut changes, [Effect::Select(3), Effect::Deleted("a".into())]);
-        assert_eq!((changes.take_keys(9), changes.n_writes), (vec![(Some(3), "a".into())], 0));
+        assert_eq!(
+            (changes.take_keys(9, |_| true), changes.n_writes),
+            (vec![(Some(3), "a".into())], 0)
+        );
         record(&mut changes, [Effect::Database(None), Effect::Select(3), Effect::Database(None)]);
         assert_eq!(changes.take_rescans(), Rescans::from([None, Some(3)]));
     }
@@ -117,9 +150,35 @@ mod tests {
     fn an_overflow_turns_into_a_rescan() {
         let mut changes = Changes::default();
         let key = Bytes::from(vec![0; MAX_DIRTY_BYTES / 2]);
+        assert!(changes.can_wait());
         record(&mut changes, [Effect::Changed(Some(0), key.clone())]);
+        assert!(!changes.can_wait());
         assert_eq!((changes.n_keys(), changes.take_rescans()), (1, Rescans::new()));
         record(&mut changes, [Effect::Changed(Some(1), key)]);
         assert_eq!((changes.n_keys(), changes.take_rescans()), (0, Rescans::from([None])));
+    }
+
+    #[test]
+    fn a_key_that_is_not_due_holds_up_no_other() {
+        let mut changes = Changes::default();
+        record(&mut changes, ["a", "b"].map(|key| Effect::Changed(None, key.into())));
+        assert!(changes.take_keys(1, |key| key != "a").is_empty());
+        assert_eq!(changes.take_keys(1, |key| key != "a"), [(None, "b".into())]);
+        assert!(changes.contains(3, &"a".into()));
+    }
+
+    #[test]
+    fn changes_to_databases_that_are_not_selected_are_ignored() {
+        let mut changes = Changes::new(DatabaseMap::new(["1:0".parse().unwrap()]).unwrap());
+        let effects = [
+            Effect::Select(0),
+            Effect::Deleted("a".into()),
+            Effect::Changed(None, "a".into()),
+            Effect::Changed(Some(1), "moved".into()),
+            Effect::Database(None),
+        ];
+        record(&mut changes, effects);
+        assert_eq!(changes.take_keys(9, |_| true), [(Some(1), "moved".into())]);
+        assert_eq!(changes.n_writes, 1);
     }
 }

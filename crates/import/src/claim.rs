@@ -12,8 +12,11 @@ use shell::clock::since_boot;
 use shell::rng::{OsRng, Rng};
 use tokio::time::{sleep, timeout};
 
+use crate::admission::{Admission, Kind, Target};
 use crate::error::Error;
 use crate::heartbeat::{self, Heartbeat, Liveness, Observer, POLL_INTERVAL};
+use crate::options::Options;
+use crate::stream::Positions;
 use crate::summary::Summary;
 
 const BEAT_INTERVAL: Duration = Duration::from_millis(250);
@@ -21,30 +24,8 @@ const BEAT_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_BEAT_AGE: Duration = Duration::from_secs(1);
 /// How long an exiting importer tries to say so. Otherwise its successor waits for its silence.
 const MAX_EXIT_WAIT: Duration = Duration::from_secs(5);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Admission {
-    Start,
-    Resume,
-    AlreadyFinished,
-}
-
-/// Decides whether `source` may be imported. A live import deletes the keys that its source lacks,
-/// so the cluster must have no others than those of an unfinished import of that source.
-fn admit(marker: Option<&Marker>, is_empty: bool, source: &str) -> Result<Admission, Error> {
-    let is_finished = marker.is_none_or(|marker| marker.state == MarkerState::Finished);
-    match marker.map(|marker| (marker.operation, &marker.source)) {
-        Some((Operation::Import, other)) if other == source => {
-            Ok(if is_finished { Admission::AlreadyFinished } else { Admission::Resume })
-        }
-        Some((Operation::Restore, backup)) if !is_finished => {
-            Err(Error::Unfinished(format!("restore of backup {backup}")))
-        }
-        _ if is_empty => Ok(Admission::Start),
-        Some((_, other)) if !is_finished => Err(Error::Unfinished(format!("import of {other}"))),
-        _ => Err(Error::NotEmpty),
-    }
-}
+/// An offer to cut over lapses after this many reads of the marker.
+const MAX_OFFER_POLLS: u32 = 50;
 
 pub(crate) struct Claim<'a> {
     pub(crate) cluster: &'a Cluster,
@@ -63,33 +44,44 @@ impl<'a> Claim<'a> {
     pub(crate) async fn acquire(
         cluster: &'a Cluster,
         source: &str,
-        is_following: bool,
+        kind: Kind,
+        options: &Options,
         progress: &'a Progress,
     ) -> Result<Option<Self>, Error> {
         progress.set_phase("checking the cluster", None);
+        let source = format!("{source} {}", options.databases).trim_end().to_owned();
         let (importer, mut observer) = (OsRng.next_u64(), Observer::default());
         loop {
             let stored = heartbeat::read(cluster).await?;
             let previous = stored.as_ref().map(|stored| &stored.heartbeat);
             let is_own = previous.is_some_and(|previous| previous.importer == importer);
+            // After a cut-over, `--finish` returns a moment before the importer exits.
+            let is_ending = previous.is_some_and(|previous| previous.is_offering);
             match observer.observe(stored.as_ref()) {
-                Liveness::Alive if !is_own => return Err(Error::AnotherImporter),
-                Liveness::Unknown if !is_own => {
+                Liveness::Alive if !is_own && !is_ending => return Err(Error::AnotherImporter),
+                Liveness::Alive | Liveness::Unknown if !is_own => {
                     progress.set_note("waiting for an earlier importer to time out".to_owned());
                     sleep(POLL_INTERVAL).await;
                     continue;
                 }
                 _ => {}
             }
-            let found = cluster.marker().await?;
-            let databases = match admit(found.as_ref(), cluster.is_empty().await?, source)? {
-                Admission::AlreadyFinished => return Ok(None),
-                Admission::Start => BTreeSet::new(),
-                Admission::Resume => previous.map(|it| it.databases.clone()).unwrap_or_default(),
+            let Heartbeat { databases, checkpoint, .. } = previous.cloned().unwrap_or_default();
+            let imported = databases.iter().filter_map(|it| u8::try_from(*it).ok()).collect();
+            let target = Target {
+                marker: cluster.marker().await?,
+                is_empty: cluster.are_empty(options.databases.targets()).await?,
+                has_imported_keys: !cluster.are_empty(imported).await?,
             };
-            let own = Heartbeat { importer, is_following, databases, ..Heartbeat::default() };
+            let own = Heartbeat { importer, is_following: options.follow, ..Heartbeat::default() };
+            let own = match target.admit(&source, kind)? {
+                Admission::AlreadyFinished => return Ok(None),
+                Admission::Start => Heartbeat { is_starting: true, ..own },
+                Admission::Resume => Heartbeat { databases, checkpoint, ..own },
+            };
             if heartbeat::swap(cluster, stored.as_ref(), &own).await? {
-                let (source, heartbeat) = (source.to_owned(), Mutex::new(own));
+                let found = target.marker;
+                let heartbeat = Mutex::new(own);
                 let last_beat = Mutex::default();
                 return Ok(Some(Self { cluster, progress, source, found, heartbeat, last_beat }));
             }
@@ -131,7 +123,7 @@ impl<'a> Claim<'a> {
         if !is_set && self.state().await? == MarkerState::Finished {
             return Err(Error::Superseded);
         }
-        Ok(())
+        self.update(|heartbeat| heartbeat.is_starting = false).await
     }
 
     pub(crate) async fn state(&self) -> Result<MarkerState, Error> {
@@ -141,15 +133,48 @@ impl<'a> Claim<'a> {
     }
 
     /// Changes the marker's state. Returns whether it is now `to`.
-    pub(crate) async fn change(&self, from: MarkerState, to: MarkerState) -> Result<bool, Error> {
+    async fn change(&self, from: MarkerState, to: MarkerState) -> Result<bool, Error> {
         Ok(self.cluster.set_marker(Some(&self.marker(from)), &self.marker(to)).await?)
     }
 
-    /// Marks the import as finished if its state is `from`. Returns whether it has finished.
-    pub(crate) async fn finish(&self, from: MarkerState, summary: Summary) -> Result<bool, Error> {
-        self.heartbeat.lock().summary = summary;
-        self.beat().await?;
-        self.change(from, MarkerState::Finished).await
+    /// Marks an import that does not follow its source as finished.
+    pub(crate) async fn finish(&self, summary: &Summary) -> Result<(), Error> {
+        self.update(|heartbeat| heartbeat.summary = summary.clone()).await?;
+        let is_finished = self.change(MarkerState::Running, MarkerState::Finished).await?;
+        is_finished.then_some(()).ok_or(Error::Superseded)
+    }
+
+    /// Announces an attempt to cut over. This must precede the reading of the source's offsets.
+    pub(crate) async fn start_attempt(&self) -> Result<(), Error> {
+        self.update(|heartbeat| heartbeat.attempt = OsRng.next_u64()).await
+    }
+
+    /// Lets `--finish` end the import for a short time, and only while the source `is_quiet`.
+    /// Returns whether it has done so.
+    pub(crate) async fn offer(
+        &self,
+        summary: &Summary,
+        is_quiet: impl Fn() -> bool,
+    ) -> Result<bool, Error> {
+        self.heartbeat.lock().summary = summary.clone();
+        let is_offering = is_quiet();
+        self.update(|heartbeat| heartbeat.is_offering = is_offering).await?;
+        for _ in 0..MAX_OFFER_POLLS {
+            match self.state().await? {
+                MarkerState::Finished => return Ok(true),
+                MarkerState::FinishRequested if is_quiet() => sleep(POLL_INTERVAL).await,
+                _ => break,
+            }
+        }
+        // In this order, a `--finish` that renews its request cannot take up the old offer.
+        self.update(|heartbeat| heartbeat.is_offering = false).await?;
+        self.decline().await?;
+        Ok(self.state().await? == MarkerState::Finished)
+    }
+
+    /// Withdraws the request for a cut-over, if there is one.
+    pub(crate) async fn decline(&self) -> Result<(), Error> {
+        self.change(MarkerState::FinishRequested, MarkerState::Running).await.map(drop)
     }
 
     pub(crate) async fn write(&self, writes: &[Write]) -> Result<Written, Error> {
@@ -159,15 +184,31 @@ impl<'a> Claim<'a> {
         Ok(self.cluster.write(writes).await?)
     }
 
-    /// The databases in which this import may have written keys.
+    /// The cluster's databases in which this import may have written keys.
     pub(crate) fn databases(&self) -> BTreeSet<u32> {
         self.heartbeat.lock().databases.clone()
     }
 
-    /// Records a database before keys are written to it, so that a successor scans it.
-    pub(crate) async fn add_database(&self, database: u32) -> Result<(), Error> {
-        let is_new = self.heartbeat.lock().databases.insert(database);
-        if is_new { self.beat().await } else { Ok(()) }
+    /// Records databases before keys are written to them, so that a successor scans them.
+    pub(crate) async fn add_databases(
+        &self,
+        databases: impl IntoIterator<Item = u32>,
+    ) -> Result<(), Error> {
+        self.update(|heartbeat| heartbeat.databases.extend(databases)).await
+    }
+
+    pub(crate) fn checkpoint(&self) -> Positions {
+        self.heartbeat.lock().checkpoint.clone()
+    }
+
+    /// Sets the positions from which a successor learns which keys have changed at the source.
+    pub(crate) fn set_checkpoint(&self, positions: Positions) {
+        self.heartbeat.lock().checkpoint = positions;
+    }
+
+    async fn update(&self, change: impl FnOnce(&mut Heartbeat)) -> Result<(), Error> {
+        change(&mut self.heartbeat.lock());
+        self.beat().await
     }
 
     async fn beat(&self) -> Result<(), Error> {
@@ -184,36 +225,5 @@ impl<'a> Claim<'a> {
 
     fn marker(&self, state: MarkerState) -> Marker {
         Marker { operation: Operation::Import, source: self.source.clone(), state }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use MarkerState::{FinishRequested, Finished, Running};
-    use Operation::{Import, Restore};
-
-    use super::*;
-
-    #[test]
-    fn only_an_empty_cluster_or_an_unfinished_import_of_the_same_source_is_admitted() {
-        for (marker, is_empty, expected) in [
-            (None, true, "Ok(Start)"),
-            (None, false, "Err(NotEmpty)"),
-            (Some((Import, "own", Running)), false, "Ok(Resume)"),
-            (Some((Import, "own", FinishRequested)), false, "Ok(Resume)"),
-            (Some((Import, "own", Finished)), true, "Ok(AlreadyFinished)"),
-            (Some((Import, "other", Running)), true, "Ok(Start)"),
-            (Some((Import, "other", Running)), false, "Err(Unfinished(\"import of other\"))"),
-            (Some((Import, "other", Finished)), false, "Err(NotEmpty)"),
-            (Some((Restore, "own", Running)), true, "Err(Unfinished(\"restore of backup own\"))"),
-            (Some((Restore, "own", Finished)), false, "Err(NotEmpty)"),
-        ] {
-            let marker = marker.map(|(operation, source, state)| Marker {
-                operation,
-                source: source.into(),
-                state,
-            });
-            assert_eq!(format!("{:?}", admit(marker.as_ref(), is_empty, "own")), expected);
-        }
     }
 }

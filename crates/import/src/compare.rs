@@ -1,15 +1,55 @@
-//! Shell. Reads the cluster's side of a comparison with the source.
+//! Shell. Reads the cluster's side of a comparison with a server.
 
-use bulk::{Cluster, Write};
+use std::time::Duration;
+
+use bulk::Cluster;
 use bytes::Bytes;
-use rdb::{Entry, Limits, StreamItem, Value};
+use rdb::{Limits, StreamItem, Value};
 use resp::{Command, Value as Reply};
+use tokio::time::timeout;
 
 use crate::error::Error;
-use crate::source::BATCH_KEYS;
+use crate::read::{Fetched, Found, length_command};
+use crate::source::{BATCH_KEYS, Source};
+use crate::wire;
 
 /// A TTL is copied as the time that remains, so expiry times differ by the latency of the copy.
 const MAX_EXPIRY_DIFFERENCE_MS: u64 = 2_000;
+/// A key that has no more time left on one side may have expired on the other.
+const EXPIRY_MARGIN_MS: u64 = 10_000;
+/// A longer DBSIZE would run into the timeout of its request.
+const MAX_DBSIZE_TIME: Duration = Duration::from_secs(25);
+
+/// How a key in the cluster differs from the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Difference {
+    /// Only in when it expires, which can happen without a write.
+    Expiry,
+    Missing,
+    Extra,
+    Value,
+}
+
+impl Difference {
+    pub(crate) fn describe(self, database: u32, key: &Bytes) -> String {
+        let what = match self {
+            Self::Expiry => "has another TTL at the source",
+            Self::Missing => "is only at the source",
+            Self::Extra => "is only in the cluster",
+            Self::Value => "has another value at the source",
+        };
+        format!("key {} of database {database} {what}", bulk::escape_key(key))
+    }
+}
+
+/// How long a key exists on one side.
+#[derive(Clone, Copy, Debug)]
+enum Lifetime {
+    Absent,
+    /// Until this time, in Unix milliseconds.
+    Until(u64),
+    Forever,
+}
 
 /// Returns one page of the cluster's keys, and the cursor of the next page if there is one.
 pub(crate) async fn scan(
@@ -28,53 +68,137 @@ pub(crate) async fn scan(
     Err(invalid(&format!("SCAN returned {replies:?}")))
 }
 
-/// Removes the writes that would not change the cluster.
-pub(crate) async fn retain_different(
-    cluster: &Cluster,
-    database: u32,
-    limits: &Limits,
-    writes: &mut Vec<Write>,
-) -> Result<(), Error> {
-    let mut commands = Vec::new();
-    for write in &*writes {
-        if let Write::Replace(Entry { key, .. }) = write {
-            commands.extend([&b"DUMP"[..], b"PEXPIRETIME"].map(|name| Command::new(&[name, key])));
-        }
+/// Counts the keys in one of the cluster's databases. INFO would only estimate them.
+pub(crate) async fn count(cluster: &Cluster, database: u32) -> Result<u64, Error> {
+    let commands = [Command::new(&["DBSIZE"])];
+    if let Ok(replies) = timeout(MAX_DBSIZE_TIME, run(cluster, database, &commands)).await
+        && let [Reply::Integer(n_keys)] = replies?[..]
+    {
+        return Ok(n_keys.unsigned_abs());
     }
-    let replies = run(cluster, database, &commands).await?;
-    let mut replies = replies.chunks(2);
-    writes.retain(|write| match write {
-        Write::Replace(entry) => !replies.next().is_some_and(|it| is_same(entry, it, limits)),
-        _ => true,
-    });
-    Ok(())
+    let mut n_keys = 0;
+    let mut next = Some(Bytes::from("0"));
+    while let Some(cursor) = next {
+        let keys;
+        (keys, next) = scan(cluster, database, &cursor).await?;
+        n_keys += keys.len() as u64;
+    }
+    Ok(n_keys)
 }
 
-/// Compares an entry with the replies to DUMP and PEXPIRETIME.
-fn is_same(entry: &Entry, replies: &[Reply], limits: &Limits) -> bool {
-    let [Reply::Bulk(Some(payload)), Reply::Integer(expiry_ms)] = replies else { return false };
-    let is_same_expiry = match (entry.expiry_ms, u64::try_from(*expiry_ms).ok()) {
-        (Some(a), Some(b)) => a.abs_diff(b) <= MAX_EXPIRY_DIFFERENCE_MS,
-        (a, b) => a == b,
-    };
-    let found = rdb::payload::decode(payload, limits);
-    is_same_expiry && found.is_ok_and(|found| normalized(found) == normalized(entry.value.clone()))
+/// Returns those keys of the source's `database` that differ in the cluster. Of a collection of
+/// several parts, it compares the length and, in a list, the first element. A change at either end
+/// of a queue shows in these.
+pub(crate) async fn differences(
+    cluster: &Cluster,
+    source: &mut Source,
+    database: u32,
+    mut batch: Vec<Fetched>,
+) -> Result<Vec<(Fetched, Difference)>, Error> {
+    let Some(target) = source.settings.target(database) else { return Ok(Vec::new()) };
+    let limits = source.settings.limits;
+    batch.retain(|it| it.key.len() <= limits.key_bytes);
+    let mut commands = Vec::new();
+    for Fetched { key, found, .. } in &batch {
+        if let Found::Value(_) = found {
+            commands.push(Command::new(&[&b"DUMP"[..], key]));
+        }
+        // This comes second, so that it reveals a key that has expired before it was read.
+        commands.push(Command::new(&[&b"PEXPIRETIME"[..], key]));
+    }
+    let mut replies = run(cluster, target, &commands).await?.into_iter();
+    let mut different = Vec::new();
+    for fetched in batch {
+        let mut outline = async |value: &Value| {
+            is_same_outline(cluster, source, database, &fetched.key, value).await
+        };
+        let is_same_value = match &fetched.found {
+            Found::Value(value) => match replies.next() {
+                // DUMP refuses a collection that is larger than the cluster's limit on values.
+                Some(Reply::Error(_)) => outline(value).await?,
+                dump => dump.is_some_and(|dump| is_dump_of(value, &dump, &limits)),
+            },
+            Found::Part(first, _) => outline(&first.entry.value).await?,
+            Found::Missing | Found::Unsupported(_) => false,
+        };
+        let at_source = match fetched.found {
+            Found::Missing | Found::Unsupported(_) => Lifetime::Absent,
+            _ => fetched.expiry_ms.map_or(Lifetime::Forever, Lifetime::Until),
+        };
+        let in_cluster = match replies.next() {
+            Some(Reply::Integer(-2)) => Lifetime::Absent,
+            Some(Reply::Integer(ms)) => {
+                u64::try_from(ms).map_or(Lifetime::Forever, Lifetime::Until)
+            }
+            other => return Err(invalid(&format!("PEXPIRETIME returned {other:?}"))),
+        };
+        let difference = classify(at_source, in_cluster, is_same_value, cluster.now_ms().await?);
+        different.extend(difference.map(|difference| (fetched, difference)));
+    }
+    Ok(different)
 }
 
-/// Sorts what has no order, and clears the times in a stream, which are copied as idle times.
+fn classify(
+    at_source: Lifetime,
+    in_cluster: Lifetime,
+    is_same_value: bool,
+    now_ms: u64,
+) -> Option<Difference> {
+    use Lifetime::{Absent, Forever, Until};
+    let is_soon = |expiry_ms: u64| expiry_ms.saturating_sub(now_ms) <= EXPIRY_MARGIN_MS;
+    match (at_source, in_cluster) {
+        (Absent, Absent) => None,
+        (Forever, Forever) if is_same_value => None,
+        (Until(a), Until(b)) if is_same_value => {
+            (a.abs_diff(b) > MAX_EXPIRY_DIFFERENCE_MS).then_some(Difference::Expiry)
+        }
+        (Until(a), Until(b)) if is_soon(a.max(b)) => Some(Difference::Expiry),
+        (Absent, Until(end)) | (Until(end), Absent) if is_soon(end) => Some(Difference::Expiry),
+        (Absent, _) => Some(Difference::Extra),
+        (_, Absent) => Some(Difference::Missing),
+        _ => Some(Difference::Value),
+    }
+}
+
+/// Compares the length of a large collection, and the head of a list, given the first elements.
+async fn is_same_outline(
+    cluster: &Cluster,
+    source: &mut Source,
+    database: u32,
+    key: &Bytes,
+    start: &Value,
+) -> Result<bool, Error> {
+    let Some(target) = source.settings.target(database) else { return Ok(false) };
+    let length = length_command(key, start);
+    let mut commands = vec![Command::new(&length)];
+    let replies = source.on_keys(database, &[(key, length)]).await?;
+    let [wire::Reply::Integer(length)] = replies[..] else { return Ok(false) };
+    let mut expected = vec![Reply::Integer(length)];
+    if let Value::List(elements) = start {
+        commands.push(Command::new(&[&b"LINDEX"[..], key, b"0"]));
+        expected.push(Reply::Bulk(elements.first().cloned()));
+    }
+    Ok(run(cluster, target, &commands).await? == expected)
+}
+
+fn is_dump_of(value: &Value, dump: &Reply, limits: &Limits) -> bool {
+    let Reply::Bulk(Some(payload)) = dump else { return false };
+    rdb::payload::decode(payload, limits)
+        .is_ok_and(|it| normalized(it) == normalized(value.clone()))
+}
+
+/// Sorts what has no order. Leaves out a stream's consumers and the times and counts of its
+/// deliveries, which Redis changes without telling its replicas.
 fn normalized(mut value: Value) -> Value {
     match &mut value {
-        Value::String(_) | Value::List(_) | Value::SortedSet(_) => {}
+        Value::String(_) | Value::List(_) => {}
         Value::Hash(fields) => fields.sort_unstable(),
         Value::Set(members) => members.sort_unstable(),
+        Value::SortedSet(members) => members.sort_unstable_by(|a, b| a.0.cmp(&b.0)),
         Value::Stream(items) => {
-            for item in &mut *items {
-                if let StreamItem::Pending { delivered_ms: time, .. }
-                | StreamItem::Consumer { seen_ms: time, .. } = item
-                {
-                    *time = 0;
-                }
-            }
+            items.retain(|it| {
+                !matches!(it, StreamItem::Pending { .. } | StreamItem::Consumer { .. })
+            });
             items.sort_unstable();
         }
     }
@@ -92,23 +216,38 @@ fn invalid(cause: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use super::Lifetime::{Absent, Forever, Until};
     use super::*;
 
     #[test]
-    fn field_order_and_latency_are_not_differences() {
+    fn the_order_of_fields_is_not_a_difference() {
         let hash = |names: [&'static str; 2]| {
             Value::Hash(names.map(|name| (Bytes::from(name), Bytes::from("v"))).into())
         };
-        let entry =
-            Entry { database: 0, key: "k".into(), expiry_ms: Some(9), value: hash(["a", "b"]) };
-        let matches = |value: Value, expiry_ms: i64| {
-            let dump = Reply::Bulk(rdb::payload::encode(&value).ok());
-            is_same(&entry, &[dump, Reply::Integer(expiry_ms)], &Limits::default())
-        };
-        let latest = 9 + MAX_EXPIRY_DIFFERENCE_MS as i64;
-        assert!(matches(hash(["b", "a"]), latest));
-        assert!(!matches(hash(["a", "b"]), latest + 1));
-        assert!(!matches(hash(["a", "b"]), -1));
-        assert!(!matches(hash(["a", "c"]), 9));
+        let dump = Reply::Bulk(rdb::payload::encode(&hash(["a", "b"])).ok());
+        assert!(is_dump_of(&hash(["b", "a"]), &dump, &Limits::default()));
+        assert!(!is_dump_of(&hash(["a", "c"]), &dump, &Limits::default()));
+    }
+
+    #[test]
+    fn latency_and_expiry_are_told_apart_from_writes() {
+        let soon = Until(EXPIRY_MARGIN_MS);
+        let later = Until(EXPIRY_MARGIN_MS + 1);
+        for (at_source, in_cluster, is_same_value, expected) in [
+            (Absent, Absent, false, None),
+            (Forever, Forever, true, None),
+            (Until(0), Until(MAX_EXPIRY_DIFFERENCE_MS), true, None),
+            (Until(0), Until(MAX_EXPIRY_DIFFERENCE_MS + 1), true, Some(Difference::Expiry)),
+            (Absent, soon, false, Some(Difference::Expiry)),
+            (soon, Absent, false, Some(Difference::Expiry)),
+            (Absent, later, false, Some(Difference::Extra)),
+            (later, Absent, false, Some(Difference::Missing)),
+            (soon, later, false, Some(Difference::Value)),
+            (soon, Forever, true, Some(Difference::Value)),
+            (Forever, Forever, false, Some(Difference::Value)),
+        ] {
+            let found = classify(at_source, in_cluster, is_same_value, 0);
+            assert_eq!(found, expected, "{at_source:?} and {in_cluster:?}");
+        }
     }
 }

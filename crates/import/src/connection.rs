@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::error::Error;
 use crate::status::{Info, unsuitable};
+use crate::summary::has_database;
 use crate::wire::{Reader, Reply, is_malformed};
 
 const MAX_CONNECT_WAIT: Duration = Duration::from_secs(5);
@@ -34,6 +35,14 @@ pub(crate) struct Settings {
     pub(crate) password: Option<Secret>,
     pub(crate) tls: Vec<ClientTls>,
     pub(crate) limits: rdb::Limits,
+    pub(crate) databases: bulk::DatabaseMap,
+}
+
+impl Settings {
+    /// The cluster's database for one of the source's, unless that is not selected or does not fit.
+    pub(crate) fn target(&self, database: u32) -> Option<u32> {
+        self.databases.target(database).filter(|target| has_database(*target))
+    }
 }
 
 /// After an error, a connection must not be used again.
@@ -88,11 +97,12 @@ impl Connection {
     /// Fails while the server is loading, because INFO then omits databases without an error.
     pub(crate) async fn info(&mut self) -> Result<Info, Error> {
         let reply = self.call(command!["INFO"]).await?;
-        let text = reply.text().map(|text| String::from_utf8_lossy(text)).unwrap_or_default();
+        let text = reply.text().ok_or_else(|| Error::unexpected("INFO", &reply))?;
+        let text = String::from_utf8_lossy(text);
         if let Some(what) = unsuitable(&text) {
             return Err(Error::Unsuitable(what));
         }
-        let info = Info::parse(&text).ok_or_else(|| Error::unexpected("INFO", &reply))?;
+        let info = Info::parse(&text).ok_or(Error::UnknownKeyspace)?;
         if info.is_loading {
             let cause = "it is loading its data".to_owned();
             return Err(Error::SourceUnavailable { address: self.address.clone(), cause });

@@ -22,12 +22,12 @@ pub(crate) struct Observation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Follow,
-    /// Withdraw the request, because clients still write. A waiting `--finish` repeats it, and one
-    /// that was interrupted thus cannot end the import in a later lull.
+    /// Withdraw the request, because clients still write. A waiting `--finish` repeats it.
     Decline,
     /// Read the primaries' offsets, and pass them to [`Cutover::set_goal`].
     ReadOffsets,
-    Finish,
+    /// Compare the two sides, and let `--finish` end the import.
+    Offer,
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +50,8 @@ impl Cutover {
         match (&self.goal, &seen.copied) {
             (None, _) => Step::ReadOffsets,
             (Some(goal), Some(copied)) if copied.iter().zip(goal).all(|(it, goal)| it >= goal) => {
-                Step::Finish
+                self.goal = None;
+                Step::Offer
             }
             _ => Step::Follow,
         }
@@ -84,7 +85,8 @@ mod tests {
         cutover.set_goal(vec![5, 7]);
         assert_eq!(cutover.observe(&requested(13, 1, Some([9, 6]))), Step::Follow);
         assert_eq!(cutover.observe(&requested(13, 1, None)), Step::Follow);
-        assert_eq!(cutover.observe(&requested(13, 1, Some([9, 7]))), Step::Finish);
+        assert_eq!(cutover.observe(&requested(13, 1, Some([9, 7]))), Step::Offer);
+        assert_eq!(cutover.observe(&requested(20, 1, Some([9, 7]))), Step::ReadOffsets);
     }
 
     #[test]

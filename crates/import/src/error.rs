@@ -12,24 +12,75 @@ pub enum Error {
     /// The cluster is unavailable, or refused a request.
     #[error(transparent)]
     Target(#[from] bulk::Error),
-    /// The cluster has keys that no import of this source wrote.
+    /// The selected databases have keys that no import of this source wrote.
     #[error(
-        "the cluster is not empty; import into a new cluster, or delete its keys with FLUSHALL (a \
-         cluster takes one file, so import a Redis Cluster from its running servers)"
+        "the cluster is not empty; import into a new cluster, or into empty databases with --db \
+         SOURCE:TARGET (a database takes one file, so import a Redis Cluster from its running \
+         servers)"
     )]
     NotEmpty,
+    /// Clients have written to this database of the cluster before the import has.
+    #[error(
+        "database {0} of the cluster is not empty, and this import did not write its keys; move \
+         them and run this command again, or import into a new cluster"
+    )]
+    DatabaseInUse(u32),
     /// Another import or a restore has claimed the cluster.
     #[error(
-        "the cluster has an unfinished {0}; run that command again, or delete its keys with \
-         FLUSHALL"
+        "the cluster has an unfinished {0}; run that command again first, or import into a new \
+         cluster"
     )]
     Unfinished(String),
     /// The import of this server has finished, so clients may have written to the cluster since.
     #[error(
         "the import of {0} has finished, and another would overwrite newer data; to start over, \
-         delete the cluster's keys with FLUSHALL"
+         use a new cluster, or pass --overwrite once the imported databases are empty"
     )]
     AlreadyFinished(String),
+    /// Resuming would replace or delete a key that a client may have written. Describes that key.
+    #[error(
+        "the cluster is not empty, and {0}, so one side has changed since the last run; nothing \
+         was written; if clients have written to the cluster, import into a new one, and otherwise \
+         pass --overwrite to replace or delete every key that differs"
+    )]
+    WouldOverwrite(String),
+    /// A server that was not followed differs from the cluster, as described.
+    #[error(
+        "the data changed during the import: {0}; stop all writers and run this command again, use \
+         --follow, or accept an inexact copy with --allow-differences"
+    )]
+    ServerDiffers(String),
+    /// A followed server differs from the cluster, as described.
+    #[error(
+        "the import has not finished, and goes on, because {0}; stop the clients that write to the \
+         cluster and restart the importer, or cut over anyway with --allow-differences"
+    )]
+    CutoverDiffers(String),
+    /// A file differs from the cluster, as described.
+    #[error(
+        "the cluster does not match the file: {0}; run this command again to add missing keys, \
+         with --allow-differences to keep what clients have written"
+    )]
+    FileDiffers(String),
+    /// The import of a file has finished, but this database of the cluster has been emptied since.
+    #[error(
+        "this file was imported before, but database {0} now lacks most of its keys; nothing was \
+         written; import them into an empty database with --db, or accept this with \
+         --allow-differences"
+    )]
+    KeysGone(u32),
+    /// The server at this address has lost its data, of which the cluster may have the only copy.
+    #[error(
+        "the source at {0} has restarted without most of its keys; the import has stopped, so that \
+         the cluster keeps its copy; save that with `ringkv export` before you import again"
+    )]
+    SourceLostKeys(String),
+    /// The source's INFO does not show which databases have keys.
+    #[error(
+        "the source's INFO does not list its databases as Redis does, so keys could be missed; \
+         copy its data into a Redis or an RDB file, and import that"
+    )]
+    UnknownKeyspace,
     /// Another importer renews its heartbeat.
     #[error("another importer is running against this cluster; stop it, or let it finish")]
     AnotherImporter,
@@ -132,9 +183,15 @@ pub enum Error {
     /// The cut-over did not happen in time. Holds the importer's last report.
     #[error(
         "the import has not finished, and goes on ({0}); stop all writers, let the importer catch \
-         up, and run this command again"
+         up, and run this command again, with a higher --timeout-seconds for a large cluster"
     )]
     FinishTimeout(String),
+    /// The cluster did not confirm the last step of a cut-over.
+    #[error(
+        "the import may or may not have finished; keep the writers stopped, and run this command \
+         again ({0})"
+    )]
+    FinishUnknown(bulk::Error),
 }
 
 impl Error {

@@ -5,16 +5,18 @@ use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bulk::{Cluster, MarkerState, Progress, Write, Written};
+use bulk::{Cluster, DatabaseMap, Progress, Write, Written};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rdb::{Item, Limits, Part, Reader};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::admission::Kind;
 use crate::claim::Claim;
+use crate::contents::{Comparison, Contents};
 use crate::error::Error;
 use crate::options::Options;
-use crate::summary::{Checked, NO_SUCH_DATABASE, Summary, Unsupported, has_database};
+use crate::summary::{Checked, NO_SUCH_DATABASE, Summary, Unsupported, has_database, is_key};
 use crate::unsupported::SkipList;
 
 const MAX_BATCH_KEYS: usize = 4_096;
@@ -38,7 +40,8 @@ pub async fn check_file(
     pass.list.into_checked(pass.keys)
 }
 
-/// Imports an RDB file. It never overwrites a key, so an interrupted import can be repeated.
+/// Imports an RDB file, and compares the cluster with it. It never overwrites a key, so an
+/// interrupted import can be repeated.
 ///
 /// # Errors
 /// Nothing has been written if the file is invalid, has something that does not fit, or the cluster
@@ -49,18 +52,23 @@ pub async fn import_file(
     options: &Options,
     progress: &Progress,
 ) -> Result<Summary, Error> {
-    let input = Input::open(path, options, progress)?;
-    // A wrong URL or password should show before a long first pass.
-    cluster.marker().await?;
+    let mut input = Input::open(path, options, progress)?;
+    input.start_ms = cluster.now_ms().await?;
     let list = if options.skip_file.is_some() { SkipList::default() } else { SkipList::strict() };
-    let Pass { identity, keys, list } = input.pass("checking", list, None).await?;
+    let Pass { identity, keys, list, contents } = input.pass("checking", list, None).await?;
     let summary = Summary { keys, skipped: list.count, ..Summary::default() };
-    let Some(claim) = Claim::acquire(cluster, &identity, false, progress).await? else {
-        return Ok(Summary { already_finished: true, ..summary });
+    let Some(claim) = Claim::acquire(cluster, &identity, Kind::File, options, progress).await?
+    else {
+        let comparison = contents.compare(cluster, progress).await?;
+        return match comparison.emptied {
+            Some(database) if !options.allow_differences => Err(Error::KeysGone(database)),
+            _ => Ok(Summary { already_finished: true, ..compared(&summary, &comparison) }),
+        };
     };
     let work = async {
         let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
         claim.start().await?;
+        claim.add_databases(contents.databases()).await?;
         let (sender, mut receiver) = mpsc::channel(1);
         let read = input.pass("importing", list.unwrap_or_else(SkipList::strict), Some(sender));
         let (claim, mut latest) = (&claim, None);
@@ -76,13 +84,24 @@ pub async fn import_file(
             });
         let (Written { written, skipped_existing, expired }, pass) = tokio::try_join!(write, read)?;
         if pass.identity != identity {
-            return Err(file_error(path, "it changed during the import; run FLUSHALL and retry"));
+            let cause = "it changed during the import; import a copy of it into a new cluster";
+            return Err(file_error(path, cause));
         }
+        let summary = compared(&summary, &contents.compare(cluster, progress).await?);
         let summary = Summary { written, existing: skipped_existing, expired, ..summary };
-        let is_finished = claim.finish(MarkerState::Running, summary).await?;
-        is_finished.then_some(summary).ok_or(Error::Superseded)
+        if let Some(mismatch) = summary.mismatch().filter(|_| !options.allow_differences) {
+            return Err(Error::FileDiffers(mismatch));
+        }
+        claim.finish(&summary).await?;
+        Ok(summary)
     };
     claim.hold(Box::pin(work)).await
+}
+
+fn compared(summary: &Summary, comparison: &Comparison) -> Summary {
+    let difference =
+        comparison.different.map(|it| format!("database {it} has other keys or values"));
+    Summary { cluster_keys: Some(comparison.n_keys), difference, ..*summary }
 }
 
 /// Writes a batch, and then drops `_done`. If it continues a collection, it first waits for the
@@ -107,6 +126,9 @@ struct Input {
     file: Arc<File>,
     length: u64,
     limits: Limits,
+    databases: DatabaseMap,
+    /// The cluster's time when the import started, in Unix milliseconds.
+    start_ms: u64,
     progress: Progress,
 }
 
@@ -115,6 +137,7 @@ struct Pass {
     identity: String,
     keys: u64,
     list: SkipList,
+    contents: Contents,
 }
 
 impl Input {
@@ -135,6 +158,8 @@ impl Input {
             file: Arc::new(File::open(path).map_err(failed)?),
             length: metadata.len(),
             limits: options.limits,
+            databases: options.databases.clone(),
+            start_ms: 0,
             progress: progress.clone(),
         })
     }
@@ -162,6 +187,7 @@ impl Input {
         let mut metered = Metered { input: self, crc: crc32fast::Hasher::new() };
         let mut reader = Reader::new(&mut metered, self.limits);
         let (mut batch, mut batch_bytes, mut position, mut keys) = (Vec::new(), 0, 0, 0);
+        let mut contents = Contents::new(self.start_ms);
         let nonce = OsRng.next_u64();
         let send = |batch: Vec<Write>| {
             let is_whole =
@@ -173,15 +199,19 @@ impl Input {
         while let Some(item) = reader.next() {
             batch_bytes += reader.position() - position;
             position = reader.position();
-            match item.map_err(|error| file_error(&self.path, error))? {
+            let item = item.map_err(|error| file_error(&self.path, error))?;
+            let Some(item) = self.select(item) else { continue };
+            match item {
                 Item::Entry(entry) if has_database(entry.database) => {
                     keys += 1;
                     batch_bytes += entry.value.n_bytes() as u64;
+                    contents.add(&entry);
                     batch.push(Write::Insert(entry));
                 }
                 Item::Part(part) if has_database(part.entry.database) => {
                     keys += u64::from(part.is_last);
                     batch_bytes += part.entry.value.n_bytes() as u64;
+                    contents.add_part(&part);
                     batch.push(Write::Part { part, nonce, replaces: false });
                 }
                 Item::Part(Part { is_last: false, .. }) => {}
@@ -207,7 +237,22 @@ impl Input {
         drop(reader);
         io::copy(&mut metered, &mut io::sink()).map_err(failed)?;
         let (length, crc) = (self.length, metered.crc.finalize());
-        Ok(Pass { identity: format!("a file of {length} bytes with CRC-32 {crc:08x}"), keys, list })
+        let identity = format!("a file of {length} bytes with CRC-32 {crc:08x}");
+        Ok(Pass { identity, keys, list, contents })
+    }
+
+    /// Drops a key of a database that is not selected, and renumbers one that is to be written.
+    fn select(&self, mut item: Item) -> Option<Item> {
+        match &mut item {
+            Item::Entry(entry) | Item::Part(Part { entry, .. }) => {
+                entry.database = self.databases.target(entry.database)?;
+            }
+            Item::Skipped(skipped) if is_key(&skipped.reason) => {
+                self.databases.target(skipped.database)?;
+            }
+            Item::Skipped(_) | Item::Script(_) => {}
+        }
+        Some(item)
     }
 }
 

@@ -1,4 +1,7 @@
 //! Shell. The requesting side of a cut-over.
+//!
+//! A request ends nothing. The importer answers it with an offer, and only the requester then marks
+//! the import as finished. So if the requester is killed or cut off, the import goes on.
 
 use std::time::Duration;
 
@@ -6,54 +9,109 @@ use bulk::{Cluster, Marker, MarkerState, Operation, Progress};
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
-use crate::heartbeat::{self, Liveness, Observer, POLL_INTERVAL};
+use crate::heartbeat::{self, Heartbeat, Liveness, Observer, POLL_INTERVAL};
 use crate::summary::Summary;
 
-/// Asks the importer that follows a source to finish, and waits until it has.
-///
-/// # Errors
-/// No importer follows a source, or it has not finished within `limit`. The request is then
-/// withdrawn, so that the import does not end later, when nobody expects it.
-pub async fn finish(
-    cluster: &Cluster,
+/// A cut-over. Call [`Self::prepare`] and then [`Self::commit`], until that returns `true`.
+#[derive(Debug)]
+pub struct Finish<'a> {
+    cluster: &'a Cluster,
+    started: Instant,
     limit: Duration,
-    progress: &Progress,
-) -> Result<Summary, Error> {
-    progress.set_phase("waiting for the importer", None);
-    let (started, mut observer, mut is_first) = (Instant::now(), Observer::default(), true);
-    loop {
-        // In this order, an importer that finishes and exits in between is not taken for dead.
-        let stored = heartbeat::read(cluster).await?;
-        let marker = cluster.marker().await?.filter(|it| it.operation == Operation::Import);
-        let state = marker.as_ref().map(|marker| marker.state);
-        if state == Some(MarkerState::Finished) {
-            let last = heartbeat::read(cluster).await?.map(|stored| stored.heartbeat);
-            // An import that did not follow its source says nothing about later writes.
-            let last = last.filter(|last| last.is_following).ok_or(Error::NoImporter(None))?;
-            return Ok(Summary { already_finished: is_first, ..last.summary });
+    allow_differences: bool,
+    /// The importer's attempt when this cut-over began. It may predate the writers' last writes.
+    earlier_attempt: Option<u64>,
+    /// The import's marker, as it was read last.
+    marker: Option<Marker>,
+}
+
+impl<'a> Finish<'a> {
+    /// Starts a cut-over that fails after `limit`.
+    pub fn new(cluster: &'a Cluster, limit: Duration, allow_differences: bool) -> Self {
+        Self {
+            cluster,
+            started: Instant::now(),
+            limit,
+            allow_differences,
+            earlier_attempt: None,
+            marker: None,
         }
-        is_first = false;
-        let liveness = observer.observe(stored.as_ref());
-        let is_following = stored.as_ref().is_some_and(|stored| stored.heartbeat.is_following);
-        let note = stored.map(|stored| stored.heartbeat.note);
-        progress.set_note(note.clone().unwrap_or_default());
-        let failure = if liveness == Liveness::Gone || !is_following {
-            Some(Error::NoImporter(note))
-        } else {
-            (started.elapsed() >= limit).then(|| Error::FinishTimeout(note.unwrap_or_default()))
-        };
-        let change = async |state| match &marker {
-            Some(old) => cluster.set_marker(Some(old), &Marker { state, ..old.clone() }).await,
-            None => Ok(true),
-        };
-        match failure {
-            // The withdrawal fails if the importer has finished after all.
-            Some(failure) if change(MarkerState::Running).await? => return Err(failure),
-            None if state == Some(MarkerState::Running) => {
-                change(MarkerState::FinishRequested).await?;
+    }
+
+    /// Waits until the importer has copied everything and has compared the two sides. This can be
+    /// cancelled at any time.
+    ///
+    /// # Errors
+    /// No importer follows a source, it is not ready in time, or the two sides differ.
+    pub async fn prepare(&mut self, progress: &Progress) -> Result<Summary, Error> {
+        progress.set_phase("waiting for the importer", None);
+        let mut observer = Observer::default();
+        loop {
+            // In this order, an importer that finishes and exits in between is not taken for dead.
+            let stored = heartbeat::read(self.cluster).await?.ok_or(Error::NoImporter(None))?;
+            let is_current =
+                |it: &Marker| it.operation == Operation::Import && !stored.heartbeat.is_starting;
+            self.marker = self.cluster.marker().await?.filter(is_current);
+            let state = self.marker.as_ref().map(|marker| marker.state);
+            if state == Some(MarkerState::Finished) {
+                let last = heartbeat::read(self.cluster).await?.map(|stored| stored.heartbeat);
+                // An import that did not follow its source says nothing about later writes.
+                let last = last.filter(|last| last.is_following).ok_or(Error::NoImporter(None))?;
+                return Ok(Summary {
+                    already_finished: self.earlier_attempt.is_none(),
+                    ..last.summary
+                });
             }
-            _ => {}
+            progress.set_note(stored.heartbeat.note.clone());
+            let liveness = observer.observe(Some(&stored));
+            let is_requested = state == Some(MarkerState::FinishRequested);
+            match self.outcome(stored.heartbeat, liveness) {
+                Some(Ok(summary)) if is_requested => return Ok(summary),
+                // The withdrawal fails if the import has finished after all.
+                Some(Err(error)) if self.change(MarkerState::Running).await? => return Err(error),
+                None if !is_requested => {
+                    self.change(MarkerState::FinishRequested).await?;
+                }
+                _ => {}
+            }
+            sleep(POLL_INTERVAL).await;
         }
-        sleep(POLL_INTERVAL).await;
+    }
+
+    /// Ends the import. Returns `false` if the importer has withdrawn its offer. A caller that
+    /// cancels this does not learn whether the import has ended.
+    ///
+    /// # Errors
+    /// The cluster did not answer, so that the import may or may not have ended.
+    pub async fn commit(&self) -> Result<bool, Error> {
+        self.change(MarkerState::Finished).await.map_err(Error::FinishUnknown)
+    }
+
+    /// The summary of an acceptable offer, the reason to give up, or `None` to keep waiting.
+    fn outcome(
+        &mut self,
+        heartbeat: Heartbeat,
+        liveness: Liveness,
+    ) -> Option<Result<Summary, Error>> {
+        let is_fresh = *self.earlier_attempt.get_or_insert(heartbeat.attempt) != heartbeat.attempt;
+        if liveness == Liveness::Gone || !heartbeat.is_following {
+            Some(Err(Error::NoImporter(Some(heartbeat.note))))
+        } else if heartbeat.is_offering && is_fresh {
+            Some(match heartbeat.summary.mismatch() {
+                Some(mismatch) if !self.allow_differences => Err(Error::CutoverDiffers(mismatch)),
+                _ => Ok(heartbeat.summary),
+            })
+        } else {
+            (self.started.elapsed() >= self.limit)
+                .then_some(Err(Error::FinishTimeout(heartbeat.note)))
+        }
+    }
+
+    /// Sets the marker's state. Returns `false` if the marker has changed since it was read.
+    async fn change(&self, state: MarkerState) -> Result<bool, bulk::Error> {
+        let Some(old) = self.marker.as_ref().filter(|old| old.state != state) else {
+            return Ok(true);
+        };
+        self.cluster.set_marker(Some(old), &Marker { state, ..old.clone() }).await
     }
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use shard_api::router_protocol::MARKER_DATABASE;
 
 use crate::error::Error;
+use crate::stream::Positions;
 use crate::summary::Summary;
 
 /// Keys in the marker database must start with `MARKER_PREFIX`.
@@ -28,9 +29,17 @@ pub(crate) struct Heartbeat {
     /// A random ID of the importer's process.
     pub(crate) importer: u64,
     pub(crate) is_following: bool,
+    /// Whether the marker is still that of an earlier import or restore.
+    pub(crate) is_starting: bool,
     pub(crate) has_exited: bool,
     /// The databases in which this import, including earlier runs, may have written keys.
     pub(crate) databases: BTreeSet<u32>,
+    /// The positions up to which the source's changes have been copied.
+    pub(crate) checkpoint: Positions,
+    /// A random ID of the latest attempt to cut over, stored before it reads the source's offsets.
+    pub(crate) attempt: u64,
+    /// Whether that attempt has produced `summary`, and waits for `--finish` to end the import.
+    pub(crate) is_offering: bool,
     /// What the importer is doing, or why it has exited.
     pub(crate) note: String,
     pub(crate) summary: Summary,
@@ -142,6 +151,7 @@ mod tests {
             databases: [0, 3].into(),
             note: "n".to_owned(),
             summary: Summary { keys: 2, ..Summary::default() },
+            ..Heartbeat::default()
         };
         assert_eq!(serde_json::from_str::<Heartbeat>(json).unwrap(), expected);
     }

@@ -4,10 +4,14 @@
 //! stream only to learn which keys change. For each such key, it copies the value and the TTL that
 //! the source has now. Every step can therefore be repeated, and no RDB version matters.
 
+mod admission;
 mod changes;
 mod claim;
 mod compare;
 mod connection;
+mod contents;
+mod cooldown;
+mod copier;
 mod cutover;
 mod error;
 mod file;
@@ -25,14 +29,16 @@ mod server;
 mod source;
 mod status;
 mod stream;
+mod streams;
 mod summary;
 mod unsupported;
 mod url;
+mod verify;
 mod wire;
 
 pub use error::Error;
 pub use file::{check_file, import_file};
-pub use finish::finish;
+pub use finish::Finish;
 pub use options::Options;
 pub use server::{check_server, import_server};
 pub use summary::{Checked, Summary, Unsupported};

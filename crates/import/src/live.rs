@@ -4,55 +4,51 @@
 //! an older value never overwrites a newer one. A round that fails keeps its work for the next.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-use bulk::{MarkerState, Progress, Write};
+use bulk::{MarkerState, Progress};
 use bytes::Bytes;
-use futures_util::future::join_all;
-use parking_lot::Mutex;
-use rdb::Entry;
-use shell::rng::{OsRng, Rng as _};
 use tokio::time::{Instant, sleep};
 
-use crate::changes::{Changes, DirtyKey, Rescans};
+use crate::changes::{DirtyKey, Rescans};
 use crate::claim::Claim;
 use crate::compare;
+use crate::cooldown::Cooldowns;
+use crate::copier::{Copier, Mode};
 use crate::cutover::{Cutover, Observation, Step};
 use crate::error::Error;
-use crate::read::{self, Fetched, Found};
+use crate::options::Options;
 use crate::scans::{Scan, Scans};
 use crate::source::{BATCH_KEYS, Source};
-use crate::status::Server;
-use crate::stream::Stream;
-use crate::summary::{Summary, Unsupported, has_database};
+use crate::stream::Positions;
+use crate::streams::Streams;
+use crate::summary::{Summary, Unsupported};
 use crate::unsupported::SkipList;
+use crate::verify::Verifier;
 
 /// How long the source may be unavailable. This covers a failover, or a restart with a large file.
 const MAX_OUTAGE: Duration = Duration::from_secs(300);
-/// The number of parts of a large collection that are written together.
-const MAX_PARTS_PER_WRITE: usize = 8;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a round that has caught up. Changes to a hot key coalesce meanwhile.
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Importer<'a> {
-    source: Source,
+    copier: Copier<'a>,
     claim: &'a Claim<'a>,
-    skip_list: SkipList,
-    is_following: bool,
+    options: &'a Options,
     progress: &'a Progress,
-    /// By address, and so in the order of the source's servers.
-    streams: BTreeMap<String, Stream>,
-    changes: Arc<Mutex<Changes>>,
-    /// Taken from `changes`, but not yet copied.
+    streams: Streams,
+    /// Taken from the streams' changes, but not yet copied.
     keys: Vec<DirtyKey>,
-    /// Taken from `changes`, but not yet in `scans`.
+    /// Taken from the streams' changes, but not yet in `scans`.
     rescans: Rescans,
+    /// The databases in which the source may have deleted keys without naming them in a stream.
+    /// Elsewhere, a key that only the cluster has is a client's, and a scan must not delete it.
+    with_missed_deletions: Rescans,
     scans: Scans,
+    cooldowns: Cooldowns,
     cutover: Cutover,
     started: Instant,
-    summary: Summary,
 }
 
 impl<'a> Importer<'a> {
@@ -60,44 +56,45 @@ impl<'a> Importer<'a> {
         source: Source,
         claim: &'a Claim<'a>,
         skip_list: SkipList,
-        is_following: bool,
+        options: &'a Options,
         progress: &'a Progress,
     ) -> Self {
+        let summary = Summary::default();
         Self {
-            source,
+            copier: Copier {
+                source,
+                claim,
+                skip_list,
+                progress,
+                summary,
+                doubtful: Rescans::new(),
+            },
             claim,
-            skip_list,
-            is_following,
+            options,
             progress,
-            streams: BTreeMap::new(),
-            changes: Arc::default(),
+            streams: Streams::new(options.databases.clone()),
             keys: Vec::new(),
             rescans: Rescans::from([None]),
+            with_missed_deletions: Rescans::new(),
             scans: Scans::default(),
+            cooldowns: Cooldowns::default(),
             cutover: Cutover::default(),
             started: Instant::now(),
-            summary: Summary::default(),
         }
     }
 
     pub(crate) async fn run(mut self) -> Result<Summary, Error> {
-        self.progress.set_phase("connecting to the source", None);
-        if self.is_following {
-            self.open_streams().await?;
-        } else {
-            self.source.require_complete_scan().await?;
-        }
-        self.claim.start().await?;
+        self.start().await?;
         let mut outage_start = None;
         loop {
             match self.round().await {
-                Ok(true) => return Ok(self.summary),
-                Ok(false) => outage_start = None,
+                Ok(Some(summary)) => return Ok(summary),
+                Ok(None) => outage_start = None,
                 Err(Error::SourceUnavailable { address, cause })
                     if outage_start.get_or_insert_with(Instant::now).elapsed() < MAX_OUTAGE =>
                 {
                     self.progress.set_note(format!("reconnecting to {address}: {cause}"));
-                    self.source.disconnect();
+                    self.copier.source.disconnect();
                     sleep(RETRY_INTERVAL).await;
                 }
                 Err(error) => return Err(error),
@@ -105,99 +102,113 @@ impl<'a> Importer<'a> {
         }
     }
 
-    /// Returns whether the import has finished.
-    async fn round(&mut self) -> Result<bool, Error> {
-        // Everything that is read from here on is at least as new as these offsets.
-        let offsets: Vec<u64> = self.streams.values().map(|it| it.position().offset).collect();
-        let (n_waiting, n_writes) = {
-            let mut changes = self.changes.lock();
-            self.keys.extend(changes.take_keys(BATCH_KEYS.saturating_sub(self.keys.len())));
-            self.rescans.extend(changes.take_rescans());
-            (changes.n_keys(), changes.n_writes)
-        };
+    /// Sets the marker, unless the source or the cluster's keys rule the import out.
+    async fn start(&mut self) -> Result<(), Error> {
+        self.progress.set_phase("connecting to the source", None);
+        let checkpoint = self.claim.checkpoint();
+        if self.options.follow {
+            self.streams.open(&self.copier.source, &checkpoint).await?;
+        } else {
+            self.copier.source.require_complete_scan().await?;
+        }
+        if checkpoint.is_empty() {
+            self.claim.set_checkpoint(self.streams.positions());
+        }
+        // The first scans cover these.
+        self.streams.changes.lock().take_rescans();
         self.plan().await?;
-        let is_caught_up = n_waiting == 0 && self.scans.current().is_none();
+        if self.options.overwrite {
+            self.with_missed_deletions.insert(None);
+        } else {
+            self.progress.set_phase("checking the keys of an earlier run", None);
+            for database in self.copier.copied_databases() {
+                if let Some(key) = self.verifier().find_foreign_key(database).await? {
+                    return Err(Error::WouldOverwrite(key));
+                }
+            }
+        }
+        self.claim.start().await
+    }
+
+    /// Returns the summary once the import has finished.
+    async fn round(&mut self) -> Result<Option<Summary>, Error> {
+        // Everything that is read from here on is at least as new as these positions.
+        let positions = self.streams.positions();
+        let n_writes = self.streams.n_writes();
+        let n_waiting = self.take_changes();
+        self.plan().await?;
+        let is_scanning = self.scans.current().is_some();
         self.show_progress(n_waiting);
         self.copy_changed_keys().await?;
         self.scan_one_page().await?;
-        self.skip_list.flush()?;
-        self.summary.keys = self.source.status.n_keys();
-        self.summary.skipped = self.skip_list.count;
+        self.copier.skip_list.flush()?;
+        let is_caught_up = n_waiting == 0 && !is_scanning && self.copier.doubtful.is_empty();
 
-        if self.is_following {
-            let is_finished = self.cut_over(is_caught_up.then_some(offsets)).await?;
-            if is_caught_up && !is_finished {
-                sleep(IDLE_INTERVAL).await;
-            }
-            return Ok(is_finished);
+        if !self.options.follow {
+            let is_done = is_caught_up && self.streams.n_writes() == n_writes;
+            return if is_done { self.finish().await.map(Some) } else { Ok(None) };
         }
-        if !is_caught_up || self.changes.lock().n_writes != n_writes {
-            return Ok(false);
+        let copied = is_caught_up.then(|| positions.values().map(|it| it.offset).collect());
+        if is_caught_up {
+            self.claim.set_checkpoint(positions);
         }
-        self.source.require_complete_scan().await?;
-        let is_finished = self.claim.finish(MarkerState::Running, self.summary).await?;
-        is_finished.then_some(true).ok_or(Error::Superseded)
+        let summary = self.cut_over(copied).await?;
+        if summary.is_none() && !is_scanning && n_waiting <= self.cooldowns.n_keys() {
+            sleep(IDLE_INTERVAL).await;
+        }
+        Ok(summary)
+    }
+
+    /// Takes the work for this round. Returns the number of changed keys that are left.
+    fn take_changes(&mut self) -> usize {
+        self.cooldowns.expire(self.started.elapsed());
+        let mut changes = self.streams.changes.lock();
+        // Otherwise a busy key would be copied again for every page of a scan.
+        if self.scans.current().is_none() || !changes.can_wait() {
+            let count = BATCH_KEYS.saturating_sub(self.keys.len());
+            self.keys.extend(changes.take_keys(count, |key| self.cooldowns.is_due(key)));
+        }
+        self.rescans.extend(changes.take_rescans());
+        self.rescans.append(&mut self.copier.doubtful);
+        if self.options.follow {
+            self.with_missed_deletions.extend(&self.rescans);
+        }
+        changes.n_keys()
     }
 
     /// Reads the source's status, makes sure that every server is followed, and starts rescans.
     async fn plan(&mut self) -> Result<(), Error> {
-        if self.source.refresh().await? {
-            self.changes.lock().rescan(None);
+        let copier = &mut self.copier;
+        if copier.source.refresh().await? {
+            self.streams.changes.lock().rescan(None);
         }
-        if self.is_following {
-            self.open_streams().await?;
+        if self.options.follow {
+            self.streams.open(&copier.source, &Positions::new()).await?;
         }
         if self.rescans.contains(&None) {
-            for name in self.source.function_libraries().await? {
-                self.skip_list.report(Unsupported::function(name))?;
+            for name in copier.source.function_libraries().await? {
+                copier.skip_list.report(Unsupported::function(name))?;
             }
         }
         if !self.rescans.is_empty() {
-            let on_target = self.databases().into_iter().filter(|it| has_database(*it)).collect();
-            self.scans.restart(&std::mem::take(&mut self.rescans), &self.source.status, &on_target);
+            let rescans = std::mem::take(&mut self.rescans);
+            self.scans.restart(&rescans, &copier.source.status, &copier.databases());
         }
         Ok(())
     }
 
-    /// Opens a stream for each server that has none, or whose stream has ended.
-    async fn open_streams(&mut self) -> Result<(), Error> {
-        let Source { status, settings, .. } = &self.source;
-        self.streams.retain(|address, stream| {
-            status
-                .servers
-                .iter()
-                .any(|it| it.address == *address && it.info.run_id == stream.run_id)
-        });
-        let stream = |server: &Server| self.streams.get(&server.address);
-        let missing: Vec<&Server> =
-            status.servers.iter().filter(|it| stream(it).is_none_or(Stream::has_ended)).collect();
-        let open = missing.iter().map(|server| {
-            Stream::open(server, settings, stream(server).map(Stream::position), &self.changes)
-        });
-        let mut result = Ok(());
-        for (server, opened) in missing.iter().zip(join_all(open).await) {
-            match opened {
-                Ok(stream) => drop(self.streams.insert(server.address.clone(), stream)),
-                Err(error) => result = Err(error),
-            }
-        }
-        result
-    }
-
-    /// The databases that have keys on either side.
-    fn databases(&self) -> BTreeSet<u32> {
-        &self.source.status.databases() | &self.claim.databases()
-    }
-
     async fn copy_changed_keys(&mut self) -> Result<(), Error> {
-        let (mut by_database, all) = (BTreeMap::<u32, BTreeSet<Bytes>>::new(), self.databases());
+        let all = self.copier.databases();
+        let mut by_database = BTreeMap::<u32, BTreeSet<Bytes>>::new();
         for (selected, key) in &self.keys {
             for database in selected.iter().chain(all.iter().filter(|_| selected.is_none())) {
                 by_database.entry(*database).or_default().insert(key.clone());
             }
         }
         for (database, keys) in by_database {
-            self.copy(database, keys.into_iter().collect(), false).await?;
+            let sizes = self.copier.copy(database, keys.into_iter().collect(), Mode::All).await?;
+            let now = self.started.elapsed();
+            sizes.into_iter().for_each(|(key, n_bytes)| self.cooldowns.start(key, n_bytes, now));
         }
         self.keys.clear();
         Ok(())
@@ -207,156 +218,127 @@ impl<'a> Importer<'a> {
         let Some(Scan { server, database, cursor }) = self.scans.current().cloned() else {
             return Ok(());
         };
-        let (keys, next) = match &server {
-            Some(address) => self.source.scan(address, database, cursor).await?,
-            None => compare::scan(self.claim.cluster, database, &cursor).await?,
+        let (keys, next) = match (&server, self.copier.written_target(database)) {
+            (Some(address), _) => self.copier.source.scan(address, database, cursor).await?,
+            (None, Some(target)) => compare::scan(self.claim.cluster, target, &cursor).await?,
+            (None, None) => (Vec::new(), None),
         };
+        let may_delete =
+            [None, Some(database)].iter().any(|it| self.with_missed_deletions.contains(it));
+        let mode = if server.is_some() { Mode::All } else { Mode::Different { may_delete } };
         let n_keys = keys.len() as u64;
-        self.copy(database, keys, server.is_none()).await?;
+        self.copier.copy(database, keys, mode).await?;
         self.progress.advance(n_keys);
         self.scans.advance(next);
         Ok(())
     }
 
-    /// Makes these keys in the cluster what they are at the source. With `is_comparing`, they are
-    /// known to be in the cluster, and only those that differ are written.
-    async fn copy(
-        &mut self,
-        database: u32,
-        keys: Vec<Bytes>,
-        is_comparing: bool,
-    ) -> Result<(), Error> {
-        let (cluster, limits) = (self.claim.cluster, self.source.settings.limits);
-        for group in read::probe(&mut self.source, database, keys).await? {
-            let bytes =
-                group.iter().map(|(_, probe)| probe.bytes() as u64).fold(0, u64::saturating_add);
-            let all =
-                read::fetch(&mut self.source, database, group, cluster.now_ms().await?).await?;
-            // TTLs count from the cluster's clock, so that skew between the two sides is harmless.
-            let now_ms = cluster.now_ms().await?;
-            self.progress.add(all.len() as u64, bytes);
-            let mut writes = Vec::new();
-            for Fetched { key, mut found, ttl_ms } in all {
-                let expiry_ms = ttl_ms.map(|it| now_ms.saturating_add(it).min(i64::MAX as u64));
-                // Comparing a large collection would cost as much as the copy that the scan of the
-                // source has just made.
-                if !is_comparing {
-                    found = self.copy_parts(database, found, expiry_ms).await?;
-                }
-                // A key that does not fit is deleted, because an earlier value may have fitted.
-                let mut write = Write::Delete { database, key: key.clone() };
-                let is_valid_key = has_database(database) && key.len() <= limits.key_bytes;
-                match found {
-                    Found::Part(..) => continue,
-                    Found::Value(value) => {
-                        write = Write::Replace(Entry { database, key, expiry_ms, value });
-                    }
-                    Found::Unsupported(reason) => {
-                        self.skip_list.report(Unsupported {
-                            database: Some(database),
-                            key,
-                            reason,
-                        })?;
-                    }
-                    Found::Missing => {}
-                }
-                writes.extend(is_valid_key.then_some(write));
-            }
-            if is_comparing {
-                compare::retain_different(cluster, database, &limits, &mut writes).await?;
-                self.summary.recopied += writes.len() as u64;
-            }
-            if !writes.is_empty() {
-                self.write(database, &writes).await?;
-            }
+    /// Ends an import that does not follow its source.
+    async fn finish(&mut self) -> Result<Summary, Error> {
+        self.copier.source.require_complete_scan().await?;
+        let mut summary = self.verify().await?;
+        // Even a key that has been copied again shows that a client is still writing.
+        summary.difference = summary.difference.or_else(|| self.copier.summary.difference.clone());
+        summary.source_had_writes = self.copier.source.has_had_writes;
+        if let Some(mismatch) = summary.mismatch().filter(|_| !self.options.allow_differences) {
+            return Err(Error::ServerDiffers(mismatch));
         }
-        Ok(())
+        self.claim.finish(&summary).await?;
+        Ok(summary)
     }
 
-    /// Copies a large collection, given its first part, and returns what was read last. That is the
-    /// last part, unless the collection has turned out to be gone or not to fit.
-    async fn copy_parts(
-        &mut self,
-        database: u32,
-        mut found: Found,
-        expiry_ms: Option<u64>,
-    ) -> Result<Found, Error> {
-        let (mut nonce, mut writes) = (None, Vec::new());
-        while let Found::Part(mut part, rest) = found {
-            part.entry.expiry_ms = expiry_ms;
-            let nonce = *nonce.get_or_insert_with(|| OsRng.next_u64());
-            writes.push(Write::Part { part: part.clone(), nonce, replaces: true });
-            if part.is_last || writes.len() == MAX_PARTS_PER_WRITE {
-                self.write(database, &std::mem::take(&mut writes)).await?;
-            }
-            if part.is_last {
-                return Ok(Found::Part(part, rest));
-            }
-            found = rest.next(&mut self.source).await?;
-        }
-        Ok(found)
-    }
-
-    async fn write(&mut self, database: u32, writes: &[Write]) -> Result<(), Error> {
-        self.claim.add_database(database).await?;
-        let unknown_outcomes = self.claim.cluster.unknown_outcomes();
-        let written = self.claim.write(writes).await?;
-        self.summary.written += written.written;
-        self.summary.expired += written.expired;
-        // A write that was given up on may yet overwrite a later one.
-        if self.claim.cluster.unknown_outcomes() != unknown_outcomes {
-            self.changes.lock().rescan(Some(database));
-        }
-        Ok(())
-    }
-
-    /// Takes the next step of the cut-over. Returns whether the import has finished.
-    async fn cut_over(&mut self, copied: Option<Vec<u64>>) -> Result<bool, Error> {
+    /// Takes the next step of the cut-over. Returns the summary once the import has finished.
+    async fn cut_over(&mut self, copied: Option<Vec<u64>>) -> Result<Option<Summary>, Error> {
         let is_requested = match self.claim.state().await? {
             MarkerState::Finished => return Err(Error::Superseded),
             state => state == MarkerState::FinishRequested,
         };
-        let (now, n_writes) = (self.started.elapsed(), self.changes.lock().n_writes);
+        if is_requested {
+            self.cooldowns = Cooldowns::default();
+        }
+        let now = self.started.elapsed();
+        let n_writes = self.streams.n_writes();
         match self.cutover.observe(&Observation { now, is_requested, n_writes, copied }) {
             Step::Follow => {}
-            Step::Decline => {
-                self.claim.change(MarkerState::FinishRequested, MarkerState::Running).await?;
-            }
-            Step::ReadOffsets => match self.source.primary_offsets().await {
-                Ok(offsets) => self.cutover.set_goal(offsets),
-                // The import can go on, even if the primary of a followed replica is unreachable.
-                Err(error) => {
-                    self.progress.set_note(format!("cannot read the primary's offset: {error}"));
-                    self.source.disconnect();
-                    sleep(RETRY_INTERVAL * 4).await;
-                }
-            },
-            Step::Finish => {
-                return self.claim.finish(MarkerState::FinishRequested, self.summary).await;
+            Step::Decline => self.claim.decline().await?,
+            Step::ReadOffsets => self.read_offsets().await?,
+            Step::Offer => {
+                let summary = self.verify().await?;
+                self.progress.set_note("waiting for a --finish of this release".to_owned());
+                let is_quiet = || self.streams.n_writes() == n_writes;
+                return Ok(self.claim.offer(&summary, is_quiet).await?.then_some(summary));
             }
         }
-        Ok(false)
+        Ok(None)
+    }
+
+    async fn read_offsets(&mut self) -> Result<(), Error> {
+        self.claim.start_attempt().await?;
+        match self.copier.source.primary_offsets().await {
+            Ok(offsets) => self.cutover.set_goal(offsets),
+            // The import can go on, even if the primary of a followed replica is unreachable.
+            Err(error) => {
+                self.progress.set_note(format!("cannot read the primary's offset: {error}"));
+                self.copier.source.disconnect();
+                sleep(RETRY_INTERVAL * 4).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares the two sides as they are now.
+    async fn verify(&mut self) -> Result<Summary, Error> {
+        self.progress.set_phase("verifying", None);
+        let skipped = self.copier.skip_list.count;
+        let mut cluster_keys = 0;
+        let mut difference = None;
+        for database in self.copier.databases() {
+            let n_copied = match self.copier.written_target(database) {
+                Some(target) => compare::count(self.claim.cluster, target).await?,
+                None => 0,
+            };
+            cluster_keys += n_copied;
+            if difference.is_none() {
+                difference = self.verifier().find_difference(database, n_copied, skipped).await?;
+            }
+        }
+        Ok(Summary {
+            keys: self.copier.source.status.n_keys(),
+            cluster_keys: Some(cluster_keys),
+            evicted: self.copier.source.n_evicted,
+            skipped,
+            difference,
+            ..self.copier.summary
+        })
+    }
+
+    fn verifier(&mut self) -> Verifier<'_> {
+        Verifier {
+            cluster: self.claim.cluster,
+            source: &mut self.copier.source,
+            streams: &self.streams,
+            progress: self.progress,
+        }
     }
 
     fn show_progress(&self, n_waiting: usize) {
-        let status = &self.source.status;
+        let status = &self.copier.source.status;
         let (phase, total) = match self.scans.current() {
             Some(Scan { server: Some(_), .. }) => ("copying", Some(status.n_keys())),
             Some(_) => ("comparing", Some(status.n_keys())),
-            None if self.is_following => ("following", None),
+            None if self.options.follow => ("following", None),
             None => return,
         };
         if self.progress.reading().phase != phase {
             self.progress.set_phase(phase, total);
         }
-        let unread = status.servers.iter().zip(self.streams.values());
-        let unread =
-            unread.map(|(server, it)| server.info.offset.saturating_sub(it.position().offset));
+        let unread = status.servers.iter().zip(self.streams.positions().into_values());
+        let unread = unread.map(|(server, it)| server.info.offset.saturating_sub(it.offset));
         let (keys, bytes) = (n_waiting + self.keys.len(), unread.fold(0, u64::saturating_add));
         let is_quiet = self.cutover.is_quiet(self.started.elapsed());
         let writes =
             if is_quiet || self.scans.current().is_some() { "" } else { "; the source has writes" };
-        let lag = self.is_following.then(|| format!("lag: {keys} keys, {bytes} bytes{writes}"));
+        let lag = self.options.follow.then(|| format!("lag: {keys} keys, {bytes} bytes{writes}"));
         self.progress.set_note(lag.unwrap_or_default());
     }
 }

@@ -14,6 +14,12 @@ pub struct Options {
     /// The TLS settings for the servers of a source, or none for plaintext. Each is tried until one
     /// accepts the server's certificate.
     pub tls: Vec<net::ClientTls>,
-    /// Whether to keep copying a server's changes until [`finish`](crate::finish()) is called.
+    /// Whether to keep copying a server's changes until a [`Finish`](crate::Finish).
     pub follow: bool,
+    /// The databases to copy, and their numbers in the cluster.
+    pub databases: bulk::DatabaseMap,
+    /// Whether a repeated import of a server may replace and delete what clients may have written.
+    pub overwrite: bool,
+    /// Whether an import that does not follow its source finishes even if the two sides differ.
+    pub allow_differences: bool,
 }

@@ -1,7 +1,7 @@
 //! Pure. Reads one collection from the source, a page at a time, with ordinary commands.
 //!
-//! The pages are not one instant. That is harmless: a key that changes while it is read is in the
-//! replication stream, and is read again.
+//! The pages are not one instant. A key that changes while it is read is in the replication stream,
+//! and is read again. An import without that stream relies on its comparison of the two sides.
 
 use std::collections::HashSet;
 
@@ -20,11 +20,11 @@ const PAGE_BYTES: usize = 1 << 20;
 /// What the next command reads.
 #[derive(Clone, Debug)]
 enum Stage {
-    /// A hash or a set.
+    /// A hash, a set or a sorted set. Unlike a range, a scan skips no element when others change.
     Scan {
         cursor: Bytes,
     },
-    /// A list or a sorted set.
+    /// A list.
     Range {
         start: usize,
     },
@@ -59,6 +59,7 @@ pub(crate) struct Pager {
     stage: Stage,
     /// The number of elements that the next command asks for.
     count: usize,
+    max_count: usize,
     max_string_bytes: usize,
     /// `None` once the last item has been taken.
     splitter: Option<Splitter>,
@@ -73,8 +74,10 @@ impl Pager {
     /// Starts to fill the empty collection of `entry`. The first page has `count` elements.
     pub(crate) fn new(entry: Entry, count: usize, limits: &Limits) -> Self {
         let stage = match entry.value {
-            Value::Hash(_) | Value::Set(_) => Stage::Scan { cursor: "0".into() },
-            Value::List(_) | Value::SortedSet(_) => Stage::Range { start: 0 },
+            Value::Hash(_) | Value::Set(_) | Value::SortedSet(_) => {
+                Stage::Scan { cursor: "0".into() }
+            }
+            Value::List(_) => Stage::Range { start: 0 },
             Value::Stream(_) => Stage::Metadata,
             Value::String(_) => Stage::Done,
         };
@@ -82,11 +85,17 @@ impl Pager {
             key: entry.key.clone(),
             stage,
             count,
+            max_count: MAX_PAGE_ELEMENTS,
             max_string_bytes: limits.string_bytes,
             splitter: Some(Splitter::new(entry, limits.part_bytes)),
             seen: Some(HashSet::new()),
             groups: Vec::new(),
         }
+    }
+
+    /// Limits pages by the mean size of an element, in case large elements follow small ones.
+    pub(crate) fn set_mean_element_bytes(&mut self, n_bytes: usize) {
+        self.max_count = (PAGE_BYTES / n_bytes.max(1)).clamp(1, MAX_PAGE_ELEMENTS);
     }
 
     pub(crate) const fn key(&self) -> &Bytes {
@@ -110,13 +119,12 @@ impl Pager {
             (Stage::Scan { cursor }, Value::Hash(_)) => {
                 command!["HSCAN", key, cursor, "COUNT", count]
             }
-            (Stage::Scan { cursor }, _) => command!["SSCAN", key, cursor, "COUNT", count],
-            (Stage::Range { start }, value) => {
-                let [start, stop] = [start, start + self.count - 1].map(|it| it.to_string());
-                match value {
-                    Value::List(_) => command!["LRANGE", key, start, stop],
-                    _ => command!["ZRANGE", key, start, stop, "WITHSCORES"],
-                }
+            (Stage::Scan { cursor }, Value::Set(_)) => {
+                command!["SSCAN", key, cursor, "COUNT", count]
+            }
+            (Stage::Scan { cursor }, _) => command!["ZSCAN", key, cursor, "COUNT", count],
+            (Stage::Range { start }, _) => {
+                command!["LRANGE", key, start.to_string(), (start + self.count - 1).to_string()]
             }
             (Stage::Metadata, _) => command!["XINFO", "STREAM", key],
             (Stage::Entries { from, last }, _) => {
@@ -151,14 +159,14 @@ impl Pager {
         self.stage = self.advance(rows, now_ms).ok_or(Failure::UnexpectedReply)?;
         // Pages grow only as fast as the elements turn out to be small.
         let fitting = self.count * PAGE_BYTES / n_bytes.max(1);
-        self.count = fitting.min(2 * self.count).clamp(1, MAX_PAGE_ELEMENTS);
+        self.count = fitting.min(2 * self.count).clamp(1, self.max_count);
         Ok(())
     }
 
     /// Collects the elements of a page, and returns the next stage.
     fn advance(&mut self, rows: &[Reply], now_ms: u64) -> Option<Stage> {
         let mut is_new = |name: &Bytes| self.seen.as_mut().is_none_or(|it| it.insert(name.clone()));
-        let n_elements = match (&self.stage, self.splitter.as_mut()?.value_mut()) {
+        match (&self.stage, self.splitter.as_mut()?.value_mut()) {
             (Stage::Scan { .. }, value) => {
                 let [Reply::Text(cursor), Reply::Array(words)] = rows else { return None };
                 match value {
@@ -166,29 +174,25 @@ impl Pager {
                         fields.extend(pairs(words)?.into_iter().filter(|(name, _)| is_new(name)));
                     }
                     Value::Set(members) => members.extend(texts(words)?.into_iter().filter(is_new)),
+                    Value::SortedSet(members) => {
+                        for (name, score) in
+                            pairs(words)?.into_iter().filter(|(name, _)| is_new(name))
+                        {
+                            members.push((name, parse(&score).filter(|it: &f64| !it.is_nan())?));
+                        }
+                    }
                     _ => return None,
                 }
                 let next = Stage::Scan { cursor: cursor.clone() };
-                return Some(if cursor == "0" { Stage::Done } else { next });
+                Some(if cursor == "0" { Stage::Done } else { next })
             }
-            (_, Value::List(elements)) => {
+            (Stage::Range { start }, Value::List(elements)) => {
                 elements.extend(texts(rows)?);
-                rows.len()
+                let next = Stage::Range { start: start + rows.len() };
+                Some(if rows.len() < self.count { Stage::Done } else { next })
             }
-            (_, Value::SortedSet(members)) => {
-                for (member, score) in pairs(rows)? {
-                    members.push((member, parse(&score).filter(|it: &f64| !it.is_nan())?));
-                }
-                rows.len() / 2
-            }
-            _ => return self.advance_stream(rows, now_ms),
-        };
-        Some(match self.stage {
-            Stage::Range { start } if n_elements >= self.count => {
-                Stage::Range { start: start + n_elements }
-            }
-            _ => Stage::Done,
-        })
+            _ => self.advance_stream(rows, now_ms),
+        }
     }
 
     fn advance_stream(&mut self, rows: &[Reply], now_ms: u64) -> Option<Stage> {
@@ -348,10 +352,19 @@ mod tests {
     fn failures_are_told_apart() {
         let failure =
             |reply| pager(Value::SortedSet(Vec::new()), 1).on_reply(&reply, 0).unwrap_err();
-        assert_eq!(failure(words("large 1")), Failure::ElementTooLarge);
+        let page = |text| Reply::Array(vec![Reply::Text("0".into()), words(text)]);
+        assert_eq!(failure(page("large 1")), Failure::ElementTooLarge);
         assert_eq!(failure(Reply::Error("WRONGTYPE".into())), Failure::Gone);
-        for reply in [words("a"), words("a nan"), Reply::Error("NOPERM".into())] {
+        for reply in [page("a"), page("a nan"), Reply::Error("NOPERM".into())] {
             assert_eq!(failure(reply), Failure::UnexpectedReply);
         }
+    }
+
+    #[test]
+    fn pages_stay_small_if_large_elements_are_still_to_come() {
+        let mut pager = pager(Value::List(Vec::new()), 2);
+        pager.set_mean_element_bytes(PAGE_BYTES / 3);
+        pager.on_reply(&words("a b"), 0).unwrap();
+        assert_eq!(pager.command(), Some(command!["LRANGE", "k", "2", "4"]));
     }
 }

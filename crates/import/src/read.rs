@@ -1,25 +1,33 @@
 //! Shell. Reads keys from the source with ordinary commands, so that its RDB version is irrelevant.
 //!
-//! Types and sizes are read first, so that neither the source nor the importer buffers a large
-//! reply. The reads of a key are not atomic. They need not be: a key that changes between them is
-//! in the replication stream, and is read again.
+//! Redis counts its reply buffers towards `maxmemory`, and evicts keys to make room for them. So
+//! types and sizes are read first, and keys share a pipeline only if their replies are known to be
+//! small. Any other collection is read alone, in pages that start with one element.
+
+use std::collections::VecDeque;
 
 use bytes::Bytes;
-use rdb::{Entry, Item, Limits, Part, SkipReason, Value};
+use rdb::{Entry, Item, Part, SkipReason, Value};
 use resp::redis::ErrorKind;
 use tokio::time::Instant;
 
-use crate::connection::command;
+use crate::connection::{Command, Settings, command};
 use crate::error::Error;
 use crate::pager::{Failure, MAX_PAGE_ELEMENTS, Pager};
 use crate::source::Source;
-use crate::summary::{NO_SUCH_DATABASE, has_database};
+use crate::summary::NO_SUCH_DATABASE;
 use crate::wire::Reply;
 
 /// The size of the values that are read together. A larger value is read alone.
 const MAX_GROUP_BYTES: usize = 4 << 20;
-/// The assumed size of a collection if the source does not allow MEMORY USAGE.
-const UNKNOWN_COLLECTION_BYTES: usize = 64 << 10;
+/// Groups are read until their values have this size, so that small ones share a write.
+const MIN_BATCH_BYTES: usize = 1 << 20;
+/// How much larger than its memory a list or a stream is assumed to be at most. LZF compresses a
+/// list by a factor of up to 88, and the 100 entries in a node of a stream share their field names.
+const MAX_COMPRESSION_RATIO: usize = 100;
+
+/// Keys whose values are yet to be read, in groups that share a pipeline.
+pub(crate) type Groups = VecDeque<Vec<(Bytes, Probe)>>;
 
 /// What the source has under a key.
 #[derive(Debug)]
@@ -37,8 +45,39 @@ pub(crate) enum Found {
 pub(crate) struct Parts {
     database: u32,
     pager: Pager,
-    /// The target's time in Unix milliseconds, and when that was.
-    clock: (u64, Instant),
+    clock: Clock,
+}
+
+/// The cluster's clock. TTLs and idle times count from it, so that skew between the two sides is
+/// harmless.
+#[derive(Clone, Copy, Debug)]
+struct Clock {
+    unix_ms: u64,
+    read_at: Instant,
+}
+
+impl Clock {
+    fn now_ms(self) -> u64 {
+        self.unix_ms.saturating_add(self.read_at.elapsed().as_millis() as u64)
+    }
+}
+
+impl Found {
+    pub(crate) fn n_bytes(&self) -> usize {
+        match self {
+            Self::Missing | Self::Unsupported(_) => 0,
+            Self::Value(value) => value.n_bytes(),
+            Self::Part(part, _) => part.entry.value.n_bytes(),
+        }
+    }
+
+    /// Skips to the last part of a collection, to find out whether all of it fits.
+    pub(crate) async fn read_to_end(mut self, source: &mut Source) -> Result<Self, Error> {
+        while let Self::Part(Part { is_last: false, .. }, parts) = self {
+            self = parts.next(source).await?;
+        }
+        Ok(self)
+    }
 }
 
 impl From<SkipReason> for Found {
@@ -54,21 +93,30 @@ pub(crate) enum Probe {
     Done(Found),
     /// A string of this length, which is within the limit.
     String(usize),
-    /// A collection of the type of this empty one. It takes about this much of the source's memory.
-    Collection(Value, usize),
+    /// A collection of the type of this empty one, with its MEMORY USAGE if the source allows that.
+    Collection(Value, Option<usize>),
 }
 
 impl Probe {
-    pub(crate) const fn bytes(&self) -> usize {
-        if let Self::String(bytes) | Self::Collection(_, bytes) = self { *bytes } else { 0 }
+    /// The largest size that the value is expected to have in a reply.
+    const fn max_bytes(&self) -> usize {
+        match self {
+            Self::Done(_) => 0,
+            Self::Collection(_, None) => usize::MAX,
+            Self::Collection(Value::List(_) | Value::Stream(_), Some(bytes)) => {
+                bytes.saturating_mul(MAX_COMPRESSION_RATIO)
+            }
+            Self::String(bytes) | Self::Collection(_, Some(bytes)) => *bytes,
+        }
     }
 
-    fn of_type(name: &[u8], database: u32, key: &[u8], limits: &Limits) -> Self {
-        let collection = |empty| Self::Collection(empty, UNKNOWN_COLLECTION_BYTES);
+    fn of_type(name: &[u8], database: u32, key: &[u8], settings: &Settings) -> Self {
+        let limits = settings.limits;
+        let collection = |empty| Self::Collection(empty, None);
         let unsupported = |reason| Self::Done(Found::Unsupported(reason));
         match name {
             b"none" => Self::Done(Found::Missing),
-            _ if !has_database(database) => unsupported(NO_SUCH_DATABASE.to_owned()),
+            _ if settings.target(database).is_none() => unsupported(NO_SUCH_DATABASE.to_owned()),
             _ if key.len() > limits.key_bytes => {
                 Self::Done(SkipReason::KeyTooLarge { limit: limits.key_bytes }.into())
             }
@@ -88,13 +136,13 @@ pub(crate) async fn probe(
     source: &mut Source,
     database: u32,
     keys: Vec<Bytes>,
-) -> Result<Vec<Vec<(Bytes, Probe)>>, Error> {
+) -> Result<Groups, Error> {
     let limits = source.settings.limits;
     let commands: Vec<_> = keys.iter().map(|key| (key, command!["TYPE", key.clone()])).collect();
     let mut probes = Vec::new();
     for (key, reply) in keys.iter().zip(source.on_keys(database, &commands).await?) {
         let name = reply.text().ok_or_else(|| Error::unexpected("TYPE", &reply))?;
-        probes.push(Probe::of_type(name, database, key, &limits));
+        probes.push(Probe::of_type(name, database, key, &source.settings));
     }
     let measure = |(key, probe): (&'_ Bytes, &Probe)| match probe {
         Probe::Done(_) => None,
@@ -111,7 +159,7 @@ pub(crate) async fn probe(
         let size = |size| usize::try_from(size).unwrap_or(usize::MAX);
         *probe = match (&*probe, reply) {
             (Probe::Collection(empty, _), Reply::Integer(bytes)) => {
-                Probe::Collection(empty.clone(), size(bytes))
+                Probe::Collection(empty.clone(), Some(size(bytes)))
             }
             (Probe::Collection(..), _) => continue,
             (_, Reply::Integer(bytes)) if size(bytes) > limits.string_bytes => {
@@ -124,37 +172,72 @@ pub(crate) async fn probe(
     Ok(into_groups(keys.into_iter().zip(probes)))
 }
 
-fn into_groups(probes: impl IntoIterator<Item = (Bytes, Probe)>) -> Vec<Vec<(Bytes, Probe)>> {
+fn into_groups(probes: impl IntoIterator<Item = (Bytes, Probe)>) -> Groups {
     let (mut groups, mut room) = (Vec::<Vec<_>>::new(), None::<usize>);
     for (key, probe) in probes {
-        room = room.and_then(|room| room.checked_sub(probe.bytes()));
+        room = room.and_then(|room| room.checked_sub(probe.max_bytes()));
         match groups.last_mut().filter(|_| room.is_some()) {
             Some(group) => group.push((key, probe)),
             None => {
-                room = MAX_GROUP_BYTES.checked_sub(probe.bytes());
+                room = MAX_GROUP_BYTES.checked_sub(probe.max_bytes());
                 groups.push(vec![(key, probe)]);
             }
         }
     }
-    groups
+    groups.into()
 }
 
 /// A key with what the source has under it.
 pub(crate) struct Fetched {
     pub(crate) key: Bytes,
     pub(crate) found: Found,
-    pub(crate) ttl_ms: Option<u64>,
+    /// In Unix milliseconds on the cluster's clock.
+    pub(crate) expiry_ms: Option<u64>,
 }
 
-/// Reads the values and TTLs of a group of keys. Of a large collection, it reads the first part.
-/// `now_ms` is the target's time, from which the idle times in streams count back.
+/// The command that returns the length of a key that has the type of `value`.
+pub(crate) fn length_command(key: &Bytes, value: &Value) -> Command {
+    let name = match value {
+        Value::String(_) => "STRLEN",
+        Value::Hash(_) => "HLEN",
+        Value::List(_) => "LLEN",
+        Value::Set(_) => "SCARD",
+        Value::SortedSet(_) => "ZCARD",
+        Value::Stream(_) => "XLEN",
+    };
+    command![name, key.clone()]
+}
+
+/// Takes at least one group, and reads its values and TTLs. Of a large collection, it reads the
+/// first part. `now_ms` is the cluster's time.
 pub(crate) async fn fetch(
     source: &mut Source,
     database: u32,
-    group: Vec<(Bytes, Probe)>,
+    groups: &mut Groups,
     now_ms: u64,
 ) -> Result<Vec<Fetched>, Error> {
-    let (limits, clock) = (source.settings.limits, (now_ms, Instant::now()));
+    let clock = Clock { unix_ms: now_ms, read_at: Instant::now() };
+    let mut all = Vec::new();
+    let mut n_bytes = 0;
+    while n_bytes < MIN_BATCH_BYTES
+        && let Some(group) = groups.pop_front()
+    {
+        let fetched = fetch_group(source, database, group, clock).await?;
+        n_bytes += fetched.iter().map(|it| it.found.n_bytes()).sum::<usize>();
+        all.extend(fetched);
+    }
+    let found = all.iter_mut().map(|Fetched { key, found, .. }| (&*key, found)).collect();
+    reject_field_ttls(source, database, found).await?;
+    Ok(all)
+}
+
+async fn fetch_group(
+    source: &mut Source,
+    database: u32,
+    group: Vec<(Bytes, Probe)>,
+    clock: Clock,
+) -> Result<Vec<Fetched>, Error> {
+    let limits = source.settings.limits;
     let (mut commands, mut pagers) = (Vec::new(), Vec::new());
     for (key, probe) in &group {
         let mut pager = None;
@@ -164,11 +247,15 @@ pub(crate) async fn fetch(
             Probe::String(_) => {
                 Some(command!["GETRANGE", key.clone(), "0", limits.string_bytes.to_string()])
             }
-            Probe::Collection(empty, bytes) => {
+            Probe::Collection(empty, memory) => {
                 let entry =
                     Entry { database, key: key.clone(), expiry_ms: None, value: empty.clone() };
-                let count = if *bytes > MAX_GROUP_BYTES { 1 } else { MAX_PAGE_ELEMENTS };
-                pager.insert(Pager::new(entry, count, &limits)).command()
+                pager = Some(if probe.max_bytes() <= MAX_GROUP_BYTES {
+                    Pager::new(entry, MAX_PAGE_ELEMENTS, &limits)
+                } else {
+                    large_pager(source, entry, *memory).await?
+                });
+                pager.as_ref().and_then(Pager::command)
             }
         };
         pagers.push(pager);
@@ -178,10 +265,11 @@ pub(crate) async fn fetch(
         );
     }
     let mut replies = source.on_keys(database, &commands).await?.into_iter();
+    let now_ms = clock.now_ms();
     let mut all = Vec::new();
     for ((key, probe), pager) in group.into_iter().zip(pagers) {
         if let Probe::Done(found) = probe {
-            all.push(Fetched { key, found, ttl_ms: None });
+            all.push(Fetched { key, found, expiry_ms: None });
             continue;
         }
         let [reply, ttl] = [(); 2].map(|()| replies.next().unwrap_or(Reply::Null));
@@ -199,11 +287,28 @@ pub(crate) async fn fetch(
             }
             (_, other) => replaced("GETRANGE", &other)?,
         };
-        all.push(Fetched { key, found, ttl_ms: u64::try_from(ttl).ok() });
+        let expiry_ms =
+            u64::try_from(ttl).ok().map(|ttl| now_ms.saturating_add(ttl).min(i64::MAX as u64));
+        all.push(Fetched { key, found, expiry_ms });
     }
-    let found = all.iter_mut().map(|Fetched { key, found, .. }| (&*key, found)).collect();
-    reject_field_ttls(source, database, found).await?;
     Ok(all)
+}
+
+/// Starts to read a collection that may be too large for one reply.
+async fn large_pager(
+    source: &mut Source,
+    entry: Entry,
+    memory: Option<usize>,
+) -> Result<Pager, Error> {
+    let mut pager = Pager::new(entry.clone(), 1, &source.settings.limits);
+    if let Some(memory) = memory {
+        let commands = [(&entry.key, length_command(&entry.key, &entry.value))];
+        if let [Reply::Integer(length @ 1..)] = source.on_keys(entry.database, &commands).await?[..]
+        {
+            pager.set_mean_element_bytes(memory / usize::try_from(length).unwrap_or(usize::MAX));
+        }
+    }
+    Ok(pager)
 }
 
 impl Parts {
@@ -224,8 +329,7 @@ impl Parts {
         let (key, limit) = (self.pager.key().clone(), source.settings.limits.string_bytes);
         loop {
             if let Some(page) = page {
-                let now_ms = self.clock.0 + self.clock.1.elapsed().as_millis() as u64;
-                match self.pager.on_reply(&page, now_ms) {
+                match self.pager.on_reply(&page, self.clock.now_ms()) {
                     Ok(()) => {}
                     Err(Failure::Gone) => return Ok(Found::Missing),
                     Err(Failure::ElementTooLarge) => {
@@ -298,5 +402,19 @@ mod tests {
         let sizes = [1, MAX_GROUP_BYTES - 1, 0, 1, MAX_GROUP_BYTES + 1, 0, 1];
         let groups = into_groups(sizes.map(|size| (Bytes::new(), Probe::String(size))));
         assert_eq!(groups.iter().map(Vec::len).collect::<Vec<_>>(), [3, 1, 1, 2]);
+    }
+
+    #[test]
+    fn a_collection_is_alone_if_it_is_unmeasured_or_may_be_large_once_decompressed() {
+        let n_groups = |empty: Value, memory| {
+            into_groups((0..2).map(|_| (Bytes::new(), Probe::Collection(empty.clone(), memory))))
+                .len()
+        };
+        let memory = MAX_GROUP_BYTES / MAX_COMPRESSION_RATIO;
+        assert_eq!(n_groups(Value::Hash(Vec::new()), Some(memory)), 1);
+        assert_eq!(n_groups(Value::Hash(Vec::new()), None), 2);
+        assert_eq!(n_groups(Value::List(Vec::new()), Some(memory / 2)), 1);
+        assert_eq!(n_groups(Value::List(Vec::new()), Some(memory)), 2);
+        assert_eq!(n_groups(Value::Stream(Vec::new()), Some(memory)), 2);
     }
 }

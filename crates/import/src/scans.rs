@@ -1,7 +1,7 @@
 //! Pure. The scans that an import has yet to do.
 //!
 //! A database is scanned on each server of the source, to copy its keys, and then on the target, to
-//! compare them and to delete those that the source lacks.
+//! compare them and to find those that the source lacks. Databases have the source's numbers.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -17,6 +17,12 @@ pub(crate) struct Scan {
     pub(crate) server: Option<String>,
     pub(crate) database: u32,
     pub(crate) cursor: Bytes,
+}
+
+impl Scan {
+    pub(crate) fn new(server: Option<String>, database: u32) -> Self {
+        Self { server, database, cursor: "0".into() }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -40,11 +46,7 @@ impl Scans {
         });
         let on_target = on_target.iter().map(|database| (None, *database));
         let scans = on_source.chain(on_target).filter(|(_, database)| is_wanted(*database));
-        self.0.extend(scans.map(|(server, database)| Scan {
-            server: server.cloned(),
-            database,
-            cursor: "0".into(),
-        }));
+        self.0.extend(scans.map(|(server, database)| Scan::new(server.cloned(), database)));
     }
 
     pub(crate) fn current(&self) -> Option<&Scan> {

@@ -2,8 +2,8 @@
 
 use bulk::{Cluster, Progress};
 use bytes::Bytes;
-use rdb::Part;
 
+use crate::admission::Kind;
 use crate::claim::Claim;
 use crate::connection::Settings;
 use crate::error::Error;
@@ -43,7 +43,8 @@ pub async fn check_server(
             }
         }
     }
-    list.into_checked(status.n_keys())
+    source.refresh().await?;
+    Ok(Checked { evicted: source.n_evicted, ..list.into_checked(status.n_keys())? })
 }
 
 async fn check_keys(
@@ -52,14 +53,14 @@ async fn check_keys(
     keys: Vec<Bytes>,
     list: &mut SkipList,
 ) -> Result<(), Error> {
-    for mut group in read::probe(source, database, keys).await? {
+    let mut groups = read::probe(source, database, keys).await?;
+    for group in &mut groups {
         // The length of a string already shows that it fits.
         group.retain(|(_, probe)| !matches!(probe, Probe::String(_)));
-        for Fetched { key, mut found, .. } in read::fetch(source, database, group, 0).await? {
-            while let Found::Part(Part { is_last: false, .. }, parts) = found {
-                found = parts.next(source).await?;
-            }
-            if let Found::Unsupported(reason) = found {
+    }
+    while !groups.is_empty() {
+        for Fetched { key, found, .. } in read::fetch(source, database, &mut groups, 0).await? {
+            if let Found::Unsupported(reason) = found.read_to_end(source).await? {
                 list.report(Unsupported { database: Some(database), key, reason })?;
             }
         }
@@ -68,11 +69,11 @@ async fn check_keys(
 }
 
 /// Makes the cluster equal to a server, or to the Redis Cluster that the server belongs to. With
-/// [`Options::follow`], keeps it so until [`finish`](crate::finish()) is called.
+/// [`Options::follow`], keeps it so until a [`Finish`](crate::Finish).
 ///
 /// # Errors
-/// The cluster has other keys, something does not fit, or either side stays unavailable. Unless the
-/// import has finished before, it can be run again.
+/// The cluster has other keys, something does not fit, either side stays unavailable, or the two
+/// differ at the end. Unless the import has finished before, it can be run again.
 pub async fn import_server(
     cluster: &Cluster,
     url: &SourceUrl,
@@ -80,18 +81,25 @@ pub async fn import_server(
     progress: &Progress,
 ) -> Result<Summary, Error> {
     let source = connect(url, options).await?;
-    let claim = Claim::acquire(cluster, &url.address, options.follow, progress).await?;
+    let kind = Kind::Server { overwrite: options.overwrite };
+    let claim = Claim::acquire(cluster, &url.address, kind, options, progress).await?;
     let claim = claim.ok_or_else(|| Error::AlreadyFinished(url.address.clone()))?;
     let work = async {
         let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
         let list = list.unwrap_or_else(SkipList::strict);
-        Importer::new(source, &claim, list, options.follow, progress).run().await
+        Importer::new(source, &claim, list, options, progress).run().await
     };
     claim.hold(Box::pin(work)).await
 }
 
 async fn connect(url: &SourceUrl, options: &Options) -> Result<Source, Error> {
     let (user, password) = (url.user.clone(), options.password.clone());
-    let settings = Settings { user, password, tls: options.tls.clone(), limits: options.limits };
+    let settings = Settings {
+        user,
+        password,
+        tls: options.tls.clone(),
+        limits: options.limits,
+        databases: options.databases.clone(),
+    };
     Source::connect(&url.address, settings).await
 }

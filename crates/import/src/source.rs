@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
-use resp::redis::ErrorKind;
 
 use crate::connection::{Command, Connection, Settings, command};
 use crate::error::Error;
-use crate::status::{self, Route, Server, Status};
+use crate::status::{self, Info, Route, Server, Status};
 use crate::wire::Reply;
 
 const MAX_REDIRECTIONS: usize = 5;
@@ -24,6 +23,10 @@ pub(crate) struct Source {
     pub(crate) status: Status,
     /// False once a server has turned out not to know HPTTL.
     pub(crate) may_have_field_ttls: bool,
+    /// The keys that the servers have evicted between the first refresh and the last.
+    pub(crate) n_evicted: u64,
+    /// Whether a server has counted a write in that time, in any database.
+    pub(crate) has_had_writes: bool,
     /// The server that is asked for the members of a cluster.
     contact: String,
     is_cluster: bool,
@@ -37,6 +40,8 @@ impl Source {
             settings,
             status: Status::default(),
             may_have_field_ttls: true,
+            n_evicted: 0,
+            has_had_writes: false,
             contact: address.to_owned(),
             is_cluster: connection.info().await?.is_cluster,
             connections: BTreeMap::from([(address.to_owned(), connection)]),
@@ -67,13 +72,28 @@ impl Source {
             return Err(Error::unexpected("CLUSTER NODES", &Reply::Null));
         }
         for server in &mut servers {
-            server.info = self.server(&server.address).await?.info().await?;
+            server.info = self.info(&server.address).await?;
+            server.info.select(&self.settings.databases);
+        }
+        for Server { address, info, .. } in &servers {
+            let before = self.status.servers.iter().find(|it| it.address == *address);
+            let Some(Server { info: before, .. }) = before else { continue };
+            if info.has_lost_keys(before) {
+                return Err(Error::SourceLostKeys(address.clone()));
+            }
+            let n_evicted = info.evicted_keys.saturating_sub(before.evicted_keys);
+            self.n_evicted = self.n_evicted.saturating_add(n_evicted);
+            self.has_had_writes |= info.unsaved_changes > before.unsaved_changes;
         }
         let before = std::mem::replace(&mut self.status, Status { servers });
         let has_changed = !self.status.has_layout_of(&before);
         // A new process may run a newer version.
         self.may_have_field_ttls |= has_changed;
         Ok(has_changed)
+    }
+
+    pub(crate) async fn info(&mut self, address: &str) -> Result<Info, Error> {
+        self.server(address).await?.info().await
     }
 
     /// Fails if a SCAN alone can miss keys: on a replica that is not connected to its primary, or
@@ -94,7 +114,7 @@ impl Source {
     pub(crate) async fn primary_offsets(&mut self) -> Result<Vec<u64>, Error> {
         let mut offsets = Vec::new();
         for address in self.addresses() {
-            let mut info = self.server(&address).await?.info().await?;
+            let mut info = self.info(&address).await?;
             let replication_id = info.replication_id.clone();
             for _ in 0..MAX_REPLICA_CHAIN {
                 let Some(primary) = &info.primary else { break };
@@ -114,14 +134,8 @@ impl Source {
     pub(crate) async fn function_libraries(&mut self) -> Result<Vec<Bytes>, Error> {
         let mut names = Vec::new();
         for address in self.addresses() {
-            match self.server(&address).await?.call(command!["FUNCTION", "LIST"]).await? {
-                Reply::Array(libraries) => {
-                    let name = |library: &Reply| library.items().get(1)?.text().cloned();
-                    names.extend(libraries.iter().map(|it| name(it).unwrap_or_default()));
-                }
-                reply if reply.is_error(ErrorKind::UnknownCommand) => {}
-                other => return Err(Error::unexpected("FUNCTION LIST", &other)),
-            }
+            let reply = self.server(&address).await?.call(command!["FUNCTION", "LIST"]).await?;
+            names.extend(library_names(&reply)?);
         }
         Ok(names)
     }
@@ -204,5 +218,31 @@ impl Source {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(Connection::open(address, &self.settings).await?),
         })
+    }
+}
+
+/// Parses the reply to FUNCTION LIST. Servers without functions reject it, each in its own words. A
+/// missing permission has a code of its own, and does not show that there are no libraries.
+fn library_names(reply: &Reply) -> Result<Vec<Bytes>, Error> {
+    match reply {
+        Reply::Array(libraries) => {
+            let name = |library: &Reply| library.items().get(1)?.text().cloned();
+            Ok(libraries.iter().map(|it| name(it).unwrap_or_default()).collect())
+        }
+        Reply::Error(error) if error.split(' ').next() != Some("NOPERM") => Ok(Vec::new()),
+        _ => Err(Error::unexpected("FUNCTION LIST", reply)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_that_cannot_list_functions_has_none_unless_permission_is_missing() {
+        let names = |error: &str| library_names(&Reply::Error(error.to_owned())).ok();
+        assert_eq!(names("ERR unknown command 'FUNCTION'"), Some(Vec::new()));
+        assert_eq!(names("ERR Unknown subcommand or wrong number of arguments"), Some(Vec::new()));
+        assert_eq!(names("NOPERM this user has no permissions"), None);
     }
 }

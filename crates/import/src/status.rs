@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use bulk::DatabaseMap;
+
 const SLOTS: u16 = 16_384;
 const SLOT_CRC: crc::Crc<u16> = crc::Crc::<u16>::new(&crc::CRC_16_XMODEM);
 
@@ -20,21 +22,36 @@ pub(crate) struct Info {
     pub(crate) primary: Option<String>,
     /// Whether it is a replica that has lost its primary, or has not synchronized yet.
     pub(crate) is_link_down: bool,
-    /// The number of keys in each database that has any.
+    /// The number of keys in each database that has any, including keys that have just expired.
     pub(crate) keys: BTreeMap<u32, u64>,
+    /// How many of those keys have a TTL.
+    pub(crate) expiring_keys: BTreeMap<u32, u64>,
+    pub(crate) evicted_keys: u64,
+    /// The writes since the last save. On a primary, expiry does not count.
+    pub(crate) unsaved_changes: u64,
 }
 
 impl Info {
-    /// Returns `None` without a keyspace section, because the server would then seem to be empty.
+    /// Returns `None` if the keyspace section is missing or counts keys in an unknown form, because
+    /// the server would then seem to be empty.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        text.lines().find(|line| line.trim() == "# Keyspace")?;
+        let mut keyspace = text.lines();
+        keyspace.find(|line| line.trim() == "# Keyspace")?;
+        let keyspace = keyspace.take_while(|line| !line.is_empty());
+        let mut keys = BTreeMap::new();
+        let mut expiring_keys = BTreeMap::new();
+        for line in keyspace.filter(|line| line.starts_with("db") || line.contains("keys")) {
+            let (database, counts) = line.strip_prefix("db")?.split_once(':')?;
+            let database = database.parse().ok()?;
+            let count = |name: &str| {
+                counts.split(',').find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok())
+            };
+            keys.insert(database, count("keys=")?);
+            expiring_keys.insert(database, count("expires=").unwrap_or(0));
+        }
         let fields: BTreeMap<&str, &str> =
             text.lines().filter_map(|line| line.split_once(':')).collect();
         let field = |name: &str| fields.get(name).copied().unwrap_or_default();
-        let keys = fields.iter().filter_map(|(name, value)| {
-            let count = value.strip_prefix("keys=")?.split(',').next()?;
-            Some((name.strip_prefix("db")?.parse().ok()?, count.parse().ok()?))
-        });
         Some(Self {
             run_id: field("run_id").to_owned(),
             is_cluster: field("cluster_enabled") == "1",
@@ -43,8 +60,32 @@ impl Info {
             offset: field("master_repl_offset").parse().unwrap_or(0),
             primary: fields.get("master_host").map(|host| join(host, field("master_port"))),
             is_link_down: field("master_link_status") == "down",
-            keys: keys.collect(),
+            keys,
+            expiring_keys,
+            evicted_keys: field("evicted_keys").parse().unwrap_or(0),
+            unsaved_changes: field("rdb_changes_since_last_save").parse().unwrap_or(0),
         })
+    }
+
+    /// Keeps only the selected databases. Database 0 and those selected by number are scanned even
+    /// if they are not listed, because some servers count their keys only on request.
+    pub(crate) fn select(&mut self, databases: &DatabaseMap) {
+        for database in databases.pairs().map(|(source, _)| source).chain([0]) {
+            self.keys.entry(database).or_default();
+        }
+        self.keys.retain(|database, _| databases.target(*database).is_some());
+    }
+
+    /// Whether the server or its primary has restarted with fewer than half of the keys `before`.
+    pub(crate) fn has_lost_keys(&self, before: &Self) -> bool {
+        let has_new_primary =
+            self.primary.is_some() && self.replication_id != before.replication_id;
+        let has_restarted = has_new_primary || self.run_id != before.run_id;
+        has_restarted && self.n_keys().saturating_mul(2) < before.n_keys()
+    }
+
+    fn n_keys(&self) -> u64 {
+        self.keys.values().copied().fold(0, u64::saturating_add)
     }
 }
 
@@ -97,14 +138,18 @@ impl Status {
         owner.or(self.servers.first()).map_or("", |server| &server.address)
     }
 
-    /// The databases that have keys.
+    /// The selected databases that may have keys.
     pub(crate) fn databases(&self) -> BTreeSet<u32> {
         self.servers.iter().flat_map(|server| server.info.keys.keys().copied()).collect()
     }
 
     pub(crate) fn n_keys(&self) -> u64 {
-        let counts = self.servers.iter().flat_map(|server| server.info.keys.values());
-        counts.fold(0, |sum, count| sum.saturating_add(*count))
+        self.sum(|info| Some(info.n_keys()))
+    }
+
+    /// Adds up a count over the servers that have it.
+    pub(crate) fn sum(&self, count: impl Fn(&Info) -> Option<u64>) -> u64 {
+        self.servers.iter().filter_map(|server| count(&server.info)).fold(0, u64::saturating_add)
     }
 }
 
@@ -239,5 +284,39 @@ e 10.0.0.5:7005@17005 master - 0 1 0 connected
         assert_eq!(redirection("MOVED 5 10.0.0.1:7000", "a:1"), route("10.0.0.1:7000", false));
         assert_eq!(redirection("ASK 5 :7000", "a:1"), route("a:7000", true));
         assert_eq!(redirection("ERR at b:7000", "a:1"), None);
+    }
+
+    #[test]
+    fn key_counts_in_another_form_are_not_taken_for_none() {
+        let parse = |lines: &str| Info::parse(&format!("# Keyspace\r\n{lines}\r\n"));
+        for lines in ["# Time:0\r\ndb0 Strings_keys=1", "db0:size=1", "db0:keys=?", "kv keys:1"] {
+            assert_eq!(parse(lines), None, "{lines}");
+        }
+        let info = parse("db1:keys=3,expires=2\r\nsequence:9\r\n\r\n# Keysizes\r\ndb1_sizes:1=3");
+        assert_eq!(info.unwrap().expiring_keys, BTreeMap::from([(1, 2)]));
+    }
+
+    #[test]
+    fn database_0_and_selected_databases_need_not_be_listed() {
+        let mut info = Info { keys: [(1, 5), (2, 6)].into(), ..Info::default() };
+        info.select(&DatabaseMap::default());
+        assert_eq!(info.keys, BTreeMap::from([(0, 0), (1, 5), (2, 6)]));
+        info.select(&DatabaseMap::new(["2:0", "7"].map(|it| it.parse().unwrap())).unwrap());
+        assert_eq!(info.keys, BTreeMap::from([(2, 6), (7, 0)]));
+    }
+
+    #[test]
+    fn only_a_restart_counts_as_a_loss_of_keys() {
+        let info = |run_id: &str, n_keys| Info {
+            run_id: run_id.to_owned(),
+            keys: [(0, n_keys)].into(),
+            ..Info::default()
+        };
+        assert!(info("new", 4).has_lost_keys(&info("old", 10)));
+        let replica =
+            Info { primary: Some("a:1".into()), replication_id: "new".into(), ..info("old", 0) };
+        assert!(replica.has_lost_keys(&info("old", 10)));
+        assert!(!info("new", 5).has_lost_keys(&info("old", 10)));
+        assert!(!info("old", 0).has_lost_keys(&info("old", 10)));
     }
 }

@@ -1,11 +1,13 @@
 //! Shell. Follows the replication stream of one server, only to learn which keys change.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
 use crate::changes::Changes;
@@ -23,12 +25,15 @@ const ACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n$1\r\n0\r\n";
 const ACK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The end of the last command whose effects are in the dirty set.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     replication_id: String,
     pub(crate) offset: u64,
     database: Option<u32>,
 }
+
+/// A position in the stream of each server, by address.
+pub(crate) type Positions = BTreeMap<String, Position>;
 
 /// A task that reads the stream until the connection fails, or until this handle is dropped.
 pub(crate) struct Stream {
@@ -56,8 +61,11 @@ impl Stream {
             return Err(Error::SourceUnavailable { address: server.address.clone(), cause });
         }
         let is_new = resume.is_none();
-        let current =
-            Position { replication_id: info.replication_id, offset: info.offset, database: None };
+        // Only after a full resynchronization does a primary's stream start with a SELECT, without
+        // which writes to other databases would hold up the cut-over.
+        let replication_id =
+            if settings.databases.is_all() { info.replication_id } else { "?".to_owned() };
+        let current = Position { replication_id, offset: info.offset, database: None };
         let mut position = resume.unwrap_or(current);
         let is_full = synchronize(&mut connection, &mut position).await?;
         if is_new || is_full {

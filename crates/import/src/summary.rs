@@ -8,11 +8,15 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 
 /// The result of an import.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Summary {
     /// The keys in the source, including those that were skipped.
     pub keys: u64,
+    /// The keys in the imported databases of the cluster. Earlier releases do not count them.
+    pub cluster_keys: Option<u64>,
+    /// One of the ways in which the two sides differ, if they do.
+    pub difference: Option<String>,
     /// The writes to the cluster. A key of a server counts once for each time that it was copied.
     pub written: u64,
     /// The keys of a file that the cluster already had, normally from an interrupted run.
@@ -21,10 +25,32 @@ pub struct Summary {
     pub expired: u64,
     /// The keys that differed when the cluster was compared with a server, and were copied again.
     pub recopied: u64,
+    /// The keys that this comparison deleted from the cluster, because the server lacks them.
+    pub deleted: u64,
+    /// The keys that the server evicted during the import.
+    pub evicted: u64,
+    /// Whether a server that was not followed counted writes during the import.
+    pub source_had_writes: bool,
     /// The lines of the skip file.
     pub skipped: u64,
     /// Whether an earlier run had finished this import, so that nothing was written.
     pub already_finished: bool,
+}
+
+impl Summary {
+    /// Describes the difference between the two sides, with their key counts.
+    pub(crate) fn mismatch(&self) -> Option<String> {
+        let difference = self.difference.as_ref()?;
+        let copied = self.cluster_keys.unwrap_or_default();
+        let evicted = match self.evicted {
+            0 => String::new(),
+            n_keys => format!(", {n_keys} evicted by the source"),
+        };
+        Some(format!(
+            "{difference} (keys: {} at the source, {copied} in the cluster{evicted})",
+            self.keys
+        ))
+    }
 }
 
 /// The result of a check.
@@ -32,6 +58,8 @@ pub struct Summary {
 pub struct Checked {
     /// The keys in the source.
     pub keys: u64,
+    /// The keys that a server evicted during the check.
+    pub evicted: u64,
     /// How many keys, function libraries and pieces of module data do not fit.
     pub unsupported: u64,
     /// The first thousand of them.
@@ -63,13 +91,17 @@ pub(crate) fn has_database(database: u32) -> bool {
 
 pub(crate) const NO_SUCH_DATABASE: &str = "databases above 15 are not supported";
 
+/// Whether what is skipped for this reason is a key.
+pub(crate) const fn is_key(reason: &SkipReason) -> bool {
+    !matches!(
+        reason,
+        SkipReason::Function | SkipReason::ModuleData | SkipReason::ScriptTooLarge { .. }
+    )
+}
+
 impl From<Skipped> for Unsupported {
     fn from(Skipped { database, key, reason }: Skipped) -> Self {
-        let is_key = !matches!(
-            reason,
-            SkipReason::Function | SkipReason::ModuleData | SkipReason::ScriptTooLarge { .. }
-        );
-        Self { database: is_key.then_some(database), key, reason: reason.to_string() }
+        Self { database: is_key(&reason).then_some(database), key, reason: reason.to_string() }
     }
 }
 
