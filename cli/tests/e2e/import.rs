@@ -1,8 +1,10 @@
 //! `ringkv import` against real servers: files, running servers, and a Redis Cluster.
 
 mod collections;
+mod databases;
 mod files;
 mod redis_cluster;
+mod safety;
 mod servers;
 
 use std::time::Duration;
@@ -23,6 +25,10 @@ const MAX_EXPIRY_SHIFT_MS: u64 = 60_000;
 
 async fn target() -> Result<LocalCluster> {
     LocalCluster::start(Options::shards(2)).await
+}
+
+fn bulk_client(cluster: &LocalCluster) -> bulk::Cluster {
+    bulk::Cluster::new(format!("http://{}", cluster.http), net::http::HttpClient::new(TIMEOUT))
 }
 
 /// The harness's sample without its bulkiest records.

@@ -27,6 +27,8 @@ fn collections_are_imported_from_a_file_and_followed_on_a_server() -> Result<()>
 
         let mut client = cluster.client().await?;
         run(&mut client, "FLUSHALL").await?;
+        assert_eq!(import_of(&server).url(&cluster).json().await?["cluster_keys"], 12);
+        run(&mut client, "FLUSHALL").await?;
         assert_eq!(import_of(&server).arg("--check").json().await?["keys"], 12);
         let importer = import_of(&server).url(&cluster).arg("--follow").spawn()?;
         await_reply(&mut client, "DBSIZE", |keys| keys == "12").await?;

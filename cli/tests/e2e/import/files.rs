@@ -12,7 +12,9 @@ use e2e::resp::Reply;
 use e2e::scenario;
 use serde_json::Value;
 
-use super::{await_reply, import_of, require_contents, require_failure, run, sample, target};
+use super::{
+    await_reply, bulk_client, import_of, require_contents, require_failure, run, sample, target,
+};
 
 pub(super) fn import(file: &Path) -> Ringkv {
     Ringkv::new(["import"]).arg(file)
@@ -86,6 +88,48 @@ fn a_bad_file_or_a_cluster_with_other_keys_is_refused_before_anything_is_written
         require_failure(&import(&file).url(&cluster), "not empty").await?;
         require_failure(&import_of(&server).url(&cluster), "not empty").await?;
         require_contents(&cluster, &[((9, b"own".to_vec()), Record::string("1"))].into()).await
+    })
+}
+
+#[test]
+fn a_repeated_import_refills_an_empty_cluster_and_reports_an_emptied_database() -> Result<()> {
+    scenario(async {
+        let Some(server) = RedisServer::start(Flavor::Redis, &[]).await? else { return Ok(()) };
+        let cluster = target().await?;
+        let mut client = cluster.client().await?;
+        run(&mut server.client().await?, "MSET a 1 b 1; SELECT 1; SET c 1").await?;
+        let import = import(&save(&server).await?).url(&cluster);
+        assert_eq!(import.json().await?["cluster_keys"], 3);
+        run(&mut client, "INCR a").await?;
+        assert_eq!(import.json().await?["difference"], "database 0 has other keys or values");
+        run(&mut client, "FLUSHDB").await?;
+        require_failure(&import, "database 0 now lacks most of its keys").await?;
+        run(&mut client, "SELECT 1; FLUSHDB").await?;
+        assert_eq!(import.json().await?["written"], 3);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_file_import_fails_if_a_client_has_taken_one_of_its_keys() -> Result<()> {
+    scenario(async {
+        let Some(server) = RedisServer::start(Flavor::Redis, &[]).await? else { return Ok(()) };
+        let cluster = target().await?;
+        let mut client = cluster.client().await?;
+        run(&mut server.client().await?, "SET a old").await?;
+        let import = import(&save(&server).await?).url(&cluster);
+        import.json().await?;
+        // This is the state after an importer was killed just before its end.
+        let api = bulk_client(&cluster);
+        let finished = api.marker().await?.context("no marker")?;
+        let running = bulk::Marker { state: bulk::MarkerState::Running, ..finished.clone() };
+        assert!(api.set_marker(Some(&finished), &running).await?);
+
+        run(&mut client, "SET a new").await?;
+        require_failure(&import, "does not match the file").await?;
+        import.arg("--allow-differences").json().await?;
+        assert_eq!(api.marker().await?, Some(finished));
+        client.require("GET a", "new").await
     })
 }
 

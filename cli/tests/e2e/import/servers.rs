@@ -14,7 +14,8 @@ use super::{
     run, sample, target,
 };
 
-const ARGUMENTS: [&str; 4] = ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes"];
+pub(super) const ARGUMENTS: [&str; 4] =
+    ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes"];
 
 /// Counts up and extends a short TTL until it is told to stop, and then makes the TTL long.
 async fn write_until(mut client: Client, should_stop: &Cell<bool>) -> Result<()> {

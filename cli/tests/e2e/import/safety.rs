@@ -1,0 +1,234 @@
+//! An import harms neither side, and reports success only if the two agree.
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result, ensure};
+use bulk::MarkerState;
+use e2e::cli::Ringkv;
+use e2e::cluster::LocalCluster;
+use e2e::process::{self, Signal};
+use e2e::redis_server::{Flavor, RedisServer};
+use e2e::resp::Client;
+use e2e::{scenario, wait};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Child;
+use tokio::sync::Mutex;
+
+use super::servers::ARGUMENTS;
+use super::{
+    TIMEOUT, bulk_client, cut_over, finish, import_of, info, require_copy, require_failure, run,
+    target,
+};
+
+/// A client that runs `commands` at the source whenever the importer is about to send `trigger`.
+struct Writer {
+    client: Mutex<Client>,
+    trigger: &'static str,
+    commands: &'static str,
+}
+
+impl Writer {
+    async fn relay(self: Arc<Self>, mut importer: TcpStream, address: String) -> Result<()> {
+        let mut server = TcpStream::connect(address).await?;
+        let (requests, mut to_importer) = importer.split();
+        let (mut replies, mut to_server) = server.split();
+        let forward = async {
+            let mut lines = BufReader::new(requests).lines();
+            let mut pending = String::new();
+            while let Some(line) = lines.next_line().await? {
+                if line == self.trigger {
+                    run(&mut *self.client.lock().await, self.commands).await?;
+                }
+                pending.extend([&line, "\r\n"]);
+                if lines.get_ref().buffer().is_empty() {
+                    to_server.write_all(std::mem::take(&mut pending).as_bytes()).await?;
+                }
+            }
+            Ok(())
+        };
+        tokio::select! {
+            result = forward => result,
+            result = tokio::io::copy(&mut replies, &mut to_importer) => Ok(result.map(drop)?),
+        }
+    }
+}
+
+/// The command line that imports a server on which a [`Writer`] is running.
+async fn import_with_writer(
+    server: &RedisServer,
+    trigger: &'static str,
+    commands: &'static str,
+) -> Result<Ringkv> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let url = format!("redis://{}", listener.local_addr()?);
+    let writer = Arc::new(Writer { client: Mutex::new(server.client().await?), trigger, commands });
+    let address = server.address.clone();
+    tokio::spawn(async move {
+        while let Ok((importer, _)) = listener.accept().await {
+            tokio::spawn(Arc::clone(&writer).relay(importer, address.clone()));
+        }
+    });
+    Ok(Ringkv::new(["import", &url, "--source-password-file"]).arg(server.password_file()))
+}
+
+/// Starts an importer, and waits until its scans are done.
+async fn follow(import: &Ringkv) -> Result<Child> {
+    let mut importer = import.clone().arg("--follow").spawn()?;
+    let mut lines = BufReader::new(importer.stderr.as_mut().context("no stderr")?).lines();
+    let is_following = async {
+        while !lines.next_line().await?.context("the importer exited")?.starts_with("following") {}
+        anyhow::Ok(())
+    };
+    tokio::time::timeout(TIMEOUT, is_following).await??;
+    Ok(importer)
+}
+
+async fn await_state(cluster: &LocalCluster, state: MarkerState) -> Result<()> {
+    let api = bulk_client(cluster);
+    wait::until("the marker changes", TIMEOUT, async || {
+        let marker = api.marker().await?.context("no marker")?;
+        ensure!(marker.state == state, "{marker:?}");
+        Ok(())
+    })
+    .await
+}
+
+#[test]
+fn reading_compressed_or_unmeasured_lists_evicts_nothing() -> Result<()> {
+    scenario(async {
+        let arguments = ["--list-compress-depth", "1", "--maxmemory-policy", "allkeys-lru"];
+        let Some(server) = RedisServer::start(Flavor::Redis, &arguments).await? else {
+            return Ok(());
+        };
+        let mut source = server.client().await?;
+        let fill = b"for i = 1, 2000 do redis.call('RPUSH', i % 20, string.rep('x', 10000)) end";
+        source.call(&[b"EVAL", fill, b"0"]).await?;
+        let limit = info(&mut source, "used_memory").await? + (6 << 20);
+        run(&mut source, &format!("CONFIG SET maxmemory {limit}")).await?;
+        for permission in ["+memory", "-memory"] {
+            run(&mut source, &format!("ACL SETUSER default {permission}")).await?;
+            assert_eq!(import_of(&server).arg("--check").json().await?["evicted"], 0);
+            source.require("DBSIZE", "20").await?;
+        }
+        let import = import_with_writer(&server, "SCAN", "CONFIG SET maxmemory 1; PING").await?;
+        assert_ne!(import.arg("--check").json().await?["evicted"], 0);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_writer_that_was_not_stopped_fails_an_import_that_does_not_follow() -> Result<()> {
+    scenario(async {
+        let Some(server) = RedisServer::start(Flavor::Redis, &[]).await? else { return Ok(()) };
+        let cluster = target().await?;
+        let fill = b"for i = 1, 1500 do redis.call('RPUSH', 'queue', i) end";
+        server.client().await?.call(&[b"EVAL", fill, b"0"]).await?;
+        for (trigger, commands, expected) in [
+            ("TYPE", "SET late 1", "is only at the source"),
+            ("LRANGE", "RPOP queue", "has another value"),
+            ("LRANGE", "LMOVE queue queue LEFT RIGHT", "has another value"),
+        ] {
+            let import = import_with_writer(&server, trigger, commands).await?.url(&cluster);
+            require_failure(&import, expected).await?;
+            let summary = import.args(["--overwrite", "--allow-differences"]).json().await?;
+            assert_eq!(summary["source_had_writes"], true);
+            run(&mut cluster.client().await?, "FLUSHALL").await?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_repeated_import_keeps_what_clients_have_written_since_it_failed() -> Result<()> {
+    scenario(async {
+        let Some(server) = RedisServer::start(Flavor::Redis, &[]).await? else { return Ok(()) };
+        let cluster = target().await?;
+        let mut client = cluster.client().await?;
+        let mut source = server.client().await?;
+        let import = import_of(&server).url(&cluster);
+        let failing = import.clone().args(["--max-value-bytes", "10"]);
+        let overwriting = import.clone().arg("--overwrite");
+        run(&mut source, "SELECT 1; SETRANGE long 10 x; SELECT 0").await?;
+        require_failure(&failing, "--skip-unsupported").await?;
+        run(&mut client, "SET own 1").await?;
+        require_failure(&overwriting, "not empty").await?;
+        client.require("DEL own", "1").await?;
+
+        // This time, it fails after it has copied database 0.
+        run(&mut source, "SET a 1").await?;
+        require_failure(&failing, "--skip-unsupported").await?;
+        run(&mut client, "SELECT 1; SET long own").await?;
+        require_failure(&overwriting, "database 1 of the cluster is not empty").await?;
+        client.require("GETDEL long", "own").await?;
+        run(&mut client, "SELECT 0; SET a 2").await?;
+        require_failure(&import, "has another value").await?;
+        run(&mut client, "DECR a; SET own 1").await?;
+        require_failure(&import, "is only in the cluster").await?;
+        assert_eq!(overwriting.json().await?["deleted"], 1);
+        require_copy(&cluster, &server).await
+    })
+}
+
+#[test]
+fn a_killed_finish_ends_nothing() -> Result<()> {
+    scenario(async {
+        let Some(server) = RedisServer::start(Flavor::Redis, &ARGUMENTS).await? else {
+            return Ok(());
+        };
+        let cluster = target().await?;
+        let importer = follow(&import_of(&server).url(&cluster)).await?;
+        process::freeze(server.id())?;
+        let mut killed = finish(&cluster).spawn()?;
+        await_state(&cluster, MarkerState::FinishRequested).await?;
+        killed.kill().await?;
+        process::send(server.id(), Signal::CONT)?;
+        await_state(&cluster, MarkerState::Running).await?;
+
+        run(&mut server.client().await?, "SET late 1").await?;
+        cut_over(&cluster, importer).await?;
+        require_copy(&cluster, &server).await
+    })
+}
+
+#[test]
+fn a_cut_over_is_refused_after_writes_to_the_cluster() -> Result<()> {
+    scenario(async {
+        let Some(server) = RedisServer::start(Flavor::Redis, &ARGUMENTS).await? else {
+            return Ok(());
+        };
+        let cluster = target().await?;
+        let mut client = cluster.client().await?;
+        run(&mut server.client().await?, "SET cached 1 EX 10000").await?;
+        let _importer = follow(&import_of(&server).url(&cluster)).await?;
+        run(&mut client, "FLUSHDB").await?;
+        require_failure(&finish(&cluster), "1 at the source, 0 in the cluster").await?;
+        run(&mut client, "SET cached 1 EX 10000; SET early 1").await?;
+        require_failure(&finish(&cluster), "is only in the cluster").await?;
+        assert_eq!(finish(&cluster).arg("--allow-differences").json().await?["cluster_keys"], 2);
+        client.require("GET early", "1").await
+    })
+}
+
+#[test]
+fn a_busy_key_is_not_copied_for_every_page_of_a_scan() -> Result<()> {
+    scenario(async {
+        let Some(server) = RedisServer::start(Flavor::Redis, &ARGUMENTS).await? else {
+            return Ok(());
+        };
+        let cluster = target().await?;
+        let mut source = server.client().await?;
+        // Each database takes one page, and WAIT gives the stream time to report each write.
+        for database in (0..8).rev() {
+            run(&mut source, &format!("SELECT {database}; SET a 1")).await?;
+        }
+        let import = import_with_writer(&server, "SCAN", "RPUSH busy x; WAIT 1 100").await?;
+        let _importer = follow(&import.url(&cluster)).await?;
+        let statistics = source.words("INFO commandstats").await?;
+        let (_, calls) = statistics.split_once("lrange:calls=").context("no LRANGE")?;
+        let (calls, _) = calls.split_once(',').context("no count")?;
+        // It is read by the two scans, and then for its changes, which may arrive in pieces.
+        ensure!(calls.parse::<u32>()? < 8, "{statistics}");
+        Ok(())
+    })
+}
