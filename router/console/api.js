@@ -78,9 +78,12 @@ export function overview(ring, since) {
   return request(`overview?${query}`, MAX_POLL_MS);
 }
 
-/** @type {(key: string, database: string) => Promise<KeyLocation>} */
-export const locate = (key, database) =>
-  request(`locate?${new URLSearchParams({ key, database })}`, MAX_POLL_MS);
+/** @type {(key: string, database: string, inspect: boolean) => Promise<KeyLocation>} */
+export const locate = (key, database, inspect) =>
+  request(
+    `locate?${new URLSearchParams({ key, database })}${inspect ? "&inspect" : ""}`,
+    MAX_POLL_MS,
+  );
 
 /** @type {(shards: number) => Promise<Preview>} */
 export const plan = (shards) => request(`plan?replicas=${shards}&estimate=true`, MAX_CHANGE_MS);

@@ -5,7 +5,7 @@
 
 import * as api from "./api.js";
 import { byId, closest, command, field, h, icon, note, onSubmit, render, table } from "./dom.js";
-import { bytes, clock, count, percent, plural, sum } from "./format.js";
+import { bytes, clock, count, duration, percent, plural, sum } from "./format.js";
 import { accessHint, prose, withUrl } from "./panels.js";
 import { markKey, moveLabel, shardLabel } from "./ring.js";
 
@@ -27,6 +27,8 @@ let cluster;
 let preview;
 /** @type {Overview | undefined} The cluster when the preview was made. */
 let previewed;
+/** @type {number | undefined} The number of shards of an accepted change that is incomplete. */
+let requested;
 /** Whether a key is being shown. The field cannot tell, since the empty key is valid. */
 let isLocating = false;
 /** Count the requests, so that a slow response cannot replace a newer one. */
@@ -36,12 +38,20 @@ let [lookups, plans] = [0, 0];
 const failure = (error) =>
   h("p", { class: "error" }, icon("critical"), ...prose(api.explain(error)));
 
+/** @param {NonNullable<KeyLocation["contents"]>} contents */
+function describeContents({ type, bytes: size, ttl_ms }) {
+  if (type === "none") return "The key does not exist.";
+  const expiry = ttl_ms === null ? "no TTL" : `expires in ${duration(ttl_ms)}`;
+  return `Type ${type}, about ${bytes(size ?? 0)}, ${expiry}`;
+}
+
 /** @param {KeyLocation} location */
-const describeLocation = ({ shard, target, point, position, hash_tag }) => [
+const describeLocation = ({ shard, target, point, position, hash_tag, contents }) => [
   shard === null
     ? h("p", {}, "No shard owns this point now")
     : h("p", { "data-shard": shard }, "Belongs to ", shardLabel(shard)),
   target !== null && h("p", {}, "Moving to ", shardLabel(target)),
+  contents && h("p", {}, describeContents(contents)),
   note(
     "Point ",
     h("code", { title: point }, `${point.slice(0, SLOT_DIGITS)}…`),
@@ -51,7 +61,8 @@ const describeLocation = ({ shard, target, point, position, hash_tag }) => [
   field("key").value === "" && note("This is the empty key."),
 ];
 
-async function locate() {
+/** @param {boolean} inspect Whether to read the key too, which typing alone does not do. */
+async function locate(inspect = false) {
   const request = ++lookups;
   const key = field("key").value;
   try {
@@ -59,7 +70,9 @@ async function locate() {
       const limit = plural(MAX_ENCODED_KEY_BYTES, "byte");
       throw new Error(`the console can locate keys of up to ${limit}, after URL encoding`);
     }
-    const location = isLocating ? await api.locate(key, field("database").value) : undefined;
+    const location = isLocating
+      ? await api.locate(key, field("database").value, inspect)
+      : undefined;
     if (request !== lookups) return;
     markKey(location);
     render(byId("location"), ...(location ? describeLocation(location) : []));
@@ -131,6 +144,7 @@ function describePlan(plan) {
  */
 function resetPlan(message) {
   preview = undefined;
+  requested = undefined;
   render(byId("plan"), message);
   return ++plans;
 }
@@ -158,6 +172,7 @@ async function apply({ to }) {
     resetPlan(
       h("p", {}, icon("good"), `The cluster has accepted the change to ${plural(to, "shard")}.`),
     );
+    requested = to;
     scrollTo(0, 0);
   } catch (error) {
     resetPlan(failure(error));
@@ -197,6 +212,9 @@ export function updateForms(overview) {
   if (preview && previewed && isOutdated(previewed, overview)) {
     resetPlan(note("The cluster has changed. Preview again."));
   }
+  if (status?.state === "converged" && status.servers.length === requested) {
+    resetPlan(h("p", {}, icon("good"), `The cluster now has ${plural(requested, "shard")}.`));
+  }
   if (status && !field("count").defaultValue) {
     field("count").defaultValue = `${status.servers.length + 1}`;
   }
@@ -213,8 +231,9 @@ export function connectForms() {
     typing = setTimeout(locate, TYPING_PAUSE_MS);
   });
   onSubmit("lookup", () => {
+    clearTimeout(typing);
     isLocating = true;
-    locate();
+    locate(true);
   });
   onSubmit("scale", plan);
   byId("count").addEventListener("input", () => resetPlan());

@@ -7,6 +7,7 @@ import { connectCharts, MAX_HISTORY_MS, showCharts } from "./charts.js";
 import { byId, copyCommand, field, onSubmit, render, setAttribute, show } from "./dom.js";
 import { duration, sentence } from "./format.js";
 import { connectForms, updateForms } from "./forms.js";
+import { showHosts, showSlowCommands } from "./hosts.js";
 import { showPanels, showStale } from "./panels.js";
 import { showRing } from "./ring.js";
 import { connectShards, showShards } from "./shards.js";
@@ -51,6 +52,8 @@ function showOverview(overview) {
   render(byId("login-error"));
   showPanels(overview);
   showShards(overview.status);
+  showHosts(overview);
+  showSlowCommands(overview);
   showCharts(overview);
   if (overview.ring) showRing(overview.ring);
   updateForms(overview);

@@ -2,7 +2,8 @@
 // events, keys, the backup and the certificates.
 
 /** @import { Child, Description, Tone } from "./dom.js" */
-/** @import { Certificate, ListedKey, Overview, Problem, Rebalance, Status } from "./types.js" */
+/** @import { Certificate, Collection, ListedKey, Overview } from "./types.js" */
+/** @import { Problem, Rebalance, Status } from "./types.js" */
 
 import { byId, command, h, icon, note, render, setAttribute, show, table } from "./dom.js";
 import * as format from "./format.js";
@@ -12,6 +13,9 @@ import { isServing, shardState } from "./shards.js";
 const MAX_LISTED_PAIRS = 6;
 /** Where the CLI looks for a cluster without `--url`. */
 const DEFAULT_URL = "http://localhost:5000";
+const TROUBLESHOOTING_URL = "https://github.com/ringkv/ringkv/blob/main/docs/troubleshooting.md";
+/** The time that a rebalance must have run before its pace says anything. */
+const MIN_ESTIMATE_MS = 3000;
 const CLUSTER_COMMAND = /^ringkv (backup|copies|plan|scale|status)\b(?!.* --url )/;
 
 /** @type {Overview | undefined} */
@@ -45,9 +49,11 @@ const hasFailure = (status) =>
 
 /** @type {(overview: Overview) => keyof typeof HEADLINES} */
 export function health({ status, problems }) {
-  if (problems[0]) return problems[0].severity;
+  const isStarting = status?.state === "starting" || status?.state === "bootstrapping";
+  const worst = problems.find(({ kind }) => !(isStarting && kind === "NotReady"));
+  if (worst) return worst.severity;
   if (!status) return "unknown";
-  if (status.state === "starting" || status.state === "bootstrapping") return "starting";
+  if (isStarting) return "starting";
   if (status.rebalance) return "moving";
   // The router reports a problem only once it has lasted for a few seconds.
   if (hasFailure(status)) return "degraded";
@@ -80,11 +86,13 @@ function describeReplicas(shards) {
     const reachable = replicas.filter(({ state }) => state !== "away").length;
     return `${leaderless} without a leader, ${reachable} of ${wanted} replicas reachable`;
   }
+  // A replica that moves exists on two hosts for a while.
+  const total = Math.max(wanted, replicas.length);
   const inSync = format.sum(groups.map((group) => group.complete));
   const missing = wanted - replicas.length;
   const filling = replicas.filter(({ state }) => state === "filling").length;
   return [
-    `${inSync} of ${wanted} replicas in sync`,
+    `${inSync} of ${total} replicas in sync`,
     filling > 0 && `${filling} catching up`,
     missing > 0 && `${missing} to be added`,
   ]
@@ -106,7 +114,7 @@ export function describe({ status, problems }) {
 }
 
 /** @param {Overview} overview */
-function totals({ status, history }) {
+function totals({ status, history, router }) {
   const shards = status?.servers.filter(({ role }) => role !== "retired");
   const rates = status?.servers.map((shard) => shard.commands_per_second);
   const latest = history.at(-1);
@@ -116,6 +124,8 @@ function totals({ status, history }) {
     ["keys", "Keys", shards && format.sum(shards.map(({ keys }) => keys)), format.count],
     ["bytes", "Data", shards && format.sum(shards.map(({ bytes }) => bytes)), format.bytes],
     ["requests", "Commands/s", rates && format.sum(rates), format.count],
+    ["errors", "Errors/s", latest?.errors_per_second, format.compact],
+    ["clients", "Clients", router.clients, format.count],
     ["latency", "p99 latency", latest?.p99_ms, format.latency],
   ];
   return all.map(([id, label, value, toText]) => {
@@ -146,11 +156,14 @@ function progress({ from, to, pairs, keys_moved, keys_total, bytes_moved, durati
   const title =
     from === to ? "Moving ranges" : `Scaling from ${from} to ${format.plural(to, "shard")}`;
   const value = done(keys_moved, keys_total);
+  const hasPace = duration_ms >= MIN_ESTIMATE_MS && keys_moved > 0 && keys_moved < keys_total;
+  const leftMs = (duration_ms * (keys_total - keys_moved)) / keys_moved;
   return [
     h("strong", {}, title),
     note(
       `${value}%: ${format.count(keys_moved)} of about ${format.plural(keys_total, "key")}, `,
       `${format.bytes(bytes_moved)} in ${format.duration(duration_ms)}`,
+      hasPace && `, about ${format.duration(leftMs)} left`,
     ),
     h("progress", { max: 100, value, "aria-label": "Data moved" }),
     h("ul", {}, ...items, more > 0 && h("li", { class: "note" }, `and ${more} more`)),
@@ -224,7 +237,13 @@ const problemItem = ({ severity, summary, remedy, command: text, topic }) =>
           h(
             "span",
             { class: "note" },
-            ` See “${sectionTitle(topic)}” in the troubleshooting guide.`,
+            " See ",
+            h(
+              "a",
+              { href: `${TROUBLESHOOTING_URL}#${topic}`, target: "_blank" },
+              sectionTitle(topic),
+            ),
+            " in the troubleshooting guide.",
           ),
       ),
       text && command(text),
@@ -260,6 +279,10 @@ const keyName = ({ key, truncated, database, shard }) =>
     note(shardLabel(shard), database > 0 && `, database ${database}`),
   );
 
+/** @param {Collection} collection */
+const collectionNote = ({ type, length }) =>
+  note(type, length !== null && ` of ${format.count(length)}`);
+
 /** @param {Status | null} status */
 function showKeys(status) {
   /** @type {(id: string, columns: string[], rows: Child[][], empty: string) => void} */
@@ -270,7 +293,10 @@ function showKeys(status) {
     format.count(key.commands_per_second),
     `${Math.round(key.share * 100)}%`,
   ]);
-  const large = (status?.large_keys ?? []).map((key) => [keyName(key), format.bytes(key.bytes)]);
+  const large = (status?.large_keys ?? []).map((key) => [
+    keyName(key),
+    h("div", {}, format.bytes(key.bytes), key.collection && collectionNote(key.collection)),
+  ]);
   list(
     "hot-keys",
     ["Key", "Commands/s", "Of its shard"],

@@ -4,7 +4,7 @@
 export interface Overview {
   now_ms: number;
   version: string;
-  router: { id: string; name: string };
+  router: { id: string; name: string; clients: number; memory: Memory | null };
   kubernetes: { name: string; namespace: string } | null;
   login: { required: boolean; role: "read" | "write" | "admin" };
   /** Null if the coordinator does not respond. */
@@ -16,6 +16,8 @@ export interface Overview {
   problems: Problem[];
   backup: { finished_ms: number; bytes: number | null } | null;
   certificates: Certificate[];
+  /** Null unless the role is admin. */
+  slow_commands: { at_ms: number; duration_ms: number; command: string }[] | null;
 }
 
 export interface Status {
@@ -28,7 +30,7 @@ export interface Status {
   /** The shard is null while it is unreachable. */
   colocated_databases: { database: number; shard: string | null }[];
   hot_keys: (ListedKey & { commands_per_second: number; share: number })[];
-  large_keys: (ListedKey & { bytes: number })[];
+  large_keys: (ListedKey & { bytes: number; collection?: Collection })[];
 }
 
 export interface Shard {
@@ -39,7 +41,18 @@ export interface Shard {
   bytes: number;
   arc_share: number;
   commands_per_second: number;
+  usage: { disk_bytes: number; disk_free_bytes: number; memory: Memory | null } | null;
   copies?: Replication;
+}
+
+export interface Memory {
+  bytes: number;
+  limit_bytes: number | null;
+}
+
+export interface Collection {
+  type: string;
+  length: number | null;
 }
 
 export interface Replication {
@@ -82,6 +95,7 @@ export interface Ring {
 export interface Sample {
   at_ms: number;
   commands_per_second: number;
+  errors_per_second: number;
   p50_ms: number | null;
   p99_ms: number | null;
 }
@@ -93,6 +107,7 @@ export interface ClusterEvent {
 }
 
 export interface Problem {
+  kind: string;
   severity: "critical" | "warning";
   summary: string;
   remedy: string;
@@ -113,6 +128,8 @@ export interface KeyLocation {
   hash_tag: string | null;
   shard: string | null;
   target: string | null;
+  /** Null if the shard does not respond. The type of a missing key is "none". */
+  contents?: { type: string; bytes: number | null; ttl_ms: number | null } | null;
 }
 
 /** The response to `GET /plan`. */

@@ -37,6 +37,7 @@ test("a killed leader is shown with its successor, until it has recovered", () =
       await shows(row.locator("[data-host=kv-1]"), "unreachable");
       await shows(page.locator("#headline"), "Needs attention");
       await shows(page.locator("#problems"), "kv-1");
+      await page.locator("#problems a[href$='#replica-states']").first().waitFor();
       assert.ok((await failovers.count()) > earlierFailovers);
       await assertAccessible(page);
     });

@@ -43,3 +43,8 @@ test("replicas that are being added are not a failure", () => {
     "3 of 3 shards serving, 7 of 9 replicas in sync, 1 catching up, 1 to be added",
   );
 });
+
+test("a replica that is being moved counts towards the total", () => {
+  const moving = overview("kv-0", ["complete", "complete", "complete", "filling"]);
+  assert.equal(describe(moving), "3 of 3 shards serving, 9 of 10 replicas in sync, 1 catching up");
+});

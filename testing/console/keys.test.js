@@ -51,6 +51,9 @@ test("empty and long keys are located or refused, and a preview does not outlive
     const [key, result] = [page.getByLabel("Key", { exact: true }), page.locator("#location")];
     await page.getByRole("button", { name: "Locate" }).click();
     await shows(result, /Belongs to kv-\d.*the empty key/s);
+    await key.fill(MARKUP);
+    await key.press("Enter");
+    await shows(result, /Type string, about 9\d\.\d KiB, no TTL/);
     await key.fill(`{${"t".repeat(200)}}`);
     await shows(result, /hash tag t+…/);
     await key.fill("k".repeat(70_000));

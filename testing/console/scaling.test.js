@@ -51,6 +51,8 @@ test("a scale-out is shown from its preview to its end", () =>
     await shows(page.locator("#events"), /Scaled to 4 shards.*Scaling from 3 to 4 shards/s);
     await shows(page.locator("#headline"), "Healthy");
     await shows(page.locator("#ring-centre"), "4 shards");
+    await shows(page.locator("#plan"), "now has 4 shards");
+    await shows(page.locator("#hosts"), /kv-3.*%.*left.*This router/s);
     await page.locator("#ring [data-target]").waitFor({ state: "detached" });
     await page.locator("#progress").waitFor({ state: "hidden" });
     await page.locator("#ring [data-shard=kv-3]").waitFor();
@@ -93,6 +95,6 @@ test("the console can be used with the keyboard alone", () =>
     await keyboard.type("5\n");
     await tabTo(page.getByRole("button", { name: "Scale to 5 shards" }));
     await keyboard.press("Enter");
-    await shows(page.locator("#plan"), "accepted the change to 5 shards");
+    await shows(page.locator("#plan"), /(accepted the change to|now has) 5 shards/);
     assert.equal(await focused.innerText(), "Preview");
   }));

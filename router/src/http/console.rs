@@ -21,6 +21,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/console/dom.js", JAVASCRIPT, include_str!("../../console/dom.js")),
     ("/console/format.js", JAVASCRIPT, include_str!("../../console/format.js")),
     ("/console/forms.js", JAVASCRIPT, include_str!("../../console/forms.js")),
+    ("/console/hosts.js", JAVASCRIPT, include_str!("../../console/hosts.js")),
     ("/console/main.js", JAVASCRIPT, include_str!("../../console/main.js")),
     ("/console/panels.js", JAVASCRIPT, include_str!("../../console/panels.js")),
     ("/console/ring.js", JAVASCRIPT, include_str!("../../console/ring.js")),
