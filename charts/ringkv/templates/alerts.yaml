@@ -12,6 +12,8 @@
 {{- $watched = printf "{namespace=~%q}" (join "|" .) }}
 {{- $targets = printf `{namespace=~%q, kvcluster!=""}` (join "|" .) }}
 {{- end }}
+{{- $critical := replace "}" `, severity="critical"}` $targets }}
+{{- $warnings := replace "}" `, kind=~"MemoryAlmostFull|DataIncomplete|ReloadFailed"}` $targets }}
 {{- /* The value does not exist after `helm upgrade --reuse-values` from an earlier release. */}}
 {{- $runbook := .Values.prometheusRule.runbookUrl | default "https://github.com/ringkv/ringkv/blob/main/docs/troubleshooting.md" }}
 apiVersion: monitoring.coreos.com/v1
@@ -94,6 +96,30 @@ spec:
             summary: {{ $cluster }} is degraded
             description: >-
               It serves clients, but needs attention. The Degraded condition says why.
+        # Also fires while the operator is down, or the cluster is paused.
+        - alert: RingkvCriticalProblem
+          expr: >-
+            max by (namespace, kvcluster) (ringkv_router_problems{{ $critical }}) == 1
+            unless on (kvcluster) ringkv_operator_available{{ $of }} == 0
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            runbook_url: {{ $runbook }}#ringkvcriticalproblem
+            summary: {{ $cluster }} is unhealthy
+            description: >-
+              Commands are failing, or data is at risk. "kubectl ringkv status" says why.
+        # Covers the routers' warnings that no other alert does.
+        - alert: RingkvNeedsAttention
+          expr: max by (namespace, kvcluster, kind) (ringkv_router_problems{{ $warnings }}) == 1
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            runbook_url: {{ $runbook }}#ringkvneedsattention
+            summary: {{ $cluster }} has the problem {{ "{{ $labels.kind }}" }}
+            description: >-
+              It serves clients, but needs attention. "kubectl ringkv status" has the remedy.
         - alert: RingkvPodDown
           expr: up{{ $targets }} == 0
           for: 10m

@@ -156,6 +156,39 @@ tests:
               description: >-
                 Prometheus cannot scrape the pod. Check the pod, its node and its log.
 
+  - name: routers list problems, of which the operator's alert covers one
+    interval: 1m
+    input_series:
+      - series: ringkv_router_problems{namespace="shop", kvcluster="shop/demo", kind="CommandsFailing", severity="critical"}
+        values: 0 1x20
+      - series: ringkv_router_problems{namespace="shop", kvcluster="shop/demo", kind="MemoryAlmostFull", severity="warning"}
+        values: 0 1x20
+      - series: ringkv_router_problems{namespace="shop", kvcluster="shop/quiet", kind="ShardDown", severity="critical"}
+        values: 1x20
+      - series: ringkv_operator_available{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/quiet"}
+        values: 0x20
+    alert_rule_test:
+      - {alertname: RingkvCriticalProblem, eval_time: 5m, exp_alerts: []}
+      - alertname: RingkvCriticalProblem
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: shop, kvcluster: shop/demo}
+            exp_annotations:
+              runbook_url: https://example.com/runbook#ringkvcriticalproblem
+              summary: KvCluster shop/demo is unhealthy
+              description: >-
+                Commands are failing, or data is at risk. "kubectl ringkv status" says why.
+      - {alertname: RingkvNeedsAttention, eval_time: 15m, exp_alerts: []}
+      - alertname: RingkvNeedsAttention
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: shop, kvcluster: shop/demo, kind: MemoryAlmostFull}
+            exp_annotations:
+              runbook_url: https://example.com/runbook#ringkvneedsattention
+              summary: KvCluster shop/demo has the problem MemoryAlmostFull
+              description: >-
+                It serves clients, but needs attention. "kubectl ringkv status" has the remedy.
+
   - name: one table stays incomplete, and another is so only briefly
     interval: 1m
     input_series:
