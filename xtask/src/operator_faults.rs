@@ -8,6 +8,7 @@ use cluster::ControlPlane;
 use stages::{Options, Report, release, root};
 
 const FAULTS_STEP: &str = "operator under faults";
+const DRILLS_STEP: &str = "drills under writes";
 /// The variable that names the program under test.
 const PROGRAM_VARIABLE: &str = "RINGKV_BIN";
 /// The cases that CI runs.
@@ -19,8 +20,13 @@ const SHORT_RUN: [&str; 6] = [
     "claim-deleted/crash-after.2",
     "--restarts=5",
 ];
+/// The drills that CI runs.
+const SHORT_DRILLS: [&str; 2] = [
+    "--drill=replicated/delete-and-restart/secrets/demo-internal",
+    "--drill=unreplicated/delete-and-restart/secrets/own-password",
+];
 
-/// Passes the arguments to the test program, where they select cases, workflows or the sweep.
+/// Passes the arguments to the test program, where they select cases, workflows or drills.
 /// Without arguments, runs the same selection as the full test suite. If `RINGKV_BIN` holds the
 /// absolute path of a `ringkv` binary, tests that binary instead of building a release.
 pub(crate) fn run(args: &[String], options: Options) -> anyhow::Result<()> {
@@ -49,12 +55,15 @@ pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()>
     on_control_plane(report, options, &selection(options))
 }
 
-/// Returns the name and arguments of each step. A full run has three parts: a sample of the
-/// faults, operator restarts, and the sweep, which changes and reverts every field. A short run has
-/// a few cases and restarts.
+/// Returns the name and arguments of each step. A full run has a sample of the faults, operator
+/// restarts, the sweep that changes and reverts every field, and all drills. A short run has a few
+/// cases, restarts and drills.
 fn selection(options: Options) -> Vec<(&'static str, Vec<String>)> {
     if !options.full {
-        return vec![(FAULTS_STEP, SHORT_RUN.map(str::to_owned).into())];
+        return vec![
+            (FAULTS_STEP, SHORT_RUN.map(str::to_owned).into()),
+            (DRILLS_STEP, SHORT_DRILLS.map(str::to_owned).into()),
+        ];
     }
     vec![
         (FAULTS_STEP, Vec::new()),
@@ -62,6 +71,7 @@ fn selection(options: Options) -> Vec<(&'static str, Vec<String>)> {
             "operator restarts, and every field changed and reverted",
             ["--restarts=30", "--sweep"].map(str::to_owned).into(),
         ),
+        (DRILLS_STEP, vec!["--drill=all".to_owned()]),
     ]
 }
 

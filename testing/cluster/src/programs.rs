@@ -6,15 +6,17 @@ use crate::certificates::{AUTHORITY, SERVICE_ACCOUNTS};
 use crate::layout::{Layout, Node, POD_CIDR, SERVICE_CIDR};
 
 /// The controllers enabled on a control plane without nodes.
-const CONTROLLERS_WITHOUT_NODES: [&str; 10] = [
+const CONTROLLERS_WITHOUT_NODES: [&str; 12] = [
     "deployment-controller",
     "disruption-controller",
     "garbage-collector-controller",
+    "job-controller",
     "namespace-controller",
     "persistentvolume-binder-controller",
     "persistentvolume-protection-controller",
     "persistentvolumeclaim-protection-controller",
     "replicaset-controller",
+    "resourcequota-controller",
     "serviceaccount-controller",
     "statefulset-controller",
 ];

@@ -43,6 +43,8 @@ pub(crate) struct Auditor {
     pub(crate) volume_faults: Mutex<BTreeMap<String, VolumeFault>>,
     /// The UIDs of pods that were outdated when a change was reverted.
     once_outdated: Mutex<BTreeSet<String>>,
+    /// The UIDs of pods that the test itself deletes, directly or through their owners.
+    allowed: Mutex<BTreeSet<String>>,
     /// The violations, each prefixed with its namespace.
     violations: Mutex<Vec<String>>,
 }
@@ -54,6 +56,7 @@ impl Auditor {
             last: Mutex::default(),
             volume_faults: Mutex::default(),
             once_outdated: Mutex::default(),
+            allowed: Mutex::default(),
             violations: Mutex::default(),
         }
     }
@@ -68,6 +71,11 @@ impl Auditor {
         let metadata = &object["metadata"];
         let (namespace, name) = (text(&metadata["namespace"]), text(&metadata["name"]));
         lock(&self.violations).push(format!("{namespace}/{name}: {what}"));
+    }
+
+    /// Must be called before the test itself causes the deletion of these pods.
+    pub(crate) fn allow_pod_deletions(&self, uids: &[String]) {
+        lock(&self.allowed).extend(uids.iter().cloned());
     }
 
     /// Must be called before an unfinished rollout is reverted. That makes the outdated pods
@@ -98,6 +106,9 @@ impl Auditor {
         pvc_uid: &str,
         last: Option<LastState>,
     ) -> anyhow::Result<()> {
+        if lock(&self.allowed).contains(&text(&pod["metadata"]["uid"])) {
+            return Ok(());
+        }
         // Replacing a volume requires deleting its pod.
         if lock(&self.volume_faults).contains_key(pvc_uid) {
             return Ok(());

@@ -442,7 +442,10 @@ impl Bench {
 }
 
 /// Checks that the status reports a healthy cluster with this shard count and replication factor.
-fn require_settled(resource: &Value, (shards, copies): (u32, u32)) -> anyhow::Result<()> {
+pub(crate) fn require_settled(
+    resource: &Value,
+    (shards, copies): (u32, u32),
+) -> anyhow::Result<()> {
     let status = &resource["status"];
     let holds = |kind: &str| {
         let mut conditions = status["conditions"].as_array().into_iter().flatten();

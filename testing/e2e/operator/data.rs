@@ -17,9 +17,9 @@ const KEYS: u32 = 300;
 /// Number of keys that are overwritten before each case.
 const KEYS_PER_ROUND: u32 = 30;
 /// The RESP port of an unreplicated shard.
-const RESP_PORT: u16 = 6400;
+pub(crate) const RESP_PORT: u16 = 6400;
 /// The RESP port of shard 0's replicas. Other shards add their ordinal to it.
-const REPLICA_PORT: u16 = 7000;
+pub(crate) const REPLICA_PORT: u16 = 7000;
 /// How long the status may name a former leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -34,8 +34,12 @@ const CLASS: &str = "bench";
 const NODES: &str = "/api/v1/nodes";
 const VOLUMES: &str = "/api/v1/persistentvolumes";
 const HOSTNAME: &str = "kubernetes.io/hostname";
+/// A label that has the value `fast` on every node.
+pub(crate) const DISK_LABEL: &str = "example.com/disk";
 /// The label that selects the pods and PVCs to manage.
-const LABEL: &str = "ringkv.dev/cluster";
+pub(crate) const LABEL: &str = "ringkv.dev/cluster";
+/// A PVC gets no volume while it has this annotation.
+pub(crate) const UNPROVISIONED: &str = "ringkv.test/unprovisioned";
 
 /// Starts the task that runs a pod, given a channel with the latest version of the pod object.
 type StartPod = fn(Arc<Kubelet>, watch::Receiver<Value>);
@@ -53,6 +57,8 @@ pub(crate) struct Kubelet {
     pods: Mutex<BTreeMap<String, watch::Sender<Value>>>,
     /// The addresses of the running storage pods, by namespace and name.
     pub(crate) running: Mutex<BTreeMap<(String, String), String>>,
+    /// The namespace and address of each running router, oldest first. Only drills have any.
+    pub(crate) routers: Mutex<Vec<(String, String)>>,
 }
 
 impl Kubelet {
@@ -71,6 +77,7 @@ impl Kubelet {
             addresses: AtomicU32::new(0),
             pods: Mutex::default(),
             running: Mutex::default(),
+            routers: Mutex::default(),
         }))
     }
 
@@ -153,7 +160,10 @@ impl Kubelet {
             let patch = json!({ "status": { "capacity": { "storage": requested } } });
             return self.api.merge(&path, &patch).await.map(drop);
         }
-        if pvc["spec"]["volumeName"].is_string() || pvc["spec"]["storageClassName"] != CLASS {
+        if pvc["spec"]["volumeName"].is_string()
+            || pvc["spec"]["storageClassName"] != CLASS
+            || metadata["annotations"][UNPROVISIONED].is_string()
+        {
             return Ok(());
         }
         let node = node_of(&uid);
@@ -189,7 +199,7 @@ impl Kubelet {
     pub(crate) async fn add_node(&self, name: &str) -> anyhow::Result<()> {
         let capacity = json!({ "cpu": "64", "memory": "64Gi", "pods": "1000" });
         let node = json!({
-            "metadata": { "name": name, "labels": { HOSTNAME: name } },
+            "metadata": { "name": name, "labels": { HOSTNAME: name, DISK_LABEL: "fast" } },
             "status": { "capacity": capacity, "allocatable": capacity },
         });
         self.api.create(NODES, &node).await?;
@@ -228,6 +238,11 @@ impl Kubelet {
         let running = lock(&self.running);
         let here = running.iter().filter(|((of, _), _)| of == namespace);
         here.map(|((_, name), address)| (name.clone(), address.clone())).collect()
+    }
+
+    /// The address of the oldest running router in a namespace.
+    pub(crate) fn router(&self, namespace: &str) -> Option<String> {
+        lock(&self.routers).iter().find(|(of, _)| of == namespace).map(|(_, ip)| ip.clone())
     }
 
     /// Allocates an unused loopback address.

@@ -7,8 +7,8 @@ use tokio::sync::watch;
 
 use crate::api::text;
 use crate::kubelet::{Kubelet, ROUTER_NODE, node_of};
-use crate::pod::Pod;
-use crate::{router, shard};
+use crate::pod::{Pod, component};
+use crate::{job, router, shard};
 
 /// An image tag, node selector value or storage class that can never be satisfied.
 pub(crate) const NOWHERE: &str = "nowhere";
@@ -45,7 +45,7 @@ async fn run(pod: &mut Pod) -> anyhow::Result<()> {
     }
     let lacks_image = text(&container["image"]).contains(NOWHERE);
     let mut pvc_uid = None;
-    if pod.object["metadata"]["labels"]["app.kubernetes.io/component"] == "node" {
+    if component(&pod.object) == "node" {
         let Some(uid) = shard::wait_for_pvc(pod).await? else { return Ok(()) };
         pvc_uid = Some(uid);
     }
@@ -55,8 +55,12 @@ async fn run(pod: &mut Pod) -> anyhow::Result<()> {
         while pod.wait_is_live().await {}
     } else if let Some(pvc_uid) = pvc_uid {
         shard::run(pod, &pvc_uid).await?;
-    } else {
+    } else if component(&pod.object) == "backup" {
+        job::run(pod).await?;
+    } else if pod.is_in_drill() {
         router::run(pod).await?;
+    } else {
+        router::serve_tls_reports(pod).await?;
     }
     // The process has exited, so complete the deletion as a kubelet would.
     let options = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": pod.uid } });

@@ -1,6 +1,6 @@
 //! Shell. Fault injection tests for the operator. They run the real operator against a real API
 //! server with its controllers, and real shards with data. A proxy between the operator and the API
-//! server disrupts one request or watch in each case.
+//! server disrupts one request or watch in each case. The [`drills`] disturb the cluster instead.
 //!
 //! Run them with `cargo xtask operator-faults`, which starts the control plane first.
 
@@ -8,8 +8,11 @@ mod api;
 mod auditor;
 mod bench;
 mod bystanders;
+mod container;
 mod data;
+mod drills;
 mod fields;
+mod job;
 mod kubelet;
 mod lifecycle;
 mod mounts;

@@ -28,7 +28,7 @@ pub(crate) struct Mounts {
 impl Mounts {
     /// Waits for the pod's Secrets and mounts them. Returns `None` if the pod is deleted first.
     pub(crate) async fn wait(pod: &mut Pod) -> anyhow::Result<Option<Self>> {
-        let directory = pod.kubelet.directory(&format!("pods/{}", pod.uid))?;
+        let directory = pod.directory()?;
         let mut mounts = Self { directory, annotations: Value::Null, n_versions: 0 };
         while !mounts.write(pod).await? {
             pod.report_waiting("CreateContainerConfigError", "no such secret").await?;

@@ -38,6 +38,11 @@ pub(crate) struct Options {
     /// Instead of injecting faults, change and revert every field of the spec
     #[arg(long)]
     pub(crate) sweep: bool,
+    /// Instead of injecting faults, run a drill such as replicated/delete/secrets/demo-auth, a
+    /// group such as replicated/delete or quota, or all; may be repeated
+    #[arg(long = "drill", value_name = "NAME")]
+    #[arg(conflicts_with_all = ["cases", "whole", "all", "restarts", "sweep"])]
+    pub(crate) drills: Vec<String>,
 }
 
 impl Options {

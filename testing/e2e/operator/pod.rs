@@ -1,5 +1,6 @@
 //! Shell. A pod object on the API server: watches it, binds it to a node and reports its status.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use crate::kubelet::Kubelet;
 
 /// Interval between polls of a pod's PVC, Secrets and process.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The name prefix of the namespaces in which drills run.
+pub(crate) const DRILL_NAMESPACE: &str = "drill-";
 
 /// A pod that the test's kubelet manages.
 pub(crate) struct Pod {
@@ -30,6 +33,16 @@ impl Pod {
         let [namespace, name, uid] =
             ["namespace", "name", "uid"].map(|field| text(&object["metadata"][field]));
         Self { kubelet, namespace, name, uid, object, changes }
+    }
+
+    /// Whether the pod belongs to a drill, which imitates Kubernetes more closely at a higher cost.
+    pub(crate) fn is_in_drill(&self) -> bool {
+        self.namespace.starts_with(DRILL_NAMESPACE)
+    }
+
+    /// The directory for the pod's own files.
+    pub(crate) fn directory(&self) -> anyhow::Result<PathBuf> {
+        self.kubelet.directory(&format!("pods/{}", self.uid))
     }
 
     /// Waits for a change or one poll interval. Returns `false` once the pod is terminating or
@@ -102,6 +115,17 @@ impl Pod {
         .await
     }
 
+    pub(crate) async fn report_exit(&self, code: i32, message: &str) -> anyhow::Result<()> {
+        let phase = if code == 0 { "Succeeded" } else { "Failed" };
+        let state = json!({ "terminated": { "exitCode": code, "message": message } });
+        self.report_status(json!({
+            "phase": phase,
+            "conditions": [{ "type": "Ready", "status": "False" }],
+            "containerStatuses": [self.container(&state, false, 0)],
+        }))
+        .await
+    }
+
     fn container(&self, state: &Value, is_ready: bool, restarts: u32) -> Value {
         let container = &self.object["spec"]["containers"][0];
         json!({
@@ -118,4 +142,9 @@ impl Pod {
     pub(crate) fn path(&self) -> String {
         namespaced_path(&self.namespace, "pods", &self.name)
     }
+}
+
+/// The component that a pod or Job belongs to, such as `node`, `router` or `backup`.
+pub(crate) fn component(object: &Value) -> &str {
+    object["metadata"]["labels"]["app.kubernetes.io/component"].as_str().unwrap_or_default()
 }

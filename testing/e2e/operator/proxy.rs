@@ -50,6 +50,8 @@ struct State {
     /// Whether requests are accepted but get no response.
     silent: watch::Sender<bool>,
     armed: Mutex<Armed>,
+    /// The path and query of every get and list request since the proxy started.
+    reads: Mutex<BTreeSet<String>>,
 }
 
 /// The armed fault, and the traffic recorded since it was armed.
@@ -77,6 +79,7 @@ impl Proxy {
             operator: Arc::downgrade(operator),
             silent: watch::Sender::new(false),
             armed: Mutex::default(),
+            reads: Mutex::default(),
         });
         let serving = tokio::spawn(serve(listener, Arc::clone(&state)));
         Self { state, serving }
@@ -98,6 +101,11 @@ impl Proxy {
     /// The request counts by verb and kind since the proxy was armed.
     pub(crate) fn requests(&self) -> BTreeMap<(String, String), u32> {
         lock(&self.state.armed).requests.clone()
+    }
+
+    /// The distinct get and list requests. Every watch starts with a list request.
+    pub(crate) fn reads(&self) -> BTreeSet<String> {
+        lock(&self.state.reads).clone()
     }
 
     /// Stops or resumes responding to requests. Established watches are not affected.
@@ -139,6 +147,7 @@ async fn handle(
     let line = format!("{} {uri}", request.method());
     let info =
         RequestInfo::of(request.method().as_str(), uri.path(), uri.query().unwrap_or_default());
+    state.record_read(&request, &info);
     let (mut head, body) = request.into_parts();
     let body = body.collect().await.map_err(|_| ConnectionBroken)?.to_bytes();
     if *state.silent.borrow() {
@@ -200,6 +209,12 @@ async fn handle(
 }
 
 impl State {
+    fn record_read(&self, request: &Request<Incoming>, info: &RequestInfo) {
+        if request.method() == "GET" && !info.is_watch {
+            lock(&self.reads).insert(request.uri().to_string());
+        }
+    }
+
     fn crash(&self) -> ConnectionBroken {
         if let Some(operator) = self.operator.upgrade() {
             operator.kill();

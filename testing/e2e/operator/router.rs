@@ -1,5 +1,5 @@
-//! Shell. Runs a router pod. No test needs its routing, so it is only the HTTP server that loads
-//! the pod's TLS Secrets and reports them to the operator.
+//! Shell. Runs a router pod. Only the drills need its routing. In the other tests, it is just the
+//! HTTP server that loads the pod's TLS Secrets and reports them to the operator.
 
 use std::future::pending;
 use std::path::Path;
@@ -9,14 +9,32 @@ use net::http::Security;
 use net::{Scope, Tls};
 use tokio::net::TcpListener;
 
+use crate::container::{self, Server, WILDCARD};
+use crate::lock;
 use crate::mounts::Mounts;
 use crate::pod::Pod;
 
 /// The HTTP port of a router.
-const HTTP_PORT: u16 = 5000;
+pub(crate) const HTTP_PORT: u16 = 5000;
+
+/// Runs a real router, and kills it when the pod is deleted.
+pub(crate) async fn run(pod: &mut Pod) -> anyhow::Result<()> {
+    let Some(mut mounts) = Mounts::wait(pod).await? else { return Ok(()) };
+    let address = pod.kubelet.new_address().to_string();
+    let mut command = container::command(pod, &mounts, |it| it.replace(WILDCARD, &address))?;
+    command.arg("--threads=1");
+    let mut server = Server::start(pod, command)?;
+    lock(&pod.kubelet.routers).push((pod.namespace.clone(), address.clone()));
+    while pod.wait_is_live().await {
+        mounts.refresh(pod).await?;
+        server.probe(pod, &address, HTTP_PORT).await?;
+    }
+    lock(&pod.kubelet.routers).retain(|(_, ip)| *ip != address);
+    Ok(())
+}
 
 /// Serves `GET /tls` until the pod is deleted.
-pub(crate) async fn run(pod: &mut Pod) -> anyhow::Result<()> {
+pub(crate) async fn serve_tls_reports(pod: &mut Pod) -> anyhow::Result<()> {
     let Some(mut mounts) = Mounts::wait(pod).await? else { return Ok(()) };
     let variables = mounts.variables(pod);
     let watch = |variable: &str, scope| {

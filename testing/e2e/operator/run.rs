@@ -20,7 +20,7 @@ use crate::plan::cases;
 use crate::scenarios::SCENARIOS;
 use crate::task::Task;
 use crate::workflow::{Case, ClusterState, WORKFLOWS, Workflow};
-use crate::{lock, scale};
+use crate::{drills, lock, scale};
 
 /// Number of clusters under test at a time.
 const CLUSTERS: usize = 8;
@@ -119,6 +119,9 @@ async fn create_fixtures(kubelet: &Kubelet) -> anyhow::Result<()> {
 async fn try_all(options: &Options, kubelet: &Arc<Kubelet>) -> anyhow::Result<()> {
     if let Some(clusters) = options.scale {
         return scale::measure(kubelet, clusters.get()).await;
+    }
+    if !options.drills.is_empty() {
+        return drills::run(kubelet, &options.drills).await;
     }
     let references = references(options, kubelet).await?;
     let mut tasks: VecDeque<Task> = if options.sweep {

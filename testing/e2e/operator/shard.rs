@@ -1,10 +1,8 @@
-//! Shell. Runs the container of a storage pod as a local process, with a loopback address and local
-//! directories in place of the pod's IP and volumes.
+//! Shell. Runs a storage pod, and publishes its address.
 
-use std::fs::OpenOptions;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::process::Command;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use e2e::http;
@@ -15,20 +13,22 @@ use shard_api::ShardState;
 
 use crate::api::{namespaced_path, text};
 use crate::auditor::LastState;
+use crate::container::{self, Server, WILDCARD};
 use crate::lock;
 use crate::mounts::Mounts;
 use crate::pod::Pod;
-use crate::process::Running;
 
 /// Time allowed for a graceful shutdown. A real pod gets 60 s.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// Interval between checks that a pod's EndpointSlice still exists.
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
 /// A small cache, because the test runs many shards with little data.
 const CACHE_BYTES: &str = "1048576";
 /// Disk space that each shard reserves for deletions.
 const RESERVE_BYTES: &str = "1048576";
 /// The HTTP port of a storage pod.
-const HTTP_PORT: u16 = 6401;
+pub(crate) const HTTP_PORT: u16 = 6401;
 
 /// Waits for the pod's Secrets, keeps its process running, reports its readiness, and stops the
 /// process when the pod is deleted.
@@ -37,40 +37,24 @@ pub(crate) async fn run(pod: &mut Pod, pvc_uid: &str) -> anyhow::Result<()> {
     let Some(mut mounts) = Mounts::wait(pod).await? else { return Ok(()) };
     let address = kubelet.new_address().to_string();
     let data = kubelet.volume(pvc_uid)?;
-    let log = format!("{}-{}-{}.log", pod.namespace, pod.name, pod.uid);
-    let log = kubelet.directory("logs")?.join(log);
-    let log = OpenOptions::new().create(true).append(true).open(log)?;
-    let mut command = Command::new(&kubelet.binary);
-    command.args(arguments(pod, &address, &data, &mounts));
-    command.envs(mounts.variables(pod)).envs(listen_variables(pod, &address)).env("NO_COLOR", "1");
-    // The process exits when this pipe closes, so it cannot outlive the test.
-    command.env("KUBECONFIG", &kubelet.kubeconfig).stdin(Stdio::piped());
-    command.stdout(log.try_clone()?).stderr(log);
-    let mut launch = || command.spawn().map(Running).context("cannot start a storage pod");
-    let mut process = launch()?;
+    let mut server = Server::start(pod, command(pod, &address, &data, &mounts)?)?;
     let (key, http) = ((pod.namespace.clone(), pod.name.clone()), format!("{address}:{HTTP_PORT}"));
     lock(&kubelet.running).insert(key.clone(), address.clone());
     let slice = publish(pod, &address).await?;
-    let (mut reported, mut restarts) = (None, 0);
+    let mut published = Instant::now();
     while pod.wait_is_live().await {
         if kubelet.is_node_lost(pvc_uid) {
-            drop(process);
+            drop(server.process);
             lock(&kubelet.running).remove(&key);
-            pod.report_running(&address, false, restarts).await?;
+            pod.report_running(&address, false, server.restarts).await?;
             pod.wait_until_gone().await;
             return kubelet.api.delete(&slice, &json!({})).await;
         }
         mounts.refresh(pod).await?;
-        if !process.is_alive() {
-            restarts += 1;
-            println!("{}/{} exited unexpectedly; restarting it", pod.namespace, pod.name);
-            process = launch()?;
-        }
-        let result = http::request(&http, "GET", "/readyz", "", b"").await;
-        let now = (result.is_ok_and(|response| response.status == 200), restarts);
-        if reported != Some(now) {
-            pod.report_running(&address, now.0, restarts).await?;
-            reported = Some(now);
+        server.probe(pod, &address, HTTP_PORT).await?;
+        if pod.is_in_drill() && published.elapsed() >= PUBLISH_INTERVAL {
+            publish(pod, &address).await?;
+            published = Instant::now();
         }
     }
     // Check that the deletion is safe while the process can still report its state.
@@ -79,9 +63,9 @@ pub(crate) async fn run(pod: &mut Pod, pvc_uid: &str) -> anyhow::Result<()> {
     lock(&kubelet.running).remove(&key);
     // Like a kubelet, signal first and kill after the grace period. The signal fails if the process
     // has already exited.
-    let _ = send(process.0.id(), Signal::INT);
-    let deadline = tokio::time::Instant::now() + GRACE_PERIOD;
-    while process.is_alive() && tokio::time::Instant::now() < deadline {
+    let _ = send(server.process.0.id(), Signal::INT);
+    let deadline = Instant::now() + GRACE_PERIOD;
+    while server.process.is_alive() && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     kubelet.api.delete(&slice, &json!({})).await
@@ -94,14 +78,27 @@ pub(crate) async fn run(pod: &mut Pod, pvc_uid: &str) -> anyhow::Result<()> {
 /// ignore the address type.
 async fn publish(pod: &Pod, address: &str) -> anyhow::Result<String> {
     let service = &pod.object["spec"]["subdomain"];
-    let slice = json!({
+    let mut slice = json!({
         "metadata": { "name": pod.uid, "labels": { "kubernetes.io/service-name": service } },
         "addressType": "FQDN",
         "endpoints": [{ "hostname": pod.name, "addresses": [address] }],
     });
     let slices = format!("/apis/discovery.k8s.io/v1/namespaces/{}/endpointslices", pod.namespace);
-    pod.kubelet.api.create(&slices, &slice).await?;
-    Ok(format!("{slices}/{}", pod.uid))
+    let path = format!("{slices}/{}", pod.uid);
+    let api = &pod.kubelet.api;
+    // In a drill, the slice is deleted with its Service, and returns only after the Service has.
+    if pod.is_in_drill() {
+        if api.find(&path).await?.is_some() {
+            return Ok(path);
+        }
+        let owner = api.find(&namespaced_path(&pod.namespace, "services", &text(service))).await?;
+        let Some(owner) = owner else { return Ok(path) };
+        slice["metadata"]["ownerReferences"] = json!([{
+            "apiVersion": "v1", "kind": "Service", "name": service, "uid": owner["metadata"]["uid"],
+        }]);
+    }
+    api.create(&slices, &slice).await?;
+    Ok(path)
 }
 
 /// Fetches a shard's state. Returns `None` if the shard does not respond with one.
@@ -116,7 +113,7 @@ async fn last_state(address: &str, token: &str) -> Option<LastState> {
     })
 }
 
-/// Waits until the pod's PVC is bound and returns its UID, or `None` if the pod is deleted first.
+/// Waits until the pod's PVC is usable and returns its UID, or `None` if the pod is deleted first.
 pub(crate) async fn wait_for_pvc(pod: &mut Pod) -> anyhow::Result<Option<String>> {
     let volumes = pod.object["spec"]["volumes"].as_array().into_iter().flatten();
     let mut names = volumes.filter_map(|one| one["persistentVolumeClaim"]["claimName"].as_str());
@@ -125,6 +122,7 @@ pub(crate) async fn wait_for_pvc(pod: &mut Pod) -> anyhow::Result<Option<String>
     loop {
         let found = pod.kubelet.api.find(&path).await?;
         let found = found.filter(|pvc| pvc["metadata"]["deletionTimestamp"].is_null());
+        let found = found.filter(|pvc| !pod.kubelet.is_node_lost(&text(&pvc["metadata"]["uid"])));
         if let Some(pvc) = found.filter(|pvc| pvc["status"]["phase"] == "Bound") {
             return Ok(Some(text(&pvc["metadata"]["uid"])));
         }
@@ -134,24 +132,15 @@ pub(crate) async fn wait_for_pvc(pod: &mut Pod) -> anyhow::Result<Option<String>
     }
 }
 
-/// The container's variables that hold a listen address, with the local address substituted.
-fn listen_variables(pod: &Pod, address: &str) -> Vec<(String, String)> {
-    let all = pod.object["spec"]["containers"][0]["env"].as_array().into_iter().flatten();
-    let wildcards = all.filter(|one| text(&one["value"]).starts_with("[::]"));
-    wildcards
-        .map(|one| (text(&one["name"]), text(&one["value"]).replace("[::]", address)))
-        .collect()
-}
-
-/// The container's arguments, with the pod name, local address and local paths substituted.
-fn arguments(pod: &Pod, address: &str, data: &Path, mounts: &Mounts) -> Vec<String> {
-    let given = pod.object["spec"]["containers"][0]["args"].as_array().into_iter().flatten();
-    let is_given = given.clone().any(|argument| *argument == "--cache-bytes");
-    let placed = given.map(|argument| match &*text(argument) {
+/// The container's command, with the pod name, local address and local paths substituted.
+fn command(pod: &Pod, address: &str, data: &Path, mounts: &Mounts) -> anyhow::Result<Command> {
+    let mut command = container::command(pod, mounts, |value| match value {
         "/data" => data.display().to_string(),
-        other => mounts.localize(other).replace("$(POD_NAME)", &pod.name).replace("[::]", address),
-    });
-    let own = ["--exit-with-stdin", "--disk-reserve-bytes", RESERVE_BYTES];
-    let cache = ["--cache-bytes", CACHE_BYTES].into_iter().filter(|_| !is_given);
-    placed.chain(own.into_iter().chain(cache).map(str::to_owned)).collect()
+        other => other.replace("$(POD_NAME)", &pod.name).replace(WILDCARD, address),
+    })?;
+    command.args(["--disk-reserve-bytes", RESERVE_BYTES]);
+    if !command.get_args().any(|argument| argument == "--cache-bytes") {
+        command.args(["--cache-bytes", CACHE_BYTES]);
+    }
+    Ok(command)
 }
