@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bulk::{Cluster, Progress};
-use clap::{Args, value_parser};
+use clap::Args;
 use import::{Checked, Error, Finish, Options, SourceUrl, Summary};
 use net::ClientTls;
 use serde::Serialize;
@@ -12,9 +12,9 @@ use shard_api::Secret;
 
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::failure::Failure;
-use crate::options::ClusterOptions;
 use crate::options::databases::DatabaseArgs;
 use crate::options::tls::TlsOptions;
+use crate::options::{ClusterOptions, size};
 use crate::output::humanize::{count, duration, plural};
 use crate::output::terminal::Terminal;
 use crate::output::transfer_progress::with_progress;
@@ -66,7 +66,7 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "NAME", conflicts_with = "finish")]
     source_server_name: Option<String>,
     /// The cluster's limit on the size of a value [default: 16 MiB]
-    #[arg(long, value_name = "BYTES", value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "BYTES", value_parser = size::within::<u32>(1..=u32::MAX.into()))]
     max_value_bytes: Option<u32>,
     /// Cut over: wait until the following importer has copied everything, and end it
     #[arg(long, conflicts_with_all = [
