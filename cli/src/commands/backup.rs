@@ -242,6 +242,7 @@ async fn list(args: &CatalogArgs) -> Result<Report, Failure> {
             "restored_from": summary.and_then(Summary::restoration).map(|it| it.backup),
             "colocated_databases": summary.map(|summary| summary.colocated_databases),
             "during_import": summary.map(|summary| summary.during_import),
+            "database_keys": summary.map(|summary| &summary.database_keys),
             "complete": summary.is_some(),
         })
     });

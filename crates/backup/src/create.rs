@@ -76,7 +76,7 @@ impl<'a> Creation<'a> {
     pub async fn run(&mut self, cluster: &Cluster) -> Result<Created, Error> {
         self.storage.prepare().await?;
         let mut restarts = 0;
-        let (backup, pause) = loop {
+        let (mut backup, pause) = loop {
             match self.copy_snapshot(cluster).await {
                 Err(Error::Cluster(gone @ bulk::Error::SnapshotGone(_)))
                     if restarts < MAX_RESTARTS =>
@@ -89,7 +89,7 @@ impl<'a> Creation<'a> {
                 result => break result?,
             }
         };
-        self.complete(&backup).await?;
+        self.complete(&mut backup).await?;
         let (summary, path) = (backup.manifest.summary(), backup.manifest.path);
         if summary.during_import {
             self.progress.warn(Snapshot::IMPORT_WARNING);
@@ -128,9 +128,9 @@ impl<'a> Creation<'a> {
     }
 
     /// Checks the stored chunks, and writes the manifest.
-    pub(crate) async fn complete(&mut self, backup: &Backup<'_>) -> Result<(), Error> {
+    pub(crate) async fn complete(&mut self, backup: &mut Backup<'_>) -> Result<(), Error> {
         if self.options.verify {
-            backup.check_contents(self.progress).await?;
+            backup.manifest.database_keys = backup.check_contents(self.progress).await?.into();
         }
         catalog::check_files(self.storage, &backup.manifest).await?;
         let (path, manifest) =

@@ -35,6 +35,8 @@ pub(crate) struct Manifest {
     pub(crate) colocated_databases: DatabaseSet,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) during_import: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) database_keys: Vec<u64>,
     pub(crate) encryption: Option<Encryption>,
     pub(crate) shards: Vec<Shard>,
 }
@@ -83,6 +85,8 @@ pub struct Summary {
     pub during_import: bool,
     /// The number of keys, without scripts.
     pub keys: u64,
+    /// The number of keys in each database. Empty unless they were counted while verifying.
+    pub database_keys: Vec<u64>,
     /// The stored size of all chunks.
     pub bytes: u64,
     /// The number of chunks.
@@ -232,6 +236,12 @@ impl Manifest {
             lineage: self.lineage.clone(),
             colocated_databases: self.colocated_databases,
             during_import: self.during_import,
+            database_keys: self
+                .database_keys
+                .iter()
+                .copied()
+                .take(DatabaseSet::CAPACITY.into())
+                .collect(),
             keys: chunks().map(|chunk| chunk.keys).sum(),
             bytes: chunks().map(|chunk| chunk.bytes).sum(),
             chunks: chunks().count() as u64,

@@ -14,6 +14,9 @@ use crate::manifest::Summary;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// For how many days a sharp drop in the number of keys is treated as a possible accident.
 pub const DEFAULT_HOLD_DAYS: u32 = 14;
+/// A database counts as emptied once it shrinks by this factor. That is stricter than a sharp drop,
+/// because single databases, such as queues, vary more than their sum.
+const EMPTIED_FACTOR: u64 = 10;
 /// A backup that is dated further in the future was taken with a wrong clock, or is judged by one.
 const MAX_CLOCK_SKEW_MS: u64 = 60 * 60 * 1000;
 
@@ -82,16 +85,37 @@ impl<'a> Complete<'a> {
 struct Loss<'a> {
     before: Complete<'a>,
     after: Complete<'a>,
+    /// The database, if the loss does not show in the total.
+    database: Option<usize>,
+    /// The number of keys before and after.
+    keys: (u64, u64),
 }
 
 impl fmt::Display for Loss<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { before, after } = self;
+        let Self { before, after, database, keys: (from, to) } = self;
+        let place = database.map(|number| format!(" in database {number}")).unwrap_or_default();
         write!(
             f,
-            "the number of keys fell from {} in backup {} to {} in backup {}",
-            before.summary.keys, before.path.id, after.summary.keys, after.path.id
+            "the number of keys{place} fell from {from} in backup {} to {to} in backup {}",
+            before.path.id, after.path.id
         )
+    }
+}
+
+impl<'a> Loss<'a> {
+    /// Looks for a sharp drop, any drop to an unfinished import, or an emptied database.
+    fn between(before: Complete<'a>, after: Complete<'a>) -> Option<Self> {
+        let old = before.summary;
+        let new = after.summary;
+        let is_refilling = new.during_import && !old.during_import && new.keys < old.keys;
+        if is_refilling || is_sharp_drop(old.keys, new.keys) {
+            return Some(Self { before, after, database: None, keys: (old.keys, new.keys) });
+        }
+        let counts = old.database_keys.iter().copied().zip(new.database_keys.iter().copied());
+        let (database, keys) =
+            counts.enumerate().find(|(_, (from, to))| from / EMPTIED_FACTOR >= (*to).max(1))?;
+        Some(Self { before, after, database: Some(database), keys })
     }
 }
 
@@ -100,14 +124,9 @@ pub(crate) const fn is_sharp_drop(before: u64, after: u64) -> bool {
     after.saturating_mul(2) < before
 }
 
-/// Finds the sharp drops in a history, and any drop to an unfinished import. Both are oldest first.
+/// Finds the losses in a history. Both are oldest first.
 fn losses<'a>(history: &[Complete<'a>]) -> Vec<Loss<'a>> {
-    let is_loss = |before: &Summary, after: &Summary| {
-        let is_refilling = after.during_import && !before.during_import;
-        is_sharp_drop(before.keys, after.keys) || (is_refilling && after.keys < before.keys)
-    };
-    let pairs = history.windows(2).map(|pair| Loss { before: pair[0], after: pair[1] });
-    pairs.filter(|it| is_loss(it.before.summary, it.after.summary)).collect()
+    history.windows(2).filter_map(|pair| Loss::between(pair[0], pair[1])).collect()
 }
 
 #[cfg(test)]

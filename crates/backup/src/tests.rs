@@ -57,15 +57,15 @@ async fn copy<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, value: &[u8
     draft.copy(read_page, &Progress::new()).await.unwrap()
 }
 
-async fn complete(backup: &Backup<'_>, verify: bool) -> Result<(), Error> {
+async fn complete(backup: &mut Backup<'_>, verify: bool) -> Result<(), Error> {
     let retention = Retention::default();
     let options = CreationOptions { key: None, retention, verify, max_pause: Duration::ZERO };
     Creation::new(backup.storage, &options, &Progress::new()).complete(backup).await
 }
 
 async fn create(storage: &Storage, day: u64, key: Option<&Key>) -> BackupPath {
-    let backup = copy(storage, day, key, b"value").await;
-    complete(&backup, true).await.unwrap();
+    let mut backup = copy(storage, day, key, b"value").await;
+    complete(&mut backup, true).await.unwrap();
     backup.manifest.path
 }
 
@@ -95,9 +95,9 @@ async fn pages_are_divided_into_chunks_that_only_the_owner_can_read() {
     let directory = tempfile::tempdir().unwrap();
     let location = directory.path().join("new/location");
     let (storage, value) = (open(&location), Bytes::from(vec![7; 4 << 20]));
-    let backup = copy(&storage, 1, None, &value).await;
+    let mut backup = copy(&storage, 1, None, &value).await;
     assert!(verify_latest(&storage, None).await.unwrap_err().contains("no complete backup"));
-    complete(&backup, false).await.unwrap();
+    complete(&mut backup, false).await.unwrap();
 
     assert_eq!(backup.manifest.format, 1, "earlier releases can restore strings and hashes");
     for shard in &backup.manifest.shards {
@@ -141,7 +141,9 @@ async fn any_damage_to_a_chunk_is_reported_with_its_name() {
         let error = verify_latest(&storage, key).await.unwrap_err();
         assert!(error.contains("kv-0-000000.rdb.zst is missing"), "{error}");
         fs::write(&chunk, intact).unwrap();
-        assert_eq!(verify_latest(&storage, key).await.unwrap().keys, 6);
+        let summary = verify_latest(&storage, key).await.unwrap();
+        assert_eq!(summary.keys, 6);
+        assert_eq!(summary.database_keys[..2], [6, 0]);
     }
 }
 
@@ -149,12 +151,12 @@ async fn any_damage_to_a_chunk_is_reported_with_its_name() {
 async fn no_manifest_is_written_for_a_damaged_or_missing_chunk() {
     let directory = tempfile::tempdir().unwrap();
     let storage = open(directory.path());
-    let backup = copy(&storage, 1, None, b"value").await;
+    let mut backup = copy(&storage, 1, None, b"value").await;
     let chunk = file(directory.path(), &backup.manifest.path, "kv-0-000000.rdb.zst");
     fs::write(&chunk, vec![0; fs::read(&chunk).unwrap().len()]).unwrap();
-    assert!(complete(&backup, true).await.is_err());
+    assert!(complete(&mut backup, true).await.is_err());
     fs::remove_file(&chunk).unwrap();
-    assert!(complete(&backup, false).await.is_err());
+    assert!(complete(&mut backup, false).await.is_err());
     assert_eq!(list(&storage).await.unwrap()[0].state, State::Unfinished);
 }
 

@@ -68,6 +68,7 @@ impl<'a> Draft<'a> {
             lineage: Some(lineage),
             colocated_databases: snapshot.colocated_databases.unwrap_or_default(),
             during_import,
+            database_keys: Vec::new(),
             encryption: key.map(|key| Encryption { key_fingerprint: key.fingerprint(), salt }),
             shards: shards.collect(),
         };

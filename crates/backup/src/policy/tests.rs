@@ -125,3 +125,18 @@ fn backups_without_a_lineage_are_continued_only_on_evidence_and_never_displaced(
         assert!(pruning.pruned.is_empty() && pruning.warnings[0].contains("another lineage"));
     }
 }
+
+#[test]
+fn an_emptied_database_is_noticed_next_to_a_larger_one() {
+    for (from, to, is_loss) in [(10, 0, true), (9, 0, false), (50, 5, true), (50, 6, false)] {
+        let backups = [(1, from), (2, to)].map(|(day, keys)| {
+            let summary =
+                Summary { keys: 900 + keys, database_keys: vec![900, keys], ..Summary::default() };
+            backup(day, "a", State::Complete(summary))
+        });
+        let retention = Retention { keep_last: Some(1), ..Retention::default() };
+        assert_eq!(retention.apply(&backups, 2 * DAY_MS).pruned.is_empty(), is_loss);
+        let warnings = super::latest(&backups, 2 * DAY_MS).unwrap().warnings;
+        assert_eq!(warnings.concat().contains("in database 1 fell"), is_loss);
+    }
+}
