@@ -26,7 +26,7 @@ const FINISH_TIMEOUT_SECONDS: u64 = 60;
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ImportArgs {
     #[arg(
-        required_unless_present = "finish",
+        required_unless_present_any = ["finish", "abandon"],
         help = "An RDB file, or redis://[USER@]HOST[:PORT] of a server or any node of a cluster; \
                 rediss:// uses TLS"
     )]
@@ -74,6 +74,11 @@ pub(crate) struct ImportArgs {
         "db",
     ])]
     finish: bool,
+    /// End an unfinished import whose importer has stopped, and keep the cluster's keys as they are
+    #[arg(long, conflicts_with_all = [
+        "source", "check", "follow", "finish", "db", "overwrite", "allow_differences",
+    ])]
+    abandon: bool,
     /// How long --finish waits [default: 60]
     #[arg(long, value_name = "N", conflicts_with = "source")]
     timeout_seconds: Option<u64>,
@@ -131,6 +136,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
             let work = import::import_server(&cluster, url, &options, &progress);
             block_on(with_progress(&progress, Box::pin(work)))?
         }
+        None if args.abandon => return abandon(args, &cluster, &progress),
         None => block_on(finish(args, &cluster, &progress))?,
     };
     let elapsed = started.elapsed();
@@ -165,6 +171,14 @@ async fn finish(
             return Ok(summary);
         }
     }
+}
+
+fn abandon(args: &ImportArgs, cluster: &Cluster, progress: &Progress) -> Result<(), Failure> {
+    let source = block_on(with_progress(progress, Box::pin(import::abandon(cluster, progress))))?;
+    Terminal::print_document(args.json, &serde_json::json!({ "abandoned": source }), |_| {
+        format!("abandoned the import of {source}; the cluster keeps its keys\n")
+    });
+    Ok(())
 }
 
 fn warn(message: &str) {

@@ -40,8 +40,8 @@ pub enum Error {
     /// Resuming would replace or delete a key that a client may have written. Describes that key.
     #[error(
         "the cluster is not empty, and {0}, so one side has changed since the last run; nothing \
-         was written; if clients have written to the cluster, import into a new one, and otherwise \
-         pass --overwrite to replace or delete every key that differs"
+         was written; if clients have written to the cluster, keep their keys with `ringkv import \
+         --abandon`, and otherwise pass --overwrite to replace or delete every key that differs"
     )]
     WouldOverwrite(String),
     /// A server that was not followed differs from the cluster, as described.
@@ -81,6 +81,9 @@ pub enum Error {
          copy its data into a Redis or an RDB file, and import that"
     )]
     UnknownKeyspace,
+    /// The cluster's marker shows no unfinished import.
+    #[error("the cluster has no unfinished import, so there is nothing to abandon")]
+    NothingToAbandon,
     /// Another importer renews its heartbeat.
     #[error("another importer is running against this cluster; stop it, or let it finish")]
     AnotherImporter,

@@ -4,6 +4,7 @@
 //! stream only to learn which keys change. For each such key, it copies the value and the TTL that
 //! the source has now. Every step can therefore be repeated, and no RDB version matters.
 
+mod abandon;
 mod admission;
 mod changes;
 mod claim;
@@ -36,6 +37,7 @@ mod url;
 mod verify;
 mod wire;
 
+pub use abandon::abandon;
 pub use error::Error;
 pub use file::{check_file, import_file};
 pub use finish::Finish;

@@ -171,6 +171,24 @@ fn a_repeated_import_keeps_what_clients_have_written_since_it_failed() -> Result
 }
 
 #[test]
+fn an_abandoned_import_keeps_its_keys_and_cannot_be_resumed() -> Result<()> {
+    scenario(async {
+        let Some(server) = RedisServer::start(Flavor::Redis, &[]).await? else { return Ok(()) };
+        let cluster = target().await?;
+        let import = import_of(&server).url(&cluster);
+        run(&mut server.client().await?, "SET a 1; SELECT 1; SETRANGE long 10 x").await?;
+        require_failure(&import.clone().args(["--max-value-bytes", "10"]), "cannot import").await?;
+
+        let abandon = Ringkv::new(["import", "--abandon"]).url(&cluster);
+        assert_eq!(abandon.json().await?["abandoned"], server.address);
+        require_failure(&abandon, "no unfinished import").await?;
+        require_failure(&finish(&cluster), "no importer is running").await?;
+        require_failure(&import.arg("--overwrite"), "not empty").await?;
+        cluster.client().await?.require("GET a", "1").await
+    })
+}
+
+#[test]
 fn a_killed_finish_ends_nothing() -> Result<()> {
     scenario(async {
         let Some(server) = RedisServer::start(Flavor::Redis, &ARGUMENTS).await? else {
