@@ -72,6 +72,12 @@ spec:
                   unset, no password is required.
                 nullable: true
                 properties:
+                  allowRemoval:
+                    description: |-
+                      Allows a later update to remove `auth`, which opens the cluster to anyone. Until then, the
+                      password is still required.
+                    nullable: true
+                    type: boolean
                   existingSecret:
                     description: |-
                       Name of a Secret in the same namespace that holds the password under the key `password`. If
@@ -146,6 +152,14 @@ spec:
                     x-kubernetes-validations:
                     - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  holdDays:
+                    description: |-
+                      Number of days for which to keep the last backup before the cluster lost more than half of
+                      its keys, whatever `keepLast` and `keepDays` say. If unset, it is kept for 14 days.
+                    format: int32
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                   keepDays:
                     description: Number of days for which to keep this cluster's backups.
                     format: int32
@@ -1641,6 +1655,32 @@ spec:
                     x-kubernetes-validations:
                     - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  databases:
+                    description: The databases to restore. By default, all are restored under their own numbers.
+                    items:
+                      description: A database to restore.
+                      properties:
+                        source:
+                          description: Its number in the backup.
+                          format: int32
+                          maximum: 15.0
+                          minimum: 0.0
+                          type: integer
+                        target:
+                          description: Its number in this cluster. By default, it keeps its number.
+                          format: int32
+                          maximum: 15.0
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                      required:
+                      - source
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-validations:
+                    - message: "restore.databases uses a source or a target twice: give each database its own number"
+                      rule: "self.all(a, self.exists_one(b, a.source == b.source || (has(a.target) ? a.target : a.source) == (has(b.target) ? b.target : b.source)))"
                   deadlineSeconds:
                     default: 21600
                     description: How long a Job may take before it fails. The default is six hours.
@@ -1662,6 +1702,13 @@ spec:
                     description: The ID of the backup, as `ringkv backup list` shows it, or `latest`.
                     maxLength: 128
                     type: string
+                  ifExists:
+                    description: |-
+                      Starts the cluster empty if `id` is `latest` and the location holds no backup, so that one
+                      manifest serves both the first start and recovery. A location that cannot be read is an
+                      error.
+                    nullable: true
+                    type: boolean
                   labels:
                     additionalProperties:
                       maxLength: 63
@@ -3130,9 +3177,9 @@ spec:
                         nullable: true
                         type: integer
                       id:
-                        description: >-
-                          The ID of the backup. Absent if the Job's pod was deleted before the operator
-                          saw it.
+                        description: |-
+                          The ID of the backup. Absent if the Job's pod was deleted before the operator saw it, or if
+                          a restore found no backup, in which case `keys` is 0.
                         nullable: true
                         type: string
                       job:
@@ -3146,6 +3193,10 @@ spec:
                       time:
                         description: When the Job finished.
                         format: date-time
+                        type: string
+                      warning:
+                        description: What the Job warned about, such as a sharp drop in the number of keys.
+                        nullable: true
                         type: string
                     required:
                     - job
@@ -3317,9 +3368,9 @@ spec:
                     nullable: true
                     type: integer
                   id:
-                    description: >-
-                      The ID of the backup. Absent if the Job's pod was deleted before the operator
-                      saw it.
+                    description: |-
+                      The ID of the backup. Absent if the Job's pod was deleted before the operator saw it, or if
+                      a restore found no backup, in which case `keys` is 0.
                     nullable: true
                     type: string
                   job:
@@ -3333,6 +3384,10 @@ spec:
                   time:
                     description: When the Job finished.
                     format: date-time
+                    type: string
+                  warning:
+                    description: What the Job warned about, such as a sharp drop in the number of keys.
+                    nullable: true
                     type: string
                 required:
                 - job
@@ -3469,6 +3524,8 @@ spec:
           rule: "!has(self.spec.auth) || !has(self.spec.auth.existingSecret) || !(self.spec.auth.existingSecret in [self.metadata.name + '-auth', self.metadata.name + '-internal'])"
         - message: "the operator writes the Secrets <name>-internal-tls, <name>-router-tls, <name>-router-users, <name>-ca and <name>-ca-keys itself: give your Secret another name"
           rule: "['-internal-tls', '-router-tls', '-router-users', '-ca', '-ca-keys'].all(suffix, (!has(self.spec.auth) || !has(self.spec.auth.usersSecret) || self.spec.auth.usersSecret != self.metadata.name + suffix) && (!has(self.spec.tls) || (!has(self.spec.tls.internal.secretName) || self.spec.tls.internal.secretName != self.metadata.name + suffix) && (!has(self.spec.tls.clients.secretName) || self.spec.tls.clients.secretName != self.metadata.name + suffix) && (!has(self.spec.tls.clients.clientCaSecret) || self.spec.tls.clients.clientCaSecret != self.metadata.name + suffix)))"
+        - message: "removing auth would let anyone read and write: keep it (with Helm, repeat the auth values), or first set auth.allowRemoval to true"
+          rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval)"
         - message: "adding tls would lock out the clients that still use plaintext: set tls.clients.allowPlaintext to true until they have moved, or to false to lock them out"
           rule: >-
             has(oldSelf.spec.tls) || !has(self.spec.tls) ||
