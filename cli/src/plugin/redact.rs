@@ -10,8 +10,16 @@ const REDACTED: &str = "[redacted]";
 /// The number of hexadecimal digits of a point on the ring.
 const POINT_DIGITS: usize = 32;
 /// What follows one of these on a line is a key, or a part of the storage's credentials.
-const MARKERS: [&str; 7] =
-    ["key \"", "key \\\"", "Slice(", "(b\"", "-----BEGIN", "Credential=", "<AWSAccessKeyId>"];
+const MARKERS: [&str; 8] = [
+    "key \"",
+    "key \\\"",
+    "Slice(",
+    "(b\"",
+    "(b\\\"",
+    "-----BEGIN",
+    "Credential=",
+    "<AWSAccessKeyId>",
+];
 /// The containers whose arguments are known to hold no secret.
 const OWN_CONTAINERS: [&str; 5] = ["node", "router", "backup", "restore", "operator"];
 /// The domains of the annotations that are kept. Others may hold anything, such as a manifest.
@@ -75,9 +83,8 @@ fn is_known_annotation(key: &str) -> bool {
 /// scripts log, and whatever libraries choose to.
 pub(super) fn log(log: &str) -> String {
     let is_verbose = |line: &str| {
-        let (time, rest) = line.split_once(' ')?;
-        let is_entry = time.starts_with(|c: char| c.is_ascii_digit()) && time.ends_with('Z');
-        match rest.split_whitespace().next().filter(|_| is_entry)? {
+        let record = serde_json::from_str::<Value>(line).unwrap_or_default();
+        match record["level"].as_str().or_else(|| text_level(line))? {
             "DEBUG" | "TRACE" => Some(true),
             "INFO" | "WARN" | "ERROR" => Some(false),
             _ => None,
@@ -97,6 +104,13 @@ pub(super) fn log(log: &str) -> String {
         kept.push_str(&format!("[{n_omitted} lines of debug output omitted]\n"));
     }
     kept
+}
+
+/// The level of a line that starts an entry in the text format.
+fn text_level(line: &str) -> Option<&str> {
+    let (time, rest) = line.split_once(' ')?;
+    let is_entry = time.starts_with(|c: char| c.is_ascii_digit()) && time.ends_with('Z');
+    rest.split_whitespace().next().filter(|_| is_entry)
 }
 
 /// Removes key names, and the credentials and queries of URLs.

@@ -119,3 +119,14 @@ hush INFO hush
     assert_eq!(log(given), expected);
     assert_eq!(log("backing up: 40 %\n"), "backing up: 40 %\n");
 }
+
+#[test]
+fn a_json_log_loses_its_debug_entries_and_key_names() {
+    let records = [
+        r#"{"level":"DEBUG","text":"hush"}"#,
+        r#"{"level":"INFO","message":"listening"}"#,
+        r#"{"level":"ERROR","message":"Key(b\"hush\")"}"#,
+    ];
+    let redacted = log(&records.join("\n"));
+    assert!(redacted.contains("listening") && !redacted.contains("hush"), "{redacted}");
+}
