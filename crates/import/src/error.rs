@@ -47,7 +47,8 @@ pub enum Error {
     /// A server that was not followed differs from the cluster, as described.
     #[error(
         "the data changed during the import: {0}; stop all writers and run this command again, use \
-         --follow, or accept an inexact copy with --allow-differences"
+         --follow, or accept an inexact copy with --allow-differences; if no client has written to \
+         the cluster, also pass --overwrite"
     )]
     ServerDiffers(String),
     /// A followed server differs from the cluster, as described.
