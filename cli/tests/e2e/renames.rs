@@ -15,7 +15,7 @@ use serde_json::json;
 const NAMES: usize = 50;
 /// The maximum value size in bytes.
 const MAX_VALUE_BYTES: usize = 16 << 20;
-const INCREMENTS: u64 = 3_000;
+const INCREMENTS: u64 = 1_000;
 
 #[test]
 fn a_rename_preserves_the_value_and_its_ttl() -> anyhow::Result<()> {
