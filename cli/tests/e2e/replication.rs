@@ -152,7 +152,14 @@ fn an_unreachable_host_is_replaced() -> anyhow::Result<()> {
         let shards = ["kv-0", "kv-1", "kv-3"];
         shards.iter().try_for_each(|shard| freeze(process(&cluster, shard, "kv-1")?))?;
         for shard in shards {
-            wait_for(&cluster, shard, |it| it.settled && !it.hosts.contains_key("kv-1")).await?;
+            let is_replaced = |status: &ReplicationStatus| {
+                // On a slow machine, the watchdog restarts a replica before it has been replaced.
+                for shard in shards {
+                    let _ = process(&cluster, shard, "kv-1").and_then(freeze);
+                }
+                status.settled && !status.hosts.contains_key("kv-1")
+            };
+            wait_for(&cluster, shard, is_replaced).await?;
         }
         wait::until("the replicas on kv-1 are deleted", SETTLE_TIMEOUT, async || {
             let stores = ["store", "copies/kv-0", "copies/kv-3"];
