@@ -130,6 +130,7 @@ tls:
     dnsNames: [kv.example.com]
     allowPlaintext: false
     clientCaSecret: everything-callers
+    allowClientCaRemoval: true
   internal:
     secretName: everything-peers
 rebalance:

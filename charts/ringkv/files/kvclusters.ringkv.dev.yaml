@@ -3043,6 +3043,12 @@ spec:
                     default: {}
                     description: TLS on the routers' Redis and HTTP ports.
                     properties:
+                      allowClientCaRemoval:
+                        description: |-
+                          Allows a later update to remove `clientCaSecret`, which admits clients without a
+                          certificate.
+                        nullable: true
+                        type: boolean
                       allowPlaintext:
                         description: |-
                           Whether clients may still connect without TLS. Defaults to false on a new cluster. It must
@@ -3532,6 +3538,8 @@ spec:
             has(self.spec.tls.clients.allowPlaintext)
         - message: "removing tls would lock out the clients that use it: first set tls.clients.allowPlaintext to true, and move them to plaintext"
           rule: "!has(oldSelf.spec.tls) || has(self.spec.tls) || (has(oldSelf.spec.tls.clients.allowPlaintext) && oldSelf.spec.tls.clients.allowPlaintext)"
+        - message: "removing tls.clients.clientCaSecret would admit clients without a certificate: keep it, or first set tls.clients.allowClientCaRemoval to true"
+          rule: "!has(oldSelf.spec.tls) || !has(oldSelf.spec.tls.clients.clientCaSecret) || !has(self.spec.tls) || has(self.spec.tls.clients.clientCaSecret) || (has(oldSelf.spec.tls.clients.allowClientCaRemoval) && oldSelf.spec.tls.clients.allowClientCaRemoval)"
         - message: "storage.size cannot shrink below status.volumeSize, the current size of the volumes: keep that size, or create a new KvCluster and copy the data"
           rule: "!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)"
         - message: "a replication factor of 3 needs at least 3 storage pods: set replicas to 3 or more, or set copies to 1"

@@ -37,6 +37,7 @@ use crate::{rules, schemas};
     validation = rules::AUTH_REMOVED,
     validation = rules::TLS_ADDED,
     validation = rules::TLS_REMOVED,
+    validation = rules::CLIENT_CA_REMOVED,
     validation = rules::SIZE_GROWS,
     validation = rules::REPLICATION_NEEDS_PODS,
     validation = rules::REPLICATION_NEEDS_SPACE,

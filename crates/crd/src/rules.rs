@@ -57,6 +57,14 @@ pub(crate) const TLS_REMOVED: Rule = (
     "removing tls would lock out the clients that use it: first set tls.clients.allowPlaintext to \
      true, and move them to plaintext",
 );
+pub(crate) const CLIENT_CA_REMOVED: Rule = (
+    "!has(oldSelf.spec.tls) || !has(oldSelf.spec.tls.clients.clientCaSecret) || \
+     !has(self.spec.tls) || has(self.spec.tls.clients.clientCaSecret) || \
+     (has(oldSelf.spec.tls.clients.allowClientCaRemoval) && \
+     oldSelf.spec.tls.clients.allowClientCaRemoval)",
+    "removing tls.clients.clientCaSecret would admit clients without a certificate: keep it, or \
+     first set tls.clients.allowClientCaRemoval to true",
+);
 pub(crate) const DNS_NAMES: Rule = (
     "self.all(name, !name.endsWith('.ringkv.internal') && \
      name.matches('^([*][.])?[a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*$'))",

@@ -74,6 +74,10 @@ pub struct ClientTls {
     #[schemars(length(max = 253))]
     #[x_kube(validation = rules::OBJECT_NAME)]
     pub client_ca_secret: Option<String>,
+    /// Allows a later update to remove `clientCaSecret`, which admits clients without a
+    /// certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allow_client_ca_removal: Option<bool>,
 }
 
 /// Mutual TLS between storage pods, routers, Jobs and the operator.
