@@ -25,15 +25,13 @@ LABEL org.opencontainers.image.title="ringkv" \
       org.opencontainers.image.licenses="Apache-2.0"
 # Numeric because the image has no /etc/passwd, and so that Kubernetes can verify runAsNonRoot.
 USER 65532:65532
-COPY --from=empty --chown=65532:65532 / /data/
-WORKDIR /data
-VOLUME /data
-# Only `ringkv local` reads it. A published port does not reach the container's loopback address.
-ENV RINGKV_BIND=0.0.0.0
+COPY --from=empty --chown=65532:65532 / /ringkv-data/
+VOLUME /ringkv-data
 EXPOSE 6379 5000
 HEALTHCHECK --interval=5s --timeout=15s --start-period=60s CMD ["/ringkv", "health"]
 ENTRYPOINT ["/ringkv"]
-CMD ["local"]
+# A published port does not reach the container's loopback address.
+CMD ["local", "--bind=0.0.0.0"]
 
 # This stage comes before the builder because buildah builds every stage that precedes its target.
 FROM configured AS prebuilt

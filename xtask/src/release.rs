@@ -96,9 +96,7 @@ fn build(dir: &Path, program: Option<&Path>) -> anyhow::Result<()> {
 fn pack_image(program: &Path, archive: &Path) -> anyhow::Result<()> {
     const SECOND_NANOS: u64 = 1_000_000_000;
     let settings = json!({
-        "WorkingDir": "/data",
-        "Volumes": { "/data": {} },
-        "Env": ["RINGKV_BIND=0.0.0.0"],
+        "Volumes": { "/ringkv-data": {} },
         "ExposedPorts": { "6379/tcp": {}, "5000/tcp": {} },
         "Healthcheck": {
             "Test": ["CMD", "/ringkv", "health"],
@@ -106,7 +104,7 @@ fn pack_image(program: &Path, archive: &Path) -> anyhow::Result<()> {
             "Timeout": 15 * SECOND_NANOS,
             "StartPeriod": 60 * SECOND_NANOS,
         },
-        "Cmd": ["local"],
+        "Cmd": ["local", "--bind=0.0.0.0"],
     });
     Image { program, file: "ringkv", user: USER }.pack_with(settings, &[IMAGE], archive)
 }
@@ -141,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_image_starts_as_the_containerfile_says_in_a_directory_of_its_user() {
+    fn the_image_starts_as_the_containerfile_says_and_its_user_owns_the_volume() {
         let dir = tempfile::tempdir().unwrap();
         let program = dir.path().join("program");
         fs::write(&program, "").unwrap();
@@ -150,7 +148,7 @@ mod tests {
             output_of(Command::new("tar").args(line.split(' ')).current_dir(&dir)).unwrap()
         };
         tar("-xf image.tar");
-        let entry = tar("--numeric-owner -tvf layer.tar ./data");
+        let entry = tar("--numeric-owner -tvf layer.tar ./ringkv-data");
         assert!(entry.starts_with("drwxr-xr-x 65532/65532"), "{entry}");
 
         let image: serde_json::Value = tar("-xOf image.tar config.json").parse().unwrap();
@@ -158,10 +156,9 @@ mod tests {
         let containerfile = fs::read_to_string(root().join("Containerfile")).unwrap();
         for line in [
             format!("ENTRYPOINT {}", config["Entrypoint"]),
-            format!("CMD {}", config["Cmd"]),
+            format!("CMD {}", config["Cmd"]).replace(',', ", "),
             format!("USER {}", config["User"].as_str().unwrap()),
-            format!("WORKDIR {}", config["WorkingDir"].as_str().unwrap()),
-            format!("ENV {}", config["Env"][0].as_str().unwrap()),
+            format!("VOLUME {}", config["Volumes"].as_object().unwrap().keys().next().unwrap()),
         ] {
             assert!(containerfile.lines().any(|other| other == line), "{line}");
         }

@@ -28,8 +28,8 @@ impl Image<'_> {
         self.pack_with(json!({}), names, archive)
     }
 
-    /// Like [`Self::pack`], with further fields of the image's `config` object. If they have a
-    /// `WorkingDir`, it is created, and belongs to the image's user.
+    /// Like [`Self::pack`], with further fields of the image's `config` object. The directories
+    /// in `Volumes` are created, and belong to the image's user.
     ///
     /// # Errors
     /// Fails if a file cannot be read or written.
@@ -46,7 +46,7 @@ impl Image<'_> {
             fs::copy(&library, copy).with_context(|| format!("cannot copy {library}"))?;
         }
         tar(&layer, &root, &["."])?;
-        if let Some(path) = settings["WorkingDir"].as_str() {
+        for (path, _) in settings["Volumes"].as_object().into_iter().flatten() {
             self.append_directory(&layer, &root, &format!(".{path}"))?;
         }
         let digest = run("sha256sum", &[&layer.display().to_string()])?;
