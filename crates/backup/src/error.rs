@@ -57,7 +57,8 @@ pub enum Error {
     /// A cluster that is in use lacks most of the keys that were restored into a database.
     #[error(
         "database {database} lacks {missing} of the {expected} keys that were restored from backup \
-         {id}; clients have deleted them; to bring them back, restore with --id and --only"
+         {id}; clients have deleted or consumed them; unless that was intended, restore them with \
+         --id and --only"
     )]
     KeysMissing {
         /// The ID of the backup.
