@@ -244,18 +244,22 @@ fn a_replica_that_lags_beyond_the_log_gets_a_snapshot() -> anyhow::Result<()> {
         let (mut cluster, mut history) = start_filled(replicated(3), PLAN).await?;
         let shards = ["kv-0", "kv-1", "kv-2"];
         let lagging = shards.iter().zip(["kv-1", "kv-2", "kv-0"]);
-        let lagging = lagging.map(|(shard, host)| process(&cluster, shard, host));
-        let lagging = lagging.collect::<anyhow::Result<Vec<_>>>()?;
-        lagging.iter().try_for_each(|id| freeze(*id))?;
-        let (mut client, value) = (cluster.client().await?, vec![7; 1 << 20]);
-        for _ in 0..250 {
-            client.call(&[b"SET", b"large", &value]).await?;
+        // On a slow machine, the watchdog replaces a frozen process, so they are looked up anew.
+        let signal = |signal| {
+            for (shard, host) in lagging.clone() {
+                let _ = process(&cluster, shard, host).and_then(|id| send(id, signal));
+            }
+        };
+        let mut client = cluster.client().await?;
+        let value = vec![7; 1 << 20];
+        for _ in 0..50 {
+            signal(Signal::STOP);
+            for _ in 0..5 {
+                client.call(&[b"SET", b"large", &value]).await?;
+            }
         }
         client.require("DEL large", "1").await?;
-        for id in lagging {
-            // On a slow machine, the host has replaced the unresponsive process by now.
-            let _ = send(id, Signal::CONT);
-        }
+        signal(Signal::CONT);
         wait::until("a replica gets a second snapshot", SETTLE_TIMEOUT, async || {
             let logs = fs::read_dir(cluster.data.join("logs"))?.flatten();
             let mut logs = logs.filter_map(|log| fs::read_to_string(log.path()).ok());
