@@ -23,8 +23,8 @@ use stages::processes::output_of;
 const PLAN: Plan = Plan::registers(2_000, 100);
 
 #[test]
-fn clients_see_no_errors_when_replication_changes_or_leaders_stop() -> anyhow::Result<()> {
-    scenario(async {
+fn load_test_no_errors_when_replication_changes_or_leaders_stop() -> anyhow::Result<()> {
+    e2e::load_test(async {
         let unreplicated = Options { durability: "always", ..Options::shards(3) };
         let (mut cluster, mut history) = start_filled(unreplicated, PLAN).await?;
         let clients = Clients::start(PLAN, &cluster.resp, &history);
