@@ -96,7 +96,11 @@ fn hosts_recover_from_a_kill_a_wiped_volume_and_a_taken_port() -> anyhow::Result
         let replicas = shards.map(|shard| process(&cluster, shard, "kv-1"));
         let replicas = replicas.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
         replicas.iter().try_for_each(|id| freeze(*id))?;
+        // A running host could recreate its files during the deletion.
+        let host = cluster.process_of(&Party::Host("kv-1".into()))?;
+        freeze(host)?;
         fs::remove_dir_all(&volume)?;
+        send(host, Signal::CONT)?;
         replicas.iter().try_for_each(|id| send(*id, Signal::KILL))?;
         wait_for_other_leader(&cluster, "kv-1", "kv-1").await?;
         cluster.wait_settled(3).await?;
