@@ -6,12 +6,11 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use e2e::cli::Ringkv;
-use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
+use e2e::cluster::{LocalCluster, Options};
 use e2e::network::Party;
 use e2e::process::listeners_of;
+use e2e::scenario;
 use e2e::transport::{self, Tls};
-use e2e::{scenario, wait};
-use futures_util::future::try_join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_rustls::rustls::AlertDescription::{
@@ -39,10 +38,8 @@ fn every_listener_refuses_all_but_the_clusters_own_certificate() -> Result<()> {
         ensure!(output.status.success(), "{output:?}");
         cluster.wait_settled(3).await?;
         // Each host has an HTTP port, each replica an HTTP and a replication port, and each leader
-        // also a RESP and a handoff port, which it closes when it loses the leadership.
-        let check = async || check_listeners(cluster, &cases, 2 + 3 + 9 * 2 + 3 * 2).await;
-        wait::until("all listeners are checked under the same leaders", SETTLE_TIMEOUT, check)
-            .await?;
+        // also a RESP and a handoff port.
+        check_listeners(cluster, &cases, 2 + 3 + 9 * 2 + 3 * 2).await?;
         client.require("MGET a b c", "[1 2 3]").await
     })
 }
@@ -76,10 +73,11 @@ async fn check_listeners(cluster: &LocalCluster, cases: &[Case], count: usize) -
     // This is the only port that no internal client uses.
     ensure!(addresses.remove(&cluster.resp), "{addresses:?}");
     ensure!(addresses.len() >= count, "expected {count} listeners: {addresses:?}");
-    let checks = addresses.iter().map(async |address| {
-        check_listener(address, cases).await.with_context(|| format!("the listener {address}"))
-    });
-    try_join_all(checks).await.map(drop)
+    // Concurrent handshakes would share this thread, and could exceed the servers' timeout.
+    for address in &addresses {
+        check_listener(address, cases).await.with_context(|| format!("the listener {address}"))?;
+    }
+    Ok(())
 }
 
 async fn check_listener(address: &str, cases: &[Case]) -> Result<()> {
