@@ -67,7 +67,9 @@ pub(crate) fn of_step(step: &Step<'_>, cluster: &ValidCluster) -> Option<Event> 
                 PodReplacement::Broken => {
                     ("Roll", format!("restarting failing pod {pod_name} {present}"))
                 }
-                PodReplacement::PvcTerminating | PodReplacement::Stranded => {
+                PodReplacement::PvcTerminating
+                | PodReplacement::PvcMissing
+                | PodReplacement::Stranded => {
                     ("Heal", format!("recreating pod {pod_name} with a new volume"))
                 }
                 PodReplacement::Colocated(_) => {

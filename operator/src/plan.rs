@@ -61,6 +61,8 @@ pub(crate) enum PodReplacement {
     Broken,
     /// Its PVC is being deleted.
     PvcTerminating,
+    /// Its PVC was deleted before the pod was scheduled.
+    PvcMissing,
     /// Its PVC is being deleted, and its node may never confirm that the pod has terminated.
     Stranded,
     /// It shares a node or zone with another replica, while these nodes or zones are free.
@@ -105,6 +107,7 @@ impl fmt::Display for Step<'_> {
             Self::ReplacePod { pod_name, why, .. } => {
                 let which = match why {
                     PodReplacement::Outdated | PodReplacement::PvcTerminating => "",
+                    PodReplacement::PvcMissing => "unschedulable ",
                     PodReplacement::Broken => "broken ",
                     PodReplacement::Stranded => "stranded ",
                     PodReplacement::Colocated(_) => "colocated ",

@@ -1,6 +1,7 @@
 //! Shell. Executes the steps of a plan on pods and PVCs. Deletions are conditional on the UID that
 //! the plan observed; deleting a PVC also requires the same version and an uncached check.
 
+use crd::names::DATA_VOLUME;
 use crd::{KvCluster, KvClusterStatus, PvcRetention};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
@@ -74,6 +75,13 @@ async fn replace(
 ) -> Result<bool, Error> {
     let (pods, options) =
         (api::<Pod>(client, Some(&cluster.namespace)), preconditions_for(&pod.uid, None));
+    if *why == PodReplacement::PvcMissing {
+        // The cache may show a new pod before its PVC.
+        let pvcs: Api<PersistentVolumeClaim> = api(client, Some(&cluster.namespace));
+        if pvcs.get_opt(&format!("{DATA_VOLUME}-{pod_name}")).await?.is_some() {
+            return Ok(false);
+        }
+    }
     if *why == PodReplacement::Stranded {
         // Force deletion is safe even if the pod is still running: every quorum holds without it,
         // and its replacement uses another volume.

@@ -21,12 +21,26 @@ impl<'a> View<'a> {
             };
             Some(Step::ReplacePod { pod_name, pod, why })
         });
-        replacement.or_else(|| {
+        replacement.or_else(|| self.missing_pvc_step()).or_else(|| {
             observed.replication.volume_decisions.iter().find_map(|(pod_name, decision)| {
                 let VolumeDecision::Delete(cause, _) = decision else { return None };
                 Some(Step::DiscardPvc { pod_name, pvc: observed.pvcs.get(pod_name)?, cause })
             })
         })
+    }
+
+    /// An unscheduled pod does not delay the deletion of its PVC, so that PVC may never be seen
+    /// terminating. The StatefulSet does not watch PVCs, and creates one only once a pod changes.
+    fn missing_pvc_step(&self) -> Option<Step<'a>> {
+        let observed = self.observed;
+        let (pod_name, pod) = observed.pods.iter().find(|(pod_name, pod)| {
+            pod.node_name.is_none()
+                && !pod.is_terminating
+                && !observed.pvcs.contains_key(*pod_name)
+                && self.is_desired(pod_name)
+                && self.has_quorum_without(pod_name)
+        })?;
+        Some(Step::ReplacePod { pod_name, pod, why: PodReplacement::PvcMissing })
     }
 
     /// Whether no kubelet can be expected to confirm that a pod has terminated.

@@ -70,6 +70,18 @@ impl Fixture {
 }
 
 #[test]
+fn an_unscheduled_pod_is_replaced_once_its_pvc_is_gone() {
+    let mut case = unreachable_pod().case;
+    let steps = |case: &Case| -> Vec<String> {
+        case.view(|view| view.plan().steps.iter().map(ToString::to_string).collect())
+    };
+    case.pod("demo-1").node_name = None;
+    assert!(steps(&case).is_empty());
+    case.observed.pvcs.remove("demo-1");
+    assert_eq!(steps(&case), ["replace unschedulable pod demo-1"]);
+}
+
+#[test]
 fn a_deletion_is_announced_for_the_whole_timer() {
     let mut fixture = unreachable_node();
     assert_eq!([fixture.run(1), fixture.run(AFTER - 1)], ["at 61", "at 61"]);
