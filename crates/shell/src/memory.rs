@@ -1,7 +1,11 @@
 //! Shell. Finds out how much memory the process may use, and uses. Only Linux reports this.
 
+mod budget;
+
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
+
+pub use budget::{MemoryBudget, Reservation, Reserved, TooLarge};
 
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
@@ -47,14 +51,16 @@ fn lowest_limit(root: &Path, memberships: &str) -> Option<(u64, PathBuf)> {
 /// Lists the files that may hold a limit, for one line of /proc/self/cgroup.
 fn limit_files(root: &Path, membership: &str) -> Option<Vec<PathBuf>> {
     let (controllers, path) = membership.split_once(':')?.1.split_once(":/")?;
-    let (mount, file) = match controllers {
-        "" => (root.to_owned(), "memory.max"),
+    let (mount, files): (_, &[&str]) = match controllers {
+        // Above `memory.high`, a process is throttled so hard that it stops answering.
+        "" => (root.to_owned(), &["memory.max", "memory.high"]),
         _ if controllers.split(',').any(|it| it == "memory") => {
-            (root.join("memory"), "memory.limit_in_bytes")
+            (root.join("memory"), &["memory.limit_in_bytes"])
         }
         _ => return None,
     };
-    Some(Path::new(path).ancestors().map(|cgroup| mount.join(cgroup).join(file)).collect())
+    let cgroups = Path::new(path).ancestors().map(|cgroup| mount.join(cgroup));
+    Some(cgroups.flat_map(|cgroup| files.iter().map(move |file| cgroup.join(file))).collect())
 }
 
 #[cfg(test)]
@@ -75,6 +81,7 @@ mod tests {
         for (file, limit) in [
             ("pod/memory.max", "2000\n"),
             ("pod/app/memory.max", "max\n"),
+            ("pod/throttled/memory.high", "1500\n"),
             ("memory/memory.limit_in_bytes", "9000\n"),
             ("memory/pod/memory.limit_in_bytes", "3000\n"),
         ] {
@@ -83,6 +90,7 @@ mod tests {
         }
         let limit = |memberships| lowest_limit(root.path(), memberships).map(|(limit, _)| limit);
         assert_eq!(limit("0::/pod/app\n"), Some(2_000));
+        assert_eq!(limit("0::/pod/throttled\n"), Some(1_500));
         assert_eq!(limit("5:cpu,cpuacct:/other\n4:memory:/pod\n0::/\n"), Some(3_000));
         assert_eq!(limit("4:memory:/docker/not-mounted\n"), Some(9_000));
         assert_eq!(limit("0::/\n"), None);
