@@ -9,6 +9,7 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
 
 use crate::{Stream, TcpStream};
 
@@ -19,7 +20,7 @@ pub const LENGTH_BYTES: usize = 4;
 pub const MAX_FRAME_BYTES: usize = 640 << 20;
 /// The longest frame before the handshake, which limits an unauthenticated peer's memory use.
 pub const MAX_SHORT_FRAME_BYTES: usize = 2 << 20;
-/// The largest single read, so that memory for a long frame is allocated only as its data arrives.
+/// The largest single read, and the largest buffer that is kept for the next frame.
 const MAX_READ_BYTES: usize = 1 << 20;
 
 /// Why a link failed.
@@ -74,6 +75,7 @@ pub struct Link {
     buffer: BytesMut,
     max_frame_bytes: usize,
     sender: mpsc::UnboundedSender<Bytes>,
+    writing: AbortHandle,
 }
 
 impl Link {
@@ -97,8 +99,14 @@ impl Link {
     {
         let reader = Box::new(from);
         let (sender, frames) = mpsc::unbounded_channel();
-        tokio::spawn(write(writer, frames));
-        Self { reader, buffer: BytesMut::new(), max_frame_bytes: MAX_SHORT_FRAME_BYTES, sender }
+        let writing = tokio::spawn(write(writer, frames)).abort_handle();
+        Self {
+            reader,
+            buffer: BytesMut::new(),
+            max_frame_bytes: MAX_SHORT_FRAME_BYTES,
+            sender,
+            writing,
+        }
     }
 
     /// Raises the frame size limit to [`MAX_FRAME_BYTES`]. Call it once the handshake has
@@ -117,6 +125,12 @@ impl Link {
         self.sender.clone()
     }
 
+    /// Closes the connection and frees the queued frames. A link that is merely dropped keeps them
+    /// until the peer has read them.
+    pub fn abort(self) {
+        self.writing.abort();
+    }
+
     /// Returns the next frame without its length prefix. Cancel safe.
     pub async fn next(&mut self) -> Result<Bytes, LinkError> {
         loop {
@@ -133,8 +147,10 @@ impl Link {
         let frame = frame_len(&self.buffer, self.max_frame_bytes)?;
         // This frame's prefix and, once its length is known, its content and the next prefix.
         let end = LENGTH_BYTES + frame.map_or(0, |length| length + LENGTH_BYTES);
-        let n_bytes = end.saturating_sub(self.buffer.len()).min(MAX_READ_BYTES);
-        self.buffer.reserve(n_bytes);
+        let n_missing = end.saturating_sub(self.buffer.len());
+        // A buffer that grew in steps would need twice the frame's size while it is moved.
+        self.buffer.reserve(n_missing);
+        let n_bytes = n_missing.min(MAX_READ_BYTES);
         match self.reader.read_buf(&mut (&mut self.buffer).limit(n_bytes)).await? {
             0 => Err(LinkError::Closed),
             _ => Ok(()),
@@ -147,7 +163,11 @@ impl Link {
             return Ok(None);
         }
         self.buffer.advance(LENGTH_BYTES);
-        Ok(Some(self.buffer.split_to(length).freeze()))
+        let frame = self.buffer.split_to(length).freeze();
+        if length > MAX_READ_BYTES {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
+        Ok(Some(frame))
     }
 }
 
@@ -194,6 +214,30 @@ mod tests {
             assert_eq!(frame_len(&head(limit + 1), limit), Err(too_long));
         }
         assert_eq!(frame_len(&head(5)[..3], MAX_FRAME_BYTES), Ok(None));
+    }
+
+    #[tokio::test]
+    async fn an_aborted_link_frees_the_frames_that_its_peer_does_not_read() {
+        let (stream, _peer) = tokio::io::duplex(1);
+        let link = Link::from_halves(tokio::io::split(stream));
+        let frames = link.sender();
+        let frame = Bytes::from(vec![0; 100]);
+        link.send(frame.clone());
+        link.abort();
+        frames.closed().await;
+        assert!(frame.is_unique());
+    }
+
+    #[tokio::test]
+    async fn a_link_does_not_keep_the_buffer_of_a_long_frame() {
+        let mut link = Link::from_halves(tokio::io::simplex(MAX_READ_BYTES));
+        for length in [MAX_SHORT_FRAME_BYTES, 1] {
+            let mut frame = vec![7; LENGTH_BYTES + length];
+            set_frame_len(&mut frame);
+            link.send(frame.into());
+        }
+        assert!(link.next().await.unwrap().is_unique());
+        assert_eq!(link.next().await.unwrap(), [7][..]);
     }
 
     #[tokio::test]
