@@ -70,7 +70,8 @@ pub fn transfer_reason(own: Fitness, others: &[(Follower, Fitness)]) -> Option<T
     is_preferred_ready.then_some(TransferReason::Preferred)
 }
 
-/// Whether the leader's data may be discarded: two other voters are healthy and in sync.
+/// Whether a damaged leader should ask to be rebuilt: two other voters are healthy and in sync.
+/// The deletion itself takes [`crate::confirms_discard`].
 #[must_use]
 pub fn may_discard_data(others: &[(Follower, Fitness)]) -> bool {
     candidates(others).filter(|(_, fitness)| fitness.health_issue.is_none()).count() >= 2

@@ -7,6 +7,7 @@
 //!
 //! `planted::is` enables a deliberate bug in test builds. Otherwise it is a constant `false`.
 
+mod discard;
 mod followers;
 mod guard;
 mod id;
@@ -24,6 +25,7 @@ mod vote_guard;
 #[cfg(test)]
 mod tests;
 
+pub use discard::{Witness, confirms_discard};
 pub use followers::Follower;
 pub use guard::LogFault;
 pub use id::{ReplicaId, replica_id};
@@ -33,7 +35,7 @@ pub use leadership::{
 pub use log::{Log, Write};
 pub use message::{
     MessageError, decode as decode_message, decode_members, encode as encode_message,
-    encode_members,
+    encode_members, encode_start as encode_message_start,
 };
 pub use proposals::Proposals;
 pub use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot};
@@ -41,5 +43,5 @@ pub use raft::{
     Error as RaftError, GetEntriesContext, RaftState, Result as RaftResult, Storage, StorageError,
 };
 pub use replica::{PendingWrite, Proposal, Replica, StartError};
-pub use timing::TICK;
+pub use timing::{TICK, keepalive_time};
 pub use vote_guard::{LastEntry, VoteGuard};

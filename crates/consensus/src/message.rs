@@ -43,7 +43,16 @@ pub enum MessageError {
 /// Encodes a Raft message.
 #[must_use]
 pub fn encode(message: &Message) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(128);
+    let mut bytes = Vec::new();
+    let rest = encode_start(message, &mut bytes);
+    bytes.put_slice(&rest);
+    bytes
+}
+
+/// Appends the start of a message's encoding to `bytes`, and returns the rest without copying it.
+/// The rest is the data of the last entry, which is the only entry if it is large.
+#[must_use]
+pub fn encode_start(message: &Message, bytes: &mut Vec<u8>) -> Bytes {
     bytes.put_u8(message.get_msg_type() as u8);
     bytes.put_u8(u8::from(message.reject));
     for number in [
@@ -61,11 +70,13 @@ pub fn encode(message: &Message) -> Vec<u8> {
     bytes.put_u8(u8::try_from(message.context.len()).unwrap_or(u8::MAX));
     bytes.put_slice(&message.context);
     if message.get_msg_type() == MessageType::MsgSnapshot {
-        put_snapshot(&mut bytes, message.get_snapshot());
-        return bytes;
+        put_snapshot(bytes, message.get_snapshot());
+        return Bytes::new();
     }
     let mut term = message.log_term;
+    let mut rest = Bytes::new();
     for entry in message.entries.iter() {
+        bytes.put_slice(&rest);
         if entry.term != term {
             term = entry.term;
             bytes.put_u8(NEXT_TERM);
@@ -75,9 +86,9 @@ pub fn encode(message: &Message) -> Vec<u8> {
         bytes.put_u32(u32::try_from(entry.context.len()).unwrap_or(u32::MAX));
         bytes.put_u32(u32::try_from(entry.data.len()).unwrap_or(u32::MAX));
         bytes.put_slice(&entry.context);
-        bytes.put_slice(&entry.data);
+        rest = entry.data.clone();
     }
-    bytes
+    rest
 }
 
 fn put_snapshot(bytes: &mut Vec<u8>, snapshot: &Snapshot) {

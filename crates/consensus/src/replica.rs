@@ -22,7 +22,7 @@ use crate::{ReplicaId, members};
 /// Limit on the size of the entries in one message. A single entry may exceed it.
 const MAX_MESSAGE_BYTES: u64 = 1 << 20;
 /// Limit on the size of the entries applied in one batch. A single entry may exceed it.
-const MAX_APPLIED_BYTES: u64 = 16 << 20;
+const MAX_APPLIED_BYTES: u64 = 4 << 20;
 
 /// The log position of a proposal. If an entry with a different term is committed at this index,
 /// the proposal has been overwritten.
@@ -198,6 +198,23 @@ impl<L: Log> Replica<L> {
     /// Sends heartbeats at once, so that a peer that has just reconnected catches up without delay.
     pub fn on_peer_connected(&mut self) {
         self.node.ping();
+    }
+
+    /// Messages that prevent an election while this replica is busy: a leader's heartbeats, or a
+    /// follower's response. They commit nothing, acknowledge nothing and confirm no read, so they
+    /// may be sent at any later time, any number of times.
+    pub fn keepalives(&self) -> Vec<Message> {
+        let from = self.id();
+        let term = self.term();
+        let message = |msg_type, to| Message { msg_type, from, to, term, ..Message::default() };
+        match self.leader().filter(|_| term == self.stored_vote.0) {
+            Some(leader) if leader == from => {
+                let others = self.node.raft.prs().iter().filter(|(id, _)| **id != from);
+                others.map(|(id, _)| message(MessageType::MsgHeartbeat, *id)).collect()
+            }
+            Some(leader) => vec![message(MessageType::MsgHeartbeatResponse, leader)],
+            None => Vec::new(),
+        }
     }
 
     /// Whether this replica has every entry that the current leader is known to have committed,

@@ -30,6 +30,18 @@ pub(crate) const HEDGE_DELAY: Duration = Duration::from_millis(4);
 pub(crate) const MAX_LAG: Duration = Duration::from_secs(1);
 /// How long the preferred replica must be in sync before leadership returns to it.
 pub(crate) const MIN_STABLE_TIME: Duration = Duration::from_secs(120);
+/// The time allowed for sending, storing or applying one MiB of entries.
+const KEEPALIVE_PER_MIB: Duration = Duration::from_millis(250);
+/// Limits how long keepalives can hide a replica whose disk hangs.
+const MAX_KEEPALIVE: Duration = Duration::from_secs(10);
+
+/// How long a replica sends [keepalives](crate::Replica::keepalives) when it starts to work on this
+/// many bytes of entries. It is zero below one MiB.
+#[must_use]
+pub fn keepalive_time(n_bytes: usize) -> Duration {
+    let n_mib = u32::try_from(n_bytes >> 20).unwrap_or(u32::MAX);
+    KEEPALIVE_PER_MIB.saturating_mul(n_mib).min(MAX_KEEPALIVE)
+}
 
 // The lease tolerates 10% clock drift.
 const _: () = assert!(LEASE_DURATION.as_millis() * 110 <= VOTE_HOLDOFF.as_millis() * 100);

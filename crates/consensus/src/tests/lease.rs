@@ -58,3 +58,32 @@ fn the_lease_stays_revoked_after_a_leadership_transfer_times_out() {
     group.tick(1);
     assert_eq!(group.leader().id(), 2);
 }
+
+#[test]
+fn keepalives_prevent_an_election_but_neither_commit_nor_renew_the_lease() {
+    for busy_ids in [vec![1], vec![2, 3]] {
+        let mut group = Group::of_three();
+        let term = group.leader().term();
+        let proposal = group.leader().propose(vec![7]).unwrap();
+        let busy: Vec<_> =
+            busy_ids.iter().map(|id| group.replicas.remove_entry(id).unwrap()).collect();
+        let keepalives: Vec<_> = busy.iter().flat_map(|(_, it)| it.keepalives()).collect();
+        for _ in 0..25 {
+            group.tick(4);
+            group.deliver(keepalives.clone());
+        }
+        group.replicas.extend(busy);
+        let now = group.now;
+        assert!(!group.leader().can_serve_read(now, now));
+        assert!(group.leader().applied() < proposal.index);
+        group.tick(10);
+        let leader = group.leader();
+        assert_eq!((leader.id(), leader.term(), leader.applied()), (1, term, proposal.index));
+    }
+}
+
+#[test]
+fn only_large_entries_get_keepalives_and_only_for_a_limited_time() {
+    let millis = [1_000_000, 16 << 20, usize::MAX].map(|n| crate::keepalive_time(n).as_millis());
+    assert_eq!(millis, [0, 4_000, 10_000]);
+}
