@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use engine::format::{self, Generation};
 use handoff::ClusterId;
 use ring::RingRange;
 use store::{Durability, Kind, Op, Record, RecordKey, StoreConfig, StoreError, Sweeper};
@@ -33,7 +34,7 @@ pub fn create(dir: &Path) -> Result<(), String> {
     for run in 0..N_RUNS {
         let OpenedVolume { store, clock, .. } = open(dir)?;
         if run > 0 {
-            engine::format::require_collections(&dir.join(STORE_DIR)).map_err(text)?;
+            format::raise(&dir.join(STORE_DIR), Generation::NEWEST).map_err(text)?;
         }
         let first = run * (KEYS_PER_RUN - N_OVERWRITTEN);
         for number in first..first + KEYS_PER_RUN {

@@ -13,10 +13,15 @@ use lsm_tree::{AbstractTree as _, AnyTree};
 use shell::durable_file::sync_dir;
 
 use super::ColumnFamily;
+use super::format::{FORMAT_FILE, Generation};
 use super::tree_files::{BLOBS_DIR, CURRENT_FILE, TreeFiles, require_column_families};
 use crate::StoreError;
 
 const CHUNK_BYTES: u64 = 1 << 20;
+/// The contents of the chunk [`FORMAT_FILE`], which starts a checkpoint of
+/// [`Generation::Summaries`]. Earlier releases refuse that file name. They would otherwise fail to
+/// recognize the references to blobs, and free the blobs.
+const SUMMARIES_FORMAT: &[u8] = b"14";
 
 /// A chunk of one file of a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +36,7 @@ pub struct CheckpointChunk {
 pub struct Checkpoint {
     /// The total size of its SSTs in bytes, including those already read.
     pub n_bytes: u64,
+    format: Option<CheckpointChunk>,
     /// Manifests and `current` files. They are read up front because they change on disk.
     manifests: Vec<CheckpointChunk>,
     tables: Vec<(String, lsm_tree::Table)>,
@@ -41,7 +47,10 @@ pub struct Checkpoint {
 impl Checkpoint {
     /// Takes each tree with the name of its directory. The caller must ensure that no flush or
     /// compaction is running.
-    pub(crate) fn of<'a>(trees: impl Iterator<Item = (String, &'a AnyTree)>) -> io::Result<Self> {
+    pub(crate) fn of<'a>(
+        trees: impl Iterator<Item = (String, &'a AnyTree)>,
+        generation: Generation,
+    ) -> io::Result<Self> {
         let (mut manifests, mut tables) = (Vec::new(), Vec::new());
         for (dir, tree) in trees {
             let list = tree.current_version();
@@ -53,12 +62,19 @@ impl Checkpoint {
             tables.extend(list.iter_tables().map(|table| (path(table), table.clone())));
         }
         let n_bytes = tables.iter().map(|(_, table)| table.metadata.file_size).sum();
-        Ok(Self { n_bytes, manifests, tables, reading: None })
+        let format = (generation >= Generation::Summaries).then(|| CheckpointChunk {
+            path: FORMAT_FILE.to_owned(),
+            bytes: SUMMARIES_FORMAT.into(),
+        });
+        Ok(Self { n_bytes, format, manifests, tables, reading: None })
     }
 
     /// Returns the next chunk, or `None` at the end. Fails if an SST is unreadable or corrupt, so
     /// that corruption does not spread to other replicas.
     pub fn next_chunk(&mut self) -> Result<Option<CheckpointChunk>, StoreError> {
+        if let Some(format) = self.format.take() {
+            return Ok(Some(format));
+        }
         while let Some((path, table)) = self.tables.last() {
             let bytes = read_chunk(table, &mut self.reading).map_err(|error| {
                 StoreError::Unreadable { path: table.path.to_path_buf(), detail: error.to_string() }
@@ -109,6 +125,10 @@ impl CheckpointStaging {
     /// Appends a chunk to its file. Each file is synced before the next one is created, so at most
     /// one file's unsynced data can delay a commit's fsync on the same disk.
     pub fn add(&mut self, chunk: CheckpointChunk) -> io::Result<()> {
+        if chunk.path == FORMAT_FILE {
+            let unknown = || io::Error::other("the checkpoint has a newer format; upgrade ringkv");
+            return (chunk.bytes == SUMMARIES_FORMAT).then_some(()).ok_or_else(unknown);
+        }
         if let Some((_, file)) = self.writing.take_if(|(path, _)| *path != chunk.path) {
             file.sync_all()?;
         }
@@ -178,6 +198,7 @@ mod tests {
         for path in ["", "../v1", "1/../../x", "1/tables/../v1", "5/current", "1/v", "1/current"] {
             assert!(add(path).is_err(), "{path}");
         }
+        assert!(add(FORMAT_FILE).is_err());
         assert!(staging.finish().is_err());
         drop(staging);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);

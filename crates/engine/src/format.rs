@@ -11,17 +11,8 @@ use shell::durable_file::{if_exists, replace};
 use super::ColumnFamily;
 use super::error::OpenError;
 
-/// The directory format of an unreplicated shard.
-const FORMAT_VERSION: u32 = 6;
-/// The directory format of a replica, whose WAL may contain uncommitted entries. The number
-/// is chosen so that no single bit flip in `FORMAT` turns it into [`FORMAT_VERSION`].
-const REPLICATED_FORMAT: u32 = 8;
-/// The format that replaces [`FORMAT_VERSION`] once the store may hold collections and packed
-/// values. Until then, the previous release can still open it, so an upgrade can be rolled back.
-const COLLECTIONS_FORMAT: u32 = 11;
-/// The format that replaces [`REPLICATED_FORMAT`] at the same time. It too is more than one bit
-/// flip away from its unreplicated counterpart.
-const REPLICATED_COLLECTIONS_FORMAT: u32 = 12;
+/// The last format that is upgraded at startup. Later ones belong to a [`Generation`].
+const LAST_LEGACY_FORMAT: u32 = 5;
 /// The format without values of the Redis hash type. This and later formats are upgraded without
 /// rewriting data.
 const FORMAT_WITHOUT_HASHES: u32 = 3;
@@ -30,7 +21,7 @@ const FORMAT_WITHOUT_HEADERS: u32 = 2;
 /// The name of the engine's subdirectory in a store's directory.
 pub const ENGINE_DIR: &str = "engine";
 
-const FORMAT_FILE: &str = "FORMAT";
+pub(crate) const FORMAT_FILE: &str = "FORMAT";
 const CREATING_FILE: &str = "CREATING";
 /// Entries that file systems and desktops create, which are ignored along with dotfiles.
 const IGNORED_NAMES: [&str; 3] = ["lost+found", "Thumbs.db", "desktop.ini"];
@@ -46,14 +37,41 @@ pub enum StoreMode {
     Replicated,
 }
 
-impl StoreMode {
-    const fn format(self, has_collections: bool) -> u32 {
-        match (self, has_collections) {
-            (Self::Unreplicated, false) => FORMAT_VERSION,
-            (Self::Replicated, false) => REPLICATED_FORMAT,
-            (Self::Unreplicated, true) => COLLECTIONS_FORMAT,
-            (Self::Replicated, true) => REPLICATED_COLLECTIONS_FORMAT,
+/// What a store may contain. It is [raised](raise) only once the whole cluster has been upgraded.
+/// Until then, the previous release can open the store and install its checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Generation {
+    /// Formats 6 and 8: strings and hashes, stored verbatim.
+    Plain,
+    /// Formats 11 and 12 add collections, compressed values and blobs.
+    Collections,
+    /// Formats 13 and 14 add a [`Summary`](crate::Summary) to the reference to a blob.
+    Summaries,
+}
+
+impl Generation {
+    /// The newest generation that this release reads.
+    pub const NEWEST: Self = Self::Summaries;
+
+    /// A replica has a format of its own, because its WAL may contain uncommitted entries. The two
+    /// numbers of a generation are more than one bit flip apart.
+    const fn format(self, mode: StoreMode) -> u32 {
+        match (self, mode) {
+            (Self::Plain, StoreMode::Unreplicated) => 6,
+            (Self::Plain, StoreMode::Replicated) => 8,
+            (Self::Collections, StoreMode::Unreplicated) => 11,
+            (Self::Collections, StoreMode::Replicated) => 12,
+            (Self::Summaries, StoreMode::Unreplicated) => 13,
+            (Self::Summaries, StoreMode::Replicated) => 14,
         }
+    }
+
+    /// Reverses [`Generation::format`].
+    fn of(format: u32) -> Option<(Self, StoreMode)> {
+        [Self::Plain, Self::Collections, Self::Summaries]
+            .into_iter()
+            .flat_map(|it| [(it, StoreMode::Unreplicated), (it, StoreMode::Replicated)])
+            .find(|(generation, mode)| generation.format(*mode) == format)
     }
 }
 
@@ -101,25 +119,24 @@ pub fn prepare(dir: &Path, mode: StoreMode) -> Result<Prepared, OpenError> {
 
 /// Marks the directory as a complete store in the current format for the given mode.
 pub fn finish_creation(dir: &Path, mode: StoreMode) -> Result<(), OpenError> {
-    is_raised(dir)
-        .and_then(|is_raised| write_format(dir, mode.format(is_raised)))
+    generation(dir)
+        .and_then(|generation| write_format(dir, generation.format(mode)))
         .and_then(|()| if_exists(fs::remove_file(dir.join(CREATING_FILE))).map(drop))
         .map_err(|source| OpenError::from_io(dir, source))
 }
 
-/// Raises the format of an open store, so that releases without collections refuse it. Does nothing
-/// if it is already raised, or if the store has no directory.
-pub fn require_collections(dir: &Path) -> io::Result<()> {
-    match read_format(dir)? {
-        Some(FORMAT_VERSION) => write_format(dir, COLLECTIONS_FORMAT),
-        Some(REPLICATED_FORMAT) => write_format(dir, REPLICATED_COLLECTIONS_FORMAT),
+/// Raises the format of an open store, so that releases before `generation` refuse it. Does nothing
+/// if it is already that high, or if the store has no directory.
+pub fn raise(dir: &Path, generation: Generation) -> io::Result<()> {
+    match read_format(dir)?.and_then(Generation::of) {
+        Some((found, mode)) if found < generation => write_format(dir, generation.format(mode)),
         _ => Ok(()),
     }
 }
 
-/// Whether [`require_collections`] has raised the format of the store in `dir`.
-pub(crate) fn is_raised(dir: &Path) -> io::Result<bool> {
-    Ok(matches!(read_format(dir)?, Some(COLLECTIONS_FORMAT..)))
+/// Returns the generation of the store in `dir`.
+pub(crate) fn generation(dir: &Path) -> io::Result<Generation> {
+    Ok(read_format(dir)?.and_then(Generation::of).map_or(Generation::Plain, |(found, _)| found))
 }
 
 fn read_format(dir: &Path) -> io::Result<Option<u32>> {
@@ -144,24 +161,24 @@ fn check_format(dir: &Path, bytes: &[u8], mode: StoreMode) -> Result<Prepared, O
     let path = dir.join(FORMAT_FILE);
     let text = String::from_utf8_lossy(bytes.get(..MAX_FORMAT_BYTES).unwrap_or(bytes));
     let text = text.trim_end();
-    match parse_format(text) {
-        Some(found) if found == mode.format(false) || found == mode.format(true) => {
-            Ok(Prepared { column_families: &ColumnFamily::ALL, is_current: true })
+    let format = parse_format(text);
+    if let Some((_, found)) = format.and_then(Generation::of) {
+        if found == StoreMode::Replicated && mode == StoreMode::Unreplicated {
+            return Err(OpenError::Replicated(dir.to_owned()));
         }
-        Some(REPLICATED_FORMAT | REPLICATED_COLLECTIONS_FORMAT) => {
-            Err(OpenError::Replicated(dir.to_owned()))
-        }
-        Some(FORMAT_WITHOUT_HASHES..=FORMAT_VERSION | COLLECTIONS_FORMAT) => {
+        return Ok(Prepared { column_families: &ColumnFamily::ALL, is_current: found == mode });
+    }
+    let supported = Generation::NEWEST.format(StoreMode::Replicated);
+    match format {
+        Some(FORMAT_WITHOUT_HASHES..=LAST_LEGACY_FORMAT) => {
             Ok(Prepared { column_families: &ColumnFamily::ALL, is_current: false })
         }
         Some(FORMAT_WITHOUT_HEADERS) => {
             Ok(Prepared { column_families: &ColumnFamily::FORMAT_2, is_current: false })
         }
-        Some(found) if found > REPLICATED_COLLECTIONS_FORMAT => {
-            Err(OpenError::Newer { path, found, supported: REPLICATED_COLLECTIONS_FORMAT })
-        }
+        Some(found) if found > supported => Err(OpenError::Newer { path, found, supported }),
         _ if dir.join(ENGINE_DIR).is_dir() => {
-            let expected = format!("{FORMAT_PREFIX}{FORMAT_VERSION}");
+            let expected = format!("{FORMAT_PREFIX}{}", Generation::NEWEST.format(mode));
             Err(OpenError::corrupt(path, format!("found {text:?}, expected {expected:?}")))
         }
         _ => {
@@ -178,22 +195,26 @@ mod tests {
     #[test]
     fn a_raised_format_survives_conversions_between_the_modes() {
         use StoreMode::{Replicated, Unreplicated};
-        for (mode, before, after) in [(Unreplicated, 6, 11), (Replicated, 8, 12)] {
+        for (mode, before, between, after) in [(Unreplicated, 6, 11, 13), (Replicated, 8, 12, 14)] {
             let temporary = tempfile::tempdir().unwrap();
             let dir = temporary.path();
             fs::create_dir(dir.join(ENGINE_DIR)).unwrap();
             finish_creation(dir, mode).unwrap();
             assert_eq!(read_format(dir).unwrap(), Some(before));
-            require_collections(dir).unwrap();
+            raise(dir, Generation::Collections).unwrap();
+            assert_eq!(read_format(dir).unwrap(), Some(between));
+            raise(dir, Generation::Summaries).unwrap();
+            raise(dir, Generation::Collections).unwrap();
             assert_eq!(read_format(dir).unwrap(), Some(after));
             assert!(prepare(dir, mode).unwrap().is_current);
 
             finish_creation(dir, Unreplicated).unwrap();
-            assert_eq!(read_format(dir).unwrap(), Some(11));
+            assert_eq!(read_format(dir).unwrap(), Some(13));
             assert!(!prepare(dir, Replicated).unwrap().is_current);
             finish_creation(dir, Replicated).unwrap();
-            assert_eq!(read_format(dir).unwrap(), Some(12));
-            assert!(matches!(prepare(dir, Unreplicated), Err(OpenError::Replicated(_))));
+            assert_eq!(read_format(dir).unwrap(), Some(14));
+            let refused = prepare(dir, Unreplicated);
+            assert!(matches!(refused, Err(OpenError::Replicated(path)) if path == dir));
         }
     }
 }

@@ -24,6 +24,7 @@ use lsm_tree::{AbstractTree as _, AnyTree, SequenceNumberCounter, TableId};
 use parking_lot::{Mutex, RwLock};
 
 use super::checkpoint::Checkpoint;
+use super::format::Generation;
 use super::merge::Source;
 use super::packing::BlobId;
 use super::read::cache::ReadCache;
@@ -63,7 +64,7 @@ pub(super) struct Tables {
     unsettled_blobs: Mutex<Option<Range<BlobId>>>,
     /// The SSTs of blobs that have been dropped, and may still be read, have lower IDs than this.
     dropped_blob_tables_end: AtomicU64,
-    may_pack: AtomicBool,
+    generation: Mutex<Generation>,
     cache: Arc<ReadCache>,
     /// Assigns a sequence number to each flush. For a given key, the highest number wins.
     seqnos: SequenceNumberCounter,
@@ -74,14 +75,14 @@ pub(super) struct Tables {
 }
 
 impl Tables {
-    /// Whether flushes compress values and move large ones to the blob tree.
-    pub(super) fn may_pack(&self) -> bool {
-        self.may_pack.load(Ordering::Relaxed)
+    /// Returns the generation whose [packing](crate::packing) flushes use.
+    pub(super) fn generation(&self) -> Generation {
+        *self.generation.lock()
     }
 
-    /// Allows packing, which releases that know only formats 6 and 8 cannot read.
-    pub(super) fn allow_packing(&self) {
-        self.may_pack.store(true, Ordering::Relaxed);
+    pub(super) fn raise_generation(&self, generation: Generation) {
+        let mut current = self.generation.lock();
+        *current = generation.max(*current);
     }
 
     pub(super) fn read(
@@ -331,7 +332,7 @@ impl Tables {
         // A replica of an earlier release would refuse the blob tree, even if it is empty.
         let blobs = self.has_blobs.load(Ordering::Relaxed).then(|| BLOBS_DIR.to_owned());
         let dirs = ColumnFamily::ALL.map(ColumnFamily::dir).into_iter().chain(blobs);
-        Checkpoint::of(dirs.zip(self.lsm_trees()))
+        Checkpoint::of(dirs.zip(self.lsm_trees()), self.generation())
     }
 
     /// Returns the largest number of level 0 runs in any tree.

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use handoff::{Incarnation, Shard};
 use ring::{
-    DEFAULT_FORMAT, DocumentError, FIRST_FORMAT, HashTags, MIGRATING_FORMAT, Move,
-    RESTORING_FORMAT, Ring, RingDocument, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT,
+    COLLECTIONS_FORMAT, COLLECTIONS_RESTORING_FORMAT, DEFAULT_FORMAT, DocumentError, FIRST_FORMAT,
+    HashTags, MIGRATING_FORMAT, Move, RESTORING_FORMAT, Ring, RingDocument, TAGGED_FORMAT,
+    TAGGED_RESTORING_FORMAT,
 };
 use shard_api::{Count, ShardState};
 
@@ -51,7 +52,7 @@ pub(crate) fn desired_document(
     if next.is_restoring() && desired.is_restored {
         return next.restored().map(Some).map_err(to_reasons);
     }
-    if next.format == TAGGED_FORMAT && is_upgrade_complete(&next, desired, observed) {
+    if is_upgrade_complete(&next, desired, observed) {
         return next.upgraded().map(Some).map_err(to_reasons);
     }
     if document.hash_tags().moving().is_some() || !document.closed_databases.is_empty() {
@@ -90,15 +91,16 @@ pub(crate) fn desired_document(
     }
 }
 
-/// Whether every process that may come to hold or route a key supports collections.
+/// Whether every process that may come to hold or route a key supports the next format.
 fn is_upgrade_complete(
     document: &RingDocument,
     desired: &DesiredState,
     observed: &Observed,
 ) -> bool {
+    let Some(format) = document.next_format() else { return false };
     desired.is_rolled_out
         && document.listed().all(|member| observed.states.contains_key(&member.name))
-        && observed.states.values().all(|state| state.ring_format >= DEFAULT_FORMAT)
+        && observed.states.values().all(|state| state.ring_format >= format)
 }
 
 /// Returns the document with exactly these members. Shards that do not exist yet get a placeholder
@@ -203,8 +205,8 @@ pub(crate) fn first_document(
     let members = found.iter().map(|(name, incarnation)| (*name, &**incarnation));
     let readable = observed.states.values().map(|state| state.ring_format).min();
     let preferred: &[u32] = match (config.restoring, config.hash_tags) {
-        (true, _) => &[RESTORING_FORMAT, TAGGED_RESTORING_FORMAT],
-        (false, true) => &[DEFAULT_FORMAT, TAGGED_FORMAT],
+        (true, _) => &[RESTORING_FORMAT, COLLECTIONS_RESTORING_FORMAT, TAGGED_RESTORING_FORMAT],
+        (false, true) => &[DEFAULT_FORMAT, COLLECTIONS_FORMAT, TAGGED_FORMAT],
         (false, false) => &[],
     };
     let format = preferred.iter().copied().find(|format| Some(*format) <= readable);

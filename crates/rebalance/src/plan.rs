@@ -125,8 +125,11 @@ impl<'a> Planner<'a> {
                 // The shard recorded a document that was never committed, so supersede it.
                 let epoch = self.plan.commit.as_ref().map_or(0, |next| next.epoch);
                 let epoch = epoch.max(state.ring_epoch.saturating_add(1));
-                // It may already have stored collections, so an upgrade is not taken back.
-                let is_upgraded = self.view.shards.iter().any(|one| one.supports_collections);
+                // It may already use the newer store format, so an upgrade is not taken back.
+                let is_upgraded = self.view.shards.iter().any(|one| {
+                    one.supports_store_format_13
+                        || one.supports_collections && !document.supports_collections()
+                });
                 let next = document.upgraded().ok().filter(|_| is_upgraded);
                 let next = next.unwrap_or_else(|| document.clone());
                 self.plan.commit = Some(RingDocument { epoch, ..next });

@@ -12,8 +12,8 @@ use crate::placement::{CANDIDATES, TokenLayout, token};
 use crate::{DatabaseSet, HashTags, Point, TagMigration};
 pub use error::DocumentError;
 pub use format::{
-    DEFAULT_FORMAT, FIRST_FORMAT, MIGRATING_FORMAT, NEWEST_FORMAT, RESTORING_FORMAT, TAGGED_FORMAT,
-    TAGGED_RESTORING_FORMAT,
+    COLLECTIONS_FORMAT, COLLECTIONS_RESTORING_FORMAT, DEFAULT_FORMAT, FIRST_FORMAT,
+    MIGRATING_FORMAT, NEWEST_FORMAT, RESTORING_FORMAT, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT,
 };
 pub use member::{DeadShard, Member};
 
@@ -223,32 +223,6 @@ impl RingDocument {
         })
     }
 
-    /// Returns the next document, which records that the restore has finished. Returns the document
-    /// unchanged unless it [is restoring](Self::is_restoring).
-    pub fn restored(&self) -> Result<Self, DocumentError> {
-        if !self.is_restoring() {
-            return Ok(self.clone());
-        }
-        self.next_with(|next| {
-            next.format = if self.supports_collections() { DEFAULT_FORMAT } else { TAGGED_FORMAT };
-            Ok(())
-        })
-    }
-
-    /// Returns the next document, in which the ring [supports collections]. Returns the document
-    /// unchanged unless its format is [`TAGGED_FORMAT`].
-    ///
-    /// [supports collections]: Self::supports_collections
-    pub fn upgraded(&self) -> Result<Self, DocumentError> {
-        if self.format != TAGGED_FORMAT {
-            return Ok(self.clone());
-        }
-        self.next_with(|next| {
-            next.format = DEFAULT_FORMAT;
-            Ok(())
-        })
-    }
-
     /// Returns the next document, with these colocated and closed databases.
     pub fn with_databases(
         &self,
@@ -259,19 +233,6 @@ impl RingDocument {
             (next.colocated_databases, next.closed_databases) = (colocated, closed);
             Ok(())
         })
-    }
-
-    /// Whether shards may store collections and colocate databases. If so, every shard and router
-    /// runs a release that can, and hash tags are on.
-    #[must_use]
-    pub const fn supports_collections(&self) -> bool {
-        self.format >= DEFAULT_FORMAT
-    }
-
-    /// Whether the cluster may hold only part of the backup that it was created from.
-    #[must_use]
-    pub const fn is_restoring(&self) -> bool {
-        matches!(self.format, RESTORING_FORMAT | TAGGED_RESTORING_FORMAT)
     }
 
     /// Looks up a member by name.

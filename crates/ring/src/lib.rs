@@ -20,9 +20,10 @@ pub use diff::{Move, diff};
 pub use digits::InvalidDigits;
 pub use distribution::{Distribution, ShardShare};
 pub use document::{
-    DEFAULT_FORMAT, DeadShard, DocumentError, FIRST_FORMAT, MAX_DEAD, MAX_EPOCH, MAX_MEMBERS,
-    MAX_NAME_BYTES, MAX_VIRTUAL_NODES, MIGRATING_FORMAT, Member, NEWEST_FORMAT, Phase, Placement,
-    RESTORING_FORMAT, RingDocument, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT, is_valid_name,
+    COLLECTIONS_FORMAT, COLLECTIONS_RESTORING_FORMAT, DEFAULT_FORMAT, DeadShard, DocumentError,
+    FIRST_FORMAT, MAX_DEAD, MAX_EPOCH, MAX_MEMBERS, MAX_NAME_BYTES, MAX_VIRTUAL_NODES,
+    MIGRATING_FORMAT, Member, NEWEST_FORMAT, Phase, Placement, RESTORING_FORMAT, RingDocument,
+    TAGGED_FORMAT, TAGGED_RESTORING_FORMAT, is_valid_name,
 };
 pub use hash_tags::{HashTags, MIGRATION_PARTS, TagMigration};
 pub use key_hash::{KeyHash, colocated_slot, database_of};

@@ -46,6 +46,9 @@ pub struct ShardState {
     /// Whether the persisted ring document lets the shard store collections.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub supports_collections: bool,
+    /// Whether the persisted ring document lets the shard use store formats 13 and 14.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub supports_store_format_13: bool,
     /// Whether the shard may serve: it has recovered, and has itself read a ring document that
     /// admits it.
     pub admitted: bool,
@@ -100,6 +103,9 @@ impl ShardState {
             ring_epoch: decisions.ring_epoch(),
             ring_format: NEWEST_FORMAT,
             supports_collections: decisions.ring().is_some_and(RingDocument::supports_collections),
+            supports_store_format_13: decisions
+                .ring()
+                .is_some_and(RingDocument::supports_store_format_13),
             admitted,
             admission_error: None,
             read_error: None,

@@ -4,18 +4,21 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use engine::format::{self, Generation};
 use handoff::{ClusterId, Decisions, Incarnation, Shard};
-use ring::RingDocument;
 use shell::rng::Rng;
 use store::{MetaKey, Store, StoreError};
 
 use super::legacy_files;
 use super::volume::VolumeError;
 
-/// Once the ring supports collections, the JSON is wrapped in an object that starts like this.
+/// Once the ring allows a generation, the JSON is wrapped in an object that starts like this.
 /// Older releases cannot parse it, so they cannot serve the shard even from a store whose format
 /// has not been raised, such as one that a new replica has received as a snapshot.
-const WRAPPER_PREFIX: &[u8] = br#"{"with_collections":"#;
+const WRAPPERS: [(Generation, &[u8]); 2] = [
+    (Generation::Collections, br#"{"with_collections":"#),
+    (Generation::Summaries, br#"{"with_summaries":"#),
+];
 const WRAPPER_SUFFIX: &[u8] = b"}";
 
 /// Loads the decisions, or creates a new incarnation if the directory is unused. The caller must
@@ -55,27 +58,40 @@ pub(crate) fn open(
 /// Returns the latest decisions, or `None` if none have been written.
 pub(crate) fn read(store: &Store) -> Result<Option<Decisions>, StoreError> {
     let Some(json) = store.get_meta(MetaKey::Decisions)? else { return Ok(None) };
-    let wrapped = json.strip_prefix(WRAPPER_PREFIX).and_then(|it| it.strip_suffix(WRAPPER_SUFFIX));
-    let decisions = serde_json::from_slice(wrapped.unwrap_or(&json));
+    let decisions = serde_json::from_slice(strip_wrapper(&json).1);
     decisions.map(Some).map_err(|error| StoreError::Corrupt(format!("the decisions: {error}")))
 }
 
 /// Persists the decisions and everything the store committed before them. Blocks.
 pub(crate) fn write(store: &Store, decisions: &Decisions) -> Result<(), StoreError> {
     let mut json = serde_json::to_vec(decisions).map_err(std::io::Error::from)?;
-    if decisions.ring().is_some_and(RingDocument::supports_collections) {
-        json = [WRAPPER_PREFIX, &json, WRAPPER_SUFFIX].concat();
+    let generation = match decisions.ring() {
+        Some(ring) if ring.supports_store_format_13() => Generation::Summaries,
+        Some(ring) if ring.supports_collections() => Generation::Collections,
+        _ => Generation::Plain,
+    };
+    if let Some((_, prefix)) = WRAPPERS.into_iter().find(|(it, _)| *it == generation) {
+        json = [prefix, &json, WRAPPER_SUFFIX].concat();
     }
     store.put_meta(MetaKey::Decisions, json.into())
 }
 
-/// Raises the format of the store in `dir` if its `stored` decisions support collections, so that
-/// older releases refuse it at startup. Returns whether it is raised. Blocks.
+/// Raises the format of the store in `dir` as far as its `stored` decisions allow, so that older
+/// releases refuse it at startup. Returns whether it is now the newest. Blocks.
 pub(crate) fn raise_format(dir: &Path, stored: Result<Option<Bytes>, StoreError>) -> bool {
-    stored.ok().flatten().is_some_and(|json| json.starts_with(WRAPPER_PREFIX))
-        && engine::format::require_collections(dir)
+    let generation = strip_wrapper(&stored.ok().flatten().unwrap_or_default()).0;
+    generation > Generation::Plain
+        && format::raise(dir, generation)
             .inspect_err(|error| tracing::warn!(%error, "cannot raise the store's format"))
-            .is_ok()
+            .is_ok_and(|()| generation == Generation::NEWEST)
+}
+
+/// Returns the generation that stored decisions allow, and their JSON.
+fn strip_wrapper(stored: &[u8]) -> (Generation, &[u8]) {
+    let wrapped = WRAPPERS.into_iter().find_map(|(generation, prefix)| {
+        Some((generation, stored.strip_prefix(prefix)?.strip_suffix(WRAPPER_SUFFIX)?))
+    });
+    wrapped.unwrap_or((Generation::Plain, stored))
 }
 
 fn check_owner(

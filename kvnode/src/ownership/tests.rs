@@ -162,17 +162,18 @@ fn torn_first_legacy_write_counts_as_a_new_volume() {
 }
 
 #[test]
-fn older_releases_are_locked_out_only_once_the_ring_supports_collections() {
+fn older_releases_are_locked_out_only_once_the_ring_is_upgraded() {
     let volume = Volume::new();
     let (dir, mut decisions) = (volume.dir.path().join("store"), volume.open().unwrap());
     let (id, placement) = (CLUSTER.to_string(), ring::Placement::Classic);
     let newest = ring::RingDocument::bootstrap(&id, placement, 1, [("kv-0", &*id)]).unwrap();
     let older = ring::RingDocument { format: ring::TAGGED_FORMAT, ..newest.bootstrapped() };
-    for (document, format) in [(older.clone(), 6), (older.upgraded().unwrap(), 11)] {
+    let upgrades = std::iter::successors(Some(older), |document| document.upgraded().ok());
+    for (document, format) in upgrades.zip([6, 11, 13]) {
         decisions.record_ring(document.clone()).unwrap();
         persistence::write(&volume.store, &decisions).unwrap();
         let stored = || volume.store.get_meta(MetaKey::Decisions);
-        assert_eq!(persistence::raise_format(&dir, stored()), format == 11);
+        assert_eq!(persistence::raise_format(&dir, stored()), format == 13);
         let found = fs::read_to_string(dir.join("FORMAT")).unwrap();
         assert_eq!(found, format!("ringkv store {format}\n"));
         let read_by_older = serde_json::from_slice::<Decisions>(&stored().unwrap().unwrap());

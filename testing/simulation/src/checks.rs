@@ -83,7 +83,7 @@ pub(crate) fn converged(shared: &Shared) -> anyhow::Result<()> {
         status.reasons
     );
     ensure!(document.hash_tags() == HashTags::On, "{:?}", document.hash_tags());
-    ensure!(document.supports_collections(), "the ring has format {}", document.format);
+    ensure!(document.supports_store_format_13(), "the ring has format {}", document.format);
     let disks = shared.disks.borrow().clone();
     let left: Vec<&String> = disks.keys().filter(|name| !desired.contains(name)).collect();
     ensure!(left.is_empty(), "{left:?} have not been removed");

@@ -64,11 +64,12 @@ impl Shared {
         })
     }
 
-    /// Starts packing values once the format of the enclosing store allows it.
-    fn follow_format(&self) {
-        let is_raised = |store| format::is_raised(store).unwrap_or(false);
-        if !self.tables.may_pack() && self.dir.parent().is_some_and(is_raised) {
-            self.tables.allow_packing();
+    /// Packs values as the format of the enclosing store allows.
+    pub(super) fn follow_format(&self) {
+        if self.tables.generation() < format::Generation::NEWEST
+            && let Some(Ok(generation)) = self.dir.parent().map(format::generation)
+        {
+            self.tables.raise_generation(generation);
         }
     }
 

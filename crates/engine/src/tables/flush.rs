@@ -9,6 +9,7 @@ use bytes::Bytes;
 use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, SeqNo, Table, ValueType};
 
 use super::{HAS_BLOBS_KEY, NEWEST, Tables};
+use crate::format::Generation;
 use crate::memtable::{Entries, Key, Memtable};
 use crate::packing::{BlobId, blob_key, pack, reference};
 use crate::{ColumnFamily, StoreError};
@@ -79,7 +80,8 @@ impl Tables {
 
     /// Durably adds the large values among `records` to the blob tree, if that is worthwhile.
     fn write_blobs(&self, records: &Entries, number: SeqNo) -> lsm_tree::Result<Layout> {
-        let may_pack = self.may_pack();
+        let generation = self.generation();
+        let may_pack = generation >= Generation::Collections;
         let large = (0..).zip(records).filter_map(|(position, (key, value))| {
             value.as_deref().filter(|value| is_large(key, value)).map(|it| (position, key, it))
         });

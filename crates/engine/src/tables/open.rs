@@ -12,6 +12,7 @@ use parking_lot::RwLock;
 use shell::open_files::{self, Purpose};
 
 use super::{HAS_BLOBS_KEY, Tables};
+use crate::format::Generation;
 use crate::packing::parse_blob_key;
 use crate::read::cache::ReadCache;
 use crate::read::row_cache::Lookup;
@@ -73,7 +74,7 @@ impl Tables {
             next_blob: next_blob.into(),
             unsettled_blobs: None.into(),
             dropped_blob_tables_end: 0.into(),
-            may_pack: false.into(),
+            generation: Generation::Plain.into(),
             cache,
             seqnos,
             // Small SSTs keep each compaction short.

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
+use crate::format::Generation;
 use crate::tables::{ReclaimPass, Swept};
 
 const LARGE_BYTES: usize = 5_000;
 
 fn packing_tables(dir: &Path) -> Tables {
     let tables = Tables::open(dir, SMALL).unwrap();
-    tables.allow_packing();
+    tables.raise_generation(Generation::NEWEST);
     tables
 }
 
@@ -113,7 +114,7 @@ fn nothing_is_packed_until_the_format_allows_it() {
         ((engine.n_bytes() - before) as usize, chunks.any(|it| it.path.starts_with("blobs")))
     };
     assert!(matches!(stored_bytes("before"), (LARGE_BYTES.., false)));
-    format::require_collections(store.path()).unwrap();
+    format::raise(store.path(), Generation::Collections).unwrap();
     assert!(matches!(stored_bytes("after"), (..LARGE_BYTES, true)));
 }
 
@@ -134,7 +135,7 @@ fn a_few_large_values_and_those_with_long_keys_stay_in_place() {
     let dir = tempfile::tempdir().unwrap();
     let config = StoreConfig { memtable_bytes: 20 * LARGE_BYTES as u64, ..SMALL };
     let tables = Tables::open(dir.path(), config).unwrap();
-    tables.allow_packing();
+    tables.raise_generation(Generation::NEWEST);
     flush_memtable(&tables, &large(0..1, 0));
     flush_memtable(&tables, &[put(&"k".repeat(1_025), &noise(0, 2 * LARGE_BYTES))]);
     assert!(blob_files(dir.path()).is_empty());
@@ -217,7 +218,7 @@ fn the_engine_frees_overwritten_and_deleted_blobs_by_itself() {
     let config = StoreConfig { garbage_interval: Duration::from_millis(10), ..SMALL };
     let on_failure: OnFailure = Arc::new(|error| panic!("{error}"));
     let engine = DiskEngine::open(dir.path(), config, &on_failure).unwrap();
-    engine.shared.tables.allow_packing();
+    engine.shared.tables.raise_generation(Generation::NEWEST);
     for version in 0..20 {
         engine.commit(&large(version % 3..version % 3 + 8, version), false).unwrap();
         assert!(all(&engine).len() >= 8);
@@ -230,7 +231,7 @@ fn the_engine_frees_overwritten_and_deleted_blobs_by_itself() {
 #[test]
 fn a_checkpoint_includes_the_blobs() {
     let (dir, engine) = new_engine();
-    engine.shared.tables.allow_packing();
+    engine.shared.tables.raise_generation(Generation::NEWEST);
     engine.commit(&large(0..4, 0), false).unwrap();
     let (mut checkpoint, target) = (engine.checkpoint().unwrap(), tempfile::tempdir().unwrap());
     let mut staging = CheckpointStaging::new(target.path().join("incoming")).unwrap();

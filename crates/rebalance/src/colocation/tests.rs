@@ -1,4 +1,4 @@
-use ring::{DEFAULT_FORMAT, FIRST_FORMAT, TAGGED_FORMAT};
+use ring::{COLLECTIONS_FORMAT, DEFAULT_FORMAT, FIRST_FORMAT, TAGGED_FORMAT};
 use shard_api::Change;
 
 use super::*;
@@ -97,15 +97,21 @@ fn the_status_names_the_owner_of_the_slot() {
 #[test]
 fn a_new_ring_has_the_newest_format_that_all_shards_read() {
     let mut world = World::new(3, 5);
-    for (readable, restoring, expected) in
-        [(6, false, 5), (4, false, 2), (1, false, 1), (6, true, 6), (4, true, 4)]
-    {
+    for (readable, restoring, expected) in [
+        (8, false, 7),
+        (8, true, 8),
+        (6, false, 5),
+        (4, false, 2),
+        (1, false, 1),
+        (6, true, 6),
+        (4, true, 4),
+    ] {
         world.observed.states.get_mut("kv-1").unwrap().ring_format = readable;
         let config = CoordinatorConfig::new(CLUSTER, Vec::new());
         let config = CoordinatorConfig { restoring, colocated: Some(set(&[2])), ..config };
         let document = first_document(&config, &world.desired.members, &world.observed).unwrap();
         assert_eq!(document.format, expected);
-        assert_eq!(document.colocated_databases.contains(2), expected >= DEFAULT_FORMAT);
+        assert_eq!(document.colocated_databases.contains(2), expected >= COLLECTIONS_FORMAT);
     }
 }
 
@@ -120,26 +126,43 @@ fn an_older_ring_names_what_prevents_colocation() {
 
 #[test]
 fn the_format_is_upgraded_only_once_every_process_is() {
-    let mut world = converged(TAGGED_FORMAT);
-    assert_eq!(world.document.format, TAGGED_FORMAT, "the rollout is not complete");
-    world.desired.is_rolled_out = true;
-    world.observed.states.get_mut("kv-1").unwrap().ring_format = 4;
-    assert!(!world.has_pending_change());
-    let refused = propose(None, world.document.upgraded().unwrap(), 1, &world.observed);
-    assert!(refused.unwrap_err()[0].contains("kv-1 runs a version that cannot read"));
-    world.inject_fault(Fault::Down("kv-1".to_owned()));
-    world.observe();
-    assert!(!world.has_pending_change());
-    world.heal();
-    converge(&mut world);
-    assert_eq!(world.document.format, DEFAULT_FORMAT);
+    for (format, readable) in [(TAGGED_FORMAT, 4), (COLLECTIONS_FORMAT, 6)] {
+        let mut world = converged(format);
+        assert_eq!(world.document.format, format, "the rollout is not complete");
+        world.desired.is_rolled_out = true;
+        world.observed.states.get_mut("kv-1").unwrap().ring_format = readable;
+        assert!(!world.has_pending_change());
+        let refused = propose(None, world.document.upgraded().unwrap(), 1, &world.observed);
+        assert!(refused.unwrap_err()[0].contains("kv-1 runs a version that cannot read"));
+        world.inject_fault(Fault::Down("kv-1".to_owned()));
+        world.observe();
+        assert!(!world.has_pending_change());
+        world.heal();
+        converge(&mut world);
+        assert_eq!(world.document.format, DEFAULT_FORMAT);
+    }
 }
 
 #[test]
 fn an_upgrade_that_one_shard_has_recorded_is_completed() {
-    let mut world = converged(TAGGED_FORMAT);
+    for (format, next) in
+        [(TAGGED_FORMAT, COLLECTIONS_FORMAT), (COLLECTIONS_FORMAT, DEFAULT_FORMAT)]
+    {
+        let mut world = converged(format);
+        let shard = world.shards["kv-0"].shard().clone();
+        world.send(&shard, Change::Ring(world.document.upgraded().unwrap())).unwrap();
+        converge(&mut world);
+        assert_eq!(world.document.format, next);
+    }
+}
+
+#[test]
+fn superseding_another_proposal_does_not_upgrade_the_format() {
+    let mut world = converged(COLLECTIONS_FORMAT);
     let shard = world.shards["kv-0"].shard().clone();
-    world.send(&shard, Change::Ring(world.document.upgraded().unwrap())).unwrap();
+    let epoch = world.document.epoch + 1;
+    world.send(&shard, Change::Ring(RingDocument { epoch, ..world.document.clone() })).unwrap();
     converge(&mut world);
-    assert_eq!(world.document.format, DEFAULT_FORMAT);
+    assert!(world.document.epoch > epoch);
+    assert_eq!(world.document.format, COLLECTIONS_FORMAT);
 }

@@ -240,7 +240,7 @@ impl ReplicaStorage {
         Ok((free_bytes, health_issue.or(is_full.then_some(HealthIssue::DiskFull))))
     }
 
-    /// Raises the store's format if the decisions call for it. Returns whether it is raised.
+    /// Raises the store's format if the decisions call for it. Returns whether it is the newest.
     pub(crate) fn raise_format(&self) -> bool {
         raise_format(&self.dir, self.engine.get(ColumnFamily::Meta, MetaKey::Decisions.key()))
     }

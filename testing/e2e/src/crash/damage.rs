@@ -25,8 +25,15 @@ const TABLES_BYTES: u32 = 24 << 20;
 /// Timeout for a corrupted shard to report its state or exit.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A startup error must name a path in the data directory, and a remedy with one of these phrases.
-const REMEDIES: [&str; 6] =
-    ["restore", "choose", "check", "start the version", "use the version", "free some"];
+const REMEDIES: [&str; 7] = [
+    "restore",
+    "choose",
+    "check",
+    "start the version",
+    "use the version",
+    "free some",
+    "start it as",
+];
 /// Exit code for a storage error.
 const STORAGE_EXIT_CODE: i32 = 74;
 /// Where [`flip`] keeps its data. Opening a shard takes many fsyncs, which are cheap on a tmpfs.
