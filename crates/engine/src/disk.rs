@@ -32,14 +32,14 @@ use shell::file_lock::FileLock;
 use tokio::time::Instant;
 
 use super::memtable::{Key, Memtable, POSITION_KEY};
-use super::merge::{Source, merge};
+use super::merge::without_tombstones;
 use super::read::failures::ReadFailures;
 use super::reserve::Reserve;
 use super::tables::Tables;
 use super::wal::Wal;
 use super::wal::last_sync::LastSync;
 use super::wal::recovery::{Recovered, recover};
-use super::{Change, ColumnFamily, Engine, ReadMode, Scan, Snapshot};
+use super::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Scan, Snapshot, Summary};
 use crate::position::Position;
 use crate::{OnFailure, OpenError, StoreConfig, StoreError};
 pub use replica::RecoveredLog;
@@ -223,20 +223,31 @@ impl Engine for DiskEngine {
             .inspect_err(|error| shared.read_failures.record(error))
     }
 
+    fn read_summary(
+        &self,
+        cf: ColumnFamily,
+        key: &[u8],
+        mode: ReadMode,
+    ) -> Result<Option<Summary>, StoreError> {
+        let shared = &self.shared;
+        let newest = shared.memtables.read().newest_first().find_map(|it| it.summary(cf, key));
+        newest
+            .map_or_else(|| shared.tables.summary(cf, key, mode), Ok)
+            .inspect_err(|error| shared.read_failures.record(error))
+    }
+
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+        let entries = self.scan_lazy(cf, from, to);
+        Box::new(entries.map(|entry| entry.and_then(|(key, value)| Ok((key, value.load()?)))))
+    }
+
+    fn scan_lazy(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan<LazyValue> {
         // Memtables first, so that one flushed concurrently is seen twice instead of missed.
         let memtables: Vec<_> = self.shared.memtables.read().newest_first().cloned().collect();
-        let tables = self.shared.tables.scan(cf, from, to);
-        let (from, to) = (from.map(Key::new), to.map(Key::new));
-        let memtables = memtables.into_iter().map(move |memtable| {
-            Box::new(memtable.scan(cf, from.clone(), to.clone(), None).map(Ok)) as Source
-        });
-        let read_failures = self.shared.read_failures.clone();
-        Box::new(merge(memtables.chain(tables)).inspect(move |entry| {
-            if let Err(error) = entry {
-                read_failures.record(error);
-            }
-        }))
+        let memtables =
+            memtables.into_iter().map(|it| it.scan(cf, from.map(Key::new), to.map(Key::new), None));
+        let tables = self.shared.tables.list(cf);
+        Box::new(without_tombstones(tables.scan(memtables, from, to, &self.shared.read_failures)))
     }
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {

@@ -24,6 +24,7 @@ mod packing;
 mod position;
 mod read;
 mod reserve;
+mod summary;
 mod tables;
 mod tree_files;
 mod wal;
@@ -47,6 +48,8 @@ pub use lease::Lease;
 pub use memory::MemoryEngine;
 pub use position::Position;
 pub use read::failures::ReadFailures;
+pub use read::lazy_value::LazyValue;
+pub use summary::{PREFIX_BYTES, Summary};
 pub use tree_files::require_column_families;
 pub use wal::FrameLocation;
 pub use wal::frame::{decode_changes, encode_changes};
@@ -118,17 +121,30 @@ pub enum ReadMode {
 }
 
 /// An iterator over entries in key order. It is not a snapshot: it may observe later commits.
-pub type Scan = Box<dyn Iterator<Item = Result<(Bytes, Bytes), StoreError>> + Send>;
+pub type Scan<V = Bytes> = Box<dyn Iterator<Item = Result<(Bytes, V), StoreError>> + Send>;
 
 /// An iterator over the entries of a [`Snapshot`] in key order. It may include removed keys, whose
 /// value is `None`, so that the work per item is bounded even after a mass deletion.
-pub type SnapshotScan = Box<dyn Iterator<Item = Result<(Bytes, Option<Bytes>), StoreError>> + Send>;
+pub type SnapshotScan<V = Bytes> = Scan<Option<V>>;
 
 /// A read-only view of an engine at one point in time. Dropping it may delete SST files, which is
 /// slow.
 pub trait Snapshot: Send + Sync {
     /// Iterates over a key range. `from` must not be greater than `to`.
-    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> SnapshotScan;
+    fn scan_lazy(
+        &self,
+        cf: ColumnFamily,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> SnapshotScan<LazyValue>;
+
+    /// Like [`Snapshot::scan_lazy`], and loads every value.
+    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> SnapshotScan {
+        Box::new(self.scan_lazy(cf, from, to).map(|entry| {
+            let (key, value) = entry?;
+            Ok((key, value.map(LazyValue::load).transpose()?))
+        }))
+    }
 
     /// Fails with [`StoreError::SnapshotRevoked`] once the engine has revoked the snapshot.
     fn check(&self) -> Result<(), StoreError> {
@@ -157,6 +173,22 @@ pub trait Engine: Send + Sync {
 
     /// Iterates over a key range. `from` must not be greater than `to`.
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan;
+
+    /// Like [`Engine::read`], but neither reads nor copies a large value. See
+    /// [`LazyValue::summary`] for the exception.
+    fn read_summary(
+        &self,
+        cf: ColumnFamily,
+        key: &[u8],
+        mode: ReadMode,
+    ) -> Result<Option<Summary>, StoreError> {
+        Ok(self.read(cf, key, mode)?.map(Summary::from))
+    }
+
+    /// Like [`Engine::scan`], but reads only the large values that the caller loads.
+    fn scan_lazy(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan<LazyValue> {
+        Box::new(self.scan(cf, from, to).map(|entry| entry.map(|(key, it)| (key, it.into()))))
+    }
 
     /// Takes a snapshot, without any I/O. It contains every completed commit and no later one. A
     /// concurrent commit is included entirely or not at all. The engine revokes the snapshot if the

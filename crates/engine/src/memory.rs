@@ -6,7 +6,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Change, ColumnFamily, Engine, ReadMode, Scan, Snapshot, SnapshotScan};
+use super::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Scan, Snapshot, SnapshotScan};
 use crate::StoreError;
 
 type Tables = [BTreeMap<Bytes, Bytes>; ColumnFamily::ALL.len()];
@@ -78,9 +78,15 @@ impl Engine for MemoryEngine {
 struct MemorySnapshot(Tables);
 
 impl Snapshot for MemorySnapshot {
-    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> SnapshotScan {
+    fn scan_lazy(
+        &self,
+        cf: ColumnFamily,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> SnapshotScan<LazyValue> {
         let entries = self.0[cf as usize].range::<[u8], _>((from, to));
-        let entries = entries.map(|(key, value)| Ok((key.clone(), Some(value.clone()))));
+        let entries =
+            entries.map(|(key, value)| Ok((key.clone(), Some(LazyValue::from(value.clone())))));
         Box::new(entries.collect::<Vec<_>>().into_iter())
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use super::merge::Entry;
-use super::{Change, ColumnFamily};
+use super::{Change, ColumnFamily, Summary};
 use crate::position::Position;
 
 /// Approximate memory overhead of an entry: its B-tree slot and two allocations.
@@ -183,6 +183,11 @@ impl Memtable {
     /// Returns `None` if the key has no entry, and `Some(None)` if it has a tombstone.
     pub(super) fn get(&self, cf: ColumnFamily, key: &[u8]) -> Option<Option<Bytes>> {
         self.contents.read().get(cf, key).map(|value| value.as_deref().map(Bytes::copy_from_slice))
+    }
+
+    /// Like [`Memtable::get`], but copies only the start of the value.
+    pub(super) fn summary(&self, cf: ColumnFamily, key: &[u8]) -> Option<Option<Summary>> {
+        self.contents.read().get(cf, key).map(|value| value.as_deref().map(Summary::of))
     }
 
     pub(super) fn contains(&self, cf: ColumnFamily, key: &[u8]) -> bool {

@@ -9,17 +9,16 @@ pub(super) type Entry = (Bytes, Option<Bytes>);
 /// Entries in key order.
 pub(super) type Source = Box<dyn Iterator<Item = Result<Entry, StoreError>> + Send>;
 
-/// Merges sorted sources. For each key the newest source wins, and deleted keys are omitted. An
-/// error from any source ends the iteration.
-pub(super) fn merge(
-    newest_first: impl IntoIterator<Item = Source>,
-) -> impl Iterator<Item = Result<(Bytes, Bytes), StoreError>> + Send {
-    merge_with_tombstones(newest_first)
-        .filter_map(|entry| entry.map(|(key, value)| Some((key, value?))).transpose())
+/// Omits the deleted keys.
+pub(super) fn without_tombstones<V>(
+    entries: impl Iterator<Item = Result<(Bytes, Option<V>), StoreError>>,
+) -> impl Iterator<Item = Result<(Bytes, V), StoreError>> {
+    entries.filter_map(|entry| entry.map(|(key, value)| Some((key, value?))).transpose())
 }
 
-/// Like [`merge`], but includes deleted keys.
-pub(super) fn merge_with_tombstones(
+/// Merges sorted sources. For each key the newest source wins. An error from any source ends the
+/// iteration.
+pub(super) fn merge(
     newest_first: impl IntoIterator<Item = Source>,
 ) -> impl Iterator<Item = Result<Entry, StoreError>> + Send {
     let mut sources: Vec<_> = newest_first.into_iter().map(Iterator::peekable).collect();

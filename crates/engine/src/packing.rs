@@ -9,14 +9,20 @@
 //! | 0 | The value |
 //! | 1 | The length of the value (4 bytes, big-endian), and the value as an LZ4 block |
 //! | 2 | The ID of the blob that holds the packed value (8 bytes, big-endian) |
+//! | 3 | That ID, the length of the value (8 bytes, big-endian), and the prefix of the value |
+//!
+//! Tag 2 is a *bare* reference, which only store formats 11 and 12 write.
 
 use bytes::Bytes;
 use lz4_flex::block::{compress_into, decompress, get_maximum_output_size};
 
+use crate::summary::Summary;
+
 const MARKER: u8 = 0xff;
 const VERBATIM: u8 = 0;
 const LZ4: u8 = 1;
-const BLOB: u8 = 2;
+const BARE_BLOB: u8 = 2;
+const BLOB: u8 = 3;
 const LZ4_HEADER_BYTES: usize = 6;
 
 /// Shorter values rarely repeat enough of themselves to be worth the attempt.
@@ -39,10 +45,19 @@ pub(super) struct Malformed;
 /// Returns the stored form of a value, compressed if that is allowed and pays.
 pub(super) fn pack(value: &[u8], may_compress: bool) -> Bytes {
     let compressed = may_compress.then(|| compress(value)).flatten();
-    compressed.unwrap_or_else(|| match value {
-        [MARKER, ..] => [&[MARKER, VERBATIM], value].concat().into(),
-        _ => Bytes::copy_from_slice(value),
-    })
+    compressed.unwrap_or_else(|| verbatim(Bytes::copy_from_slice(value)))
+}
+
+/// Returns the uncompressed stored form of a value.
+#[inline]
+pub(super) fn verbatim(value: Bytes) -> Bytes {
+    if is_tagged(&value) { [&[MARKER, VERBATIM], &value[..]].concat().into() } else { value }
+}
+
+/// Whether a stored form differs from its value.
+#[inline]
+pub(super) fn is_tagged(stored: &[u8]) -> bool {
+    stored.first() == Some(&MARKER)
 }
 
 fn compress(value: &[u8]) -> Option<Bytes> {
@@ -75,14 +90,30 @@ pub(super) fn unpack(stored: Bytes) -> Result<Bytes, Malformed> {
 }
 
 /// Returns what is stored in place of a value that is in the blob tree.
-pub(super) fn reference(id: BlobId) -> Bytes {
-    [[MARKER, BLOB].as_slice(), &id.to_be_bytes()].concat().into()
+pub(super) fn reference(id: BlobId, summary: &Summary) -> Bytes {
+    let length = (summary.n_bytes as u64).to_be_bytes();
+    [[MARKER, BLOB].as_slice(), &id.to_be_bytes(), &length, &summary.prefix].concat().into()
 }
 
-/// Reverses [`reference`]. Returns `None` for any other stored value.
+/// Like [`reference`], in store formats 11 and 12.
+pub(super) fn bare_reference(id: BlobId) -> Bytes {
+    [[MARKER, BARE_BLOB].as_slice(), &id.to_be_bytes()].concat().into()
+}
+
+/// Returns the ID in either kind of reference, or `None` for any other stored value.
 #[inline]
 pub(super) fn referenced_blob(stored: &[u8]) -> Option<BlobId> {
-    stored.strip_prefix(&[MARKER, BLOB])?.try_into().ok().map(BlobId::from_be_bytes)
+    let [MARKER, BARE_BLOB | BLOB, rest @ ..] = stored else { return None };
+    rest.first_chunk().copied().map(BlobId::from_be_bytes)
+}
+
+/// Returns the summary in a [`reference`], or `None` for any other stored value.
+#[inline]
+pub(super) fn stored_summary(stored: &Bytes) -> Option<Summary> {
+    let after_id = stored.strip_prefix(&[MARKER, BLOB])?.get(size_of::<BlobId>()..)?;
+    let (length, prefix) = after_id.split_first_chunk()?;
+    let n_bytes = usize::try_from(u64::from_be_bytes(*length)).ok()?;
+    Some(Summary { prefix: stored.slice_ref(prefix), n_bytes })
 }
 
 /// Returns the key of a blob. It contains the record's key, so that the index of an SST is enough
@@ -123,7 +154,11 @@ mod tests {
         let compressed = b"\xff\x01\0\0\0\x0e\x14a\x01\0\x50bcdef";
         assert_eq!(unpack(Bytes::from_static(compressed)).unwrap(), "aaaaaaaaabcdef");
         assert_eq!(pack(b"\xffx", true), &b"\xff\0\xffx"[..]);
-        assert_eq!(reference(7), &b"\xff\x02\0\0\0\0\0\0\0\x07"[..]);
+        let summary = Summary { prefix: "ab".into(), n_bytes: 9 };
+        let stored = reference(7, &summary);
+        assert_eq!(stored, &b"\xff\x03\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09ab"[..]);
+        assert_eq!((referenced_blob(&stored), stored_summary(&stored)), (Some(7), Some(summary)));
+        assert_eq!(bare_reference(7), &b"\xff\x02\0\0\0\0\0\0\0\x07"[..]);
         assert_eq!(blob_key(7, b"key"), b"\0\0\0\0\0\0\0\x07\0key");
     }
 

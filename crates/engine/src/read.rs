@@ -3,7 +3,9 @@
 
 pub(crate) mod cache;
 pub(crate) mod failures;
+pub(crate) mod lazy_value;
 mod page_cache;
 pub(crate) mod row_cache;
+mod run;
 pub(crate) mod table_list;
 pub(crate) mod table_reader;

@@ -12,7 +12,7 @@ mod rewrite;
 mod sweep;
 
 use std::fmt::Display;
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,13 +25,12 @@ use parking_lot::{Mutex, RwLock};
 
 use super::checkpoint::Checkpoint;
 use super::format::Generation;
-use super::merge::Source;
 use super::packing::BlobId;
 use super::read::cache::ReadCache;
 use super::read::row_cache::Lookup;
 use super::read::table_list::{NEWEST, TableList, Tree};
 use super::tree_files::{BLOBS_DIR, is_current_manifest};
-use super::{ColumnFamily, ReadMode};
+use super::{ColumnFamily, ReadMode, Summary};
 use crate::StoreError;
 pub(super) use rewrite::ReclaimPass;
 use rewrite::RewriteOutcome;
@@ -98,14 +97,18 @@ impl Tables {
         self.read(cf, key, ReadMode::Blocking)
     }
 
-    /// Returns iterators that cover the range, newest first.
-    pub(super) fn scan(
+    pub(super) fn summary(
         &self,
         cf: ColumnFamily,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-    ) -> Vec<Source> {
-        self.trees[cf as usize].tables().scan(from, to)
+        key: &[u8],
+        mode: ReadMode,
+    ) -> Result<Option<Summary>, StoreError> {
+        self.list(cf).summary(Lookup::new(cf, key), &self.cache, mode)
+    }
+
+    /// Returns the current SSTs of a tree. Flushes and compactions wait until the list is dropped.
+    pub(super) fn list(&self, cf: ColumnFamily) -> Arc<TableList> {
+        self.trees[cf as usize].tables()
     }
 
     /// Returns handles that keep the current SSTs of each tree from being deleted. The lists are

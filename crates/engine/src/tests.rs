@@ -21,7 +21,7 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::memtable::Memtable;
-use super::merge::merge;
+use super::merge::{Entry, without_tombstones};
 use super::tables::Tables;
 use super::wal::{list_wal_numbers, wal_path};
 use super::*;
@@ -88,8 +88,11 @@ fn flush_memtable(tables: &Tables, changes: &[Change]) {
 }
 
 fn all_of(tables: &Tables) -> impl Iterator<Item = (Bytes, Bytes)> + use<> {
-    merge(tables.scan(ColumnFamily::Records, Bound::Unbounded, Bound::Unbounded))
-        .map(Result::unwrap)
+    let no_memtables = None::<std::iter::Empty<Entry>>;
+    let list = tables.list(ColumnFamily::Records);
+    let entries =
+        list.scan(no_memtables, Bound::Unbounded, Bound::Unbounded, &ReadFailures::default());
+    without_tombstones(entries).map(Result::unwrap).map(|(key, value)| (key, value.load().unwrap()))
 }
 
 /// Lists the SST files of the records tree, oldest first.

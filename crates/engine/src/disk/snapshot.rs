@@ -17,9 +17,8 @@ use parking_lot::Mutex;
 
 use super::Shared;
 use crate::memtable::{Key, Memtable, UndoLog};
-use crate::merge::{Source, merge_with_tombstones};
 use crate::read::table_list::TableList;
-use crate::{ColumnFamily, ReadFailures, Snapshot, SnapshotScan, StoreError};
+use crate::{ColumnFamily, LazyValue, ReadFailures, Snapshot, SnapshotScan, StoreError};
 
 /// Limits the memory that snapshots pin, and the number of undo logs that a commit updates.
 const MAX_SNAPSHOTS: usize = 4;
@@ -139,29 +138,23 @@ impl State {
     }
 }
 
-impl View {
-    fn sources(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Vec<Source> {
-        let mut undo_log = Some(Arc::clone(&self.undo_log));
-        let memtables = self.memtables.iter().cloned().map(|memtable| {
-            let entries = memtable.scan(cf, from.map(Key::new), to.map(Key::new), undo_log.take());
-            Box::new(entries.map(Ok)) as Source
-        });
-        memtables.chain(self.tables[cf as usize].scan(from, to)).collect()
-    }
-}
-
 impl Snapshot for DiskSnapshot {
-    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> SnapshotScan {
+    fn scan_lazy(
+        &self,
+        cf: ColumnFamily,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> SnapshotScan<LazyValue> {
         let state = Arc::clone(&self.0);
-        let sources = state.view.lock().as_ref().map(|view| view.sources(cf, from, to));
-        let Some(sources) = sources else {
-            return Box::new(state.check().err().map(Err).into_iter());
-        };
+        let view = self.0.view.lock();
+        let Some(view) = &*view else { return Box::new(state.check().err().map(Err).into_iter()) };
+        let mut undo_log = Some(Arc::clone(&view.undo_log));
+        let memtables = view.memtables.iter().cloned().map(|memtable| {
+            memtable.scan(cf, from.map(Key::new), to.map(Key::new), undo_log.take())
+        });
+        let entries = view.tables[cf as usize].scan(memtables, from, to, &state.read_failures);
         // A running scan has its own handles. Failing it makes its caller release them.
-        Box::new(merge_with_tombstones(sources).map(move |entry| {
-            state.check()?;
-            entry.inspect_err(|error| state.read_failures.record(error))
-        }))
+        Box::new(entries.map(move |entry| state.check().and(entry)))
     }
 
     fn check(&self) -> Result<(), StoreError> {

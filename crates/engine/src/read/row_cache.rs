@@ -46,13 +46,22 @@ impl<'a> Lookup<'a> {
     }
 }
 
-/// Where a row was read from.
+/// What a row holds, in order of increasing detail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Form {
+    /// The reference to a blob, with the summary of the value.
+    Reference,
+    Value,
+}
+
+/// Where a row was read from, and in which form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     pub(crate) table: TableId,
     /// The manifest number of the last list of SSTs in which no newer one had the key. While that
     /// list is current, a read need not check their filters again.
     pub(crate) list: u64,
+    pub(crate) form: Form,
 }
 
 pub(crate) struct RowCache {
@@ -114,9 +123,10 @@ impl RowCache {
         let row = self.rows.peek(&lookup.cache_key()).filter(|row| {
             row.origin.table == origin.table && row.bytes.get(..row.n_key_bytes) == Some(lookup.key)
         });
-        if let Some(row) = row {
+        if let Some(mut row) = row {
+            row.origin.list = origin.list;
             // This fails if the row has been evicted in the meantime.
-            let _ = self.rows.replace(lookup.cache_key(), Row { origin, ..row }, true);
+            let _ = self.rows.replace(lookup.cache_key(), row, true);
         }
     }
 
@@ -153,7 +163,7 @@ mod tests {
 
     const MAX_BYTES: u64 = 64 << 10;
 
-    const ORIGIN: Origin = Origin { table: 7, list: 1 };
+    const ORIGIN: Origin = Origin { table: 7, list: 1, form: Form::Value };
 
     fn record(key: &[u8]) -> Lookup<'_> {
         Lookup::new(ColumnFamily::Records, key)

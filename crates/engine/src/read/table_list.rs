@@ -13,16 +13,19 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree as _, AnyTree, SeqNo, Slice, TableId};
+use lsm_tree::{AbstractTree as _, AnyTree, SeqNo, TableId};
 use parking_lot::{Mutex, RwLock};
 
 use super::cache::ReadCache;
-use super::row_cache::{Lookup, Origin};
+use super::failures::ReadFailures;
+use super::lazy_value::{Blobs, LazyValue};
+use super::row_cache::{Form, Lookup, Origin};
+use super::run::{Run, newest, resolve, tables_of};
 use super::table_reader::TableReader;
 use crate::memtable::prefix;
-use crate::merge::{Entry, Source, merge_with_tombstones};
-use crate::packing::{BlobId, blob_key, referenced_blob, unpack};
-use crate::{ColumnFamily, ReadMode, StoreError};
+use crate::merge::{Entry, Source, merge};
+use crate::packing::{BlobId, referenced_blob, stored_summary, verbatim};
+use crate::{ReadMode, SnapshotScan, StoreError, Summary};
 
 /// Reads see all entries, and lsm-tree need not retain old versions: scans pin their own SSTs.
 pub(crate) const NEWEST: SeqNo = SeqNo::MAX;
@@ -53,10 +56,6 @@ pub(crate) struct TableList {
     pub(crate) n_bytes: u64,
     pub(crate) blob_bytes: u64,
 }
-
-/// SSTs that do not overlap, in key order, each with the [`prefix`] of its last key.
-#[derive(Clone)]
-struct Run(Vec<([u64; 2], Arc<TableReader>)>);
 
 impl Tree {
     /// Loads no index, so that the time to start does not depend on the amount of data.
@@ -145,24 +144,54 @@ impl TableList {
         cache: &ReadCache,
         mode: ReadMode,
     ) -> Result<Option<Bytes>, StoreError> {
-        let mut cached = cache.rows.get(lookup);
-        if let Some((_, value)) = cached.take_if(|(origin, _)| origin.list == self.number) {
-            return Ok(Some(value));
+        Ok(self.find(lookup, cache, mode, Form::Value)?.map(|(_, value)| value))
+    }
+
+    /// Like [`TableList::get`], but reads a blob only if the reference to it is bare.
+    pub(crate) fn summary(
+        &self,
+        lookup: Lookup<'_>,
+        cache: &ReadCache,
+        mode: ReadMode,
+    ) -> Result<Option<Summary>, StoreError> {
+        Ok(self.find(lookup, cache, mode, Form::Reference)?.and_then(|(form, row)| match form {
+            Form::Reference => stored_summary(&row),
+            Form::Value => Some(row.into()),
+        }))
+    }
+
+    /// Returns the newest row of a key, with at least the detail of the form `needed`.
+    #[inline]
+    fn find(
+        &self,
+        lookup: Lookup<'_>,
+        cache: &ReadCache,
+        mode: ReadMode,
+        needed: Form,
+    ) -> Result<Option<(Form, Bytes)>, StoreError> {
+        let mut cached = cache.rows.get(lookup).filter(|(origin, _)| origin.form >= needed);
+        if let Some((from, value)) = cached.take_if(|(from, _)| from.list == self.number) {
+            return Ok(Some((from.form, value)));
         }
         for reader in self.runs.iter().filter_map(|run| run.find(lookup.key)) {
-            let origin = Origin { table: reader.table.id(), list: self.number };
-            if let Some((_, value)) = cached.take_if(|(from, _)| from.table == origin.table) {
+            let mut origin =
+                Origin { table: reader.table.id(), list: self.number, form: Form::Value };
+            if let Some((from, value)) = cached.take_if(|(from, _)| from.table == origin.table) {
                 cache.rows.confirm(lookup, origin);
-                return Ok(Some(value));
+                return Ok(Some((from.form, value)));
             }
             let Some(entry) = reader.get(lookup, mode)? else { continue };
             let Some(mut value) = entry else { break };
             if let Some(blobs) = &self.blobs {
-                value = resolve(blobs, lookup.key, value, mode)?;
+                if needed == Form::Reference && stored_summary(&value).is_some() {
+                    origin.form = Form::Reference;
+                } else {
+                    value = resolve(blobs, lookup.key, value, mode)?;
+                }
             }
             // A prefetch normally leaves its result in the page cache alone. Rows that many threads
             // allocate, and that another frees, take much more memory than their size.
-            return Ok(Some(match mode {
+            let value = match mode {
                 ReadMode::Prefetch
                     if cache.files.is_page_cache_distrusted() || !reader.has_index() =>
                 {
@@ -170,7 +199,8 @@ impl TableList {
                 }
                 ReadMode::Prefetch | ReadMode::Hint => value,
                 _ => cache.rows.offer(lookup, origin, value, false),
-            }));
+            };
+            return Ok(Some((origin.form, value)));
         }
         Ok(None)
     }
@@ -180,85 +210,32 @@ impl TableList {
         Ok(newest(&self.runs, key, ReadMode::Blocking)?.and_then(|it| referenced_blob(&it)))
     }
 
-    /// Returns iterators that cover the range, newest first. Keys are copied, but a value may pin
-    /// the block that it was read from.
-    pub(crate) fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Vec<Source> {
-        let runs: Vec<_> = self.runs.iter().filter_map(|run| run.scan(from, to)).collect();
-        let Some(blobs) = self.blobs.clone() else { return runs };
-        // Merge first: the blob of a shadowed reference may be gone.
-        let entries = merge_with_tombstones(runs).map(move |entry| {
-            let (key, stored) = entry?;
-            let value = stored.map(|stored| resolve(&blobs, &key, stored, ReadMode::Blocking));
-            Ok((key, value.transpose()?))
+    /// Merges a range of the SSTs with the same range of `memtables`, which are given newest first.
+    /// Keys are copied, but a value may pin the block that it was read from.
+    pub(crate) fn scan(
+        &self,
+        memtables: impl IntoIterator<Item = impl Iterator<Item = Entry> + Send + 'static>,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        failures: &ReadFailures,
+    ) -> SnapshotScan<LazyValue> {
+        let failures = failures.clone();
+        let blobs =
+            self.blobs.clone().map(|runs| Arc::new(Blobs { runs, failures: failures.clone() }));
+        // Entries are merged in their stored form, because a shadowed blob may be gone or damaged.
+        let is_packed = blobs.is_some();
+        let stored = move |value| if is_packed { verbatim(value) } else { value };
+        let memtables = memtables.into_iter().map(|entries| {
+            Box::new(entries.map(move |(key, value)| Ok((key, value.map(stored))))) as Source
         });
-        vec![Box::new(entries)]
+        let runs = self.runs.iter().filter_map(|run| run.scan(from, to));
+        let sources: Vec<_> = memtables.chain(runs).collect();
+        Box::new(merge(sources).map(move |entry| {
+            let (key, stored) = entry.inspect_err(|error| failures.record(error))?;
+            let value = stored.map(|stored| LazyValue::new(&key, stored, blobs.as_ref()));
+            Ok((key, value))
+        }))
     }
-}
-
-impl Run {
-    /// Returns the SSTs whose last key is not below `key`.
-    #[inline]
-    fn starting_at(&self, key: &[u8]) -> impl Iterator<Item = &Arc<TableReader>> {
-        let wanted = prefix(key);
-        let first = self.0.partition_point(|(last, reader)| {
-            last.cmp(&wanted).then_with(|| reader.keys().max()[..].cmp(key)).is_lt()
-        });
-        self.0[first..].iter().map(|(_, reader)| reader)
-    }
-
-    #[inline]
-    fn find(&self, key: &[u8]) -> Option<&Arc<TableReader>> {
-        self.starting_at(key).next().filter(|reader| reader.keys().min()[..] <= *key)
-    }
-
-    /// The closure owns each SST's handle, because lsm-tree's iterator alone would not keep the
-    /// file from being deleted.
-    fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Option<Source> {
-        let [lowest, highest] = [from, to].map(|bound| match bound {
-            Bound::Included(key) | Bound::Excluded(key) => Some(key),
-            Bound::Unbounded => None,
-        });
-        let starts_in_range =
-            |it: &&Arc<TableReader>| highest.is_none_or(|key| it.keys().min()[..] <= *key);
-        let readers = self.starting_at(lowest.unwrap_or_default()).take_while(starts_in_range);
-        let readers = Some(readers.cloned().collect::<Vec<_>>()).filter(|it| !it.is_empty())?;
-        let range = (from.map(Slice::from), to.map(Slice::from));
-        Some(Box::new(readers.into_iter().flat_map(move |reader| {
-            reader.table.range(range.clone()).map(move |entry| -> Result<Entry, StoreError> {
-                let entry = entry.map_err(|error| reader.error(&error))?;
-                let value = (!entry.is_tombstone()).then(|| Bytes::from(entry.value));
-                // lsm-tree has already copied a key that was stored with prefix compression.
-                let key = Bytes::from(entry.key.user_key);
-                Ok((if key.is_unique() { key } else { Bytes::copy_from_slice(&key) }, value))
-            })
-        })))
-    }
-}
-
-fn tables_of(runs: &[Run]) -> impl Iterator<Item = &Arc<TableReader>> {
-    runs.iter().flat_map(|run| &run.0).map(|(_, reader)| reader)
-}
-
-/// Returns the newest stored value of a key, bypassing the row cache.
-fn newest(runs: &[Run], key: &[u8], mode: ReadMode) -> Result<Option<Bytes>, StoreError> {
-    let lookup = Lookup::new(ColumnFamily::Records, key);
-    let mut readers = runs.iter().filter_map(|run| run.find(key));
-    Ok(readers.find_map(|reader| reader.get(lookup, mode).transpose()).transpose()?.flatten())
-}
-
-/// Turns the stored value of a record into the value itself.
-#[inline]
-fn resolve(
-    blobs: &[Run],
-    key: &[u8],
-    mut stored: Bytes,
-    mode: ReadMode,
-) -> Result<Bytes, StoreError> {
-    if let Some(id) = referenced_blob(&stored) {
-        let missing = || StoreError::Corrupt(format!("blob {id} is missing"));
-        stored = newest(blobs, &blob_key(id, key), mode)?.ok_or_else(missing)?;
-    }
-    unpack(stored).map_err(|error| StoreError::Corrupt(error.to_string()))
 }
 
 #[cfg(test)]
@@ -269,6 +246,7 @@ mod tests {
     use lsm_tree::{Config, InternalValue, SequenceNumberCounter, ValueType};
 
     use super::*;
+    use crate::ColumnFamily;
 
     fn add(tree: &Tree, number: u64, kind: ValueType) {
         let entry = InternalValue::from_components("key", number.to_string(), number, kind);

@@ -11,8 +11,8 @@ use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, SeqNo, Table, ValueTyp
 use super::{HAS_BLOBS_KEY, NEWEST, Tables};
 use crate::format::Generation;
 use crate::memtable::{Entries, Key, Memtable};
-use crate::packing::{BlobId, blob_key, pack, reference};
-use crate::{ColumnFamily, StoreError};
+use crate::packing::{BlobId, bare_reference, blob_key, pack, reference};
+use crate::{ColumnFamily, StoreError, Summary};
 
 /// Minimum number of entries for which a flush uses a second thread.
 const MIN_PARALLEL_ENTRIES: usize = 1_000;
@@ -30,7 +30,7 @@ enum Layout {
     Verbatim,
     /// The blob of a large value has the ID `first_blob` plus the position of its entry.
     Packed {
-        compresses: bool,
+        generation: Generation,
         first_blob: Option<BlobId>,
     },
 }
@@ -87,7 +87,7 @@ impl Tables {
         });
         let n_bytes: u64 = large.clone().map(|(.., value)| value.len() as u64).sum();
         if !may_pack || n_bytes <= self.target_table_bytes / MIN_BLOB_SHARE_DIVISOR {
-            return Ok(Layout::Packed { compresses: may_pack, first_blob: None });
+            return Ok(Layout::Packed { generation, first_blob: None });
         }
         let (first, mut unsettled) =
             (self.next_blob.load(Ordering::Relaxed), self.unsettled_blobs.lock());
@@ -111,7 +111,7 @@ impl Tables {
             self.register(ColumnFamily::Meta, &tables)?;
             self.has_blobs.store(true, Ordering::Relaxed);
         }
-        Ok(Layout::Packed { compresses: true, first_blob: Some(first) })
+        Ok(Layout::Packed { generation, first_blob: Some(first) })
     }
 }
 
@@ -119,10 +119,15 @@ impl Layout {
     fn stored(self, position: usize, key: &Key, value: &[u8]) -> Bytes {
         match self {
             Self::Verbatim => Bytes::copy_from_slice(value),
-            Self::Packed { first_blob: Some(first), .. } if is_large(key, value) => {
-                reference(first + position as u64)
+            Self::Packed { generation, first_blob: Some(first) } if is_large(key, value) => {
+                let id = first + position as u64;
+                if generation >= Generation::Summaries {
+                    reference(id, &Summary::of(value))
+                } else {
+                    bare_reference(id)
+                }
             }
-            Self::Packed { compresses, .. } => pack(value, compresses),
+            Self::Packed { generation, .. } => pack(value, generation >= Generation::Collections),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of the merging iterator.
 
-use super::super::merge::{Entry, Source};
+use super::super::merge::{Source, merge};
 use super::*;
 use crate::StoreError;
 
@@ -26,7 +26,8 @@ fn the_newest_source_wins_and_an_error_ends_the_merge() {
         (&["a=1 z=1", "! y=1"], "!"),
         (&["a=1 z=1", "b=1 ! y=1"], "a=1 b=1 !"),
     ] {
-        let merged = merge(newest_first.iter().map(source)).map(|entry| match entry {
+        let merged = without_tombstones(merge(newest_first.iter().map(source)));
+        let merged = merged.map(|entry| match entry {
             Ok((key, value)) => format!("{}={}", key.escape_ascii(), value.escape_ascii()),
             Err(_) => "!".to_owned(),
         });

@@ -7,8 +7,8 @@ use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
 use engine::{
-    Change, ColumnFamily, DiskEngine, Engine, Lease, OnCommit, ReadFailures, ReadMode, Scan,
-    Snapshot, encode_changes,
+    Change, ColumnFamily, DiskEngine, Engine, LazyValue, Lease, OnCommit, ReadFailures, ReadMode,
+    Scan, Snapshot, Summary, encode_changes,
 };
 use parking_lot::Mutex;
 use planted::Bug;
@@ -68,6 +68,19 @@ impl Engine for ReplicatedEngine {
 
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
         self.disk.scan(cf, from, to)
+    }
+
+    fn read_summary(
+        &self,
+        cf: ColumnFamily,
+        key: &[u8],
+        mode: ReadMode,
+    ) -> Result<Option<Summary>, StoreError> {
+        self.reads.track(|| self.disk.read_summary(cf, key, mode))
+    }
+
+    fn scan_lazy(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan<LazyValue> {
+        self.disk.scan_lazy(cf, from, to)
     }
 
     /// Only entries that the group has committed are applied to the disk, and a commit completes
