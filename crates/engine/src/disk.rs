@@ -35,7 +35,7 @@ use super::memtable::{Key, Memtable, POSITION_KEY};
 use super::merge::without_tombstones;
 use super::read::failures::ReadFailures;
 use super::reserve::Reserve;
-use super::tables::Tables;
+use super::tables::{Tables, Verified, Verifier};
 use super::wal::Wal;
 use super::wal::last_sync::LastSync;
 use super::wal::recovery::{Recovered, recover};
@@ -292,6 +292,11 @@ impl Engine for DiskEngine {
 
     fn free_bytes(&self) -> Result<u64, StoreError> {
         Ok(self.shared.reserve.free_bytes()? + self.shared.snapshots.pinned_bytes())
+    }
+
+    fn verify(&self, verifier: &mut Verifier, max_bytes: u64) -> Result<Verified, StoreError> {
+        let verified = self.shared.tables.verify(verifier, max_bytes);
+        verified.inspect_err(|error| self.shared.read_failures.record(error))
     }
 
     fn read_failures(&self) -> ReadFailures {

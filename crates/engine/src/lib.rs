@@ -50,6 +50,7 @@ pub use position::Position;
 pub use read::failures::ReadFailures;
 pub use read::lazy_value::LazyValue;
 pub use summary::{PREFIX_BYTES, Summary};
+pub use tables::{Verified, Verifier};
 pub use tree_files::require_column_families;
 pub use wal::FrameLocation;
 pub use wal::frame::{decode_changes, encode_changes};
@@ -238,6 +239,12 @@ pub trait Engine: Send + Sync {
     /// Space that only snapshots occupy counts as free, because they are revoked when it is needed.
     fn free_bytes(&self) -> Result<u64, StoreError> {
         Ok(u64::MAX)
+    }
+
+    /// Continues a pass over the checksums of all SSTs and manifests, by reading up to `max_bytes`
+    /// of one SST. Blocks. Fails at a damaged file; the next call continues after that file.
+    fn verify(&self, _: &mut Verifier, _max_bytes: u64) -> Result<Verified, StoreError> {
+        Ok(Verified { n_bytes: 0, is_pass_complete: true })
     }
 
     /// Returns the engine's record of failed reads.

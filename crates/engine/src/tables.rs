@@ -10,6 +10,7 @@ mod flush;
 mod open;
 mod rewrite;
 mod sweep;
+mod verify;
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -35,6 +36,7 @@ use crate::StoreError;
 pub(super) use rewrite::ReclaimPass;
 use rewrite::RewriteOutcome;
 pub(super) use sweep::Swept;
+pub use verify::{Verified, Verifier};
 
 /// The key in [`ColumnFamily::Meta`] that exists once a blob has been written. From then on, the
 /// blob tree must exist too.

@@ -9,6 +9,7 @@ mod recovery;
 mod snapshot;
 mod space;
 mod unreadable;
+mod verify;
 mod wal;
 
 use std::fs;
@@ -109,6 +110,15 @@ fn disk_bytes(dir: &Path) -> u64 {
     // Skip files that were deleted concurrently.
     let files = wals.chain(table_files(dir)).filter_map(|path| fs::metadata(path).ok());
     files.map(|file| file.len()).sum()
+}
+
+/// Flips a bit of a file in place. A second call restores it.
+fn flip_bit(path: &Path, offset: u64) {
+    use std::os::unix::fs::FileExt as _;
+    let file = fs::File::options().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, offset).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], offset).unwrap();
 }
 
 /// Only a test that hangs waits this long.

@@ -23,8 +23,9 @@ use lsm_tree::file::TABLES_FOLDER;
 use lsm_tree::{Cache, Table as SortedTable};
 
 use super::ColumnFamily;
+use super::error::is_out_of_resources;
 use super::lsm_error::describe;
-use crate::OpenError;
+use crate::{OpenError, StoreError};
 
 /// The file that points to the current manifest.
 pub(super) const CURRENT_FILE: &str = "current";
@@ -58,25 +59,10 @@ pub(super) fn require_tree(tree: &Path) -> Result<(), OpenError> {
 impl TreeFiles {
     /// Verifies a tree's manifest and the TOC of each SST. A tree that does not exist yet is valid.
     pub(super) fn check(tree: &Path) -> Result<Self, OpenError> {
-        let current = tree.join(CURRENT_FILE);
-        if !exists(&current)? {
+        if !exists(&tree.join(CURRENT_FILE))? {
             return Ok(Self(Vec::new()));
         }
-        let pointer = fs::read(&current).map_err(|error| open_error(&current, error))?;
-        let (number, checksum) = parse_current(&pointer)
-            .ok_or_else(|| OpenError::corrupt(&current, "invalid manifest pointer"))?;
-        let path = tree.join(format!("v{number}"));
-        let manifest = fs::read(&path).map_err(|error| match error.kind() {
-            ErrorKind::NotFound => {
-                let detail = format!("the file is missing, but {} refers to it", current.display());
-                OpenError::corrupt(&path, detail)
-            }
-            _ => OpenError::from_io(&path, error),
-        })?;
-        if checksum_of(&manifest) != checksum {
-            let detail = format!("its checksum differs from the one in {}", current.display());
-            return Err(OpenError::corrupt(path, detail));
-        }
+        let (path, manifest) = read_manifest(tree)?;
         let numbers = section(&manifest, b"tables").and_then(parse_tables);
         let numbers =
             numbers.ok_or_else(|| OpenError::corrupt(&path, "unknown manifest format"))?;
@@ -104,6 +90,41 @@ impl TreeFiles {
         match found.unwrap_or((tree, error)) {
             (path, lsm_tree::Error::Io(error)) => open_error(path, error),
             (path, error) => OpenError::corrupt(path, describe(&error)),
+        }
+    }
+}
+
+/// Returns the path and the verified contents of a tree's current manifest.
+fn read_manifest(tree: &Path) -> Result<(PathBuf, Vec<u8>), OpenError> {
+    let current = tree.join(CURRENT_FILE);
+    let pointer = fs::read(&current).map_err(|error| open_error(&current, error))?;
+    let (number, checksum) = parse_current(&pointer)
+        .ok_or_else(|| OpenError::corrupt(&current, "invalid manifest pointer"))?;
+    let path = tree.join(format!("v{number}"));
+    let manifest = fs::read(&path).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => {
+            let detail = format!("the file is missing, but {} refers to it", current.display());
+            OpenError::corrupt(&path, detail)
+        }
+        _ => OpenError::from_io(&path, error),
+    })?;
+    if checksum_of(&manifest) != checksum {
+        let detail = format!("its checksum differs from the one in {}", current.display());
+        return Err(OpenError::corrupt(path, detail));
+    }
+    Ok((path, manifest))
+}
+
+/// Verifies the manifest of an open tree, unless a flush or compaction replaces it meanwhile.
+pub(super) fn verify_manifest(tree: &Path) -> Result<(), StoreError> {
+    let pointer = || fs::read(tree.join(CURRENT_FILE)).ok();
+    let before = pointer();
+    match read_manifest(tree).err().filter(|_| pointer() == before) {
+        None => Ok(()),
+        Some(OpenError::Io { source, .. }) if is_out_of_resources(&source) => Ok(()),
+        Some(OpenError::Corrupt { path, detail }) => Err(StoreError::Unreadable { path, detail }),
+        Some(error) => {
+            Err(StoreError::Unreadable { path: tree.to_owned(), detail: error.to_string() })
         }
     }
 }

@@ -8,30 +8,30 @@ use super::*;
 use crate::format::Generation;
 use crate::tables::{ReclaimPass, Swept};
 
-const LARGE_BYTES: usize = 5_000;
+pub(super) const LARGE_BYTES: usize = 5_000;
 
-fn packing_tables(dir: &Path) -> Tables {
+pub(super) fn packing_tables(dir: &Path) -> Tables {
     let tables = Tables::open(dir, SMALL).unwrap();
     tables.raise_generation(Generation::NEWEST);
     tables
 }
 
 /// Text that LZ4 cannot shrink.
-fn noise(seed: usize, n_bytes: usize) -> String {
+pub(super) fn noise(seed: usize, n_bytes: usize) -> String {
     let word = |n| format!("{:08x}", crc32fast::hash(format!("{seed} {n}").repeat(3).as_bytes()));
     (0..n_bytes.div_ceil(8)).map(word).collect()
 }
 
-fn large(keys: std::ops::Range<usize>, version: usize) -> Vec<Change> {
+pub(super) fn large(keys: std::ops::Range<usize>, version: usize) -> Vec<Change> {
     keys.map(|key| put(&format!("{key:03}"), &noise(version * 1_000 + key, LARGE_BYTES))).collect()
 }
 
-fn removals(keys: std::ops::Range<usize>) -> Vec<Change> {
+pub(super) fn removals(keys: std::ops::Range<usize>) -> Vec<Change> {
     keys.map(|key| remove(&format!("{key:03}"))).collect()
 }
 
 /// Runs a whole pass, and returns whether it freed anything.
-fn sweep(tables: &Tables, dead_percent: u64) -> bool {
+pub(super) fn sweep(tables: &Tables, dead_percent: u64) -> bool {
     let (mut after, mut has_freed) = (None, false);
     loop {
         has_freed |= tables.sweep_blobs(&mut after, dead_percent).unwrap() == Swept::Freed;
@@ -41,7 +41,7 @@ fn sweep(tables: &Tables, dead_percent: u64) -> bool {
     }
 }
 
-fn blob_files(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn blob_files(dir: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(dir.join("blobs/tables")).unwrap().map(|entry| entry.unwrap().path());
     let mut files: Vec<_> = files.collect();
     files.sort();

@@ -8,7 +8,7 @@ use std::sync::mpsc::sync_channel;
 use bytes::Bytes;
 use engine::{
     Change, ColumnFamily, DiskEngine, Engine, LazyValue, Lease, OnCommit, ReadFailures, ReadMode,
-    Scan, Snapshot, Summary, encode_changes,
+    Scan, Snapshot, Summary, Verified, Verifier, encode_changes,
 };
 use parking_lot::Mutex;
 use planted::Bug;
@@ -132,6 +132,10 @@ impl Engine for ReplicatedEngine {
         per_voter.push(self.disk.free_bytes()?);
         per_voter.sort_unstable();
         Ok(per_voter[(per_voter.len() - 1) / 2])
+    }
+
+    fn verify(&self, verifier: &mut Verifier, max_bytes: u64) -> Result<Verified, StoreError> {
+        self.disk.verify(verifier, max_bytes)
     }
 
     fn read_failures(&self) -> ReadFailures {
