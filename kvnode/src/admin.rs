@@ -85,6 +85,7 @@ fn routes(api: Api, extra_routes: Router, token: Option<Token>) -> Router {
     let migrate_tags = post(migrate_tags).layer(DefaultBodyLimit::max(MAX_KEYS_BODY_BYTES));
     let administration = Router::new()
         .route("/admin/v1/state", get(state))
+        .route("/admin/v1/busy", get(async || Json(shell::busy::is_busy())))
         .route("/admin/v1/ring", get(ring_document))
         .route("/admin/v1/count", post(count))
         .route("/admin/v1/change", change)

@@ -12,7 +12,7 @@ use shell::clock::{Clock as _, SystemClock};
 use shell::rng::OsRng;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_local;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::membership::MembershipSource;
@@ -35,6 +35,11 @@ pub(crate) enum Update {
     View {
         address: Arc<str>,
         view: ShardView,
+    },
+    /// The shard at this RESP address is silent because it is working on a long command.
+    Busy {
+        address: Arc<str>,
+        at: Instant,
     },
     Unreachable {
         name: Arc<str>,
@@ -62,7 +67,11 @@ pub(crate) async fn run(
             is_outdated |= inputs.apply(another, &mut history, now_ms);
         }
         if is_outdated && let Some(membership) = &inputs.membership {
-            let table = Table::build(membership, &inputs.views);
+            let mut table = Table::build(membership, &inputs.views);
+            inputs
+                .busy_at
+                .retain(|address, _| table.shards.iter().any(|it| it.address == *address));
+            table.busy_at.clone_from(&inputs.busy_at);
             inputs.watch(&table, &sender, &config);
             if **tables.borrow() != table {
                 let (ring_epoch, ranges) = (table.ring_epoch, table.owners.len());
@@ -155,6 +164,7 @@ struct Inputs {
     /// The views without their statistics, which are in `reports`.
     views: BTreeMap<String, ShardView>,
     reports: Reports,
+    busy_at: BTreeMap<Arc<str>, Instant>,
     watchers: Vec<(ShardInfo, AbortOnDropHandle<()>)>,
 }
 
@@ -168,6 +178,10 @@ impl Inputs {
                 let has_changed = self.views.get(&view.shard.name) != Some(&view);
                 self.views.insert(view.shard.name.clone(), view);
                 has_changed
+            }
+            Update::Busy { address, at } => {
+                self.busy_at.insert(address, at);
+                true
             }
             Update::Unreachable { name, has_exited } => {
                 self.reports.lapse(&name);
@@ -196,7 +210,8 @@ impl Inputs {
         for shard in table.shards.iter().filter(|shard| shard.incarnation.is_some()) {
             if !self.watchers.iter().any(|(known, _)| known == shard) {
                 let (cluster, config) = (Arc::clone(&table.cluster_id), Arc::clone(config));
-                let task = watcher::watch(shard.clone(), cluster, sender.clone(), config);
+                let admin = table.admin_addresses.get(&*shard.name).cloned().unwrap_or_default();
+                let task = watcher::watch(shard.clone(), admin, cluster, sender.clone(), config);
                 self.watchers.push((shard.clone(), AbortOnDropHandle::new(spawn_local(task))));
             }
         }

@@ -91,6 +91,11 @@ impl ShardClient {
         self.send(address, Method::GET, "admin/v1/state", Bytes::new()).await
     }
 
+    /// Asks whether a shard is working on a long command, such as a script (`GET /busy`).
+    pub async fn is_busy(&self, address: &str) -> Result<bool, ClientError> {
+        self.send(address, Method::GET, "admin/v1/busy", Bytes::new()).await
+    }
+
     /// Fetches the ring document that a shard has recorded (`GET /ring`).
     pub async fn ring(&self, address: &str) -> Result<RingDocument, ClientError> {
         self.send(address, Method::GET, "admin/v1/ring", Bytes::new()).await

@@ -6,6 +6,7 @@
 pub mod backoff;
 pub mod blocking;
 pub mod budget;
+pub mod busy;
 pub mod clock;
 pub mod drain;
 pub mod durable_file;

@@ -2,23 +2,71 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use resp::{Limits, Value};
-use shard_api::ShardView;
-use shard_api::router_protocol;
+use shard_api::{ShardClient, ShardView, router_protocol};
 use shell::rng::OsRng;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{BACKOFF, Update};
 use crate::Config;
 use crate::routing::table::ShardInfo;
 use crate::shard_connection::{LoggedFailures, ShardConnection, unexpected_reply};
 
+/// How often a silent shard is asked whether it is busy. Longer than the pause between two views.
+const PROBE_INTERVAL: Duration = Duration::from_millis(1_500);
+/// How long even a busy shard may stay silent, since the connection may be broken all the same.
+const MAX_BUSY_TIME: Duration = Duration::from_secs(300);
+
+/// A timeout that does not run while the shard is working on a long command. The shard's data
+/// thread cannot say so, but its admin API can.
+struct ShardTimeout<'a> {
+    shard: &'a ShardInfo,
+    admin_address: &'a str,
+    updates: &'a mpsc::Sender<Update>,
+    config: &'a Config,
+}
+
+impl ShardTimeout<'_> {
+    async fn run<T>(&self, request: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        tokio::select! {
+            biased;
+            result = request => result,
+            () = self.expired() => Err(io::ErrorKind::TimedOut.into()),
+        }
+    }
+
+    async fn expired(&self) {
+        let started = Instant::now();
+        while started.elapsed() < MAX_BUSY_TIME
+            && timeout(self.config.shard_timeout, self.until_busy()).await.is_ok()
+        {
+            let address = Arc::clone(&self.shard.address);
+            let _ = self.updates.send(Update::Busy { address, at: Instant::now() }).await;
+        }
+    }
+
+    async fn until_busy(&self) {
+        let Config { access, shard_timeout, .. } = self.config;
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            let client = ShardClient::new(*shard_timeout)
+                .with_token(access.token.as_ref())
+                .with_tls(access.tls.clone());
+            if client.is_busy(self.admin_address).await.unwrap_or(false) {
+                return;
+            }
+        }
+    }
+}
+
 /// Forwards the shard's views until the channel closes, reconnecting as needed. The last view stays
 /// in effect while the shard is unreachable.
 pub(super) async fn watch(
     shard: ShardInfo,
+    admin_address: String,
     cluster: Arc<str>,
     updates: mpsc::Sender<Update>,
     config: Arc<Config>,
@@ -27,7 +75,7 @@ pub(super) async fn watch(
     let mut logged = LoggedFailures::default();
     while !updates.is_closed() {
         let mut view = None;
-        let end = follow(&shard, &cluster, &updates, &config, &mut view).await;
+        let end = follow(&shard, &admin_address, &cluster, &updates, &config, &mut view).await;
         if view.is_some() {
             backoff.reset();
             logged = LoggedFailures::default();
@@ -47,18 +95,20 @@ pub(super) async fn watch(
 /// Forwards views over one connection, until the channel closes or the shard asks for TLS.
 async fn follow(
     shard: &ShardInfo,
+    admin_address: &str,
     cluster: &str,
     updates: &mpsc::Sender<Update>,
     config: &Config,
     view: &mut Option<ShardView>,
 ) -> io::Result<()> {
+    let shard_timeout = ShardTimeout { shard, admin_address, updates, config };
     let connecting = ShardConnection::open(shard, cluster, &config.access, Limits::default());
-    let mut connection = timeout(config.shard_timeout, connecting).await??;
+    let mut connection = shard_timeout.run(Box::pin(connecting)).await?;
     loop {
         let known = view.as_ref().map_or(0, |view| view.view);
         // The shard replies within a second even if nothing has changed.
         let request = router_protocol::watch(known);
-        let reply = timeout(config.shard_timeout, connection.call(&request)).await??;
+        let reply = shard_timeout.run(connection.call(&request)).await?;
         if reply.starts_with(b">") {
             if connection.awaits_upgrade(&config.access.tls) {
                 return Ok(());

@@ -178,6 +178,14 @@ impl Upstream {
         self.wake();
     }
 
+    /// Gives the shard the full timeout again for its next reply.
+    pub(crate) fn restart_timeouts(&self, now: Instant) {
+        if let Some(reads) = &*self.read_connection.borrow() {
+            reads.restart_timeouts(now);
+        }
+        self.queue.borrow_mut().made_progress(now);
+    }
+
     /// Fails requests that waited too long for a connection, and closes an unresponsive connection.
     pub(crate) fn check_timeouts(&self, now: Instant) {
         if let Some(reads) = &*self.read_connection.borrow() {

@@ -179,7 +179,14 @@ impl Worker {
         let mut upstreams = self.upstreams();
         upstreams.extend(self.retired.borrow().iter().cloned());
         let now = self.thread.now();
-        upstreams.iter().for_each(|upstream| upstream.check_timeouts(now));
+        for upstream in &upstreams {
+            let is_busy = self.table.borrow().is_busy(upstream.shard());
+            if is_busy {
+                upstream.restart_timeouts(now);
+            } else {
+                upstream.check_timeouts(now);
+            }
+        }
         self.messaging.tick(now);
         let Thread { metrics, clock, .. } = &*self.thread;
         let commands = metrics.sum(|of| &of.commands);

@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use handoff::{Epoch, Incarnation};
 use renaming::Rename;
@@ -14,6 +15,10 @@ use ring::{
 };
 use shard_api::router_protocol::Replication;
 use shard_api::{RingMembership, ShardView};
+use tokio::time::Instant;
+
+/// How long a shard counts as busy after it has said so.
+const BUSY_DURATION: Duration = Duration::from_secs(2);
 
 /// An index into [`Table::shards`].
 pub(crate) type ShardIndex = u32;
@@ -72,6 +77,8 @@ pub(crate) struct Table {
     pub(crate) replication: Replication,
     /// The abandoned renames that shards need a router to finish.
     pub(crate) abandoned_renames: Vec<Rename>,
+    /// When each shard last said that it was working on a long command, by RESP address.
+    pub(crate) busy_at: BTreeMap<Arc<str>, Instant>,
 }
 
 impl Table {
@@ -133,6 +140,7 @@ impl Table {
             owners: owners.into_iter().collect(),
             one_database: views.values().any(|view| !view.supports_databases),
             replication: replication.filter(|_| unclaimed.is_empty()).unwrap_or_default(),
+            busy_at: BTreeMap::new(),
             abandoned_renames: views
                 .values()
                 .flat_map(|view| view.abandoned_renames.clone())
@@ -157,6 +165,11 @@ impl Table {
             None => self.shards.iter().any(|shard| *shard.name == *name),
         };
         is_expected && !document.is_dead(name, &incarnation.to_string())
+    }
+
+    /// Whether a long command explains the silence of a shard, which must then not time out.
+    pub(crate) fn is_busy(&self, shard: &ShardInfo) -> bool {
+        self.busy_at.get(&shard.address).is_some_and(|at| at.elapsed() < BUSY_DURATION)
     }
 
     /// The name of the shard that claims this point.

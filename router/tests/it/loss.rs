@@ -92,6 +92,23 @@ fn an_unresponsive_shard_times_out() {
 }
 
 #[test]
+fn a_shard_that_is_working_on_a_long_command_does_not_time_out() {
+    let shard_timeout = Duration::from_secs(5);
+    let world = World::start_with(1, |config| config.shard_timeout = shard_timeout);
+    let mut client = world.client();
+    world.shards[0].hold(true);
+    world.shards[0].change(|state| state.holds_watches = true);
+    client.send_all(["SET k v"]);
+    let started = std::time::Instant::now();
+    until("the timeout has passed", || {
+        shell::busy::report(started.elapsed());
+        started.elapsed() > shard_timeout + Duration::from_millis(500)
+    });
+    world.shards[0].hold(false);
+    assert_eq!(client.reply(), "OK");
+}
+
+#[test]
 fn commands_time_out_if_a_shard_hangs_after_the_handshake() {
     let world = World::start_with(2, |config| {
         config.shard_timeout = SHORT / 2;

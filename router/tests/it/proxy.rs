@@ -61,6 +61,8 @@ pub(crate) struct State {
     pub(crate) resumes: usize,
     /// Selects the commands that wait in the proxy.
     holds: Option<fn(&CommandSpec) -> bool>,
+    /// Whether watches wait in the proxy.
+    pub(crate) holds_watches: bool,
     frozen: RangeSet,
     edit_view: Option<fn(&mut ShardView)>,
     /// Whether another proxy has taken over. This one then forwards no more commands.

@@ -153,7 +153,8 @@ impl World {
 pub(crate) fn membership(shards: &[Proxy]) -> RingMembership {
     let addresses = |proxy: &Proxy| {
         let at = || proxy.address.to_string();
-        (proxy.shard.id.name.clone(), ShardAddresses { resp: at(), http: at(), peer: at() })
+        let http = proxy.shard.addresses.http.to_string();
+        (proxy.shard.id.name.clone(), ShardAddresses { resp: at(), http, peer: at() })
     };
     RingMembership {
         generation: 1,

@@ -54,7 +54,9 @@ impl TimeLimit {
         };
         let now = thread_time();
         let since = since.unwrap_or(now);
-        if now.saturating_sub(since) < self.max_time {
+        let used = now.saturating_sub(since);
+        shell::busy::report(used);
+        if used < self.max_time {
             self.state = State::Counting { since, read_at: Instant::now() };
             return Ok(());
         }

@@ -111,10 +111,14 @@ impl Feed {
     /// Exchanges requests and events until the connection fails.
     async fn drive(&self, connection: &mut ShardConnection, messaging: &Messaging) -> io::Error {
         let thread = &messaging.thread;
+        let shard = self.shard.borrow().clone();
         let heard_at = Cell::new(thread.now());
         let heartbeats = async {
             while thread.now() < heard_at.get() + HEARTBEAT_INTERVAL + thread.config.shard_timeout {
                 sleep(HEARTBEAT_INTERVAL).await;
+                if messaging.table.borrow().is_busy(&shard) {
+                    heard_at.set(thread.now());
+                }
                 self.send(&Request::Sync(messaging.last_sync.get()).encode());
             }
         };

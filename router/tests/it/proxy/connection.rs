@@ -91,6 +91,7 @@ impl Connection<'_> {
         let proxy = self.proxy;
         let spec = lookup(command.name()).expect("a known command");
         if spec.id == Id::RingkvWatch {
+            proxy.changes.subscribe().wait_for(|_| !proxy.state().holds_watches).await.ok()?;
             return self.watch(router_protocol::parse_watch(command).expect("a view")).await;
         }
         let is_held = || proxy.state().holds.is_some_and(|selects| selects(spec));
