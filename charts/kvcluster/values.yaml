@@ -89,6 +89,8 @@ node:
   cacheBytes: null
   # Maximum number of concurrent connections, mostly from routers. Defaults to 10000.
   maxClients: null
+  # CPU time after which a script or transaction is aborted. Defaults to 5000.
+  maxScriptMilliseconds: null
   resources: {}
   affinity: {}
   # If null, pods are spread across nodes and zones when possible.

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -44,6 +45,8 @@ pub struct Config {
     pub value_bytes_max: usize,
     /// The maximum size of the reply to one command, in bytes.
     pub reply_bytes_max: usize,
+    /// The CPU time limit of a script or transaction. Other clients wait while it runs.
+    pub script_time_max: Duration,
     /// The maximum number of RESP connections. Further clients get an error and are disconnected.
     pub clients_max: usize,
     /// The size of a client's unsent replies, in bytes, at which its commands are paused.
@@ -69,6 +72,9 @@ pub struct Config {
 }
 
 impl Config {
+    /// The values that users may give [`Self::script_time_max`], in milliseconds.
+    pub const SCRIPT_MS: RangeInclusive<u64> = 100..=60_000;
+
     /// Creates a configuration with the documented defaults.
     #[must_use]
     pub fn new(name: String, cluster: ClusterId, data_dir: PathBuf, addresses: Addresses) -> Self {
@@ -86,6 +92,7 @@ impl Config {
             store: StoreConfig::small(Durability::Always),
             value_bytes_max: 16 * MIB,
             reply_bytes_max: 256 * MIB,
+            script_time_max: scripting::DEFAULT_TIME_LIMIT,
             clients_max: 10_000,
             output_bytes_pause: MIB,
             ahead_bytes_max: 128 * MIB,

@@ -39,8 +39,6 @@ pub(crate) use handlers::rehearsal::Rehearsal;
 pub(crate) use handlers::rename::INTENTS_EXPIRY_MS;
 pub(crate) use handlers::transact::Prefetch;
 pub(crate) use limits::ExecutorLimits;
-#[cfg(feature = "testing")]
-pub(crate) use limits::MAX_TRANSACTION_TIME;
 pub(crate) use messaging::broker::Succession;
 pub(crate) use outcome::{CommandOutcome, Hold};
 pub(crate) use range_table::{Admission, PublishedView, RangeTable};

@@ -20,8 +20,8 @@ use store::{BlockingLimit, Durability, HybridClock, RecordKey, Store, StoreConfi
 use tokio::sync::oneshot;
 
 use crate::executor::{
-    Admission, CommandOutcome, ControlRequest, Executor, ExecutorLimits, Identity,
-    MAX_TRANSACTION_TIME, Prefetch, RangeTable,
+    Admission, CommandOutcome, ControlRequest, Executor, ExecutorLimits, Identity, Prefetch,
+    RangeTable,
 };
 use crate::metrics::Metrics;
 use crate::transfer::ToTarget;
@@ -58,7 +58,7 @@ impl BenchShard {
             max_reply_bytes: 1 << 24,
             max_pending_bytes: 1 << 26,
             max_atomic_bytes: 1 << 24,
-            max_transaction_time: MAX_TRANSACTION_TIME,
+            max_transaction_time: scripting::DEFAULT_TIME_LIMIT,
         };
         let metrics = Arc::new(Metrics::register(&mut Registry::default()));
         let writer = store.writer().expect("a new store has its writer");

@@ -25,6 +25,7 @@ imagePullSecrets:
   - name: registry
 node:
   cacheBytes: 268435456
+  maxScriptMilliseconds: 10000
   maxClients: 2000
   resources:
     requests:

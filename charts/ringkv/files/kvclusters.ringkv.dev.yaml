@@ -958,6 +958,15 @@ spec:
                     minimum: 1000.0
                     nullable: true
                     type: integer
+                  maxScriptMilliseconds:
+                    description: |-
+                      CPU time after which a script or transaction is aborted, in milliseconds. Defaults
+                      to 5000. The shard's other clients wait while it runs.
+                    format: int64
+                    maximum: 60000.0
+                    minimum: 100.0
+                    nullable: true
+                    type: integer
                   nodeSelector:
                     additionalProperties:
                       maxLength: 63

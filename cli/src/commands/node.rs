@@ -78,6 +78,10 @@ pub(crate) struct NodeArgs {
     /// Maximum size of a value
     #[arg(long, value_name = "BYTES", default_value = "16MiB", value_parser = size::any::<usize>)]
     max_value_bytes: usize,
+    /// CPU time after which a script or transaction is aborted [default: 5000]
+    #[arg(long, value_name = "MS")]
+    #[arg(value_parser = clap::value_parser!(u64).range(Config::SCRIPT_MS))]
+    max_script_ms: Option<u64>,
     /// Maximum number of connections
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
@@ -222,6 +226,7 @@ fn config(args: NodeArgs) -> Config {
             ..defaults.store
         },
         value_bytes_max: args.max_value_bytes,
+        script_time_max: args.max_script_ms.map_or(defaults.script_time_max, Duration::from_millis),
         clients_max: args.max_clients,
         clients_bytes_max: args.max_clients_bytes,
         handoff: HandoffLimits {

@@ -28,6 +28,11 @@ pub struct StoragePodSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_000, max = 1_000_000))]
     pub max_clients: Option<i64>,
+    /// CPU time after which a script or transaction is aborted, in milliseconds. Defaults
+    /// to 5000. The shard's other clients wait while it runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 100, max = 60_000))]
+    pub max_script_milliseconds: Option<i64>,
     #[serde(flatten)]
     #[allow(missing_docs)]
     pub pod: PodSettings,

@@ -41,7 +41,11 @@ impl Abort {
     pub(crate) fn into_text(self) -> String {
         match self {
             Self::Host(text) => text,
-            Self::Time | Self::Memory | Self::ReplySize | Self::Values => {
+            Self::Time => format!(
+                "ERR {self}; nothing was applied; do less work per script, or raise \
+                 --max-script-ms (node.maxScriptMilliseconds)"
+            ),
+            Self::Memory | Self::ReplySize | Self::Values => {
                 format!("ERR {self}; nothing was applied; do less work per script")
             }
             _ => format!("ERR {self}; nothing was applied"),

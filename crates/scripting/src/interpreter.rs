@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value};
@@ -13,7 +14,7 @@ use crate::convert::ReplyBuilder;
 use crate::failure::Abort;
 use crate::library::{self, Sandbox};
 use crate::limits::{MAX_MEMORY_BYTES, MAX_REFERENCES};
-use crate::meter::Meter;
+use crate::meter::{DEFAULT_TIME_LIMIT, Meter};
 use crate::source::{compile, tail_call_line};
 
 /// Maximum total source size of the cached scripts. The oldest are evicted first.
@@ -55,6 +56,7 @@ pub struct Interpreter {
     n_cached_bytes: usize,
     /// The memory in use after the last collection between scripts.
     n_idle_bytes: usize,
+    time_limit: Duration,
 }
 
 impl Interpreter {
@@ -77,7 +79,21 @@ impl Interpreter {
         let references = (0..MAX_REFERENCES).map(|_| lua.create_string(""));
         drop(references.collect::<mlua::Result<Vec<_>>>()?);
         let (compiled, cache_order) = Default::default();
-        Ok(Self { sandbox, lua, meter, compiled, cache_order, n_cached_bytes: 0, n_idle_bytes: 0 })
+        Ok(Self {
+            sandbox,
+            lua,
+            meter,
+            compiled,
+            cache_order,
+            n_cached_bytes: 0,
+            n_idle_bytes: 0,
+            time_limit: DEFAULT_TIME_LIMIT,
+        })
+    }
+
+    /// Sets the CPU time after which each later script is aborted.
+    pub const fn set_time_limit(&mut self, time_limit: Duration) {
+        self.time_limit = time_limit;
     }
 
     /// Runs a script, sending its commands to `host`. The reply is limited to `max_reply_bytes`.
@@ -94,7 +110,7 @@ impl Interpreter {
         max_reply_bytes: usize,
         host: &mut dyn Host,
     ) -> Result<Reply, String> {
-        self.meter.reset();
+        self.meter.reset(self.time_limit);
         let outcome = self.compile(script.text).and_then(|compiled| match compiled {
             Ok(compiled) => self.call(compiled, script, max_reply_bytes, host),
             Err(error) => Ok(Reply::Error(error.into())),
@@ -104,7 +120,7 @@ impl Interpreter {
         let may_have_leaked =
             matches!(outcome, Err(Abort::Memory | Abort::Stack | Abort::Interpreter(_)));
         if may_have_leaked || !self.release_memory() {
-            *self = Self::new()?;
+            *self = Self { time_limit: self.time_limit, ..Self::new()? };
         }
         match outcome {
             Err(Abort::Memory) if planted::is(Bug::ScriptOutOfMemoryCommits) => {

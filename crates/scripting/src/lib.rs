@@ -23,6 +23,7 @@ use resp::redis::Reply;
 
 pub use interpreter::{Interpreter, Script};
 pub use limits::MAX_MEMORY_BYTES;
+pub use meter::DEFAULT_TIME_LIMIT;
 pub use source::{check, is_read_only};
 
 /// Executes the commands that a script issues.

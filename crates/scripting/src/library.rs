@@ -97,10 +97,6 @@ fn install_support(internal: &Library<'_>) -> mlua::Result<()> {
     table.set("unsupported", lua.create_function(unsupported)?)?;
     table.set("record_error", lua.create_function(errors::record)?)?;
     internal.add("check_time", |call| Ok(call.meter.check_time()?))?;
-    internal.add("refund_instructions", |call| {
-        call.meter.refund_instructions(call.number(1)? as usize);
-        Ok(())
-    })?;
     let meter = Arc::clone(meter);
     table.set("after_collection", lua.create_function(move |lua, ()| meter.after_collection(lua))?)
 }

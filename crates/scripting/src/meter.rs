@@ -9,16 +9,13 @@ use std::time::{Duration, Instant};
 
 use mlua::{HookTriggers, Lua, VmState};
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
+use shell::clock::thread_time;
 
 use crate::failure::Abort;
 use crate::limits::{MAX_BUFFER_BYTES, MAX_MEMORY_BYTES};
 
-/// Maximum number of instructions, so that an infinite loop fails the same way on any hardware.
-const MAX_INSTRUCTIONS: usize = 20_000_000;
-
-/// Limit on CPU time, which does not advance while the process is paused or descheduled.
-pub(crate) const MAX_CPU_TIME: Duration = Duration::from_millis(500);
+/// The default limit on CPU time, which does not advance while a process is paused or descheduled.
+pub const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(5);
 /// Limit on elapsed time, which includes waiting for the disk, as a multiple of the CPU limit.
 const ELAPSED_TIME_FACTOR: u32 = 4;
 /// A gap between two clock readings counts as at most this much elapsed time, because a longer one
@@ -29,6 +26,9 @@ const MIN_SAMPLE_GAP: Duration = Duration::from_millis(5);
 
 /// Maximum number of instructions between two clock readings.
 const MAX_HOOK_INTERVAL: usize = 256;
+/// Maximum memory that instructions can traverse between two clock readings. This bounds how far a
+/// script can overrun its time.
+const MAX_UNCHECKED_BYTES: usize = 1 << 30;
 /// Maximum number of library function steps between two clock readings.
 const MAX_UNCHECKED_STEPS: usize = 1_024;
 /// Processing this many bytes counts as one step.
@@ -58,6 +58,7 @@ impl Timer {
         self.elapsed += gap.min(MAX_COUNTED_GAP);
         let cpu_time = cpu_time();
         let used = cpu_time.saturating_sub(*self.first_cpu_time.get_or_insert(cpu_time));
+        shell::busy::report(used);
         used > self.max_cpu_time || self.elapsed > self.max_cpu_time * ELAPSED_TIME_FACTOR
     }
 }
@@ -66,7 +67,6 @@ impl Timer {
 #[derive(Debug)]
 pub(crate) struct Meter {
     timer: Mutex<Timer>,
-    n_instructions: AtomicUsize,
     n_unchecked_steps: AtomicUsize,
     hook_interval: AtomicUsize,
 }
@@ -74,28 +74,19 @@ pub(crate) struct Meter {
 impl Meter {
     pub(crate) fn new() -> Self {
         Self {
-            timer: Mutex::new(Timer::new(MAX_CPU_TIME, Instant::now())),
-            n_instructions: AtomicUsize::new(0),
+            timer: Mutex::new(Timer::new(DEFAULT_TIME_LIMIT, Instant::now())),
             n_unchecked_steps: AtomicUsize::new(0),
             hook_interval: AtomicUsize::new(0),
         }
     }
 
-    /// Resets the timer and the instruction count for the next script.
-    pub(crate) fn reset(&self) {
-        let mut timer = self.timer.lock();
-        *timer = Timer::new(timer.max_cpu_time, Instant::now());
-        self.n_instructions.store(0, Ordering::Relaxed);
-    }
-
-    /// Refunds instructions that the prelude spent on work that Redis does in C.
-    pub(crate) fn refund_instructions(&self, count: usize) {
-        let n_instructions = self.n_instructions.load(Ordering::Relaxed).saturating_sub(count);
-        self.n_instructions.store(n_instructions, Ordering::Relaxed);
+    /// Resets the timer for the next script.
+    pub(crate) fn reset(&self, max_cpu_time: Duration) {
+        *self.timer.lock() = Timer::new(max_cpu_time, Instant::now());
     }
 
     pub(crate) fn check_time(&self) -> Result<(), Abort> {
-        let is_expired = self.timer.lock().is_expired(Instant::now(), thread_cpu_time);
+        let is_expired = self.timer.lock().is_expired(Instant::now(), thread_time);
         if is_expired { Err(Abort::Time) } else { Ok(()) }
     }
 
@@ -115,7 +106,7 @@ impl Meter {
     /// concatenate the longest string, or call a C function on the largest table. The hook
     /// therefore runs more often as memory usage grows.
     pub(crate) fn adjust_hook(self: &Arc<Self>, lua: &Lua) -> mlua::Result<()> {
-        let interval = MAX_MEMORY_BYTES / lua.used_memory().next_power_of_two();
+        let interval = MAX_UNCHECKED_BYTES / lua.used_memory().next_power_of_two();
         let interval = interval.clamp(1, MAX_HOOK_INTERVAL);
         if interval == self.hook_interval.load(Ordering::Relaxed) {
             return Ok(());
@@ -124,9 +115,6 @@ impl Meter {
         let meter = Arc::clone(self);
         let triggers = HookTriggers::new().every_nth_instruction(interval as u32);
         lua.set_global_hook(triggers, move |lua, _| {
-            if meter.n_instructions.fetch_add(interval, Ordering::Relaxed) > MAX_INSTRUCTIONS {
-                return Err(Abort::Time.into());
-            }
             meter.check_time()?;
             meter.adjust_hook(lua)?;
             Ok(VmState::Continue)
@@ -170,16 +158,8 @@ impl<'a> Buffer<'a> {
     }
 }
 
-fn thread_cpu_time() -> Duration {
-    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
-}
-
 #[cfg(test)]
 impl Meter {
-    pub(crate) fn set_max_cpu_time(&self, max_cpu_time: Duration) {
-        self.timer.lock().max_cpu_time = max_cpu_time;
-    }
-
     pub(crate) fn hook_interval(&self) -> usize {
         self.hook_interval.load(Ordering::Relaxed)
     }

@@ -33,8 +33,8 @@ impl Host for RecordingHost {
 
 /// An interpreter with ample time, so that a slow machine reaches the other limits first.
 fn scripts() -> Interpreter {
-    let scripts = Interpreter::new().expect("an interpreter");
-    scripts.meter.set_max_cpu_time(Duration::from_secs(60));
+    let mut scripts = Interpreter::new().expect("an interpreter");
+    scripts.set_time_limit(Duration::from_secs(60));
     scripts
 }
 

@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use crate::Config;
 
-/// CPU time limit of one command or transaction, during which the shard's other clients wait.
-pub(crate) const MAX_TRANSACTION_TIME: Duration = Duration::from_secs(2);
 /// Maximum bytes written by one script or transaction. Raised if a single value may be larger.
 const MAX_ATOMIC_BYTES: usize = 128 << 20;
 /// Maximum size of a write excluding its value: the key and bookkeeping.
@@ -19,7 +17,7 @@ pub(crate) struct ExecutorLimits {
     pub(crate) max_pending_bytes: usize,
     /// Maximum bytes that a script or transaction may write before it is aborted.
     pub(crate) max_atomic_bytes: usize,
-    /// CPU time limit; normally [`MAX_TRANSACTION_TIME`].
+    /// CPU time limit of one command, script or transaction.
     pub(crate) max_transaction_time: Duration,
 }
 
@@ -31,7 +29,7 @@ impl ExecutorLimits {
             max_pending_bytes: config.pending_bytes_max,
             max_atomic_bytes: MAX_ATOMIC_BYTES
                 .max(config.value_bytes_max + MAX_WRITE_OVERHEAD_BYTES),
-            max_transaction_time: MAX_TRANSACTION_TIME,
+            max_transaction_time: config.script_time_max,
         }
     }
 }

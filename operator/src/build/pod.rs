@@ -68,11 +68,11 @@ pub(super) fn template(
 }
 
 /// Builds the container's arguments: the subcommand, options, configured limits and secret files.
-pub(super) fn arguments<const N: usize>(
+pub(super) fn arguments<const N: usize, const M: usize>(
     cluster: &ValidCluster,
     subcommand: &str,
     options: [(&str, String); N],
-    limits: [(&str, Option<i64>); 2],
+    limits: [(&str, Option<i64>); M],
 ) -> Vec<String> {
     let options = options.into_iter().map(|(name, value)| (name.to_owned(), value));
     let limits =

@@ -63,7 +63,11 @@ fn container(cluster: &ValidCluster) -> Value {
         ("--durability", durability.to_owned()),
     ];
     let node = &cluster.spec.node;
-    let limits = [("--cache-bytes", node.cache_bytes), ("--max-clients", node.max_clients)];
+    let limits = [
+        ("--cache-bytes", node.cache_bytes),
+        ("--max-clients", node.max_clients),
+        ("--max-script-ms", node.max_script_milliseconds),
+    ];
     json!({
         "name": "node",
         "args": pod::arguments(cluster, "node", options, limits),

@@ -61,6 +61,11 @@ fn bullmq() -> anyhow::Result<()> {
 }
 
 #[test]
+fn bullmq_removes_large_backlogs() -> anyhow::Result<()> {
+    run(NODE, "node/bin/node --test --test-force-exit --test-timeout 900000 backlog.test.mjs")
+}
+
+#[test]
 fn socket_io() -> anyhow::Result<()> {
     node_test("socket_io.test.mjs")
 }

@@ -1,6 +1,7 @@
 //! Pure. The limits that `ringkv local` passes on to its shards and its router.
 
 use clap::{Args, value_parser};
+use kvnode::Config;
 use serde::{Deserialize, Serialize};
 
 use crate::options::size;
@@ -36,6 +37,10 @@ pub(super) struct Limits {
     #[arg(long, value_name = "BYTES", value_parser = size::within::<u64>(1..=u64::MAX))]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_clients_bytes: Option<u64>,
+    /// CPU time after which a script or transaction is aborted [default: 5000; saved]
+    #[arg(long, value_name = "MS", value_parser = value_parser!(u64).range(Config::SCRIPT_MS))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_script_ms: Option<u64>,
 }
 
 impl Limits {
@@ -47,6 +52,7 @@ impl Limits {
             max_value_bytes: self.max_value_bytes.or(stored.max_value_bytes),
             max_clients: self.max_clients.or(stored.max_clients),
             max_clients_bytes: self.max_clients_bytes.or(stored.max_clients_bytes),
+            max_script_ms: self.max_script_ms.or(stored.max_script_ms),
         }
     }
 
@@ -70,6 +76,7 @@ impl Limits {
     pub(super) fn host_options(self) -> impl Iterator<Item = String> {
         self.router_options()
             .chain(option("cache-bytes", self.cache_bytes))
+            .chain(option("max-script-ms", self.max_script_ms))
             .chain(option("disk-reserve-bytes", self.disk_reserve_bytes))
     }
 }
@@ -98,6 +105,13 @@ mod tests {
         let notes =
             |bytes| Limits { cache_bytes: Some(bytes), ..Limits::default() }.notes().count();
         assert_eq!([0, 512, MIN_PLAUSIBLE_BYTES].map(notes), [0, 1, 0]);
+    }
+
+    #[test]
+    fn a_saved_script_limit_reaches_only_the_hosts() {
+        let limits = Limits::default().or(Limits { max_script_ms: Some(900), ..Limits::default() });
+        assert!(limits.host_options().eq(["--max-script-ms=900"]));
+        assert_eq!(limits.router_options().count(), 0);
     }
 
     #[test]

@@ -19,6 +19,7 @@ spec:
     parallelHandoffs: 1
   node:
     cacheBytes: 1048576
+    maxScriptMilliseconds: 100
     maxClients: 1000
     resources:
       requests:

@@ -23,6 +23,7 @@ spec:
   - name: my-registry
   node:
     cacheBytes: 1099511627776
+    maxScriptMilliseconds: 60000
     maxClients: 1000000
     resources:
       requests:

@@ -42,8 +42,6 @@ local function shift(list, first, last, step)
     for index = first, last, step do
       list[index] = list[index + step]
     end
-    -- Redis does this work in C, so it counts toward the time limit but not the instruction limit.
-    internal.refund_instructions(4 * (last - first) * step)
   else
     for index = first, last, step do
       rawset(list, index, rawget(list, index + step))

@@ -8,8 +8,8 @@ use resp::redis::Reply;
 use super::{RecordingHost, check, run, run_in, scripts};
 use crate::failure::Abort;
 use crate::limits::MAX_NESTING;
-use crate::meter::{MAX_CPU_TIME, Meter, Timer};
-use crate::{Host, Interpreter, MAX_MEMORY_BYTES, Script};
+use crate::meter::{Meter, Timer};
+use crate::{Host, MAX_MEMORY_BYTES, Script};
 
 /// Lua code that sets `s` to an 8 MiB string in a few instructions.
 const LONG: &str = "local s = string.rep('1', 2^23)";
@@ -21,8 +21,10 @@ fn aborted(abort: Abort) -> String {
 /// Checks that each script is aborted with `abort` despite `pcall`, and that the next one runs.
 #[track_caller]
 fn check_aborts(abort: Abort, bodies: &[&str]) {
-    let mut scripts =
-        if matches!(abort, Abort::Time) { Interpreter::new().unwrap() } else { scripts() };
+    let mut scripts = scripts();
+    if abort == Abort::Time {
+        scripts.set_time_limit(Duration::from_millis(200));
+    }
     let expected = aborted(abort);
     for body in bodies {
         let text = format!("pcall(function() {body} end) return 'went on'");
@@ -185,10 +187,10 @@ fn the_hook_runs_more_often_while_memory_is_large() {
             other => panic!("{other:?}"),
         }
     };
-    // This builds 4 MiB in twenty instructions, too few for the hook to run in between.
-    let grow = format!("local s = '{}' {}", "x".repeat(1 << 14), "s = s..s..s..s ".repeat(4));
-    assert!(interval_after(&grow) <= 8);
-    assert!(interval_after("") >= 64);
+    // This builds 16 MiB in 25 instructions, too few for the hook to run in between.
+    let grow = format!("local s = '{}' {}", "x".repeat(1 << 14), "s = s..s..s..s ".repeat(5));
+    assert!(interval_after(&grow) <= 64);
+    assert_eq!(interval_after(""), 256);
 }
 
 #[test]
@@ -197,7 +199,7 @@ fn a_process_pause_does_not_exhaust_the_time_limit() {
     // Counts the steps until the timer expires, given the elapsed and CPU time per step.
     let steps = |elapsed: Duration, cpu: Duration| {
         let start = Instant::now();
-        let mut timer = Timer::new(MAX_CPU_TIME, start);
+        let mut timer = Timer::new(ms(500), start);
         (1..).find(|n| timer.is_expired(start + elapsed * *n, || cpu * *n)).unwrap()
     };
     assert_eq!(steps(ms(10), ms(10)), 52, "computing");

@@ -85,6 +85,7 @@ impl ScriptRunner {
             aborted: None,
         };
         let interpreter = self.interpreter().map_err(CommandError::limit)?;
+        interpreter.set_time_limit(limits.max_transaction_time);
         match interpreter.run(&script, limits.max_reply_bytes, &mut run) {
             // Without the prefix, a router would take this for a refusal and resend the script.
             Ok(Reply::Error(text)) if RangeRefusal::matches_text(&text) => {

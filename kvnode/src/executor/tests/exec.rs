@@ -176,9 +176,9 @@ fn an_aborted_script_aborts_its_transaction() {
 #[test]
 fn a_plain_command_that_exceeds_the_time_limit_changes_nothing() {
     let mut fixture = Fixture::new();
-    check(&mut fixture, &[("SETRANGE a 99999 x", "100000"), ("SETRANGE b 99999 x", "100000")]);
+    check(&mut fixture, &[("MSET a 1 b 2", "OK")]);
     fixture.limits().max_transaction_time = Duration::ZERO;
-    assert!(fixture.call("DEL a b").contains("ran for too long"));
+    assert!(fixture.call(&format!("DEL{}", " a b".repeat(500))).contains("ran for too long"));
     check(&mut fixture, &[("EXISTS a", "1")]);
 }
 
@@ -186,9 +186,10 @@ fn a_plain_command_that_exceeds_the_time_limit_changes_nothing() {
 fn the_time_limit_covers_work_on_collections_that_reads_no_record() {
     let mut fixture = Fixture::new();
     check(&mut fixture, &[("RPUSH l 1 2 3", "3"), ("SADD {t}a 1", "1")]);
-    check(&mut fixture, &[("SADD {t}b 2 3 4 5 6 7 8 9", "8")]);
+    let members: Vec<_> = (0..600).map(|number| number.to_string()).collect();
+    assert_eq!(fixture.call(&format!("SADD {{t}}b {}", members.join(" "))), "600");
     fixture.limits().max_transaction_time = Duration::ZERO;
-    for line in ["ZADD z 1 m 2 m", "SORT_RO l GET pattern", "ZDIFF 3 {t}a {t}b {t}b"] {
+    for line in ["ZADD z 1 m 2 m", "SORT_RO l GET pattern", "ZDIFF 3 {t}b {t}a {t}a"] {
         let reply = fixture.call(line);
         assert!(reply.contains("ran for too long"), "{line}: {reply}");
     }

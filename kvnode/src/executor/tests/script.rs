@@ -37,6 +37,7 @@ fn a_script_reads_its_own_writes_and_commits_atomically() {
     let caught = eval(&mut fixture, "redis.call('SET', KEYS[1], 'c') error('later')", &[]);
     assert!(caught.starts_with("ERR user_script:1: later"), "{caught}");
     assert_eq!(fixture.call("GET k"), "\"c\"");
+    fixture.limits().max_transaction_time = Duration::from_millis(100);
     let ended = eval(&mut fixture, "redis.call('DEL', KEYS[1]) while true do end", &[]);
     assert!(ended.starts_with("ERR the script ran for too long"), "{ended}");
     assert_eq!(fixture.call("GET k"), "\"c\"");

@@ -10,6 +10,11 @@ use tokio::time::Instant;
 
 /// Reading the CPU time takes a system call, so readings are this much wall time apart.
 const GRACE: Duration = Duration::from_millis(10);
+/// A single command gets this many times the limit. Unlike a script it always ends, and it may be
+/// the only way to shrink a collection.
+const SINGLE_COMMAND_FACTOR: u32 = 12;
+/// The most time that a single command gets, so that routers still wait for it.
+const MAX_SINGLE_COMMAND_TIME: Duration = Duration::from_secs(240);
 
 pub(super) struct TimeLimit {
     max_time: Duration,
@@ -27,7 +32,8 @@ enum State {
 }
 
 impl TimeLimit {
-    /// Creates a limit that runs from [`Self::start`] or from the first [`Self::check`].
+    /// Creates a limit that runs from [`Self::start`]. Without that call it is the longer limit of
+    /// a single command, which runs from the first [`Self::check`].
     pub(super) const fn new(max_time: Duration) -> Self {
         Self { max_time, state: State::NotStarted }
     }
@@ -41,6 +47,8 @@ impl TimeLimit {
     pub(super) fn check(&mut self) -> Result<(), CommandError> {
         let since = match self.state {
             State::NotStarted => {
+                self.max_time =
+                    (self.max_time * SINGLE_COMMAND_FACTOR).min(MAX_SINGLE_COMMAND_TIME);
                 self.start();
                 return Ok(());
             }
@@ -62,7 +70,8 @@ impl TimeLimit {
         }
         let limit = self.max_time.as_millis();
         Err(CommandError::limit(format!(
-            "ERR the command ran for too long (over {limit} ms of CPU time); split it"
+            "ERR the command ran for too long (over {limit} ms of CPU time); split it, or raise \
+             --max-script-ms (node.maxScriptMilliseconds)"
         )))
     }
 }
@@ -77,6 +86,18 @@ mod tests {
         let mut limit =
             TimeLimit { max_time: Duration::from_secs(2), state: State::InGrace(long_ago) };
         assert!(limit.check().is_ok() && limit.check().is_ok());
+    }
+
+    #[test]
+    fn a_single_command_gets_more_time() {
+        for (seconds, is_staged, expected) in [(5, true, 5), (5, false, 60), (60, false, 240)] {
+            let mut limit = TimeLimit::new(Duration::from_secs(seconds));
+            if is_staged {
+                limit.start();
+            }
+            assert!(limit.check().is_ok());
+            assert_eq!(limit.max_time.as_secs(), expected);
+        }
     }
 
     #[test]
